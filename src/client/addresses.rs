@@ -9,7 +9,7 @@ use raftkv_base::NodeId;
 /// How long the client avoids a node that was unreachable or busy. The client does not move to an avoided node, even if
 /// that node leads. Meanwhile, the other nodes forward the requests.
 const AVOIDANCE_TIME: Duration = Duration::from_secs(5);
-/// Most addresses that a client remembers. This includes the addresses from its caller.
+/// A client remembers at most this many addresses. The addresses from its caller count too.
 const ADDRESSES_MAX: usize = 64;
 
 /// The addresses from the caller, the addresses that nodes have named, and the last known leader.
@@ -19,9 +19,9 @@ pub struct Addresses {
     /// `known` begins with this many addresses from the caller.
     given_count: usize,
     leader: Option<Leader>,
-    /// The address that failed last. The client tries all others before it.
+    /// The address of the most recent failure. The client tries all other addresses first.
     last_failed: Option<String>,
-    /// The addresses that have failed recently, each with the time until which the client avoids it.
+    /// The addresses that have failed recently. The client avoids each address until the time beside it.
     avoided: Vec<(String, Instant)>,
 }
 
@@ -62,8 +62,8 @@ impl Addresses {
         self.on_leader(status.leader.as_ref());
     }
 
-    /// Learns the leader that an answer has named. If the answer names no leader, the client keeps the last known one,
-    /// which may still lead.
+    /// Learns the leader that an answer has named. If the answer names no leader, the client keeps the last known
+    /// leader, which may still lead.
     pub fn on_leader(&mut self, leader: Option<&Leader>) {
         if let Some(leader) = leader.filter(|leader| Some(*leader) != self.leader.as_ref()) {
             self.learn(&leader.address);
@@ -71,8 +71,8 @@ impl Addresses {
         }
     }
 
-    /// Moves an address that failed to the end of the order. If it is the leader's address, the client forgets the
-    /// leader.
+    /// Records that `address` has failed, so that the client tries it last. If `address` belongs to the leader, the
+    /// client forgets the leader.
     pub fn on_failure(&mut self, address: &str) {
         self.last_failed = Some(address.to_string());
         self.leader.take_if(|leader| &*leader.address == address);
@@ -91,8 +91,8 @@ impl Addresses {
         self.leader.as_ref().filter(|leader| !leader.address.is_empty() && !self.is_avoided(&leader.address, now))
     }
 
-    /// Notes that the node at `address` was unreachable or busy. The client does not prefer it for some time, even if
-    /// it leads.
+    /// Notes that the node at `address` was unreachable or busy. For `AVOIDANCE_TIME`, the client does not prefer this
+    /// node, even if the node leads.
     pub fn avoid(&mut self, address: &str, now: Instant) {
         self.avoided.retain(|(avoided, until)| avoided != address && now < *until);
         self.avoided.push((address.to_string(), now + AVOIDANCE_TIME));
@@ -102,8 +102,8 @@ impl Addresses {
         self.avoided.iter().any(|(avoided, until)| avoided == address && now < *until)
     }
 
-    /// All addresses in the order in which to try them. The leader comes first, and the address that failed last comes
-    /// at the end. The leader has no priority if it is avoided, or if any node may answer reads.
+    /// All addresses in the order in which to try them. The leader comes first, and the most recently failed address
+    /// comes last. An avoided leader has no priority. With `ReadBy::Any`, the leader has no priority either.
     pub fn candidates(&self, read_by: ReadBy, now: Instant) -> Vec<String> {
         let mut candidates: Vec<String> = Vec::with_capacity(self.known.len() + 1);
         if read_by == ReadBy::Leader
@@ -117,7 +117,7 @@ impl Addresses {
             }
         }
         if let Some(position) = candidates.iter().position(|address| Some(address) == self.last_failed.as_ref()) {
-            // The addresses after the failed address come first. So repeated failures try all addresses in turn, and
+            // The addresses after the failed address come first. So repeated failures cycle through all addresses, and
             // don't alternate between two addresses.
             let last_failed = candidates.remove(position);
             candidates.rotate_left(position);

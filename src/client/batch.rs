@@ -45,8 +45,8 @@ impl Client {
     pub fn read_each(&mut self, reads: &[Request], mut take: impl FnMut(Outcome) -> ControlFlow<()>) -> usize {
         let Some(first) = reads.first() else { return 0 };
         let settings = self.settings.clone();
-        // Connecting, sending and each answer get as much time as a single read. If the node hangs, the caller has time
-        // left to ask another node.
+        // Each step gets the time limit of a single read. The steps are connecting, sending, and each wait for an
+        // answer. If the node hangs, the caller has time left to ask another node.
         let step_timeout = self.deadline_for_one_node(first, settings.deadline()).time_left();
         let step_deadline = || settings.deadline_in(step_timeout);
         let mut taken = 0;
@@ -74,8 +74,8 @@ impl Client {
         taken
     }
 
-    /// Runs `exchange` on the connection. `exchange` must return the last leader that an answer has named. Does nothing
-    /// if the client can't connect. Drops the connection if `exchange` fails.
+    /// Runs `exchange` on the connection. Does nothing if the client can't connect. Drops the connection if `exchange`
+    /// fails. Answers may name the leader, and `exchange` must return the most recently named leader.
     fn lend_channel(
         &mut self,
         deadline: Deadline<'_>,

@@ -83,8 +83,8 @@ impl Client {
         if self.login.is_none() || !demands_login(&answer) {
             return answer;
         }
-        // The client has credentials, but the node demands a login. So the user was added or changed after this
-        // connection had logged in. The node has not run the request, and a new connection logs in again.
+        // The client has credentials, but the node demands a login. This happens if the user was added or changed after
+        // the login on this connection. The node has not run the request, and a new connection logs in again.
         self.node = None;
         self.ensure_connected(deadline)?;
         self.exchange_traced(request, deadline)
@@ -96,8 +96,8 @@ impl Client {
         let mut answer_deadline = self.deadline_for_one_node(request, deadline);
         node.channel.queue(request, self.settings.read_by.if_not_leading(request));
         let sent = if request.is_write() {
-            // Sending a large write on a slow connection may take most of the call's time. So the sending gets the
-            // call's deadline, and the node's time to answer begins afterwards.
+            // Sending a large write on a slow connection may take most of the call's time. So the flush may last until
+            // the call's deadline. The time limit for the node's answer starts after the flush.
             let sent = node.channel.flush(deadline);
             answer_deadline = self.deadline_for_one_node(request, deadline);
             sent
@@ -117,11 +117,11 @@ impl Client {
     }
 
     /// How long the connected node may take to answer `request`. The node may hang, so it usually gets half of the
-    /// remaining time, and the other half is left for another node. The node gets all of the time in these cases:
+    /// remaining time. The other half is left for another node. The node gets all of the time in these cases:
     ///
-    /// - The request is a write without a session, which the client must not send to another node.
+    /// - The request is a write without a session. The client must not send such a write to another node.
     /// - The client knows no other node, or has too little time left for a new connection.
-    /// - The request is a poll, which the node holds on purpose.
+    /// - The request is a watcher's poll. The node delays the answer to a poll on purpose.
     pub(super) fn deadline_for_one_node<'a>(&self, request: &Request, deadline: Deadline<'a>) -> Deadline<'a> {
         let is_repeatable = !has_effect(request) || request.is_numbered();
         let can_try_other_node = self.addresses.known().len() > 1 && deadline.time_left() >= self.settings.dial_timeout;
@@ -129,8 +129,8 @@ impl Client {
         if is_repeatable && can_try_other_node && expects_prompt_answer { deadline.half() } else { deadline }
     }
 
-    /// Handles the `error` with which the connected node has answered `request`. Leaves this node if another node may
-    /// accept the request.
+    /// The connected node has answered `request` with `error`. This method decides whether to retry. It leaves the node
+    /// if another node may accept the request.
     fn on_error_answer(&mut self, request: &Request, error: api::Error) -> Failure {
         if error.code.applied() == Applied::Maybe && request.is_write() {
             return self.on_unknown_outcome(request, error);
@@ -149,7 +149,7 @@ impl Client {
         }
     }
 
-    /// Handles a node's answer that the outcome of `write` is unknown.
+    /// The node has answered that the outcome of `write` is unknown. This method decides whether to retry.
     fn on_unknown_outcome(&mut self, write: &Request, error: api::Error) -> Failure {
         let address = self.node.as_ref().map_or_else(String::new, |node| node.address.clone());
         if has_effect(write) {
@@ -182,7 +182,8 @@ impl Client {
         Failure::retry_if_temporary(self.connection_error(address, error, deadline))
     }
 
-    /// Converts the error of an open connection into the error for the caller. Use it only for requests without an effect.
+    /// Converts the error of an open connection into the error for the caller. The result claims that the request was
+    /// not applied. So use this method only if the request has had no effect.
     pub(super) fn connection_error(&self, address: &str, error: &io::Error, deadline: Deadline<'_>) -> Error {
         if deadline.is_interrupted() {
             return Error::Interrupted;
@@ -223,15 +224,15 @@ fn demands_login(answer: &Result<Outcome, Failure>) -> bool {
     }
 }
 
-/// Whether another node may accept a request that this node has refused with `code`.
+/// The connected node has refused `request` with `code`. Returns whether another node may accept the request.
 fn other_node_may_accept(request: &Request, code: ErrorCode) -> bool {
     match code {
         // Another node may have free capacity, or may know the leader.
         ErrorCode::Busy | ErrorCode::NoLeader | ErrorCode::NotLeader | ErrorCode::ShuttingDown | ErrorCode::Timeout => {
             true
         }
-        // This node is too old for the request, and another node may be newer. But if the node only lacks sessions, the
-        // client stays, and writes without a session.
+        // This node is too old for the request, and another node may be newer. `OpenSession` is the exception: the
+        // client stays with this node, and writes without a session.
         ErrorCode::BadFrame => *request != Request::OpenSession,
         _ => false,
     }

@@ -14,7 +14,8 @@ use raftkv_api::{IfNotLeading, Reply, Request};
 
 use super::Deadline;
 
-/// Opens connections to nodes. The client calls it from several threads at once during `Client::cluster_status`.
+/// Opens connections to nodes. The client calls the dialer from several threads at once during
+/// `Client::cluster_status`.
 pub trait Dialer: Debug + Send + Sync {
     /// Opens a new connection to the node at `address`. The address comes from the caller, or from the status of
     /// a node. Returns when the connection is open, or with an error at the `deadline`. A dialer must not retry.
@@ -45,9 +46,9 @@ pub trait Dialer: Debug + Send + Sync {
 ///
 /// 1. Each request gets exactly one answer. Answers arrive in the order of the requests.
 /// 2. Requests take effect in the order in which they were queued. Each request sees the effects of all earlier ones.
-/// 3. If [`Channel::flush`] fails, the request that was queued last never takes effect, and the client may send it to
-///    another node. If [`Channel::receive`] fails, the outcome of a write is unknown, and the client repeats the
-///    write only if it has a session.
+/// 3. If [`Channel::flush`] fails, the last queued request never takes effect. The client may then send that request to
+///    another node. If [`Channel::receive`] fails, the outcome of a write is unknown. The client then repeats the write
+///    only if the write belongs to a session.
 /// 4. A wait ends with its [`Deadline`]: with [`io::ErrorKind::TimedOut`] when the time is over, and with
 ///    [`io::ErrorKind::Interrupted`] soon after the interrupt flag is set.
 /// 5. After any error the client drops the channel.
@@ -65,12 +66,12 @@ pub trait Channel: Debug + Send + Sync {
     /// [`io::ErrorKind::InvalidData`] means that the other side does not speak raftkv's protocol.
     fn receive(&mut self, deadline: Deadline<'_>) -> io::Result<(u64, Reply)>;
 
-    /// Whether the next request can be sent: the node has not closed the connection, and has sent nothing without a
-    /// request. The client calls this method only while no request waits for an answer. The method must not block.
+    /// Whether the client can send the next request. The connection must be open, and must have no unexpected input.
+    /// The client calls this method only while no request waits for an answer. The method must not block.
     fn is_quiet(&self) -> bool;
 }
 
-/// Sends `request`, and waits for its answer. `channel` must have no other unanswered request.
+/// Sends `request`, and waits for its answer. All earlier requests on `channel` must have their answers already.
 pub(super) fn ask(
     channel: &mut dyn Channel,
     request: &Request,

@@ -23,15 +23,15 @@ pub struct Client {
     pub(super) addresses: Addresses,
     /// The client's only connection. It is `None` before the first call, and after a failure.
     pub(super) node: Option<ConnectedNode>,
-    /// The name and id of the cluster that has passed the check in `one_cluster.rs`. That check makes sure that all of
-    /// the caller's addresses lead to the same cluster.
+    /// `one_cluster.rs` checks that all of the caller's addresses lead to the same cluster. After a successful check,
+    /// this field holds the name and id of that cluster.
     pub(super) checked_cluster: Option<String>,
-    /// Draws the pauses between attempts.
+    /// The random generator for the pauses between attempts.
     pub(super) random: Random,
     pub(super) session: SessionState,
-    /// `None` if the client has no credentials.
+    /// The client's credentials, if it has any.
     pub(super) login: Option<Login>,
-    /// `Some` between [`Client::begin_trace`] and [`Client::end_trace`].
+    /// The current trace. It is `Some` between [`Client::begin_trace`] and [`Client::end_trace`].
     pub(super) trace: Option<Trace>,
 }
 
@@ -88,7 +88,7 @@ impl Client {
         }
     }
 
-    /// The leader according to the latest answer that has named a leader.
+    /// The last known leader. The client learns the leader from the nodes' answers.
     pub fn leader(&self) -> Option<&Leader> {
         self.addresses.leader()
     }

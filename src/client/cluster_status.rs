@@ -1,10 +1,10 @@
-//! Asks all nodes for their status at the same time. `raftkv status`, programs that wait for a leader, and tests use
-//! this.
+//! Asks all nodes for their status at the same time. This file serves `raftkv status`, tests, and programs that wait
+//! for a leader.
 //!
 //! A leader may work although this client can't reach it. For example, the leader's port may be mapped to another port,
-//! or the leader may be at its limit of connections. The followers still name this leader. But followers also name a
-//! leader that has just died, until their election timeout. So the client checks a follower's claim by sending a read
-//! through that follower. The read succeeds only if the leader confirms it.
+//! or the leader may be at its limit of connections. The followers still name this leader. But followers also keep
+//! naming a dead leader until their election timeout. So the client checks a follower's claim by sending a read through
+//! that follower. The read succeeds only if the leader confirms it.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use raftkv_base::{NodeId, Role, is_same_address};
 use super::retry::{Failure, RetryPacing, retry};
 use super::{Client, Error};
 
-/// The status of the node at one address, or the reason why the client got none.
+/// The status of the node at one address, or the error of the status request.
 #[derive(Clone, Debug)]
 pub struct Seen {
     pub address: String,
@@ -36,15 +36,14 @@ pub struct ClusterStatus {
 pub struct Leading {
     pub id: NodeId,
     pub address: String,
-    /// Why this client can't reach the leader; `None` if it can. The other nodes reach the leader, and forward requests
-    /// to it.
+    /// The reason why this client can't reach the leader. It is `None` if the leader is reachable. If only this client
+    /// can't reach the leader, the other nodes forward its requests.
     pub unreachable_because: Option<String>,
 }
 
 impl ClusterStatus {
-    /// The node that reports itself as leader in the highest term of all answers. A leader of an older term does not
-    /// count: it has been replaced, and does not know that yet. If the leader did not answer, [`Client::leading`] may
-    /// still find it.
+    /// The node that reports itself as leader. Only the highest term among the answers counts. A leader of an older
+    /// term has been replaced without knowing it. If the leader did not answer, [`Client::leading`] may still find it.
     pub fn leader(&self) -> Option<&Seen> {
         self.nodes_in_highest_term().find(|(_, status)| status.role == Role::Leader).map(|(seen, _)| seen)
     }
@@ -66,7 +65,8 @@ impl ClusterStatus {
 }
 
 impl Client {
-    /// Asks all known nodes for their status, in parallel. Then asks the further nodes that the answers have named.
+    /// Asks all known nodes for their status, in parallel. If the answers name further nodes, the client asks those
+    /// nodes too.
     pub fn cluster_status(&mut self) -> ClusterStatus {
         let mut answers: Vec<Seen> = Vec::new();
         loop {
@@ -134,8 +134,8 @@ impl Client {
 }
 
 /// Keeps one entry for each node, and sorts the entries by id. If a node has several addresses, this function prefers
-/// an address at which the node has answered. A node that did not answer gets the id that its peers have named for its
-/// address.
+/// an address at which the node has answered. If a node did not answer, this function looks up its id by address in the
+/// answers of its peers.
 fn one_entry_per_node(answers: Vec<Seen>) -> Vec<Seen> {
     let mut peer_ids: BTreeMap<String, NodeId> = BTreeMap::new();
     for status in answers.iter().filter_map(|seen| seen.status.as_ref().ok()) {

@@ -31,8 +31,8 @@ pub(super) struct ConnectedNode {
 }
 
 impl Client {
-    /// Connects to a node, unless the client is connected already. Afterwards, [`Client::server`] returns this node,
-    /// and [`Client::leader`] returns the leader if the node knows it.
+    /// Connects to a node, unless the client is connected already. Afterwards, [`Client::server`] returns the connected
+    /// node. If that node knows the leader, [`Client::leader`] returns the leader.
     pub fn connect(&mut self) -> Result<(), Error> {
         self.with_retries(Client::ensure_connected)
     }
@@ -62,9 +62,11 @@ impl Client {
         }
     }
 
-    /// Makes sure that the client has a working connection. Prefers the leader, unless any node may answer reads.
+    /// Makes sure that the client has a working connection. Prefers the leader, unless the settings allow reads at
+    /// every node (`ReadBy::Any`).
     pub(super) fn ensure_connected(&mut self, deadline: Deadline<'_>) -> Result<(), Failure> {
-        // Drop a connection that the node has closed. A write on it would end with an unknown outcome.
+        // Drop the connection if the node has closed it. A write request on a closed connection would end with an
+        // unknown outcome.
         self.node.take_if(|node| !node.channel.is_quiet());
         if let Some(node) = self.node.take_if(|node| node.status_at.elapsed() >= STATUS_REFRESH_INTERVAL) {
             self.refresh_status(node, deadline.half());
@@ -105,7 +107,7 @@ impl Client {
         Err(self.failure_of_all_addresses(failures))
     }
 
-    /// Decides whether a second round through the addresses may help, after each of them has failed.
+    /// Handles the case that all addresses have failed. Decides whether the client should try them again.
     fn failure_of_all_addresses(&self, mut failures: Vec<(String, Error)>) -> Failure {
         let all_refused_with = |code| failures.iter().all(|(_, error)| error.is(code));
         let all_demand_tls = all_refused_with(ErrorCode::TlsRequired);
@@ -157,8 +159,9 @@ impl Client {
         Ok(())
     }
 
-    /// Opens a connection that is safe for a write. The greeting shows that the node is alive and accepts this client.
-    /// The node's status shows that it belongs to the caller's cluster.
+    /// Opens a connection, and checks that the client can safely send a write on it. The answer to the greeting shows
+    /// that the node is alive and accepts this client. The status in that answer shows that the node belongs to the
+    /// caller's cluster.
     fn open_checked(
         &mut self,
         address: &str,
@@ -178,8 +181,8 @@ impl Client {
     }
 }
 
-/// The name and the id of the node's cluster. Returns `None` if the node does not know the id yet, because the name
-/// alone does not identify a cluster.
+/// The name and the id of the node's cluster. Returns `None` if the node does not know the id yet. The name alone does
+/// not identify a cluster.
 pub(super) fn formed_cluster(status: &Status) -> Option<String> {
     let (_, id) = status.cluster_name_and_id();
     id.is_some().then(|| status.cluster.clone())

@@ -11,7 +11,7 @@ use rustix::net::RecvFlags;
 use super::race::Race;
 use super::{Channel, Deadline, Dialer, Pipeline};
 
-/// Most bytes that one read takes from the socket.
+/// One read takes at most this many bytes from the socket.
 const READ_BYTES: usize = 16 * 1024;
 
 /// A connection by TCP. Answers arrive in the order of the requests.
@@ -32,12 +32,12 @@ impl std::panic::RefUnwindSafe for Connection {}
 pub(super) trait Encryption: std::fmt::Debug + Send + Sync {
     fn read(&mut self, stream: &mut TcpStream, into: &mut [u8]) -> io::Result<usize>;
     fn write(&mut self, stream: &mut TcpStream, bytes: &[u8]) -> io::Result<usize>;
-    /// Whether the session holds input that it has read from the socket, and has not returned yet.
+    /// Whether the session has buffered input from the socket. The next `read` returns this input.
     fn has_buffered_input(&self) -> bool;
     /// Whether the certificate files are unchanged since the handshake.
     ///
     /// After a change, the node's certificate may have been revoked, so the client must connect again. The client can't
-    /// leave this to the node, because a compromised node would keep the connection open.
+    /// rely on the node to close the connection, because a compromised node would keep it open.
     fn has_current_certificates(&self) -> bool;
 }
 
@@ -71,7 +71,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Writes as many bytes as the socket accepts, at once or within its timeout.
+    /// Writes as many bytes as the socket accepts. A blocking socket may wait until its timeout.
     pub(super) fn write_some(&mut self) -> io::Result<()> {
         if self.pipeline.outgoing().is_empty() {
             return Ok(());
@@ -114,7 +114,7 @@ impl Connection {
         self.pipeline.take_reply().map_err(|why| io::Error::new(ErrorKind::InvalidData, why))
     }
 
-    /// Reads bytes that have arrived, or that arrive within the socket's timeout.
+    /// Reads the available bytes. A blocking socket waits for bytes until its timeout.
     pub(super) fn read_some(&mut self) -> io::Result<()> {
         let mut buffer = [0_u8; READ_BYTES];
         let read = match &mut self.encryption {
@@ -132,7 +132,7 @@ impl Connection {
         }
     }
 
-    /// Whether the TLS session holds unread input. A poll of the socket would not report that input.
+    /// Whether the TLS session holds unread input. The system call `poll` would not report that input.
     pub(super) fn has_buffered_input(&self) -> bool {
         self.encryption.as_ref().is_some_and(|encryption| encryption.has_buffered_input())
     }
@@ -142,8 +142,8 @@ impl Connection {
         self.pipeline.waiting()
     }
 
-    /// Whether an idle connection can still be used: the server has not closed it, and has sent nothing without a
-    /// request. The client checks this before each request, because a write on a closed connection has an unknown
+    /// Whether an idle connection can still be used. The connection must be open, and must have no unexpected input.
+    /// The client checks this before each request, because a write request on a closed connection has an unknown
     /// outcome.
     pub fn is_quiet(&self) -> bool {
         let mut byte = [0_u8; 1];

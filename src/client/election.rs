@@ -1,10 +1,12 @@
-//! Leader elections among the programs that use a cluster. They have nothing to do with Raft's own elections.
+//! Lets the programs that use a cluster elect a leader among themselves. These elections have nothing to do with Raft's
+//! own elections.
 //!
 //! An election is a lock (`lock.rs`) with the prefix `election/NAME/`. Each *candidate* has one key with this prefix,
 //! and these keys form the lock's queue. The first candidate holds the lock, and leads. An [`Observer`] watches the
 //! queue to follow the leader.
 //!
-//! A *plain key* is named like a candidate's key, but is not attached to the lease in its name. It is no candidate.
+//! A *plain key* is named like a candidate's key, but is not attached to the lease in its name. A plain key does not
+//! count as a candidate.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,7 +21,7 @@ use super::{Candidate, Client, Error, HeldLease, Lock, Watcher};
 
 const KIND: &str = "election";
 
-/// The lead of an election that this program has won. Dropping the value resigns.
+/// This program's lead in an election. If the program drops this value, it resigns.
 #[derive(Debug)]
 #[must_use = "a drop resigns"]
 pub struct Leadership(Lock);
@@ -31,7 +33,7 @@ pub struct Observer {
     queue: LockQueue,
     watcher: Watcher,
     candidates: Candidates,
-    /// The received changes of one revision, which the observer has not applied to `candidates` yet. Applying them
+    /// The changes of one revision that still have to be applied to `candidates`. To apply these changes, the observer
     /// needs further reads. If a read fails, the changes stay here for the next call.
     pending_changes: Vec<Change>,
 }
@@ -76,8 +78,8 @@ fn read_and_watch(client: &mut Client, queue: &LockQueue) -> Result<(Candidates,
 /// Whether `key` was a plain key at the time of a past change. `queued` is the key's state after that change.
 ///
 /// [`LockQueue::is_plain_key`] can judge only a key's present version, and a plain key may have been overwritten since
-/// the change. So this function reads the present version first. A key that has been deleted since counts as a
-/// candidate. The observer removes that candidate later, when it applies the deletion.
+/// the change. So this function reads the present version first. If the key has been deleted in the meantime, it counts
+/// as a candidate. The observer removes that candidate later, when it applies the deletion.
 fn was_plain_key(client: &mut Client, queue: &LockQueue, key: &Bytes, queued: &QueueKey) -> Result<bool, Error> {
     match client.get(key.clone())?.and_then(|found| queue.parse_key(key, &found)) {
         Some(present) if present.candidate.joined == queued.candidate.joined => queue.is_plain_key(client, &present),
@@ -102,14 +104,14 @@ impl Leadership {
         self.0.lease()
     }
 
-    /// Lets the next candidate lead. After an error, that candidate leads as soon as the lease expires.
+    /// Lets the next candidate lead. If this call fails, the next candidate leads as soon as the lease expires.
     pub fn resign(self) -> Result<(), Error> {
         self.0.unlock()
     }
 }
 
 impl Observer {
-    /// The leader as of the last change that this observer has reported. Returns `None` if the election has no candidate.
+    /// The last leader that this observer has seen. Returns `None` if the election has no candidate.
     pub fn leader(&self) -> Option<&Candidate> {
         self.candidates.values().next()
     }
@@ -136,7 +138,8 @@ impl Observer {
         Ok(true)
     }
 
-    /// Applies all pending changes to `candidates`. The reads come first, so after an error no change has been applied.
+    /// Applies all pending changes to `candidates`. This method finishes all reads before it changes `candidates`. So a
+    /// failed read leaves `candidates` unchanged.
     fn apply_changes(&mut self) -> Result<(), Error> {
         let mut joined = Vec::new();
         for Change { key, current, .. } in &self.pending_changes {

@@ -66,7 +66,7 @@ struct DialedSession {
     session: TlsSession,
     certificates: Certificates,
     /// The content of the certificate files at the time of the handshake. A reload of changed files makes a new `Arc`,
-    /// so a comparison of pointers detects a change.
+    /// so comparing the pointers detects a change.
     trust: Arc<Trust>,
 }
 

@@ -25,12 +25,12 @@ pub enum Error {
          writing it again"
     )]
     OutcomeUnknown { address: String, why: String },
-    /// A request got no answer in time. The request was a read, or it was to open the session for a write. No write was
-    /// sent.
+    /// A request got no answer in time. The request was either a read, or the request that opens a session before a
+    /// write. The write itself was not sent.
     #[error("no answer from {address} within {} ms; a longer time may help", after.as_millis())]
     Timeout { address: String, after: Duration },
-    /// The caller's flag [`interrupt`](super::ClientSettings::interrupt) was set before the request was sent, or while
-    /// a read waited for its answer.
+    /// The caller has set the flag [`interrupt`](super::ClientSettings::interrupt). Either the request was not sent
+    /// yet, or it was a read that waited for its answer.
     #[error("interrupted; if it was a write, it was not applied")]
     Interrupted,
     /// The server does not speak raftkv's protocol. It is another program, or another version.
@@ -66,19 +66,19 @@ impl Error {
         Error::unusable_node(address, io_reason(error))
     }
 
-    /// The client can't use the node at `address`, for the reason `why`.
+    /// The error for a node that the client can't use. `why` gives the reason.
     pub(super) fn unusable_node(address: &str, why: String) -> Error {
         Error::Unreachable { tried: vec![Tried { address: address.to_string(), why }] }
     }
 
-    /// The node at `address` has answered with the outcome of another kind of request.
+    /// The error for an answer that belongs to another kind of request.
     pub(super) fn mismatched_answer(address: &str, outcome: &Outcome) -> Error {
         let why = format!("its answer belongs to another kind of request: {outcome:?}");
         Error::BadAnswer { address: address.to_string(), why }
     }
 
     /// Joins the errors of all tried addresses into one error. If any node has refused the client, the result has the
-    /// code of the first refusal. The caller then knows that a node is alive, and that another attempt may help.
+    /// code of the first refusal. The code tells the caller that a node is alive, so another attempt may help.
     pub(super) fn from_failures(mut failures: Vec<(String, Error)>) -> Error {
         if failures.len() == 1 && matches!(failures[0].1, Error::Refused(_)) {
             return failures.remove(0).1;
@@ -143,7 +143,8 @@ impl Error {
         }
     }
 
-    /// The reason why a call to a single address failed. Use it in a message that already names the address.
+    /// The reason why a call to a single address failed. The reason is meant for messages that already name the
+    /// address.
     pub fn why(&self) -> String {
         match self {
             Error::Unreachable { tried } if !tried.is_empty() => {

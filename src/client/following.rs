@@ -12,8 +12,8 @@ use super::retry::Failure;
 use super::sources::SourceRound;
 use super::{Channel, Client, Deadline, Error};
 
-/// How long the reader waits for its source. The time is short, because the other nodes keep dropping old entries.
-/// After a failure, the reader must reach another node while that node still has the wanted entries.
+/// How long the reader waits for its source. The time is short, because the other nodes keep dropping old entries. If
+/// the source fails, the reader must reach another node before that node drops the wanted entries.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// If the source leads, the reader stays with it for this time before it looks for a follower again.
 const TIME_AT_LEADER_MIN: Duration = Duration::from_secs(10);
@@ -26,7 +26,7 @@ const GAP_REPORT_DELAY: Duration = Duration::from_secs(3);
 pub struct LogFollower {
     client: Client,
     source: Option<LogSource>,
-    /// The address of the previous source. The next search asks it last.
+    /// The address of the previous source. The next search for a source asks this address last.
     previous_address: Option<String>,
 }
 
@@ -68,7 +68,7 @@ impl LogFollower {
         self.source.as_ref().map(|source| source.address.as_str())
     }
 
-    /// Returns the next page of the log of `cluster`. If `cluster` is `None`, any page will do.
+    /// Returns the next page of the log of `cluster`. If `cluster` is `None`, this method accepts every page.
     ///
     /// If no node has the wanted entries, this method returns an unusable page instead of an error. An unusable page
     /// has `is_gone` set, or belongs to another cluster. The caller must check for both cases.
@@ -144,7 +144,7 @@ impl SourceSearch<'_> {
     fn run_round(&mut self, client: &mut Client, deadline: Deadline<'_>) -> Result<(LogSource, LogPage), Failure> {
         let greeting_timeout = self.greeting_timeout;
         self.greeting_timeout = client.settings().timeout.min(2 * greeting_timeout);
-        // Connect to any node first, because its greeting names the other nodes and the leader.
+        // Connect to any node first. That node's status names the other nodes and the leader.
         client.ensure_connected(deadline.at_most(greeting_timeout))?;
         let mut round = SourceRound::new(self.last_resort);
         let mut first_unusable = None;
@@ -181,8 +181,8 @@ impl SourceSearch<'_> {
         Ok((source, page))
     }
 
-    /// Whether [`GAP_REPORT_DELAY`] has passed since the first call. A short timeout of the client shortens the delay, so
-    /// that the search reports the gap before its deadline.
+    /// Whether [`GAP_REPORT_DELAY`] has passed since the search first saw the gap. The delay is at most a quarter of
+    /// the client's timeout, so that the search reports the gap before its deadline.
     fn has_waited_for_failed_nodes(&mut self, client: &Client) -> bool {
         let delay = GAP_REPORT_DELAY.min(client.settings().timeout / 4);
         self.gap_seen_at.get_or_insert_with(Instant::now).elapsed() >= delay

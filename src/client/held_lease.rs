@@ -1,9 +1,9 @@
 //! A lease with a thread that keeps it alive. The thread has a connection of its own.
 //!
-//! The holder must never rely on the lease for longer than the cluster keeps it. The cluster starts the time to live
-//! (TTL) at some moment after the holder has sent the request. The cluster's clock may also run faster. So the holder
-//! counts from the moment of sending, and subtracts the allowed drift. The holder's clock also counts the time in which
-//! its machine is suspended.
+//! The *holder* is the program that owns the lease. The holder must never rely on a lease that has expired in the
+//! cluster. The cluster starts the time to live (TTL) at some moment after the holder has sent the request. The
+//! cluster's clock may also run faster. So the holder counts the TTL from the moment at which it sent the request, and
+//! subtracts the allowed clock drift. The holder's clock also counts the time in which its machine is suspended.
 //!
 //! A lease can have a *required key*, such as the key of a lock. The lease counts as lost if that key is deleted.
 //!
@@ -27,14 +27,15 @@ use super::retry::Failure;
 use super::{Client, ClientSettings, Error};
 
 const KEEP_ALIVES_PER_TTL: u32 = 5;
-/// The timeout of one keep-alive is the TTL divided by this number. If a node hangs, time remains to try two other
-/// nodes.
+/// The timeout of one keep-alive is the TTL divided by `ATTEMPTS_PER_TTL`. If a node hangs, time remains to try two
+/// other nodes.
 const ATTEMPTS_PER_TTL: u32 = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// An election can delay the answer to a grant until the lease has nearly expired. The client then asks for a new
 /// lease, and makes at most this many attempts.
 const GRANT_ATTEMPTS_MAX: usize = 3;
-/// The timeout of a condition variable stands still while the machine is suspended. So each wait reads the clock this often.
+/// The timeout of a condition variable stands still while the machine is suspended. So a waiting thread wakes up at
+/// this interval to read the clock.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A lease that stays alive while this value exists and the cluster answers. A drop revokes the lease, like
@@ -56,14 +57,14 @@ pub struct HeldLease {
 struct LeaseValidity {
     /// The lease certainly lasts until this moment.
     ///
-    /// Read the clock only while holding this lock. Otherwise the keep-alive thread could act on an outdated time, and
-    /// extend a lease that the holder has already seen expire. A lost lease would then come back.
+    /// Read the clock only while holding this mutex. Otherwise the keep-alive thread could read the clock just before
+    /// the expiry. The holder could then see the lease expire, and the thread would extend the lost lease afterwards.
     until: Mutex<Moment>,
     /// Wakes the waiting threads if the lease is lost before `until`.
     lost: Condvar,
     /// Whether the lease was lost before `until`, because it was revoked or its required key was deleted.
     is_broken: AtomicBool,
-    /// The lease counts as lost if this key is deleted. A lock sets it to its own key.
+    /// The lease counts as lost if this key is deleted. A `Lock` stores its own key here.
     required_key: OnceLock<Bytes>,
 }
 
@@ -92,7 +93,8 @@ impl Client {
         self.sibling(ClientSettings { timeout, interrupt, read_by: ReadBy::Leader, ..self.settings().clone() })
     }
 
-    /// Grants a lease that has at least half of its TTL left when the answer arrives. Returns its id and its expiry.
+    /// Grants a lease, and returns its id and its expiry. At least half of the TTL must remain when the answer arrives.
+    /// Otherwise the client asks for a new lease.
     fn grant_in_time(&mut self, ttl: Duration) -> Result<(LeaseId, Moment), Error> {
         for _ in 0..GRANT_ATTEMPTS_MAX {
             let (id, until) = with_expiry(ttl, || self.grant_lease(ttl))?;
@@ -218,8 +220,8 @@ impl HeldLease {
         self.revoke()
     }
 
-    /// Whether the lease was revoked, or its required key was deleted, while the lease had time left. This method asks no
-    /// node. It reports the result of the last keep-alive or the last check of the key.
+    /// Whether the lease was lost before its expiry. A revocation or the deletion of the required key causes such a
+    /// loss. This method asks no node. It reports the result of the last keep-alive or the last check of the key.
     #[doc(hidden)]
     pub fn is_broken(&self) -> bool {
         self.validity.is_broken.load(Ordering::Relaxed)
@@ -231,7 +233,7 @@ impl HeldLease {
         !self.time_left().is_zero()
     }
 
-    /// Makes the lease count as lost as soon as `key` is found deleted.
+    /// Sets the required key. The lease counts as lost as soon as a check finds that `key` is deleted.
     pub(super) fn require_key(&self, key: Bytes) {
         self.validity.required_key.get_or_init(|| key);
     }

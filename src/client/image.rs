@@ -1,9 +1,9 @@
 //! Reads an image from one node, chunk by chunk. An *image* is a copy of the cluster's data at one revision, for
 //! example for a backup.
 //!
-//! Any node can send an image, because the leader first tells the node how far to apply the log. `sources.rs` chooses the
-//! node. All chunks come from this node. After a broken connection, the client connects to it again, and asks for the
-//! same chunk.
+//! Any node can send an image, because the leader first tells the node how far to apply the log. `sources.rs` chooses
+//! the node. All chunks come from this node. After a broken connection, the client connects to the same node again, and
+//! asks for the same chunk.
 //!
 //! The client prefetches one chunk. So the node already encodes the next chunk while the caller stores the current one.
 
@@ -26,19 +26,20 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An image of the data at one revision. A node holds the image while the cluster continues to accept writes.
 ///
-/// Dropping the value releases the image on the node, and waits up to 1 s for that.
+/// Dropping the value releases the image on the node. The drop waits up to 1 s for the node's acknowledgement.
 ///
-/// A node holds only a few images. It forgets an idle image when a new image needs its slot, and all images when its
-/// memory is scarce. The next call then fails with [`ErrorCode::NoSnapshot`], and the caller begins another image.
+/// A node holds only a few images. If a new image needs a slot, the node forgets an idle image. If memory is scarce,
+/// the node forgets all images. The next call then fails with [`ErrorCode::NoSnapshot`], and the caller begins another
+/// image.
 #[derive(Debug)]
 pub struct Image {
-    /// Opens new connections to the node. It knows no other address.
+    /// The client that opens new connections to the node. This client knows only the node's address.
     client: Client,
     address: String,
     connection: ImageConnection,
     /// The first chunk without its data. It describes the whole image.
     header: ImageChunk,
-    /// The data of the first chunk, until the caller takes them.
+    /// The data of the first chunk. It is `None` after `next_chunk` has returned the data.
     first_data: Option<Bytes>,
     /// The number of the next chunk to fetch.
     next_number: u32,
@@ -154,7 +155,7 @@ impl Image {
         self.header.revision
     }
 
-    /// The number of all keys at this revision, whatever the prefix of the image.
+    /// The number of keys in the cluster at the image's revision. This includes the keys outside the image's prefix.
     pub fn keys(&self) -> u64 {
         self.header.keys
     }
@@ -170,7 +171,7 @@ impl Image {
     }
 
     /// Returns the next chunk, or `None` after the last one. After a broken connection, the client connects to the same
-    /// node again, and goes on there. Each call has the client's [`timeout`](super::ClientSettings::timeout).
+    /// node again, and asks for the same chunk. Each call has the client's [`timeout`](super::ClientSettings::timeout).
     pub fn next_chunk(&mut self) -> Result<Option<Bytes>, Error> {
         let data = match self.first_data.take() {
             Some(first) => first,

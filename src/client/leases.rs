@@ -18,8 +18,8 @@ impl Client {
         Ok(self.transact(Transaction::new().then(Action::put_expiring(key, value, lifetime)))?.revision)
     }
 
-    /// Grants a lease, which the caller must keep alive with [`Client::keep_lease`]. [`Client::hold_lease`] does that in a
-    /// thread.
+    /// Grants a lease. The caller must keep the lease alive with [`Client::keep_lease`]. In contrast,
+    /// [`Client::hold_lease`] starts a thread that sends the keep-alives.
     pub fn grant_lease(&mut self, ttl: Duration) -> Result<LeaseId, Error> {
         let request = Request::Lease(LeaseCommand::Grant { ttl });
         match self.call(&request)? {

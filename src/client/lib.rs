@@ -7,12 +7,12 @@
 //!
 //! A client with [`Credentials`] logs in before each greeting: see [`Client::with_credentials`].
 //!
-//! Any node answers requests, because followers forward them to the leader. To save this detour, the client connects to
-//! the leader. There are two exceptions:
+//! Any node answers requests, because followers forward them to the leader. To save this extra hop, the client connects
+//! to the leader. There are two exceptions:
 //!
 //! - If the client can't reach the leader, it stays with its node.
-//! - If any node may answer its reads ([`raftkv_api::ReadBy`]), it stays with its node, too. So the reads of many
-//!   clients are spread over all nodes.
+//! - If the settings allow reads at every node ([`raftkv_api::ReadBy`]), the client also stays with its node. This
+//!   spreads the reads of many clients over all nodes.
 //!
 //! After a failure, the client sends a request again only if the request can't take effect twice:
 //!
@@ -26,15 +26,15 @@
 //! | the connection broke before the whole request was sent | goes to another node | the same: it was not applied |
 //! | the connection broke later, or no answer came | goes to another node | the same, if it has a session |
 //!
-//! In the last case, the write may have been applied. The client numbers its writes in a session, so the cluster
+//! In the table's last row, the write may have been applied. The client numbers its writes in a session, so the cluster
 //! recognizes the second attempt. The caller still gets [`Error::OutcomeUnknown`] in three cases:
 //!
 //! - No attempt is answered before the deadline.
 //! - The session has expired.
 //! - The cluster has members that are too old for sessions.
 //!
-//! If there are other addresses to try, the client spends at most half of the remaining time on an unreachable address.
-//! It tries all IP addresses of one host name at the same time.
+//! An unreachable address gets at most half of the remaining time, unless it is the last address to try. If a host name
+//! has several IP addresses, the client tries them in parallel.
 //!
 //! The client keeps only one connection, and no cache. An [`Image`] and a [`Watcher`] have their own connections.
 

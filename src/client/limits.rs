@@ -1,4 +1,4 @@
-//! The limits that only this crate enforces, and that released versions have exported.
+//! Only this crate enforces the limits in this file. Released versions have exported them.
 //!
 //! The crate `raftkv` also compiles this file, as a part of `src/limits.rs`. So this file may import only from the
 //! crate `base`.

@@ -1,15 +1,18 @@
 //! Distributed locks. The cluster knows no locks, only keys and leases. This file builds a fair lock from them:
 //!
-//! 1. Each candidate puts the key `lock/NAME/LEASE` under its own lease. These keys form the lock's queue.
+//! 1. A *candidate* is a program that wants the lock. Each candidate puts the key `lock/NAME/LEASE` under its own
+//!    lease. These keys form the lock's queue.
 //! 2. The candidate whose key has the lowest create revision holds the lock. So candidates get the lock in arrival order.
-//! 3. Each other candidate watches the key just before its own. When that key changes, it reads the queue again.
+//! 3. Each other candidate watches the key just before its own. When the watched key changes, the candidate reads the
+//!    queue again.
 //!
 //! A *plain key* is named `lock/NAME/LEASE` like a candidate's key, but is not attached to the lease `LEASE`. An import
 //! can create such a key. A plain key would block the lock for ever, so the candidates skip it.
 //!
-//! Each holder gets a *fencing number*, which must be higher than the numbers of all earlier holders. The number is the
-//! revision of the read in which the candidate finds itself first in the queue. The key's create revision would be
-//! unsafe. A restore can bring back an old key, whose create revision is below the numbers of later holders.
+//! Each holder gets a *fencing number*, which must be higher than the numbers of all earlier holders. A candidate
+//! becomes the holder when a read shows it first in the queue. The revision of that read is the fencing number. The
+//! key's create revision would be unsafe, because a restore can bring back an old key. Its create revision would be
+//! lower than the numbers that other holders have received in the meantime.
 
 use std::time::{Duration, Instant};
 
@@ -30,8 +33,8 @@ const EARLY_LOSSES_MAX: usize = 3;
 
 /// A lock that this program has acquired. A drop releases it, like [`Lock::unlock`].
 ///
-/// A stalled program can lose the lock between a check and its next step. So guard each write with [`Lock::condition`] or
-/// [`Lock::fencing`].
+/// A stalled program can lose the lock between a check and its next step. So protect each write with
+/// [`Lock::condition`] or [`Lock::fencing`].
 #[derive(Debug)]
 #[must_use = "a drop releases the lock"]
 pub struct Lock {
@@ -40,25 +43,26 @@ pub struct Lock {
     fencing: u64,
 }
 
-/// A program that holds, or waits for, a lock or the lead of an election.
+/// A program in the queue of a lock or an election. The first candidate holds the lock, or leads. The other candidates
+/// wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Candidate {
     pub lease: LeaseId,
     /// The candidate's description of itself, for example its address.
     pub value: Bytes,
-    /// The revision at which it joined the queue.
+    /// The revision at which the candidate joined the queue.
     pub joined: Revision,
 }
 
 impl Candidate {
-    /// The sort key of the queue. The candidate with the lowest value comes first.
+    /// The sort key of the queue. The candidate with the lowest sort key comes first.
     pub(super) fn queue_order(&self) -> (Revision, LeaseId) {
         (self.joined, self.lease)
     }
 }
 
-/// A key that has the name of a candidate's key. It may still be a plain key: see [`LockQueue::is_plain_key`].
+/// A key of the form `PREFIX/LEASE`. It is either a candidate's key or a plain key: see [`LockQueue::is_plain_key`].
 #[derive(Debug)]
 pub(super) struct QueueKey {
     pub(super) candidate: Candidate,
@@ -127,8 +131,8 @@ impl LockQueue {
 
     /// Whether `queued` is certainly a plain key, which the candidates may skip.
     ///
-    /// The history does not record leases, so this function can only inspect the key's present state. If the key has
-    /// changed since it was read, the function can't tell, and treats the key as a candidate's key.
+    /// The history does not record leases, so this function can only inspect the key's present state. The key may have
+    /// changed since the caller read the queue. The function then treats the key as a candidate's key.
     pub(super) fn is_plain_key(&self, client: &mut Client, queued: &QueueKey) -> Result<bool, Error> {
         let lease = queued.candidate.lease;
         let key = self.key(lease);
@@ -146,7 +150,7 @@ impl LockQueue {
         Ok(is_unchanged)
     }
 
-    /// The candidate of the first key in `keys` that is not a plain key.
+    /// Returns the first candidate in `keys`. Skips plain keys.
     fn first_candidate<'a>(
         &self,
         client: &mut Client,
@@ -181,8 +185,8 @@ impl LockQueue {
         }
     }
 
-    /// Joins the queue with `value`, and waits for the lock. Returns `None` if the time `wait` passes first. Calls
-    /// `on_held` with the current holder whenever a read of the queue shows that the lock is taken.
+    /// Joins the queue with `value`, and waits for the lock. Returns `None` if the time `wait` passes first. Whenever a
+    /// read of the queue shows another holder, this method passes that holder to `on_held`.
     #[doc(hidden)]
     pub fn acquire_within(
         &self,
@@ -229,7 +233,8 @@ impl LockQueue {
             };
             let ahead = &keys[..position];
             let holder = self.first_candidate(client, ahead.iter())?;
-            // The reads may have taken long. A lock whose lease is about to expire would be of no use to the caller.
+            // The reads may have taken long. The lease may now be about to expire, which would make the lock useless to
+            // the caller.
             if !lease.await_renewal() {
                 return Ok(WaitOutcome::LeaseLost);
             }
@@ -247,7 +252,8 @@ impl LockQueue {
             }
             let predecessor = self.predecessor(client, ahead, holder)?;
             let watch = Watch::key(self.key(predecessor.lease)).from_revision(revision.next());
-            // If the history no longer has the watch's revision, the next read of the queue shows the missed changes.
+            // The history may have dropped the watch's start revision. That error does no harm, because the next read
+            // of the queue shows the missed changes.
             if let Err(error) = await_change(client, watch, &lease, until)
                 && !error.is(ErrorCode::RevisionCompacted)
             {
@@ -284,8 +290,8 @@ fn await_change(client: &Client, watch: Watch, lease: &HeldLease, until: Instant
 impl Lock {
     /// The fencing number. It is higher than the numbers of all earlier holders, even after a restore.
     ///
-    /// Send the number with each write to another system. That system must remember the highest number, and refuse
-    /// writes with a lower number.
+    /// Send the number with each write to another system. That system must remember the highest number that it has
+    /// seen. It must refuse writes with a lower number.
     pub fn fencing(&self) -> u64 {
         self.fencing
     }
@@ -295,7 +301,7 @@ impl Lock {
         self.condition.clone()
     }
 
-    /// Whether the lock's lease has time left. After `false`, the lock is lost for good.
+    /// Whether the lock's lease has time left. Once this method returns `false`, the lock is lost for good.
     pub fn is_held(&self) -> bool {
         !self.lease.time_left().is_zero()
     }

@@ -1,4 +1,5 @@
-//! Opens each new connection: logs in if the client has credentials, and then sends the first request, the greeting.
+//! Opens each new connection: logs in if the client has credentials, and then sends a request. This request is the
+//! *greeting*.
 //!
 //! | answer to the login | the client |
 //! |---|---|
@@ -7,8 +8,9 @@
 //! | `bad_frame`: the node is too old to have users | goes to each other node once |
 //! | any other refusal | goes to another node, and tries again later |
 //!
-//! The client sends no request for keys before the login has succeeded. The node puts the user's key prefix (its home)
-//! before each key, so a request without the login would read or write other keys.
+//! The client sends no request for keys before the login has succeeded. A user may have a *home*: a prefix that the
+//! node adds to each of the user's keys. Without the login, the node would not add the prefix, and a request would read
+//! or write the wrong keys.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -20,7 +22,8 @@ use super::channel::ask;
 use super::session::SessionState;
 use super::{Channel, Client, Deadline, Error};
 
-/// A node confirms a login with its leader, and may hash the password. So a login gets this many times the dial timeout.
+/// A node confirms a login with its leader, and may hash the password. So the time limit for a login is the dial
+/// timeout multiplied by this factor.
 const LOGIN_TIME_FACTOR: u32 = 3;
 /// After a failed login, calls fail for this long without asking a node. The nodes limit the failed logins of each user,
 /// and a program that calls in a loop would quickly reach that limit.
@@ -59,7 +62,8 @@ impl Client {
         self
     }
 
-    /// Like [`Client::with_credentials`], for a client in use. Earlier watchers, images, leases and locks keep their user.
+    /// Like [`Client::with_credentials`], for a client in use. Existing watchers, images, leases and locks keep the old
+    /// credentials.
     pub fn set_credentials(&mut self, credentials: Credentials) {
         self.login = Some(Login { request: Request::Login(Box::new(credentials)), failure: None });
         self.node = None;
@@ -123,8 +127,8 @@ impl Client {
     /// Sends a request about the node itself, such as [`Request::Status`], on a new connection. The request must name no
     /// key, and the node must answer it at once.
     ///
-    /// Two kinds of nodes can't check a login: an older node, and a leaderless node that does not know the user. An
-    /// operator still needs their status, so the client asks them again without a login.
+    /// A node of an older version can't check a login. Neither can a leaderless node that does not know the user. An
+    /// operator still needs the status of such a node, so the client repeats the request without a login.
     pub(super) fn ask_about_node(
         &self,
         address: &str,
@@ -138,7 +142,7 @@ impl Client {
         };
         let (_, answer) = self.dial_and_ask(address, request, self.settings.dial_timeout, deadline)?;
         match answer.result {
-            // `login_required` would blame the credentials, which may be right. The first error names the real cause.
+            // `login_required` would blame the credentials, which may be right. `login_error` names the real cause.
             Err(refusal) if refusal.code == ErrorCode::LoginRequired => Err(login_error),
             result => result.map_err(Error::Refused),
         }

@@ -13,7 +13,7 @@ pub fn is_local_host(host: &str) -> bool {
     name == "localhost" || name.ends_with(".localhost")
 }
 
-/// Whether `ip` is a loopback address, also in the form of an IPv4 address that is mapped to IPv6.
+/// Whether `ip` is a loopback address. An IPv4-mapped IPv6 address, such as `::ffff:127.0.0.1`, also counts.
 pub fn is_local(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }

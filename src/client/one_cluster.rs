@@ -1,15 +1,16 @@
-//! Checks that all of the caller's addresses lead to one cluster. With two clusters behind them, the order of the addresses
-//! would decide which data the caller reads and writes.
+//! Checks that all of the caller's addresses lead to one cluster. If the addresses led to two clusters, the order of
+//! the addresses would decide which data the caller reads and writes.
 //!
 //! The check usually needs no extra request. Each new connection fetches the node's status, which names the node's
-//! peers. An *outsider* is an address from the caller that belongs neither to this node nor to its peers. The client
-//! asks only the outsiders for their status.
+//! peers. The client compares the caller's addresses with the addresses of this node and its peers. Each address
+//! without a match is an *outsider*. The client asks only the outsiders for their status.
 //!
 //! If the client later reaches another cluster, it repeats the check, and may then use the new cluster. So a client
 //! keeps working after a restore, which starts a new cluster at the old addresses.
 //!
-//! A *stray node* is outside the cluster that the caller certainly means. An example is a new node without data. A
-//! stray node must not block all clients, so the check ignores it: see [`is_stray`].
+//! Sometimes an address leads to a node that the caller certainly does not mean, such as a new node without data. Such
+//! a node is a *stray node*. A stray node must not block all clients, so the check ignores stray nodes: see
+//! [`is_stray`].
 
 use std::time::Duration;
 
@@ -27,8 +28,8 @@ use super::{Client, Deadline, Error};
 const OUTSIDER_TIMEOUT: Duration = Duration::from_millis(300);
 
 impl Client {
-    /// Compares the `status` of the node at `address` with the nodes at the caller's other addresses. Skips the addresses
-    /// that have just `failed`.
+    /// Compares the `status` of the node at `address` with the nodes at the caller's other addresses. Skips the
+    /// addresses in `failed`, which have just failed.
     ///
     /// [`Failure::TryOtherNode`] means that this node is a stray node. Any other failure means that the addresses lead to
     /// two clusters, and the client must use neither.
@@ -58,8 +59,8 @@ impl Client {
             status.cluster, other.cluster
         );
         let error = Error::Refused(api::Error::new(ErrorCode::BadArguments, message));
-        // A single node that has just started may soon find out that it has formed the wrong cluster. It then becomes a
-        // stray node, and a retry succeeds.
+        // A newly started node without peers may have formed a cluster of its own by mistake. If the node notices the
+        // mistake, it becomes a stray node, and a retry succeeds.
         let may_become_stray = |node: &Status| node.peers.is_empty() && node.role == Role::Follower;
         if may_become_stray(status) || may_become_stray(&other) {
             return Err(Failure::Retry(error));
@@ -93,8 +94,8 @@ impl Client {
     }
 }
 
-/// Whether the address `given` belongs to the node at `address`, or to one of the peers in its `status`. A peer that refuses
-/// the node's link does not count, because it may have joined another cluster.
+/// Whether the address `given` belongs to the node at `address`, or to one of the peers in its `status`. A peer does
+/// not count if it refuses connections from the node. Such a peer may have joined another cluster.
 fn is_node_or_peer(given: &str, address: &str, status: &Status) -> bool {
     let mut peers = status.peers.iter().filter(|peer| !peer.down_because.starts_with(PeerStatus::REFUSES));
     is_same_address(given, address) || peers.any(|peer| is_same_address(given, &peer.address))

@@ -1,6 +1,6 @@
 //! The client's calls for operators: the state of one node, and the members of the cluster.
 //!
-//! A node of an older version refuses the calls that it does not know with [`ErrorCode::BadFrame`].
+//! A node of an older version may not know a call. The node then refuses the call with [`ErrorCode::BadFrame`].
 
 #[cfg(doc)]
 use raftkv_api::ErrorCode;
@@ -23,8 +23,8 @@ impl Client {
         self.ask_for_status(address, &Request::Scrub)
     }
 
-    /// Returns how long each stage of a request takes in the node at `address`. A node of an older version, which does
-    /// not measure this, refuses with [`ErrorCode::BadFrame`].
+    /// Returns how long each stage of a request takes in the node at `address`. A node of an older version does not
+    /// measure the stages, and refuses with [`ErrorCode::BadFrame`].
     pub fn latency(&self, address: &str) -> Result<Latency, Error> {
         match self.ask_one(address, &Request::Latency)? {
             Outcome::Latency(latency) => Ok(*latency),
@@ -32,8 +32,8 @@ impl Client {
         }
     }
 
-    /// Returns the slow requests that the node at `address` has recorded, each with its main cause. A node of an older
-    /// version refuses with [`ErrorCode::BadFrame`].
+    /// Returns the recorded slow requests of the node at `address`. Each request comes with the main cause of its
+    /// delay. A node of an older version refuses with [`ErrorCode::BadFrame`].
     pub fn slow(&self, address: &str) -> Result<SlowList, Error> {
         match self.ask_one(address, &Request::Slow(SlowCommand::List))? {
             Outcome::Slow(list) => Ok(*list),
@@ -50,8 +50,8 @@ impl Client {
     /// Changes the members of the cluster, and returns the new members when the change is complete. At that time, a new
     /// node is still a learner. It becomes a voter later.
     ///
-    /// The leader refuses a change with [`ErrorCode::BadArguments`] if it expects that the cluster could not write
-    /// afterwards. `force` skips this check.
+    /// The leader checks whether the cluster could still write after the change. If the check fails, the leader refuses
+    /// the change with [`ErrorCode::BadArguments`]. `force` skips this check.
     pub fn change_members(&mut self, change: MemberChange, force: bool) -> Result<MemberList, Error> {
         self.ask_about_members(&Request::ChangeMembers { change, force })
     }

@@ -50,8 +50,8 @@ impl Iterator for Pages<'_> {
             }
         };
         self.keys_left = self.keys_left.map(|keys_left| keys_left.saturating_sub(page.keys.len()));
-        // An empty page ends the listing, even if the node says that more keys follow. The page does not move `after`, so
-        // the iterator would repeat the same request for ever.
+        // An empty page ends the listing, even if the node says that more keys follow. An empty page does not advance
+        // `after`, so the iterator would otherwise repeat the same request for ever.
         self.is_finished = !page.more || page.keys.is_empty() || self.keys_left == Some(0);
         if let Some(last) = page.keys.last() {
             self.after = Some(last.clone());

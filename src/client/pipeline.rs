@@ -1,4 +1,4 @@
-//! The client's protocol on one connection: encodes requests, decodes answers, and matches them.
+//! The client's protocol on one connection: encodes requests, decodes answers, and matches each answer to its request.
 //!
 //! This module does no input or output. So both the blocking [`super::Connection`] and a load generator with thousands
 //! of non-blocking sockets can use it.
@@ -19,16 +19,16 @@ pub struct Pipeline {
     waiting: VecDeque<u64>,
     outgoing: BytesMut,
     incoming: BytesMut,
-    /// The last leader that an answer has named. Later answers with the same leader reuse this address string, and need
-    /// no allocation for it.
+    /// The most recent leader in any answer. If a later answer names the same leader, the decoder reuses this address
+    /// string, and saves an allocation.
     leader: Option<Leader>,
-    /// The node's refusal of a request that it could not decode. The node reads no later request, so all later requests
-    /// get this refusal too.
+    /// If the node can't decode a request, it refuses that request and stops reading. This field stores the refusal.
+    /// The pipeline returns the same refusal for all later requests.
     refusal: Option<Reply>,
 }
 
 impl Pipeline {
-    /// Encodes `request` after the bytes that are still to be sent. Returns the request's id. The first id is 1.
+    /// Encodes `request`, and appends it to the outgoing bytes. Returns the request's id. The first id is 1.
     pub fn queue(&mut self, request: &Request, if_not_leading: IfNotLeading) -> u64 {
         self.last_id += 1;
         self.waiting.push_back(self.last_id);
@@ -55,8 +55,8 @@ impl Pipeline {
         let Some((id, reply)) = answer else { return Ok(None) };
         match self.waiting.pop_front() {
             Some(expected) if expected == id => Ok(Some((id, reply))),
-            // If a node can't read a request, it answers with id 0, after the answers to all earlier requests. It reads
-            // no later request.
+            // If a node can't decode a request, it first answers all earlier requests. Then it sends a refusal with id
+            // 0, and stops reading.
             Some(expected) if id == 0 && is_certain_refusal(&reply) => {
                 self.refusal = Some(reply.clone());
                 Ok(Some((expected, reply)))
@@ -77,7 +77,7 @@ impl Pipeline {
     }
 }
 
-/// Whether `reply` is an error that proves that the request was not applied.
+/// Whether `reply` is an error whose code means "certainly not applied".
 fn is_certain_refusal(reply: &Reply) -> bool {
     reply.result.as_ref().is_err_and(|error| error.code.applied() == Applied::No)
 }

@@ -4,9 +4,9 @@
 //! 8305 ("Happy Eyeballs"). The next attempt starts as soon as an earlier attempt fails, or after a quarter of a second.
 //! Each attempt has its own time limit.
 //!
-//! The *greeting* is the first request on a new connection, apart from a login. The first address that answers the
-//! greeting wins, and the client closes the other connections. If the answer is a refusal, the race goes on. The
-//! refusal is returned only if no other address accepts the client.
+//! The *greeting* is the first request on a new connection. For a client with credentials, this request is the login.
+//! The first address that answers the greeting wins, and the client closes the other connections. If the answer is a
+//! refusal, the race goes on. The race returns the refusal only if it ends without a winner.
 //!
 //! ```text
 //! Connecting --connected--> Greeting --answer--> finished
@@ -31,7 +31,8 @@ use super::{Channel, Connection, Deadline};
 
 /// The next attempt starts after this time at the latest. RFC 8305 recommends the same time.
 const HEAD_START_MAX: Duration = Duration::from_millis(250);
-/// Most addresses that the client tries, because a name may have any number of addresses.
+/// The client tries at most this many addresses of one name. Without a limit, a name could have any number of
+/// addresses.
 const ADDRESSES_MAX: usize = 16;
 
 type NewEncryption<'a> = &'a dyn Fn() -> io::Result<Box<dyn Encryption>>;
@@ -46,13 +47,13 @@ pub(super) struct Race<'a> {
     step_timeout: Duration,
     deadline: Deadline<'a>,
     untried: VecDeque<SocketAddr>,
-    /// When the attempt for the next untried address starts, even if all earlier attempts still run.
+    /// The start time of the next attempt. That attempt starts even if all earlier attempts are still in progress.
     next_start: Instant,
     /// The time between the starts of two attempts.
     head_start: Duration,
     attempts: Vec<Attempt>,
     failures: Vec<(SocketAddr, io::Error)>,
-    /// The last connection whose node has refused the greeting.
+    /// The most recent connection on which a node has refused the greeting.
     refused: Option<OpenConnection>,
 }
 
@@ -201,7 +202,8 @@ impl<'a> Race<'a> {
         None
     }
 
-    /// The result if no address has accepted this client in time.
+    /// Ends a race in which no address has accepted the client in time. Returns the last refusal, or else an error for
+    /// all addresses.
     fn finish_without_winner(mut self) -> io::Result<OpenConnection> {
         if let Some(refused) = self.refused {
             return refused.into_blocking();
@@ -232,8 +234,8 @@ impl Attempt {
         if self.phase == Phase::Greeting {
             self.connection.read_some()?;
             // The greeting fits into the empty buffer of a new socket, so the attempt never has to wait until the
-            // socket is writable. With TLS, this write sends the greeting only after the reads have finished the
-            // handshake.
+            // socket is writable. With TLS, the calls of `read_some` must complete the handshake first. Only then does
+            // this write send the greeting.
             self.connection.write_some()?;
             if let Some((_, reply)) = self.connection.take_reply()? {
                 return Ok(Progress::Finished(OpenConnection { connection: self.connection, answer: Some(reply) }));
@@ -244,8 +246,8 @@ impl Attempt {
 }
 
 impl OpenConnection {
-    /// Whether the node has refused the greeting for a reason that may not hold at another address. A refused login
-    /// does not count, because every node would refuse the same credentials.
+    /// Whether the node has refused the greeting, and another address may still accept the client. A refused login does
+    /// not count, because every node would refuse the same credentials.
     fn is_refused(&self) -> bool {
         self.answer
             .as_ref()
@@ -258,7 +260,7 @@ impl OpenConnection {
     }
 }
 
-/// Begins to connect. As soon as the socket is writable, [`is_connected`] tells the result.
+/// Begins to connect. The socket becomes writable when the result is known. [`is_connected`] then returns that result.
 fn start_connect(address: SocketAddr) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;
@@ -274,7 +276,7 @@ fn is_connected(stream: &TcpStream) -> io::Result<bool> {
         return Err(error);
     }
     match stream.peer_addr() {
-        // On a loopback port that nobody listens on, TCP can connect a socket to itself.
+        // If a loopback port has no listener, TCP can connect a socket to itself.
         Ok(peer) if stream.local_addr()? == peer => Err(ErrorKind::ConnectionRefused.into()),
         Ok(_) => Ok(true),
         Err(error) if error.kind() == ErrorKind::NotConnected => Ok(false),

@@ -1,8 +1,9 @@
 //! Repeats a request on the same connection while the node answers `rate_limited`.
 //!
 //! Some calls, such as the calls for images and snapshots, open a new connection for each attempt. Each new connection
-//! begins with a status request, which counts against the user's rate limit. If such a call connected again after
-//! `rate_limited`, the status requests would use up the limit. The call's own request would never get through.
+//! begins with a status request, which counts against the user's rate limit. So such a call must not connect again
+//! after `rate_limited`. Otherwise the status requests would use up the limit, and the call's own request would never
+//! get through.
 
 use std::io;
 use std::time::Instant;

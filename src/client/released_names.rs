@@ -1,4 +1,5 @@
-//! The names under which released versions exported some items. They stay, so that older programs still compile.
+//! Released versions exported some items under other names. This file keeps those names, so that older programs still
+//! compile.
 
 use super::{Client, ClusterStatus};
 

@@ -18,7 +18,7 @@ const STEADY_PAUSE: Duration = Duration::from_millis(20);
 pub(super) enum Failure {
     /// Another attempt would be unsafe or useless.
     Final(Error),
-    /// Another attempt is safe. If no time is left for it, the call returns this error.
+    /// Another attempt is safe. If no time is left for another attempt, the call returns this error.
     Retry(Error),
     /// The request was certainly not applied, and this node would refuse it again. The client asks each other node
     /// once.
@@ -94,12 +94,12 @@ pub(super) fn retry<T>(
     }
 }
 
-/// The longest pause after which the next attempt still has time to get its answer. Without this limit, the client
-/// could send a write just before the deadline. The write would end with an unknown outcome, even if the node was about
-/// to refuse it.
+/// Limits a pause, so that the next attempt still has time to get its answer. Without this limit, the client could send
+/// a write just before the deadline. The write would end with an unknown outcome, even if the node was about to refuse
+/// it.
 ///
-/// The attempt gets half of `backoff`, which is also the shortest possible pause. So an attempt after a shortened pause
-/// is the last attempt.
+/// The limit reserves half of `backoff` for the attempt. A random pause takes at least as long, so no further pause
+/// fits before the deadline. So the attempt after a shortened pause is the last attempt.
 fn longest_pause(time_left: Duration, backoff: Duration) -> Duration {
     time_left.saturating_sub(backoff / 2)
 }

@@ -1,9 +1,9 @@
-//! Sends consecutive writes from a file of commands together. Each write takes effect at most once, and never after a later
-//! write.
+//! Sends consecutive writes from a file of commands together. Each write takes effect at most once. No write overtakes
+//! an earlier write.
 //!
 //! The writes travel as one *run*: a request that holds several writes (`raftkv_api::run`). Each write has its own
-//! number in the client's session. The leader accepts either all writes of the run or no write. So the client can
-//! repeat the run like a single write, after a refusal and after a lost answer.
+//! number in the client's session. The leader accepts either all writes of the run or no write. So after a refusal or a
+//! lost answer, the client can repeat the run like a single write.
 
 use raftkv_api::{ErrorCode, Outcome, RUN_WRITES_MAX, Request, RunAdmission, WriteRun};
 use raftkv_base::limits::SESSION_RESULTS_MAX;
@@ -11,7 +11,8 @@ use raftkv_base::limits::SESSION_RESULTS_MAX;
 use super::session::{SessionState, is_from_older_version};
 use super::{Client, Error};
 
-// A repeated run gets its answers from the results that the session has stored, so the session must hold a whole run.
+// The cluster answers a repeated run from the session's stored results. So a session must be able to store the results
+// of a whole run.
 const _: () = assert!(RUN_WRITES_MAX <= SESSION_RESULTS_MAX);
 
 /// Groups writes into runs, and adapts the length of the runs to the cluster.
@@ -23,8 +24,8 @@ pub struct ScriptWriter {
 
 #[derive(Debug)]
 enum Grouping {
-    /// The next run has at most `writes_max` writes. The limit shrinks when the cluster lacks the space for a run, because
-    /// the first writes may still fit. It doubles again after each success.
+    /// The next run has at most `writes_max` writes. If the cluster lacks the space for a run, the limit shrinks,
+    /// because a shorter run may still fit. The limit doubles again after each success.
     Runs { writes_max: usize },
     /// An older node has refused a run, so each write goes alone.
     SingleWrites,
@@ -50,8 +51,9 @@ impl ScriptWriter {
         answers
     }
 
-    /// Sends the first `writes` as one run. Returns `None` if no run is possible. No write has then taken effect, and
-    /// the caller must send the first write alone. That single write also opens a session for the next run.
+    /// Sends the writes at the front of `writes` as one run. Returns `None` if no run is possible. No write has then
+    /// taken effect, and the caller must send the first write alone. That single write also opens a session for the
+    /// next run.
     fn send_run(&mut self, client: &mut Client, writes: &[Request]) -> Option<Vec<Result<Outcome, Error>>> {
         while let Grouping::Runs { writes_max } = self.grouping {
             let run = client.numbered_run(&writes[..writes.len().min(writes_max)])?;
@@ -70,15 +72,15 @@ impl ScriptWriter {
 }
 
 impl Client {
-    /// Numbers the first `writes` in the client's session, and joins them into a run. The run ends before an invalid
-    /// write, and before a write that already has a number. Returns `None` if no session is open, or if the run would
-    /// have fewer than two writes.
+    /// Builds a run from the writes at the front of `writes`. Each write gets a number in the client's session. The run
+    /// ends before an invalid write, and before a write that already has a number. Returns `None` if no session is
+    /// open, or if the run would have fewer than two writes.
     fn numbered_run(&mut self, writes: &[Request]) -> Option<WriteRun> {
         let mut run = WriteRun::new(RunAdmission::AllOrNone);
         for (write, id) in writes.iter().zip(self.session.next_ids()?) {
             let fits = write.describe().fits_session() && write.check().is_ok();
-            // A revocation deletes the lease's keys at some time before its answer. A later write must not overtake
-            // these deletions, so it waits for the next run.
+            // The cluster may delete the keys of a revoked lease at any time before it answers the revocation. A later
+            // write must not overtake these deletions, so that write waits for the next run.
             let must_wait = run.revokes_lease() && !write.revokes_lease();
             if !fits || must_wait || run.push(write.clone().numbered(Some(id))).is_err() {
                 break;
@@ -91,8 +93,8 @@ impl Client {
         Some(run)
     }
 
-    /// Returns one answer for each write of `run`. If the outcome is unknown, each answer says so. An outer error means that
-    /// no write has taken effect.
+    /// Returns one answer for each write of `run`. If the run's outcome is unknown, each answer is `OutcomeUnknown`. If
+    /// this method itself returns an error, no write has taken effect.
     fn call_run(&mut self, run: WriteRun) -> Result<Vec<Result<Outcome, Error>>, Error> {
         let count = run.len();
         let request = Request::Run(Box::new(run));

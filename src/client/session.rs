@@ -1,11 +1,11 @@
 //! Makes retries of writes safe, with a session.
 //!
-//! The client opens a session before its first write, and numbers each write. The cluster applies each number at most once.
-//! So the client may send a write again after an attempt with an unknown outcome.
+//! The client opens a session before its first write, and numbers each write. The cluster applies each numbered write
+//! at most once. So the client may send a write again after an attempt with an unknown outcome.
 //!
-//! Each write also *confirms* all earlier numbers: it tells the cluster that the client is done with them. The cluster
-//! refuses a write with a confirmed number. So a delayed, abandoned write can't take effect after a later write of the
-//! same session.
+//! Each write also *confirms* all earlier numbers: it tells the cluster that the client will not send those writes
+//! again. The cluster refuses a write with a confirmed number. So a delayed, abandoned write can't take effect after a
+//! later write of the same session.
 //!
 //! | answer | to the first attempt | after an attempt with an unknown outcome |
 //! |---|---|---|
@@ -36,7 +36,7 @@ pub(super) enum SessionState {
         id: SessionId,
         last_number: u64,
     },
-    /// The cluster has members that are too old for sessions. The client asks again at `retry_at`.
+    /// The cluster has members that are too old for sessions. The client asks for a session again at `retry_at`.
     Refused {
         retry_at: Instant,
     },
@@ -52,7 +52,7 @@ impl SessionState {
         Some((last_number + 1..).map(move |number| WriteId { session: id, number, confirmed: last_number }))
     }
 
-    /// Marks the first `count` of [`SessionState::next_ids`] as used.
+    /// Marks the first `count` ids of [`SessionState::next_ids`] as used.
     pub(super) fn consume_ids(&mut self, count: usize) {
         if let SessionState::Open { last_number, .. } = self {
             *last_number += count as u64;
@@ -77,8 +77,8 @@ impl Client {
         self
     }
 
-    /// Opens a session for [`Request::Once`]. A program needs this method only if it repeats a write after its own
-    /// restart. For all other writes, the client opens a session by itself.
+    /// Opens a session for [`Request::Once`]. A program needs this method only if it must repeat a write after the
+    /// program restarts. For all other writes, the client opens a session by itself.
     pub fn open_session(&mut self) -> Result<SessionId, Error> {
         match self.call(&Request::OpenSession)? {
             Outcome::Session { id, .. } => Ok(id),
@@ -119,8 +119,8 @@ impl Client {
             Err(failure) => return Err(self.on_failed_write(write, pending, failure)),
         };
         // A run is a request with several writes. If the session has expired, each write of the run is refused. Report
-        // a failure of the whole run, so that `write_at_most_once` can check whether an earlier attempt may have been
-        // applied.
+        // these refusals as a failure of the whole run. `write_at_most_once` can then check whether an earlier attempt
+        // may have been applied.
         match session_expiry_in_run(&outcome) {
             Some(error) => Err(Failure::Final(Error::Refused(error.clone()))),
             None => Ok(outcome),
@@ -131,7 +131,7 @@ impl Client {
     fn on_failed_write(&mut self, write: &Request, pending: &mut PendingWrite, failure: Failure) -> Failure {
         let may_be_applied = pending.unknown_outcome.is_some();
         match failure {
-            // The number makes a second attempt safe.
+            // The write has a number in the session, so a second attempt is safe.
             Failure::Final(error @ Error::OutcomeUnknown { .. }) => {
                 self.leave_node();
                 pending.unknown_outcome.get_or_insert_with(|| error.clone());
@@ -176,16 +176,16 @@ impl Client {
                 Ok(SessionState::Refused { retry_at: Instant::now() + REOPEN_INTERVAL })
             }
             Err(failure) if failure.error().is_login_refusal() => Err(failure),
-            // A node never gives these answers, but a custom `Channel` without sessions may. The write then goes without
-            // a session.
+            // A node never gives these answers. Only a custom `Channel` without sessions may give them. The write then
+            // goes without a session.
             Ok(_) | Err(Failure::Final(Error::Refused(_))) => Ok(SessionState::Closed),
             Err(failure) => Err(failure),
         }
     }
 }
 
-/// Whether the cluster has produced `error` by applying the write. The session stores such an error like any result, and
-/// answers every attempt with it. So the error also settles the outcome of the earlier attempts.
+/// Whether the cluster has produced `error` by applying the write. The session stores such an error like any result,
+/// and returns the same error to every attempt. So the error also settles the outcome of the earlier attempts.
 fn is_result_of_write(error: &Error) -> bool {
     use ErrorCode::{
         LeaseExpired, NotANumber, Overflow, ResultTooLarge, TooManyKeys, TooManyLeases, TransactionTooLarge,

@@ -8,8 +8,8 @@ use raftkv_api::ReadBy;
 
 use super::Deadline;
 
-/// The client caps each timeout at this value. Callers write `Duration::MAX` for "no timeout", and adding that to an
-/// `Instant` would panic.
+/// The client caps each timeout at this value. Callers write `Duration::MAX` for "no timeout", and adding
+/// `Duration::MAX` to an `Instant` would panic.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub struct ClientSettings {
     /// Seed of the random pauses between attempts. Clients with different seeds don't retry at the same moments.
     pub seed: u64,
     /// Another thread or a signal handler can set this flag to `true`, to end the current call. The client never sets
-    /// it back to `false`.
+    /// the flag back to `false`.
     pub interrupt: Option<Arc<AtomicBool>>,
 }
 

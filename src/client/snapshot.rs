@@ -1,8 +1,8 @@
 //! Makes a node take a snapshot, and waits for it.
 //!
-//! A node limits how long a request may wait. A large snapshot takes longer, so the node answers `timeout`. The client
-//! then sends the same request again on a new connection. On each new connection, the client first asks for the node's
-//! status. So the client also notices a node that hangs or has restarted.
+//! A node limits how long a request may wait. A large snapshot takes longer than that limit, so the node answers
+//! `timeout`. The client then sends the same request again on a new connection. On each new connection, the client
+//! first asks for the node's status. So the client also notices a node that hangs or has restarted.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -21,11 +21,11 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TakenSnapshot {
-    /// The last log entry that it includes.
+    /// The last log entry that the snapshot includes.
     pub index: LogIndex,
     pub revision: Revision,
     pub keys: u64,
-    /// The size of its file.
+    /// The size of the snapshot's file.
     pub bytes: u64,
 }
 

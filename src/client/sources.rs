@@ -22,7 +22,7 @@ impl<'a> SourceRound<'a> {
         SourceRound { last_resort, failures: Vec::new() }
     }
 
-    /// The next address to ask. Returns `None` if all addresses that `client` knows have failed.
+    /// The next address to ask. Returns `None` if all known addresses have failed in this round.
     pub(super) fn next_address(&self, client: &Client) -> Option<String> {
         let has_failed = |address: &String| self.failures.iter().any(|(failed, _)| failed == address);
         let leads = |address: &String| client.leader().is_some_and(|leader| *leader.address == **address);
@@ -31,8 +31,8 @@ impl<'a> SourceRound<'a> {
         untried.min_by_key(|address| (self.last_resort.contains(address), leads(address))).cloned()
     }
 
-    /// Records that the node at `address` has failed. Ends the whole search after an interrupt, or if the user lacks a
-    /// login or a permission. Every other node would refuse such a user too.
+    /// Records that the node at `address` has failed. An interrupt ends the whole search. A missing login or permission
+    /// also ends the search, because every other node would refuse the user too.
     pub(super) fn on_failure(&mut self, address: String, error: Error) -> Result<(), Failure> {
         if error == Error::Interrupted || error.is_login_refusal() || error.is(ErrorCode::PermissionDenied) {
             return Err(Failure::Final(error));

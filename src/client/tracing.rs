@@ -1,5 +1,5 @@
-//! Traces a client's calls. The trace has a *timeline* for each request, which shows where the request has spent its
-//! time.
+//! Traces a client's calls. The trace has a *timeline* for each request. A timeline shows where the request has spent
+//! its time.
 //!
 //! The client sends two extra requests for each attempt. The first request begins the trace at the node, and the second
 //! fetches the timelines afterwards. The traced request itself is the same as without a trace.
@@ -27,8 +27,8 @@ impl Client {
         self.trace.take().unwrap_or(Ok(Vec::new()))
     }
 
-    /// Like [`Client::exchange`], but traces the request if the caller has begun a trace. The request that opens a session
-    /// is not traced, because the caller has not sent it.
+    /// Like [`Client::exchange`], but traces the request if the caller has begun a trace. `OpenSession` is not traced,
+    /// because the client sends that request by itself.
     pub(super) fn exchange_traced(&mut self, request: &Request, deadline: Deadline<'_>) -> Result<Outcome, Failure> {
         let wants_timeline = matches!(&self.trace, Some(Ok(timelines)) if timelines.len() < TRACE_TIMELINES_MAX);
         if !wants_timeline || *request == Request::OpenSession {

@@ -18,7 +18,7 @@ impl Client {
         }
     }
 
-    /// Adds to the decimal number under a key, and returns the sum. An absent key counts as 0.
+    /// Adds `amount` to the decimal number that `key` holds, and returns the sum. An absent key counts as 0.
     pub fn add(&mut self, key: impl IntoBytes, amount: i64) -> Result<i64, Error> {
         let request = Action::add(key, amount).into_request(Vec::new());
         let outcome = self.call(&request)?;
@@ -48,13 +48,13 @@ impl Client {
         }
     }
 
-    /// Reads a range page by page. All pages show the keys at `revision`. With `None`, they show the revision of the
-    /// first page.
+    /// Reads a range page by page. All pages show the keys at `revision`. If `revision` is `None`, all pages use the
+    /// revision of the first page.
     pub fn scan(&mut self, scan: Scan, revision: Option<Revision>) -> ScanPages<'_> {
         ScanPages { client: self, rest: Some(PagedScan { scan, revision }) }
     }
 
-    /// Counts the keys of a range at `revision`, or now.
+    /// Counts the keys of a range at `revision`. With `None`, it counts the current keys.
     pub fn count(&mut self, range: KeyRange, revision: Option<Revision>) -> Result<u64, Error> {
         let mut count = 0;
         for page in self.scan(Scan::count(range), revision) {

@@ -19,9 +19,10 @@ use super::settings::TIMEOUT_MAX;
 use super::watcher::{Backlog, POLL_WAIT};
 use super::{Client, Error};
 
-/// How often one call builds the set again before it gives up, for example because the nodes keep failing.
+/// One call gives up after this many rebuilds. A call may need many rebuilds if the nodes keep failing.
 const REBUILDS_MAX: usize = 8;
-/// No watch has this id. An update that removes it changes nothing, but forces the node to make a linearizable read.
+/// No watch has this id. Removing this id changes nothing. But the update that removes it forces the node to make a
+/// linearizable read.
 const UNUSED_ID: u64 = 0;
 
 /// Names a watch in its [`WatchSet`]. A set never uses an id twice.
@@ -38,41 +39,45 @@ pub enum WatchEvent {
     Ended { watch: WatchId, error: api::Error },
 }
 
-/// Delivers each change to each of its watches once and in order, even if the client moves to another node. The set
-/// asks for changes only while one of its methods runs.
+/// A set of watches. The set delivers the changes of each watch once and in order, even if the client moves to another
+/// node. The set asks for changes only while one of its methods runs.
 ///
-/// An error of a call loses no change, so the caller may try again.
+/// A failed call loses no change, so the caller may try again.
 #[derive(Debug)]
 pub struct WatchSet {
     client: Client,
     /// The watches by id. The `from` of each watch is the revision after its last received event.
     watches: BTreeMap<u64, Watch>,
-    /// The watches whose [`WatchEvent::Ended`] waits in `ready`. They stay in `watches` until the caller takes that event.
+    /// The ids of the ended watches. Each of these watches has a [`WatchEvent::Ended`] in `ready`. The watch stays in
+    /// `watches` until the caller takes that event.
     ended: BTreeSet<u64>,
     /// The id of the newest watch. Ids count up from 1.
     last_id: u64,
-    /// The highest id before the current call of [`WatchSet::add_all`]. The caller has not received the higher ids yet.
+    /// The value of `last_id` when [`WatchSet::add_all`] last returned. Higher ids belong to the watches that the
+    /// caller is adding now.
     last_returned_id: u64,
     node_copy: NodeCopy,
     /// The events that the caller has not taken yet.
     ready: VecDeque<WatchEvent>,
     /// The cluster that has answered so far.
     cluster: Option<String>,
-    /// The highest revision that a node has named.
+    /// The highest revision in any answer so far.
     highest_revision: Revision,
 }
 
 /// The client's knowledge of the node's copy of the set. A rebuild resets it.
 #[derive(Debug, Default)]
 struct NodeCopy {
-    /// How many requests for this copy have succeeded. A request with the number 0 makes the node begin a new copy.
+    /// How many requests for this copy have succeeded. Each request carries this count as its number. The number 0
+    /// makes the node begin a new copy.
     request_count: u64,
     /// The node has received all watches up to this id.
     last_sent_id: u64,
     /// The watches that the node still has, although the caller has removed them.
     pending_removals: Vec<u64>,
     progress: Option<Progress>,
-    /// The first events of a revision that continues on the next page. Each change comes with the ids of its watches.
+    /// The events of one revision may span several pages. This list collects the events until the revision is complete.
+    /// Each change comes with the ids of its watches.
     partial_events: Vec<(Change, Vec<u64>)>,
 }
 
@@ -101,7 +106,8 @@ impl Client {
 }
 
 impl WatchSet {
-    /// Begins a watch. A watch without a start revision delivers all writes that begin after this call has returned.
+    /// Starts a watch. If `watch` has no start revision, the set delivers every write that begins after this method
+    /// returns.
     pub fn add(&mut self, watch: Watch) -> Result<WatchId, Error> {
         Ok(self.add_all([watch])?[0])
     }
@@ -206,8 +212,8 @@ impl WatchSet {
     /// Forgets the node's copy, so that the next update sends all watches again.
     fn prepare_rebuild(&mut self) {
         let lost_copy = std::mem::take(&mut self.node_copy);
-        // A watch without events still has its old `from`, which the history may have dropped by now. So move each watch past
-        // the revisions that the node has reported as complete.
+        // A watch without events still has its old `from`, and the history may have dropped that revision by now. The
+        // node has sent all events up to `revision`, so move each watch past `revision`.
         if let Some(Progress { last_id, revision }) = lost_copy.progress {
             for (_, watch) in self.watches.range_mut(..=last_id) {
                 watch.from = watch.from.max(Some(revision.next()));
@@ -217,9 +223,9 @@ impl WatchSet {
 
     /// Sends updates until the node's copy equals the set.
     ///
-    /// The user may have lost the permission for a watch that the caller added earlier. During a rebuild, the node then
-    /// refuses the whole update. This function halves the update until it has found the refused watch, and ends only
-    /// that watch. If the node refuses a watch that the caller is adding now, this function returns the error.
+    /// A rebuild sends the existing watches again, but the user may have lost the permission for one of them. The node
+    /// then refuses the whole update. This function halves the update until it has found the refused watch, and ends
+    /// only that watch. If the node refuses a watch that the caller is adding now, this function returns the error.
     fn send_updates(&mut self) -> Result<(), Error> {
         let mut additions_max = WATCH_SET_CALL_WATCHES_MAX;
         loop {
@@ -242,7 +248,7 @@ impl WatchSet {
         }
     }
 
-    /// An update with the first watches that the node lacks, and with the last pending removals.
+    /// Builds the next update. The update adds the oldest unsent watches, and carries the newest pending removals.
     fn next_update(&self, additions_max: usize) -> WatchSetCall {
         let NodeCopy { request_count, last_sent_id, pending_removals, .. } = &self.node_copy;
         let unsent = self.watches.range(last_sent_id + 1..).filter(|(id, _)| !self.ended.contains(id));
@@ -282,8 +288,8 @@ impl WatchSet {
         Ok(())
     }
 
-    /// Checks that the node with the new copy belongs to the same cluster as the earlier nodes. `revision` comes from a
-    /// linearizable read, so it never goes back within one cluster.
+    /// A node has just begun a new copy of the set. This function checks that the node belongs to the same cluster as
+    /// the earlier nodes. `revision` comes from a linearizable read, so it never goes back within one cluster.
     ///
     /// In another cluster, the revisions of the watches mean nothing. So this function then ends all watches, except
     /// the watches that the caller is adding now.
@@ -324,16 +330,16 @@ impl WatchSet {
         }
     }
 
-    /// Fetches one page of events. The node may wait for the time `wait` if it has no event yet.
+    /// Fetches one page of events. If the node has no event yet, it delays its answer by at most `wait`.
     fn poll(&mut self, wait: Duration) -> Result<Backlog, Error> {
         let number = self.node_copy.request_count;
         let make_poll = |wait| Request::WatchSet(Box::new(WatchSetCall { number, wait, ..WatchSetCall::default() }));
         let outcome = self.client.long_poll(make_poll, wait)?;
         let (revision, page) = self.accept_answer(&make_poll(wait), outcome)?;
         let has_all_events = page.complete >= revision;
-        // A poll can't tell an idle cluster from a node that has stopped applying the log. So the client sends an empty
-        // update after an idle poll. A stalled node can't answer this linearizable read, and the client moves to
-        // another node.
+        // A poll without events has two possible causes: the cluster is idle, or the node has stopped applying the log.
+        // So after such a poll, the client sends an update that changes nothing. A stalled node can't answer the
+        // update, which is a linearizable read. The client then moves to another node.
         let looks_idle = page.events.is_empty() && has_all_events && revision <= self.highest_revision;
         if looks_idle && !wait.is_zero() {
             self.node_copy.pending_removals.push(UNUSED_ID);
@@ -357,8 +363,8 @@ impl WatchSet {
         Ok(if has_all_events { Backlog::Empty } else { Backlog::Possible })
     }
 
-    /// Queues one [`WatchEvent::Changed`] for each watch that `events` concern. `events` are the changes of one whole revision,
-    /// each with the ids of its watches.
+    /// Queues one [`WatchEvent::Changed`] for each watch that has a change in `events`. `events` are the changes of one
+    /// whole revision, each with the ids of its watches.
     fn queue_revision(&mut self, events: &[(Change, Vec<u64>)]) {
         let mut by_watch: Vec<(u64, &Change)> =
             events.iter().flat_map(|(change, ids)| ids.iter().map(move |id| (*id, change))).collect();
@@ -372,7 +378,8 @@ impl WatchSet {
             let Some(watch) = self.watches.get_mut(&id) else { continue };
             watch.from = Some(first_change.revision.next());
             let mut changes: Vec<Change> = events_of_watch.iter().map(|(_, change)| (*change).clone()).collect();
-            // The node sends each change once for all watches, so it may carry a previous value for another watch.
+            // The node sends each change once for all watches, so a change may carry a previous value that only another
+            // watch has asked for.
             if !watch.with_previous {
                 changes.iter_mut().for_each(|change| change.previous = None);
             }

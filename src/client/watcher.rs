@@ -33,10 +33,10 @@ pub struct Watcher {
     client: Client,
     /// The start of the next poll.
     cursor: WatchCursor,
-    /// The changes that the caller has not taken yet. They fill at most one page, unless a single revision spans several
-    /// pages.
+    /// The received changes that the caller has not taken yet. They fill at most one page, unless a single revision
+    /// spans several pages.
     received: VecDeque<Change>,
-    /// The highest revision that any node has named.
+    /// The highest revision in any answer so far.
     highest_revision: Revision,
     /// The cluster that has answered the polls so far.
     cluster: Option<String>,
@@ -64,7 +64,8 @@ impl Client {
 }
 
 impl Watcher {
-    /// Waits for the next revision that changes a watched key. Returns all its changes of watched keys, ordered by key.
+    /// Waits for the next revision that changes a watched key. Returns all changes of watched keys in that revision,
+    /// ordered by key.
     pub fn next_changes(&mut self) -> Result<Vec<Change>, Error> {
         loop {
             if let Some(changes) = self.next_within(TIMEOUT_MAX)? {
@@ -121,8 +122,8 @@ impl Watcher {
             Ok(Outcome::Changes { revision, page }) => (revision, page),
             Ok(other) => return Err(self.client.on_mismatched_answer(&request, &other)),
             Err(error) => {
-                // The next poll may reach another cluster. Make that poll a linearizable read, so that the check below
-                // notices a revision that has gone back.
+                // The next poll may reach another cluster. Make that poll a linearizable read. The check below then
+                // notices if the revision has decreased.
                 self.cursor.confirm_next();
                 return Err(error);
             }

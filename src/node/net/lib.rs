@@ -38,8 +38,8 @@
 //! peers first. So clients delay a heartbeat by at most the budget of one turn.
 //!
 //! A loop stops reading from a client that has too many requests in progress, or too many unread answers. It also stops
-//! while the client's requests wait for admission (`dispatcher/waiting.rs`). It closes a connection that does not read
-//! its answers in time, or does not complete a request in time.
+//! while the client's requests wait for admission (`dispatcher/waiting.rs`). The loop closes a connection if the client
+//! takes too long to read its answers or to complete a request.
 //!
 //! All connections of a port share one budget for buffers. When the budget is nearly used up, a loop reads only from
 //! clients with small buffers. If the shortage lasts, the loop closes the clients with the largest buffers. Peers have
@@ -47,9 +47,9 @@
 //! messages that wait for consensus.
 //!
 //! **Not done here.** A loop repeats no request, and drops the answer for a closed connection. A loop checks
-//! certificates, but without TLS, every program that reaches the port can be a client or a peer. A loop does not define
-//! permissions: while authentication is on, they follow from the cluster's users and roles. A listing in the line
-//! protocol is not atomic as a whole: only each of its pages is atomic.
+//! certificates only if TLS is on. Without TLS, any program can connect as a client or as a peer. A loop does not
+//! define permissions: while authentication is on, they follow from the cluster's users and roles. A listing in the
+//! line protocol is not atomic as a whole: only each of its pages is atomic.
 
 mod clients;
 mod connections;
@@ -127,7 +127,7 @@ pub struct NetConfig {
     /// Separate TLS rules for peers and for clients. They replace `tls` at the node's own port.
     pub split_tls: Option<SplitTls>,
     pub limits: NetLimits,
-    /// How long the thread polls for the next event before it sleeps.
+    /// How long the thread spins (busy-waits) for the next event before it sleeps.
     pub spin: Spin,
     /// Seed for the random part of the pauses between attempts to connect.
     pub seed: u64,

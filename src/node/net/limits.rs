@@ -9,9 +9,9 @@ use std::time::Duration;
 /// Time and input that a connection may use before it has shown a valid certificate. Reached: the node closes it.
 pub const UNAUTHENTICATED_DEADLINE: Duration = Duration::from_secs(5);
 pub const UNAUTHENTICATED_BYTES_MAX: usize = 32 * 1024;
-/// Limits the unauthenticated connections of one IP address to the port's connection limit divided by this number. The
-/// limit applies only while unauthenticated connections fill at least half of the port. Reached: the node closes
-/// further connections from that address.
+/// One IP address may fill only a part of the port with unauthenticated connections. That part is the port's connection
+/// limit divided by `UNAUTHENTICATED_SHARES`. The rule applies only while unauthenticated connections fill at least
+/// half of the port. Reached: the node closes further connections from that address.
 pub const UNAUTHENTICATED_SHARES: usize = 8;
 /// Most steps of TLS handshakes, and most rechecks of certificates, in one turn. Each takes about 0.1 ms.
 pub const TURN_HANDSHAKES_MAX: usize = 4;
@@ -27,9 +27,9 @@ pub const RESP_MERGED_SETS_MAX: usize = 64;
 /// Most bytes of writes that one Redis client has in flight. Reached: its further writes wait, so a bulk load does not
 /// get `busy`.
 pub const STRICT_WRITING_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// How long the buffers of all connections may stay above a threshold, which is three quarters of `BUFFERED_BYTES_MAX`.
-/// Above the threshold, the node does not read from clients with large buffers. Reached: the node closes the
-/// connections with the largest buffers, until the total is a quarter below the threshold.
+/// How long the buffers of all connections may stay above a threshold. The threshold is three quarters of
+/// `BUFFERED_BYTES_MAX`. Above the threshold, the node does not read from clients with large buffers. Reached: the node
+/// closes the connections with the largest buffers, until the total is a quarter below the threshold.
 pub const JAM_DEADLINE: Duration = Duration::from_millis(500);
 /// A peer's handshake must be complete within this time of its first byte. Reached: the node closes the connection.
 pub const HELLO_DEADLINE: Duration = Duration::from_secs(5);
@@ -47,15 +47,15 @@ pub const READ_CHUNK_BYTES: usize = 64 * 1024;
 /// Most reads from one client's connection in one turn of the loop. Reached: the connection waits for the next turn,
 /// after the others.
 pub const TURN_READS_MAX: usize = 4;
-/// Most client connections that one turn of the loop reads, and most that it writes. Reached: the other connections
-/// come first in the next turn. Lowering the limit to 16 reduces the rate of writes by 7 %, and the rate of reads by 4
-/// %.
+/// One turn reads from at most this many client connections, and writes to at most this many. Reached: the other
+/// connections come first in the next turn. Lowering the limit to 16 reduces the rate of writes by 7 %, and the rate of
+/// reads by 4 %.
 pub const TURN_CONNECTIONS_MAX: usize = 256;
-/// Most bytes of all clients that one turn of the loop reads, and most that it encodes and writes. This work can delay
-/// a heartbeat by about a millisecond. Reached: the other clients wait for the next turn, after the peers, and keep
-/// their order. The answer that crosses the limit is still encoded completely.
+/// One turn reads at most this many bytes from all clients together. The same limit applies to the answers that a turn
+/// encodes and writes. This work can delay a heartbeat by about a millisecond. Reached: the other clients wait for the
+/// next turn, after the peers, and keep their order. The answer that crosses the limit is still encoded completely.
 pub const TURN_CLIENT_BYTES_MAX: usize = 1024 * 1024;
-/// The share of [`TURN_CLIENT_BYTES_MAX`] that one read uses up, if the net thread answers the read itself. So a turn
+/// If the net thread answers a read request itself, it charges this cost against [`TURN_CLIENT_BYTES_MAX`]. So a turn
 /// has about 2,000 such reads.
 pub const TURN_READ_COST_BYTES: usize = 512;
 /// Most bytes written to one client in one turn. Reached: the rest waits for the next turn, after the other clients.
@@ -75,8 +75,8 @@ pub const LINGER_DEADLINE: Duration = Duration::from_secs(1);
 pub const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Most bytes of peers' messages that wait for consensus. Reached: the node reads from no peer until there are fewer.
 pub const PEER_CREDIT_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// How often the net thread checks [`PEER_CREDIT_BYTES_MAX`] while it does not read from peers. The thread must poll,
-/// because consensus does not wake it after taking the messages.
+/// How often the net thread checks [`PEER_CREDIT_BYTES_MAX`] while it does not read from peers. The thread must check
+/// periodically, because consensus does not wake it after taking the messages.
 pub const PEER_CREDIT_RETRY: Duration = Duration::from_millis(2);
 /// Most bytes queued for one peer. Reached: the node closes the link and tells consensus. Forwarded requests may use
 /// half of the queue and get `busy` after that, so that clients can't bring down a link.
@@ -89,8 +89,8 @@ pub const DIAL_DEADLINE: Duration = Duration::from_secs(1);
 /// jitter.
 pub const DIAL_BACKOFF_MIN: Duration = Duration::from_millis(50);
 pub const DIAL_BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// A link *flaps* if it ends within [`LINK_STEADY_AFTER`] after it came up. After [`LINK_FLAPS_MAX`] flaps in a row,
-/// the pause before the next connection no longer starts from its minimum.
+/// A link *flaps* if it ends within [`LINK_STEADY_AFTER`] after it came up. After [`LINK_FLAPS_MAX`] flaps in a row, a
+/// successful connection no longer resets the pause between attempts to its minimum.
 pub const LINK_STEADY_AFTER: Duration = Duration::from_secs(5);
 pub const LINK_FLAPS_MAX: u32 = 3;
 /// If two processes run under one node id, each new link of one process replaces the link of the other process. A peer
@@ -99,9 +99,9 @@ pub const LINK_FLAPS_MAX: u32 = 3;
 /// [`LINK_WRITE_DEADLINE`].
 pub const RIVAL_RETURNS_MIN: u32 = 3;
 pub const RIVAL_RETURNS_TIME: Duration = Duration::from_secs(5);
-/// A peer may be unable to decide between two processes with one node id. The connected process then keeps its link
-/// until it has been silent for this long. Links between followers are often silent, so a shorter time would let two
-/// live processes take the link from each other again.
+/// A node may be unable to choose between two processes that use the same node id. The connected process then keeps its
+/// link, unless the link stays silent for this long. Links between followers are often silent. With a shorter time, two
+/// live processes would keep taking the link from each other.
 pub const RIVAL_SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The net thread busy-polls (spins) before it sleeps, but only under light load. The load is light with at most this
 /// many requests in progress, and at most [`SPIN_PEER_BYTES_MAX`] read from peers in the last turn. Under more load,

@@ -19,7 +19,7 @@ pub const MONITORING_CONNECTIONS_MAX: usize = 32;
 /// The maximum size of the buffers of one monitoring connection. At this limit, the node closes the connection.
 pub const MONITORING_BUFFERED_BYTES_MAX: usize = 1024 * 1024;
 
-/// The limit against which the connections of a listener count.
+/// Selects the connection limit that applies to a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionPool {
     /// The port's limit, [`crate::NetLimits::connections_max`].

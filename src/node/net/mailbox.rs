@@ -22,7 +22,7 @@ pub enum LoopMessage {
     FromGroup(GroupMessage),
 }
 
-/// The sending end of a loop's inbox. Its waker ends the loop's sleep in the poll.
+/// The sending end of a loop's inbox. Its waker wakes the loop if the loop sleeps in mio.
 pub type Mailbox = InboxSender<LoopMessage, mio::Waker>;
 
 /// Moves all `events` into the inbox, in their order, and wakes the loop at most once.

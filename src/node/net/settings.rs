@@ -89,8 +89,8 @@ impl NetLimits {
         self.buffered_bytes_max / 8 * 7
     }
 
-    /// Returns the backpressure threshold for a client whose own buffers hold `bytes`. While the buffers of all
-    /// connections together reach this threshold, the loop does not read from the client.
+    /// Returns the backpressure threshold for a client whose own buffers hold `bytes`. The loop stops reading from this
+    /// client when the buffers of all connections together reach the threshold.
     pub fn not_read_from_bytes(&self, bytes: usize) -> usize {
         if bytes <= limits::SMALL_CLIENT_BYTES { self.buffered_bytes_max } else { self.scarce_from_bytes() }
     }

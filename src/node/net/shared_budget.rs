@@ -2,8 +2,8 @@
 //! memory for each request.
 //!
 //! Each loop reserves a part of the budget, called its *claim*. The claim is the amount that the loop uses, plus a
-//! small margin. The loop updates its claim only when its use exceeds the claim, or falls more than two margins below
-//! it. So under a steady load, the loops only read the sum of the claims.
+//! small margin. The loop updates the claim in only two cases: its use exceeds the claim, or its use falls more than
+//! two margins below the claim. So under a steady load, the loops only read the sum of the claims.
 //!
 //! A loop stops taking work when its own use and the claims of the other loops fill the budget. Two loops can see the
 //! same free capacity at the same time. So each loop can exceed the budget by the requests of one socket read. The code
@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The margins of all loops together are the budget divided by this number.
+/// The margins of all loops add up to `budget / MARGINS_IN_BUDGET`.
 const MARGINS_IN_BUDGET: usize = 64;
 
 /// The sum of the claims of all loops. It has a cache line to itself.

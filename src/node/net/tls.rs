@@ -1,12 +1,13 @@
 //! The TLS policy of one port: which connections it accepts, and when it checks the certificates of open connections
 //! again.
 //!
-//! The policy also adds the problems of the node's own certificate to the answer to a status request, because consensus
-//! knows nothing about TLS. All event loops of the port share one policy. `connections/transport.rs` runs the
+//! Consensus answers status requests, but knows nothing about TLS. So the policy adds any problems with the node's own
+//! certificate to these answers. All event loops of the port share one policy. `connections/transport.rs` runs the
 //! handshakes.
 //!
 //! A connection is *unauthenticated* if it needs a certificate and has not shown it yet. Anybody can open such
-//! connections, so each IP address may fill only a limited *share* of the port with them.
+//! connections, so each IP address may fill only a limited part of the port with them. This part is the address's
+//! *quota*.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -61,7 +62,7 @@ impl TlsPolicy {
     }
 
     /// Returns the policy for one listener of the port. All these policies share the counts of unauthenticated
-    /// connections, so an address has one share for all listeners together.
+    /// connections, so an address has one quota for all listeners together.
     pub fn for_listener(&self, tls: Option<NodeTls>) -> TlsPolicy {
         TlsPolicy { tls, ..self.clone() }
     }
@@ -89,9 +90,9 @@ impl TlsPolicy {
         self.tls.iter().chain(second).map(|tls| &tls.certificates)
     }
 
-    /// Whether to believe a peer on this connection if its hello (its first message) names another cluster. While a
-    /// cluster changes to TLS, anybody can send an unencrypted hello. So if the port has TLS for peers, only an
-    /// encrypted hello counts.
+    /// A peer's *hello* (its first message) may name another cluster. Returns whether the node may trust such a hello
+    /// on this connection. While a cluster changes to TLS, anybody can send an unencrypted hello. So if the port has
+    /// TLS for peers, the node trusts only an encrypted hello.
     pub fn is_credible(&self, transport: &Transport) -> bool {
         transport.is_encrypted() || self.split().map_or(self.tls.is_none(), |split| split.peers.is_none())
     }
@@ -136,7 +137,7 @@ impl TlsPolicy {
         self.split().map(|split| split.unverified_peers).unwrap_or_default()
     }
 
-    /// Counts an unauthenticated connection against the share of its address.
+    /// Counts an unauthenticated connection against the quota of its address.
     fn take_slot(&self, address: IpAddr, connections_max: usize) -> io::Result<UnauthenticatedSlot> {
         let source = match address.to_canonical() {
             // One machine can use all addresses of its IPv6 network, so the first 64 bits count as one address.
@@ -145,7 +146,7 @@ impl TlsPolicy {
         };
         let mut counts = self.unauthenticated.lock();
         let count = counts.get(&source).copied().unwrap_or(0);
-        // A pool or a proxy opens many connections at once. That does no harm while the port has capacity, so the share
+        // A pool or a proxy opens many connections at once. That does no harm while the port has capacity, so the quota
         // applies only to a crowded port.
         let is_crowded = || counts.values().sum::<usize>() >= connections_max / 2;
         if count >= connections_max.div_ceil(UNAUTHENTICATED_SHARES)
@@ -205,8 +206,9 @@ impl TlsPolicy {
     }
 }
 
-/// The warning for a node with optional TLS, with the next step. In this mode, a link falls back to plain TCP after any
-/// failure of TLS. The operator must fix such a link first, because requiring TLS would split the cluster.
+/// Builds the warning for a node with optional TLS. The warning tells the operator the next step. In this mode, a link
+/// falls back to plain TCP after any failure of TLS. The operator must fix such a link first, because requiring TLS
+/// would split the cluster.
 fn about_optional_mode(roster: &SharedRoster) -> String {
     let plain = roster.get().plain_links.first().copied();
     let next = plain.map_or("restart it without --tls-mode when all clients use TLS".to_string(), |peer| {
@@ -218,7 +220,7 @@ fn about_optional_mode(roster: &SharedRoster) -> String {
 /// The number of unauthenticated connections from each address. Only the loops of the port take this lock.
 type UnauthenticatedCounts = Arc<Mutex<BTreeMap<IpAddr, usize>>>;
 
-/// Counts one connection against the share of its address, until it is dropped.
+/// Counts one connection against the quota of its address. Dropping the slot removes the connection from the count.
 #[derive(Debug)]
 pub struct UnauthenticatedSlot {
     source: IpAddr,

@@ -1,5 +1,5 @@
-//! Limits how often the log repeats a warning that clients or peers can trigger at will. The event loops use this
-//! limit.
+//! Clients and peers can trigger some warnings at will. This file limits how often the log repeats such a warning. The
+//! event loops use this limit.
 
 use std::time::Instant;
 

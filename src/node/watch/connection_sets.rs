@@ -53,7 +53,8 @@ struct OpenSet {
     /// The new watches of the last call, which wait to be added to `set`. Their memory is already reserved.
     additions: std::vec::IntoIter<(i64, SetWatch)>,
     rights_check: RightsCheck,
-    /// The watches that need a revision which the history has dropped. They are canceled before the next search.
+    /// The *compacted* watches. Each needs a revision that the history has dropped. The set cancels these watches
+    /// before its next search.
     compacted: Vec<i64>,
     /// The last revision that a search has skipped, because the history lacked it or a value was damaged.
     last_skipped: Revision,
@@ -114,7 +115,8 @@ impl ConnectionSets {
     /// Replaces the connection's set with an empty set.
     ///
     /// The engine calls this method before consensus has confirmed the set's first call. The connection may close
-    /// before that confirmation, and nothing would ever free a set that is created after the close.
+    /// before that confirmation. If the engine created the set only after such a close, nothing would ever free the
+    /// set.
     pub fn begin(&mut self, origin: &Origin) {
         self.close(origin.address);
         let open = OpenSet {
@@ -284,8 +286,8 @@ impl OpenSet {
     }
 
     fn poll(&mut self, view: View<'_>, visits: &mut usize) -> Result<SetPoll, Error> {
-        // A snapshot has taken the node back to an older revision, or is being installed. A search could then repeat
-        // events, so the client must begin a new set.
+        // The node's revision can be older than the set's revision, during or after the installation of a snapshot. A
+        // search could then repeat events, so the client must begin a new set.
         if view.revision() < self.set.complete_revision() {
             return Err(no_such_set());
         }
@@ -334,9 +336,9 @@ impl OpenSet {
         self.is_unfinished = page.is_unfinished;
     }
 
-    /// Handles the watches that have missed an event because its value is damaged. A later page cancels them like
-    /// compacted watches. They also lose their other events in this page, because a client must never see the events
-    /// after a gap.
+    /// Handles the watches that have missed an event because its value is damaged. A later page cancels these watches
+    /// like compacted watches. This method also removes their other events from `page`, because a client must never see
+    /// the events after a gap.
     #[cold]
     fn mark_damaged(&mut self, damaged: BTreeMap<u64, Revision>, page: &mut WatchSetPage) {
         page.events.retain_mut(|(_, ids)| {

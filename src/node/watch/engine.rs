@@ -155,8 +155,8 @@ impl WatchEngine {
 
     /// Whether the engine may answer this poll of a set without consensus.
     ///
-    /// A client that has lost its login has also lost its set. The engine would only report the missing set. So such a
-    /// poll goes to consensus, which tells the client to log in.
+    /// A client loses its set together with its login. The engine could report only the missing set, and not the
+    /// missing login. So such a poll goes to consensus, which tells the client to log in.
     fn may_poll_here(&self, origin: &Origin, call: &WatchSetCall) -> bool {
         self.connection_sets.id_of(origin, call.number).is_ok()
             || self.shared.served.enforce(origin.requester.caller, call).is_ok()
@@ -360,7 +360,8 @@ impl WatchEngine {
     /// Handles the due polls while the node catches up after its start. Its access rules may be out of date, so the
     /// node must show no event.
     ///
-    /// A poll stays due as long as it may wait. When its wait is over, the poll goes to consensus, which refuses it.
+    /// A poll stays due until its wait is over. The engine then passes the poll to consensus, and consensus refuses the
+    /// poll.
     fn postpone_polls(&mut self, now: Moment, consensus: &mut dyn Deliver) {
         for poll in self.polls.take_ended() {
             self.pass_to_consensus(now, poll, consensus);
@@ -438,7 +439,7 @@ impl WatchEngine {
 /// Moves the start of a parked poll forward to `revision`. The caller knows that the poll has no event before
 /// `revision`.
 ///
-/// A poll that kept its old start would fail as soon as the node trims that revision from the history.
+/// Without this move, the poll would fail as soon as the node trims the poll's old start revision from the history.
 fn skip_to(poll: &mut Poll, revision: Revision, connection_sets: &mut ConnectionSets) {
     if !holds(Guard::PollFollowsRevision) {
         return;

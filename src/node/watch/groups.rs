@@ -76,7 +76,7 @@ pub struct SearchResult {
     pub complete: Revision,
     /// The search has stopped in the middle of a revision. The next search continues with the same group.
     pub is_unfinished: bool,
-    /// The watches that need a revision which the history has dropped.
+    /// The ids of the compacted watches. A *compacted* watch needs a revision that the history has dropped.
     pub compacted: Vec<i64>,
 }
 
@@ -143,7 +143,8 @@ impl Groups {
         visits: &mut usize,
     ) -> Option<SearchResult> {
         let has_new_revisions = self.current.next.revision <= view.revision();
-        // A group that has stopped in the middle of a revision finishes it before any other group searches.
+        // A group may have stopped in the middle of a revision. That group must finish the revision before any other
+        // group searches.
         let lagging_is_unfinished = self.lagging.front().is_some_and(|group| group.next.is_within_revision());
         let current_is_unfinished = self.current.next.is_within_revision();
         self.prefers_lagging = !self.prefers_lagging || lagging_is_unfinished;
@@ -167,7 +168,7 @@ impl Groups {
         search: &mut Search<'_, impl SetMember>,
         visits: &mut usize,
     ) -> SearchResult {
-        // A snapshot from another node can take this node back to a revision below that of the current group.
+        // A snapshot from another node can lower this node's revision. The current group may then be ahead of the node.
         let until = self.complete_revision().min(view.revision());
         let found = group.search(view, until, search, visits);
         let has_caught_up = group.next.revision > until;
@@ -231,9 +232,9 @@ impl Group {
         SearchResult { complete, is_unfinished: self.next.is_within_revision(), compacted: Vec::new() }
     }
 
-    /// Handles a group whose position the history has dropped. Moves the group to the first readable revision, and
-    /// reports the watches that may have missed an event. The watch of a single key has missed nothing if that key is
-    /// unchanged.
+    /// Handles a group after the history has dropped the group's next revision. Moves the group to the first readable
+    /// revision, and reports the watches that may have missed an event. The watch of a single key has missed nothing if
+    /// that key is unchanged.
     fn skip_compacted(&mut self, view: View<'_>, search: &Search<'_, impl SetMember>) -> SearchResult {
         self.next = Position::start_of(search.first_readable);
         let has_gap = |id: &i64| {

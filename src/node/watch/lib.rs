@@ -14,9 +14,9 @@
 //!  5. reads the history  <------------   signals  - - - - - - -  4. wakes the loop
 //! ```
 //!
-//! For each set, the watch index records the revision of the first new change in its ranges, and the revision of the
-//! last change. A *signal* tells the loop the first revision. A search reads only the revisions from the first to the
-//! last. So a watch survives when the node trims other revisions from the history.
+//! For each set, the watch index records two revisions: the first new change in the set's ranges, and the last change.
+//! A *signal* tells the loop the first of these revisions. A search reads only the history from the first change to the
+//! last change. So a watch survives when the node trims other revisions from the history.
 //!
 //! A waiting poll needs no leader. Every applied change is committed, and all nodes apply the same changes in the same
 //! order.

@@ -71,7 +71,7 @@ enum Parking {
 /// A poll that [`Polls::next_due`] has taken from the fair queue.
 pub struct DuePoll {
     pub id: PollId,
-    /// The poll was parked until now, so its set has got no signal.
+    /// Whether the poll was parked until now. If so, its set has got no signal.
     pub was_parked: bool,
 }
 
@@ -148,7 +148,7 @@ impl Polls {
         });
     }
 
-    /// Charges the client of the poll that [`Polls::next_due`] has just returned.
+    /// Charges the cost of a poll to its client. Call this method after [`Polls::next_due`] has returned the poll.
     pub fn charge(&mut self, cost_bytes: usize) {
         self.due.charge(cost_bytes);
     }
@@ -180,7 +180,7 @@ impl Polls {
         ended
     }
 
-    /// Parks a poll that [`Polls::next_due`] has returned, and whose wait is not over.
+    /// Parks a poll that [`Polls::next_due`] has returned. The poll must still be allowed to wait.
     pub fn park(&mut self, id: PollId) {
         let poll = self.get_mut(id);
         poll.parking = Parking::Parked;

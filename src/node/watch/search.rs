@@ -34,7 +34,7 @@ pub struct PollSearch<'a> {
     pub view: View<'a>,
     /// The watch index knows that no key of the poll's set has changed after this revision.
     pub quiet_after: Revision,
-    /// The poll's wait is not over, and its set still exists.
+    /// Whether the poll may keep waiting. This is true if its wait is not over and its set still exists.
     pub may_park: bool,
 }
 
@@ -52,8 +52,8 @@ impl PollSearch<'_> {
         let PollSearch { poll, view, .. } = *self;
         let Ok(permit) = Permit::new(view, poll.origin.requester.caller, request) else { return Verdict::AskConsensus };
         let present = view.revision();
-        // A new poll that starts before a compaction must fail, even if its keys are unchanged: clients expect that
-        // error. So such a poll ignores the watch index and searches the history, which reports the error.
+        // A new poll may start at a compacted revision. Clients expect an error then, even if the poll's keys are
+        // unchanged. So such a poll ignores the watch index and searches the history, which reports the error.
         let is_compacted = !poll.has_waited() && request.watch.from < view.compacted();
         let quiet_after = if is_compacted { present } else { self.quiet_after };
         let set = SearchedSet { id: poll.set, quiet_after, has_other_polls: singles.polls_of(poll.set) > 1 };
@@ -80,8 +80,8 @@ impl PollSearch<'_> {
         }
     }
 
-    /// Serves the poll of a Watch stream of etcd, which only waits for a change. The answer is an empty page that names
-    /// the revision at which the stream must continue. The stream then reads the history itself.
+    /// Serves the poll of a Watch stream of etcd, which only waits for a change. The answer is an empty page. The page
+    /// names the revision at which the stream must continue. The stream then reads the history itself.
     #[inline]
     pub fn for_signal(&self, request: &WatchPoll) -> Verdict {
         let PollSearch { poll, view, .. } = *self;

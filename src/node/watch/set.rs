@@ -101,8 +101,8 @@ impl<W: SetMember> WatchSet<W> {
         self.groups.hull()
     }
 
-    /// The revision up to which the searches have found all events. This does not hold for lagging watches, which still
-    /// read older revisions.
+    /// The searches have found all events up to the returned revision. The exception is a *lagging* watch, which still
+    /// reads older revisions.
     pub fn complete_revision(&self) -> Revision {
         self.groups.complete_revision()
     }

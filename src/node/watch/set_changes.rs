@@ -22,17 +22,17 @@ use crate::work_queue::WorkQueue;
 
 /// The fair queue measures all work in bytes. Adding or removing one watch counts as this many bytes.
 const WATCH_COST_BYTES: usize = 1024;
-/// The fixed cost of a call. A batch handles only one call, however small. So each call also pays for the watches that
-/// a full batch would add.
+/// The fixed cost of a call. A batch handles only one call, however small. So each call has the additional cost of a
+/// full batch of watches.
 const CALL_COST_BYTES: usize = TURN_INDEXED_WATCHES_MAX * WATCH_COST_BYTES;
 
 #[derive(Default)]
 pub struct SetChanges {
-    /// The calls that wait for the reply of consensus, by the address and the sequence number of their request. This
-    /// includes the polls of sets that the engine has passed to consensus.
+    /// The calls that wait for the reply of consensus. The key is the address and the sequence number of the request.
+    /// The engine may also pass a set's *poll* (a request for events) to consensus. Such a poll waits here too.
     unconfirmed: BTreeMap<(ReplyAddress, u64), Box<WatchSetCall>>,
     confirmed: WorkQueue<(Origin, Box<WatchSetCall>)>,
-    /// The call whose watches are being added, with the answer that its client gets afterwards.
+    /// The call whose watches the engine is adding now. The client gets the stored answer after the last watch.
     in_progress: Option<(Origin, Answer)>,
 }
 
@@ -54,7 +54,8 @@ impl SetChanges {
         self.unconfirmed.insert((origin.address, origin.sequence), call);
     }
 
-    /// Takes the call that a reply to `origin` answers. Returns `None` if the reply is for another kind of request.
+    /// Consensus has replied to `origin`. This method removes and returns the call that has waited for this reply.
+    /// Returns `None` if the reply is for another kind of request.
     pub fn take_unconfirmed(&mut self, origin: &Origin) -> Option<Box<WatchSetCall>> {
         self.unconfirmed.remove(&(origin.address, origin.sequence))
     }

@@ -129,8 +129,8 @@ impl SharedPages {
         }
         let visits_before = *visits;
         let mut page = view.changes_up_to(poll, set.quiet_after, visits).map_err(revision_error)?;
-        // Store the page only if another poll may want it. If the search has visited nothing, storing its page would
-        // save no work.
+        // Store the page only if another poll may want it. If the search has taken no step in the history, storing its
+        // page would save no work.
         if set.has_other_polls && *visits > visits_before {
             self.last_number += 1;
             self.bytes += PAGE_OVERHEAD_BYTES + poll.from_key.len();

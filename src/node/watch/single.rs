@@ -25,8 +25,8 @@ pub const IDLE_SETS_MAX: usize = 1024;
 pub struct SingleWatches {
     ids: BTreeMap<KeyRange, SetId>,
     sets: BTreeMap<SetId, SingleSet>,
-    /// The sets that have become idle, each with the time at which to drop it. A set is kept if it has a new poll at
-    /// that time.
+    /// The sets that have become idle, each with its expiry time. The engine drops a set at that time, unless the set
+    /// has a poll again.
     idle: VecDeque<(Moment, SetId)>,
 }
 

@@ -117,7 +117,7 @@ impl<T> WorkQueue<T> {
         self.current.insert(Quantum { requester, flow, items, cost_bytes: 0 }).items.pop_front()
     }
 
-    /// Charges the client of the item that [`WorkQueue::pop`] has just returned.
+    /// Charges the cost of an item to its client. Call this method after [`WorkQueue::pop`] has returned the item.
     #[inline]
     pub fn charge(&mut self, cost_bytes: usize) {
         if let Some(quantum) = &mut self.current {
@@ -125,8 +125,8 @@ impl<T> WorkQueue<T> {
         }
     }
 
-    /// Returns the client's remaining items to the backlog, and charges the rest of its cost. If no client is waiting,
-    /// the work has delayed nobody, so the rest is not charged.
+    /// Returns the client's remaining items to the backlog, and charges the rest of its cost. The method skips this
+    /// charge if no client is waiting, because the work has then delayed nobody.
     fn end_quantum(&mut self) {
         let Some(Quantum { requester, flow, items, cost_bytes }) = self.current.take() else { return };
         if !items.is_empty() {

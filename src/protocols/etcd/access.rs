@@ -66,7 +66,8 @@ pub(crate) fn identify(cx: &mut Context<'_>, then: impl Continuation<()>) -> Ste
     })
 }
 
-/// Refuses the call, unless logins make no difference in this cluster.
+/// Handles a token that names no user. If this cluster ignores logins, the call continues without the token. Otherwise
+/// the call fails.
 fn on_unknown_token(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     if cx.node.ignores_logins() {
         return identify_by_certificate(cx, then);
@@ -82,8 +83,8 @@ fn identify_by_certificate(cx: &mut Context<'_>, then: impl Continuation<()>) ->
 }
 
 /// Refines the error `login_required`. If the call had a user, that login has become invalid, and the client must log
-/// in again. If the client's certificate may name a new user that this node does not know yet, the client must try
-/// again. Other errors stay unchanged.
+/// in again. The client's certificate may also name a new user. If this node may still lack that user, the client must
+/// try again. Other errors stay unchanged.
 pub(crate) fn explain_refusal(status: CallError, call: &CallIo, node: &dyn CallHost) -> CallError {
     if !status.requires_login() || status.code == Code::Unauthenticated {
         return status;
@@ -109,7 +110,8 @@ pub(crate) fn authorize_by_consensus(range: KeyRange, then: impl Continuation<Re
 }
 
 /// Calls `then` if the client has logged in, or needs no login. If the local rules can't confirm this, the call
-/// requests the node's status. Consensus refuses that request without a login, and needs no leader to answer it.
+/// requests the node's status. Consensus refuses that request if the login is missing. A status request works even
+/// without a leader.
 pub(crate) fn require_login(cx: &mut Context<'_>, then: impl Continuation<()>) -> StepResult {
     if !cx.has_users() || cx.node.may_bypass_consensus(cx.caller(), &ReadNeeds::Login) {
         return then((), cx);

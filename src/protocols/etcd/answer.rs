@@ -68,8 +68,8 @@ pub(crate) struct Pairs {
     /// The length of the user's key prefix (the *home*). Each key begins with that prefix, and the response omits it.
     home_bytes: usize,
     pairs: VecDeque<LeasedRecord>,
-    /// The values that are still compressed, in the order of `pairs`. Each value is stored with the record of its pair,
-    /// so that the key identifies the pair.
+    /// The values that are still compressed, in the order of `pairs`. Each entry also holds a record. The key of that
+    /// record shows which pair the value belongs to.
     compressed: VecDeque<(Record, DeltaChain)>,
     encoded_bytes: usize,
 }
@@ -248,8 +248,8 @@ impl ChunkedMessage {
         }
         if cx.is_gateway() && bytes > STEP_BYTES_MAX {
             // Write only the length for now. The gateway reads it, and may then wait until there is memory for the
-            // whole JSON text. A waiting call must not hold copies of values. The copies would use up the memory that
-            // the call waits for.
+            // whole JSON text. The call must not copy values before that wait, because the copies would use up the
+            // awaited memory.
             put_prefix(bytes, 0, &mut cx.call.out);
             return wait(WakeOn::NextTurn, |cx| self.send_rest(cx, then));
         }

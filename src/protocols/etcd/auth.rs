@@ -58,8 +58,8 @@ fn await_latest_users(then: impl Continuation<()>) -> StepResult {
     })
 }
 
-/// The method AuthStatus. A node without a leader may report that authentication is on. The node must not report that
-/// authentication is off, because the rest of the cluster may have turned it on meanwhile.
+/// The method AuthStatus. A node without a leader may answer "on" from its own state. The answer "off" always needs a
+/// leader, because the rest of the cluster may have turned authentication on meanwhile.
 pub(crate) fn status(cx: &mut Context<'_>) -> StepResult {
     let report = |(), cx: &mut Context<'_>| {
         let (enabled, auth_revision) = (cx.node.access_mode() == AccessMode::On, cx.node.access_changes() + 1);
@@ -234,9 +234,9 @@ pub(crate) fn delete_role(cx: &mut Context<'_>) -> StepResult {
     change(AccessChange::RemoveRole { role: role_named(role)? })
 }
 
-/// Converts the range of a permission. etcd's clients write "from the first key" as a zero byte, and raftkv's other
-/// protocols as an empty key. No stored key is empty, so both forms select the same keys. This function stores raftkv's
-/// form, so that all protocols name the same rule.
+/// Converts the range of a permission. etcd's clients express "from the first key" with a zero byte. raftkv's other
+/// protocols use an empty key instead. No stored key is empty, so both forms select the same keys. This function stores
+/// raftkv's form, so that all protocols name the same rule.
 fn range_of_rule(key: &Bytes, range_end: &Bytes) -> KeyRange {
     let range = key_range(key, range_end);
     if *key == ZERO && !range_end.is_empty() { KeyRange { start: Bytes::new(), ..range } } else { range }

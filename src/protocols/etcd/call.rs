@@ -36,7 +36,7 @@ use crate::snapshot;
 use crate::status::{CallError, Code};
 use crate::step::{Answer, CallIo, Context, HandlerStep, StepResult, Then, WakeOn};
 
-/// A handler that yields to other calls resumes only when its unsent output is below this size.
+/// A handler may yield to other calls. It then resumes only when its unsent output is below this size.
 pub(crate) const OUTPUT_BYTES_TARGET: usize = 128 * 1024;
 /// [`Call::run`] takes at most this many steps before it returns.
 const RUN_STEPS_MAX: usize = 8;
@@ -217,8 +217,8 @@ impl Call {
     }
 
     /// Drops the requests that still wait for the scheduler. Returns true if the call had unanswered requests, and all
-    /// of them were dropped. The call must end afterwards. The call sends its clean-up request only when it ends, so
-    /// this function never drops that request.
+    /// of them were dropped. The call must end afterwards. A failed call may send a *clean-up* request, for example to
+    /// delete a lock's key. The call sends that request only as it ends, so this function never drops it.
     fn withdraw(&mut self, node: &mut dyn CallHost) -> bool {
         let CallState::Asking(pending) = &self.state else { return false };
         // The gateway lets a request run after its client has left. The put of a lock's key is the exception: that key
@@ -233,8 +233,8 @@ impl Call {
         true
     }
 
-    /// Whether a call of Lock or Campaign waits for the put of its key. The call needs the result of the put to delete
-    /// the key again. So the call keeps running after its deadline, until the result arrives.
+    /// Whether a call of Lock or Campaign waits for the put of its key. A failed call must delete that key again, and
+    /// needs the put's result to do so. So the call keeps running after its deadline, until the result arrives.
     fn is_joining_lock_queue(&self) -> bool {
         self.method.shape() == CallShape::Blocking
             && self.io.clean_up.is_none()
@@ -332,7 +332,8 @@ impl Call {
         let mut caller = self.io.caller();
         let (parts, then) = match step {
             Ok(HandlerStep::AskAsNode(request, then)) => {
-                // Until a cluster has its first user, it may have members of an old version that can't decode a caller.
+                // Members of an old version can't decode a caller. A cluster may have such members until its first user
+                // is added.
                 caller = if node.access_changes() == 0 { Caller::ANONYMOUS } else { Caller::NODE };
                 (vec![SentRequest::new(request)], Resumption::One(then))
             }
@@ -353,8 +354,9 @@ impl Call {
     fn end(&mut self, mut status: Result<(), CallError>, node: &mut dyn CallHost) {
         if let Some(request) = self.io.clean_up.take().filter(|_| status.is_err()) {
             node.ask(CLEAN_UP_PART, self.io.caller(), *request, None);
-            // The clean-up may fail too, and leave the key of a lock behind. If the client then repeated a call without
-            // a lease, it would wait behind its own first key. So the status must not invite a retry.
+            // The clean-up may fail too, and leave the key of a lock behind. If the client has named no lease, a
+            // repeated call gets a new lease and a new key. The new key would wait behind the old key. So the status
+            // must not invite a retry.
             status = status.map_err(|status| if status.invites_retry() { status.after_write() } else { status });
         }
         self.state = CallState::Ended(status.map_err(|status| self.status_for_client(status, node)));
@@ -375,8 +377,8 @@ impl Call {
         self.method.is_snapshot() && !self.io.options.requires_leader
     }
 
-    /// Whether the call may keep repeating a request. A call with a fallback stops after half of its client's time, so
-    /// that the fallback has the other half.
+    /// Whether the call may keep repeating a request. The method Snapshot stops after half of the client's timeout. Its
+    /// fallback then has the other half to send the node's own state.
     fn has_time_to_retry(&self, since: Moment, node: &dyn CallHost) -> bool {
         let waited = node.now().since(since);
         let deadline = self.deadline.as_ref().filter(|_| self.works_without_leader());
@@ -415,7 +417,8 @@ impl Call {
     /// Pauses before the call repeats its failed requests.
     #[cold]
     fn back_off(&mut self, pending: PendingRequests, node: &mut dyn CallHost) {
-        // A call repeats only the writes that have had no effect, and keep-alives, which are safe to apply twice.
+        // The repeated writes no longer count as possible writes. Each of them has had no effect, or is a keep-alive. A
+        // keep-alive is safe to apply twice.
         if let Some(deadline) = &mut self.deadline {
             deadline.possible_writes -= pending.unanswered_writes();
         }
@@ -425,8 +428,8 @@ impl Call {
         self.state = CallState::BackingOff { pending, is_due: false };
     }
 
-    /// Discards transient errors, so that the call repeats their requests and the handler does not see them. Returns
-    /// whether it has discarded an error.
+    /// Discards transient errors, so that the handler does not see them. The call then repeats the failed requests.
+    /// Returns whether any error was discarded.
     #[cold]
     fn discard_transient_errors(&self, pending: &mut PendingRequests, node: &dyn CallHost) -> bool {
         let options = self.io.options;

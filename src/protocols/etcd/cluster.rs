@@ -27,7 +27,7 @@ use crate::state::confirm_revision;
 use crate::status::{CallError, Code};
 use crate::step::{Context, Continuation, StepResult, Then, WakeOn, ask, wait};
 
-/// The name of the operation in the error that a user other than root gets.
+/// Only root may make these changes. The error for all other users names the operation with this text.
 const ROOT_OPERATION: &str = "change the members or the leader";
 
 /// Builds etcd's description of a member. The `profile` holds the name and the URLs from etcd's flags. For a member
@@ -54,8 +54,8 @@ fn describe_member(
 }
 
 fn http_url(id: NodeId, cx: &Context<'_>) -> Option<String> {
-    // If a member has been down since this node started, no handshake has told this node the member's URL. The store
-    // still has that URL.
+    // This node learns a member's URL from a handshake. A member may have been down since this node started, so that no
+    // handshake has happened. The store still has that member's URL.
     let stored_url = || {
         cx.read(&ReadNeeds::Login, |view| view.url_of(id).map(|url| String::from_utf8_lossy(url).into_owned()))
             .ok()??
@@ -187,14 +187,15 @@ impl ChangeCall {
         }
     }
 
-    /// Polls the member list until another change of the members is complete, and then sends this change again. Sending
-    /// the change repeatedly would fill the audit log with refused attempts.
+    /// Another change of the members is in progress. Reads the member list repeatedly until the other change is
+    /// complete, and then sends this call's change again. Sending the change repeatedly would fill the audit log with
+    /// refused attempts.
     fn send_after_other_change(self, error: Error) -> StepResult {
         ask_members(|list, cx| if list.is_changing { self.on_error(error, cx) } else { self.send() })
     }
 
-    /// Finds out whether a removal with an unknown outcome has succeeded. The removal of this node or of the leader
-    /// closes the connection between these two nodes, so the leader's answer often gets lost.
+    /// Finds out whether a removal with an unknown outcome has succeeded. If the call removes this node or the leader,
+    /// the connection between these two nodes closes. So the leader's answer often gets lost.
     fn check_removal(self, id: NodeId, error: Error, cx: &mut Context<'_>) -> StepResult {
         let own = cx.node.header().member_id;
         if own != u64::from(id.get()) {

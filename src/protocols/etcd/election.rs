@@ -154,8 +154,8 @@ fn check_leader(
 enum LeaderEvent {
     UnchangedBefore(Revision),
     NewValue(LeasedRecord, Revision),
-    /// The key is deleted at this revision, or the history no longer shows its changes. The call looks for the leader
-    /// anew.
+    /// The leader's key was deleted at this revision, or the history no longer shows that key's changes. The call looks
+    /// for the leader anew.
     Gone(Revision),
 }
 

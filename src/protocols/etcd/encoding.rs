@@ -30,8 +30,8 @@ impl Fields for Output<'_> {
     }
 }
 
-/// Writes the prefix for a message of length `bytes`. It also reserves capacity for the `ready_bytes` that follow at
-/// once.
+/// Writes the prefix for a message of length `bytes`. The caller will append `ready_bytes` of the message at once, so
+/// this function also reserves capacity for them.
 pub(crate) fn put_prefix(bytes: usize, ready_bytes: usize, out: &mut BytesMut) {
     if out.capacity() == 0 {
         *out = BytesMut::with_capacity(PREFIX_BYTES + ready_bytes);

@@ -74,8 +74,8 @@ pub trait CallHost {
 
     // ---- reads of the node's own state -------------------------------------------------------------------------
 
-    /// Calls `read` under the read lock of the state. Fails if, by the access rules in that state, `caller` lacks a
-    /// right in `needs`.
+    /// Calls `read` under the read lock of the state. Fails if `caller` lacks a right in `needs`. The check uses the
+    /// access rules in that same state.
     ///
     /// This method returns `Ok` without calling `read` while the state is unreadable. The state is unreadable if it is
     /// incomplete, if it has diverged, or if the node has applied only a part of a long command.
@@ -141,11 +141,11 @@ pub trait CallHost {
     fn user_of_token(&mut self, token: &Secret) -> Option<Arc<Identity>>;
     /// The user that the connection's certificate names.
     fn certified_user(&mut self) -> Option<Arc<Identity>>;
-    /// Takes the `answer` to a linearizable read. Succeeds if this node has applied each change of users and roles that
-    /// was acknowledged before that read.
+    /// Takes the `answer` to a linearizable read. Succeeds if this node's users and roles are up to date. They must
+    /// include every change that was acknowledged before that read.
     fn check_users_confirmed(&self, answer: Answer) -> Result<(), Error>;
-    /// Returns an error if the connection's certificate may name a new user whose creation this node has not applied
-    /// yet. The error tells the client to try again.
+    /// The connection's certificate may name a new user, and this node may not have applied that user's creation yet.
+    /// In that case, this method returns an error that tells the client to try again.
     fn doubt_about_certificate(&self) -> Option<Error>;
     /// Makes a token for `caller`. Returns `None` if the cluster has no signing key yet.
     fn sign_login(&self, caller: Caller) -> Option<String>;

@@ -153,8 +153,8 @@ fn finish_list(revision: Revision, ids: &[LeaseId], cx: &mut Context<'_>) -> Ste
 }
 
 /// Lists the leases from the node's own state in short *slices*, and releases the state's lock between them. The list
-/// includes each lease that exists from the first slice to the last. A lease that is granted or expires meanwhile may
-/// be missing.
+/// includes each lease that exists during the whole listing. A lease that is granted or expires meanwhile may be
+/// missing.
 struct LeaseListing {
     caller: Caller,
     /// The next slice begins after this id.

@@ -7,8 +7,8 @@
 //! contract.
 //!
 //! **Handlers return steps.** Each method has a *handler*, which must never block the loop. When a handler needs to
-//! wait, it returns a `HandlerStep` that names the event, and the function to call after it. The module `step` explains
-//! this with an example.
+//! wait, it returns a `HandlerStep`. The step names an event and a function. The call runs that function after the
+//! event. The module `step` explains this with an example.
 //!
 //! **Only writes enter the log.** A read first learns which revision is new enough. It then reads the node's own state
 //! in short *slices*, and releases the lock of the state between them. All slices read the same revision from the

@@ -31,7 +31,7 @@ use crate::step::{Answer, Context, HandlerStep, StepResult, WakeOn, ask, revisio
 pub const ETCD_VERSION: &str = "3.6.0";
 /// Hash and HashKV release the state's lock after they have hashed this many bytes of values.
 const HASHED_BYTES_MAX: usize = 1024 * 1024;
-/// How long a call that has disarmed an alarm waits for that alarm to clear.
+/// After a call has disarmed an alarm, the call waits at most this long for the alarm to clear.
 const DISARM_TIME_MAX: Duration = Duration::from_secs(1);
 
 fn active_alarms(cx: &Context<'_>) -> impl Iterator<Item = AlarmType> + use<> {
@@ -94,8 +94,8 @@ fn status_response(status: &Status, stored: Option<StoredData>, cx: &Context<'_>
     }
 }
 
-/// Installers treat a member with any error as failed. So this list has only the errors that etcd would report, and
-/// none of the node's other problems.
+/// Installers treat a member with any error as failed. So this list has only the errors that etcd would report. The
+/// list omits the node's other problems.
 fn status_errors(status: &Status, cx: &Context<'_>) -> Vec<String> {
     let leaderless = status.leader.is_none().then(|| "etcdserver: no leader".to_string());
     let alarms = active_alarms(cx).map(|alarm| format!("memberID:{} alarm:{} ", status.id, alarm.as_str_name()));

@@ -61,9 +61,10 @@ impl CallShape {
 /// The condition that must hold before the handler runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Precondition {
-    /// The store has reached revision 1. If the client requires a leader, the node knows one.
+    /// The store must have reached revision 1. If the client requires a leader, the node must know a leader.
     Store,
-    /// The node knows its revision, for the response's header. Without a leader, that revision may still be 0.
+    /// The node must know its revision, because the response's header shows it. Without a leader, that revision may
+    /// still be 0.
     Header,
     Nothing,
     /// Like `Nothing`. In addition, the port serves the method even to a client without the required certificate.
@@ -78,8 +79,8 @@ enum LoginCheck {
     Open,
     /// The call finds its user. If a required login is missing, the handler's first request or read fails.
     Handler,
-    /// The call finds its user, and demands a login before the handler runs. This is for handlers that may respond
-    /// without any request or read, so that the node would check nothing.
+    /// The call finds its user, and demands a login before the handler runs. Some handlers may respond without any
+    /// request or read. Without this check, the node would never verify their login.
     Login,
 }
 
@@ -133,7 +134,8 @@ const METHODS: &[MethodRow] = {
         row("/v3electionpb.Election/Resign", &["election/resign"], Unary, Store, Handler, election::resign),
         row("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], Unary, Nothing, Login, cluster::list),
         // These methods have no path in the gateway. In raftkv's released versions, the gateway could not change the
-        // members. So operators may have opened the gateway to clients that must not change the members.
+        // members. Operators may rely on this, and may have opened the gateway to clients that must not change the
+        // members.
         row("/etcdserverpb.Cluster/MemberAdd", &[], Unary, Nothing, Handler, cluster::add),
         row("/etcdserverpb.Cluster/MemberUpdate", &[], Unary, Nothing, Handler, cluster::update),
         row("/etcdserverpb.Cluster/MemberRemove", &[], Unary, Nothing, Handler, cluster::remove),
@@ -228,8 +230,9 @@ impl Method {
         METHODS[self.0].shape
     }
 
-    /// Changes an error's code as etcd does. etcd implements Lock and Election as clients of its other services, and
-    /// their errors arrive with the code UNKNOWN. raftkv keeps the codes that make a client try again.
+    /// Changes an error's code as etcd does. etcd implements Lock and Election as clients of its other services. So the
+    /// errors of Lock and Election reach the client with the code UNKNOWN. raftkv does the same, but keeps the original
+    /// code if that code makes a client try again.
     pub(crate) fn adapt_code(self, status: CallError) -> CallError {
         let loses_code =
             self.path().starts_with("/v3") && matches!(status.code, Code::InvalidArgument | Code::NotFound);
@@ -256,9 +259,9 @@ pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> StepResult {
 
 /// Checks the `precondition`, and calls the `handler`.
 ///
-/// A new store of raftkv is at revision 0, but etcd's clients expect at least 1. So the first call of a cluster moves
-/// the store to revision 1. A node that has just started sends the same request, and learns the real revision from the
-/// result.
+/// A new store of raftkv is at revision 0, but etcd's clients expect at least 1. So the first call in a new cluster
+/// sends a request that moves the store to revision 1. A node that has just started sends that request too, and learns
+/// the real revision from the result.
 pub(crate) fn prepare_store(precondition: Precondition, handler: Handler, cx: &mut Context<'_>) -> StepResult {
     let has_leader = cx.node.leaderless_since().is_none();
     if !has_leader && precondition == Precondition::Store && cx.node.is_removed() {
@@ -303,8 +306,8 @@ fn begin_revisions(precondition: Precondition, has_leader: bool, handler: Handle
     })
 }
 
-/// Members of an older version don't know `BeginRevisions`. A transaction that puts and deletes one key has the same
-/// effect.
+/// Moves the store to revision 1 in a cluster with older members, which don't know `BeginRevisions`. A transaction that
+/// puts and deletes one key has the same effect as that instruction.
 fn write_empty_revision(handler: Handler) -> StepResult {
     const KEY: &str = "\0revision";
     let transaction =

@@ -1,5 +1,5 @@
-//! Tracks the requests that one step of a [`Call`](crate::Call) has sent to the node, and collects their answers. A
-//! call is one invocation of a method of etcd. Runs on an event loop of the HTTP port.
+//! Each step of a [`Call`](crate::Call) may send requests to the node. This file tracks these requests, and collects
+//! their answers. A call is one invocation of a method of etcd. Runs on an event loop of the HTTP port.
 //!
 //! The call keeps each request until the step is complete, so that it can send the request again after a transient
 //! error. Under load, a request first waits until the event loop's *scheduler* admits it.
@@ -22,9 +22,10 @@ pub(crate) struct PendingRequests {
     retries_since: Moment,
     /// If an answer is still missing at this time, the call concludes that the node hangs.
     overdue_at: Moment,
-    /// The only request is a *poll*, which waits for keys to change. The call has not ended that wait yet.
+    /// Whether the step's only request is a *poll* that still waits. A poll waits for keys to change. `end_wait` ends
+    /// that wait early, and clears this flag.
     has_waiting_poll: bool,
-    /// A request may have waited for the scheduler since the last call of `on_sweep`.
+    /// Whether a request may have waited for the scheduler since `on_sweep` last ran.
     was_queued: bool,
 }
 

@@ -2,8 +2,8 @@
 //! that holds the lock or waits for it. Runs on an event loop of the HTTP port.
 //!
 //! Each contender puts the key `NAME/LEASE`. The key with the lowest create revision holds the lock. Every other
-//! contender watches only its *predecessor*, which is the key just before its own key in the order of creation. So a
-//! release wakes one contender, and not all of them.
+//! contender watches only one key, its *predecessor*. The predecessor is the next older key in the queue. So a release
+//! wakes one contender, and not all of them.
 //!
 //! etcd's client library uses the same keys. So `etcdctl lock` and these calls exclude each other.
 
@@ -68,8 +68,8 @@ pub(crate) fn queue_keys(name: &[u8]) -> KeyRange {
     KeyRange::prefix([name, b"/"].concat())
 }
 
-/// Runs a read from [`RangeRead::by_creation`]. Calls `then` with the key that it has found, and with the revision of
-/// the read. If the node trims that revision from its history during the read, the read starts again.
+/// Runs a read from [`RangeRead::by_creation`]. Calls `then` with the found key and the revision of the read. If the
+/// node trims that revision from its history during the read, the read starts again.
 pub(crate) fn find_entry(
     read: RangeRead,
     needed: Revision,
@@ -140,12 +140,12 @@ impl Contender {
         ask(Instruction::all(instructions).into(), |answer, cx| self.read_own_key(routine_result(answer)?.revision, cx))
     }
 
-    /// Finds the create revision of the key. That revision is older than this call's put if an earlier call has created
-    /// the key.
+    /// Finds the create revision of the contender's key. An earlier call of the client may have created the key. The
+    /// create revision is then older than this call's put.
     fn read_own_key(mut self, put_at: Revision, cx: &mut Context<'_>) -> StepResult {
         self.put_at = put_at;
-        // For now, the clean-up deletes the key only if this put has created it. An older key may hold the lock, and a
-        // holder that calls again must keep it.
+        // For now, the clean-up deletes the key only if this put has created it. If an earlier call has created the
+        // key, the client may already hold the lock. A failure of this call must not release that lock.
         cx.call.clean_up = Some(Box::new(self.clean_up_request(put_at)));
         let key = self.entry.key.clone();
         let read = move |view: View<'_>| view.get(&key).map(Record::create_revision);
@@ -160,8 +160,8 @@ impl Contender {
         let read = RangeRead::by_creation(self.keys.clone(), Order::Descending, Some(self.entry.created));
         find_entry(read, needed, cx, |(predecessor, revision), cx| match predecessor {
             Some(LeasedRecord { record, .. }) => {
-                // The key does not hold the lock, so from now on the clean-up may delete it even if an earlier call has
-                // created it.
+                // This contender has a predecessor, so it does not hold the lock. From now on, the clean-up may delete
+                // the contender's key, even if an earlier call has created that key.
                 cx.call.clean_up = Some(Box::new(self.clean_up_request(self.entry.created)));
                 self.watch_predecessor(record, revision)
             }
@@ -169,7 +169,7 @@ impl Contender {
         })
     }
 
-    /// Waits for a change of `predecessor` after `revision`, at which that key still existed.
+    /// Waits for the next change of the key `predecessor`. That key still existed at `revision`.
     fn watch_predecessor(self, predecessor: Record, revision: Revision) -> StepResult {
         await_change(KeyRange::key(predecessor.key()), revision.next(), POLL_WAIT_MAX, move |_, cx| {
             self.check_predecessor(predecessor, revision, cx)
@@ -189,8 +189,8 @@ impl Contender {
         })
     }
 
-    /// No older key is left. But the call's own lease may have expired meanwhile, and this node may not know that yet.
-    /// So the call checks its key with a linearizable read.
+    /// The queue has no older key left. But the call's own lease may have expired meanwhile, and this node may not have
+    /// applied the expiry yet. So the call checks its key with a linearizable read.
     fn confirm_first(self) -> StepResult {
         confirm_revision(|confirmed, cx| self.check_own_key(confirmed, cx))
     }
@@ -209,7 +209,8 @@ impl Contender {
         ReadNeeds::Range(self.keys.clone())
     }
 
-    /// A request that deletes the key if it has the create revision `created`, and if no later call has put it again.
+    /// Builds the request that deletes the contender's key under two conditions. The key must have the create revision
+    /// `created`, and must be unchanged since this call's put.
     fn clean_up_request(&self, created: Revision) -> Request {
         let key = &self.entry.key;
         let is_own = RoutineCondition::Unchanged { key: key.clone(), since: self.put_at };

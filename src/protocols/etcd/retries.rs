@@ -20,8 +20,7 @@ use crate::call::{CallOptions, Dialect};
 use crate::host::CallHost;
 use crate::methods::CallShape;
 
-/// etcd's default election timeout. raftkv's default is shorter, but clients expect a call to wait as long as it does
-/// in etcd.
+/// etcd's default election timeout. raftkv's default is shorter, but clients expect raftkv to wait as long as etcd.
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The timeout for a request, computed with etcd's formula.

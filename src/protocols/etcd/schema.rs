@@ -1,6 +1,5 @@
 //! The protobuf descriptors of etcd's services. gRPC's reflection sends them to clients, and the JSON gateway uses them
-//! to translate between JSON and protobuf. The first thread that needs them decodes them from
-//! `messages/descriptors.bin`.
+//! to translate between JSON and protobuf. The descriptors are decoded from `messages/descriptors.bin` on first use.
 //!
 //! The structs here mirror protobuf's `descriptor.proto`, but have only the fields that reflection and the gateway
 //! need.

@@ -110,9 +110,9 @@ fn send_chunk(freshness: ImageFreshness, earlier_bytes: u64, answer: Answer, cx:
     }
     let next = Request::ImageChunk { image, chunk: chunk.chunk + 1 };
     if chunk.is_last {
-        // A request for the chunk after the last one releases the image, and records the time of a successful backup.
-        // For a stale image, the call requests only the release. A stale image must not silence the alert about an old
-        // backup.
+        // The request `next` asks for a chunk beyond the end. The node then releases the image, and records the time of
+        // a successful backup. A stale image must not silence the alert about an old backup. So for a stale image, the
+        // call sends only `release`.
         let last = if freshness == ImageFreshness::Confirmed { next } else { release };
         return wait(WakeOn::NextTurn, |_| finish_image(last));
     }

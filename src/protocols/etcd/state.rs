@@ -48,7 +48,7 @@ pub(crate) fn confirm_revision(then: impl Continuation<Revision>) -> StepResult 
     request_confirmation(|answer, cx| then(confirmed_revision(answer)?, cx))
 }
 
-/// Calls `then` when this node has applied the call's write, which has made `revision`.
+/// Calls `then` when this node has applied the call's write. `revision` is the revision of that write.
 ///
 /// A call acknowledges its write only after this wait. So a later serializable read on this node shows the write, even
 /// if the node has lost its majority meanwhile. A follower rarely has to wait, because the leader sends the new commit
@@ -66,8 +66,9 @@ pub(crate) fn await_applied(revision: Revision, cx: &mut Context<'_>, then: impl
     }
     request_confirmation(move |answer, cx| match answer {
         Err(error) if !is_applied(cx.node) => Err(CallError::from(error).after_write()),
-        // A node that is receiving a snapshot lets the leader answer the confirmation, and may still lack the write.
-        // That is safe, because `resume` notes the revision, and serializable reads wait for it.
+        // While this node receives a snapshot, the leader answers the confirmation. This node may then still lack the
+        // write. The call may respond anyway: `resume` notes the revision, and serializable reads wait for that
+        // revision.
         _ => resume(cx),
     })
 }
@@ -112,7 +113,8 @@ struct SliceRunner<R> {
     needed: Revision,
     /// The state has been unreadable or too old since this time.
     stalled_since: Option<Moment>,
-    /// The node has caught up once after a refusal, so the next refusal is final.
+    /// Whether the access rules have already refused the read once. The node has then caught up, so the next refusal is
+    /// final.
     has_confirmed_rules: bool,
 }
 
@@ -130,7 +132,8 @@ impl<R: SlicedRead> SliceRunner<R> {
             Ok(Some(result)) => result,
             Ok(None) => return self.await_state(cx, then),
             Err(refusal) if self.has_confirmed_rules => Err(refusal),
-            // Granting a right makes no revision. So this node may have the needed revision, and still lack the grant.
+            // Granting a right does not advance the revision. So this node may have the needed revision, and still lack
+            // the grant. Catch up, and try again.
             Err(_) => {
                 self.has_confirmed_rules = true;
                 return request_confirmation(|_, cx| self.resume(cx, then));
@@ -146,8 +149,8 @@ impl<R: SlicedRead> SliceRunner<R> {
     }
 
     /// Waits until the state is readable and new enough. The first wait is for a confirmation. A confirmation makes a
-    /// follower fetch the leader's commit index, which the follower would otherwise learn only with the next append. A
-    /// confirmation also waits until the node has finished applying a long command.
+    /// follower fetch the leader's commit index at once. Otherwise the follower would learn that index only with the
+    /// next append. A confirmation also waits until the node has finished applying a long command.
     fn await_state(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> StepResult {
         let now = cx.node.now();
         let Some(since) = self.stalled_since else {
@@ -211,15 +214,16 @@ pub(crate) fn read_once<T: Send + 'static>(
 /// The result of a wait for a change. The wait may also have ended without a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Signal {
-    /// No watched key has changed from the first revision of the wait up to, but excluding, this revision.
+    /// The first revision in which a watched key may have changed. The earlier revisions of the wait have changed no
+    /// watched key.
     pub quiet_before: Revision,
-    /// The node's revision at the end of the wait. It is `None` if the *poll*, the request that waits for the change,
-    /// has failed.
+    /// The node's revision at the end of the wait. The call waits by sending a request, the *poll*. This field is
+    /// `None` if the poll has failed.
     pub revision: Option<Revision>,
 }
 
 /// Waits until a key in `range` changes at the revision `from` or later. The wait also ends after `time`, or when the
-/// client sends a message. As in etcd, the loss of the leader is no error, unless the client requires a leader.
+/// client sends a message. As in etcd, the loss of the leader ends the call only if the client requires a leader.
 pub(crate) fn await_change(
     range: KeyRange,
     from: Revision,

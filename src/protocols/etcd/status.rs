@@ -85,8 +85,8 @@ impl CallError {
             || self.requires_login()
     }
 
-    /// Turns an error that came after the call's write into `outcome_unknown`. Otherwise the client could conclude that
-    /// the write has failed, and repeat it.
+    /// Turns the error into `outcome_unknown`, because the call has already written. Otherwise the client could
+    /// conclude that the write has failed, and repeat it.
     pub(crate) fn after_write(self) -> CallError {
         let cause = if self.cause.is_empty() { self.message } else { self.cause };
         CallError::of(

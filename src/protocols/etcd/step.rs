@@ -46,8 +46,8 @@ pub(crate) enum HandlerStep {
     /// Sends a request with the rights of the call's user, and waits for its answer. A poll is a request that waits for
     /// keys to change. A message from the client ends that wait early.
     Ask(Request, Then<Answer>),
-    /// Like `Ask`, but with the node's own rights. The handler must not show the client any data that needs an access
-    /// right.
+    /// Like `Ask`, but with the node's own rights. The answer may hold data that needs an access right. The handler
+    /// must keep such data from the client.
     AskAsNode(Request, Then<Answer>),
     /// Sends several independent requests, and waits for all their answers.
     AskAll(Vec<Request>, Then<Vec<Answer>>),

@@ -1,8 +1,8 @@
 //! Limits the work for clients in one *turn*, which is one pass through an event loop. The loop also sends Raft's
 //! heartbeats, and clients must not delay them for long.
 //!
-//! All work is counted in bytes. Work that moves no data is converted by its duration: it counts as the bytes that the
-//! loop could move in that time. The code is pure: it uses no clock, socket or file.
+//! All work is counted in bytes. Some work takes time but moves no data. Such work counts as the number of bytes that
+//! the loop could move in the same time. The code is pure: it uses no clock, socket or file.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 

@@ -70,8 +70,8 @@ impl Clients {
         }
     }
 
-    /// Handles a client whose deadline has passed. This usually closes the connection. If the client's incomplete input
-    /// shows what went wrong, the client first gets an explanation.
+    /// Handles a client whose deadline has passed. This usually closes the connection. The client's incomplete input
+    /// may show the cause of the delay. In that case, the client first gets an explanation.
     pub fn end_overdue(
         &mut self,
         table: &mut ConnectionTable,
@@ -184,9 +184,9 @@ impl Clients {
 
     /// Ends the connection of a subscriber that would miss a message.
     ///
-    /// The connection normally closes at once, because a later message would hide from the subscriber that messages are
-    /// missing. But in RESP3, a subscriber can also have open writes, and should get their answers. While the node has
-    /// no leader, no later message can arrive. So the connection may then drain first.
+    /// The connection normally closes at once. Otherwise the subscriber could receive a later message, and would not
+    /// notice the gap. But in RESP3, a subscriber can also have open writes, and should get their answers. While the
+    /// node has no leader, no later message can arrive. So the connection may then drain first.
     pub(super) fn end_subscriber(&mut self, table: &mut ConnectionTable, id: ConnectionId, reason: CloseReason) {
         if reason == CloseReason::MessagesLost
             && self.dispatcher.shared().status.leaderless_since().is_some()

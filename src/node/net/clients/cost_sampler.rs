@@ -59,8 +59,8 @@ impl Clients {
 
     #[cold]
     fn add_sample(&self, table: &ConnectionTable, id: ConnectionId, cost_bytes: u64) {
-        // The loop serves another node's connection like a client until it has read that node's first message. The role
-        // is then `Introduced`. This work must not be charged to a client.
+        // Another node's connection looks like a client until the loop has read its first message. After that message,
+        // the connection's role is `Introduced`. The sampler must not charge a client for reading that message.
         if let Some(connection) = table.get(id)
             && !matches!(connection.role, ConnectionRole::Introduced { .. })
         {

@@ -18,7 +18,8 @@ use crate::pipeline::user::has_secret;
 
 impl Clients {
     /// Ends a batch of requests. Admits as many waiting requests as the limits now allow. Then delivers all outgoing
-    /// events, including the requests that the dispatcher has combined from several connections.
+    /// events. The dispatcher may have combined requests from several connections, and this method delivers those
+    /// requests too.
     #[inline]
     pub fn end_batch(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         self.dispatcher.admit_waiting(self.clock, &mut TableRecipients { table, ready: Moment::ZERO });
@@ -28,8 +29,8 @@ impl Clients {
         }
     }
 
-    /// Passes the dispatcher's outgoing events to consensus or to the watch engine. The meter answers requests for
-    /// latencies and traces itself. Returns true if the meter has answered such a request.
+    /// Passes the dispatcher's outgoing events to consensus or to the watch engine. Requests for latencies and traces
+    /// go to the meter instead, which answers them at once. Returns true if the meter has answered such a request.
     #[inline(never)]
     pub(super) fn deliver(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) -> bool {
         let now = table.now();

@@ -3,8 +3,8 @@
 //!
 //! A request is *in flight* from its delivery to consensus until its answer. A *run* (a batch of consecutive writes)
 //! counts as one request. While a request is in flight, a slot in a table holds its timestamps. The timestamps reuse
-//! the clock readings of the module `meter`. The loop answers reads under the leader lease itself, so these reads are
-//! never in flight.
+//! the clock readings of the module `meter`. While the node holds the leader lease, the loop answers some reads without
+//! consensus. These reads are never in flight.
 //!
 //! A request can also be slow because its client does not read the answer. To detect this, a connection remembers one
 //! read request ([`UnreadAnswer`]) until its answer is written to the socket.
@@ -25,9 +25,9 @@ use crate::connections::connection::{ConnectionRole, OpenConnection};
 
 /// The number of slots in the table of one loop. Further requests are not timed.
 const REQUESTS_MAX: usize = 8192;
-/// From this total cost on, the requests in flight count as *bulk work*. The log of slow requests can name bulk work as
-/// the cause of a delay. A *cost* estimates a request's work in bytes. The admission window limits the total cost in
-/// flight, and this value is half of the smallest window.
+/// A *cost* estimates a request's work in bytes. The requests in flight count as *bulk work* when their total cost
+/// reaches `BULK_COST`. The log of slow requests can name bulk work as the cause of a delay. The admission window
+/// limits the total cost in flight, and `BULK_COST` is half of the smallest window.
 const BULK_COST: u64 = 128 * 1024;
 
 #[derive(Debug, Default)]
@@ -69,7 +69,7 @@ pub struct Handoff<'a> {
     pub is_traced: bool,
 }
 
-/// A read whose answer the socket has not taken yet.
+/// A read request that has an answer. The loop has not written all of the answer to the socket yet.
 #[derive(Debug)]
 pub struct UnreadAnswer {
     summary: RequestSummary,
@@ -185,8 +185,8 @@ impl InFlightRequests {
         match &mut unread.blocked {
             // The socket was full before, and has taken only a part of the answer.
             Some((_, bytes)) if *bytes > written && left > 0 => *bytes -= written,
-            // Output may also be left because the loop limits the bytes of one turn. That is not the client's fault, so
-            // the wait begins only when the socket is full.
+            // The loop writes a limited number of bytes in each turn, so output may remain without the client's fault.
+            // The client's delay therefore counts only from the time at which the socket is full.
             None if left > 0 => unread.blocked = (!connection.writable).then(|| (stages.now(), left)),
             _ => self.end_unread(connection),
         }
@@ -227,7 +227,7 @@ impl InFlightRequests {
     }
 }
 
-/// The timeline of a read that the loop of `node` has answered itself.
+/// Builds the timeline of a read under the leader lease. The loop of `node` has answered this read without consensus.
 pub fn lease_timeline(node: NodeId, took: Duration) -> Timeline {
     let mut timeline = Timeline::default();
     timeline.took = took;

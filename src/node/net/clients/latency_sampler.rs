@@ -9,7 +9,8 @@
 //!
 //! The sampler derives the number of reads by lease from the loop's counter of all reads. This shortcut causes two
 //! small errors. On a node with a lease, a read that goes to consensus also counts as a read by lease. On a node
-//! without a lease, the sampler misses the reads that the loop answers itself after a confirmation from consensus.
+//! without a lease, consensus confirms some reads, and the loop then answers them itself. The sampler misses these
+//! reads.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,9 +21,9 @@ use raftkv_metrics::{NetCounters, Stages, TurnGaps};
 
 use crate::clients::in_flight::InFlightRequests;
 
-/// While the measurements are off, a loop checks at growing intervals whether they have been enabled. This is the
-/// longest interval, in turns. The check is needed because the HTTP port enables the measurements after the first loops
-/// have started.
+/// The longest interval between two checks whether the measurements are on, in turns. The HTTP port enables the
+/// measurements only after the first loops have started. So each loop repeats the check at growing intervals while the
+/// measurements are off.
 const DISABLED_TURNS_MAX: u64 = 1024;
 
 pub struct LatencySampler {

@@ -58,8 +58,8 @@ impl RequestMeter {
         self.stages.begin_connection();
     }
 
-    /// Answers a request for the latencies or for a trace. Returns `None` for any other request, and for a user without
-    /// the permission. Such a request goes on to consensus.
+    /// Answers a request for the latencies or for a trace. Returns `None` for any other request, or if the user lacks
+    /// the permission. After `None`, the request goes on to consensus.
     #[inline]
     pub fn try_answer(
         &mut self,

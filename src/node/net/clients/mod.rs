@@ -86,7 +86,7 @@ pub enum LoopPhase {
     Stopping,
 }
 
-/// What the loop does with a connection after it has written to its socket.
+/// The loop's next action for a connection, after a write to the connection's socket.
 #[derive(Clone, Copy, Debug)]
 pub enum NextStep {
     /// Do nothing until the connection's next event.

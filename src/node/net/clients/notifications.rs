@@ -110,7 +110,7 @@ fn connection_of(number: u64, loop_id: LoopId) -> Option<ConnectionId> {
 }
 
 /// Writes a notification to the subscribers of this loop, and returns the connections that must end. This function
-/// can't end them: it holds the lock on the channels, and ending a subscription needs that lock too.
+/// can't end the connections itself. It holds the lock on the channels, and ending a subscription needs that lock too.
 fn deliver_notification(
     table: &mut ConnectionTable,
     loop_id: LoopId,
@@ -154,9 +154,10 @@ fn push(
         && shared.served.access_changes() > 0
         && shared.served.enforce(pipeline.caller(), &Need::get(key)).is_err()
     {
-        // The subscriber has no permission to read this key or channel. Some subscriptions, such as those to the
-        // changes of keys, are open to all users. Such a subscriber only skips this message, unless it now needs a
-        // login. Any other subscriber has lost its permission since it subscribed, so its connection ends.
+        // The subscriber has no permission to read this key or channel. Some subscriptions are open to all users, for
+        // example a subscription to the changes of keys. Such a subscription only skips this message. Any other
+        // subscriber has lost a permission that it had before, so its connection ends. The connection also ends if the
+        // subscriber now needs a login.
         let is_kept = delivery.is_filtered() && !shared.served.access().is_unauthenticated(pipeline.caller());
         return if is_kept { Ok(()) } else { Err(CloseReason::MessagesLost) };
     }

@@ -1,10 +1,9 @@
 //! Serves a client that speaks the line protocol, the frame protocol or Redis's RESP. Such a connection is *ordered*:
 //! it gets its answers in the order of its requests. Other nodes (*peers*) connect to the same port.
 //!
-//! This file calls the dispatcher in the order that [`Dispatcher`] describes, and charges the work to the budget of the
-//! *turn* (one pass through the event loop). The file also refuses a client that lacks a required certificate, or that
-//! exceeds the limit on connections. The files `reading` and `writing` do the socket's input and output around these
-//! steps.
+//! This file calls the dispatcher in the order that [`Dispatcher`] describes. It charges the work to the budget of the
+//! *turn* (one pass through the event loop). The file also refuses a client if a required certificate is missing, or if
+//! the port is full. The files `reading` and `writing` do the socket's input and output around these steps.
 //!
 //! While the node holds the leader lease, the loop answers short reads itself (a *read by lease*). A request normally
 //! gets a *slot* in its connection's queue, which keeps the answers in order. A *simple get* reads one key, and the
@@ -91,8 +90,8 @@ impl OrderedPort {
     /// Decodes the connection's requests, answers or submits them, and encodes the ready answers. `now` is the start of
     /// this turn.
     ///
-    /// Returns true if a read by lease has put an answer into a slot. The caller can then call `advance` again, to
-    /// encode that answer and to start the requests that have waited for it.
+    /// Returns true if a read by lease has put an answer into a slot. The caller can then call `advance` again. The
+    /// second call encodes the answer, and starts the requests that have waited for the answer.
     #[inline]
     pub fn advance(
         &mut self,
@@ -143,8 +142,8 @@ impl OrderedPort {
         !may_be_refused && self.may_begin_with_read(client) && self.read_batches(connection, dispatcher, budget, now)
     }
 
-    /// Whether the connection's next request may be a read. This quick test skips the attempt to read by lease for most
-    /// writes.
+    /// Whether the connection's next request may be a read. This quick test recognizes most writes, so that the loop
+    /// does not try a read by lease for them.
     #[inline(always)]
     fn may_begin_with_read(&self, client: &OrderedClient) -> bool {
         match self.pending.first() {
@@ -153,9 +152,8 @@ impl OrderedPort {
         }
     }
 
-    /// Answers batches of reads until no read is left or the lease fails. Also stops when the turn's budget is spent,
-    /// but not before it has answered `connection_requests_max` simple gets. Returns whether a read with a slot has got
-    /// its answer.
+    /// Answers batches of reads until no read is left or the lease fails. After `connection_requests_max` simple gets,
+    /// the method also stops if the turn's budget is spent. Returns whether a read with a slot has got its answer.
     fn read_batches(
         &mut self,
         connection: &mut OpenConnection,
@@ -193,8 +191,8 @@ impl OrderedPort {
         replies > 0
     }
 
-    /// Refuses a client that lacks the required certificate, or that occupies a connection of the *reserve*. The
-    /// reserve is a few connections beyond the clients' limit, so that peers can connect to a full port.
+    /// Refuses a client that lacks the required certificate. Also refuses a client in the *reserve*. The reserve is a
+    /// few connections beyond the clients' limit. It lets peers connect to a full port.
     ///
     /// A peer must not be refused here, so the check waits until the first bytes show that the other side is a client.
     /// The check runs before the requests are submitted, so no refused request reaches consensus.
@@ -249,9 +247,9 @@ impl OrderedPort {
             }
             return NextStep::Linger(reason);
         }
-        // A watcher such as netcat may end its input and go on reading. Until the next write, the node can't tell this
-        // watcher from a watcher that has disconnected. So a watcher without input stays only while clients use at most
-        // half of the port's connections.
+        // A watcher such as netcat may end its input and go on reading. Until the next write, such a watcher looks like
+        // a disconnected watcher. So the node closes the watcher's connection if clients use more than half of the
+        // port's connections.
         if pipeline.input_ended() && pipeline.is_watching() && self.counts.clients() > self.limits.connections_max / 2 {
             return NextStep::Close(CloseReason::Finished);
         }

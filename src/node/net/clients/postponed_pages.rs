@@ -5,8 +5,8 @@
 //!
 //! One put of a large value can wake thousands of watchers, and their pages together would overflow the buffers. So if
 //! the buffers have no space, the loop removes the changes from a large page, and queues the empty page. When there is
-//! space again, the loop sends the empty page. That page makes the watcher's next poll start at the first removed
-//! change, so no change is lost.
+//! space again, the loop sends the empty page. The empty page tells the watcher to poll again from the first removed
+//! change. So no change is lost.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -19,8 +19,8 @@ use raftkv_interthread::events::Origin;
 use crate::clients::{Clients, LoopPhase};
 use crate::connections::ConnectionTable;
 
-/// Large pages are passed on only while the buffers are less than a sixth full. The margin is needed because the
-/// escapes of the line protocol can multiply the size of a page.
+/// The loop passes large pages on only while the buffers are less than a sixth full. The margin is needed because the
+/// line protocol escapes bytes, which can multiply the size of a page.
 const PARTS_OF_BUFFERS: usize = 6;
 /// After this time without space, pages may fill the buffers up to three quarters. If the buffers stay that full, the
 /// loop closes the clients with the largest buffers (see `connections/memory_budget.rs`).
@@ -36,7 +36,8 @@ pub struct PostponedPages {
 }
 
 impl PostponedPages {
-    /// No event reports free space, so the loop checks again at this time while pages wait.
+    /// The time of the loop's next check for free space, or `None` if no page waits. The loop must check by itself,
+    /// because no event reports free space.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         (!self.queue.is_empty()).then(|| now + RETRY_EVERY)
     }

@@ -97,8 +97,8 @@ impl Clients {
     }
 
     /// Lets the connection's protocol decode requests and encode answers. Returns true if the loop has answered a
-    /// request itself, without consensus. The caller can then call `advance` again, to encode that answer and to start
-    /// the requests that have waited for it.
+    /// request itself, without consensus. The caller can then call `advance` again. The second call encodes the answer,
+    /// and starts the requests that have waited for the answer.
     pub(super) fn advance(
         &mut self,
         table: &mut ConnectionTable,
@@ -128,8 +128,9 @@ impl Clients {
         false
     }
 
-    /// Stops serving a connection as a client. The connection ends, unless another node has sent its first message (the
-    /// *hello*) on it. In that case, the connection waits in `hellos` for the module `peers`.
+    /// Stops serving a connection as a client. This usually ends the connection. But the other side may be a node that
+    /// has sent its first message, the *hello*. Such a connection stays open, and waits in `hellos` for the module
+    /// `peers`.
     #[cold]
     fn interrupt(&mut self, table: &mut ConnectionTable, id: ConnectionId, interruption: Interruption) {
         match interruption {

@@ -4,9 +4,9 @@
 //! The crate `redis` implements the commands, and reaches this state through the trait [`RespHost`]. A node has one
 //! such *host*, which all event loops with Redis clients share.
 //!
-//! Redis's clients expect the cursor of a `SCAN` to be a number, which is too short to hold a key. A connection pool
-//! may also send the next `SCAN` on another connection. So the node stores the next key of each unfinished scan under
-//! its cursor. If the node has no entry for a cursor, it must search the store for the key. That key may have been
+//! Redis's clients expect the cursor of a `SCAN` to be a number. A number is too short to hold a key. A connection pool
+//! may also send the next `SCAN` on another connection. So the node maps the cursor of each unfinished scan to the
+//! scan's next key. If the node has no entry for a cursor, it must search the store for the key. That key may have been
 //! deleted meanwhile.
 
 use std::sync::Arc;
@@ -56,8 +56,8 @@ struct NetHost {
     state: Mutex<HostState>,
 }
 
-/// Written by hand to keep the binary small. The vtable of `RespHost` refers to this method, so the linker can't remove
-/// it. A derived implementation would pull in the `Debug` code of the whole store.
+/// This implementation is written by hand to keep the binary small. The vtable of `RespHost` refers to `fmt`, so the
+/// linker can't remove `fmt`. A derived implementation would pull in the `Debug` code of the whole store.
 impl std::fmt::Debug for NetHost {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("NetHost").finish_non_exhaustive()

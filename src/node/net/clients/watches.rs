@@ -3,9 +3,9 @@
 //! A watcher sends a *poll*: a request that waits for changes of keys. The engine answers with a *page* of changes,
 //! which it reads from the store's history.
 //!
-//! Each turn of the loop has this order: read the pages, write the answers to all other requests, write the pages. The
-//! pages have a separate work budget. So a put that wakes thousands of watchers delays other clients by one budget at
-//! most.
+//! A *turn* is one pass through the loop. In each turn, the loop reads the pages, then writes the answers to all other
+//! requests, and then writes the pages. The pages have a separate work budget. So a put that wakes thousands of
+//! watchers delays other clients by one budget at most.
 //!
 //! The loop reads the pages first, so that the event for a put can leave directly after the put's acknowledgement.
 
@@ -99,9 +99,9 @@ impl Clients {
         let mut answers = std::mem::take(&mut self.watches.answers);
         self.budget.renew();
         for (origin, reply) in answers.drain(..) {
-            // This turn has already served the write list, which holds the connections with output. So if the page adds
-            // the watcher to that list, write to the watcher now. A watcher that was already on the list keeps its
-            // position.
+            // The *write list* holds the connections with output, and this turn has already served that list. A page
+            // may add its watcher to the list. In that case, write to the watcher now. A watcher that was already on
+            // the list keeps its position.
             let earlier = table.to_write_count(QueueKind::Clients);
             self.on_reply(table, origin, reply, Moment::ZERO);
             if let Some(id) = table.take_client_to_write(earlier) {

@@ -49,8 +49,8 @@ impl Clients {
         if has_work {
             while self.advance(table, consensus, id) && !self.budget.is_spent() {}
         }
-        // The node stops, so a waiting watch request (a *poll*) will get no further changes. Refuse the poll. In the
-        // line protocol, the refusal tells the watcher where to resume.
+        // If the node is stopping, a waiting watch request (a *poll*) will get no further changes. So refuse the poll.
+        // In the line protocol, the refusal tells the watcher where to resume.
         if self.phase == LoopPhase::Stopping
             && let Some(origin) = table.get_mut(id).and_then(|connection| connection.ordered()?.waiting_poll())
         {

@@ -1,9 +1,9 @@
 //! The deadlines that keep a slow or silent client from holding a connection for ever.
 //!
-//! A client must complete each request in time, and must read its answers in time. TLS handshakes have a deadline too.
-//! So do *lingering* connections, which send their last output and wait for the other side to close. The event loop
-//! updates a connection's deadlines after each write, and closes the overdue connections once in each *turn* (one pass
-//! through the loop).
+//! A client must complete each request in time, and must read its answers in time. TLS handshakes and lingering
+//! connections have deadlines too. A *lingering* connection sends its last output, and waits for the other side to
+//! close. The event loop updates a connection's deadlines after each write, and closes the overdue connections once in
+//! each *turn* (one pass through the loop).
 //!
 //! The loop's [`ConnectionTable`] has a heap with the time of each connection's next check. If a deadline is extended,
 //! the old entry stays in the heap. When the old entry is due, the check finds nothing overdue, and adds an entry for
@@ -26,8 +26,8 @@ use crate::connections::{ConnectionTable, earliest};
 const DETECTION_WAIT: Duration = Duration::from_millis(200);
 
 /// Checks that the other side reads its answers. When a deadline starts, the loop notes the size of the buffered
-/// output. All of these bytes must be written before the deadline. If any progress were enough, a client that reads one
-/// byte a minute could hold its answers for ever.
+/// output. All of these bytes must be written before the deadline. Mere progress is not enough, because a client could
+/// then read one byte a minute and hold its answers for ever.
 #[derive(Debug, Default)]
 pub(super) struct OutputDeadline {
     /// Bytes written since the connection began.
@@ -67,8 +67,8 @@ impl ConnectionTable {
         None
     }
 
-    /// Recounts the buffers of a connection and updates its deadlines, after the turn has read from it and written to
-    /// it.
+    /// Recounts the buffers of a connection, and updates its deadlines. The loop calls this method after the turn's
+    /// reads and writes on that connection.
     pub fn update_memory_and_deadline(&mut self, id: ConnectionId) {
         if let Some(connection) = self.slots.get_mut(id) {
             self.memory.recount(connection);
@@ -129,7 +129,8 @@ impl OpenConnection {
                 (None, 0)
             }
         };
-        // The time counts from the first sight of the request, so further bytes of the same request don't extend it.
+        // The deadline starts when the loop first sees the request. Further bytes of the same request don't extend the
+        // deadline.
         self.incomplete_request = match (incomplete_request, self.incomplete_request) {
             (Some(number), Some((begun, since))) if number == begun => Some((begun, since)),
             (Some(number), _) => Some((number, now)),

@@ -9,7 +9,7 @@
 //!    The loop then closes the clients with the largest buffers.
 //!
 //! A port may have several loops, which share the budget. Each loop publishes a *claim*: the size of its buffers plus a
-//! margin. A loop closes clients only if its buffers exceed an equal share of the limit.
+//! margin. A loop closes clients only if its own buffers exceed the limit divided by the number of loops.
 //!
 //! A shortage of buffers never delays or closes the connection of another node (a *peer*), because the cluster needs
 //! the heartbeats.
@@ -73,8 +73,8 @@ impl MemoryBudget {
         }
     }
 
-    /// Whether the port's buffers exceed `bytes_max`, and this loop's buffers exceed `bytes_max / client_loops`. Both
-    /// tests leave out `exempt_bytes` of this loop's buffers.
+    /// Whether the port's buffers exceed `bytes_max`, and this loop's buffers exceed `bytes_max / client_loops`. The
+    /// method subtracts `exempt_bytes` from this loop's buffers before both tests.
     #[inline]
     pub fn exceeds(&self, bytes_max: usize, exempt_bytes: usize) -> bool {
         let own_bytes = self.buffered_bytes - exempt_bytes;

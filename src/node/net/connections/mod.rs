@@ -49,7 +49,7 @@ const LOG_TARGET: &str = "raftkv_server::net::event_loop";
 
 const _: () = assert!(usize::BITS >= 64, "a token holds a slot and a generation of 32 bits each");
 
-/// The token under which the poll reports the events of a connection.
+/// The token under which mio reports the events of a connection.
 fn token_of(id: ConnectionId) -> Token {
     Token(id.number() as usize)
 }
@@ -79,7 +79,7 @@ pub struct ConnectionTable {
     counters: Arc<NetCounters>,
     /// The start of this turn.
     now: Instant,
-    /// A connection has closed since the last [`ConnectionTable::take_has_closed`].
+    /// Whether a connection has closed since the last [`ConnectionTable::take_has_closed`].
     has_closed: bool,
 }
 
@@ -171,7 +171,7 @@ impl ConnectionTable {
             self.close(id, CloseReason::Broken);
             return None;
         }
-        // Read at once, because the poll would report the first bytes only in the next turn.
+        // Read at once, because mio would report the first bytes only in the next turn.
         self.make_ready(id);
         Some(id)
     }
@@ -214,7 +214,7 @@ impl ConnectionTable {
         }
     }
 
-    /// Whether a connection has closed since the last call, and so freed a file descriptor and memory.
+    /// Whether a connection has closed since the last call. A close frees a file descriptor and memory.
     pub fn take_has_closed(&mut self) -> bool {
         std::mem::take(&mut self.has_closed)
     }
@@ -280,8 +280,8 @@ impl ConnectionTable {
         }
     }
 
-    /// Returns the client if it has input that the loop may read now. If only the buffer budget forbids the read, the
-    /// client waits, and [`ConnectionTable::resume_waiting`] makes it ready later.
+    /// Returns the client if it has input that the loop may read now. If the client has input but the buffers are too
+    /// full, the client waits for memory. [`ConnectionTable::resume_waiting`] makes the client ready later.
     #[inline]
     pub fn readable_client(&mut self, id: ConnectionId) -> Option<&mut OpenConnection> {
         let connection = self.slots.get_mut(id)?;

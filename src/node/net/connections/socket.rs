@@ -21,9 +21,9 @@ use crate::traffic;
 /// system's defaults, a vanished client would keep its connection for more than two hours.
 const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(15)).with_retries(4);
-/// The kernel sends no keep-alive packets while sent data is not acknowledged. It retransmits the data instead, by
-/// default for a quarter of an hour. The option `TCP_USER_TIMEOUT` ends the connection after this time without an
-/// acknowledgement. Only Linux has the option.
+/// While sent data waits for an acknowledgement, the kernel sends no keep-alive packets. It retransmits the data
+/// instead, by default for a quarter of an hour. The option `TCP_USER_TIMEOUT` ends the connection after this time
+/// without an acknowledgement. Only Linux has the option.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(120);
 /// The limit on unsent bytes in the kernel's buffer for one peer (`TCP_NOTSENT_LOWAT`). The limit is small, because a
@@ -76,8 +76,8 @@ impl Socket {
 
     /// Whether the attempt to connect has succeeded. Returns `Ok(false)` while it continues.
     ///
-    /// The connection breaks when the peer does not acknowledge data within `silence`. After a network partition, TCP
-    /// could otherwise wait a minute before it retransmits, although a new connection would work at once.
+    /// The connection breaks when the peer does not acknowledge data within `silence`. Without this limit, TCP could
+    /// wait a minute after a network partition before it retransmits. A new connection would work at once.
     pub fn connected(&self, silence: Duration) -> io::Result<bool> {
         let Socket(stream) = self;
         if let Some(error) = stream.take_error()? {

@@ -5,8 +5,8 @@
 //! a part of its reads.
 //!
 //! A *peer* is another node. Peers may have *separate rules*: certificates and checks that differ from those for
-//! clients. A *peer URL* is an address from etcd's flags for peers. A client that connects to a peer URL with TLS must
-//! pass the peers' rules too.
+//! clients. A *peer URL* is an address from etcd's flags for peers. A client may connect to a peer URL. If that URL
+//! uses TLS, the client must pass the peers' rules too.
 //!
 //! If the port requires a certificate, a new connection is *unauthenticated*. An unauthenticated connection has a
 //! deadline and a limit on its input, and the node refuses its requests. The table shows what happens after the
@@ -43,14 +43,15 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 #[derive(Debug)]
 pub struct Transport {
     pub socket: Socket,
-    /// The TLS state of the connection. It is `None` if the other side has connected without TLS, and the port allows
-    /// that.
+    /// The TLS state of the connection. It is `None` if the port allows plain connections and the other side has
+    /// connected without TLS.
     security: Option<Box<Security>>,
 }
 
 #[derive(Debug)]
 struct Security {
-    /// The certificates and the mode for the handshake. It is `None` at an address that serves only peers without TLS.
+    /// The certificates and the mode for the handshake. It is `None` if the address serves only peers, and these peers
+    /// use no TLS.
     tls: Option<NodeTls>,
     stage: TlsStage,
     /// `Some` while the connection is unauthenticated. The slot counts the connection against the limit on
@@ -62,7 +63,7 @@ struct Security {
     peer: Option<PeerName>,
     /// The version of the certificate files that was current at the end of the handshake.
     checked_with: Option<Weak<Trust>>,
-    /// The peers' certificates, if a client must pass their rules in addition to those of `tls`.
+    /// The peers' certificates. It is `Some` if a client must pass both the peers' rules and the rules of `tls`.
     peer_rules: Option<Certificates>,
     /// Why the client has failed `peer_rules`.
     refusal: Option<String>,
@@ -180,7 +181,8 @@ impl Transport {
         self.security.as_ref()?.refusal.as_deref()
     }
 
-    /// The time at which the caller must close the connection, unless it has been admitted by then.
+    /// The deadline for the connection's admission. If the connection is not admitted by then, the caller must close
+    /// it.
     pub fn deadline(&self) -> Option<Instant> {
         self.security.as_ref()?.until.filter(|_| holds(Guard::UnauthenticatedDeadline))
     }
@@ -314,8 +316,8 @@ impl Security {
             Some(name) => trust.check_peer(session, Some(name)),
             None => trust.check_client(session),
         }?;
-        // A client that has failed the peers' rules must stay connected until it has received the error message. So
-        // skip these rules for such a client.
+        // A client may have failed the peers' rules already. That client must stay connected to receive the error
+        // message, so do not check the peers' rules again.
         let peer_rules = self.peer_rules.as_ref().filter(|_| self.refusal.is_none());
         peer_rules.map_or(Ok(()), |peers| peers.trust().check_client(session))
     }
@@ -334,7 +336,8 @@ impl Security {
         self.after_read(read, received_bytes)
     }
 
-    /// Completes the handshake if this read has ended it, and enforces the limit on unauthenticated input.
+    /// Enforces the limit on unauthenticated input. If this read has completed the handshake, first decides whether the
+    /// other side is admitted.
     fn after_read<T>(&mut self, read: io::Result<T>, received_bytes: usize) -> io::Result<T> {
         let read = read.map_err(|error| self.explain(error));
         self.maybe_end_handshake()?;

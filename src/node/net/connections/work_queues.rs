@@ -9,8 +9,8 @@
 //! however many clients there are.
 //!
 //! The lists keep the order of arrival. That order is fair as long as one turn serves all clients. Otherwise the loop
-//! *defers* the remaining clients: it moves them to a fair queue, which orders them by the cost of serving them. All
-//! further clients then go through the fair queue too, until that queue is empty.
+//! *defers* the remaining clients: it moves them to a fair queue. That queue orders the clients by the cost of their
+//! work. All further clients then go through the fair queue too, until that queue is empty.
 //!
 //! Socket events are edge-triggered: the kernel reports new input only once. So a socket with unread input must stay on
 //! the ready list. The loop does not sleep while that list has an entry. The exception is a connection that
@@ -27,8 +27,8 @@ use crate::connections::connection::OpenConnection;
 /// The fixed cost of serving a connection once. Costs are counted in bytes: the system calls take as long as copying
 /// this many bytes.
 const SERVICE_COST: u64 = 4096;
-/// The cap on the estimated cost of serving a connection. The estimate is the cost that the connection caused the last
-/// time. The cap is needed because the fair queue does not refund an estimate that was too high.
+/// The cap on the estimated cost of serving a connection. The estimate is the connection's last measured cost. The fair
+/// queue charges the estimate, and refunds nothing if the real cost is lower. So the estimate needs a cap.
 const ESTIMATE_MAX: u64 = 64 * 1024;
 
 #[derive(Clone, Copy, Debug)]

@@ -3,11 +3,11 @@
 //! Each event loop has one [`Admission`], which all its connections share. At the limit, a new request gets `busy`.
 //! Before the limit is reached, the loop applies backpressure to ordered connections (lines, frames and RESP).
 //!
-//! If several loops serve one port, they share the limit. Each loop then publishes a *claim*: the part of the limit
-//! that it takes for itself.
+//! If several loops serve one port, they share the limit. Each loop then takes a part of the limit for itself, its
+//! *claim*, and publishes this claim.
 //!
-//! [`Admission`] also stores how full the buffer budget is, because the same callers need this memory pressure. The
-//! code does no I/O and reads no clock.
+//! [`Admission`] also stores the *memory pressure*, which says how full the buffer budget is. The code that checks the
+//! limit needs the memory pressure too. The code does no I/O and reads no clock.
 
 use raftkv_api::{CapacityLimit, Request};
 use raftkv_interthread::counters::RefusalCounts;
@@ -15,16 +15,16 @@ use raftkv_interthread::counters::RefusalCounts;
 use crate::dispatcher::scheduler::demand::is_keep_alive;
 use crate::{BudgetShare, MemoryPressure};
 
-/// This many requests may exceed the limit, so that an overloaded node still reports its state, keeps leases alive and
-/// takes logins.
+/// The number of extra requests that the node admits above the limit. With this reserve, an overloaded node still
+/// reports its state, keeps leases alive and takes logins.
 const RESERVE: usize = 1024;
-/// A connection may always have two open requests. A client needs the second request to interrupt a *poll*, a request
-/// of a watch that waits for a change.
+/// A connection may always have two open requests. A client needs the second request to interrupt a *poll*. A poll is a
+/// request of a watch, and waits for a change.
 const PIPELINE_DEPTH_MIN: usize = 2;
 
 /// Counts the requests in progress.
 ///
-/// A request counts from its decoding until consensus answers it, even if its connection closes before. Otherwise a
+/// A request counts from its decoding until consensus answers it, even if its connection closes earlier. Otherwise a
 /// client could start any number of requests by connecting again and again.
 #[derive(Debug)]
 pub struct Admission {
@@ -61,7 +61,7 @@ impl Admission {
         self.share = Some(share);
     }
 
-    /// Counts a read that gets `busy` because the buffers have no space for its answer.
+    /// Counts a refused read. The read has got `busy`, because the buffers have no space for its answer.
     pub fn count_refused_answer(&self) {
         self.refusals.count(CapacityLimit::Buffers);
     }
@@ -113,11 +113,10 @@ impl Admission {
         self.requests < self.own_max.saturating_add(self.waiting_polls)
     }
 
-    /// The most open requests that an ordered connection may have. At this number, the connection stops decoding
-    /// requests.
+    /// The limit on the open requests of one ordered connection. At this depth, the connection stops decoding requests.
     ///
-    /// The number falls as the node gets busier, so deep pipelines get backpressure before any client gets `busy`. The
-    /// last quarter of the limit stays free for the first requests of each connection.
+    /// The allowed depth falls as the node gets busier, so deep pipelines get backpressure before any client gets
+    /// `busy`. The last quarter of the port's limit stays free for the first requests of each connection.
     #[inline]
     pub fn pipeline_depth_max(&self) -> usize {
         self.own_max.saturating_sub(self.requests_max / 4 + self.limited_requests()).max(PIPELINE_DEPTH_MIN)

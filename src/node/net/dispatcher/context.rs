@@ -28,7 +28,7 @@ use crate::dispatcher::write_pattern::StepWrites;
 use crate::limits::TURN_READ_COST_BYTES;
 use crate::{CallTag, Dispatcher, UnreadAnswer};
 
-/// The facts about the port that the protocol of a connection may use.
+/// Facts about the port, for use by a connection's protocol.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PortState {
     /// The start of this turn.
@@ -39,8 +39,9 @@ pub struct PortState {
     pub lacks_certificate: bool,
     /// The size of the buffers of all connections of the port.
     pub buffered_bytes: usize,
-    /// How many connections are [`crate::ConnectionPhase::LongLived`]. A protocol checks this number against its limit.
-    /// The number is 0 if this connection is long-lived already, because the connection has passed that check before.
+    /// How many connections are [`crate::ConnectionPhase::LongLived`]. A protocol checks this count against its limit
+    /// on such connections. If this connection is long-lived already, it has passed that check before, and the field is
+    /// 0.
     pub long_lived_connections: usize,
     /// The node is about to stop. Clients should send their next requests elsewhere.
     pub is_draining: bool,
@@ -90,8 +91,8 @@ pub struct RequestContext<'a> {
 }
 
 impl<'a> RequestContext<'a> {
-    /// `clock` must read the node's clock anew at each call, because the lease must be checked against a time after the
-    /// state was read.
+    /// `clock` must return the current time at each call. The context first reads the state, and then checks the lease.
+    /// That check needs a time after the read.
     pub fn new(
         dispatcher: &'a mut Dispatcher,
         connection: ConnectionId,
@@ -124,7 +125,7 @@ impl<'a> RequestContext<'a> {
         &self.dispatcher.counters.calls
     }
 
-    /// The user that the connection's certificate names, if the cluster has such a user.
+    /// Looks up the user that the connection's certificate names. Returns `None` if the cluster has no such user.
     pub fn certified_user(&mut self) -> Option<Identity> {
         let name = (self.remote.certificate_name)()?;
         let identity = self.shared().served.access().identify_certificate(&name)?;
@@ -165,8 +166,8 @@ impl<'a> RequestContext<'a> {
         self.dispatcher.submit_call(call, deadline, &mut self.writes, self.clock).err().map(Err)
     }
 
-    /// Begins a linearizable read that the protocol executes itself, such as etcd's Range. Returns the revision that
-    /// the protocol's view of the state must include.
+    /// Begins a linearizable read that the protocol executes itself, such as etcd's Range. Returns a revision. The
+    /// protocol must read from a state that includes this revision.
     ///
     /// All reads of a step have arrived before the step began, so one check of the lease covers them all. Without a
     /// valid lease, the result is `None`. The protocol must then get the revision by submitting
@@ -190,8 +191,8 @@ impl<'a> RequestContext<'a> {
         }
     }
 
-    /// Charges the connection for reads that the protocol has executed itself for `caller`. `visits` is the number of
-    /// keys or versions that the protocol has examined.
+    /// The protocol executes some reads itself. This method charges such reads of `caller` to the connection. `visits`
+    /// counts the examined keys or versions.
     #[inline]
     pub fn count_visits(&mut self, caller: Caller, visits: usize) {
         self.note_caller(caller);

@@ -111,8 +111,8 @@ pub(super) fn read_one(
     confirm(shared, reply, clock())
 }
 
-/// Answers the first `reads` of a read round, after consensus has sent the round's `confirmation`. Appends the answers
-/// to `replies`, which must be empty. `replies` stays empty if consensus must answer the first read.
+/// Answers the reads at the front of `reads`, after consensus has sent the `confirmation` for their read round. Appends
+/// the answers to `replies`, which must be empty. `replies` stays empty if consensus must answer the first read.
 pub(super) fn read_confirmed<'a>(
     shared: &SharedState,
     caller: Caller,
@@ -130,7 +130,8 @@ pub(super) fn read_confirmed<'a>(
     }
 }
 
-/// Answers the first `reads`, as many as fit one batch. Returns `None` if consensus must answer the first read.
+/// Answers the reads at the front of `reads`, until the batch is full. Returns `None` if consensus must answer the
+/// first read.
 fn read_some<'a>(
     view: &CallerView<'_>,
     leader: Option<&Leader>,
@@ -142,7 +143,7 @@ fn read_some<'a>(
         let Some(reply) = view.answer(request, leader) else { break };
         keys += decompression_bytes(request, &reply) / TURN_READ_COST_BYTES;
         replies.push(reply);
-        // A range may hold the lock as long as a whole batch of single keys, so it ends the batch.
+        // Reading one range can take as long as reading a whole batch of single keys. So a range ends the batch.
         let reads_range = request.describe().scans() || matches!(request.describe().subject, Subject::List { .. });
         keys += if reads_range { BATCH_KEYS_MAX } else { parts(request) };
         if keys >= BATCH_KEYS_MAX {

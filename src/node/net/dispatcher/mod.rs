@@ -15,13 +15,13 @@
 //! ```
 //!
 //! The requests of an *ordered* connection must take effect in the order of their arrival. So the connection's
-//! [`RequestPipeline`](crate::RequestPipeline) releases a request only when no earlier request could be overtaken. The
-//! *calls* of a *multiplexed* connection are independent of each other, so the calls of several connections can share
-//! one request to consensus.
+//! [`RequestPipeline`](crate::RequestPipeline) releases a request only when that request can't overtake an earlier
+//! request. The *calls* of a *multiplexed* connection are independent of each other, so the calls of several
+//! connections can share one request to consensus.
 //!
-//! A *short read* takes so little time that the event loop may execute it. A *read round* collects short reads until
-//! consensus has confirmed that this node's state is current. A *run* joins small writes into one request. A *group*
-//! consists of the event loops that serve one port together.
+//! A *short read* takes little time, so the event loop may execute the read itself. A *read round* collects short reads
+//! until consensus has confirmed that this node's state is current. A *run* joins small writes into one request. A
+//! *group* consists of the event loops that serve one port together.
 //!
 //! | file | content |
 //! |---|---|
@@ -90,8 +90,8 @@ enum HeldReads {
 /// 1. Before the first request, call [`Self::join_group`] if the port has several loops.
 /// 2. Begin each turn with [`Self::begin_turn`]. A turn is one pass of the event loop. Steps 3 to 6 may then come in
 ///    any order, and any number of times.
-/// 3. Serve an **ordered connection** after it has got input or answers. The following calls share the list `pending`.
-///    The list must contain no request of another connection.
+/// 3. Serve an **ordered connection** after it has got input or answers. The following methods all use the same list,
+///    `pending`. The list must contain no request of another connection.
 ///    1. Call [`Self::refresh_user`], so that the requests run as the right user.
 ///    2. Call [`Self::read_batch`]. If it returns a batch, sample the clock *afterwards*, and call
 ///       [`Self::confirm_batch`]. Between these two calls, don't write the connection's output, append to its input, or
@@ -103,13 +103,13 @@ enum HeldReads {
 /// 4. Serve a **multiplexed connection** through a new [`RequestContext`](crate::RequestContext). Create the context
 ///    after the protocol has got its input, because the reads of one context share one check of the lease.
 /// 5. Pass each answer to [`Self::on_reply`], exactly once, and even if its connection has closed. Only the answer
-///    frees the request's share of the limits. Offer each answer to the watch engine first, which keeps the answers to
-///    its own requests.
+///    frees the request's part of the limits. Offer each answer to the watch engine first. The engine keeps the answers
+///    to its own requests.
 /// 6. When a connection ends, call [`Self::close_ordered`] before you drop its [`OrderedClient`](crate::OrderedClient).
 ///    For a multiplexed connection, let its protocol withdraw its calls, and then call [`Self::close_multiplexed`].
 /// 7. After steps 3 to 6, and before the loop sleeps, call [`Self::admit_waiting`], then [`Self::end_batch`], then
 ///    [`Self::take_outgoing`]. Pass the events on in their order. You may also call `take_outgoing` alone at any time.
-///    The requests that several connections can share then stay in the dispatcher until `end_batch`.
+///    Several connections can share a request. Such a request stays in the dispatcher until `end_batch`.
 /// 8. If the loop has multiplexed connections, call [`Self::stop`] when consensus has ended.
 ///
 /// Two more calls connect the dispatcher to the budgets of the loop. Call [`Self::set_memory_pressure`] whenever the
@@ -124,11 +124,12 @@ pub struct Dispatcher {
     admission: Admission,
     scheduler: Scheduler<QueuedWork>,
     waiting: WaitingRequests,
-    /// The fair queues admit nothing more in this turn, because a connection must first be read again.
+    /// Whether admission from the fair queues is suspended for this turn, because the loop must first read a socket
+    /// again.
     ///
-    /// The fair queue contains only the requests that an ordered connection has delivered in one socket read. After
-    /// their admission, the connection is absent from the queue until the next turn reads its socket. If admission
-    /// continued meanwhile, a client with many connections would take all the free capacity.
+    /// For an ordered connection, the fair queue contains only the requests from one socket read. Once these requests
+    /// are admitted, the connection is absent from the queue. It returns only after the next turn has read its socket.
+    /// If admission continued meanwhile, a client with many connections would take all the free capacity.
     awaits_input: bool,
     /// See [`Dispatcher::set_work_min`].
     work_bytes_min: usize,
@@ -139,7 +140,7 @@ pub struct Dispatcher {
     uses_read_rounds: bool,
     rounds: ReadRounds<HeldReads>,
     pending_calls: PendingCalls,
-    /// The user that the certificate of each multiplexed connection has logged in most recently.
+    /// For each multiplexed connection, the user of the latest login by certificate.
     certificate_users: BTreeMap<ConnectionId, Caller>,
     outgoing: OutgoingQueue,
     /// Consensus has ended, so all further calls of multiplexed connections are refused.
@@ -210,17 +211,16 @@ impl Dispatcher {
         self.shared.read_samples.on_request(request);
     }
 
-    /// Counts an answer in the metrics, and frees its share of the limit on requests. `requests` is the number of
-    /// client requests that the answer completes; a run contains several. `admitted` is the number that [`Admission`]
-    /// has counted for them.
+    /// Counts an answer in the metrics, and frees its part of the limit on requests. The answer completes `requests`
+    /// client requests; a run contains several requests. [`Admission`] has counted them as `admitted` requests.
     #[inline]
     fn count_reply(&mut self, reply: &Reply, requests: u32, admitted: u32) {
         self.counters.count_reply(reply, requests);
         self.admission.give_back(admitted as usize);
     }
 
-    /// Moves the requests that several connections share to the outgoing events, so that no further call can join them.
-    /// These requests are a shared get, a shared run, and the confirmation request of the open read round.
+    /// Moves the shared requests to the outgoing events, so that no further call can join them. Several connections can
+    /// share a get, a run, or the confirmation request of the open read round.
     #[inline(always)]
     pub fn end_batch(&mut self) {
         self.pending_calls.end_batch(&mut self.outgoing);

@@ -5,9 +5,9 @@
 //! port.
 //!
 //! A request leaves at once, waits in a read round, or waits in a fair queue. A *read round* collects short reads until
-//! consensus has confirmed that this node's state is current. A request waits in a fair queue while its *admission
-//! window*, the limit on the work in progress, is full. The module `pending_calls` remembers each call until its answer
-//! arrives. The code does no I/O.
+//! consensus has confirmed that this node's state is current. An *admission window* limits the work in progress. A
+//! request waits in a fair queue while its window is full. The module `pending_calls` remembers each call until its
+//! answer arrives. The code does no I/O.
 
 use raftkv_api::access::Caller;
 use raftkv_api::{CapacityLimit, Error, ErrorCode, Reply, Request, Subject};
@@ -19,21 +19,21 @@ use super::waiting::{CallRequest, QueuedCall, QueuedWork};
 use super::write_pattern::{StepWrites, WritePattern};
 use super::{Dispatcher, HeldReads, STOPPED, local_reads};
 
-/// The route of a request that the loop could not answer under the leader lease.
+/// The route of a request. A request needs a route only if the loop could not answer it under the leader lease.
 enum CallRoute {
-    /// The request bypasses the scheduler, because other limits apply to it. Examples are logins and polls, the
-    /// requests of watches.
+    /// The request bypasses the scheduler, because other limits apply to it. Examples are logins and the polls of
+    /// watches.
     Unscheduled,
     /// The loop answers this short read itself, after consensus has confirmed the state.
     ReadRound,
-    /// The request needs this much of an admission window, and may have to wait in the fair queue.
+    /// The request needs capacity in an admission window, and may have to wait in the fair queue.
     Scheduled(Demand),
 }
 
 impl Dispatcher {
-    /// Chooses the route of a request, and sends or queues the request. After `Ok`, the answer comes later. After
-    /// `Err`, the error is the answer. If the request is still in the fair queue at its `deadline`, it gets `timeout`.
-    /// Each write is added to the totals in `writes`.
+    /// Chooses the route of a request, and sends or queues the request. If this method returns `Ok`, the answer comes
+    /// later. If it returns an error, that error is the answer. If the request is still in the fair queue at its
+    /// `deadline`, it gets `timeout`. Each write is added to the totals in `writes`.
     #[inline]
     pub(super) fn submit_call(
         &mut self,
@@ -149,8 +149,8 @@ impl Dispatcher {
             self.pending_calls.add_get(request, address, charge, &mut self.outgoing);
         } else if description.wait().is_some() {
             self.admission.begin_wait();
-            // The watch engine shares its work among the clients' addresses, even in a cluster without users. So a poll
-            // keeps its real requester.
+            // The watch engine divides its work among the clients' addresses, even in a cluster without users. So a
+            // poll keeps its real requester.
             self.pending_calls.set_requester(requester, &mut self.outgoing);
             self.pending_calls.add_poll(request, address, &mut self.outgoing);
         } else {
@@ -170,9 +170,9 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Returns the requester to use for a request that several calls may share. Calls can share a request only if their
-    /// requesters are equal. In a cluster that has never had a user, the client's address does not matter. The result
-    /// then omits the address, so that the calls of all clients can share a request.
+    /// Returns the requester for a shared request. Calls can share a request only if their requesters are equal. If the
+    /// cluster has never had a user, the client's address does not matter. The result then omits the address, so that
+    /// the calls of all clients can share a request.
     #[inline]
     fn sharing_requester(&self, requester: Requester) -> Requester {
         if self.shared.served.access_changes() == 0 { Requester::local(requester.caller) } else { requester }

@@ -11,7 +11,7 @@
 //! reads itself. [`ReadOrder`] prevents two errors:
 //!
 //! - A later request could overtake a read that waits in a round. So the later request joins a round too.
-//! - The loop passes a read to consensus if it can't answer that read at the end of the round. The loop could then
+//! - At the end of a round, the loop may be unable to answer a read. That read goes to consensus. The loop could then
 //!   answer a later read first. So the connection's requests in later rounds go to consensus too.
 
 use std::net::IpAddr;
@@ -42,9 +42,8 @@ pub struct OrderedClient {
     read_order: ReadOrder,
 }
 
-/// The route of the connection's next reads. No request may overtake a read that waits in a read round. A *batch* is
-/// the list of requests that the connection submits at once. The number in a state counts the connection's batches in
-/// rounds.
+/// The route of the connection's next reads. No request may overtake a read that waits in a read round. The connection
+/// submits its requests in lists, called *batches*. The number in a state says how many of its batches wait in rounds.
 ///
 /// | state | event | next state |
 /// |---|---|---|
@@ -138,8 +137,8 @@ impl OrderedClient {
         self.pipeline.on_reply(sequence, reply, admission);
     }
 
-    /// Reacts to a request that has failed with `code`. If this node can't serve, it drains the connection: it sends
-    /// the outstanding answers, and then closes. The client then tries another node.
+    /// Reacts to a request that has failed with `code`. If this node can't serve, it *drains* the connection: the node
+    /// sends the outstanding answers, and then closes the connection. The client then tries another node.
     #[cold]
     pub(super) fn on_error(&mut self, code: ErrorCode, shared: &SharedState) {
         if shared.status.is_stopping() {
@@ -152,8 +151,8 @@ impl OrderedClient {
         }
     }
 
-    /// Makes the watch engine answer the connection's poll now, if a later request or the close of the connection waits
-    /// for it. Answers leave in order, so a waiting poll delays all later answers.
+    /// Makes the watch engine answer the connection's poll now, if the poll would delay a later request or the
+    /// connection's close. Answers leave in order, so a waiting poll delays all later answers.
     #[inline]
     pub(super) fn maybe_end_wait(&mut self, admission: &mut Admission, outgoing: &mut OutgoingQueue) {
         if self.waiting_poll.is_some_and(|sequence| !self.pipeline.may_wait(sequence)) {
@@ -195,8 +194,8 @@ impl OrderedClient {
         true
     }
 
-    /// How many requests at the front of a batch the loop may answer itself. Call this method when the batch's round
-    /// has ended.
+    /// Counts the requests at the front of a batch that the loop may answer itself. Call this method when the batch's
+    /// round has ended.
     pub(super) fn answerable_count(&self, held: &[PendingRequest]) -> usize {
         match self.read_order {
             ReadOrder::ViaConsensus(_) => 0,
@@ -204,7 +203,8 @@ impl OrderedClient {
         }
     }
 
-    /// Notes that the round of one batch has ended. `rest` are the requests of that batch that now go to consensus.
+    /// Notes that the round of one batch has ended. `rest` contains the batch's unanswered requests, which now go to
+    /// consensus.
     pub(super) fn end_hold(&mut self, rest: &[PendingRequest]) {
         self.read_order = match self.read_order {
             ReadOrder::Direct | ReadOrder::InRounds(1) | ReadOrder::ViaConsensus(1) => ReadOrder::Direct,

@@ -51,8 +51,8 @@ impl Dispatcher {
         }
     }
 
-    /// Checks that the lease was still valid at `now`, and then releases the answers of `batch`. Removes the answered
-    /// requests from `pending`, and calls `on_read` for each removed request.
+    /// Checks that the lease was still valid at `now`, and then makes the answers of `batch` final. Also removes the
+    /// answered requests from `pending`, and calls `on_read` for each removed request.
     ///
     /// Returns `None` if the lease has expired. The answers are then withdrawn, and their requests stay open.
     pub fn confirm_batch(

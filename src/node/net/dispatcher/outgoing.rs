@@ -1,4 +1,4 @@
-//! The queue of events that the dispatcher has for consensus and for the loop's watch engine.
+//! Queues the dispatcher's events for consensus and for the loop's watch engine.
 //!
 //! The dispatcher routes the requests of an event loop's clients. All these requests leave through this queue, so they
 //! keep their order. The event loop empties the queue with
@@ -64,9 +64,9 @@ impl OutgoingQueue {
         self.queued_at
     }
 
-    /// Sets `queued_at` to `since` while `push` runs, and then restores the previous value. A request that several
-    /// calls share is pushed late, when `queued_at` may already belong to another call. The shared request must still
-    /// carry the time of its first call.
+    /// Sets `queued_at` to `since` while `push` runs, and then restores the previous value. Several calls can share one
+    /// request, and the dispatcher pushes a shared request late. By then, `queued_at` may belong to another call. The
+    /// shared request must still carry the time of its first call.
     #[inline]
     pub fn with_queued_at<T>(&mut self, since: Moment, push: impl FnOnce(&mut OutgoingQueue) -> T) -> T {
         let next = std::mem::replace(&mut self.queued_at, since);

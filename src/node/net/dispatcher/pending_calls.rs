@@ -5,7 +5,7 @@
 //! wait at the same time. A poll is a request of a watch, and waits for a change.
 //!
 //! Several calls can share one request. Consecutive equal gets share one get, and small writes are joined into one
-//! *run*. A shared request is *joinable* until it is sent, at the latest in `end_batch`.
+//! *run*. A shared request is *joinable* until it is sent. `end_batch` sends all requests that are still joinable.
 //!
 //! The event loops of the HTTP port run this code. The code does no I/O and reads no clock.
 
@@ -36,8 +36,7 @@ struct SentRequest {
 struct JoinableRequest<R> {
     request: R,
     calls: Calls,
-    /// The sum of the calls' charges. A charge is the capacity that a call occupies in the scheduler's admission
-    /// window.
+    /// The sum of the calls' charges. Each call occupies a part of the scheduler's admission window, its *charge*.
     charge: Charge,
     /// The time at which the first call entered the fair queue. The time is zero if that call has not waited.
     queued_at: Moment,
@@ -72,8 +71,8 @@ pub(super) struct PendingCalls {
     polls: BTreeMap<(ConnectionId, u32), RequestHandle>,
     get: Option<JoinableRequest<Request>>,
     run: Option<JoinableRequest<Box<WriteRun>>>,
-    /// The client behind `get` and `run`. A request has one requester, so only calls of the same client may join these
-    /// two requests.
+    /// The client that has made the calls in `get` and `run`. A request has one requester, so only calls of the same
+    /// client may join these two requests.
     requester: Requester,
 }
 
@@ -136,7 +135,7 @@ impl PendingCalls {
         }
     }
 
-    /// Sends a read that shares its request with no other call.
+    /// Sends a read as a separate request. No other call can join this request.
     pub fn add_read(&mut self, read: Request, call: CallAddress, charge: Charge, outgoing: &mut OutgoingQueue) {
         self.issue(read, smallvec![call], RequestKind::Read, charge, outgoing);
     }

@@ -37,7 +37,8 @@ impl Confirmation {
     }
 }
 
-/// A test build without [`Guard::RoundConfirmed`] treats a failed confirmation request as a success.
+/// A test build can remove the safety rule [`Guard::RoundConfirmed`]. The build then treats a failed confirmation
+/// request as a success.
 #[cfg(feature = "mutants")]
 fn forged_confirmation() -> Confirmation {
     Confirmation::Given { revision: Revision::ZERO, leader: None }

@@ -24,8 +24,8 @@ pub trait Recipients {
         None
     }
 
-    /// Reports that consensus has answered `requests` requests of an ordered connection. The loop must write these
-    /// answers to the socket.
+    /// Reports that consensus has answered requests of an ordered connection. `requests` is their number. The loop must
+    /// write these answers to the socket.
     fn on_replied(&mut self, _id: ConnectionId, _requests: u32) {}
 
     /// Whether the socket of an ordered connection holds further input that the next turn will read.
@@ -33,11 +33,13 @@ pub trait Recipients {
         false
     }
 
-    /// The scheduler has admitted all waiting requests of an ordered connection, so the loop may read from it again.
+    /// Reports that the scheduler has admitted all waiting requests of an ordered connection. The loop may now read
+    /// from the connection again.
     fn on_resumed(&mut self, _id: ConnectionId) {}
 
-    /// Reports that the loop has answered `reads` reads of an ordered connection itself, after a confirmation from
-    /// consensus (see `read_rounds`). `large` describes the first answer that is large enough to fill the socket.
+    /// Reports the end of a read round for an ordered connection (see `read_rounds`). Consensus has answered the
+    /// round's confirmation request, and the loop has then answered reads itself. `reads` is their number. `large`
+    /// describes the first answer that is large enough to fill the socket.
     ///
     /// Returns the memory pressure after these answers, or `None` if the caller has no buffer budget.
     fn on_round_ended(

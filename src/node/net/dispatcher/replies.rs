@@ -55,8 +55,8 @@ impl Dispatcher {
             && let Some(client) = recipients.ordered(id)
         {
             client.on_error(error.code, &self.shared);
-            // The client has a certificate that names no user. The error must say so, and only the loop knows the
-            // certificate.
+            // The client's certificate names no user. The error must state this cause. Only the loop knows the
+            // certificate, so the loop revises the error.
             if error.code == ErrorCode::LoginRequired
                 && origin.requester.caller.is_anonymous()
                 && let Some(name) = recipients.certificate_name(id)
@@ -77,8 +77,8 @@ impl Dispatcher {
         self.pending_calls.answer(handle, reply.result, &mut self.admission, recipients);
     }
 
-    /// Takes the answer to a read round's confirmation request. Then ends the oldest rounds, as far as they have their
-    /// answers.
+    /// Takes the answer to a read round's confirmation request. Then ends the answered rounds, oldest first, and stops
+    /// at the first round without an answer.
     #[inline(never)]
     fn on_confirmation(&mut self, origin: &Origin, reply: Reply, recipients: &mut impl Recipients) {
         self.rounds.on_reply(origin, reply);
@@ -118,8 +118,9 @@ impl Dispatcher {
         }
     }
 
-    /// Ends the wait of the requests (`batch`) that an ordered connection has in a round. Answers the reads at the
-    /// front of `batch`, and submits the other requests to the scheduler. `replies` is an empty scratch buffer.
+    /// `batch` contains the requests of one ordered connection, and their read round has ended. This method answers the
+    /// reads at the front of `batch`, and submits the other requests to the scheduler. `replies` is an empty scratch
+    /// buffer.
     fn end_held_batch(
         &mut self,
         id: ConnectionId,
@@ -162,7 +163,7 @@ impl Dispatcher {
     }
 
     /// Answers all open calls of multiplexed connections with an error, and refuses further calls. Call this method
-    /// when consensus has ended. A write that has left the fair queue may have been applied, so it gets
+    /// when consensus has ended. If a write has left the fair queue, the cluster may have applied it. Such a write gets
     /// `outcome_unknown`.
     pub fn stop(&mut self, recipients: &mut impl Recipients) {
         self.end_batch();

@@ -1,7 +1,7 @@
 //! Joins small writes into a *run*, and splits the answer to a run into one answer for each write.
 //!
-//! A run ([`WriteRun`]) goes through consensus as one request, which saves most of the work for each write. The *open
-//! run* is the run that the next write may still join. There are two owners of open runs:
+//! A run ([`WriteRun`]) goes through consensus as one request, which saves most of the work for each write. A run is
+//! *open* while the next write may still join it. There are two owners of open runs:
 //!
 //! - An ordered connection (lines, frames or RESP) keeps its open run at the end of its own request queue. The run may
 //!   have to wait there for earlier reads.
@@ -29,8 +29,8 @@ pub enum Joined {
     New(Box<WriteRun>),
 }
 
-/// Adds a write to the `open` run, or begins a new run with it. Returns the request as the error if it can't be part of
-/// a run. Examples are reads and large writes.
+/// Adds a write to the `open` run, or begins a new run with it. Some requests can't be part of a run, for example reads
+/// and large writes. This function returns such a request in `Err`.
 #[inline(always)]
 pub fn join(open: Option<&mut WriteRun>, mut request: Request) -> Result<Joined, Request> {
     let description = request.describe();
@@ -66,7 +66,8 @@ pub fn join_simple(
     writes_ahead: impl Fn() -> usize,
 ) -> Joined {
     if let Some(run) = open {
-        // The second write shows that the client pipelines. One allocation then serves the whole run.
+        // A second write shows that the client uses pipelining. So reserve the memory for the whole run in one
+        // allocation.
         if run.len() == 1 {
             run.reserve(write.cost_bytes() * (writes_ahead() + 1).min(RUN_WRITES_MAX));
         }

@@ -1,8 +1,9 @@
 //! Passes the requests of clients through the scheduler.
 //!
 //! An *admission window* limits the total cost of the requests in progress. A request goes to consensus at once if its
-//! window has capacity. The request then occupies a part of the window, its *charge*. Otherwise the request waits in a
-//! fair queue. [`Dispatcher::admit_waiting`] admits waiting requests after answers have freed capacity.
+//! window has capacity. The request then occupies a part of the window, its *charge*. If the window is full, the
+//! request waits in a fair queue. [`Dispatcher::admit_waiting`] admits waiting requests after answers have freed
+//! capacity.
 //!
 //! The module `scheduler` contains the windows and the queues. This file connects the scheduler to the connections,
 //! which are *ordered* (lines, frames or RESP) or *multiplexed* (HTTP or gRPC). The event loops run this code. The code
@@ -41,7 +42,7 @@ impl Dispatcher {
         self.counters.write_window_bytes.store(self.window_of(RequestClass::Writes) as usize, Relaxed);
     }
 
-    /// Returns the client's user, address and connection. A fair queue shares the capacity by these three keys.
+    /// Returns the client's user, address and connection. A fair queue divides the capacity by these three keys.
     pub fn flow_of(&mut self, requester: Requester, id: ConnectionId) -> Flow {
         self.waiting.flow_of(&self.shared, requester, id)
     }
@@ -52,8 +53,8 @@ impl Dispatcher {
         self.work_bytes_min = bytes;
     }
 
-    /// Returns the estimated work for the requests since the last call. The bytes of the requests themselves are not
-    /// included.
+    /// Returns the estimated work of all requests since the last call of this method. The bytes of the requests
+    /// themselves are not included.
     #[inline]
     pub fn take_work_bytes(&mut self) -> usize {
         std::mem::take(&mut self.work_bytes)
@@ -147,7 +148,8 @@ impl Dispatcher {
         let objective =
             if self.shared.light_writers.has_any(second) { Objective::Latency } else { Objective::Throughput };
         self.scheduler.tick(now, second, objective);
-        // Calls that have not waited must not share a request with the calls that are admitted now.
+        // The calls from the fair queue must not join the request of a call that has not waited. So send the joinable
+        // requests first.
         self.pending_calls.end_batch(&mut self.outgoing);
         let is_contended = self.scheduler.is_contended();
         self.awaits_input &= is_contended;

@@ -31,12 +31,12 @@ const QUANTUM: u64 = 32 * 1024;
 /// A multiplexed connection has a backlog if its waiting calls weigh more than this. The scheduler then does not treat
 /// the connection as a light writer, a client with few writes that needs low latency.
 const BACKLOG_WEIGHT: usize = 32 * 1024;
-/// The memory that the protocol holds for a waiting call, beside the request.
+/// The protocol's extra memory for each waiting call, in addition to the request itself.
 const CALL_OVERHEAD_BYTES: usize = 2048;
 /// The largest weight of one request.
 const WEIGHT_MAX: usize = 128 * 1024;
-/// The budget for the weight of all waiting requests. A multiplexed connection's share is a quarter of the unused
-/// budget.
+/// The budget for the weight of all waiting requests. Each multiplexed connection may use a quarter of the unused
+/// budget. In this file, that amount is the connection's *share*.
 const SHARED_WEIGHT: usize = 16 * 1024 * 1024;
 /// The lower bound of [`WaitingRequests::read_bytes_max`].
 const READ_BYTES_MIN: usize = 2048;
@@ -48,7 +48,7 @@ const LARGE_MESSAGES_BYTES: usize = 8 * 1024 * 1024;
 const CALLS_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// The *reserve*: small calls may exceed [`CALLS_BYTES_MAX`] by this much.
 const RESERVE_BYTES: usize = 16 * 1024 * 1024;
-/// A client may use the reserve only while its waiting small calls hold less than this.
+/// A client may use the reserve only while its waiting small calls hold less than this many bytes.
 const CLIENT_RESERVE_BYTES: usize = 1024 * 1024;
 const SMALL_CALL_BYTES_MAX: usize = 16 * 1024;
 /// The cache from callers to users is emptied when it has this many entries.
@@ -89,7 +89,7 @@ impl QueuedCall {
 #[derive(Debug)]
 pub(super) struct QueuedRequest {
     pub pending: PendingRequest,
-    /// The class and the cost of the request, or `None` if the request needs no capacity in an admission window. Such a
+    /// The class and the cost of the request. The field is `None` if the request bypasses the admission windows. Such a
     /// request waits only for the earlier requests of its connection.
     pub demand: Option<Demand>,
     pub since: Moment,
@@ -184,9 +184,8 @@ impl WaitingRequests {
         self.weight -= bytes.min(WEIGHT_MAX);
     }
 
-    /// The most bytes that the loop may take from a socket in one read. Backpressure acts only after a read, so each
-    /// connection can exceed its share by one read. With thousands of waiting connections, the reads must therefore be
-    /// small.
+    /// The size limit for one read from a socket. Backpressure acts only after a read, so each connection can exceed
+    /// its share by one read. With thousands of waiting connections, the reads must therefore be small.
     #[inline]
     pub fn read_bytes_max(&self) -> usize {
         ((2 * SHARED_WEIGHT).saturating_sub(self.weight) / 256).max(READ_BYTES_MIN)
@@ -201,8 +200,8 @@ impl WaitingRequests {
         queue.mutant_overtake();
     }
 
-    /// Removes the first `requests` of a connection whose entry has left the fair queue. Also removes the directly
-    /// following requests, as far as they need no capacity in an admission window.
+    /// Removes the first `requests` from `queue`, after the connection's entry has left the fair queue. The next
+    /// requests may need no capacity in an admission window. This method removes such requests too.
     pub(super) fn take_ordered(&mut self, queue: &mut OrderedQueue, requests: usize) -> VecDeque<QueuedRequest> {
         queue.position = None;
         let unscheduled = queue.requests.iter().skip(requests).take_while(|next| next.demand.is_none()).count();

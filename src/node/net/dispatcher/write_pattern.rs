@@ -4,14 +4,14 @@
 //! scheduler admits less work at a time, so that the queues in consensus stay short (see
 //! [`raftkv_interthread::light_writers`]). A *bulk writer* floods the node, and cares about throughput.
 //!
-//! A single call does not show how many writes its client has open. So this file looks at all writes of a *step*, in
-//! which the event loop lets the connection's protocol process its input once. Even a flood sometimes brings only a few
-//! calls in a step. So a connection counts as a bulk writer for a while after each large step.
+//! A single call does not show how many writes its client has open. So this file looks at all writes of a *step*. In
+//! one step, the connection's protocol processes its input once. Even a flood sometimes brings only a few calls in a
+//! step. So a connection counts as a bulk writer for a while after each large step.
 //!
 //! The event loops of the HTTP port run this code. The code does no I/O and reads no clock.
 
-/// The most bytes of writes that a light writer may have open. For HTTP and gRPC, the limit applies to the writes of
-/// one step.
+/// The limit on the total size of a light writer's open writes, in bytes. For HTTP and gRPC, the limit applies to the
+/// writes of one step.
 pub(super) const LIGHT_BYTES_MAX: usize = 16 * 1024;
 /// A connection becomes a bulk writer only after a step with at least this many writes. So a service that sometimes
 /// writes one large value stays a light writer.

@@ -32,9 +32,9 @@ const LOG_TARGET: &str = "raftkv_server::net::clients::accepting";
 impl Net {
     /// Whether the port may accept another connection.
     ///
-    /// The reserve of the node's own port ensures that clients never keep a cluster from forming. Each peer may need
-    /// two connections: an abandoned connection and its replacement. A node without peers keeps a reserve too, because
-    /// it must accept a client to answer `busy`.
+    /// The node's own port has a reserve for peers. Without the reserve, clients could fill the port and keep the
+    /// cluster from forming. Each peer may need two connections: an abandoned connection and its replacement. A node
+    /// without peers keeps a reserve too, because it must accept a client to answer `busy`.
     ///
     /// A full HTTP port accepts a connection only if it can close an idle connection. With several loops, the first
     /// loop can't see the idle connections. So it accepts one connection above the limit, and then asks the other loops
@@ -175,7 +175,8 @@ impl Net {
 
     // ---- idle connections of the HTTP port -----------------------------------------------------------------
 
-    /// Closes the longest idle connection of the port. With several loops, only begins the search for it.
+    /// Closes the longest idle connection of the port. If the port has several loops, this function only starts the
+    /// search for that connection.
     fn displace_idle_connection(&mut self) {
         if let Some(group) = &mut self.group {
             group.begin_idle_search(self.table.now() + self.port.limits.accept_retry);
@@ -244,7 +245,8 @@ impl Net {
     fn add_connection(&mut self, connection: OpenConnection) -> Option<ConnectionId> {
         let is_checked = connection.transport.is_checked_with_current_files();
         let id = self.table.add_accepted(connection)?;
-        // The certificates were reloaded while the connection was between two loops, so no loop has rechecked it.
+        // The node may have reloaded its certificates while the connection moved between two loops. In that case, no
+        // loop has rechecked the connection.
         if !is_checked {
             self.certificate_checks.check_soon(id);
         }

@@ -1,8 +1,9 @@
 //! Takes the events at the start of a *turn*, which is one pass through the event loop. Passes each event to the
 //! component that handles it.
 //!
-//! An event loop has two sources of events. The poll reports sockets that have become readable or writable. The inbox
-//! holds the messages from other threads: answers for clients, messages for peers, and connections from other loops.
+//! An event loop has two sources of events. The library mio reports sockets that have become readable or writable. The
+//! inbox holds the messages from other threads: answers for clients, messages for peers, and connections from other
+//! loops.
 
 use mio::event::Event;
 use mio::{Events, Token};
@@ -15,7 +16,7 @@ use crate::connections::id_of;
 use crate::peers::ForwardedRequest;
 
 impl Net {
-    /// Notes the events of the poll. Later steps of the turn read and write the sockets.
+    /// Notes the socket events that mio has reported. Later steps of the turn read and write the sockets.
     pub(super) fn note_events(&mut self) {
         // Move the list out of `self` while iterating, because the handlers borrow all of `self`.
         let events = std::mem::replace(&mut self.events, Events::with_capacity(0));

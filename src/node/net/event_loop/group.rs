@@ -53,8 +53,8 @@ pub struct LoopGroup {
     members: Arc<[GroupMember]>,
     own_index: usize,
 
-    /// The key to this loop's own read lock on the applied state. `prepare_thread` moves the key to the loop's thread.
-    /// With separate locks, the loops don't contend when they read.
+    /// Each loop for clients has its own read lock on the applied state, so the loops don't contend when they read.
+    /// This key selects the lock of this loop. `prepare_thread` moves the key to the loop's thread.
     shard: Option<ShardKey>,
     /// The first loop begins no further search for an idle connection before this time.
     next_search: Instant,
@@ -65,7 +65,7 @@ pub struct LoopGroup {
 pub enum GroupMessage {
     /// A new connection from which no loop has read a request yet.
     Client(Box<OpenConnection>),
-    /// A connection that has sent this hello, for the first loop.
+    /// A peer's connection and its hello. The first loop receives this message.
     Peer(Box<OpenConnection>, Box<Hello>),
     /// The port was full, and a connection has closed. This message wakes the first loop, so that it accepts again.
     ConnectionFreed,
@@ -101,8 +101,8 @@ impl LoopGroup {
         }
     }
 
-    /// Sends a connection to a loop with this `role`, and chooses the loop with the fewest connections. That loop's
-    /// count grows at once, so that a burst of connections spreads over all loops.
+    /// Sends a connection to a loop with this `role`, and chooses the loop with the fewest connections. The sender
+    /// raises that loop's connection count at once, so that a burst of connections spreads over all loops.
     pub fn send_client(&self, role: LoopRole, connection: OpenConnection) {
         let candidates = self.members.iter().enumerate().filter(|(_, member)| member.role == role);
         let load = |(_, member): &(usize, &GroupMember)| member.counters.open.load(Ordering::Relaxed);

@@ -4,8 +4,8 @@
 //! the connection stays in the backlog. So without a pause, the loop would spin.
 //!
 //! The pause lasts until this loop closes a connection. It also ends after a short time, because another thread may
-//! have closed a file. The poll reports a waiting connection only once, so the listener remembers that event during the
-//! pause.
+//! have closed a file. The kernel reports a waiting connection only once, so the listener remembers that event during
+//! the pause.
 
 use std::collections::VecDeque;
 use std::io;
@@ -35,12 +35,13 @@ pub struct Listener {
 pub struct Listeners {
     /// Empty after the loop has stopped.
     all: Vec<Listener>,
-    /// The listeners that may have pending connections, in round-robin order. An event of the poll adds a listener. The
+    /// The listeners that may have pending connections, in round-robin order. An event from mio adds a listener. The
     /// listener stays until `accept` returns `WouldBlock`.
     ready: VecDeque<usize>,
-    /// The end of the pause that began when `accept` found no free descriptor. The listeners try again at this time.
+    /// The listeners pause when `accept` finds no free descriptor. They try again at this time.
     paused_until: Option<Instant>,
-    /// The log has a warning about the present shortage of descriptors. The next successful `accept` resets this flag.
+    /// True if the loop has logged a warning about the present shortage of descriptors. The next successful `accept`
+    /// resets this flag.
     has_logged_shortage: bool,
 }
 
@@ -78,8 +79,9 @@ impl Listeners {
         }
     }
 
-    /// Clears the ready list, and makes the poll report each of its listeners again if a connection is pending there. A
-    /// full port must not call `accept`, so it has no other way to learn of pending connections.
+    /// Takes the listeners off the ready list, and registers them with mio again. The kernel then sends a new event for
+    /// each listener that has a pending connection. A full port must not call `accept`, so it has no other way to learn
+    /// of pending connections.
     pub fn rearm(&mut self, registry: &Registry) {
         self.ready.retain(|index| {
             let descriptor = self.all[*index].socket.as_fd().as_raw_fd();
@@ -111,8 +113,8 @@ impl Listeners {
         self.ready.iter().copied().find(|index| has_capacity(self.all[*index].pool))
     }
 
-    /// Accepts one connection. The listener then goes to the back of the ready list, so that all listeners get their
-    /// share. `retry` is the length of a pause.
+    /// Accepts one connection. The listener then goes to the back of the ready list, so that no listener starves.
+    /// `retry` is the length of a pause.
     pub fn accept(&mut self, index: usize, now: Instant, retry: Duration) -> Accepted {
         self.ready.retain(|ready| *ready != index);
         let accepted = loop {

@@ -1,6 +1,6 @@
 //! The event loop of a net thread: the steps of one turn, and their order.
 //!
-//! A [`Net`] owns the poll, its sockets and its inbox, and runs on one thread. It blocks only in the poll: never on a
+//! A [`Net`] owns a mio instance, its sockets and its inbox, and runs on one thread. It blocks only in mio: never on a
 //! disk, a name server or another thread. A *turn* is one pass through the loop. Each step of a turn does a limited
 //! amount of work, and leaves the rest to the next turn.
 //!
@@ -9,8 +9,8 @@
 //! limits the bytes of peers' messages that wait for consensus.
 //!
 //! ```text
-//! one turn:  poll without sleeping for a short time, if the load is light
-//!            sleep in the poll until an event or the next deadline, unless work is left
+//! one turn:  spin (busy-wait) for a short time, if the load is light
+//!            sleep in mio until an event or the next deadline, unless work is left
 //!            note which sockets have become readable or writable
 //!            take events from the inbox (answers, messages for peers)          bounded
 //!            peers: read and deliver; connect, check deadlines; write          bounded for each peer
@@ -28,15 +28,15 @@
 //!            resume the connections that wait for memory or credit, if there is enough now
 //! ```
 //!
-//! The order of the steps matters little for the write rate. Each of these alternatives gains at most 5 %: writing
-//! answers before reading requests; handling appends between two clients; waking consensus after each 16 KiB of
-//! requests.
+//! The order of the steps matters little for the write rate. The loop could write answers before it reads requests. It
+//! could handle Raft's appends between two clients, or wake consensus after each 16 KiB of requests. Each of these
+//! changes gains at most 5 %.
 //!
 //! | file | content |
 //! |---|---|
 //! | `setup` | builds the loops of a port |
 //! | `sleeping` | waits for the next event or deadline |
-//! | `events` | takes the events of the poll and of the inbox |
+//! | `events` | takes the events of mio and of the inbox |
 //! | `serving` | chooses the connections to read and to write |
 //! | `accepting`, `listener` | accepts connections, and moves them to their loop; the listening sockets |
 //! | `group` | several loops for one port, if the operator asks for them |
@@ -78,7 +78,7 @@ use crate::{LoopMessage, LoopRole, Mailbox, SharedRoster};
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop";
 
-/// The token with which the inbox wakes the poll.
+/// The token with which the inbox wakes the loop from its sleep in mio.
 const WAKER: Token = Token(usize::MAX);
 /// The tokens of the listeners begin here.
 const FIRST_LISTENER: usize = WAKER.0 - LISTENERS_MAX;
@@ -130,7 +130,7 @@ impl Net {
         matches!(self.role(), None | Some(LoopRole::Clients))
     }
 
-    /// Runs the loop. Returns after `ToNet::Stop`, or when the system's poll fails.
+    /// Runs the loop. Returns after `ToNet::Stop`, or when mio fails to wait for events.
     pub fn run(mut self) -> io::Result<()> {
         if let Some(group) = &mut self.group {
             group.prepare_thread();
@@ -208,8 +208,8 @@ impl Net {
         self.consensus.turn_ends();
     }
 
-    /// Resumes the connections that wait for memory or credit. This comes last, so that they see all memory that the
-    /// turn has freed. Otherwise the loop could go to sleep although they could be served.
+    /// Resumes the connections that wait for memory or credit. This step comes last, because the earlier steps may free
+    /// memory. Otherwise the loop could go to sleep although it has enough memory to serve these connections.
     fn end_turn(&mut self) {
         let has_closed = self.table.take_has_closed();
         if has_closed {
@@ -266,8 +266,8 @@ impl Net {
         }
     }
 
-    /// Closes a connection at once. While the loop runs, don't use this function for a connection that this node has
-    /// opened to a peer. Use [`Peers::lose_link`], which also tells consensus and connects again.
+    /// Closes a connection at once. This node also opens connections to its peers. While the loop runs, close those
+    /// connections with [`Peers::lose_link`] instead, which also tells consensus and connects again.
     fn close(&mut self, id: ConnectionId, reason: CloseReason) {
         if self.table.get(id).is_some_and(OpenConnection::is_peer) {
             self.peers.close(&mut self.table, &mut *self.consensus, id, reason);

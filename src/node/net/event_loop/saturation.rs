@@ -1,5 +1,5 @@
-//! Warns the operator when an event loop is saturated while the machine has a free core, so that a further loop would
-//! help.
+//! Warns the operator when an event loop is saturated and the machine has a free core. In that case, a further loop
+//! would help.
 //!
 //! Each loop that serves clients samples the processor time of its own thread. High processor time alone proves
 //! nothing, because a loop also spins while it waits for a single client's next request. So a loop counts as saturated
@@ -17,7 +17,7 @@ use raftkv_base::{NodeOption, OptionNames};
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::loop_group::saturation";
 
-/// The time over which the loop must be saturated.
+/// The length of one measuring window. The loop warns only if it was saturated on average over a whole window.
 const WINDOW: Duration = Duration::from_secs(10);
 const HINT_PAUSE: Duration = Duration::from_secs(3600);
 /// A saturated loop uses at least this fraction of a core.
@@ -29,7 +29,7 @@ const FREE_CORES_MIN: f64 = 0.75;
 /// The signs of a backlog, counted since the start of the loop.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BacklogCounts {
-    /// The number of events that the poll has reported.
+    /// The number of events that mio has reported.
     pub events: u64,
     /// The number of turns that ended with work left.
     pub turns_with_work_left: u64,

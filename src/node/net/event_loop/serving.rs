@@ -3,8 +3,9 @@
 //! turn.
 //!
 //! A connection with work is on the *ready list* for reading, or on the *write list* (`connections::work_queues`). Each
-//! step handles only the connections that are on its list when the step begins. A connection that joins the list later
-//! waits for the next turn. The role of a connection decides whether `clients` or `peers` does the work.
+//! step of a turn handles one list, and takes only the connections that were listed at the start of the step. A
+//! connection that joins the list later waits for the next turn. The role of a connection decides whether `clients` or
+//! `peers` does the work.
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_interthread::events::ConnectionId;

@@ -30,7 +30,7 @@ use crate::tls::{CertificateChecks, TlsPolicy};
 use crate::warning_limit::WarningLimit;
 use crate::{BudgetShare, HostParts, LoopRole, Mailbox, Me, Net, NetConfig, SharedRoster};
 
-/// The most events that one call of the poll returns.
+/// The maximum number of events that mio reports in one call.
 const EVENTS_AT_ONCE: usize = 1024;
 
 /// The settings in which the loops of a port differ.
@@ -80,8 +80,7 @@ impl Net {
             let tls = match pool {
                 ConnectionPool::Clients => port.tls.for_listener(tls),
                 // A `TlsPolicy` also limits the unauthenticated connections of each IP address. The monitoring listener
-                // gets a separate policy, so its connections don't count against that limit on the listeners for
-                // clients.
+                // gets a separate policy. So monitoring connections don't use up the limit of the clients' listeners.
                 ConnectionPool::Monitoring => TlsPolicy::new(tls),
             };
             Listener { socket, tls, pool }

@@ -1,8 +1,7 @@
 //! Makes an event loop wait between two turns. A *turn* is one pass through the loop. The loop blocks nowhere else.
 //!
 //! If the loop has only a few requests and messages, it first busy-polls (spins) for a short time, because waking a
-//! sleeping thread is slow. Then it sleeps in the poll until a socket or the inbox has an event, or until the next
-//! deadline.
+//! sleeping thread is slow. Then it sleeps in mio until a socket or the inbox has an event, or until the next deadline.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -11,7 +10,7 @@ use super::Net;
 use crate::limits::{SPIN_EVENTS_MAX, SPIN_PEER_BYTES_MAX};
 
 impl Net {
-    /// Fills `self.events` from the poll. Waits only if the loop has no work left.
+    /// Fetches the socket events from mio into `self.events`. Waits only if the loop has no work left.
     pub(super) fn sleep(&mut self) -> io::Result<()> {
         let has_work_left = !self.table.is_idle() || self.clients.has_work();
         if !has_work_left && self.spin()? {
@@ -33,9 +32,9 @@ impl Net {
         }
     }
 
-    /// Under light load, polls for the next event for a short time instead of sleeping. Returns whether an event came.
+    /// Under light load, spins for the next event for a short time instead of sleeping. Returns whether an event came.
     /// Under heavy load, the thread does not spin, so that events gather and one turn handles them together. The thread
-    /// does not spin either if the last turn had no event and handled only a deadline.
+    /// also skips spinning if only a deadline caused the last turn.
     fn spin(&mut self) -> io::Result<bool> {
         let is_light = self.clients.admission().limited_requests() <= SPIN_EVENTS_MAX
             && self.messages_taken <= SPIN_EVENTS_MAX
@@ -57,7 +56,7 @@ impl Net {
         found.transpose().map(|found| found.is_some())
     }
 
-    /// Time until the next deadline. The poll may sleep slightly longer, since it counts in milliseconds.
+    /// Time until the next deadline. The loop may sleep slightly longer, since epoll counts in milliseconds.
     fn until_deadline(&self) -> Option<Duration> {
         let now = self.table.now();
         let deadlines = [

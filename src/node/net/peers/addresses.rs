@@ -4,7 +4,8 @@
 //! The log names an address for each member: the *listed* address. After a member has moved, the other nodes can learn
 //! its new address in three more ways. The operator may name the address in their options. The member *announces* its
 //! address when it connects to a node. And each node *passes on* the addresses at which it reaches its peers. A
-//! passed-on address helps if both the member and this node have moved, so that neither can connect to the other.
+//! passed-on address helps if both the member and this node have moved. Neither of the two then knows the other's new
+//! address.
 //!
 //! | event | the next attempt goes to |
 //! |---|---|
@@ -12,9 +13,9 @@
 //! | an attempt fails | the next address in this order: from the options, listed, announced, passed on |
 //! | two processes run as this peer | the address in the options, which is the operator's choice |
 //!
-//! SAFETY: this node uses an announced or passed-on address only while no process answers at the other addresses. A
-//! process on an old copy of the peer's data directory announces its address too. Its votes could make the cluster lose
-//! acknowledged writes.
+//! SAFETY: a second process may run on an old copy of the peer's data directory, and announce its address too. The
+//! votes of that process could make the cluster lose acknowledged writes. So this node uses an announced or passed-on
+//! address only if no process answers at the other addresses.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -28,7 +29,7 @@ const ADDRESS_BYTES_MAX: usize = 300;
 
 #[derive(Clone, Debug)]
 pub struct PeerAddresses {
-    /// The address in the log, or in the options while the cluster has not formed.
+    /// The address in the log. Until the cluster has formed, this field holds the address from the options.
     listed: Arc<str>,
     /// The addresses of the member's further peer URLs in the log.
     further: Vec<Arc<str>>,
@@ -56,10 +57,10 @@ impl PeerAddresses {
         self.listed = listed;
     }
 
-    /// Returns the peer's addresses after the log has named the new address `listed`. The new address also replaces the
-    /// address from the options. The peer may have moved again since that log entry, so the announced and passed-on
-    /// addresses stay. `dialed` is the address of the last attempt. It takes the place of the announced address if the
-    /// peer has announced nothing.
+    /// A log entry has named the new address `listed`. Returns the peer's updated addresses. The new address also
+    /// replaces the address from the options. The peer may have moved again since that log entry, so the announced and
+    /// passed-on addresses stay. `dialed` is the address of the last attempt. If the peer has announced no address,
+    /// `dialed` counts as the announced address.
     pub fn relisted(&self, listed: Arc<str>, dialed: &Arc<str>) -> PeerAddresses {
         let announced = self.announced.clone().or_else(|| Some(Arc::clone(dialed)));
         PeerAddresses { announced, passed_on: self.passed_on.clone(), ..PeerAddresses::new(listed) }

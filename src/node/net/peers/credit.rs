@@ -1,8 +1,8 @@
 //! The backpressure on peers, which keeps their messages from filling the inbox of consensus.
 //!
 //! *Credit* is a budget in bytes for the peers' messages that wait for consensus. The first event loop takes credit for
-//! each message that it passes to consensus. Consensus gives the credit back when it handles the message. While the
-//! taken credit is at least [`crate::NetLimits::peer_credit_bytes_max`], the loop reads from no peer.
+//! each message that it passes to consensus. Consensus gives the credit back when it handles the message. The loop
+//! stops reading from all peers when the taken credit reaches [`crate::NetLimits::peer_credit_bytes_max`].
 
 use std::time::Instant;
 
@@ -43,7 +43,8 @@ impl InboundCredit {
         self.credit.taken_bytes() >= self.bytes_max
     }
 
-    /// Whether the loop must not read from this peer now. If so, the peer waits for [`InboundCredit::resume_waiting`].
+    /// Returns true if the credit is used up. The loop must then stop reading from this peer, and the connection waits
+    /// for [`InboundCredit::resume_waiting`].
     pub fn must_wait(&mut self, id: ConnectionId) -> bool {
         let must_wait = self.is_used_up();
         if must_wait && !self.is_waiting(id) {

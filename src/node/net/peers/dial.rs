@@ -14,14 +14,14 @@ use raftkv_base::{NodeId, Random};
 
 use crate::{LoopMessage, Mailbox};
 
-/// The mean pause while no process answers at a peer's address. The pause is short because the peer may restart without
-/// its data. This node must then reach the peer before the peer begins to serve a new cluster of its own. See
+/// The mean pause while no process answers at a peer's address. The peer may restart without its data, and form a new
+/// cluster of its own. This node must reach the peer before that cluster serves clients, so the pause is short. See
 /// `PEERS_AWAITED` in `replica/cluster/wrong_cluster.rs`.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Exponential backoff for the attempts to connect. The nominal pause doubles each time, from `min` to `max`. The real
-/// pause is a random time between 0.5 and 1.5 times the nominal pause. Without this jitter, nodes that lost each other
-/// at the same moment would always try again at the same moment.
+/// pause is a random time between 0.5 and 1.5 times the nominal pause. Several nodes may lose their connections at the
+/// same moment. Without this jitter, all their further attempts would coincide too.
 #[derive(Debug)]
 pub struct Backoff {
     min: Duration,

@@ -1,5 +1,5 @@
-//! Detects two processes that run under one peer's node id, and chooses the process to which this node listens. The
-//! first event loop runs this code. It is pure: it does no I/O.
+//! Detects that two processes use the node id of one peer. This node then listens to only one of them, and this file
+//! makes the choice. The first event loop runs this code. It is pure: it does no I/O.
 //!
 //! A peer sends to this node on one connection, its *link*. The peer may restart or move while its old link still looks
 //! open here. So a new link replaces the older link of the same peer. One replacement does not prove that there are two
@@ -11,8 +11,8 @@
 //! needs. So the warnings never advise the operator to remove a directory.
 //!
 //! After the detection, this node listens to only one process. It refuses the handshake of the other process, and gives
-//! the reason. This node also dials the peer's address itself, and reaches a process there. To choose, it compares both
-//! candidates with that process:
+//! the reason. The choice depends on this node's own connection to the peer's address. This node compares both
+//! candidates with the process that answers on that connection:
 //!
 //! | comparison | this node listens to |
 //! |---|---|
@@ -85,7 +85,7 @@ pub enum LinkOwner {
 /// This node's record of the processes that have asked for the link of one peer.
 #[derive(Debug, Default)]
 pub struct DuplicateDetector {
-    /// The process that lost the link last, or did not get it.
+    /// The loser of the last conflict. That process has lost the link, or this node has refused its handshake.
     displaced: Option<ProcessIdentity>,
     /// How often a process has taken the link back since `counted_since`.
     returns: u32,
@@ -95,7 +95,7 @@ pub struct DuplicateDetector {
 }
 
 impl DuplicateDetector {
-    /// Decides whether `newcomer` gets the link that `holder` has. `reached` is the process that answers when this node
+    /// Decides whether `newcomer` takes the link from `holder`. `reached` is the process that answers when this node
     /// dials the peer's address.
     pub fn choose_owner(
         &mut self,
@@ -144,7 +144,8 @@ impl DuplicateDetector {
     }
 }
 
-/// Describes both processes, for the logs of all nodes that are involved. The text is the same whichever process asks.
+/// Describes both processes, for the logs of all nodes that are involved. The order of `one` and `other` does not
+/// change the text.
 pub fn describe(id: NodeId, one: &ProcessIdentity, other: &ProcessIdentity) -> String {
     let mut processes = [one, other];
     processes.sort_by_key(|process| (&process.address, process.host));

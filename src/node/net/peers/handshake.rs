@@ -37,7 +37,7 @@ pub struct Me {
     pub cluster: Option<ClusterId>,
     /// The address at which other nodes reach this node, as `HOST:PORT`.
     pub advertise: Arc<str>,
-    /// The amount of data for which the node has memory, in bytes. The value 0 means that the amount is not stated.
+    /// The node has enough memory for this many bytes of data. The value 0 means that the node states no amount.
     pub data_bytes_max: u64,
     pub known: KnownMembers,
     /// The URL of the node's HTTP port. It is empty if the node has no HTTP port.
@@ -50,8 +50,8 @@ impl Me {
         self.known.members.all().filter(|member| member.id != self.id)
     }
 
-    /// The peer URLs of a member. The list is empty for a guest, and for a member whose name and URLs (its *profile*)
-    /// are not recorded.
+    /// The peer URLs of a member. They come from the member's *profile*, which records its name and URLs. The list is
+    /// empty for a guest, and for a member without a profile.
     pub fn peer_urls(&self, id: NodeId) -> &[Url] {
         self.known.members.peer_urls(id)
     }
@@ -119,8 +119,8 @@ impl Me {
         self.cluster.is_none() && self.known.index == LogIndex::ZERO && self.known.members.voters.is_empty()
     }
 
-    /// If `other` was removed from this cluster, returns the index of a committed member list that lacks `other`.
-    /// Returns `None` if `other` is a member, or may become a member.
+    /// Checks whether this cluster has removed `other`. If so, returns the log index of a committed member list without
+    /// `other`. Returns `None` if `other` is a member, or may become a member.
     fn removed_at(&self, other: &Identity) -> Option<LogIndex> {
         let is_known =
             self.known.members.all().any(|member| (member.id, member.instance) == (other.id, Some(other.instance)));
@@ -131,15 +131,15 @@ impl Me {
             .then_some(committed)
     }
 
-    /// Whether `other` is a guest: a log entry that this node does not know yet lists `other` as a member. This node
-    /// must accept a guest, because the guest may be the only node that can lead.
+    /// Whether `other` is a guest. A newer log entry lists a guest as a member, but this node does not know that entry
+    /// yet. This node must accept a guest, because the guest may be the only node that can lead.
     fn is_guest(&self, other: &Identity) -> bool {
         // A new node records its cluster id only when its log names it as a member. Until then, compare with the
         // cluster id in the log.
         let in_log = (self.known.index > LogIndex::ZERO).then_some(self.known.members.cluster);
         let is_same = other.cluster.is_some() && (other.cluster == self.cluster.or(in_log) || self.is_joining());
-        // A removed node could pose as a guest by claiming a high `members_index`. But its certificate fixes its node
-        // id, so this node can refuse the ids of removed members (`retired`).
+        // A removed node could pose as a guest by claiming a high `members_index`. But the removed node can't change
+        // its id, because its certificate names the id. So this node refuses the ids of removed members (`retired`).
         let is_retired = self.known.members.retired.contains(&other.id) && holds(Guard::RetiredIdRefused);
         is_same && other.members_index > self.known.committed && !is_retired
     }
@@ -217,8 +217,8 @@ impl Me {
         if !is_alone || !means_this_node || from.members_index == LogIndex::ZERO {
             return None;
         }
-        // The hello comes from this node's own cluster. `self.cluster` is only late: the data directory records the
-        // cluster id a moment after the log.
+        // The log may already name the sender's cluster id while `self.cluster` does not. The data directory records
+        // the id a moment after the log. In that case, the hello comes from this node's own cluster.
         if self.known.index > LogIndex::ZERO && self.known.members.cluster == cluster {
             return None;
         }
@@ -245,8 +245,8 @@ impl Me {
         self.check_common(&reply.from)
     }
 
-    /// Checks that both nodes were started with the same first members. Otherwise they could form two clusters, or a
-    /// cluster that the operator did not want.
+    /// Checks that both nodes were started with the same first members. With different lists, the nodes could form two
+    /// clusters, or one cluster with unintended members.
     fn check_founders(&self, other: &Identity) -> Result<(), String> {
         let (ours, theirs) = (self.founders(), &other.founders);
         if ours.is_empty() || theirs.is_empty() || ours == *theirs || !holds(Guard::SameFounders) {

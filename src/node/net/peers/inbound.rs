@@ -68,8 +68,8 @@ impl Peers {
             self.log_refusal_once(remote, &why);
             return self.refuse_hello(table, id, &self.me.refusal_of(hello, why));
         }
-        // The check above must come before this refusal, because it tells consensus about a hello from another cluster.
-        // A single member waits for such reports before it leads.
+        // The check above reports a hello from another cluster to consensus. The only member of a cluster waits for
+        // such reports before it leads. So that check must come before the refusal below.
         if let Some(why) = too_early {
             return self.refuse_hello(table, id, &self.me.refusal(why));
         }
@@ -188,8 +188,8 @@ impl Peers {
         }
         let holder = Holder { process: input.process.clone(), silence: now.saturating_duration_since(input.heard_at) };
         let owner = self.choose_owner(table, consensus, from, &holder, process);
-        // A hello from an ended process may arrive late, and can have the same identity as the restarted process. So
-        // equal identities count as two processes only if the conflict repeats.
+        // After a peer restarts, a hello of its old process may still arrive. That hello can have the same identity as
+        // the new process. So two hellos with equal identities prove two live processes only if the conflict repeats.
         let has_duplicate =
             holder.process != *process || self.duplicates.get(&from).is_some_and(DuplicateDetector::has_duplicate);
         let why = if has_duplicate { duplicates::describe(from, &holder.process, process) } else { replaced };

@@ -127,8 +127,8 @@ impl Peers {
         peers
     }
 
-    /// Adds the counters of the links to the roster, the member list that other threads read. Keeps the existing
-    /// counters, because the loops without peers share the roster and call this function too.
+    /// Adds the counters of the links to the roster, the member list that other threads read. The loops without peers
+    /// share the roster and call this function too. So the function must keep the roster's existing counters.
     fn publish_counters(&self) {
         let counters = self.links.iter().map(|(id, link)| (*id, Arc::clone(&link.counters)));
         self.roster.change(|roster| roster.peer_counters.extend(counters));
@@ -155,7 +155,7 @@ impl Peers {
         &mut self.credit
     }
 
-    /// Whether messages wait for a link that is up.
+    /// Whether any link is up and has messages in its queue.
     pub fn has_output(&self) -> bool {
         self.links.values().any(Link::has_output)
     }
@@ -173,8 +173,8 @@ impl Peers {
         self.roster.change(|roster| roster.known = known.clone());
         let before = self.me.set_known(known);
         if (before.index, &before.members) == (self.me.known.index, &self.me.known.members) {
-            // The members are unchanged, so all links stay. This includes the links to members that this node's
-            // log does not list yet.
+            // The members are unchanged, so all links stay. A link stays even if this node's log does not list its peer
+            // yet.
             return;
         }
         let peers: Vec<Member> = self.me.peers().cloned().collect();
@@ -203,8 +203,8 @@ impl Peers {
         self.publish_counters();
     }
 
-    /// Sets this node's cluster id, and ends the links to nodes that have named another id. A node that has named no id
-    /// keeps its link, because it will learn the id from the log.
+    /// Sets this node's cluster id, and ends the links to nodes that have named another id. A peer may have named no
+    /// cluster id yet. Such a peer keeps its link, because it will learn the id from the log.
     pub fn on_set_cluster_id(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, cluster: ClusterId) {
         self.me.cluster = Some(cluster);
         for id in table.ids() {

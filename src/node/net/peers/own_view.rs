@@ -4,7 +4,8 @@
 //! The first case is a joining node. It replays the log from the start, so it may read peer URLs that a later entry has
 //! replaced. With those old URLs, the node would dial a dead address, or demand the wrong scheme or the wrong host in a
 //! certificate. It would then never receive the later entry. So the node keeps the URLs that the cluster gave it at its
-//! start. It switches to the URLs in the log once an entry names its own data directory, because that entry is newer.
+//! start. Later, the node reaches the log entry that names its own data directory. That entry is newer than the kept
+//! URLs, so the node then switches to the URLs in the log.
 //!
 //! The second case is an update of this node's own peer URL. The node then announces the new address in its *hello*,
 //! the first message on each connection to a peer.
@@ -20,7 +21,8 @@ use raftkv_interthread::events::KnownMembers;
 use super::handshake::Me;
 
 impl Me {
-    /// Whether a cluster has added this node, and the node's log lacks the entry that names its data directory.
+    /// Whether this node is still catching up after a cluster has added it. The node catches up until a log entry names
+    /// its data directory.
     pub fn is_catching_up(&self) -> bool {
         let members = &self.known.members;
         let is_named = members.get(self.id).is_some_and(|own| own.instance == Some(self.instance));
@@ -46,8 +48,9 @@ impl Me {
         if was_catching_up && self.is_catching_up() && before.members.profiles.contains_key(&self.id) {
             self.prefer_profiles(&before.members.profiles);
         }
-        // A peer that has not applied the update of the URL can reach this node only at the address in this node's
-        // hello. So the hello must name the new address, unless the node's options have set another address.
+        // This node's URL may have changed, and a peer may not have applied that change yet. Such a peer learns the new
+        // address only from this node's hello. So the hello must name the new address, unless the node's options have
+        // set another address.
         if let Some(url) = self.peer_urls(self.id).first()
             && before.members.get(self.id).is_some_and(|own| own.address == self.advertise)
         {

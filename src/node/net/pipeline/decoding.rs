@@ -5,7 +5,8 @@
 //!
 //! 1. `Protocol::simple` reads the most frequent requests, such as a get or a small put. It borrows the key and the
 //!    value from the input.
-//! 2. `Protocol::compound` reads small transactions and writes in a session. It also borrows from the input.
+//! 2. `Protocol::compound` reads the *compound writes*: small transactions, and the writes of a session. It also
+//!    borrows from the input.
 //! 3. `Protocol::next` reads all other requests, and allocates them.
 //!
 //! Consecutive small writes are joined into one request, a *run*, which takes one slot. Runs are used only if all
@@ -161,8 +162,8 @@ impl RequestPipeline {
         taken_bytes > 0
     }
 
-    /// Adds a small write to a run. Returns the request as the error if it needs its own slot. A keep-alive always
-    /// needs its own slot: in a run, it would lose its request class and wait behind other writes.
+    /// Adds a small write to a run. If the request needs its own slot, this method returns the request in `Err`. A
+    /// keep-alive always needs its own slot: in a run, it would lose its request class and wait behind other writes.
     #[inline]
     fn join_if_small(
         &mut self,

@@ -7,7 +7,7 @@
 //! The connection's [`Protocol`] finds the requests in the input. Each request gets a slot in the [`RequestQueue`],
 //! which keeps the order. While all slots are taken, the input stays undecoded, and the loop stops reading
 //! ([`RequestPipeline::wants_input`]). The [`Dispatcher`](crate::Dispatcher) decides where each request goes after the
-//! queue has *released* it. The queue releases a request as soon as it can't overtake an earlier request.
+//! queue has *released* it. The queue releases a request as soon as that request can't overtake an earlier request.
 //!
 //! The connection's event loop runs the pipeline, and does all reads and writes of the socket. The pipeline itself does
 //! no I/O and reads no clock, so the simulator can run it too.
@@ -82,8 +82,8 @@ pub struct RequestPipeline {
 }
 
 impl RequestPipeline {
-    /// `answering` is the id of this node. The frame protocol includes this id in its answers. `connection` is the
-    /// number under which the connection subscribes to Redis's channels.
+    /// `answering` is the id of this node. The frame protocol includes this id in its answers. `connection` identifies
+    /// the connection as a subscriber of Redis's channels.
     pub fn new(
         answering: NodeId,
         limits: Arc<NetLimits>,
@@ -204,8 +204,8 @@ impl RequestPipeline {
         self.protocol.on_node_stopping();
     }
 
-    /// Makes the connection close as soon as it is between two requests. The client then has no unanswered request to
-    /// repeat.
+    /// Makes the connection close as soon as it is between two requests. All requests then have their answers, so the
+    /// client need not repeat a request.
     pub fn begin_drain(&mut self) {
         self.phase.begin_drain();
     }
@@ -239,7 +239,8 @@ impl RequestPipeline {
                 self.update_protocol_user();
                 break;
             }
-            // Encoded answers free their slots. If the input has waited for a slot, another pass decodes more of it.
+            // Encoded answers free their slots. If the decoding has stopped for lack of a slot, another pass decodes
+            // more input.
             let could_decode = self.may_decode();
             self.requests.answer_and_dispatch(&mut *self.protocol, admission, pending);
             self.update_protocol_user();
@@ -291,8 +292,8 @@ impl RequestPipeline {
         self.requests.has_capacity_for_request() && !self.protocol.is_paused()
     }
 
-    /// If the node waits for the rest of a request, returns a number that identifies this request. The deadline for
-    /// slow senders starts again whenever the number changes.
+    /// Returns an id for the incomplete request, if the node waits for the rest of a request. The deadline for slow
+    /// senders starts again whenever this id changes.
     pub fn incomplete_request(&self) -> Option<u64> {
         (!self.input.is_empty() && self.wants_input() && self.may_decode()).then(|| {
             // During the detection of the protocol, each further byte restarts the wait.
@@ -315,14 +316,14 @@ impl RequestPipeline {
         self.protocol.is_watching()
     }
 
-    /// Returns a short final output for a watcher that reads too slowly and must be closed. See
-    /// [`Protocol::cut_watch`]. After `Some`, don't use the pipeline any more.
+    /// The loop closes the connection of a watcher that reads too slowly. This method returns a short final output for
+    /// such a watcher. See [`Protocol::cut_watch`]. If the result is `Some`, don't use the pipeline any more.
     pub fn cut_watch(&mut self, kept_bytes_min: usize) -> Option<BytesMut> {
         self.protocol.cut_watch(self.requests.output(), kept_bytes_min)
     }
 
-    /// Whether the poll (a request of a watch) with this `sequence` may keep waiting for a change. A poll must not
-    /// delay the answer to a later request, or the close of the connection.
+    /// Whether the poll with this `sequence` may keep waiting for a change. A *poll* is a request of a watch. A poll
+    /// must not delay the answer to a later request, or the close of the connection.
     pub fn may_wait(&self, sequence: u64) -> bool {
         self.requests.is_last(sequence) && (!self.phase.is_closing() || self.is_watching())
     }
@@ -360,8 +361,8 @@ impl RequestPipeline {
         self.requests.undispatched()
     }
 
-    /// Returns the last output for a client that the node does not serve. Call this method only if no request of the
-    /// client has reached consensus.
+    /// Returns the last output for a client that the node does not serve. Call this method only before any request of
+    /// the client has reached consensus.
     pub fn refuse(&mut self, code: ErrorCode, message: &str) -> BytesMut {
         let refusal = Reply::refused(code, message, None);
         match self.protocol.refuse(&refusal) {

@@ -28,7 +28,7 @@ pub struct AnsweredGets {
     input_bytes: usize,
 }
 
-/// Borrows the parts of a pipeline that are needed to answer its simple gets.
+/// Borrows parts of a pipeline in order to answer the pipeline's simple gets.
 pub struct SimpleGets<'a> {
     codec: GetCodec<'a>,
     home: &'a Home,
@@ -94,7 +94,7 @@ impl SimpleGets<'_> {
         let is_sampled = samples.are_wanted();
         let is_plain = home.is_none() && !is_sampled;
         // The first arm checks nothing. The second arm checks the caller's rights. The third arm also adds the user's
-        // key prefix (`home`), and samples the keys if samples are wanted.
+        // key prefix (`home`), and offers each key to the sampler of reads while that sampler wants keys.
         let answered = match view.unguarded().filter(|_| is_plain) {
             Some(whole) => codec.answer(view, |key| Some(whole.get(key))),
             None if is_plain => codec.answer(

@@ -37,7 +37,7 @@ impl InputState {
     }
 }
 
-/// How far the connection is on the way to its close.
+/// How near the connection is to its close.
 ///
 /// A connection can end in two ways. The node begins a *drain* when it can't serve, for example after its removal from
 /// the cluster. A *close* begins when no further request can follow: after `QUIT`, a fatal protocol error, or the end

@@ -38,13 +38,14 @@ pub fn has_secret(request: &Request) -> bool {
 #[derive(Debug, Default)]
 pub struct ConnectionUser {
     state: UserState,
-    /// `state` has changed since the last call of `take_change`, which passes the state to the protocol.
+    /// Whether `state` has changed since the last call of `take_change`. The protocol gets each new state through that
+    /// method.
     has_changed: bool,
     /// The user that the client's certificate names. The identity is anonymous if the cluster has no such user.
     certificate_user: Arc<Identity>,
     /// The cluster counts the changes of its users. This is the count at the last update of `certificate_user`.
     seen_access_changes: u64,
-    /// The present user comes from a login, not from the certificate.
+    /// Whether the present user comes from a login, and not from the certificate.
     has_login: bool,
 }
 
@@ -91,7 +92,8 @@ impl ConnectionUser {
     }
 
     /// Applies a change of the cluster's users. The connection's user must not change while requests are open
-    /// (`has_requests`). Such a change is postponed: `is_outdated` stays true, and a later call completes the change.
+    /// (`has_requests`). In that case, this method postpones the change of the user: `is_outdated` stays true, and a
+    /// later call completes the change.
     pub fn refresh(&mut self, shared: &SharedState, certificate_name: Option<&str>, has_requests: bool) {
         let changes = shared.served.access_changes();
         self.state.has_users = changes > 0;

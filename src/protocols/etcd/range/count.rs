@@ -1,10 +1,10 @@
 //! Counts the keys of a range for etcd's method Range, at any revision that the history still has. The count runs in
-//! short *slices*, and releases the state's lock between them. A *visit* is the unit of work that limits a slice: the
-//! look at one key or one version. Runs on an event loop of the HTTP port.
+//! short *slices*, and releases the state's lock between them. A slice makes a limited number of *visits*. Each visit
+//! looks at one key or one version. Runs on an event loop of the HTTP port.
 //!
 //! Each page of a Kubernetes list needs this count, so counting must not need a walk through all remaining keys. The
 //! store's tree knows the current count at once. For an older revision, this file starts from the current count, and
-//! undoes each later creation and deletion. If the range has fewer keys than there are later revisions, this file walks
+//! undoes each later creation and deletion. If the later revisions outnumber the keys of the range, this file walks
 //! through the range instead.
 
 use std::convert::Infallible;

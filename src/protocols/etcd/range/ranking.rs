@@ -71,8 +71,8 @@ impl Ranking {
         Ranking { rule: SortRule { target, order }, limit, heap: BinaryHeap::new() }
     }
 
-    /// Whether the ranking would keep a pair with these `parts`. It would if the heap is below the limit, or if the
-    /// pair sorts before the heap's last pair.
+    /// Whether the ranking would keep a pair with these `parts`. Below the limit, the ranking keeps every pair. At the
+    /// limit, the new pair must sort before the heap's last pair.
     pub fn admits(&self, parts: RecordParts<'_>) -> bool {
         self.heap.len() < self.limit
             || self.heap.peek().is_some_and(|last| self.rule.compare(parts, last.pair.record.parts()).is_lt())

@@ -62,7 +62,8 @@ pub(crate) struct RangeRead {
     /// The number of those keys that have passed the filters.
     matched: usize,
     has_stopped_at_limit: bool,
-    /// The memory of the versions that the read had to copy. It shares all other versions with the store.
+    /// The memory of the versions that the read had to copy. For all other versions, the read only refers to the
+    /// store's records.
     copied_bytes: usize,
     largest_copy_bytes: usize,
 }
@@ -135,8 +136,9 @@ impl RangeRead {
         &self.target
     }
 
-    /// A new read with the same request, which shows the state `at` within a transaction. A request that names its own
-    /// revision keeps that revision. The transaction has already checked it against compactions.
+    /// Builds a new read of the same request for a transaction. The new read shows the state `at`. If the request names
+    /// a revision, the read shows that revision instead. The transaction has already checked that revision against
+    /// compactions.
     pub fn in_transaction(&self, at: ReadAt) -> RangeRead {
         let at = if let ReadTarget::Named(revision) = self.target { ReadAt::Revision(revision) } else { at };
         RangeRead::of(self.query.clone(), ReadTarget::Fixed(at))
@@ -182,9 +184,9 @@ impl RangeRead {
         Ok(())
     }
 
-    /// Counts the key of `version`, and keeps its pair if the response may need it. Returns false if the walk must stop
-    /// before this key. The walk goes one key beyond the limit, because the response says whether there are `more`
-    /// keys.
+    /// Counts the key of `version`. Keeps the key-value pair if the response may need that pair. Returns false if the
+    /// walk must stop before this key. The walk goes one key beyond the limit, because the response says whether there
+    /// are `more` keys.
     fn visit(
         &mut self,
         view: View<'_>,

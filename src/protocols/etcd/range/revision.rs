@@ -26,8 +26,8 @@ pub(crate) enum ReadTarget {
 pub(crate) enum ReadAt {
     Revision(Revision),
     /// The state in the middle of a transaction. `writes` is the number of writes that the transaction has done at that
-    /// point. The read shows the keys of these writes at the transaction's own revision. The read shows all other keys
-    /// at `before`, the revision before the transaction.
+    /// point. If one of these writes covers a key, the read shows that key at the transaction's own revision. The read
+    /// shows all other keys at `before`, the revision before the transaction.
     WithinTxn {
         before: Revision,
         written: Arc<WrittenKeys>,

@@ -43,9 +43,9 @@ impl SlicedRead for ComparingRead {
         let Some(decided) = self.comparisons.advance(view, revision, visits).map_err(routine_error)? else {
             return Ok(false);
         };
-        // `decided` is the transaction's program, with the comparisons already evaluated. It reads no key, so it may
-        // run on the current state. Its result must still name the compared revision, because the call reads the ranges
-        // at that revision afterwards.
+        // `decided` is the transaction's program, with the comparisons already evaluated. This program reads no key, so
+        // it may run on the current state. Its result must still name the revision at which the comparisons ran. The
+        // call reads the ranges at that revision afterwards.
         let result = view.read_routine(&decided, 0, None);
         self.result = Some(result.map(|result| RoutineResult { began: revision, revision, ..result }));
         Ok(true)

@@ -1,8 +1,9 @@
 //! Builds the response to etcd's Put, DeleteRange or Txn from the result of its write. Runs on an event loop of the
 //! HTTP port.
 //!
-//! 1. [`BranchReplay`] follows the *plan*, the tree of the request's operations, along the branches that the store has
-//!    taken. The replay lists the reads that the response needs: the ranges, and the old values for `prev_kv`.
+//! 1. The *plan* is the tree of the request's operations. [`BranchReplay`] follows those branches of the plan that the
+//!    store has taken. The replay lists the reads that the response needs: the ranges, and the old values for
+//!    `prev_kv`.
 //! 2. [`TxnOutcome`] runs these reads on the history. The reads run in short *slices*, and release the state's lock
 //!    between them.
 //! 3. [`TxnOutcome::into_answer`] nests the results in the shape of the request.
@@ -43,8 +44,8 @@ struct Performed {
     kind: PerformedKind,
 }
 
-/// The kind of an operation that has run. Each `Range` has one entry in [`TxnOutcome::reads`], and so has each
-/// operation with `with_previous` set. The entries are in the order of the operations.
+/// The kind of an operation that has run. Each `Range` has one entry in [`TxnOutcome::reads`]. A put or a delete also
+/// has an entry there if `with_previous` is set. The entries are in the order of the operations.
 enum PerformedKind {
     Range,
     Put { with_previous: bool },

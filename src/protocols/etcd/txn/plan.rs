@@ -35,7 +35,7 @@ pub(super) struct TxnCompare {
     pub operand: CompareOperand,
 }
 
-/// The attribute of a key that a comparison looks at, with the value that the client compares it to.
+/// The variant names the compared attribute of a key. The field holds the client's value for the comparison.
 pub(super) enum CompareOperand {
     Version(i64),
     CreateRevision(i64),

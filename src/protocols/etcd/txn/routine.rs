@@ -32,7 +32,8 @@ pub(super) fn translate(plan: &TxnPlan, instructions: InstructionSet) -> Request
     let root = plan.root().instruction(instructions).expect("the root is no range");
     let hold =
         (instructions != InstructionSet::Older && plan.root().reads_after_write()).then_some(Instruction::HoldHistory);
-    // Consensus checks the rights of both branches, whichever of them runs. So only one branch needs to list `rights`.
+    // Consensus always checks the rights of both branches, although only one branch runs. So it is enough to list
+    // `rights` in one branch.
     let rights = plan.later_reads().iter().cloned().map(Instruction::RequireRead);
     match root {
         Instruction::If { conditions, mut then, mut otherwise } if matches!(plan.root(), TxnOperation::Txn { .. }) => {

@@ -130,10 +130,12 @@ impl Delivery {
         }
     }
 
-    /// Whether an event of `revision` needs a `prev_kv` that the history has dropped. The history knows the changes of
-    /// its oldest revision, but not the values that they have replaced. A creation has replaced nothing.
+    /// Whether an event of `revision` needs a `prev_kv` that the history has dropped. The history still has the changes
+    /// of its oldest revision, but lacks the previous values of the changed keys. The creation of a key needs no
+    /// previous value.
     ///
-    /// The gateway sends such an event without `prev_kv`, except within a large revision.
+    /// If the previous value is missing, the gateway sends the event without `prev_kv`. Within a large revision, the
+    /// gateway behaves like gRPC.
     fn lacks_previous_value(&self, revision: Revision, source: EventSource<'_>, dialect: Dialect) -> bool {
         let needs_previous = source.watch.options.with_previous && (dialect == Dialect::Grpc || self.large.is_some());
         if !needs_previous || revision > source.view.oldest_revision() {
@@ -189,7 +191,8 @@ impl Delivery {
         Ok(())
     }
 
-    /// If the writer's last response had the same events, sends them again for this watch, and returns true.
+    /// The writer's last response may have had the same events that this watch needs. In that case, this function sends
+    /// those encoded events again, and returns true.
     fn reuse_last_events(&mut self, revision: Revision, watch: &Subscription, writer: &mut Writer<'_>) -> bool {
         let is_same = |last: &mut EncodedEvents| {
             last.revision == revision && last.options == watch.options && last.range == watch.range

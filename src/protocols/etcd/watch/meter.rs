@@ -38,8 +38,9 @@ impl Drop for WatchMeter {
     }
 }
 
-/// Sets `share`, this stream's part of `gauge`, to `new`. All event loops write to the same gauge, so this function
-/// skips the write if nothing has changed. If `new` is smaller, the wrapping addition subtracts the difference.
+/// `share` is the amount that this stream has added to `gauge`. Changes that amount to `new`. All event loops write to
+/// the same gauge, so this function skips the write if nothing has changed. If `new` is smaller, the wrapping addition
+/// subtracts the difference.
 fn replace_share(gauge: &AtomicU64, share: &mut u64, new: u64) {
     if *share != new {
         gauge.fetch_add(new.wrapping_sub(*share), Relaxed);

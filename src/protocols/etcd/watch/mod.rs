@@ -1,7 +1,7 @@
 //! Implements etcd's service Watch. One stream carries any number of watches. Runs on an event loop of the HTTP port.
 //!
 //! The stream buffers no events. It reads them from the store's history when the client can take them, so a slow client
-//! costs no memory. [`WatchStream::advance`] does the first job in this list that has work:
+//! costs no memory. [`WatchStream::advance`] checks the following jobs in order, and does the first job that is due:
 //!
 //! 1. Finish a revision whose events are only partly sent.
 //! 2. Take the client's messages, which create and cancel watches, or ask for progress.
@@ -78,7 +78,8 @@ const STEP_MESSAGES_MAX: usize = 1024;
 /// | `on_signal` | a confirmation, if the node has been idle for long | `advance` |
 struct WatchStream {
     caller: Caller,
-    /// How many changes of users and roles the node had applied when the stream last checked the rights of all watches.
+    /// The node counts the changes of users and roles. This field holds that count from the stream's last check of all
+    /// watches' rights.
     checked_access_changes: u64,
     /// The stream's watches, by their ids.
     set: WatchSet<Subscription>,
@@ -94,7 +95,7 @@ struct WatchStream {
     meter: WatchMeter,
 }
 
-/// The client's requests for progress that have no response yet.
+/// The client's unanswered progress requests.
 #[derive(Default)]
 struct ProgressRequests {
     count: usize,
@@ -286,9 +287,9 @@ impl WatchStream {
         }
     }
 
-    /// Records a request for progress. Without a confirmed revision, the stream ignores the request, because the
-    /// response could name an older revision than the client has seen at another node. A client that needs progress
-    /// asks again.
+    /// Records a request for progress. Without a confirmed revision, the stream ignores the request. The client may
+    /// have seen a newer revision at another node, and the response could then name an older revision. A client that
+    /// needs progress asks again.
     fn on_progress_request(&mut self, confirmed: Option<Revision>) {
         if let Some(needed) = confirmed {
             self.progress_requests.count += 1;
@@ -412,7 +413,8 @@ impl WatchStream {
         }
     }
 
-    /// Sends the periodic progress notification to each watch that wants it and has had no event in this interval.
+    /// Sends the periodic progress notifications. A watch gets a notification if it has asked for them, and has had no
+    /// event in this interval.
     fn notify_quiet_watches(&mut self, complete: Revision, cx: &mut Context<'_>) {
         for (id, watch) in self.set.iter_mut() {
             if watch.is_quiet && watch.with_progress && watch.may_get_progress(complete) {
@@ -423,9 +425,9 @@ impl WatchStream {
     }
 
     fn await_events(self: Box<Self>, now: Moment) -> StepResult {
-        // An unanswered request for progress waits for a certain revision, and a change of any key can make that
-        // revision. So while such a request exists, the stream wakes for all keys. Otherwise the stream wakes only for
-        // the ranges of its watches.
+        // An unanswered progress request waits until the node reaches a certain revision. A change of any key advances
+        // the node's revision. So while such a request exists, the stream wakes for all keys. Otherwise the stream
+        // wakes only for the ranges of its watches.
         let set = (self.progress_requests.count == 0).then(|| self.set.id());
         let range = if set.is_some() { self.set.hull() } else { KeyRange::default() };
         let from = self.set.complete_revision().next();
@@ -447,9 +449,9 @@ impl WatchStream {
         if has_applied_nothing && cx.node.now() >= until { self.check_node_applies(from) } else { self.advance(cx) }
     }
 
-    /// Checks the node after a whole wait in which it has applied no new revision. Either the cluster is idle, or this
-    /// node has stopped applying the log. If the node has stopped applying, a confirmation times out. The stream then
-    /// ends, and the client moves to another node.
+    /// Checks whether the node still applies the log. The last wait has timed out, and the node has applied no new
+    /// revision meanwhile. Either the cluster is idle, or this node has stopped applying the log. If the node has
+    /// stopped applying, a confirmation times out. The stream then ends, and the client moves to another node.
     fn check_node_applies(self: Box<Self>, from: Revision) -> StepResult {
         request_confirmation(move |answer, cx| match answer {
             Err(error)

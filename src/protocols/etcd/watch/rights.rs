@@ -1,5 +1,5 @@
-//! Checks that the user of a stream of etcd's service Watch may read the keys of its watches. Runs on an event loop of
-//! the HTTP port.
+//! Checks the rights for a stream of etcd's service Watch. The stream's user must have the right to read all watched
+//! keys. Runs on an event loop of the HTTP port.
 //!
 //! Each watch is checked when it is created. A watch may then live for days. So after each change of users or roles,
 //! the stream checks all its watches again before it sends a further event.
@@ -18,8 +18,8 @@ use crate::messages::etcdserverpb::{WatchRequest, WatchResponse};
 use crate::status::CallError;
 use crate::step::{Context, decode};
 
-/// Looks through the client's next `count` messages for the first new watch that consensus must authorize. Returns the
-/// position of its message, and its range.
+/// Finds the first new watch that consensus must authorize. Searches only the client's next `count` messages. Returns
+/// the position of the watch's message, and the watch's range.
 pub(super) fn first_watch_for_consensus(count: usize, cx: &Context<'_>) -> Option<(usize, KeyRange)> {
     if !cx.has_users() {
         return None;

@@ -56,8 +56,9 @@ impl Subscription {
         }
     }
 
-    /// Whether a progress notification may name `revision`. A client resumes after that revision. If the watch starts
-    /// even later, the client would resume too early, and get events that it has not asked for.
+    /// Whether a progress notification may name `revision`. A client resumes after that revision. A watch may start at
+    /// a future revision. An early notification would make its client resume before that start, and get unwanted
+    /// events.
     pub fn may_get_progress(&self, revision: Revision) -> bool {
         self.from <= revision.next()
     }

@@ -42,8 +42,8 @@ const KEPT_OUTPUT_BYTES: usize = 16 * 1024;
 /// of quiet connections would fill the budget.
 const KEEPING_BYTES_MAX: usize = 1024 * KEPT_OUTPUT_BYTES;
 
-/// Creates the protocol of a new connection. The arguments are the index of its listener, and the [running
-/// time](PortState::unpaused_time).
+/// Creates the protocol of a new connection. The first argument is the index of the connection's listener. The second
+/// argument is the *unpaused time*: the node's clock without the pauses of the process.
 pub type ProtocolFactory = Arc<dyn Fn(usize, Moment) -> Box<dyn MultiplexedProtocol> + Send + Sync>;
 
 /// The settings of the HTTP port.
@@ -93,20 +93,20 @@ pub struct MultiplexedClient {
     /// The number of bytes written from `output` since it was last empty. These bytes still occupy the buffer's
     /// allocation, so they count as buffered until all output is written.
     written_bytes: usize,
-    /// The protocol's timer ([`MultiplexedProtocol::wakes_at`]), on two clocks. The `Moment` is a *unpaused time*: the
+    /// The protocol's timer ([`MultiplexedProtocol::wakes_at`]), on two clocks. The `Moment` is an *unpaused time*: the
     /// node's clock without the pauses of the process. The `Instant` is for the loop's deadlines.
     wake: Option<(Moment, Instant)>,
     /// The login of the last request. The loop charges its work for this connection to that user.
     pub caller: Caller,
-    /// Too many calls of this connection wait for admission, so the loop does not read from its socket.
+    /// Whether too many calls of this connection wait for admission. If so, the loop does not read from the socket.
     is_input_paused: bool,
     /// The number of answers from consensus since the protocol's last step.
     new_answers: usize,
     write_pattern: WritePattern,
     /// The protocol must take a step, even if it reports no work.
     is_due: bool,
-    /// The port counts this connection among its long-lived connections, such as those with a watch. The port limits
-    /// their number.
+    /// Whether the port counts this connection as long-lived, for example because it has a watch. The port limits the
+    /// number of long-lived connections.
     is_long_lived: bool,
     /// The client has closed its side of the connection.
     input_ended: bool,
@@ -127,7 +127,7 @@ impl MultiplexedClient {
         self.wake.map(|(_, at)| at)
     }
 
-    /// Schedules a step if the protocol's timer has expired, and returns whether it has.
+    /// Schedules a step if the protocol's timer has expired. Returns true in that case.
     pub fn wake_if_due(&mut self, now: Instant) -> bool {
         let is_due = self.wake.take_if(|(_, at)| *at <= now).is_some();
         self.is_due |= is_due;
@@ -178,8 +178,8 @@ impl MultiplexedClient {
         self.output.is_empty() && (self.is_due || self.protocol.has_work())
     }
 
-    /// Counts `bytes` as written. Frees the output buffer once it is empty, unless the buffer is small and the port has
-    /// enough memory. `port_bytes` is the size of all buffers of the port.
+    /// Counts `bytes` as written. Frees the output buffer once it is empty. The connection keeps a small buffer if the
+    /// port has enough memory. `port_bytes` is the size of all buffers of the port.
     fn on_written(&mut self, bytes: usize, port_bytes: usize) {
         self.written_bytes += bytes;
         if self.output.is_empty() {
@@ -288,8 +288,8 @@ impl MultiplexedPort {
         std::mem::take(&mut client.output)
     }
 
-    /// Runs `work` with a new [`RequestContext`] for the connection. Afterwards, stores what the context has recorded,
-    /// such as the login and the writes. Also updates the protocol's timer.
+    /// Runs `work` with a new [`RequestContext`] for the connection. The context records facts such as the login and
+    /// the writes, and this method stores them afterwards. Also updates the protocol's timer.
     fn with_context(
         &self,
         table: &mut ConnectionTable,

@@ -12,8 +12,7 @@ use raftkv_base::Moment;
 use crate::RequestContext;
 
 /// Names one request within its connection. A *call* is one exchange with the client, such as an HTTP request or a gRPC
-/// stream. A call may make several requests to the node, but at most one of these requests may be a watch that waits
-/// for changes of keys.
+/// stream. A call may make several requests to the node. At most one of these requests may wait for changes of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallTag {
     pub call: u32,
@@ -43,7 +42,7 @@ pub trait MultiplexedProtocol: Send {
 
     /// Whether [`MultiplexedProtocol::advance`] would do something now.
     fn has_work(&self) -> bool;
-    /// The time at which the loop must call [`MultiplexedProtocol::advance`], even without an event. This is a
+    /// The time at which the loop must call [`MultiplexedProtocol::advance`], even without an event. This is an
     /// [unpaused time](crate::PortState::unpaused_time): the node's clock without the pauses of the process.
     fn wakes_at(&self) -> Option<Moment>;
     /// Whether the loop may read more from the socket.
@@ -51,8 +50,8 @@ pub trait MultiplexedProtocol: Send {
     /// The memory of the protocol that counts against the buffer budget.
     fn held_bytes(&self) -> usize;
     fn phase(&self) -> ConnectionPhase;
-    /// Whether the node should wait a little before it stops, because the client could not safely repeat an open
-    /// request.
+    /// Whether the node should wait a little before it stops. The wait is for open requests that the client can't
+    /// safely repeat.
     fn delays_drain(&self) -> bool {
         false
     }

@@ -1,18 +1,20 @@
 //! Sizes an admission window by the delay of its requests, like the delay-based congestion controls of TCP. The
-//! *admission window* limits the total cost, in bytes, of the requests that an event loop has in flight to consensus.
+//! *admission window* limits the total cost of an event loop's requests in flight to consensus. Costs are in bytes.
 //!
-//! The *base delay* is the time that a request takes when it waits for no other request: the round trips and one fsync.
-//! In a busy cluster, a request also waits for the running fsync, and for the work on its own batch. So the *target*
-//! delay is a multiple of the base delay. The control measures the delay of one request in each round trip. It then
-//! multiplies the window by `target / measured delay`.
+//! The *base delay* is the delay of a request in an idle cluster: the round trips and one fsync. In a busy cluster, a
+//! request also waits for the running fsync, and for the work on its own batch. So the *target* delay is a multiple of
+//! the base delay. The control measures the delay of one request in each round trip. It then multiplies the window by
+//! `target / measured delay`.
 //!
-//! A busy disk reaches its full rate only with large batches. So the target is normally high. The target is low only
-//! while a *light writer* is active: a client with only a few small writes open, which cares about latency.
+//! A busy disk reaches its full rate only with large batches. So the target is normally high. The target for writes is
+//! low only while a *light writer* is active. A light writer is a client with only a few small writes open. Such a
+//! client cares about latency.
 //!
 //! Under a lasting load, every request waits in a queue, so the control can't observe the base delay. So a
 //! *calibration* regularly shrinks the window for two round trips. The time between two calibrations is a *period*. All
 //! loops of all nodes derive their periods from the cluster time, and so calibrate together. Otherwise each loop would
-//! mistake the queue of the other loops for base delay, and all windows would keep growing.
+//! wait behind the requests of the other loops. It would count that wait as base delay, and all windows would keep
+//! growing.
 //!
 //! The event loops run this code. The code does no I/O, and gets the time from calls of `tick`.
 
@@ -24,7 +26,8 @@ use raftkv_base::limits::UNCOMMITTED_BYTES_MAX;
 /// The size of the smallest window, and of the window during a calibration. This size holds about 600 small writes, so
 /// ordinary loads never wait.
 pub const WINDOW_MIN: u64 = 256 * 1024;
-/// With a larger window, requests would reach the limits of the links and of the log, and be refused there.
+/// The size of the largest window. With a larger window, requests would reach the limits of the links to peers and of
+/// the log. The node would then refuse these requests.
 const WINDOW_MAX: u64 = UNCOMMITTED_BYTES_MAX as u64 / 8 * 3;
 /// Each resize also adds this many bytes, so that the windows of competing loops converge to equal sizes.
 const WINDOW_INCREMENT: u64 = 16 * 1024;
@@ -32,7 +35,7 @@ const WINDOW_INCREMENT: u64 = 16 * 1024;
 const SCALE_PERCENT_MIN: u64 = 75;
 const SCALE_PERCENT_MAX: u64 = 200;
 const CALIBRATION_SAMPLES: u8 = 2;
-/// A period lasts at least this many target delays, so that calibrations take only a small part of the time.
+/// A period lasts at least this multiple of the target delay, so that calibrations take only a small part of the time.
 const PERIOD_TARGETS: u32 = 32;
 const PERIOD_SECONDS_MAX: u64 = 16;
 /// After the load has paused for this long, the next request shows the base delay, and no calibration is needed.
@@ -55,7 +58,8 @@ impl Objective {
     }
 }
 
-/// The timer for one request. Admissions and answers read no clock, so the next tick supplies the time for both.
+/// The timer for one request. The scheduler reads no clock when it admits a request or takes an answer. So the next
+/// tick supplies the time for both events.
 ///
 /// | state | event | next state |
 /// |---|---|---|
@@ -93,7 +97,7 @@ enum SampleKind {
 pub struct DelayControl {
     window: u64,
     objective: Objective,
-    /// A request has found the window full since the last resize. Only then may the window grow.
+    /// Whether a request has found the window full since the last resize. The window may grow only if it was full.
     was_full: bool,
     timer: Timer,
     sample_kind: SampleKind,
@@ -142,8 +146,8 @@ impl DelayControl {
     }
 
     /// Decides whether to measure the delay of a newly admitted request. `in_flight` is the total cost in the window,
-    /// including this request. After `true`, the caller must pass the request's answer to [`DelayControl::on_answer`].
-    /// Under a low load, the control measures nothing, and so needs no clock.
+    /// including this request. If the result is true, the caller must pass the request's answer to
+    /// [`DelayControl::on_answer`]. Under a low load, the control measures nothing, and so needs no clock.
     #[inline]
     pub fn try_time(&mut self, in_flight: u64) -> bool {
         if in_flight <= WINDOW_MIN / 4 && !self.is_calibrating() {
@@ -168,8 +172,8 @@ impl DelayControl {
         true
     }
 
-    /// Records an answer that completes `timed_requests` timed requests. The number can be 2, because several writes
-    /// can share one answer. The timer stops when all timed requests have their answers.
+    /// Records an answer. `timed_requests` says how many timed requests the answer completes. This count can be 2,
+    /// because several writes can share one answer. The timer stops when all timed requests have their answers.
     pub fn on_answer(&mut self, timed_requests: u8, has_succeeded: bool) {
         self.timed_requests -= timed_requests;
         if self.timed_requests > 0 {
@@ -218,7 +222,7 @@ impl DelayControl {
         self.least_delays.into_iter().flatten().min().unwrap_or_default()
     }
 
-    /// Whether a new period has begun since the last tick. The length of a period is a power of two in seconds. So
+    /// Whether a new period has begun since the last tick. The number of seconds in a period is a power of two. So
     /// loops with different period lengths still calibrate together at the start of the longer period.
     fn enters_period(&mut self, cluster_second: u64) -> bool {
         let before = std::mem::replace(&mut self.cluster_second, cluster_second);

@@ -1,7 +1,8 @@
 //! Assigns each request a class and a cost. The scheduler uses both to share the node fairly among clients.
 //!
-//! All costs are in bytes. Some work, such as a look-up, moves no data. The cost of such work is the number of bytes
-//! that the node could move in the same time. The event loops run this code. The code does no I/O and reads no clock.
+//! All costs are in bytes. Some work, such as a look-up, moves no data. Such work still takes time, in which the node
+//! could move some number of bytes. That number is the cost of the work. The event loops run this code. The code does
+//! no I/O and reads no clock.
 
 use raftkv_api::{Handling, LeaseCommand, Request, Subject};
 use raftkv_base::limits::{SCAN_VISITS_MAX, TURN_SCANS_MAX, UNAPPLIED_COPIES_BYTES_MAX};
@@ -16,21 +17,22 @@ const KEY_COST_BYTES: usize = 256;
 const PAST_GET_COST_BYTES: usize = 4096;
 /// The work for one page of a scan.
 pub const SCAN_COST_BYTES: usize = TURN_CLIENT_BYTES_MAX / TURN_SCANS_MAX;
-/// The most keys that the estimate assumes for each write of a *run*, a request that joins several small writes. A run
-/// knows only an upper bound for the number of its keys. That bound is far too high for most ranges.
+/// A *run* joins several small writes into one request. The estimate assumes at most this many keys for each write of a
+/// run. A run knows only an upper bound for the number of its keys. That bound is far too high for most ranges.
 const RUN_KEYS_PER_WRITE_MAX: usize = 16;
-/// A *routine*, the atomic program for a command of Redis or etcd, may copy values within the store. This many copied
-/// bytes count as one byte of cost, because a routine knows only an upper bound for its copies. With this ratio, the
-/// smallest admission window admits as many copied bytes as the leader proposes at once.
+/// The number of copied bytes that count as one byte of cost. A *routine* is the atomic program for a command of Redis
+/// or etcd, and may copy values within the store. The copies get a discount, because a routine knows only an upper
+/// bound for their size. The leader limits the copied bytes that it proposes at once. With this ratio, the smallest
+/// admission window admits the same amount.
 const COPIED_BYTES_PER_COST: usize = (UNAPPLIED_COPIES_BYTES_MAX / WINDOW_MIN) as usize;
 
-/// The share of the node that one request needs.
+/// The class and the cost of one request.
 #[derive(Clone, Copy, Debug)]
 pub struct Demand {
     pub class: RequestClass,
     /// The size of the request.
     pub memory_bytes: usize,
-    /// The estimated work for executing it.
+    /// The estimated work for executing the request.
     pub work_bytes: usize,
 }
 

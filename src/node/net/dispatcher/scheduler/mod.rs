@@ -1,8 +1,8 @@
 //! Decides when a request may go to consensus, so that all clients get a fair share under overload.
 //!
-//! Consensus, the disks and the links serve requests in the order of their arrival, so no request can overtake there.
-//! Each event loop therefore admits only enough work to keep these stages busy. This amount of work is the loop's
-//! *admission window*. Further requests wait here in a [`FairQueue`], and the loop stops reading from their
+//! Consensus, the disks and the links to peers serve requests in the order of their arrival, so no request can overtake
+//! there. Each event loop therefore admits only enough work to keep these stages busy. This amount of work is the
+//! loop's *admission window*. Further requests wait here in a [`FairQueue`], and the loop stops reading from their
 //! connections. A follower forwards only admitted requests, so the leader never has to stop reading from a peer.
 //!
 //! Each request class ([`RequestClass`]) has its own window and queue. An admitted request occupies a part of its
@@ -33,12 +33,12 @@ use self::demand::Demand;
 use self::window::AdmissionWindow;
 pub use self::window::WindowPart;
 
-/// The fair queue releases the oldest calls of an HTTP or gRPC connection together, up to this cost in bytes. With a
-/// quarter of this value, a flood of gRPC calls reaches only 0.92 times the throughput. A client with few writes then
-/// also sees 1.4 times the p99 latency during that flood.
+/// The fair queue releases the oldest calls of an HTTP or gRPC connection together, up to this cost in bytes. A quarter
+/// of this value gives worse results during a flood of gRPC calls. The flood's throughput falls by a factor of 0.92.
+/// The p99 latency of a client with few writes rises by a factor of 1.4.
 const CALLS_QUANTUM: u64 = 128 * 1024;
-/// A request class has *stalled* if a request fails after this long without any success. Only timeouts, unknown
-/// outcomes and the lack of a leader count as failures. The scheduler then admits all waiting requests of the class.
+/// A request class has *stalled* if a request fails and the last success is at least this old. Only timeouts, unknown
+/// outcomes and the lack of a leader count as failures. The scheduler admits all waiting requests of a stalled class.
 /// Otherwise the requests would time out one window at a time, and the last requests would wait very long.
 const STALL_TIME: Duration = Duration::from_millis(500);
 /// If the cluster time stands still for this long, consensus hangs. All classes then count as stalled, so that the
@@ -60,7 +60,7 @@ struct ClassState<W> {
     window: AdmissionWindow,
     queue: FairQueue<W>,
     recent_answers: RecentAnswers,
-    /// The time of the last tick that found a successful request in `recent_answers`.
+    /// The time of the last tick at which `recent_answers` was `Served`.
     served_at: Moment,
     is_stalled: bool,
 }
@@ -139,8 +139,8 @@ impl<W> Scheduler<W> {
         }
     }
 
-    /// Returns true if a request waits in a queue, or if a window is measuring the delay of a request. After `false`,
-    /// the caller can skip [`Scheduler::tick`], and need not read the clock.
+    /// Returns true if a request waits in a queue, or if a window is measuring the delay of a request. If the result is
+    /// false, the caller can skip [`Scheduler::tick`], and need not read the clock.
     #[inline]
     pub fn needs_tick(&self) -> bool {
         self.needs_tick
@@ -180,7 +180,7 @@ impl<W> Scheduler<W> {
         })
     }
 
-    /// Removes any waiter, even if its window is full.
+    /// Removes one waiter of any class, even if the waiter's window is full.
     pub fn take_any(&mut self) -> Option<W> {
         self.classes.iter_mut().find_map(|class| class.queue.pop()).map(|(_, waiter)| waiter)
     }

@@ -14,11 +14,11 @@ use super::delay_control::{DelayControl, Objective, WINDOW_MIN};
 /// The largest cost of a request that may use the express allowance.
 const EXPRESS_COST_MAX: u64 = 8 * 1024;
 const EXPRESS_ALLOWANCE: u64 = 48 * 1024;
-/// At least this many requests fit a window, however large they are. The node can then receive, replicate and apply at
-/// the same time.
+/// A window holds at least this many requests, even if the requests are very large. The node can then receive,
+/// replicate and apply at the same time.
 const LARGE_REQUESTS_MIN: u64 = 3;
-/// The fixed window for scripts only bounds their memory. A script's delay is mostly its own execution time, so the
-/// delay says nothing about a queue. The script worker shares its time fairly by itself.
+/// The window for scripts has a fixed size, and only bounds the scripts' memory. A script's delay is mostly its own
+/// execution time, so the delay says nothing about a queue. The script worker shares its time fairly by itself.
 const SCRIPTS_WINDOW: u64 = 4 * 1024 * 1024;
 /// The fixed window for keep-alives holds about 2,500 requests. Keep-alives are so small that they hardly delay other
 /// writes.
@@ -70,7 +70,7 @@ impl AdmissionWindow {
         self.limit
     }
 
-    /// The part of the window that can take a request with this cost, or `None` if the request must wait.
+    /// Finds a part of the window with capacity for this `cost`. Returns `None` if the request must wait.
     #[inline]
     pub fn find_capacity(&mut self, cost: u64) -> Option<WindowPart> {
         if self.in_flight + cost.min(self.charge_max) <= self.limit {
@@ -96,8 +96,8 @@ impl AdmissionWindow {
         Charge { class: self.class, regular: regular as u32, express: 0, timed: is_timed.into() }
     }
 
-    /// Frees a charge. Only the delay of a request that `has_succeeded` can resize the window. The delay of an early
-    /// failure or a timeout says nothing about the load.
+    /// Frees a charge. The request's delay can resize the window only if the request has succeeded. The delay of an
+    /// early failure or a timeout says nothing about the load.
     #[inline]
     pub fn give_back(&mut self, charge: Charge, has_succeeded: bool) {
         self.in_flight -= u64::from(charge.regular);
@@ -113,8 +113,8 @@ impl AdmissionWindow {
     /// must then call `tick` again.
     pub fn tick(&mut self, now: Moment, cluster_second: u64, objective: Objective) -> bool {
         let Some(control) = &mut self.control else { return false };
-        // The window for reads always favours latency. The node does not track whether clients with few reads are
-        // active. Also, reads gain little from large batches.
+        // The window for reads always favours latency, because the node tracks light writers but no light readers
+        // (clients with few open reads). Also, reads gain little from large batches.
         control.set_objective(if self.class == RequestClass::Reads { Objective::Latency } else { objective });
         control.tick(now, cluster_second);
         self.limit = control.window();

@@ -1,9 +1,9 @@
 //! The TLS rules for *links*, the connections between two nodes. The rules say when a link uses TLS, which name a
 //! member's certificate must have, and when a peer needs a certificate. The first event loop runs this code.
 //!
-//! A node with one set of certificates always dials with TLS. But while TLS is optional, a failed attempt with TLS is
-//! followed by an attempt without TLS. The peer's certificate must contain the peer's *node name*, which is derived
-//! from its id.
+//! A node with one set of certificates always dials with TLS. One exception applies while TLS is optional: if an
+//! attempt with TLS fails, the node makes the next attempt without TLS. The peer's certificate must contain the peer's
+//! *node name*, which is derived from its id.
 //!
 //! A node with separate rules for peers and clients ([`SplitTls`]) dials with TLS if the peer's URL has TLS. The peer's
 //! certificate must name the host of one of the peer's URLs in the member list. But if this node's own certificate has
@@ -44,8 +44,8 @@ impl Peers {
         transport.admit_peer(peer, peer_name(split, self.me.id, peer, &addresses))
     }
 
-    /// Returns the reason for refusing a peer without a certificate, if authentication is on. A peer names the users of
-    /// the requests that it forwards, so an unverified peer could act as any user.
+    /// Returns the reason for refusing a peer without a certificate, if authentication is on. A peer forwards requests,
+    /// and names the user of each request. So an unverified peer could act as any user.
     #[inline]
     pub fn why_certificate_needed(&self, peer: &OpenConnection) -> Option<String> {
         if self.shared.served.access_mode() != AccessMode::On || !self.needs_certificate(peer) {
@@ -55,9 +55,9 @@ impl Peers {
         Some(format!("authentication is on, so this peer must connect by TLS with a certificate; {advice}"))
     }
 
-    /// Returns the reason for refusing a peer without a certificate, while this node is the only member and still
-    /// replays its log. The rest of the log may turn authentication on. The refusal does no harm, because a single
-    /// member needs no peer to catch up.
+    /// The only member of a cluster refuses peers without a certificate while it replays its log, because the rest of
+    /// the log may turn authentication on. This function returns the reason for that refusal. The refusal does no harm,
+    /// because a single member needs no peer to catch up.
     pub fn why_too_early(&self, peer: &OpenConnection) -> Option<String> {
         let rule = self.tls.unverified_peers();
         let is_early = rule.exempts(&self.me.known.members, self.me.id) && !self.shared.served.has_caught_up();
@@ -120,8 +120,8 @@ fn peer_name(split: &SplitTls, own: NodeId, peer: NodeId, addresses: &[&str]) ->
     if split.has_node_names(own) { PeerName::Node(peer) } else { PeerName::of_addresses(addresses) }
 }
 
-/// Chooses the URL in `listed` whose TLS rules apply to the dialed address. If no URL has that address, chooses the
-/// strictest URL, which is a URL with TLS if there is any.
+/// Finds the URL in `listed` that has the dialed address. The connection follows the TLS rules of that URL. If no URL
+/// has the address, this function prefers a URL with TLS, because its rules are stricter.
 fn dialed_url<'a>(listed: &'a [Url], dialed_address: &str) -> Option<&'a Url> {
     listed.iter().rev().max_by_key(|url| (is_same_address(&url.address, dialed_address), url.scheme.has_tls()))
 }

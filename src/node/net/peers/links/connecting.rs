@@ -169,8 +169,8 @@ impl Peers {
             link.addresses.on_failure();
         }
         let is_flapping = link.note_loss(now);
-        // The peer may be down, or may have formed a cluster of its own. It may then start without its data. A short
-        // pause lets this node reach the peer before the peer serves clients as a separate cluster.
+        // The peer may be down, or may have formed a cluster of its own. In both cases, the peer may next start without
+        // its data. A short pause lets this node reach the peer before the peer serves clients as a separate cluster.
         let pause = if link.has_own_cluster || matches!(link.state, LinkState::Connecting { .. }) {
             link.backoff.short_pause(&mut self.random)
         } else {
@@ -304,7 +304,8 @@ impl Peers {
         reply: &HelloReply,
     ) {
         if let Some(link) = self.links.get_mut(&peer) {
-            // A peer that has formed a cluster alone has its member list from log entry 1, and another cluster id.
+            // The peer may have formed a cluster alone. Its member list then comes from log entry 1, and its cluster id
+            // differs from this node's cluster id.
             let is_alone = reply.from.members_index == LogIndex(1);
             link.has_own_cluster = is_alone && self.me.another_cluster(peer, reply.from.cluster).is_some();
         }
@@ -330,8 +331,8 @@ impl Peers {
         }
     }
 
-    /// Handles a peer's message that it closes this link, because it has accepted a second link with this node's id.
-    /// This process has opened only one link, so another process uses the same id.
+    /// Handles the peer's notice that it closes this link. The peer sends this notice after it has accepted a second
+    /// link with this node's id. This process has opened only one link, so another process uses the same id.
     fn on_link_ended(
         &mut self,
         table: &mut ConnectionTable,

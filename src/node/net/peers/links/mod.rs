@@ -44,14 +44,16 @@ pub struct Link {
     addresses: PeerAddresses,
     /// The address of the latest attempt to connect.
     dialed_address: Arc<str>,
-    /// The peer's address as consensus knows it. If the link comes up at another address, consensus gets `Moved`.
+    /// The last address of the peer that consensus has learned. If the link comes up at another address, consensus gets
+    /// `Moved`.
     reported: Arc<str>,
     state: LinkState,
     queue: LinkQueue,
     backoff: Backoff,
-    /// Number of the present attempt to connect. The result of an older look-up has another number.
+    /// The number of the present attempt to connect. Each name look-up carries the number of its attempt, so the loop
+    /// can ignore outdated results.
     dial: u64,
-    /// The time since which the socket has accepted no queued bytes.
+    /// The time at which the socket stopped accepting queued bytes.
     stalled_since: Option<Instant>,
     /// How often in a row the link has ended soon after it came up.
     flaps: u32,

@@ -31,8 +31,8 @@ impl Peers {
         self.queue_for(table, consensus, to, urgency, &PeerFrame::Raft(message));
     }
 
-    /// Forwards a client's request to the leader. If the request can't be sent, refuses it at once. A refused request
-    /// was certainly not applied, since no other node has it.
+    /// Forwards a client's request to the leader. If the request can't be sent, refuses it at once. No other node has
+    /// received a refused request, so the cluster has certainly not applied it.
     pub fn on_forward(
         &mut self,
         table: &mut ConnectionTable,
@@ -82,9 +82,9 @@ impl Peers {
     }
 
     /// Sends the answer to a forwarded request. Large answers must not overload the link, because heartbeats need it
-    /// too. So if the result of a read would take the queue above half of its limit, the client gets `busy` instead.
-    /// For a transaction or command that has read much data, the client gets `outcome_unknown` in that case. The result
-    /// of any other write is always sent.
+    /// too. So if the result of a read would take the queue above half of its limit, the client gets `busy` instead. A
+    /// transaction or command may also return much data. If such a result would exceed the same bound, the client gets
+    /// `outcome_unknown`. The result of any other write is always sent.
     pub fn on_forward_reply(
         &mut self,
         table: &mut ConnectionTable,

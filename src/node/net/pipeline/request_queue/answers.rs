@@ -109,8 +109,8 @@ impl RequestQueue {
                             break;
                         }
                     }
-                    // An answer in parts stops counting as a read in flight only now. A request that was refused before
-                    // its dispatch has never counted, and has `has_parts_in_flight` false.
+                    // An answer in parts stops counting as a read in flight only now. If the request was refused before
+                    // its dispatch, it has never counted as a read in flight. `has_parts_in_flight` is then false.
                     self.reads_in_flight -= usize::from(slot.has_parts_in_flight);
                     // `requests_max == 0` means that a login is open. No request is decoded behind a login, so the last
                     // remaining request is the login.
@@ -127,8 +127,8 @@ impl RequestQueue {
         }
     }
 
-    /// Answers every open request with `refusal`, and returns all remaining output. Call this method only if no open
-    /// request has reached consensus. Don't use the queue afterwards.
+    /// Answers every open request with `refusal`, and returns all remaining output. Call this method only before any
+    /// open request has reached consensus. Don't use the queue afterwards.
     pub fn refuse_all(&mut self, refusal: &Reply, protocol: &mut dyn Protocol) -> BytesMut {
         for slot in &mut self.slots {
             if matches!(

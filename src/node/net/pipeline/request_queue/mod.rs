@@ -54,11 +54,12 @@ pub struct PendingRequest {
     pub if_not_leading: IfNotLeading,
     /// The number of client requests in `request`. The number is 1, except for a run.
     pub requests: u32,
-    /// The number that [`Admission`] has added to its count of requests in progress for `request`.
+    /// [`Admission`] counts `request` as this many requests in progress.
     pub admitted: u32,
     /// Whether the event loop may answer this read itself. The flag is false while consensus has an earlier read of
-    /// this connection. Consensus could answer that read later, and from a newer state. For the same reason, the caller
-    /// must not answer a read itself after it has sent an earlier read of the same `pending` list to consensus.
+    /// this connection. Consensus could answer that read later, and from a newer state. The same danger exists within
+    /// one `pending` list. Once the caller has sent one read of the list to consensus, the caller must not answer the
+    /// later reads itself.
     pub may_read_locally: bool,
 }
 
@@ -66,7 +67,7 @@ pub struct PendingRequest {
 enum RequestState {
     /// The request waits for earlier requests, or for buffer space for its answer.
     Waiting { request: Request, if_not_leading: IfNotLeading },
-    /// The request is in flight. The fields record what the request has added to the queue's totals. The queue
+    /// The request is in flight. The request has added the amounts in these fields to the queue's totals. The queue
     /// subtracts these amounts when the answer arrives.
     Dispatched {
         is_write: bool,
@@ -107,9 +108,9 @@ pub struct RequestQueue {
     /// The number of the client's requests in `slots`. Each write of a run counts.
     requests: usize,
     /// The limit for `requests`. The limit is normally `depth_max`. It is 0 while a login is open, because no request
-    /// may be decoded behind a login. So each request needs only one comparison for both rules.
+    /// may be decoded behind a login. So one comparison checks both the depth and the open login.
     requests_max: usize,
-    /// The most open requests that the connection may have under the present load.
+    /// The limit on the connection's open requests under the present load.
     depth_max: usize,
     pub user: ConnectionUser,
     /// The sequence number of the oldest slot.
@@ -117,17 +118,17 @@ pub struct RequestQueue {
     /// The index of the first slot that may still need a dispatch.
     next_to_dispatch: usize,
     reads_in_flight: usize,
-    /// Whether any node may answer the reads in flight, and not only the leader. The value is the same for all reads in
-    /// flight.
+    /// True if every node may answer the reads in flight. False if only the leader may answer them. The value is the
+    /// same for all reads in flight.
     reads_allow_any_node: bool,
     writes_in_flight: usize,
     /// Whether the last dispatched write [revokes a lease](Request::revokes_lease).
     is_revoking_lease: bool,
     /// The memory of the writes in flight.
     writing_bytes: usize,
-    /// The bytes that the writes in flight may copy within the store, as `APPEND` does. Such writes delay all later
-    /// writes, even the keep-alives of other clients. So the queue dispatches no write while this total is at
-    /// [`UNAPPLIED_COPIES_BYTES_MAX`](raftkv_base::limits::UNAPPLIED_COPIES_BYTES_MAX).
+    /// Some writes, such as `APPEND`, copy values within the store. This field totals the possible copies of the writes
+    /// in flight. Such writes delay all later writes, even the keep-alives of other clients. So the queue dispatches no
+    /// write while this total is at [`UNAPPLIED_COPIES_BYTES_MAX`](raftkv_base::limits::UNAPPLIED_COPIES_BYTES_MAX).
     copying_bytes: usize,
     /// The total size of the largest possible answers to the requests in flight.
     reserved_answer_bytes: usize,
@@ -247,8 +248,8 @@ impl RequestQueue {
         self.held_bytes
     }
 
-    /// The memory that the node holds because the client does not read. The memory in the slots counts only while the
-    /// output buffer contains unsent bytes.
+    /// The memory that the node holds because the client does not read its answers. The memory in the slots counts only
+    /// while the output buffer contains unsent bytes.
     pub fn unread_bytes(&self) -> usize {
         let held = if self.has_output() { self.held_bytes } else { 0 };
         self.output.len() + held

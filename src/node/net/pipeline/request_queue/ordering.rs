@@ -20,7 +20,7 @@ use super::{RequestState, Slot};
 use crate::limits::STRICT_WRITING_BYTES_MAX;
 use crate::{Admission, MemoryPressure, PendingRequest, RequestQueue};
 
-/// The most reads of past values that a connection may have in flight. The node decompresses each past value into newly
+/// The limit on a connection's reads of past values in flight. The node decompresses each past value into newly
 /// allocated memory. Many such answers could arrive before the queue has learnt their size.
 const PAST_GETS_MAX: usize = 32;
 
@@ -119,9 +119,9 @@ impl RequestQueue {
 
     #[inline(always)]
     fn may_dispatch_write(&self, request: &Request, largest_bytes: usize, pressure: MemoryPressure) -> bool {
-        // A write has taken effect when its answer arrives, so the queue can't refuse that answer. Some writes return
-        // data, such as a transaction with reads. Such a write must wait until the buffers have space for its largest
-        // possible answer.
+        // By the time its answer arrives, a write has taken effect. So the queue can't refuse that answer. Some writes
+        // return data, such as a transaction with reads. Such a write must wait until the buffers have space for its
+        // largest possible answer.
         let returns_no_data = largest_bytes == self.reserved_answer_bytes;
         self.reads_in_flight == 0
             && (self.writes_in_flight == 0 || self.may_follow_open_writes(request))
@@ -143,9 +143,9 @@ impl RequestQueue {
             return self.next_to_dispatch == 0;
         }
         let allows_any_node = if_not_leading == IfNotLeading::Read;
-        // Reads that any node may answer never overlap with reads that only the leader may answer. Otherwise the
-        // earlier read could show the newer state. A scan waits for all reads in flight. A scan can be much work with a
-        // small answer, so the buffer space would not limit the number of scans.
+        // Any node may answer some reads, and only the leader may answer the other reads. The two kinds never overlap,
+        // because the earlier read could then show the newer state. A scan waits for all reads in flight. A scan can
+        // take much work and still have a small answer, so the buffer space would not limit the number of scans.
         if self.reads_in_flight > 0 && (self.reads_allow_any_node != allows_any_node || request.describe().scans()) {
             return false;
         }

@@ -2,8 +2,8 @@
 //! writes form a *run*, which goes through consensus as one request.
 //!
 //! The module `dispatcher::runs` joins the writes, and splits their answer. This file updates the queue's counts of
-//! requests and memory. A write can join the run in the last slot, the *open run*, until the queue dispatches that run.
-//! The queue never delays a run to wait for further writes.
+//! requests and memory. The run in the last slot is the *open run*. Writes can join the open run until the queue
+//! dispatches it. The queue never delays a run to wait for further writes.
 //!
 //! Each write of a run counts against the connection's limit on requests, and normally against the node's limit too.
 //! Redis's clients ([`Pacing::Strict`]) retry nothing, so their bulk loads must not get `busy`. For these clients, the
@@ -38,8 +38,8 @@ impl RequestQueue {
         self.count_joined(joined, if_not_leading, admission);
     }
 
-    /// Like [`RequestQueue::join_simple`], for a decoded request. Returns the request as the error if it can't be part
-    /// of a run.
+    /// Like [`RequestQueue::join_simple`], for a decoded request. If the request can't be part of a run, this method
+    /// returns the request in `Err`.
     #[inline]
     pub fn join(
         &mut self,
@@ -52,9 +52,10 @@ impl RequestQueue {
         Ok(())
     }
 
-    /// Whether `request` is exempt from the node's limit on requests. Of a Redis client's consecutive waiting puts, the
-    /// limit counts only one in [`RESP_MERGED_SETS_MAX`], as in a run. This method applies that rule to the puts that
-    /// can't join a run. These are large puts, and all puts while a member of the cluster is too old for runs.
+    /// Whether `request` is exempt from the node's limit on requests. In a run of a Redis client, the limit counts
+    /// [`RESP_MERGED_SETS_MAX`] puts as one request. This method applies the same rule to consecutive waiting puts
+    /// outside a run. A large put can't join a run. While a member of the cluster is too old for runs, no put can join
+    /// a run.
     pub(super) fn shares_admission_with_last_put(&mut self, request: &Request) -> bool {
         let is_put = |request: &Request| matches!(request, Request::Write(Operation::Put { .. }));
         if self.pacing == Pacing::Eager || !is_put(request) {
@@ -67,7 +68,8 @@ impl RequestQueue {
         is_exempt
     }
 
-    /// Frees the memory that the run in the last slot has reserved for writes that did not come.
+    /// Frees the unused memory of the run in the last slot. The run may have reserved memory for more writes than it
+    /// got.
     pub fn fit_last_run(&mut self) {
         if let Some(Slot { state: RequestState::Waiting { request: Request::Run(run), .. }, .. }) =
             self.slots.back_mut()
