@@ -21,9 +21,10 @@ use raftkv_metrics::{NetCounters, Stages, TurnGaps};
 
 use crate::clients::in_flight::InFlightRequests;
 
-/// The longest interval between two checks whether the measurements are on, in turns. The HTTP port enables the
-/// measurements only after the first loops have started. So each loop repeats the check at growing intervals while the
-/// measurements are off.
+/// While the measurements are off, a loop waits at most this many turns before it checks the setting again.
+///
+/// The HTTP port enables the measurements only after the first loops have started. So each loop repeats the check at
+/// growing intervals while the measurements are off.
 const DISABLED_TURNS_MAX: u64 = 1024;
 
 pub struct LatencySampler {

@@ -1,7 +1,7 @@
 //! Delivers published messages and the changes of keys to the subscribers of Redis's channels.
 //!
 //! Consensus sends each notification to all event loops with clients. Each loop queues the notifications, and writes
-//! them to its own subscribers. A work budget limits how much the loop writes in one iteration.
+//! them to its own subscribers. A work budget limits how much the loop writes in one turn.
 //!
 //! A subscriber never misses a notification silently: the loop ends its connection instead. This happens if the
 //! subscriber reads too slowly, or loses its permission to read. It also happens if the node itself has missed
@@ -68,7 +68,7 @@ impl Clients {
         self.notifications.add(notifications);
     }
 
-    /// Delivers the waiting notifications, until the work budget of this iteration is spent.
+    /// Delivers the waiting notifications, until the work budget of this turn is spent.
     #[inline]
     pub fn serve_subscribers(&mut self, table: &mut ConnectionTable) {
         if self.notifications.is_empty() {

@@ -68,8 +68,8 @@ impl Peers {
             self.log_refusal_once(remote, &why);
             return self.refuse_hello(table, id, &self.me.refusal_of(hello, why));
         }
-        // The check above reports a hello from another cluster to consensus. The only member of a cluster waits for
-        // such reports before it leads. So that check must come before the refusal below.
+        // The check above reports a hello from another cluster to consensus. A node that is the only member of its
+        // cluster waits for such reports before it leads. The refusal below must therefore come after the check.
         if let Some(why) = too_early {
             return self.refuse_hello(table, id, &self.me.refusal(why));
         }

@@ -23,7 +23,7 @@ const RUN_KEYS_PER_WRITE_MAX: usize = 16;
 /// The number of copied bytes that count as one byte of cost. A *routine* is the atomic program for a command of Redis
 /// or etcd, and may copy values within the store. The copies get a discount, because a routine knows only an upper
 /// bound for their size. The leader limits the copied bytes that it proposes at once. With this ratio, the smallest
-/// admission window admits the same amount.
+/// admission window admits as many copied bytes as that limit allows.
 const COPIED_BYTES_PER_COST: usize = (UNAPPLIED_COPIES_BYTES_MAX / WINDOW_MIN) as usize;
 
 /// The class and the cost of one request.
