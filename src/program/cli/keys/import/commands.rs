@@ -37,8 +37,7 @@ pub fn check_kind(line: &[u8]) -> Result<(), Error> {
     if [&b"REDIS"[..], b"VALKEY"].iter().any(|name| line.strip_prefix(*name).is_some_and(is_version)) {
         return Err(wrong(format!("this is a dump of Redis, such as dump.rdb; {FROM_REDIS}")));
     }
-    // The magic number of bbolt follows the header of its first page.
-    if line.get(16..20) == Some(b"\xed\xda\x0c\xed") {
+    if raftkv_bbolt::has_magic(line) {
         return Err(wrong("this is a snapshot of etcd; restore it, and import etcdctl get --prefix '' -w json"));
     }
     match line {
