@@ -15,6 +15,7 @@ mod memory;
 mod messages;
 mod moved_node;
 mod one_put;
+mod rejoin;
 mod templates;
 mod traced_put;
 mod volumes;

@@ -62,7 +62,7 @@ fn a_first_node_that_has_lost_its_volume_serves_nothing_and_can_join_again() {
     let mut site = grown_from_one(Site::prepare(1));
     lose_volume(&mut site.cluster, 1);
     site.cluster.spawn(1);
-    site.cluster.await_log(1, "raftkv member remove 1 --server", 1);
+    site.cluster.await_log(1, "and --auto-rejoin", 1);
     assert_serves_nothing(&site.cluster, 1);
     site.expect("curl -w '%{http_code}' http://$HTTP/ready", 0, "503");
     site.expect("raftkv status --server $NODE || true", 0, WRONG);

@@ -13,7 +13,9 @@ x-node: &node
     RAFTKV_NODE_HTTP: 0.0.0.0:8001
     # Every node names all members. A node without peers would form a new cluster after the loss of its volume.
     RAFTKV_NODE_PEER: 1=raftkv-0:5001,2=raftkv-1:5001,3=raftkv-2:5001
-    # Empty, except while you replace a node that has lost its volume.
+    # A node that has lost its volume gets its vote back from the other nodes.
+    RAFTKV_NODE_AUTO_REJOIN: "on"
+    # Empty, except while nodes join a recovered cluster.
     RAFTKV_NODE_JOIN: ${JOIN:-}
     RAFTKV_NODE_DATA_DIR: /var/lib/raftkv/data
   user: "5001:5001"

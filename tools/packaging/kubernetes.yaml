@@ -94,6 +94,9 @@ spec:
                 1=raftkv-0.raftkv-peers.$(NAMESPACE).svc:5001,
                 2=raftkv-1.raftkv-peers.$(NAMESPACE).svc:5001,
                 3=raftkv-2.raftkv-peers.$(NAMESPACE).svc:5001
+            # A node that has lost its volume gets its vote back from the other nodes.
+            - name: RAFTKV_NODE_AUTO_REJOIN
+              value: "on"
             # The ConfigMap exists only while a pod joins. Unlike a change of this template, it restarts no other pod.
             - name: RAFTKV_NODE_JOIN
               valueFrom:

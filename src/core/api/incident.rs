@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use raftkv_base::{LogIndex, MemberProfile, Moment, NodeId, Revision};
+use raftkv_base::{InstanceId, LogIndex, MemberProfile, Moment, NodeId, Revision};
 
 use crate::Timeline;
 use crate::fitness::FitnessReport;
@@ -146,4 +146,6 @@ pub enum PeerNote {
     HistoryBlock { sent: Moment, cursor: HistoryCursor, block: Vec<u8> },
     /// Asks the leader to put the sender's name and client URLs into the log. The sender repeats this note.
     Profile(Box<MemberProfile>),
+    /// Asks the leader to name this new data directory for the sender's id. The sender repeats this note.
+    Rejoin(InstanceId),
 }

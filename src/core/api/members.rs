@@ -76,10 +76,11 @@ pub enum ChangeRefusal {
     Lagging,
     OnlyVoter,
     VotersMissing,
+    OtherDirectory,
 }
 
 impl ChangeRefusal {
-    const PHRASES: [(ChangeRefusal, &str); 10] = [
+    const PHRASES: [(ChangeRefusal, &str); 11] = [
         (ChangeRefusal::Changing, "another change of the members is not complete yet"),
         (ChangeRefusal::LeaderNotReady, "the leader can't change the members yet"),
         (ChangeRefusal::UnknownMember, "is no member; the members are"),
@@ -90,6 +91,7 @@ impl ChangeRefusal {
         (ChangeRefusal::Lagging, "does not keep up with the log yet"),
         (ChangeRefusal::OnlyVoter, "is the only voter"),
         (ChangeRefusal::VotersMissing, "can't be reached, or only with another data directory"),
+        (ChangeRefusal::OtherDirectory, "by another data directory than"),
     ];
 
     pub fn of(error: &Error) -> Option<ChangeRefusal> {

@@ -31,6 +31,22 @@ pub struct StoredData {
     pub leadership: Option<PlacementStatus>,
     /// `None` from an older version, or if the cluster keeps no history.
     pub history: Option<HistorySize>,
+    /// The last rejoin of each member that the node has seen since its start.
+    pub rejoins: Vec<Rejoin>,
+}
+
+/// A member has got a new data directory under its old id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rejoin {
+    pub node: NodeId,
+    pub age: Duration,
+}
+
+impl Rejoin {
+    pub fn new(node: NodeId, age: Duration) -> Rejoin {
+        Rejoin { node, age }
+    }
 }
 
 /// The size of the past versions on one node.

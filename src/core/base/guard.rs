@@ -170,6 +170,20 @@ guards! {
     DialedWhenNamed,
     /// A learner becomes a voter only when it keeps up with the log.
     PromotedWhenCurrent,
+    /// A voter gets a new data directory by a joint change, although the ids of the voters stay the same.
+    RejoinIsJoint,
+    /// In the joint entry of a rejoin, nobody's vote or acknowledgement counts for the replaced directory.
+    ReplacedDirectoryUncounted,
+    /// A new directory does not campaign while its rejoin is joint.
+    RejoinerAwaitsChange,
+    /// A vote counts only for the data directory that has asked for it.
+    VoteNamesCandidate,
+    /// A directory that its own log does not name yet votes for a candidate with a later log.
+    RejoinerVotes,
+    /// A directory that has belonged to a cluster never asks for a rejoin.
+    OnlyNewDirectoryRejoins,
+    /// A rejoin waits until the old directory has been silent for a while.
+    RejoinAfterSilence,
     /// When a change of the members is cut from the log, the members before it count again.
     CutMembersForgotten,
     /// A leader that is no longer a voter leads until that change is committed, and not longer.

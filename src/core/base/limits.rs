@@ -12,7 +12,8 @@ pub const DATA_FORMAT_VERSION: u32 = data_format_of(PEER_PROTOCOL_LEVEL);
 /// The format that a directory gets before it holds an entry or a snapshot of this feature level.
 pub const fn data_format_of(level: u32) -> u32 {
     match level {
-        MEMBER_FOLDER_LEVEL.. => 15,
+        REJOIN_LEVEL.. => 16,
+        MEMBER_FOLDER_LEVEL => 15,
         PROFILES_LEVEL => 14,
         LEAN_STORAGE_LEVEL => 13,
         KEY_LISTS_LEVEL => 12,
@@ -65,7 +66,7 @@ pub const COMPARISONS_ENVELOPE_VERSION: u32 = 13;
 pub const ENVELOPE_VERSION_MAX: u32 = COMPARISONS_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
-pub const PEER_PROTOCOL_LEVEL: u32 = 17;
+pub const PEER_PROTOCOL_LEVEL: u32 = 18;
 /// The first level with ReadIndex requests, with which a node asks its leader how far to apply the log. A node
 /// sends no such request to a leader of a lower level, because an unknown message would break the link.
 pub const READ_INDEX_LEVEL: u32 = 2;
@@ -122,6 +123,9 @@ pub const PEER_PROTOCOL_LEVEL_MIN: u32 = 1;
 pub const MANY_LEASES_LEVEL: u32 = 17;
 /// The first level that compares more keys than [`TRANSACTION_KEYS_MAX`] in one routine.
 pub const COMPARISONS_LEVEL: u32 = 17;
+/// The first level at which a member can get a new data directory under its old id. Older programs would misjudge the joint
+/// entry of that change.
+pub const REJOIN_LEVEL: u32 = 18;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
 /// with 100,000 writes a second, it uses this many in 115 days. No restored cluster begins below this revision.
 pub const RESTORE_REVISION_GAP: u64 = 1_000_000_000_000;

@@ -93,6 +93,12 @@ impl Members {
         !self.outgoing.is_empty()
     }
 
+    /// Whether this joint change is the rejoin of `id`: the voter has another data directory than among the outgoing voters.
+    pub fn is_rejoining(&self, id: NodeId) -> bool {
+        let directory_in = |set: &[Member]| set.iter().find(|member| member.id == id).map(|member| member.instance);
+        directory_in(&self.outgoing).zip(directory_in(&self.voters)).is_some_and(|(old, new)| old != new)
+    }
+
     /// The members that count in a majority.
     pub fn voting(&self) -> impl Iterator<Item = &Member> {
         self.voters.iter().chain(&self.outgoing)
@@ -108,6 +114,7 @@ impl Members {
         [&self.voters, &self.outgoing, &self.learners].into_iter().flatten()
     }
 
+    /// During a rejoin, the result has the new directory.
     pub fn get(&self, id: NodeId) -> Option<&Member> {
         self.all().find(|member| member.id == id)
     }

@@ -34,6 +34,7 @@ node_options! {
     Advertise = "advertise",
     AuditLog = "audit-log",
     AuditWrites = "audit-writes",
+    AutoRejoin = "auto-rejoin",
     BufferedMib = "buffered-mib",
     ConnectionRequestsMax = "connection-requests-max",
     ConnectionsMax = "connections-max",

@@ -122,6 +122,11 @@ impl Raft {
         self.agreement.diverged
     }
 
+    /// Whether a majority has had the same state as this node since its start, and the state is still right.
+    pub fn has_agreed_state(&self) -> bool {
+        self.agreement.confirmed > LogIndex::ZERO && self.has_right_state()
+    }
+
     /// On a leader: the nodes whose state differs from the majority's, and the entry after which it did.
     pub fn differing(&self) -> &BTreeMap<NodeId, LogIndex> {
         &self.agreement.differing

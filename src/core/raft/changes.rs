@@ -16,11 +16,29 @@
 //!
 //! A new voter was a learner before. It *keeps up* if it answers, and has got everything that was in the log an election
 //! timeout ago. So the cluster does not have to wait for it when another node fails.
+//!
+//! # Rejoin
+//!
+//! A voter is an id with a data directory. In a *rejoin*, a voter that has lost its directory gets a new one. The ids stay the
+//! same, but the voters change, so the change is joint. With a single entry, node 1 and the new directory of node 3 could
+//! elect one leader, while node 2 and the old directory elect another.
+//!
+//! The old directory may return at any time. Both directories then receive messages for their id, and a stored vote names only
+//! that id. These rules keep them apart:
+//!
+//! | rule | danger without it |
+//! |---|---|
+//! | In the joint entry, nobody counts for the old directory. The other voters alone must form both majorities. | A count by id would let the new directory stand in for the old one. |
+//! | The new directory campaigns only after the joint entry. The old one can't win by then. | A voter repeats its vote for the same id, and could elect both in one term. |
+//! | A vote names the directory that has asked for it. | The old directory could count the votes for the new one. |
+//! | The new directory votes even before its log has the change. | The change can be committed without it, and the next election may need its vote. |
+//!
+//! `tests/model` explores these rules.
 
 use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{EntryKind, LogIndex, Members, Moment, NodeId, Space};
+use raftkv_base::{EntryKind, InstanceId, LogIndex, Member, Members, Moment, NodeId, Space};
 
 use super::progress::Progress;
 use super::{Outputs, ProposeRefused, Proposed, Raft, RoleState};
@@ -63,6 +81,26 @@ impl Raft {
         own.is_some_and(|own| own.instance == Some(self.config.instance))
     }
 
+    /// Whether any entry of the log names this node with its data directory.
+    pub fn was_member(&self) -> bool {
+        self.membership.was_member()
+    }
+
+    /// Whether the committed entries assign this node's id to another data directory.
+    pub fn is_foreign_in_committed(&self) -> bool {
+        let committed = self.membership.named_at(self.commit).and_then(|(_, members)| members.get(self.config.id));
+        committed.and_then(|own| own.instance).is_some_and(|instance| instance != self.config.instance)
+    }
+
+    /// On a leader: the data directory that answers for `peer` if the log names another one, and the time since which no other
+    /// directory has answered.
+    pub fn foreign_directory_of(&self, peer: NodeId) -> Option<(InstanceId, Moment)> {
+        let RoleState::Leader(leading) = &self.state else { return None };
+        let progress = leading.peers.get(&peer)?;
+        let known = self.membership.current().get(peer)?.instance?;
+        Some((progress.instance.filter(|instance| *instance != known)?, progress.tracked_since))
+    }
+
     /// The committed entry that has removed this node, according to another member or to this node's own log.
     pub fn removed_at(&self) -> Option<LogIndex> {
         self.membership.removed_at().or_else(|| self.membership.left_at(self.commit))
@@ -101,8 +139,8 @@ impl Raft {
             return;
         }
         let current = self.membership.current();
-        let votes =
-            |members: &Members| members.voters.iter().map(|member| (member.id, member.instance)).collect::<Vec<_>>();
+        let vote = |member: &Member| (member.id, member.instance.filter(|_| holds(Guard::RejoinIsJoint)));
+        let votes = |members: &Members| members.voters.iter().map(vote).collect::<Vec<_>>();
         let outgoing = if votes(current) == votes(wanted) { Vec::new() } else { current.voters.clone() };
         let mut next = Members { outgoing, ..wanted.clone() };
         next.keep_profiles_of_outgoing(current);
@@ -146,15 +184,21 @@ impl Raft {
         }
     }
 
-    /// With each heartbeat of a leader: measures how fast the learners get the log.
+    /// With each heartbeat of a leader: measures how fast the learners get the log. A voter on a foreign directory counts as
+    /// a learner here, because it may ask for a rejoin.
     pub(super) fn measure_learners(&mut self, now: Moment) {
         let last = self.log.last_index();
         // A learner's disk need not be faster than the leader's. An entry waits for the current fsync, and for its own.
         let timeout = self.config.election_timeout_min + 2 * self.durability.write_time();
         let silence = self.config.election_timeout_max;
         let RoleState::Leader(leading) = &mut self.state else { return };
-        for learner in &self.membership.current().learners {
-            let Some(progress) = leading.peers.get_mut(&learner.id) else { continue };
+        let members = self.membership.current();
+        for member in members.voters.iter().chain(&members.learners) {
+            let Some(progress) = leading.peers.get_mut(&member.id) else { continue };
+            if progress.counts(member) && members.is_voter(member.id) {
+                progress.catch_up = None;
+                continue;
+            }
             let is_silent = progress.heard_at.is_none_or(|at| now.since(at) > silence);
             let is_late = |catch_up: &CatchUpRound| is_silent || now.since(catch_up.since) > timeout;
             match &mut progress.catch_up {

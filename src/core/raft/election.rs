@@ -356,7 +356,7 @@ impl Raft {
         }
         let is_covered = self.log.is_covered_by(last_index, last_term);
         let would_grant = proposed > self.hard_state.term
-            && self.has_vote()
+            && self.has_vote((last_term, last_index))
             && self.may_vote()
             && !self.hears_leader(now)
             && !self.is_voting(now)
@@ -441,13 +441,15 @@ impl Raft {
         }
         let (log_is_empty, suspect) = (self.log.is_empty(), self.repair.is_suspect());
         let header = self.header();
-        if !self.grants(now, &request) {
-            return out.send.push(header.message(from, Body::VoteReply { granted: false, log_is_empty, suspect }));
+        let candidate = Some(request.instance);
+        let granted = self.grants(now, &request);
+        let reply = header.message(from, Body::VoteReply { granted, log_is_empty, suspect, candidate });
+        if !granted {
+            return out.send.push(reply);
         }
         self.hard_state.vote = Some(from);
         self.become_follower(now, term, None, format!("it votes for node {from} in term {term}"), out);
         self.reset_election_deadline(now);
-        let reply = header.message(from, Body::VoteReply { granted: true, log_is_empty, suspect });
         self.send_when_durable(now, LogIndex::ZERO, reply, out);
     }
 
@@ -458,16 +460,20 @@ impl Raft {
         self.membership.is_foreign_instance(from, instance) && last <= (self.log.last_term(), self.log.last_index())
     }
 
-    /// Whether this node may vote. A node can be a voter without knowing it, because its log may lack the latest members. The
-    /// candidate knows them, and counts only the votes that matter.
-    fn has_vote(&self) -> bool {
-        !self.membership.is_uncounted() && (self.membership.is_voter() || holds(Guard::LearnerVotes))
+    /// Whether this node may vote for a candidate whose log ends with `last`. A node can be a voter without knowing it, because
+    /// its log may lack the latest members. The candidate knows them, and counts only the votes that matter.
+    fn has_vote(&self, last: (Term, LogIndex)) -> bool {
+        if self.membership.is_uncounted() {
+            let may_have_rejoined = last > (self.log.last_term(), self.log.last_index());
+            return may_have_rejoined && !self.membership.has_left() && holds(Guard::RejoinerVotes);
+        }
+        self.membership.is_voter() || holds(Guard::LearnerVotes)
     }
 
     fn grants(&self, now: Moment, request: &VoteRequest) -> bool {
         request.term == self.hard_state.term
             && (!self.has_promised(now) || request.transfer)
-            && self.has_vote()
+            && self.has_vote((request.last_term, request.last_index))
             && self.may_vote()
             && self.leader.is_none()
             && (self.hard_state.vote.is_none_or(|vote| vote == request.from) || !holds(Guard::VoteOnce))

@@ -29,8 +29,8 @@
 //! | Leader | Follower | a committed change of the members has taken its vote, and no successor has taken over |
 //! | Follower | Uncounted | the log assigns this node's id to another data directory, or a member says that it was removed |
 //!
-//! An *uncounted* node follows the leader and keeps the log, but neither votes nor campaigns. It becomes a follower
-//! again if the membership in the log changes back.
+//! An *uncounted* node follows the leader and keeps the log, but does not campaign. It becomes a follower when the
+//! log names its directory.
 //!
 //! # Files
 //!
@@ -333,7 +333,7 @@ impl Raft {
         match self.removed_at() {
             Some(at) => Some(self.membership.why_removed(at, names)),
             None if self.log.last_index() < self.leader_commit => None,
-            None => self.membership.why_foreign_instance(names),
+            None => self.membership.why_foreign_instance(),
         }
     }
 

@@ -114,7 +114,12 @@ impl Membership {
 
     /// Whether the log assigns this node's id to another data directory, or the node was removed or has withdrawn.
     pub fn is_uncounted(&self) -> bool {
-        self.is_foreign_instance(self.id, self.instance) || self.removed_at.is_some() || self.has_withdrawn
+        self.is_foreign_instance(self.id, self.instance) || self.has_left()
+    }
+
+    /// Whether this node was removed or has withdrawn.
+    pub fn has_left(&self) -> bool {
+        self.removed_at.is_some() || self.has_withdrawn
     }
 
     pub fn withdraw(&mut self) {
@@ -126,7 +131,7 @@ impl Membership {
     }
 
     /// Whether any entry names this node with its data directory.
-    fn was_member(&self) -> bool {
+    pub fn was_member(&self) -> bool {
         let is_in = |members: &Members| members.get(self.id).is_some_and(|own| own.instance == Some(self.instance));
         self.history.iter().any(|(_, members)| is_in(members))
     }
@@ -169,7 +174,8 @@ impl Membership {
         };
         let later = self.history.iter().filter(|(index, _)| *index > commit).map(|(_, members)| members);
         let mut known = iter::once(self.committed(commit)).chain(later);
-        !self.is_uncounted() && known.any(|members| members.voting().any(is_own))
+        let awaits_rejoin = self.current().is_rejoining(self.id) && holds(Guard::RejoinerAwaitsChange);
+        !self.is_uncounted() && !awaits_rejoin && known.any(|members| members.voting().any(is_own))
     }
 
     pub fn is_alone(&self) -> bool {
@@ -219,17 +225,14 @@ impl Membership {
         )
     }
 
-    /// Why this node counts in no quorum, and what the operator can do. `None`: the log names no other directory for this
-    /// node. A new node is in that state until it has the entry that names its directory.
-    pub fn why_foreign_instance(&self, names: OptionNames) -> Option<String> {
+    /// Why this node counts in no quorum. `None`: the log names no other directory for this node. A new node is in that state
+    /// until it has the entry that names its directory.
+    pub fn why_foreign_instance(&self) -> Option<String> {
         let recorded = self.history.last()?.1.get(self.id)?.instance.filter(|recorded| *recorded != self.instance)?;
         let (id, own) = (self.id, self.instance);
-        let join = names.of(NodeOption::Join);
         Some(format!(
             "the cluster knows node {id} by data directory {recorded}, but this is directory {own}: the node follows \
-             the leader, but counts in no quorum; start it with its previous directory, not with an older copy of it. If \
-             that directory is lost for good, run raftkv member remove {id}, and start the node with an empty directory \
-             and {join}; with TLS, it then needs a new id and certificate"
+             the leader, but counts in no quorum"
         ))
     }
 }

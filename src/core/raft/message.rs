@@ -45,10 +45,12 @@ pub enum Body {
         last_term: Term,
         transfer: bool,
     },
+    /// `candidate`: the data directory that has asked. It is `None` from a version without rejoins.
     VoteReply {
         granted: bool,
         log_is_empty: bool,
         suspect: bool,
+        candidate: Option<InstanceId>,
     },
     /// Consecutive entries after (`prev_index`, `prev_term`). `round` is the leader's latest round.
     Append {

@@ -56,6 +56,8 @@ pub(super) struct Progress {
     has_guessed: bool,
     /// The peer's data directory; `None` until the peer answers.
     pub instance: Option<InstanceId>,
+    /// The leader was elected then, or the peer was added, or began to answer from another directory.
+    pub tracked_since: Moment,
     pub heard_at: Option<Moment>,
     /// The latest round that the peer has echoed in this term.
     pub round: u64,
@@ -73,7 +75,7 @@ pub(super) struct Progress {
     pub space: Space,
     /// The peer's free memory, from its last answer.
     pub memory: Space,
-    /// `None`: the peer was no learner while this node led.
+    /// `None`: the peer counts as a voter.
     pub catch_up: Option<CatchUpRound>,
     in_flight: VecDeque<InFlight>,
     in_flight_bytes: usize,
@@ -96,6 +98,7 @@ impl Progress {
             since: 0,
             has_guessed: false,
             instance: None,
+            tracked_since: now,
             heard_at: None,
             round: 0,
             promised_until: None,

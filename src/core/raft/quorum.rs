@@ -2,7 +2,7 @@
 //!
 //! Commits, votes, CheckQuorum, read rounds and leases need the same result: the highest value that a majority has
 //! reached. During a change of membership, this takes a majority of the old members and a majority of the new ones
-//! (dissertation, section 4.3). Learners never count.
+//! (dissertation, section 4.3). Learners never count. Neither does a directory that a rejoin replaces (see `changes`).
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Member, Members};
@@ -10,21 +10,31 @@ use raftkv_base::{Member, Members};
 /// The highest value that a majority of the voters has reached. If there are outgoing voters, a majority of them must
 /// have reached it, too. `value` returns `None` for a member that does not count. Without voters, the result is `None`.
 pub(super) fn reached<T: Ord>(members: &Members, value: impl Fn(&Member) -> Option<T>) -> Option<T> {
-    // Each turn asks several times, so the usual sizes need no allocation. `None` is less than any value.
-    let of_set = |set: &[Member]| match set {
-        [only] => value(only),
-        [first, second, third] => median([first, second, third].map(&value)),
-        _ => {
-            let mut values: Vec<T> = set.iter().filter_map(&value).collect();
-            values.sort_unstable_by(|a, b| b.cmp(a));
-            values.into_iter().nth(set.len() / 2)
-        }
-    };
-    let incoming = of_set(&members.voters)?;
+    let incoming = reached_in(&members.voters, &value)?;
     if !members.is_joint() || !holds(Guard::BothMajorities) {
         return Some(incoming);
     }
-    Some(incoming.min(of_set(&members.outgoing)?))
+    Some(incoming.min(reached_by_outgoing(members, &value)?))
+}
+
+#[cold]
+fn reached_by_outgoing<T: Ord>(members: &Members, value: &impl Fn(&Member) -> Option<T>) -> Option<T> {
+    let is_replaced = |member: &Member| members.is_rejoining(member.id) && holds(Guard::ReplacedDirectoryUncounted);
+    reached_in(&members.outgoing, &|member| if is_replaced(member) { None } else { value(member) })
+}
+
+/// Each turn asks several times, so the usual sizes need no allocation. `None` is less than any value.
+#[inline]
+fn reached_in<T: Ord>(set: &[Member], value: &impl Fn(&Member) -> Option<T>) -> Option<T> {
+    match set {
+        [only] => value(only),
+        [first, second, third] => median([first, second, third].map(value)),
+        _ => {
+            let mut values: Vec<T> = set.iter().filter_map(value).collect();
+            values.sort_unstable_by(|a, b| b.cmp(a));
+            values.into_iter().nth(set.len() / 2)
+        }
+    }
 }
 
 fn median<T: Ord>([first, second, third]: [T; 3]) -> T {
@@ -33,7 +43,7 @@ fn median<T: Ord>([first, second, third]: [T; 3]) -> T {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::{ClusterId, NodeId};
+    use raftkv_base::{ClusterId, InstanceId, NodeId};
 
     use super::*;
 
@@ -80,6 +90,14 @@ mod tests {
         assert_eq!(of(&joint, &[9, 9, 1, 1, 4]), Some(1));
         assert_eq!(of(&joint, &[9, 9, 1, 6, 4]), Some(4));
         assert_eq!(of(&joint, &[9, 9, 9, 0, 0]), None);
+    }
+
+    #[test]
+    fn a_rejoining_id_counts_in_no_majority_of_the_outgoing_voters() {
+        let mut rejoin = members(3, &[1, 2, 3], &[]);
+        rejoin.voters[2].instance = Some(InstanceId(103));
+        assert_eq!(of(&rejoin, &[9, 0, 9]), None);
+        assert_eq!(of(&rejoin, &[9, 4, 9]), Some(4));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Passes each input, message and event of the disk to its handler. A message with a later term makes the node a
 //! follower here, before its handler runs.
 
-use raftkv_base::guard::asserting;
+use raftkv_base::guard::{Guard, asserting, holds};
 use raftkv_base::{Moment, NodeId};
 
 use super::{
@@ -102,7 +102,9 @@ impl Raft {
             Body::ReadIndexReply { token, index } => self.on_read_index_reply((from, term), (token, index), out),
             _ if term < self.hard_state.term => {}
             Body::ReadIndex { token } => self.on_read_index(now, from, token, out),
-            Body::VoteReply { granted, log_is_empty, suspect } => {
+            Body::VoteReply { candidate: Some(asker), .. }
+                if asker != self.config.instance && holds(Guard::VoteNamesCandidate) => {}
+            Body::VoteReply { granted, log_is_empty, suspect, .. } => {
                 self.on_vote_reply(now, from, election::VoteResponse { granted, instance, log_is_empty, suspect }, out)
             }
             Body::Append { prev_index, prev_term, entries, commit, round } => {

@@ -76,6 +76,7 @@ impl Raft {
             () if progress.instance.is_some() && !progress.counts(member) => {
                 Some("it runs on another data directory than the cluster knows")
             }
+            () if self.membership.current().is_rejoining(id) => Some("its rejoin is not complete yet"),
             () if !is_heard => Some("it does not answer"),
             () if progress.went_back => Some("it runs on an old copy of its data directory"),
             () if progress.mode != Mode::Replicate && holds(Guard::SuccessorCurrent) => {

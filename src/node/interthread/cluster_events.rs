@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raftkv_api::Rejoin;
 use raftkv_base::{Moment, NodeId, Term};
 
 const EVENTS_MAX: usize = 100;
@@ -32,6 +33,8 @@ pub enum ClusterEventKind {
     Removed,
     Promoted,
     Demoted,
+    /// The member has a new data directory.
+    Rejoined,
     Moved {
         address: Arc<str>,
     },
@@ -43,6 +46,9 @@ pub struct RecentEvents {
     pub events: VecDeque<ClusterEvent>,
     /// An entry outlasts its event.
     pub down_since: BTreeMap<NodeId, Moment>,
+    /// The last rejoin of each member. An entry outlasts its event.
+    pub rejoined_at: BTreeMap<NodeId, Moment>,
+    pub rejoins_total: u64,
 }
 
 #[derive(Debug, Default)]
@@ -53,8 +59,14 @@ impl ClusterEvents {
     #[cold]
     pub fn add(&self, at: Moment, node: NodeId, kind: ClusterEventKind) {
         let mut recent = self.0.lock();
-        if let ClusterEventKind::Down { .. } = kind {
-            recent.down_since.insert(node, at);
+        match kind {
+            ClusterEventKind::Down { .. } => _ = recent.down_since.insert(node, at),
+            ClusterEventKind::Rejoined => {
+                recent.rejoined_at.insert(node, at);
+                recent.rejoins_total += 1;
+            }
+            ClusterEventKind::Removed => _ = recent.rejoined_at.remove(&node),
+            _ => {}
         }
         if recent.events.len() == EVENTS_MAX {
             recent.events.pop_front();
@@ -66,6 +78,15 @@ impl ClusterEvents {
     /// The node is reachable again, or is no longer a member.
     pub fn end_outage(&self, node: NodeId) {
         self.0.lock().down_since.remove(&node);
+    }
+
+    /// The last rejoin of each member.
+    pub fn rejoins(&self, now: Moment) -> Vec<Rejoin> {
+        self.0.lock().rejoined_at.iter().map(|(node, at)| Rejoin::new(*node, now.since(*at))).collect()
+    }
+
+    pub fn rejoins_total(&self) -> u64 {
+        self.0.lock().rejoins_total
     }
 
     pub fn recent(&self) -> RecentEvents {

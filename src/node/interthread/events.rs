@@ -376,6 +376,8 @@ pub enum FromNet {
     /// A member reports that the committed entry at `at` has removed this node.
     Removed {
         at: LogIndex,
+        /// The data directory that has this node's id since then.
+        replaced_by: Option<InstanceId>,
     },
     OtherCluster(Box<OtherCluster>),
     /// The node at this address in `--peer` or `--join` demands a login. So it belongs to a formed cluster, which it does not name.

@@ -43,3 +43,6 @@ pub const TURN_APPLIED_KEYS_MAX: u64 = 8192;
 pub const LEADER_AWAITED_MAX: Duration = Duration::from_secs(1);
 /// A connected peer that has not answered its leader for this long is reported.
 pub const SILENCE_REPORT_AFTER: Duration = Duration::from_secs(2);
+/// A new data directory gets a member's vote only after the old directory has been silent for this long. A volume that is mounted
+/// late, and a second process that was started by mistake, show within this time.
+pub const REJOIN_SILENCE_MIN: Duration = Duration::from_secs(20);

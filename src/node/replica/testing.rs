@@ -243,7 +243,9 @@ impl Rig {
             let reply = Body::PreVoteReply { proposed: Term(term), granted, log_is_empty, suspect, wait_ms: 0 };
             self.receive(voter, term - 1, reply);
         }
-        let vote = |(voter, suspect)| self.receive(voter, term, Body::VoteReply { granted, log_is_empty, suspect });
+        let vote = |(voter, suspect)| {
+            self.receive(voter, term, Body::VoteReply { granted, log_is_empty, suspect, candidate: None })
+        };
         voters.map(vote).into()
     }
 

@@ -137,7 +137,9 @@ fn refusal_of_change(error: Error) -> CallError {
             (Code::FailedPrecondition, "re-configuration failed due to not enough started members")
         }
         Some(ChangeRefusal::VotersMissing) => (Code::Unavailable, "unhealthy cluster"),
-        Some(ChangeRefusal::Changing | ChangeRefusal::LeaderNotReady) | None => return with_own_reason(error),
+        Some(ChangeRefusal::Changing | ChangeRefusal::LeaderNotReady | ChangeRefusal::OtherDirectory) | None => {
+            return with_own_reason(error);
+        }
     };
     CallError { cause: format!("{}: {}", error.code.as_str(), error.message), ..CallError::of_etcd(code, sentence) }
 }

@@ -15,6 +15,7 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use raftkv_api::protobuf::client::{ClientRequest, decode_request};
 use raftkv_api::protobuf::convert::{counter, node_id};
+use raftkv_api::protobuf::convert::{instance_from_proto, instance_to_proto};
 use raftkv_api::protobuf::frame::{BadFrame, put_frame, take_frame};
 use raftkv_api::protobuf::generated as proto;
 use raftkv_base::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
@@ -87,6 +88,8 @@ pub struct HelloReply {
     pub refusal: Option<String>,
     /// The committed log entry since which the refused node is no member. 0: it may be one.
     pub removed_at: LogIndex,
+    /// The data directory that has the refused node's id since that entry.
+    pub replaced_by: Option<InstanceId>,
 }
 
 /// Follows the welcome of a hello that asks for the members. Then the connection closes.
@@ -154,14 +157,15 @@ fn decode_hello(frame: Bytes) -> Result<Hello, BadFrame> {
 pub fn encode_hello_reply(reply: &HelloReply, out: &mut BytesMut) {
     let from = Some(identity_to_proto(&reply.from));
     let (refusal, removed_at) = (reply.refusal.clone(), reply.removed_at.0);
-    put_frame(&proto::PeerHelloReply { magic: MAGIC, from, refusal, removed_at }, out);
+    let replaced_by = instance_to_proto(reply.replaced_by);
+    put_frame(&proto::PeerHelloReply { magic: MAGIC, from, refusal, removed_at, replaced_by }, out);
 }
 
 pub fn decode_hello_reply(frame: Bytes) -> Result<HelloReply, BadFrame> {
     check_hello(&frame)?;
     let reply = proto::PeerHelloReply::decode(frame)?;
     let (from, removed_at) = (identity_from_proto(reply.from)?, LogIndex(counter("an index", reply.removed_at)?));
-    Ok(HelloReply { from, refusal: reply.refusal, removed_at })
+    Ok(HelloReply { from, refusal: reply.refusal, removed_at, replaced_by: instance_from_proto(&reply.replaced_by)? })
 }
 
 pub fn encode_cluster_report(report: &ClusterReport, out: &mut BytesMut) {

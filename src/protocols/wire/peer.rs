@@ -186,8 +186,9 @@ fn body_to_proto(body: &Body) -> ProtoBody {
         Body::Vote { last_index, last_term, transfer } => {
             ProtoBody::Vote(proto::Vote { last_index: last_index.0, last_term: last_term.0, transfer })
         }
-        Body::VoteReply { granted, log_is_empty, suspect } => {
-            ProtoBody::VoteReply(proto::VoteReply { granted, log_is_empty, suspect })
+        Body::VoteReply { granted, log_is_empty, suspect, candidate } => {
+            let candidate = convert::instance_to_proto(candidate);
+            ProtoBody::VoteReply(proto::VoteReply { granted, log_is_empty, suspect, candidate })
         }
         Body::Append { prev_index, prev_term, ref entries, commit, round } => ProtoBody::Append(proto::Append {
             prev_index: prev_index.0,
@@ -286,8 +287,8 @@ fn body_from_proto(body: Option<ProtoBody>) -> Result<Body, BadFrame> {
         ProtoBody::Vote(m) => {
             Body::Vote { last_index: index(m.last_index)?, last_term: term(m.last_term)?, transfer: m.transfer }
         }
-        ProtoBody::VoteReply(proto::VoteReply { granted, log_is_empty, suspect }) => {
-            Body::VoteReply { granted, log_is_empty, suspect }
+        ProtoBody::VoteReply(proto::VoteReply { granted, log_is_empty, suspect, candidate }) => {
+            Body::VoteReply { granted, log_is_empty, suspect, candidate: convert::instance_from_proto(&candidate)? }
         }
         ProtoBody::Append(m) => append_from_proto(m)?,
         ProtoBody::AppendAccepted(m) => Body::AppendAccepted { matched: index(m.matched)?, round: round(m.round)? },

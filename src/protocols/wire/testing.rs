@@ -43,8 +43,17 @@ pub fn hello(random: &mut Random) -> Hello {
     }
 }
 
+fn instance(random: &mut Random) -> InstanceId {
+    InstanceId(u128::from(random.next()) << 64 | u128::from(random.next()))
+}
+
 pub fn hello_reply(random: &mut Random) -> HelloReply {
-    HelloReply { from: identity(random), refusal: maybe(random, text), removed_at: LogIndex(number(random)) }
+    HelloReply {
+        from: identity(random),
+        refusal: maybe(random, text),
+        removed_at: LogIndex(number(random)),
+        replaced_by: maybe(random, instance),
+    }
 }
 
 fn count_report(random: &mut Random) -> CountReport {
@@ -90,7 +99,12 @@ fn body(random: &mut Random) -> Body {
             wait_ms: random.below(501) as u32,
         },
         2 => Body::Vote { last_index: index(random), last_term: term(random), transfer: flag(random) },
-        3 => Body::VoteReply { granted: flag(random), log_is_empty: flag(random), suspect: flag(random) },
+        3 => Body::VoteReply {
+            granted: flag(random),
+            log_is_empty: flag(random),
+            suspect: flag(random),
+            candidate: maybe(random, instance),
+        },
         4 => append(random),
         5 => Body::AppendAccepted { matched: index(random), round: number(random) },
         6 => Body::AppendRejected {

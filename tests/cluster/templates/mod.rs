@@ -114,7 +114,7 @@ fn await_voters(hosts: &mut Hosts, containers: &[Container]) {
     }
 }
 
-/// Forms a cluster, and replaces its first node after the loss of the volume, with the steps of the manual.
+/// Forms a cluster, and lets its first node lose the volume twice. The node first returns by itself, and then as a new member.
 fn form_and_replace(template: fn(&str) -> Vec<Container>) {
     let containers = template("");
     let mut hosts = Hosts::prepare(&containers);
@@ -126,6 +126,8 @@ fn form_and_replace(template: fn(&str) -> Vec<Container>) {
     hosts.delete_volume(&containers[0]);
     hosts.start(0, &containers[0]);
     assert_eq!(hosts.raftkv(0, "get k"), "kept\n", "the node forms no cluster of its own");
+    eventually("the node has rejoined", || hosts.logs().contains("node 1 has rejoined"));
+    await_voters(&mut hosts, &containers);
 
     hosts.raftkv(1, "member remove 1");
     hosts.stop(0);

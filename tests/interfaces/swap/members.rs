@@ -264,6 +264,21 @@ fn a_member_that_has_lost_its_volume_serves_nothing_until_it_is_added_again() {
 }
 
 #[test]
+fn with_its_variable_a_member_that_has_lost_its_volume_rejoins_under_its_id() {
+    let [mut one, two, mut three] = running();
+    let before = entry(&one, &three);
+    lose_volume(&mut three);
+    three.variable("RAFTKV_NODE_AUTO_REJOIN", "on").spawn();
+    three.wait_for_log("it rejoins by itself");
+    three.kill();
+    three.flag("--initial-cluster-state=existing").spawn();
+    one.wait_for_log("has rejoined with the new data directory");
+    one.kill();
+    eventually("the two others form a quorum", || three.try_etcdctl(&["put", "k", "after"]).status.success());
+    assert_eq!(entry(&two, &three), before);
+}
+
+#[test]
 fn a_first_start_with_wrong_flags_pins_no_id() {
     let [one] = running();
     let mut two = Member::new("two");

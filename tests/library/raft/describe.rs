@@ -45,7 +45,7 @@ pub fn describe(message: &Message) -> String {
         Body::Vote { last_index, last_term, transfer } => {
             format!("Vote {last_index}@{last_term}{}", if *transfer { " transfer" } else { "" })
         }
-        Body::VoteReply { granted, log_is_empty, suspect } => {
+        Body::VoteReply { granted, log_is_empty, suspect, .. } => {
             format!("VoteReply {}{}{}", yes(*granted), empty(*log_is_empty), doubt(*suspect))
         }
         Body::Append { prev_index, prev_term, entries, commit, .. } => {

@@ -136,7 +136,7 @@ fn a_vote_is_not_granted_to_a_shorter_log_even_after_a_pre_vote() {
         let reply = cluster.network.drain(..).next_back().map(|reply| reply.body);
         assert_eq!(
             reply,
-            Some(Body::VoteReply { granted, log_is_empty: false, suspect: false }),
+            Some(Body::VoteReply { granted, log_is_empty: false, suspect: false, candidate: Some(InstanceId(3)) }),
             "{last_index}@{last_term}"
         );
     }
@@ -164,17 +164,38 @@ fn fetched_entries_count_only_as_far_as_their_terms_match_the_log() {
 }
 
 #[test]
-fn a_node_whose_directory_was_replaced_grants_no_votes() {
+fn a_vote_for_another_directory_of_the_candidate_s_id_elects_nobody() {
+    let mut cluster = formed(3);
+    cluster.crash(id(1));
+    cluster.pass_awake(&[id(3)], 2 * ELECTION_TIMEOUT_MAX);
+    let (granted, log_is_empty, suspect) = (true, false, false);
+    give(
+        &mut cluster,
+        message(2, 3, 1, Body::PreVoteReply { proposed: Term(2), granted, log_is_empty, suspect, wait_ms: 0 }),
+    );
+    cluster.persist(id(3));
+    for (asker, role) in [(103, Role::Candidate), (3, Role::Leader)] {
+        let candidate = Some(InstanceId(asker));
+        give(&mut cluster, message(2, 3, 2, Body::VoteReply { granted, log_is_empty, suspect, candidate }));
+        assert_eq!(cluster.raft(id(3)).unwrap().view().role, role);
+    }
+}
+
+#[test]
+fn a_node_on_a_foreign_directory_votes_only_for_a_later_log() {
     let mut cluster = formed(3);
     cluster.wipe(id(3));
     cluster.start(id(3));
     cluster.run(std::time::Duration::from_millis(400), &Default::default());
     assert_eq!(cluster.raft(id(3)).unwrap().view().role, Role::Uncounted);
-    let vote = Body::Vote { last_index: LogIndex(9), last_term: Term(9), transfer: true };
-    give(&mut cluster, message(2, 3, 9, vote));
-    cluster.persist(id(3));
-    let reply = cluster.network.pop().map(|reply| reply.body);
-    assert_eq!(reply, Some(Body::VoteReply { granted: false, log_is_empty: false, suspect: false }));
+    for (last_index, granted) in [(1, false), (2, true)] {
+        let vote = Body::Vote { last_index: LogIndex(last_index), last_term: Term(1), transfer: true };
+        give(&mut cluster, message(2, 3, 9, vote));
+        cluster.persist(id(3));
+        let reply = cluster.network.pop().map(|reply| reply.body);
+        let candidate = Some(InstanceId(2));
+        assert_eq!(reply, Some(Body::VoteReply { granted, log_is_empty: false, suspect: false, candidate }));
+    }
 }
 
 #[test]
@@ -250,7 +271,7 @@ fn noise(random: &mut Random) -> Message {
         0 => Body::PreVote { proposed: b, last_index: a, last_term: b },
         1 => Body::PreVoteReply { proposed: b, granted: yes, log_is_empty: yes, suspect: !yes, wait_ms: round as u32 },
         2 => Body::Vote { last_index: a, last_term: b, transfer: yes },
-        3 => Body::VoteReply { granted: false, log_is_empty: yes, suspect: !yes },
+        3 => Body::VoteReply { granted: false, log_is_empty: yes, suspect: !yes, candidate: None },
         4 => Body::AppendRejected { prev_index: a, hint_index: c, hint_term: b, round, suspect: yes },
         5 => Body::Heartbeat { commit: a, round, check: Check { asked: c, agreed: None }, promise_ms: round as u32 },
         6 => {

@@ -192,6 +192,14 @@ impl Script {
                 let wanted = wanted(cluster, node, args)?;
                 cluster.change(node, wanted);
             }
+            // rejoin A-B: node A begins the change that gives node B its present directory
+            "rejoin" => {
+                let (leader, id) = link(args.next_pos().ok_or("which nodes?")?)?;
+                let mut wanted = Members::clone(&cluster.raft(leader).ok_or("the node is down")?.view().members);
+                let member = wanted.voters.iter_mut().find(|voter| voter.id == id).ok_or("it is no voter")?;
+                member.instance = Some(cluster.nodes[&id].instance);
+                cluster.change(leader, wanted);
+            }
             // join NODE ...: starts each node with an empty directory, ready to join the cluster
             "join" => nodes(args)?.into_iter().for_each(|node| cluster.join(node)),
             // return NODE ...: restarts each node with the directory that it had before
@@ -549,6 +557,10 @@ scripts! {
     reads
     reads_minority
     reads_new_leader
+    rejoin
+    rejoin_five
+    rejoin_joint
+    rejoin_unaware
     replication_backoff
     replication_divergent
     replication_late_answers

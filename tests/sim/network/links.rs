@@ -149,7 +149,7 @@ impl World {
         if let Err(why) = net.me.check_reply(&reply, peer) {
             let is_removed = reply.removed_at > LogIndex::ZERO && reply.from.cluster == net.me.cluster;
             if is_removed {
-                self.deliver(at, FromNet::Removed { at: reply.removed_at });
+                self.deliver(at, FromNet::Removed { at: reply.removed_at, replaced_by: reply.replaced_by });
                 self.arm(at);
             }
             self.lose_link(at, peer, &why);

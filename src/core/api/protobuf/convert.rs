@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use raftkv_base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX, WRITES_MAX};
-use raftkv_base::{LeaseId, LogIndex, NodeId, Revision, SessionId};
+use raftkv_base::{InstanceId, LeaseId, LogIndex, NodeId, Revision, SessionId};
 
 use super::frame::BadFrame;
 use super::reports::{
@@ -440,4 +440,17 @@ fn outcome_from_proto(revision: Revision, outcome: proto::client_response::Outco
         Out::Script(answer) => Outcome::Script(answer),
         Out::Hashed(hash) => Outcome::Hashed(Secret::new(hash)),
     })
+}
+
+/// The id of a data directory in 16 bytes, or no bytes for `None`.
+pub fn instance_to_proto(instance: Option<InstanceId>) -> Bytes {
+    instance.map_or_else(Bytes::new, |instance| Bytes::copy_from_slice(&instance.0.to_be_bytes()))
+}
+
+pub fn instance_from_proto(bytes: &[u8]) -> Result<Option<InstanceId>, BadFrame> {
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    let wrong_length = |_| BadFrame::new(format!("an instance id of {} bytes; it has 16", bytes.len()));
+    Ok(Some(InstanceId(u128::from_be_bytes(bytes.try_into().map_err(wrong_length)?))))
 }

@@ -959,7 +959,7 @@ pub struct ImageChunk {
     pub bytes: u64,
 }
 /// The data that a node stores, and the space that they take, in bytes.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Storage {
     /// Absent: the node has no snapshot.
     #[prost(message, optional, tag = "1")]
@@ -988,6 +988,16 @@ pub struct Storage {
     pub leadership: ::core::option::Option<PlacementStatus>,
     #[prost(message, optional, tag = "12")]
     pub history: ::core::option::Option<HistorySize>,
+    #[prost(message, repeated, tag = "20")]
+    pub rejoins: ::prost::alloc::vec::Vec<Rejoin>,
+}
+/// A member has got a new data directory under its old id.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rejoin {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    #[prost(uint64, tag = "2")]
+    pub age_ms: u64,
 }
 /// The past versions on one node: their size without compression, their memory, and the space for them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1544,6 +1554,9 @@ pub struct PeerHelloReply {
     /// The committed log entry since which the refused node is no member. 0: unknown.
     #[prost(uint64, tag = "4")]
     pub removed_at: u64,
+    /// The data directory that the member with the refused node's id has since that entry, in 16 bytes. Empty: none.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub replaced_by: ::prost::bytes::Bytes,
 }
 /// All frames after the handshake. Only the node that opened the connection sends them.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1574,7 +1587,7 @@ pub mod peer_frame {
 /// Evidence about slow and traced requests, turns for snapshots, and fitness reports. No safety depends on it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeerNote {
-    #[prost(oneof = "peer_note::Note", tags = "1, 2, 3, 5")]
+    #[prost(oneof = "peer_note::Note", tags = "1, 2, 3, 5, 6")]
     pub note: ::core::option::Option<peer_note::Note>,
 }
 /// Nested message and enum types in `PeerNote`.
@@ -1591,6 +1604,9 @@ pub mod peer_note {
         /// The leader is to put the sender's profile into the log. From feature level 16 on.
         #[prost(message, tag = "5")]
         Profile(super::MemberProfile),
+        /// The sender's new data directory, in 16 bytes, asks for a rejoin. From feature level 18 on.
+        #[prost(bytes, tag = "6")]
+        Rejoin(::prost::bytes::Bytes),
     }
 }
 /// Nodes take turns with their snapshots. With neither field, the sender needs no turn.
@@ -1833,7 +1849,7 @@ pub struct Vote {
     #[prost(bool, tag = "3")]
     pub transfer: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoteReply {
     #[prost(bool, tag = "1")]
     pub granted: bool,
@@ -1842,6 +1858,9 @@ pub struct VoteReply {
     /// The voter's disk has lost part of its log.
     #[prost(bool, tag = "3")]
     pub suspect: bool,
+    /// The data directory that has asked for the vote, in 16 bytes. Empty before feature level 18.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub candidate: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Append {

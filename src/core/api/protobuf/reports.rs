@@ -9,7 +9,7 @@ use super::frame::BadFrame;
 use super::generated as proto;
 use crate::{
     ContinuousBackup, HandOver, HistorySize, Latency, Leader, OperationProgress, PeerStatus, Percentiles,
-    PlacementStatus, Report, ScrubStatus, StageLatency, Status, StoredData, StoredSnapshot, TakenBackup,
+    PlacementStatus, Rejoin, Report, ScrubStatus, StageLatency, Status, StoredData, StoredSnapshot, TakenBackup,
 };
 
 pub fn status_to_proto(status: &Status) -> proto::Status {
@@ -179,6 +179,7 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         progress: OperationProgress { snapshot: writing, backup: reading, install, defragmentation },
         continuous_backup,
         ref leadership,
+        ref rejoins,
         history,
     } = *storage;
     let progress = Some(proto::Progress { snapshot: writing, backup: reading, install, defragmentation });
@@ -209,6 +210,7 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
             lag_ms: whole_ms(lag),
         }),
         leadership: leadership.as_ref().map(leadership_to_proto),
+        rejoins: rejoins.iter().map(rejoin_to_proto).collect(),
         history: history.map(|HistorySize { plain_bytes, stored_bytes, stored_bytes_max }| proto::HistorySize {
             plain_bytes,
             stored_bytes,
@@ -230,6 +232,7 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         progress,
         continuous_backup,
         ref leadership,
+        ref rejoins,
         history,
     } = *said;
     let progress = progress.map_or_else(
@@ -267,8 +270,17 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
             ContinuousBackup::new(Duration::from_millis(since_poll_ms), Duration::from_millis(lag_ms))
         }),
         leadership: leadership.as_ref().map(leadership_from_proto),
+        rejoins: rejoins.iter().filter_map(rejoin_from_proto).collect(),
         history: history.map(|size| HistorySize::new(size.plain_bytes, size.stored_bytes, size.stored_bytes_max)),
     }
+}
+
+fn rejoin_to_proto(rejoin: &Rejoin) -> proto::Rejoin {
+    proto::Rejoin { node: rejoin.node.get(), age_ms: whole_ms(rejoin.age) }
+}
+
+fn rejoin_from_proto(said: &proto::Rejoin) -> Option<Rejoin> {
+    Some(Rejoin::new(NodeId::new(said.node)?, Duration::from_millis(said.age_ms)))
 }
 
 fn leadership_to_proto(leadership: &PlacementStatus) -> proto::PlacementStatus {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftkv_base::{LogIndex, Moment, NodeId, Revision};
 
-use super::convert::node_id;
+use super::convert::{instance_from_proto, instance_to_proto, node_id};
 use super::fitness::{fitness_report_from_proto, fitness_report_to_proto};
 use super::frame::BadFrame;
 use super::generated as proto;
@@ -177,6 +177,7 @@ pub fn note_to_proto(note: &PeerNote) -> proto::PeerNote {
         PeerNote::HistoryWanted { sent, cursor } => history_fetch_to_proto(*sent, *cursor, None),
         PeerNote::HistoryBlock { sent, cursor, block } => history_fetch_to_proto(*sent, *cursor, Some(block.clone())),
         PeerNote::Profile(profile) => Note::Profile(profile_to_proto(profile)),
+        PeerNote::Rejoin(instance) => Note::Rejoin(instance_to_proto(Some(*instance))),
         PeerNote::Trace { id } => Note::Trace(*id),
         PeerNote::Snapshot { sent, phase } => {
             let snapshot = Some(proto::SnapshotPhase {
@@ -215,6 +216,9 @@ pub fn note_from_proto(note: proto::PeerNote) -> Result<PeerNote, BadFrame> {
             incidents: incidents.into_iter().filter_map(incident).collect(),
         },
         Note::Profile(profile) => PeerNote::Profile(Box::new(profile_from_proto(profile)?)),
+        Note::Rejoin(instance) => PeerNote::Rejoin(
+            instance_from_proto(&instance)?.ok_or_else(|| BadFrame::new("a rejoin without a directory"))?,
+        ),
         Note::Trace(id) => PeerNote::Trace { id },
         Note::Incidents(proto::Incidents { sent_ns, snapshot: Some(snapshot), .. }) => {
             let phase = match snapshot.waiting_after {

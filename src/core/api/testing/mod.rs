@@ -332,6 +332,8 @@ fn storage(random: &mut Random) -> StoredData {
     (*disk_free, *disk_total) = (maybe(random, number), maybe(random, number));
     made.certificate_expires_ms = maybe(random, number);
     made.history = maybe(random, |random| crate::HistorySize::new(number(random), number(random), number(random)));
+    made.rejoins =
+        several(random, |random| crate::Rejoin::new(any_node(random), Duration::from_millis(number(random))));
     made.leadership = maybe(random, |random| crate::PlacementStatus {
         priority: random.next() as u32,
         are_priorities_suspended: flag(random),

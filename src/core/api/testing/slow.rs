@@ -94,7 +94,7 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
         figure: number(random),
     };
     let cursor = |random: &mut Random| HistoryCursor { after: Revision(number(random)), skipped: number(random) };
-    match random.below(11) {
+    match random.below(12) {
         0 => PeerNote::Incidents { sent: Moment(number(random)), incidents: several(random, incident) },
         1 => PeerNote::Trace { id: random.next() },
         2 => PeerNote::Snapshot { sent: Moment(number(random)), phase: SnapshotPhase::Idle },
@@ -119,6 +119,7 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
             cursor: cursor(random),
             block: vec![7; random.below(3) as usize],
         },
+        10 => PeerNote::Rejoin(raftkv_base::InstanceId(random.next().into())),
         _ => PeerNote::Traced { id: random.next(), timeline: Box::new(timeline(random)) },
     }
 }

@@ -19,6 +19,10 @@
 //! | one candidate matches better | that candidate, since only that candidate gets this node's messages |
 //! | both match equally well | the process that has the link, until it is silent for [`RIVAL_SILENCE_MAX`] |
 //!
+//! One rule comes before this table, also before the detection. If only one candidate has the data directory that the cluster
+//! knows, that candidate wins, unless it has been silent for [`KNOWN_SILENCE_MAX`]. So an empty node that was started by mistake
+//! never interrupts the member, and never gets its vote.
+//!
 //! If the process with the link closes its connection, the next process that connects gets the link.
 
 use std::cmp::Ordering;
@@ -30,6 +34,9 @@ use raftkv_base::limits::RIVAL_MEMORY;
 use raftkv_base::{InstanceId, NodeId};
 
 use crate::limits::{RIVAL_RETURNS_MIN, RIVAL_RETURNS_TIME, RIVAL_SILENCE_MAX};
+
+/// A living peer sends several messages a second. After this silence, its machine may be lost together with its directory.
+const KNOWN_SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// The beginning of every message about two processes. A refused node recognizes such a message by this prefix.
 const OPENING: &str = "two processes run as node ";
@@ -96,13 +103,14 @@ pub struct DuplicateDetector {
 
 impl DuplicateDetector {
     /// Decides whether `newcomer` takes the link from `holder`. `reached` is the process that answers when this node
-    /// dials the peer's address.
+    /// dials the peer's address. `known` is the peer's data directory according to the log.
     pub fn choose_owner(
         &mut self,
         now: Instant,
         holder: &Holder,
         newcomer: &ProcessIdentity,
         reached: Option<&ProcessIdentity>,
+        known: Option<InstanceId>,
     ) -> LinkOwner {
         if self.asked_at.is_none_or(|at| now >= at + RIVAL_MEMORY) {
             *self = DuplicateDetector::default();
@@ -115,7 +123,10 @@ impl DuplicateDetector {
         if !self.has_duplicate() {
             self.count(now, is_displaced);
         }
+        let is_known = |process: &ProcessIdentity| known == Some(process.instance);
         let may_replace = match newcomer.fit(reached).cmp(&holder.process.fit(reached)) {
+            _ if is_known(newcomer) && !is_known(&holder.process) => true,
+            _ if is_known(&holder.process) && !is_known(newcomer) && holder.silence < KNOWN_SILENCE_MAX => false,
             _ if !self.has_duplicate() => true,
             Ordering::Greater => true,
             Ordering::Equal => holder.silence >= RIVAL_SILENCE_MAX,
@@ -188,19 +199,20 @@ mod tests {
         now: Instant,
         holder: ProcessIdentity,
         reached: Option<ProcessIdentity>,
+        known: Option<InstanceId>,
     }
 
     impl Peer {
         fn new(holder: &ProcessIdentity, reached: Option<&ProcessIdentity>) -> Peer {
             let detector = DuplicateDetector::default();
-            Peer { detector, now: Instant::now(), holder: holder.clone(), reached: reached.cloned() }
+            Peer { detector, now: Instant::now(), holder: holder.clone(), reached: reached.cloned(), known: None }
         }
 
         /// After `pause_ms`, `newcomer` connects. The holder has been silent for `silence`.
         fn ask(&mut self, pause_ms: u64, newcomer: &ProcessIdentity, silence: Duration) -> LinkOwner {
             self.now += Duration::from_millis(pause_ms);
             let holder = Holder { process: self.holder.clone(), silence };
-            let owner = self.detector.choose_owner(self.now, &holder, newcomer, self.reached.as_ref());
+            let owner = self.detector.choose_owner(self.now, &holder, newcomer, self.reached.as_ref(), self.known);
             if owner == LinkOwner::Newcomer {
                 self.holder = newcomer.clone();
             }
@@ -256,6 +268,18 @@ mod tests {
             peer.reached = None;
             assert_eq!(peer.ask(10, &copy, RIVAL_SILENCE_MAX), LinkOwner::Newcomer, "the real process is gone");
         }
+    }
+
+    #[test]
+    fn the_known_directory_keeps_the_link_even_if_another_one_answers_at_its_address() {
+        let (known, empty) = (process(2, "h:9", 9), process(7, "h:2", 2));
+        let mut peer = Peer { known: Some(known.instance), ..Peer::new(&empty, Some(&empty)) };
+        assert_eq!(peer.ask(10, &known, Duration::ZERO), LinkOwner::Newcomer);
+        for _ in 0..10 {
+            assert_eq!(peer.ask(100, &empty, Duration::ZERO), LinkOwner::Holder);
+        }
+        assert!(peer.detector.has_duplicate());
+        assert_eq!(peer.ask(100, &empty, KNOWN_SILENCE_MAX), LinkOwner::Newcomer, "its machine may be lost");
     }
 
     #[test]

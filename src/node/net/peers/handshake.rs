@@ -72,11 +72,11 @@ impl Me {
     }
 
     pub fn welcome(&self) -> HelloReply {
-        HelloReply { from: self.identity(), refusal: None, removed_at: LogIndex::ZERO }
+        HelloReply { from: self.identity(), refusal: None, removed_at: LogIndex::ZERO, replaced_by: None }
     }
 
     pub fn refusal(&self, why: String) -> HelloReply {
-        HelloReply { from: self.identity(), refusal: Some(why), removed_at: LogIndex::ZERO }
+        HelloReply { refusal: Some(why), ..self.welcome() }
     }
 
     /// A refusal for a process without the right certificate. It reveals nothing about the cluster.
@@ -98,7 +98,8 @@ impl Me {
 
     /// Refuses `hello`. If its sender was removed from the cluster, the refusal names the log entry of the removal.
     pub fn refusal_of(&self, hello: &Hello, why: String) -> HelloReply {
-        HelloReply { removed_at: self.removed_at(&hello.from).unwrap_or_default(), ..self.refusal(why) }
+        let removed_at = self.removed_at(&hello.from).unwrap_or_default();
+        HelloReply { removed_at, replaced_by: self.replacement_of(&hello.from), ..self.refusal(why) }
     }
 
     /// The ids of the first members according to this node's options. The list is empty once the cluster has formed.
@@ -129,6 +130,30 @@ impl Me {
         let committed = self.known.committed;
         (!is_known && was_member && committed > other.members_index && committed == self.known.index)
             .then_some(committed)
+    }
+
+    /// The data directory that has taken the id of `other`, if the cluster has removed `other`.
+    fn replacement_of(&self, other: &Identity) -> Option<InstanceId> {
+        self.removed_at(other)?;
+        self.known.members.get(other.id)?.instance
+    }
+
+    /// The data directory by which the cluster knows the id of `other`. The log of `other` counts if it has later members.
+    pub fn known_directory(&self, other: &Identity) -> Option<InstanceId> {
+        if other.members_index > self.known.index {
+            return Some(other.instance);
+        }
+        self.known.members.get(other.id)?.instance
+    }
+
+    /// Refuses a directory that the cluster has replaced. Its process may have the address at which the new directory ran.
+    fn check_not_replaced(&self, other: &Identity) -> Result<(), String> {
+        let Some(successor) = self.replacement_of(other) else { return Ok(()) };
+        Err(format!(
+            "node {} runs on data directory {}, which the cluster has replaced by directory {successor}; the log of that \
+             node says what to do",
+            other.id, other.instance
+        ))
     }
 
     /// Whether `other` is a guest. A newer log entry lists a guest as a member, but this node does not know that entry
@@ -183,6 +208,7 @@ impl Me {
             return Err(format!("node {from} says that it is node {me}, which is this one: two nodes share an id"));
         }
         self.check_founders(&hello.from)?;
+        self.check_not_replaced(&hello.from)?;
         if let Some(at) = self.removed_at(&hello.from) {
             let members: Vec<String> = self.known.members.voters.iter().map(|member| member.id.to_string()).collect();
             return Err(format!(
@@ -242,6 +268,7 @@ impl Me {
             return Err(format!("node {} answers there instead of node {peer}: one address is wrong", reply.from.id));
         }
         self.check_founders(&reply.from)?;
+        self.check_not_replaced(&reply.from)?;
         self.check_common(&reply.from)
     }
 
@@ -449,6 +476,33 @@ mod tests {
         assert_eq!(answers(&two("new:2", 3)), Ok(()), "the log with its new address follows");
         assert_eq!(answers(&two("newer:2", 3)), Ok(()), "it has moved again");
         assert_eq!(answers(&two("old:2", 8)), Ok(()), "it has moved back");
+    }
+
+    #[test]
+    fn a_replaced_directory_gets_no_link_once_the_rejoin_is_committed() {
+        let known = |directory: u128, index: u64, committed: u64| {
+            let member =
+                |id, instance| Member { id: node(id), instance: Some(InstanceId(instance)), address: "h:1".into() };
+            let members = Members::of(ClusterId(7), vec![member(1, 1), member(2, directory)]).into();
+            KnownMembers { members, index: LogIndex(index), committed: LogIndex(committed) }
+        };
+        let old = Me { known: known(2, 1, 1), ..me(2) };
+        let hello = old.hello(node(1));
+        let unsure = Me { known: known(102, 5, 1), ..me(1) };
+        assert_eq!(
+            unsure.check_hello(&hello, &[node(2)], OptionNames::OF_NODE),
+            Ok(()),
+            "the old directory may still lead"
+        );
+        let sure = Me { known: known(102, 6, 6), ..me(1) };
+        let why = sure.check_hello(&hello, &[node(2)], OptionNames::OF_NODE).unwrap_err();
+        assert_eq!(sure.check_reply(&old.welcome(), node(2)), Err(why.clone()));
+        let refusal = sure.refusal_of(&hello, why);
+        assert_eq!((refusal.removed_at, refusal.replaced_by), (LogIndex(6), Some(InstanceId(102))));
+        let new = Me { instance: InstanceId(102), known: known(102, 6, 6), ..me(2) };
+        let outdated = Me { known: known(2, 1, 1), ..me(1) };
+        assert_eq!(outdated.check_hello(&new.hello(node(1)), &[node(2)], OptionNames::OF_NODE), Ok(()));
+        assert_eq!(outdated.known_directory(&new.hello(node(1)).from), Some(InstanceId(102)));
     }
 
     #[test]

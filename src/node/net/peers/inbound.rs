@@ -187,7 +187,7 @@ impl Peers {
             return if new.number > held.number { Ok(Some((older, replaced))) } else { Err(replaced) };
         }
         let holder = Holder { process: input.process.clone(), silence: now.saturating_duration_since(input.heard_at) };
-        let owner = self.choose_owner(table, consensus, from, &holder, process);
+        let owner = self.choose_owner(table, consensus, &hello.from, &holder, process);
         // After a peer restarts, a hello of its old process may still arrive. That hello can have the same identity as
         // the new process. So two hellos with equal identities prove two live processes only if the conflict repeats.
         let has_duplicate =
@@ -199,31 +199,41 @@ impl Peers {
         }
     }
 
-    /// Decides which of two processes gets the link of `peer`. `holder` has the link now, and `newcomer` asks for it.
+    /// Decides which of two processes gets the link of a peer. `holder` has the link now, and `newcomer` asks for it with
+    /// `identity`.
     fn choose_owner(
         &mut self,
         table: &mut ConnectionTable,
         consensus: &mut dyn Deliver,
-        peer: NodeId,
+        identity: &Identity,
         holder: &Holder,
         newcomer: &ProcessIdentity,
     ) -> LinkOwner {
         let now = table.now();
+        let peer = identity.id;
+        let known = self.me.known_directory(identity);
         let reached = self.links.get(&peer).and_then(Link::reached);
         let detector = self.duplicates.entry(peer).or_default();
         let was_known = detector.has_duplicate();
-        let owner = detector.choose_owner(now, holder, newcomer, reached);
-        let is_discovered = detector.has_duplicate() && !was_known;
-        if detector.has_duplicate() {
-            let text = duplicates::describe(peer, &holder.process, newcomer);
-            if self.duplicate_warnings.allows(now) {
-                let kept = if owner == LinkOwner::Newcomer { newcomer } else { &holder.process };
-                log::warn!(target: LOG_TARGET, "net: {text}. This node listens to the process at {:?} (host {})", kept.address, kept.host);
-            }
-            consensus.deliver(FromNet::DuplicateId { node: peer, text });
+        let owner = detector.choose_owner(now, holder, newcomer, reached, known);
+        if !detector.has_duplicate() {
+            return owner;
         }
-        if is_discovered {
+        let text = duplicates::describe(peer, &holder.process, newcomer);
+        let kept = if owner == LinkOwner::Newcomer { newcomer } else { &holder.process };
+        if self.duplicate_warnings.allows(now) {
+            log::warn!(target: LOG_TARGET, "net: {text}. This node listens to the process at {:?} (host {})", kept.address, kept.host);
+        }
+        let text = match known.filter(|known| kept.instance == *known && holder.process.instance != newcomer.instance) {
+            Some(known) => format!("{text}. The cluster keeps directory {known}, by which it knows the node"),
+            None => text,
+        };
+        consensus.deliver(FromNet::DuplicateId { node: peer, text });
+        if !was_known {
             self.on_duplicate(table, consensus, peer);
+        }
+        if known == Some(kept.instance) {
+            self.dial_known_process(table, consensus, peer, kept);
         }
         owner
     }

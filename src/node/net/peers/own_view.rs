@@ -21,12 +21,13 @@ use raftkv_interthread::events::KnownMembers;
 use super::handshake::Me;
 
 impl Me {
-    /// Whether this node is still catching up after a cluster has added it. The node catches up until a log entry names
-    /// its data directory.
+    /// Whether this node is still catching up after a cluster has added it, or after the loss of its directory. The node
+    /// catches up until a log entry names its data directory.
     pub fn is_catching_up(&self) -> bool {
         let members = &self.known.members;
         let is_named = members.get(self.id).is_some_and(|own| own.instance == Some(self.instance));
-        self.cluster.is_none() && !is_named && !members.is_voter(self.id)
+        let is_founder = members.voters.iter().any(|voter| voter.id == self.id && voter.instance.is_none());
+        self.cluster.is_none() && !is_named && !is_founder
     }
 
     /// Replaces the profiles (names and URLs) of the known members by the profiles in `newer`. Updates the members'

@@ -329,7 +329,7 @@ fn a_link_that_its_peer_ends_says_why_also_when_it_has_just_come_up() {
     let mut answers = BytesMut::new();
     for refusal in [None, Some("there is another one".to_string())] {
         raftkv_wire::encode_hello_reply(
-            &HelloReply { from: identity(2), refusal, removed_at: LogIndex::ZERO },
+            &HelloReply { from: identity(2), refusal, removed_at: LogIndex::ZERO, replaced_by: None },
             &mut answers,
         );
     }
@@ -407,7 +407,10 @@ fn a_copy_that_was_refused_is_not_dialed_when_the_link_to_its_original_breaks() 
         let mut dialed = Client(original.accept().unwrap().0);
         dialed.frame();
         let (from, mut welcome) = (hello(&original).from, BytesMut::new());
-        raftkv_wire::encode_hello_reply(&HelloReply { from, refusal: None, removed_at: LogIndex::ZERO }, &mut welcome);
+        raftkv_wire::encode_hello_reply(
+            &HelloReply { from, refusal: None, removed_at: LogIndex::ZERO, replaced_by: None },
+            &mut welcome,
+        );
         dialed.write(&welcome);
         node.link_up();
         dialed
@@ -537,7 +540,10 @@ fn linked_to(level: u32) -> (Node, Client) {
     let mut peer = Client(peer.accept().unwrap().0);
     peer.frame();
     let (from, mut welcome) = (Identity { level, ..identity(2) }, BytesMut::new());
-    raftkv_wire::encode_hello_reply(&HelloReply { from, refusal: None, removed_at: LogIndex::ZERO }, &mut welcome);
+    raftkv_wire::encode_hello_reply(
+        &HelloReply { from, refusal: None, removed_at: LogIndex::ZERO, replaced_by: None },
+        &mut welcome,
+    );
     peer.write(&welcome);
     node.link_up();
     (node, peer)

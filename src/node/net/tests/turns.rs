@@ -41,7 +41,12 @@ impl Stepped {
         let shared = Arc::clone(&config.shared);
         let mut welcome = BytesMut::new();
         raftkv_wire::encode_hello_reply(
-            &HelloReply { from: identity(2), refusal: None, removed_at: raftkv_base::LogIndex::ZERO },
+            &HelloReply {
+                from: identity(2),
+                refusal: None,
+                removed_at: raftkv_base::LogIndex::ZERO,
+                replaced_by: None,
+            },
             &mut welcome,
         );
         let (to_test, from_net) = unbounded();

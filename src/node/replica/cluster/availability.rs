@@ -7,7 +7,7 @@ use raftkv_base::{
 };
 use raftkv_raft::Health;
 
-use crate::cluster::ClusterState;
+use crate::cluster::{ClusterState, directory};
 use crate::limits::LEADER_AWAITED_MAX;
 use crate::reply;
 
@@ -119,6 +119,9 @@ pub fn explain_no_leader(cluster: &ClusterState, names: OptionNames) -> String {
     match lost {
         Some(lost) => every_copy_is_bad(lost),
         None if nobody_is_intact => NOBODY_IS_INTACT.to_string(),
+        _ if directory::successor(cluster).is_some() => {
+            format!("the cluster has replaced this data directory of node {id} by another one")
+        }
         _ if cluster.raft().removed_at().is_some() => format!("the cluster has removed node {id}"),
         _ if cluster.awaits_a_cluster() => {
             let join = names.of(NodeOption::Join);

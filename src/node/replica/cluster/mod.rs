@@ -5,11 +5,13 @@
 //! | file | content |
 //! |---|---|
 //! | `peers` | the addresses and connections of the other members |
+//! | `directory` | whether the cluster knows this node's data directory |
 //! | `levels` | the feature level that all members can read |
 //! | `availability` | why this node can't serve a client |
 //! | `wrong_cluster` | how a cluster of one notices that it exists by mistake |
 
 pub(crate) mod availability;
+pub(crate) mod directory;
 pub(crate) mod levels;
 pub(crate) mod peers;
 pub(crate) mod wrong_cluster;
@@ -22,6 +24,7 @@ use raftkv_api::{Answer, Leader, Reply};
 use raftkv_base::{EntryKind, LogIndex, Moment, NodeId, OptionNames, Role, SpaceShortage, Term};
 use raftkv_raft::{Input, Outputs, ProposeRefused, Proposed, Raft, Recovered};
 
+use crate::cluster::directory::OwnDirectory;
 use crate::cluster::levels::Levels;
 use crate::cluster::peers::Peers;
 use crate::cluster::wrong_cluster::WrongCluster;
@@ -42,6 +45,7 @@ pub struct ClusterState {
     id: NodeId,
     /// The address in this node's options, which may be newer than the one in the log.
     own_address: Arc<str>,
+    directory: OwnDirectory,
     started: Moment,
     raft: Raft,
     peers: Peers,
@@ -62,6 +66,7 @@ impl ClusterState {
     pub fn new(
         config: raftkv_raft::Config,
         recovered: Recovered,
+        directory: OwnDirectory,
         level: u32,
         option_names: OptionNames,
         now: Moment,
@@ -74,6 +79,7 @@ impl ClusterState {
         ClusterState {
             id,
             own_address,
+            directory,
             started: now,
             raft,
             peers,
@@ -97,6 +103,14 @@ impl ClusterState {
 
     pub fn set_own_address(&mut self, address: Arc<str>) {
         self.own_address = address;
+    }
+
+    pub fn directory(&self) -> &OwnDirectory {
+        &self.directory
+    }
+
+    pub fn directory_mut(&mut self) -> &mut OwnDirectory {
+        &mut self.directory
     }
 
     pub fn uptime(&self, now: Moment) -> Duration {

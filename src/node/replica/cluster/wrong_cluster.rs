@@ -140,10 +140,10 @@ fn describe(id: NodeId, other: &OtherCluster, names: OptionNames) -> String {
         ClusterSign::Dials | ClusterSign::Lists => format!(
             "node {id} is the wrong cluster, and serves no data: it has started alone on an empty directory, but node \
              {node} at {address} lists it as a member of cluster {cluster}. Stop it, and check that its volume is \
-             mounted. If its data is lost, start it with an empty directory and {join} {address}, and then run raftkv \
-             member remove {id} --server {address}; with TLS, it needs a new id. If that cluster has no majority \
-             without this node, see raftkv manual recovery. If this node has the right data, stop the nodes of that \
-             cluster, and restart it"
+             mounted. If its data is lost, start it with an empty directory, {join} {address} and {}. If that \
+             cluster has no majority without this node, see raftkv manual recovery. If this node has the right data, \
+             stop the nodes of that cluster, and restart it",
+            names.of(NodeOption::AutoRejoin)
         ),
         ClusterSign::Answers | ClusterSign::Serves => format!(
             "node {id} is the wrong cluster, and serves no data: it is a cluster of its own, but its options name node \

@@ -60,12 +60,17 @@ impl Replica {
             FromNet::Moved { peer, address, is_announced } => {
                 self.cluster.peers_mut().on_moved(peer, address, is_announced)
             }
-            FromNet::Removed { at } => on_removed(&mut self.cluster, &self.state, now, at, effects),
+            FromNet::Removed { at, replaced_by } => {
+                on_removed(&mut self.cluster, &self.state, now, at, replaced_by, effects)
+            }
             FromNet::ProtectedCluster(address) => {
                 on_protected_cluster(&mut self.cluster, &self.state, now, &address, effects)
             }
             FromNet::OtherCluster(other) => on_other_cluster(&mut self.cluster, &self.state, now, &other, effects),
-            FromNet::DuplicateId { node, text } => self.health.on_duplicate_id(now, node, text),
+            FromNet::DuplicateId { node, text } => {
+                self.membership.rejoin_requests().on_duplicate_id(&self.cluster, now, node);
+                self.health.on_duplicate_id(now, node, text);
+            }
             FromNet::InboundUp { peer } => self.cluster.peers_mut().set_connects_back(peer, true),
             FromNet::InboundDown { peer } => self.cluster.on_inbound_down(now, peer, effects),
         }
@@ -94,6 +99,9 @@ impl Replica {
                 }
             }
             PeerNote::Profile(profile) => self.membership.on_profile(&self.cluster, from, *profile),
+            PeerNote::Rejoin(instance) => {
+                self.membership.rejoin_requests().on_request(&self.cluster, now, from, instance)
+            }
             _ => {} // the consensus thread reads the other notes, before it calls the replica
         }
     }

@@ -29,6 +29,7 @@ use crate::access::auditing::Auditor;
 use crate::access::{AccessControl, AccessSettings};
 use crate::cluster::ClusterState;
 use crate::cluster::availability::{explain_no_leader, is_stuck};
+use crate::cluster::directory::OwnDirectory;
 use crate::defragmenter::Defragmenter;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::Forwarder;
@@ -130,7 +131,9 @@ impl Replica {
         let last_at_start = recovered.log.last_index;
         let membership = MembershipManager::new(&config, &recovered);
         let forwarder = Forwarder::new(config.raft.seed, request_timeout);
-        let cluster = ClusterState::new(config.raft, recovered, config.level, config.shared.option_names, now);
+        let directory = OwnDirectory::new(config.raft.instance, config.cluster.is_some());
+        let cluster =
+            ClusterState::new(config.raft, recovered, directory, config.level, config.shared.option_names, now);
         config.shared.served.write().me = Some(cluster.me());
         config.shared.status.publish_election_timeout(cluster.raft().election_timeout_min());
         let mut replica = Replica {
@@ -226,6 +229,12 @@ impl Replica {
     /// Gives this node a name and URLs. `None`: it has only an id and an address.
     pub fn named(mut self, settings: Option<MemberSettings>) -> Replica {
         self.membership.configure(settings);
+        self
+    }
+
+    /// Lets a new data directory ask for the vote of the directory that it replaces.
+    pub fn rejoining(mut self, is_on: bool) -> Replica {
+        self.cluster.directory_mut().may_rejoin = is_on;
         self
     }
 
@@ -484,6 +493,7 @@ impl Replica {
             self.snapshots.install_progress(&self.cluster).map(|(_, percent)| OperationProgress::percent(percent, 100));
         stored.progress.defragmentation = self.defragmenter.percent_done(&self.state);
         stored.continuous_backup = self.state.shared().status.continuous_backup(now);
+        stored.rejoins = self.state.shared().cluster_events.rejoins(now);
         stored.leadership = self.placement.status(&self.cluster, now);
         stored
     }

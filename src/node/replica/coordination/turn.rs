@@ -122,7 +122,7 @@ impl Replica {
             self.discard_state(effects);
         }
         self.snapshots.requests().pass_on(&self.cluster, &self.state, effects);
-        self.membership.maybe_record_cluster_id(&self.cluster, effects);
+        self.membership.maybe_record_cluster_id(&mut self.cluster, effects);
         // Other threads may read by the leader lease only after this turn's entries are applied.
         self.state.publish_lease(&self.cluster, effects);
         self.state.shared().status.publish_cluster_time(self.time.now_ms());

@@ -26,7 +26,7 @@ use crate::effects::Effects;
 use crate::health::draining::update_drain_cause;
 use crate::health::observer::ClusterObserver;
 use crate::health::problems::{
-    data_loss_problem, describe_lost_vote, describe_silence, disk_space_problem, is_intact, log_problems,
+    data_loss_problem, describe_silence, disk_space_problem, is_intact, log_problems, uncounted_problem,
 };
 use crate::health::refusal_report::RefusalReport;
 use crate::state_machine::{StateMachine, StateSummary};
@@ -145,10 +145,7 @@ impl NodeHealth {
                     .to_string(),
             );
         }
-        problems.extend(cluster.raft().why_uncounted(names).map(|why| match cluster.raft().removed_at() {
-            Some(_) => why,
-            None => format!("{why}. {}", describe_lost_vote(cluster)),
-        }));
+        problems.extend(uncounted_problem(cluster, names));
         let is_recent = |(at, _): &&(Moment, String)| now.since(*at) < RIVAL_MEMORY;
         problems.extend(self.duplicate_ids.values().filter(is_recent).map(|(_, text)| text.clone()));
         problems.extend(cluster.raft().short_of_space().map(|(node, space)| disk_space_problem(cluster, node, space)));

@@ -51,7 +51,7 @@ impl ClusterObserver {
         self.check_leader(cluster, &shared.cluster_events, now);
         self.check_peers(cluster, &shared.cluster_events, now);
         // A node that catches up passes through changes that may be months old.
-        if shared.served.has_caught_up() {
+        if shared.served.has_caught_up() && !cluster.raft().is_changing() {
             self.check_members(cluster.raft().members(), &shared.cluster_events, now);
         }
     }
@@ -100,7 +100,7 @@ impl ClusterObserver {
     }
 
     fn check_members(&mut self, members: &Arc<Members>, events: &ClusterEvents, now: Moment) {
-        if members.is_joint() || self.members.as_ref().is_some_and(|known| Arc::ptr_eq(known, members)) {
+        if self.members.as_ref().is_some_and(|known| Arc::ptr_eq(known, members)) {
             return;
         }
         let Some(before) = self.members.replace(Arc::clone(members)) else { return };
@@ -111,6 +111,13 @@ impl ClusterObserver {
             };
             if earlier.address != member.address {
                 events.add(now, member.id, ClusterEventKind::Moved { address: Arc::clone(&member.address) });
+            }
+            if let Some((old, new)) = earlier.instance.zip(member.instance).filter(|(old, new)| old != new) {
+                log::warn!(
+                    "node {} has rejoined with the new data directory {new}; its directory {old} never counts again",
+                    member.id
+                );
+                events.add(now, member.id, ClusterEventKind::Rejoined);
             }
             match (before.is_voter(member.id), members.is_voter(member.id)) {
                 (false, true) => events.add(now, member.id, ClusterEventKind::Promoted),

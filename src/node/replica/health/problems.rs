@@ -1,18 +1,27 @@
 //! Describes the problems that the Raft state shows: damaged logs, full disks and silent peers.
 
-use raftkv_base::{EntryId, NodeId, Space, SpaceShortage, counted};
+use raftkv_base::{EntryId, NodeId, OptionNames, Space, SpaceShortage, counted};
 use raftkv_raft::Health;
 
-use crate::cluster::ClusterState;
 use crate::cluster::availability::{NOBODY_IS_INTACT, every_copy_is_bad, nodes};
+use crate::cluster::{ClusterState, directory};
 
 /// Whether this node's log is complete, and no node's state is known to be wrong.
 pub fn is_intact(cluster: &ClusterState) -> bool {
     cluster.raft().diverged().is_none() && cluster.raft().differing().is_empty() && !cluster.raft().is_suspect()
 }
 
+/// Why this node counts in no quorum, and the next step.
+pub fn uncounted_problem(cluster: &ClusterState, names: OptionNames) -> Option<String> {
+    let why = cluster.raft().why_uncounted(names)?;
+    if cluster.is_removed() {
+        return Some(directory::why_replaced(cluster, names).unwrap_or(why));
+    }
+    Some(format!("{why}; {}. {}", directory::advice(cluster, names), describe_lost_vote(cluster)))
+}
+
 /// The effect on the cluster while this node does not count.
-pub fn describe_lost_vote(cluster: &ClusterState) -> String {
+fn describe_lost_vote(cluster: &ClusterState) -> String {
     let voters = cluster.raft().view().members.voters.len();
     match voters.saturating_sub(1).checked_sub(voters / 2 + 1) {
         Some(spare) => {

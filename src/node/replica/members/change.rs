@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
-use raftkv_api::ChangeRefusal::{IdTaken, OnlyVoter, TooManyLearners, UnknownMember, Unstarted, UrlTaken};
+use raftkv_api::ChangeRefusal::{
+    IdTaken, OnlyVoter, OtherDirectory, TooManyLearners, UnknownMember, Unstarted, UrlTaken,
+};
 use raftkv_api::MemberChange;
 use raftkv_api::views::MemberChangeView;
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, RETIRED_IDS_MAX};
@@ -56,12 +58,12 @@ pub fn promoted(members: &Members, id: NodeId) -> Members {
     next
 }
 
-/// The first connection to a learner has shown its data directory.
+/// The member gets the data directory `instance`: a new learner after its first connection, or any member in a rejoin.
 pub fn identified(members: &Members, id: NodeId, instance: InstanceId) -> Members {
     let mut next = members.clone();
-    let learner = next.learners.iter_mut().find(|learner| learner.id == id);
-    if let Some(learner) = learner {
-        learner.instance = Some(instance);
+    let member = next.voters.iter_mut().chain(&mut next.learners).find(|member| member.id == id);
+    if let Some(member) = member {
+        member.instance = Some(instance);
     }
     next
 }
@@ -179,7 +181,7 @@ fn add(
         }
         (Some(_), Some(instance)) => {
             return Err(format!(
-                "the cluster knows node {id} by another data directory than {instance}; if that one is lost for good, run \
+                "the cluster knows node {id} {OtherDirectory} {instance}; if that one is lost for good, run \
                  raftkv member remove {id}, and this node joins by itself; with TLS, it needs a new id"
             ));
         }

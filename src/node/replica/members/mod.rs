@@ -7,6 +7,7 @@
 //! | a learner without a data directory | the node at its address has a new one | notes this directory |
 //! | a joining learner | it keeps up | makes it a voter, and removes the voter that it replaces |
 //! | a member at an address | it says that it runs at another one, and has answered there for a while | notes that address |
+//! | a member with a data directory | a new directory asks to take its place, and the old one is silent | notes the new directory |
 //! | a member | it announces another name or other client URLs | notes them |
 //!
 //! A *new* directory belongs to no cluster yet. Only members get the log, and with it the id of the cluster. So a removed
@@ -18,12 +19,14 @@
 //! | `rules` | which changes are safe, and the leader's next step |
 //! | `list` | the list of members for clients |
 //! | `profiles` | the members' names and client URLs in the log |
+//! | `rejoin` | a member that has lost its data directory |
 //! | `transfer` | leadership transfers |
 //! | `urls` | the members' HTTP ports in the state |
 
 pub(crate) mod change;
 pub(crate) mod list;
 pub(crate) mod profiles;
+mod rejoin;
 mod rules;
 pub(crate) mod transfer;
 pub(crate) mod urls;
@@ -35,19 +38,20 @@ use raftkv_api::ChangeRefusal::{Changing, Lagging, LeaderNotReady};
 use raftkv_api::{ErrorCode, MemberChange, Reply, Status};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, PROFILES_LEVEL, RETIRED_IDS_LEVEL};
-use raftkv_base::{ClusterId, LogIndex, Member, MemberProfile, Members, Moment, NodeId, Role, Term};
+use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, MemberProfile, Members, Moment, NodeId, Role, Term};
 use raftkv_interthread::events::KnownMembers;
 use raftkv_interthread::status::NodeCondition;
 use raftkv_raft::{Fetch, Input, ProposeRefused, Proposed, Recovered};
 
-use crate::cluster::ClusterState;
 use crate::cluster::availability::no_space_reply;
 use crate::cluster::levels::{level_in_log, why_below_level};
+use crate::cluster::{ClusterState, directory};
 use crate::coordination::ReplicaConfig;
 use crate::effects::{Effects, Recipient};
 use crate::members::change::{changed, note_moves, retire_removed};
 use crate::members::list::members_reply;
 use crate::members::profiles::{MemberSettings, ProfilePublisher};
+use crate::members::rejoin::{RejoinRequester, RejoinRequests};
 use crate::members::rules::{next_step, older_members, too_many_learners, vacated, why_unsafe};
 use crate::reply;
 use crate::state_machine::StateMachine;
@@ -74,6 +78,8 @@ pub struct MembershipManager {
     /// `None`: this node has only an id and an address.
     settings: Option<MemberSettings>,
     publisher: ProfilePublisher,
+    rejoin_requester: RejoinRequester,
+    rejoin_requests: RejoinRequests,
     retires_ids: bool,
     request_timeout: Duration,
 }
@@ -88,6 +94,8 @@ impl MembershipManager {
             changes: Vec::new(),
             settings: None,
             publisher: ProfilePublisher::default(),
+            rejoin_requester: RejoinRequester::default(),
+            rejoin_requests: RejoinRequests::default(),
             retires_ids: config.retires_ids,
             request_timeout: config.request_timeout,
         }
@@ -99,6 +107,10 @@ impl MembershipManager {
 
     pub fn on_profile(&mut self, cluster: &ClusterState, from: NodeId, profile: MemberProfile) {
         self.publisher.on_note(cluster, from, profile);
+    }
+
+    pub fn rejoin_requests(&mut self) -> &mut RejoinRequests {
+        &mut self.rejoin_requests
     }
 
     pub fn is_idle(&self) -> bool {
@@ -130,13 +142,16 @@ impl MembershipManager {
 
     /// See [`Effects::record_cluster`].
     #[inline]
-    pub fn maybe_record_cluster_id(&mut self, cluster: &ClusterState, effects: &mut Effects) {
+    pub fn maybe_record_cluster_id(&mut self, cluster: &mut ClusterState, effects: &mut Effects) {
         // A node that follows under an id of another directory is no member. It may still join with its own directory.
+        // The entry of a rejoin may be truncated until it is committed, and the directory must then still be new.
         if self.unrecorded.is_some()
             && cluster.raft().is_member()
+            && !cluster.raft().is_foreign_in_committed()
             && let Some((_, id)) = self.unrecorded.take_if(|(index, _)| *index <= cluster.raft().durable_index())
         {
             effects.record_cluster = Some(id);
+            cluster.directory_mut().knows_cluster = true;
         }
     }
 
@@ -224,10 +239,14 @@ impl MembershipManager {
             follow_own_entry(cluster, state);
         }
         self.publisher.tick(cluster, self.settings.as_ref(), now, effects);
+        self.rejoin_requester.tick(cluster, now, effects);
         if cluster.raft().role() != Role::Leader || !cluster.raft().may_change_members(now) {
             return;
         }
-        if let Some(wanted) = next_step(cluster, state, budget, now).or_else(|| self.publisher.next_step(cluster, now))
+        let wanted = next_step(cluster, state, budget, now)
+            .or_else(|| self.rejoin_requests.next_step(cluster, now))
+            .or_else(|| self.publisher.next_step(cluster, now));
+        if let Some(wanted) = wanted
             && older_members(cluster, &wanted, false).is_none()
         {
             // Without space for the entry, the next tick tries again.
@@ -297,15 +316,24 @@ fn follow_own_entry(cluster: &mut ClusterState, state: &StateMachine) {
         cluster.set_own_address(address);
         state.shared().served.write().me = Some(cluster.me());
     }
-    if cluster.is_removed() {
+    if cluster.is_removed() && directory::successor(cluster).is_none() {
         state.shared().status.conditions.publish(NodeCondition::RemovalConfirmed, true);
     }
 }
 
 /// A member says that the committed entry at `at` lacks this node. After a snapshot, only this message proves the removal.
-pub fn on_removed(cluster: &mut ClusterState, state: &StateMachine, now: Moment, at: LogIndex, effects: &mut Effects) {
+/// `replaced_by`: the member still exists with that directory. The process then goes on, so that `status` can name the next step.
+pub fn on_removed(
+    cluster: &mut ClusterState,
+    state: &StateMachine,
+    now: Moment,
+    at: LogIndex,
+    replaced_by: Option<InstanceId>,
+    effects: &mut Effects,
+) {
     cluster.raft_mut().step(now, Input::Removed { at }, &mut effects.raft);
-    if at >= cluster.raft().members_index() {
+    cluster.directory_mut().replaced_by = replaced_by;
+    if at >= cluster.raft().members_index() && replaced_by.is_none() {
         state.shared().status.conditions.publish(NodeCondition::RemovalConfirmed, true);
     }
 }

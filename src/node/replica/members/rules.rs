@@ -109,10 +109,12 @@ pub fn next_step(cluster: &ClusterState, state: &StateMachine, budget: &DataBudg
             return Some(promoted(&members, joining.id));
         }
     }
+    // A process on a foreign directory must not take the address of the member, which may return.
+    let is_member = |id: NodeId| !cluster.peers().is_down(id) && cluster.raft().foreign_directory_of(id).is_none();
     let reached = cluster
         .peers()
         .iter()
-        .filter(|(id, peer)| peer.has_moved() && peer.is_steady(now, MOVED_AFTER) && !cluster.peers().is_down(**id));
+        .filter(|(id, peer)| peer.has_moved() && peer.is_steady(now, MOVED_AFTER) && is_member(**id));
     let own = has_moved(cluster, &members).then_some((cluster.id(), cluster.own_address()));
     let announced = reached.map(|(id, peer)| (*id, peer.address())).chain(own);
     // Only an operator changes peer URLs. The member runs at its old address until its restart.

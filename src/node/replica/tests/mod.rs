@@ -13,6 +13,7 @@ mod members;
 mod placement;
 mod problems;
 mod quota;
+mod rejoin;
 mod routines;
 mod runs;
 mod scripts;

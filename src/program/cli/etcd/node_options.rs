@@ -19,6 +19,7 @@ const CLUSTER_NAME: &str = "etcd";
 const FROM_VARIABLES: &[&str] = &[
     "audit-log",
     "audit-writes",
+    "auto-rejoin",
     "buffered-mib",
     "connection-requests-max",
     "connections-max",

@@ -33,7 +33,7 @@ pub fn recent(request: &HttpRequest) -> Handled {
 
 fn activity_json(site: &Site, after: u64) -> Value {
     let (samples, cursor) = site.activity.after(after);
-    let RecentEvents { events, down_since } = site.shared.cluster_events.recent();
+    let RecentEvents { events, down_since, .. } = site.shared.cluster_events.recent();
     let now = raftkv_clock::now();
     let date = SystemTime::now();
     let unix_ms = |at: Moment| raftkv_clock::unix_ms(date - now.since(at));
@@ -79,6 +79,7 @@ fn event_json(ClusterEvent { node, kind, .. }: &ClusterEvent, at_ms: u64) -> Val
         Removed => ("member_removed", format!("node {node} was removed from the cluster")),
         Promoted => ("member_changed", format!("node {node} became a voter")),
         Demoted => ("member_changed", format!("node {node} became a learner")),
+        Rejoined => ("member_rejoined", format!("node {node} rejoined with a new data directory")),
         Moved { address } => ("member_changed", format!("node {node} moved to {address}")),
     };
     json!({ "at_ms": at_ms, "kind": kind, "node": node.get(), "text": text })

@@ -28,6 +28,8 @@ use super::port::Site;
 pub fn text(status: &Status, stored: Option<&StoredData>, site: &Site) -> String {
     let mut out = Exposition::new("raftkv_");
     consensus(&mut out, status);
+    let rejoins = site.shared.cluster_events.rejoins_total();
+    out.one("member_rejoins_total", "Members that this node has seen return with a new data directory.", rejoins);
     clients(&mut out, site);
     users(&mut out, site);
     if let Some(stored) = stored {

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use bytes::{Bytes, BytesMut};
 use raftkv_api::{CloseReason, PeerStatus};
 use raftkv_base::limits::HELLO_BYTES_MAX;
-use raftkv_base::{LogIndex, Member, NodeId, is_same_address};
+use raftkv_base::{LogIndex, Member, NodeId, is_dialable, is_same_address};
 use raftkv_interthread::events::{ConnectionId, Deliver, FromNet};
 use raftkv_wire::{BadFrame, Hello, HelloReply, Identity};
 
@@ -61,6 +61,22 @@ impl Peers {
         if !is_same_address(&link.dialed_address, link.addresses.next()) {
             let why = format!("two processes run as this node; this address counts: {}", link.addresses.next());
             self.lose_link(table, consensus, peer, CloseReason::NotAPeer, &why);
+        }
+    }
+
+    /// Two processes use the id `peer`, and `known` has the data directory that the cluster knows. Makes the link lead to that
+    /// process, because the answers of the other process count for nothing.
+    pub fn dial_known_process(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        peer: NodeId,
+        known: &ProcessIdentity,
+    ) {
+        let Some(link) = self.links.get_mut(&peer) else { return };
+        if link.reached().is_some_and(|reached| reached.instance != known.instance) && is_dialable(&known.address) {
+            link.addresses.add(known.address.clone());
+            self.on_duplicate(table, consensus, peer);
         }
     }
 
@@ -313,7 +329,7 @@ impl Peers {
             return self.on_hello_accepted(table, consensus, id, peer, &reply.from);
         };
         if reply.removed_at > LogIndex::ZERO && reply.from.cluster == self.me.cluster {
-            consensus.deliver(FromNet::Removed { at: reply.removed_at });
+            consensus.deliver(FromNet::Removed { at: reply.removed_at, replaced_by: reply.replaced_by });
         }
         let reason = handshake::reason(reply).unwrap_or_default();
         match duplicates::fact(&reason) {

@@ -132,6 +132,7 @@ impl Peers {
             | PeerNote::HistoryReport(_)
             | PeerNote::HistoryWanted { .. }
             | PeerNote::Profile(_)
+            | PeerNote::Rejoin(_)
             | PeerNote::FitnessReport(_) => Urgency::Control,
             PeerNote::Trace { .. } | PeerNote::Traced { .. } | PeerNote::HistoryBlock { .. } => Urgency::Data,
         };

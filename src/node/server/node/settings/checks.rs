@@ -120,6 +120,7 @@ pub fn more(more: &MoreSettings) -> Result<(), SettingsError> {
         split_tls: _,
         tls_mode: _,
         leader_priority: _,
+        auto_rejoin: _,
         retention: _,
         begins_at_revision_one: _,
         call_limits: _,

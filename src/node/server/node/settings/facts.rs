@@ -43,6 +43,7 @@ pub fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         further_listen: _,
         bind_options: _,
         leader_priority,
+        auto_rejoin,
         tls,
         split_tls,
         tls_mode,
@@ -63,6 +64,7 @@ pub fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         fact("threshold of slow requests", slow_threshold.map_or("adaptive".to_string(), raftkv_base::brief)),
         fact("threads for the clients of each port", net_threads.to_string()),
         fact("leader priority", leader_priority.to_string()),
+        fact("automatic rejoin", if *auto_rejoin { "on" } else { "off" }),
         fact("TLS", split_tls.as_ref().map_or(tls_mode.to_string(), raftkv_net::SplitTls::describe)),
         fact("joins the cluster at", if join.is_empty() { "none".to_string() } else { join.join(", ") }),
     ]

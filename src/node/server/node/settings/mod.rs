@@ -132,6 +132,8 @@ pub struct MoreSettings {
     /// The lead moves to the healthy voter with the highest priority. Has no effect in an embedded cluster, whose nodes share
     /// their settings.
     pub leader_priority: u32,
+    /// If this member starts with an empty data directory, the cluster gives it its vote back.
+    pub auto_rejoin: bool,
     /// The node's certificates. `None`: it has no TLS. Has no effect in an embedded cluster.
     pub tls: Option<TlsFiles>,
     /// Separate rules for peers and for clients, in place of `tls` and `tls_mode`.
@@ -173,6 +175,7 @@ impl Default for MoreSettings {
             further_listen: Vec::new(),
             bind_options: BindOptions::default(),
             leader_priority: 0,
+            auto_rejoin: false,
             tls: None,
             split_tls: None,
             http_url: String::new(),

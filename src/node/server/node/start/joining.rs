@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use raftkv_api::{ErrorCode, MemberChange, Request};
+use raftkv_api::{ChangeRefusal, ErrorCode, MemberChange, Request};
 use raftkv_client::{Client, ClientSettings, Deadline, Error};
 use raftkv_tls::Certificates;
 
@@ -16,6 +16,15 @@ const ATTEMPT: Duration = Duration::from_secs(3);
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
+pub struct JoinRequest {
+    /// Names this node.
+    pub change: MemberChange,
+    /// The cluster in this node's options.
+    pub cluster_name: String,
+    /// The option `--auto-rejoin`.
+    pub may_rejoin: bool,
+}
+
 /// The thread that asks a cluster to add this node.
 pub struct JoinThread {
     ends: Arc<AtomicBool>,
@@ -23,11 +32,10 @@ pub struct JoinThread {
 }
 
 impl JoinThread {
-    /// Asks the nodes at `addresses`. `change` names this node, and `cluster_name` the cluster in its options.
+    /// Asks the nodes at `addresses`.
     pub fn begin(
         addresses: Vec<String>,
-        change: MemberChange,
-        cluster_name: String,
+        request: JoinRequest,
         seed: u64,
         certificates: Option<Certificates>,
     ) -> io::Result<JoinThread> {
@@ -37,7 +45,7 @@ impl JoinThread {
         let client = Client::with_tls(addresses, settings, certificates);
         let ask = {
             let ends = Arc::clone(&ends);
-            move || ask(client, change, &cluster_name, &ends)
+            move || ask(client, request, &ends)
         };
         Ok(JoinThread { ends, thread: thread::Builder::new().name("join".into()).spawn(ask)? })
     }
@@ -61,12 +69,12 @@ fn another_name(client: &mut Client, name: &str) -> Option<String> {
         .then(|| format!("{address} is a node of cluster {theirs}, and this one was started with --cluster {name}"))
 }
 
-fn ask(mut client: Client, change: MemberChange, cluster_name: &str, ends: &AtomicBool) {
+fn ask(mut client: Client, JoinRequest { change, cluster_name, may_rejoin }: JoinRequest, ends: &AtomicBool) {
     let address = change.address().map_or("HOST:PORT".to_string(), ToString::to_string);
     let request = Request::ChangeMembers { change, force: false };
     let mut said = String::new();
     while !ends.load(Ordering::Relaxed) {
-        let asked = match another_name(&mut client, cluster_name) {
+        let asked = match another_name(&mut client, &cluster_name) {
             Some(why) => Err(why),
             None => match client.call(&request) {
                 // Further attempts would only fill the cluster's audit log. The leader dials a node that root has added.
@@ -75,6 +83,14 @@ fn ask(mut client: Client, change: MemberChange, cluster_name: &str, ends: &Atom
                         "authentication is on, so only root can add this node; unless that is done, run raftkv member add \
                          ID={address} --user root with the id of this node, which waits"
                     );
+                }
+                Err(Error::Refused(refusal))
+                    if may_rejoin && ChangeRefusal::of(&refusal) == Some(ChangeRefusal::OtherDirectory) =>
+                {
+                    Err(format!(
+                        "its id is that of a member with another data directory. The node rejoins by itself when the leader reaches \
+                         it; if it had another address, run raftkv member move ID {address}"
+                    ))
                 }
                 answer => answer.map_err(|error| reason(&error)),
             },

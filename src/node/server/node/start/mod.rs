@@ -33,7 +33,7 @@ use std::time::Instant;
 
 use announcement::{first_line, log_start};
 use certificate_reload::CertificateReloader;
-use joining::JoinThread;
+use joining::{JoinRequest, JoinThread};
 use loops::{Mailboxes, PortLoops};
 use peer_check::{CheckedNode, CheckedPeer, PeerCheck};
 use progress::RecoveryProgress;
@@ -248,17 +248,18 @@ impl Node {
         }
         log::info!("ready on {address}");
         if joins {
-            node.begin_joining(more.join, seed)?;
+            node.begin_joining(&more, seed)?;
         }
         Ok(node)
     }
 
-    fn begin_joining(&mut self, addresses: Vec<String>, seed: u64) -> Result<(), NodeError> {
-        log::info!("this node has no data yet, and asks the cluster at {} to take it in", addresses.join(", "));
+    fn begin_joining(&mut self, more: &MoreSettings, seed: u64) -> Result<(), NodeError> {
+        log::info!("this node has no data yet, and asks the cluster at {} to take it in", more.join.join(", "));
         let Me { id, instance, cluster_name, advertise, .. } = self.me.clone();
         let change = MemberChange::Join { id, address: advertise, instance };
+        let request = JoinRequest { change, cluster_name, may_rejoin: more.auto_rejoin };
         let certificates = self.access.tls.as_ref().map(|tls| tls.certificates.clone());
-        let joining = JoinThread::begin(addresses, change, cluster_name, seed, certificates);
+        let joining = JoinThread::begin(more.join.clone(), request, seed, certificates);
         self.joining = Some(joining.map_err(|source| io("the thread that asks to join can't be started", source))?);
         Ok(())
     }

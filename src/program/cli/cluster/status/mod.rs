@@ -2,6 +2,7 @@
 
 pub(crate) mod latency;
 mod leadership;
+mod rejoins;
 pub(crate) mod safe_to_stop;
 pub(crate) mod storage;
 

@@ -10,6 +10,7 @@ use raftkv_http::json::{backup_json, continuous_backup_json, storage_json};
 use serde_json::{Value, json};
 
 use super::leadership;
+use super::rejoins::Rejoins;
 use crate::output::complain;
 use crate::output::table::{aligned, brief_duration};
 use crate::output::utc::Utc;
@@ -118,7 +119,12 @@ impl Stored<'_> {
         notes.extend(
             self.known().filter_map(|(seen, storage)| Some(leadership::lines(seen.id?, storage.leadership.as_ref()?))),
         );
+        notes += &self.rejoins().lines();
         format!("\n{}\ncontinuous backup: {continuous}\nlast backup: {backup}\n{notes}", aligned(&rows))
+    }
+
+    fn rejoins(&self) -> Rejoins {
+        Rejoins::reported_by(self.known().map(|(_, storage)| storage))
     }
 
     /// Adds the same facts to the JSON of the cluster status.
@@ -138,6 +144,7 @@ impl Stored<'_> {
             last
         });
         cluster_status["last_backup"] = json!(last);
+        cluster_status["rejoins"] = self.rejoins().to_json();
         let continuous = self.continuous_backup().map(|(node, backup)| {
             let mut continuous = continuous_backup_json(&backup);
             continuous["node"] = json!(node.map(NodeId::get));

@@ -6,6 +6,8 @@
 //! | none | `new` | a hash of the peer URLs and the token |
 //! | none | `existing` | the member with these peer URLs in the running cluster |
 //!
+//! A member that has lost its data is refused, as in etcd. With `RAFTKV_NODE_AUTO_REJOIN`, it takes its old id instead, in both states.
+//!
 //! | file | content |
 //! |---|---|
 //! | `initial` | reads and checks `--initial-cluster` |
@@ -21,7 +23,7 @@ use std::time::Duration;
 use initial::InitialCluster;
 use raftkv_base::limits::{MEMBER_FOLDER_LEVEL, PROFILES_LEVEL};
 use raftkv_base::url::Scheme;
-use raftkv_base::{InstanceId, LogIndex, MemberProfile};
+use raftkv_base::{LogIndex, MemberProfile, NodeId};
 use raftkv_disk::{DirectoryOwner, Layout, Wanted};
 use raftkv_interthread::events::KnownMembers;
 use raftkv_interthread::status::NodeCondition;
@@ -29,7 +31,7 @@ use raftkv_net::{LocalAccess, MemberQuery};
 use raftkv_server::node::start::named_member::{MemberSettings, MemberStart, NamedMember};
 use raftkv_server::node::{Node, Settings};
 use raftkv_tls::Certificates;
-use running::RunningCluster;
+use running::{NewDirectory, RunningCluster};
 
 use super::Setup;
 use super::flags::Flags;
@@ -77,16 +79,22 @@ pub fn apply(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Layout, 
             .map_err(|why| format!("--force-new-cluster: {why}; see also raftkv recover --help"))?;
     }
     settings.advertise = own_profile(flags).address().to_string();
+    let may_rejoin = more.auto_rejoin;
     let (start, layout) = match DirectoryOwner::read(&settings.data_dir).map_err(word)? {
         DirectoryOwner::Member(identity) => {
             settings.id = identity.node;
             settings.cluster_name = identity.cluster_name;
             (MemberStart::Resume, Layout::InMember)
         }
-        DirectoryOwner::Provisional(identity) => {
-            first_start(flags, Some(identity.instance), certificates.clone(), settings)?
+        DirectoryOwner::Provisional(identity) => first_start(
+            flags,
+            NewDirectory { instance: Some(identity.instance), may_rejoin },
+            certificates.clone(),
+            settings,
+        )?,
+        DirectoryOwner::Nobody => {
+            first_start(flags, NewDirectory { instance: None, may_rejoin }, certificates.clone(), settings)?
         }
-        DirectoryOwner::Nobody => first_start(flags, None, certificates.clone(), settings)?,
     };
     // With data, even a faulty value stops no start.
     let other_urls = InitialCluster::parse(flags).map(|initial| initial.other_urls()).unwrap_or_default();
@@ -94,10 +102,10 @@ pub fn apply(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Layout, 
     Ok(layout)
 }
 
-/// Chooses the id of a member without data. `instance` is that of an earlier attempt on this directory.
+/// Chooses the id of a member without data.
 fn first_start(
     flags: &Flags,
-    instance: Option<InstanceId>,
+    directory: NewDirectory,
     certificates: Option<Certificates>,
     settings: &mut Settings,
 ) -> Result<(MemberStart, Layout), String> {
@@ -105,23 +113,31 @@ fn first_start(
     let query =
         MemberQuery { id: initial.own_id(), address: initial.own_urls()[0].address.as_str().into(), certificates };
     let start = if flags.text("initial-cluster-state") == "existing" {
-        let (id, running) = running::find_added_member(&query, &initial, instance)?;
-        settings.id = id;
-        settings.cluster_name = running.name;
-        // Below this level, the operator may still return to a program that knows only the flat layout.
-        let layout = if running.level < MEMBER_FOLDER_LEVEL { Layout::Flat } else { Layout::InMember };
-        (MemberStart::Join(running.members.profiles.clone()), layout)
+        let (id, running) = running::find_added_member(&query, &initial, directory)?;
+        join(id, running, settings)
     } else {
         let founders = initial.founders(&own_profile(flags))?;
-        if let Ok(running) = RunningCluster::ask(&query, &initial.other_urls()) {
-            running.check_founder(&initial, instance)?;
+        let running = RunningCluster::ask(&query, &initial.other_urls()).ok();
+        let former_id = running.as_ref().map_or(Ok(None), |running| running.check_founder(&initial, directory))?;
+        match former_id.zip(running) {
+            Some((id, running)) => join(id, running, settings),
+            None => {
+                settings.id = initial.own_id();
+                (MemberStart::Form(founders), Layout::InMember)
+            }
         }
-        settings.id = initial.own_id();
-        (MemberStart::Form(founders), Layout::InMember)
     };
     let wanted = Wanted { node: settings.id, cluster_name: settings.cluster_name.clone() };
     DirectoryOwner::reassign(&settings.data_dir, &wanted).map_err(word)?;
     Ok(start)
+}
+
+fn join(id: NodeId, running: RunningCluster, settings: &mut Settings) -> (MemberStart, Layout) {
+    settings.id = id;
+    settings.cluster_name = running.name;
+    // Below this level, the operator may still return to a program that knows only the flat layout.
+    let layout = if running.level < MEMBER_FOLDER_LEVEL { Layout::Flat } else { Layout::InMember };
+    (MemberStart::Join(running.members.profiles.clone()), layout)
 }
 
 /// Whether the list of members has this member's name and client URLs, or can't have them because of older members.

@@ -16,6 +16,15 @@ const DEFAULT_TOKEN: &str = "etcd-cluster";
 const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
 const JOIN_PAUSE: Duration = Duration::from_millis(250);
 
+/// A data directory without log entries.
+#[derive(Clone, Copy)]
+pub struct NewDirectory {
+    /// The id that the directory has from an earlier attempt.
+    pub instance: Option<InstanceId>,
+    /// The directory may replace one that the member has lost.
+    pub may_rejoin: bool,
+}
+
 pub struct RunningCluster {
     pub name: String,
     pub members: Arc<Members>,
@@ -66,9 +75,14 @@ impl RunningCluster {
         members.all().find(is_listed_alike).or_else(|| members.all().find(resolves_alike))
     }
 
-    /// Refuses to form a cluster that already runs, unless it has formed with this directory.
-    pub fn check_founder(&self, initial: &InitialCluster<'_>, instance: Option<InstanceId>) -> Result<(), String> {
-        let Some(member) = self.member_at(initial.own_urls()) else { return Ok(()) };
+    /// Refuses to form a cluster that already runs, unless it has formed with this directory. Returns the member's id if the
+    /// directory is to rejoin.
+    pub fn check_founder(
+        &self,
+        initial: &InitialCluster<'_>,
+        directory: NewDirectory,
+    ) -> Result<Option<NodeId>, String> {
+        let Some(member) = self.member_at(initial.own_urls()) else { return Ok(None) };
         if member.instance.is_none() {
             return Err(
                 "a running cluster has added this member; start it with --initial-cluster-state=existing".to_string()
@@ -81,9 +95,10 @@ impl RunningCluster {
                  mount its volume, or remove the member and add it again. A new cluster forms only once all members start empty",
                 member.id.get()
             );
-            return Ok(());
+            return Ok(None);
         }
-        check_directory(member, instance)
+        check_directory(member, directory)?;
+        Ok((member.instance != directory.instance).then_some(member.id))
     }
 
     /// The ids of founders show their token. Those of a takeover and of added members don't, and etcd refuses each such member.
@@ -93,24 +108,25 @@ impl RunningCluster {
         token != DEFAULT_TOKEN && !self.members.all().any(|member| has_token(member) || is_taken_over(member))
     }
 
-    fn added_id(&self, urls: &[Url], instance: Option<InstanceId>) -> Result<NodeId, String> {
+    fn added_id(&self, urls: &[Url], directory: NewDirectory) -> Result<NodeId, String> {
         let member = self.member_at(urls).ok_or_else(|| {
             let urls = url_texts(urls).join(",");
             format!("error validating peerURLs: the cluster has no member at {urls}; run etcdctl member add first")
         })?;
-        check_directory(member, instance)?;
+        check_directory(member, directory)?;
         Ok(member.id)
     }
 }
 
 /// A member that has lost its directory has lost its votes and its acknowledged entries.
-fn check_directory(member: &Member, instance: Option<InstanceId>) -> Result<(), String> {
-    if member.instance.is_none() || member.instance == instance {
+fn check_directory(member: &Member, directory: NewDirectory) -> Result<(), String> {
+    if member.instance.is_none() || member.instance == directory.instance || directory.may_rejoin {
         return Ok(());
     }
     Err(format!(
         "member {0:x} has already been bootstrapped, and this directory lacks its data. Check that its volume is mounted. If \
-         the data is lost, run etcdctl member remove {0:x}, and add the member again",
+         the data is lost, run etcdctl member remove {0:x}, and add the member again; or start it with \
+         RAFTKV_NODE_AUTO_REJOIN=on",
         member.id.get()
     ))
 }
@@ -118,13 +134,13 @@ fn check_directory(member: &Member, instance: Option<InstanceId>) -> Result<(), 
 pub fn find_added_member(
     query: &MemberQuery,
     initial: &InitialCluster<'_>,
-    instance: Option<InstanceId>,
+    directory: NewDirectory,
 ) -> Result<(NodeId, RunningCluster), String> {
     let deadline = Instant::now() + JOIN_TIMEOUT;
     loop {
         let is_last_attempt = Instant::now() >= deadline;
         let running = RunningCluster::ask(query, &initial.other_urls());
-        let found = running.and_then(|running| Ok((running.added_id(initial.own_urls(), instance)?, running)));
+        let found = running.and_then(|running| Ok((running.added_id(initial.own_urls(), directory)?, running)));
         if found.is_ok() || is_last_attempt {
             return found;
         }

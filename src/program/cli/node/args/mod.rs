@@ -83,6 +83,12 @@ pub struct NodeArgs {
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     pub join: Vec<Address>,
 
+    /// If this member has lost its data directory and starts with an empty one, the cluster gives it its vote back under the
+    /// same id. The node needs --peer or --join for that. Without a value, the option means on
+    #[arg(long, value_name = "on|off", value_parser = on_or_off, default_value = "off", action = clap::ArgAction::Set)]
+    #[arg(num_args = 0..=1, default_missing_value = "on")]
+    pub auto_rejoin: bool,
+
     /// The directory for the log, the term and the vote [default: ./data/nodeID]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
@@ -420,6 +426,7 @@ impl NodeArgs {
         more.call_limits.txn_operations_max = self.max_txn_ops.min(limits::TRANSACTION_KEYS_MAX);
         more.net_threads = self.net_threads;
         more.leader_priority = self.leader_priority;
+        more.auto_rejoin = self.auto_rejoin;
         more.join = self.join.iter().map(Address::to_string).collect();
         self.access.fill(&mut more)?;
         Ok(more)

@@ -1,0 +1,94 @@
+//! Gives a member that has lost its data directory its vote back, under the same id.
+//!
+//! The node starts with a new directory, and follows the leader without a vote. With `--auto-rejoin`, it repeats a request to the
+//! leader while it has a state on which a majority agrees. The leader then changes the members, if the node keeps up with the log
+//! and the old directory has been silent for [`REJOIN_SILENCE_MIN`].
+//!
+//! These conditions only prevent needless changes. Safety rests on the rules in `raft::changes`, and on no timing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftkv_api::incident::PeerNote;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::REJOIN_LEVEL;
+use raftkv_base::{InstanceId, Members, Moment, NodeId, Role};
+use raftkv_interthread::events::ToNet;
+
+use crate::cluster::{ClusterState, directory};
+use crate::effects::Effects;
+use crate::limits::REJOIN_SILENCE_MIN;
+use crate::members::change::identified;
+
+const REQUEST_INTERVAL: Duration = Duration::from_millis(500);
+/// A request that is not repeated ends after this time, because the node may have restarted without the option.
+const REQUEST_LIFETIME: Duration = Duration::from_secs(2);
+
+/// The side of the node with the new directory.
+#[derive(Debug, Default)]
+pub struct RejoinRequester {
+    last_request: Option<Moment>,
+}
+
+impl RejoinRequester {
+    pub fn tick(&mut self, cluster: &ClusterState, now: Moment, effects: &mut Effects) {
+        if !is_ready_to_rejoin(cluster) || self.last_request.is_some_and(|sent| now.since(sent) < REQUEST_INTERVAL) {
+            return;
+        }
+        if let (_, Some(leader)) = cluster.raft().term_and_leader() {
+            self.last_request = Some(now);
+            effects.net.push(ToNet::Tell { to: Some(leader), note: PeerNote::Rejoin(cluster.directory().instance) });
+        }
+    }
+}
+
+fn is_ready_to_rejoin(cluster: &ClusterState) -> bool {
+    let raft = cluster.raft();
+    cluster.directory().may_rejoin
+        && raft.role() == Role::Uncounted
+        && cluster.level() >= REJOIN_LEVEL
+        && directory::is_new(cluster)
+        && raft.has_agreed_state()
+        && !raft.is_suspect()
+}
+
+/// The leader's side.
+#[derive(Debug, Default)]
+pub struct RejoinRequests {
+    /// The last request of each member: its directory, and the time of its arrival.
+    requests: BTreeMap<NodeId, (InstanceId, Moment)>,
+    /// The last time at which two processes ran under a member's id. One of them may have the old directory.
+    duplicated_at: BTreeMap<NodeId, Moment>,
+}
+
+impl RejoinRequests {
+    pub fn on_request(&mut self, cluster: &ClusterState, now: Moment, from: NodeId, instance: InstanceId) {
+        if cluster.raft().members().get(from).is_some() {
+            self.requests.insert(from, (instance, now));
+        }
+    }
+
+    pub fn on_duplicate_id(&mut self, cluster: &ClusterState, now: Moment, id: NodeId) {
+        if cluster.raft().members().get(id).is_some() {
+            self.duplicated_at.insert(id, now);
+        }
+    }
+
+    /// The members after the next rejoin that is due.
+    pub fn next_step(&mut self, cluster: &ClusterState, now: Moment) -> Option<Members> {
+        self.requests.retain(|_, (_, arrived_at)| now.since(*arrived_at) < REQUEST_LIFETIME);
+        self.duplicated_at.retain(|_, at| now.since(*at) < REJOIN_SILENCE_MIN);
+        let (id, (instance, _)) =
+            self.requests.iter().find(|(id, (instance, _))| self.is_due(cluster, now, **id, *instance))?;
+        Some(identified(cluster.raft().members(), *id, *instance))
+    }
+
+    fn is_due(&self, cluster: &ClusterState, now: Moment, id: NodeId, asking: InstanceId) -> bool {
+        let Some((answering, since)) = cluster.raft().foreign_directory_of(id) else { return false };
+        let is_old_silent = now.since(since) >= REJOIN_SILENCE_MIN && !self.duplicated_at.contains_key(&id);
+        cluster.level() >= REJOIN_LEVEL
+            && answering == asking
+            && cluster.raft().keeps_up(id)
+            && (is_old_silent || !holds(Guard::RejoinAfterSilence))
+    }
+}

@@ -1,0 +1,155 @@
+//! A member with a new data directory: when it asks for its vote, and when the leader gives it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftkv_api::incident::PeerNote;
+use raftkv_base::limits::{HEARTBEAT_INTERVAL, PEER_PROTOCOL_LEVEL, REJOIN_LEVEL};
+use raftkv_base::{ClusterId, Entry, EntryKind, InstanceId, LogIndex, Members, Term};
+use raftkv_interthread::events::{FromNet, ToNet};
+use raftkv_raft::{Body, Message, Recovered};
+
+use crate::limits::REJOIN_SILENCE_MIN;
+use crate::testing::{Rig, config, entry, instance, link_up_with, members, node, noop};
+use crate::{Effects, Replica, ReplicaConfig};
+
+const NEW: InstanceId = InstanceId(105);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The behaviour of the process that runs as node 5.
+#[derive(Clone, Copy)]
+struct NodeFive {
+    directory: InstanceId,
+    keeps_up: bool,
+    asks: bool,
+}
+
+const REJOINING: NodeFive = NodeFive { directory: NEW, keeps_up: true, asks: true };
+
+fn leader_at(level: u32) -> Rig {
+    let mut rig = Rig::start(0);
+    rig.lead();
+    for peer in 2..=5 {
+        rig.on_net(link_up_with(peer, level, 0));
+    }
+    rig
+}
+
+/// Lets `time` pass. Nodes 2 and 3 acknowledge everything. Returns the Members entries that the leader has appended.
+fn run(rig: &mut Rig, time: Duration, five: NodeFive) -> Vec<Members> {
+    let until = rig.now + time;
+    let mut appended = Vec::new();
+    while rig.now < until {
+        rig.now = rig.now + HEARTBEAT_INTERVAL;
+        let entries = rig.tick().raft.persists.into_iter().flat_map(|persist| persist.entries);
+        let changes = entries.filter(|entry| entry.kind == EntryKind::Members);
+        appended.extend(changes.map(|entry| Members::decode(&entry.data).unwrap()));
+        let last = rig.replica.view().last;
+        for voter in [2, 3] {
+            rig.receive(voter, 2, Body::AppendAccepted { matched: last, round: 0 });
+        }
+        let body = Body::AppendAccepted { matched: if five.keeps_up { last } else { LogIndex(1) }, round: 0 };
+        let message = Message { from: node(5), to: node(1), instance: five.directory, term: Term(2), body };
+        rig.on_net(FromNet::Raft { message });
+        if five.asks {
+            rig.on_net(FromNet::Told { from: node(5), note: PeerNote::Rejoin(NEW) });
+        }
+    }
+    appended
+}
+
+#[test]
+fn the_leader_names_the_new_directory_by_a_joint_change_after_the_old_one_has_been_silent() {
+    let mut rig = leader_at(PEER_PROTOCOL_LEVEL);
+    assert_eq!(run(&mut rig, REJOIN_SILENCE_MIN - SECOND, REJOINING), []);
+    let mut wanted = members();
+    wanted.voters[4].instance = Some(NEW);
+    let joint = Members { outgoing: members().voters, ..wanted.clone() };
+    assert_eq!(run(&mut rig, 2 * SECOND, REJOINING), [joint, wanted]);
+}
+
+#[test]
+fn an_answer_of_the_old_directory_or_a_second_process_restarts_the_silence() {
+    let old_answers =
+        |rig: &mut Rig| _ = run(rig, HEARTBEAT_INTERVAL, NodeFive { directory: instance(5), ..REJOINING });
+    let two_run = |rig: &mut Rig| _ = rig.on_net(FromNet::DuplicateId { node: node(5), text: String::new() });
+    for interrupt in [old_answers, two_run] {
+        let mut rig = leader_at(PEER_PROTOCOL_LEVEL);
+        run(&mut rig, REJOIN_SILENCE_MIN / 2, REJOINING);
+        interrupt(&mut rig);
+        assert_eq!(run(&mut rig, REJOIN_SILENCE_MIN - SECOND, REJOINING), []);
+        assert_eq!(run(&mut rig, 2 * SECOND, REJOINING).len(), 2);
+    }
+}
+
+#[test]
+fn a_directory_gets_no_vote_if_it_lags_or_does_not_ask_or_a_member_is_too_old() {
+    for (level, five) in [
+        (PEER_PROTOCOL_LEVEL, NodeFive { keeps_up: false, ..REJOINING }),
+        (PEER_PROTOCOL_LEVEL, NodeFive { asks: false, ..REJOINING }),
+        (PEER_PROTOCOL_LEVEL, NodeFive { directory: InstanceId(205), ..REJOINING }),
+        (REJOIN_LEVEL - 1, REJOINING),
+    ] {
+        assert_eq!(run(&mut leader_at(level), REJOIN_SILENCE_MIN + 2 * SECOND, five), []);
+    }
+}
+
+/// The members as they were before node 1 lost its directory.
+fn with_lost_directory() -> Members {
+    let mut lost = members();
+    lost.voters[0].instance = Some(InstanceId(101));
+    lost
+}
+
+/// Node 1 has started with an empty log, and has applied entries 1 to 4 of leader 2.
+fn follower(cluster: Option<ClusterId>, may_rejoin: bool) -> Rig {
+    let mut rig = Rig::start(0);
+    let config = ReplicaConfig { cluster, ..config(0, Arc::clone(&rig.shared)) };
+    rig.replica = Replica::new(config, Recovered::default(), rig.now).rejoining(may_rejoin);
+    rig.follow();
+    let level = entry(2, 2, EntryKind::Level, REJOIN_LEVEL.to_be_bytes().to_vec().into());
+    let entries = vec![entry(1, 1, EntryKind::Members, with_lost_directory().encode()), level, noop(3, 2), noop(4, 2)];
+    rig.append(2, 2, (0, 0), entries, 4);
+    rig
+}
+
+fn asks(rig: &mut Rig) -> bool {
+    let is_request =
+        |event: &ToNet| matches!(event, ToNet::Tell { note: PeerNote::Rejoin(own), .. } if *own == instance(1));
+    rig.tick().net.iter().any(is_request)
+}
+
+#[test]
+fn only_a_new_directory_with_the_option_and_an_agreed_state_asks() {
+    for (cluster, may_rejoin, advice) in [
+        (None, true, "it rejoins by itself"),
+        (None, false, "restart the node with --auto-rejoin"),
+        (Some(ClusterId(1)), true, "this directory never counts again"),
+    ] {
+        let mut rig = follower(cluster, may_rejoin);
+        assert!(!asks(&mut rig), "no majority has confirmed its state");
+        rig.confirm_entry_4();
+        assert_eq!(asks(&mut rig), cluster.is_none() && may_rejoin);
+        let problems = rig.replica.problems(rig.now);
+        assert!(problems.iter().any(|problem| problem.contains(advice)), "{problems:?}");
+    }
+}
+
+fn joint_entry(index: u64, term: u64) -> Entry {
+    entry(index, term, EntryKind::Members, Members { outgoing: with_lost_directory().voters, ..members() }.encode())
+}
+
+#[test]
+fn a_directory_stays_new_until_its_rejoin_is_committed() {
+    let records_cluster =
+        |rig: &mut Rig, effects: Effects| effects.record_cluster.or(rig.tick().record_cluster).is_some();
+    let mut rig = follower(None, true);
+    rig.confirm_entry_4();
+    let effects = rig.append(2, 2, (4, 2), vec![joint_entry(5, 2)], 4);
+    assert!(!records_cluster(&mut rig, effects));
+    rig.append(3, 3, (4, 2), vec![noop(5, 3)], 5);
+    assert!(asks(&mut rig), "another leader has replaced the entry");
+    rig.append(3, 3, (5, 3), vec![joint_entry(6, 3)], 5);
+    let effects = rig.append(3, 3, (6, 3), Vec::new(), 6);
+    assert!(records_cluster(&mut rig, effects));
+}
