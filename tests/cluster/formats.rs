@@ -496,6 +496,19 @@ fn directories_of_format_15_open_with_their_large_comparisons() {
     });
 }
 
+/// Node 3 has rejoined between the two snapshots. Its vote must count after either of them, because node 2 does not run.
+#[test]
+fn directories_of_format_16_open_with_their_rejoined_member() {
+    let nodes =
+        [(1, include_str!("../golden/format-16/node1.txt")), (3, include_str!("../golden/format-16/node3.txt"))];
+    open_from_either_snapshot(nodes, [8, 13], |cluster| {
+        for (key, value, revision) in [("first", "before", 3), ("second", "after", 4)] {
+            let found = cluster.client().get(key).unwrap().expect("the key is there");
+            assert_eq!((&found.value[..], found.mod_revision), (value.as_bytes(), Revision(revision)));
+        }
+    });
+}
+
 /// Starts a cluster from a golden backup. Returns it with its first revision.
 fn restored(backup: &str) -> (Processes, u64) {
     restored_for(None, backup)
