@@ -129,6 +129,11 @@ pub enum NodeCondition {
     LeaderLost,
     /// The node has had no leader for some seconds.
     Isolated,
+    /// The node still knows a leader, but has not heard it for an election timeout, or has no link to it. A leader has not heard a
+    /// majority for that time.
+    QuorumSilent,
+    /// The node has had no leader, and has heard no majority, for longer than an election takes.
+    CutOff,
     /// The cluster has removed the node.
     Removed,
     /// A committed entry proves the removal. `Removed` also holds for a new node that is cut off before its log names it.
@@ -137,7 +142,7 @@ pub enum NodeCondition {
 
 /// One flag for each [`NodeCondition`].
 #[derive(Debug, Default)]
-pub struct NodeConditions([AtomicBool; 6]);
+pub struct NodeConditions([AtomicBool; 8]);
 
 impl NodeConditions {
     #[inline]

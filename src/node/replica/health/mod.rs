@@ -6,10 +6,12 @@
 //! | `refusal_report` | the refusals at this node's limits |
 //! | `observer` | the events of the cluster, for the live page |
 //! | `draining` | when a node that can't serve closes the connections of its clients |
+//! | `quorum_contact` | whether this node still hears a quorum |
 
 mod draining;
 mod observer;
 pub(crate) mod problems;
+mod quorum_contact;
 mod refusal_report;
 
 use std::collections::BTreeMap;
