@@ -9,6 +9,9 @@
 //! |---|---|---|
 //! | new | the request arrives; a method with a stream of requests starts at once | as the handler's step says |
 //! | waiting | the awaited event | as the handler's step says |
+//! | new, waiting | the first request is a write of Go's client, and the node lacks a quorum | holding |
+//! | holding | the node has a quorum again, or the time for retries is over | asking |
+//! | holding, asking | this member is cut off, and the call has had no effect (see `redirection`) | ended |
 //! | asking | the node has answered all requests | as the handler's step says |
 //! | asking | an answer is a transient error (see `retries`) | backing off |
 //! | asking | the node has admitted a request, and does not answer in time | ended |
@@ -31,7 +34,9 @@ use crate::host::CallHost;
 use crate::inbox::MessageQueue;
 use crate::methods::{self, CallShape, Method};
 use crate::pending::{PendingRequests, Resumption, SentRequest};
+use crate::redirection::{self, Verdict, WaitingCall, accepts_redirection, is_cut_off};
 use crate::retries::{is_transient, retry_time};
+use crate::returning_calls::Fingerprint;
 use crate::snapshot;
 use crate::status::{CallError, Code};
 use crate::step::{Answer, CallIo, Context, HandlerStep, StepResult, Then, WakeOn};
@@ -49,11 +54,21 @@ pub enum Dialect {
     Gateway,
 }
 
+/// The library that makes a call. Libraries differ in the errors after which they repeat a call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ClientLibrary {
+    /// etcd's own client, which sends the metadata `client-api-version`.
+    Go,
+    #[default]
+    Other,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct CallOptions {
     pub dialect: Dialect,
     /// The client has sent the metadata `hasleader`. It wants an error instead of a wait if this node has no leader.
     pub requires_leader: bool,
+    pub library: ClientLibrary,
 }
 
 /// The result of [`Call::run`].
@@ -76,6 +91,8 @@ pub struct Call {
     /// has taken.
     input_bytes: usize,
     deadline: Option<ClientDeadline>,
+    /// The handler has not got the answer to any request yet. So no earlier step of the call has written.
+    is_at_first_request: bool,
 }
 
 /// The client's `grpc-timeout`.
@@ -92,6 +109,12 @@ enum CallState {
         /// The pause has ended, or the awaited sweep has happened.
         is_due: bool,
         next: Then<()>,
+    },
+    /// The node has never got these requests.
+    Holding {
+        pending: PendingRequests,
+        /// The pause has ended.
+        is_due: bool,
     },
     Asking(PendingRequests),
     BackingOff {
@@ -119,9 +142,12 @@ impl Call {
                 out: BytesMut::new(),
                 gathered_bytes: 0,
                 clean_up: None,
+                fingerprint: Fingerprint::default(),
+                handler_redirects: false,
             },
             input_bytes: 0,
             deadline: None,
+            is_at_first_request: true,
         }
     }
 
@@ -165,15 +191,16 @@ impl Call {
     }
 
     pub fn on_pause_end(&mut self) {
-        if let CallState::BackingOff { is_due, .. } | CallState::Waiting { until: WakeOn::Pause, is_due, .. } =
-            &mut self.state
+        if let CallState::Holding { is_due, .. }
+        | CallState::BackingOff { is_due, .. }
+        | CallState::Waiting { until: WakeOn::Pause, is_due, .. } = &mut self.state
         {
             *is_due = true;
         }
     }
 
     /// Checks the call's timeouts. The call fails if its deadline has passed, if the node hangs, or if the client
-    /// requires a leader and the node has lost it.
+    /// requires a leader and the node has lost it. A stream also ends if this member is cut off.
     pub fn on_sweep(&mut self, node: &mut dyn CallHost) {
         let now = node.now();
         if self.is_expired(node.clock_at_turn()) {
@@ -181,6 +208,9 @@ impl Call {
             if has_withdrawn || !self.is_joining_lock_queue() {
                 return self.fail(node, self.deadline_status());
             }
+        }
+        if self.is_redirectable_stream() && is_cut_off(node) {
+            return self.fail(node, redirection::stream_status(self.io.options));
         }
         if let CallState::Asking(pending) = &mut self.state {
             pending.on_sweep(now, node);
@@ -196,6 +226,14 @@ impl Call {
             CallState::Waiting { until: WakeOn::Sweep, is_due, .. } => *is_due = true,
             _ => {}
         }
+    }
+
+    /// Whether a sweep ends this stream if the member is cut off. A keep-alive may be in the log already, but is safe to
+    /// apply twice. The handler of watches ends its stream itself, unless the call still waits before that handler.
+    fn is_redirectable_stream(&self) -> bool {
+        let awaits_handler = matches!(self.state, CallState::BackingOff { .. }) && !self.io.handler_redirects;
+        self.io.options.library == ClientLibrary::Go
+            && (self.method.name() == "LeaseKeepAlive" || (self.method.shape() == CallShape::Watch && awaits_handler))
     }
 
     fn is_expired(&self, now: Moment) -> bool {
@@ -281,7 +319,9 @@ impl Call {
             CallState::Waiting { until: WakeOn::NextTurn, .. } => self.io.out.len() < OUTPUT_BYTES_TARGET,
             CallState::Waiting { until: WakeOn::Input, .. } => has_message || self.io.has_input_ended,
             CallState::Waiting { until: WakeOn::Sweep, is_due, .. } => *is_due || has_message,
-            CallState::Waiting { until: WakeOn::Pause, is_due, .. } | CallState::BackingOff { is_due, .. } => *is_due,
+            CallState::Waiting { until: WakeOn::Pause, is_due, .. }
+            | CallState::Holding { is_due, .. }
+            | CallState::BackingOff { is_due, .. } => *is_due,
             CallState::Asking(pending) => pending.open_count() == 0 || (pending.has_waiting_poll() && has_message),
             CallState::Ended(_) => true,
             CallState::Closed => false,
@@ -297,6 +337,7 @@ impl Call {
             match std::mem::replace(&mut self.state, CallState::Closed) {
                 CallState::New => self.begin(node),
                 CallState::Waiting { next, .. } => self.resume(node, |cx| next((), cx)),
+                CallState::Holding { pending, .. } => self.hold_or_send(pending, node),
                 CallState::Asking(pending) if pending.open_count() > 0 => self.interrupt_poll(pending, node),
                 CallState::Asking(pending) => self.on_all_answers(pending, node),
                 CallState::BackingOff { pending, .. } => self.send(pending, node),
@@ -308,7 +349,9 @@ impl Call {
             }
         }
         match self.state {
-            CallState::BackingOff { .. } | CallState::Waiting { until: WakeOn::Pause, .. } => CallProgress::Pauses,
+            CallState::Holding { .. }
+            | CallState::BackingOff { .. }
+            | CallState::Waiting { until: WakeOn::Pause, .. } => CallProgress::Pauses,
             _ => CallProgress::Waits,
         }
     }
@@ -348,7 +391,42 @@ impl Call {
             Ok(HandlerStep::Done) => return self.end(Ok(()), node),
             Err(status) => return self.end(Err(status), node),
         };
-        self.send(PendingRequests::new(caller, parts, then, node.now()), node);
+        let pending = PendingRequests::new(caller, parts, then, node.now());
+        if self.io.options.library == ClientLibrary::Go && node.lacks_quorum() {
+            return self.hold_or_send(pending, node);
+        }
+        self.send(pending, node);
+    }
+
+    /// Keeps a write away from a node that lacks a quorum. Otherwise the node might still forward or append the write,
+    /// and the call could never be redirected. The node has never got the requests in `pending`.
+    #[cold]
+    fn hold_or_send(&mut self, pending: PendingRequests, node: &mut dyn CallHost) {
+        let may_hold = self.is_redirectable() && pending.has_write() && !self.is_expired(node.clock_at_turn());
+        if !may_hold || !node.lacks_quorum() {
+            return self.send(pending, node);
+        }
+        match self.judge(&pending, node) {
+            Verdict::Redirect => self.end(Err(redirection::redirect_status()), node),
+            // The node answers with the reason why it has no leader.
+            Verdict::Usual if !self.has_time_to_retry(pending.retries_since(), node) => self.send(pending, node),
+            Verdict::Usual | Verdict::KeepWaiting => self.state = CallState::Holding { pending, is_due: false },
+        }
+    }
+
+    /// Whether the client may repeat this call elsewhere, provided that the current requests have no effect.
+    fn is_redirectable(&self) -> bool {
+        accepts_redirection(self.io.options) && self.method.is_redirectable() && self.is_at_first_request
+    }
+
+    fn judge(&self, pending: &PendingRequests, node: &dyn CallHost) -> Verdict {
+        let call = WaitingCall {
+            method: self.method,
+            fingerprint: self.io.fingerprint,
+            deadline: self.deadline.as_ref().map(|deadline| deadline.at),
+            waited: node.now().since(pending.retries_since()),
+        };
+        redirection::judge(&call, node)
     }
 
     fn end(&mut self, mut status: Result<(), CallError>, node: &mut dyn CallHost) {
@@ -408,10 +486,28 @@ impl Call {
     }
 
     fn on_all_answers(&mut self, mut pending: PendingRequests, node: &mut dyn CallHost) {
-        if pending.has_error() && self.discard_transient_errors(&mut pending, node) {
-            return self.back_off(pending, node);
+        if pending.has_error() {
+            let verdict = self.judge_failed_requests(&pending, node);
+            if verdict == Verdict::Redirect {
+                return self.end(Err(redirection::redirect_status()), node);
+            }
+            if self.discard_transient_errors(&mut pending, verdict, node) {
+                return self.back_off(pending, node);
+            }
         }
+        self.is_at_first_request = false;
         self.resume(node, |cx| pending.resume_handler(cx));
+    }
+
+    /// The node has got these requests, and may have forwarded or appended them. So only reads can be redirected.
+    #[cold]
+    fn judge_failed_requests(&self, pending: &PendingRequests, node: &dyn CallHost) -> Verdict {
+        let is_without_effect = !pending.has_write();
+        if self.is_redirectable() && is_without_effect && pending.all_lack_leader() {
+            self.judge(pending, node)
+        } else {
+            Verdict::Usual
+        }
     }
 
     /// Pauses before the call repeats its failed requests.
@@ -431,9 +527,12 @@ impl Call {
     /// Discards transient errors, so that the handler does not see them. The call then repeats the failed requests.
     /// Returns whether any error was discarded.
     #[cold]
-    fn discard_transient_errors(&self, pending: &mut PendingRequests, node: &dyn CallHost) -> bool {
+    fn discard_transient_errors(&self, pending: &mut PendingRequests, verdict: Verdict, node: &dyn CallHost) -> bool {
+        if self.io.handler_redirects && is_cut_off(node) {
+            return false;
+        }
         let options = self.io.options;
-        let may_retry = self.has_time_to_retry(pending.retries_since(), node);
+        let may_retry = verdict == Verdict::KeepWaiting || self.has_time_to_retry(pending.retries_since(), node);
         // The scheduler drops a request at the client's deadline. `back_off` then ends the call with the proper status.
         // The deadline may have passed within this turn, so the check needs a new reading of the clock.
         let was_dropped = |code| {

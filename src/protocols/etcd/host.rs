@@ -19,8 +19,9 @@ use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
 use crate::messages::etcdserverpb::ResponseHeader;
+use crate::returning_calls::Attempt;
 #[cfg(doc)]
-use crate::{Call, CallProgress};
+use crate::{Call, CallProgress, ReturningCalls};
 
 /// The node, as one call sees it. No method waits for the disk, for the network or for an answer of consensus.
 ///
@@ -106,6 +107,13 @@ pub trait CallHost {
     fn leaderless_since(&self) -> Option<Moment>;
     /// Whether the node has had no leader for longer than an election takes.
     fn has_lost_leader(&self) -> bool;
+    /// Whether a new write would have to wait for a quorum: the node has no leader, or is about to give up on it. It is
+    /// false on a stopping node, which refuses writes at once.
+    fn lacks_quorum(&self) -> bool;
+    /// Whether a node that [has lost its leader](Self::has_lost_leader) has also heard no majority for that time.
+    fn hears_no_majority(&self) -> bool;
+    /// Passes `attempt` and the call's connection to [`ReturningCalls::note`] of the port's table.
+    fn is_returning(&self, attempt: &Attempt) -> bool;
     fn election_timeout(&self) -> Duration;
     /// Whether the node refuses puts with `no_space`.
     fn is_full(&self) -> bool;

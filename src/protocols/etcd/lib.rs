@@ -27,6 +27,7 @@
 //! | `methods` | the table of methods, and the checks before each handler |
 //! | `inbox`, `pending` | the client's unread messages; the requests that wait for the node's answer |
 //! | `retries` | how long a call waits for a leader, and which requests it repeats |
+//! | `redirection`, `returning_calls` | sends the callers of a cut-off member elsewhere; recognizes those that come back |
 //! | `state` | waits until the node's state is new enough, and reads it in slices |
 //! | `status`, `encoding`, `answer` | errors; fast encoders for frequent responses; large responses |
 //! | `messages`, `schema` | the generated code for the files in `proto`; their descriptors |
@@ -54,8 +55,10 @@ mod methods;
 mod pending;
 mod queue;
 mod range;
+mod redirection;
 mod reflection;
 mod retries;
+mod returning_calls;
 pub mod schema;
 mod snapshot;
 mod state;
@@ -67,11 +70,12 @@ mod txn;
 mod watch;
 
 pub use access::ReadNeeds;
-pub use call::{Call, CallOptions, CallProgress, Dialect};
+pub use call::{Call, CallOptions, CallProgress, ClientLibrary, Dialect};
 pub use encoding::PREFIX_BYTES;
 pub use host::CallHost;
 pub use maintenance::ETCD_VERSION;
 pub use methods::{CallShape, Method};
 pub use retries::request_time;
+pub use returning_calls::{Attempt, ReturningCalls};
 pub use status::{CallError, Code};
 pub use step::Answer;

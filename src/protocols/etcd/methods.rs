@@ -18,6 +18,8 @@ use raftkv_base::Revision;
 use raftkv_base::limits::VALUE_BYTES_MAX;
 
 use crate::access::{identify, require_login};
+use crate::redirection::accepts_redirection;
+use crate::returning_calls::Fingerprint;
 use crate::status::{CallError, Code};
 use crate::step::{Context, StepResult, ask, decode};
 use crate::{auth, cluster, compaction, election, lease, maintenance, queue, range, reflection, snapshot, txn, watch};
@@ -216,6 +218,17 @@ impl Method {
         self.path() == "/etcdserverpb.Maintenance/Snapshot"
     }
 
+    /// Whether a member that is cut off may send a call of this method to another member. The methods that describe
+    /// this member need only a header, and stay here.
+    pub(crate) fn is_redirectable(self) -> bool {
+        !self.shape().has_output_stream() && METHODS[self.0].precondition != Precondition::Header
+    }
+
+    /// The name without the service, such as `Range`.
+    pub(crate) fn name(self) -> &'static str {
+        self.path().rsplit_once('/').map_or("", |(_, name)| name)
+    }
+
     pub fn path(self) -> &'static str {
         METHODS[self.0].path
     }
@@ -264,17 +277,31 @@ pub(crate) fn begin(method: Method, cx: &mut Context<'_>) -> StepResult {
 /// the real revision from the result.
 pub(crate) fn prepare_store(precondition: Precondition, handler: Handler, cx: &mut Context<'_>) -> StepResult {
     let has_leader = cx.node.leaderless_since().is_none();
-    if !has_leader && precondition == Precondition::Store && cx.node.is_removed() {
-        return Err(CallError::of(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node"));
-    }
-    if precondition == Precondition::Store && cx.call.options.requires_leader && !has_leader {
-        return Err(CallError::of(ErrorCode::NoLeader, "this node knows no leader"));
+    if !has_leader {
+        admit_without_leader(precondition, cx)?;
     }
     let needs_revision = matches!(precondition, Precondition::Store | Precondition::Header);
     if !needs_revision || cx.node.known_revision() > Revision::ZERO {
         return handler(cx);
     }
     begin_revisions(precondition, has_leader, handler, cx)
+}
+
+/// Refuses a call that must not wait for a leader. Prepares the other calls for a redirection.
+#[cold]
+fn admit_without_leader(precondition: Precondition, cx: &mut Context<'_>) -> Result<(), CallError> {
+    if precondition == Precondition::Store && cx.node.is_removed() {
+        return Err(CallError::of(ErrorCode::NoLeader, "this node is no member of the cluster; ask another node"));
+    }
+    if precondition == Precondition::Store && cx.call.options.requires_leader {
+        return Err(CallError::of(ErrorCode::NoLeader, "this node knows no leader"));
+    }
+    if accepts_redirection(cx.call.options)
+        && let Some(message) = cx.call.inbox.iter().next()
+    {
+        cx.call.fingerprint = Fingerprint::of(message);
+    }
+    Ok(())
 }
 
 /// Finds the store's revision when no call of this port has seen a revision yet. Takes the revision from the node's own

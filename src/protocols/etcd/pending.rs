@@ -85,6 +85,16 @@ impl PendingRequests {
         self.parts.iter().any(|sent| matches!(sent.answer, Some(Err(_))))
     }
 
+    /// Whether the node has answered all requests, and each of them has failed for lack of a leader.
+    pub fn all_lack_leader(&self) -> bool {
+        let lacks_leader = |code| matches!(code, ErrorCode::NoLeader | ErrorCode::NotLeader);
+        self.parts.iter().all(|sent| matches!(&sent.answer, Some(Err(error)) if lacks_leader(error.code)))
+    }
+
+    pub fn has_write(&self) -> bool {
+        self.parts.iter().any(|sent| sent.request.is_write())
+    }
+
     pub fn unanswered_writes(&self) -> u32 {
         self.parts.iter().map(|sent| u32::from(sent.answer.is_none() && sent.request.is_write())).sum()
     }

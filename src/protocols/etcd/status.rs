@@ -10,6 +10,8 @@ use raftkv_kv::RevisionError;
 /// The status codes of gRPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
+    /// etcd's client for Go repeats any unary call after this code. Only the module `redirection` may use it.
+    Canceled = 1,
     Unknown = 2,
     InvalidArgument = 3,
     /// etcd's client for Go repeats any call after this code. So a call that may have written must never end with it.

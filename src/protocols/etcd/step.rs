@@ -28,6 +28,7 @@ use crate::encoding::put_prefix;
 use crate::host::CallHost;
 use crate::inbox::MessageQueue;
 use crate::messages::etcdserverpb::ResponseHeader;
+use crate::returning_calls::Fingerprint;
 use crate::state::await_applied;
 use crate::status::{CallError, Code};
 
@@ -82,6 +83,11 @@ pub(crate) struct CallIo {
     pub gathered_bytes: usize,
     /// A request that the call sends if it fails or is canceled. For example, the request deletes the key of a lock.
     pub clean_up: Option<Box<Request>>,
+    /// Identifies the client's first message. Only a call that begins without a leader computes it.
+    pub fingerprint: Fingerprint,
+    /// The handler itself ends its stream if this member is cut off. The call then passes it the errors of its requests,
+    /// and does not repeat these requests.
+    pub handler_redirects: bool,
 }
 
 impl CallIo {

@@ -13,7 +13,7 @@ use raftkv_api::access::{AccessMode, Caller, Identity, Secret};
 use raftkv_api::{CapacityLimit, Error, Request};
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
-use raftkv_etcd::{Answer, CallHost, ReadNeeds};
+use raftkv_etcd::{Answer, Attempt, CallHost, ReadNeeds};
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_interthread::counters::WatchCounters;
 use raftkv_interthread::quota::SharedQuota;
@@ -121,6 +121,20 @@ impl CallHost for EtcdNode<'_, '_> {
 
     fn has_lost_leader(&self) -> bool {
         self.leaderless_since().is_some() && self.context.shared().status.conditions.has(NodeCondition::LeaderLost)
+    }
+
+    fn lacks_quorum(&self) -> bool {
+        let status = &self.context.shared().status;
+        let is_silent = status.leaderless_since().is_some() || status.conditions.has(NodeCondition::QuorumSilent);
+        is_silent && !status.is_stopping()
+    }
+
+    fn hears_no_majority(&self) -> bool {
+        self.context.shared().status.conditions.has(NodeCondition::CutOff)
+    }
+
+    fn is_returning(&self, attempt: &Attempt) -> bool {
+        self.site.returning_calls.lock().note(self.context.connection().number(), attempt, self.clock_at_turn())
     }
 
     fn election_timeout(&self) -> Duration {

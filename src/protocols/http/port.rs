@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raftkv_base::Moment;
+use raftkv_etcd::ReturningCalls;
 use raftkv_interthread::SharedState;
 use raftkv_interthread::audit::AuditSink;
 use raftkv_metrics::{NetCounters, Stages};
@@ -86,6 +87,8 @@ pub struct Site {
     pub uploading_connections: Arc<AtomicUsize>,
     /// See [`raftkv_etcd::CallHost::known_revision`].
     pub known_revision: Arc<AtomicU64>,
+    /// See [`raftkv_etcd::CallHost::is_returning`].
+    pub returning_calls: Arc<Mutex<ReturningCalls>>,
     pub logged_refusals: Arc<LoggedRefusals>,
 }
 

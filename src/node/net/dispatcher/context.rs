@@ -119,6 +119,10 @@ impl<'a> RequestContext<'a> {
         self.dispatcher.shared()
     }
 
+    pub fn connection(&self) -> ConnectionId {
+        self.connection
+    }
+
     /// The counters of this loop.
     #[inline]
     pub fn call_counters(&self) -> &CallCounters {

@@ -4,6 +4,7 @@ mod leaderless;
 mod limits;
 mod node;
 mod overload;
+mod redirection;
 mod resuming;
 mod retries;
 mod txn;

@@ -1,6 +1,6 @@
 //! A follower without threads, whose clock, lag and faults the test controls.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,10 +17,15 @@ use raftkv_interthread::watch_index::WatchIndex;
 use raftkv_kv::{CommandResult, Store, View};
 
 use crate::messages::etcdserverpb::ResponseHeader;
-use crate::{Call, CallError, CallHost, CallOptions, CallProgress, Dialect, Method, ReadNeeds};
+use crate::{
+    Attempt, Call, CallError, CallHost, CallOptions, CallProgress, ClientLibrary, Dialect, Method, ReadNeeds,
+    ReturningCalls,
+};
 
 /// A call that is still ready after this many runs spins.
 const RUNS_MAX: usize = 100;
+pub const GRPC: CallOptions =
+    CallOptions { dialect: Dialect::Grpc, requires_leader: false, library: ClientLibrary::Other };
 
 /// It gets the result of a write before it has applied it, as the follower of an older leader does.
 /// A linearizable read makes it catch up.
@@ -33,6 +38,13 @@ pub struct Follower {
     pub now: Moment,
     pub leaderless_since: Option<Moment>,
     pub has_lost_leader: bool,
+    pub is_quorum_silent: bool,
+    pub hears_no_majority: bool,
+    /// The node loses its leader directly after the next write.
+    pub loses_leader_after_write: bool,
+    /// The number of writes that the node has got, whatever their result.
+    pub asked_writes: usize,
+    returning_calls: RefCell<ReturningCalls>,
     pub election_timeout: Duration,
     /// The next requests fail with these errors, the last one first.
     pub failures: Vec<ErrorCode>,
@@ -76,6 +88,11 @@ impl Follower {
             now,
             leaderless_since: None,
             has_lost_leader: false,
+            is_quorum_silent: false,
+            hears_no_majority: false,
+            loses_leader_after_write: false,
+            asked_writes: 0,
+            returning_calls: RefCell::default(),
             election_timeout: Duration::from_millis(150),
             failures: Vec::new(),
             is_readable: true,
@@ -93,7 +110,7 @@ impl Follower {
 
     /// Begins a call, and runs it until it waits.
     pub fn begin(&mut self, path: &str, request: &impl Message) -> Caller {
-        self.begin_with(CallOptions { dialect: Dialect::Grpc, requires_leader: false }, path, request)
+        self.begin_with(GRPC, path, request)
     }
 
     pub fn begin_with(&mut self, options: CallOptions, path: &str, request: &impl Message) -> Caller {
@@ -185,6 +202,7 @@ impl Follower {
         let Some(Request::Changes(poll)) = &self.poll else { return None };
         let revision = self.own.view().revision();
         let answer = match self.own.view().changes(poll, &mut 0) {
+            _ if self.has_lost_leader => Err(Error::new(ErrorCode::NoLeader, "there is no leader")),
             _ if poll.watch.from.is_some_and(|from| from < self.lost_before) => {
                 Err(Error::new(ErrorCode::RevisionCompacted, "lost"))
             }
@@ -257,6 +275,18 @@ impl CallHost for Follower {
 
     fn has_lost_leader(&self) -> bool {
         self.has_lost_leader
+    }
+
+    fn lacks_quorum(&self) -> bool {
+        self.is_quorum_silent || self.leaderless_since.is_some()
+    }
+
+    fn hears_no_majority(&self) -> bool {
+        self.hears_no_majority
+    }
+
+    fn is_returning(&self, attempt: &Attempt) -> bool {
+        self.returning_calls.borrow_mut().note(0, attempt, self.now)
     }
 
     fn election_timeout(&self) -> Duration {
@@ -377,6 +407,7 @@ impl CallHost for Follower {
     }
 
     fn ask(&mut self, _: u16, _: access::Caller, request: Request, deadline: Option<Moment>) -> Option<Answer> {
+        self.asked_writes += usize::from(request.is_write());
         if self.is_overloaded && request.is_write() {
             self.queued.push((request, deadline));
             return None;
@@ -395,6 +426,9 @@ impl CallHost for Follower {
             return Some(Err(Error::new(ErrorCode::NoLeader, "there is no leader")));
         }
         if request.is_write() {
+            if self.loses_leader_after_write {
+                self.leaderless_since = Some(self.now);
+            }
             return Some(Ok(self.write(request)));
         }
         if self.is_stalled {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use prost::Message;
 use raftkv_api::{Error, ErrorCode};
 
-use super::node::{Caller, Follower};
+use super::node::{Caller, Follower, GRPC};
 use super::{LOCK, WATCH, create_request, lock_request, node_with_lease, put};
 use crate::messages::etcdserverpb::{PutRequest, RangeRequest};
 use crate::{Call, CallOptions, Code, Dialect, Method};
@@ -15,8 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 fn queue(dialect: Dialect, path: &str, request: &impl Message) -> (Follower, Caller) {
     let mut node = node_with_lease();
     node.is_overloaded = true;
-    let mut call =
-        Call::new(Method::at(path.as_bytes()).unwrap(), CallOptions { dialect, requires_leader: false }, None);
+    let mut call = Call::new(Method::at(path.as_bytes()).unwrap(), CallOptions { dialect, ..GRPC }, None);
     call.set_deadline(node.now + TIMEOUT);
     let mut caller = Caller { call, end: None };
     node.send(&mut caller, request);

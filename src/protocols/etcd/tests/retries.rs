@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use raftkv_api::ErrorCode;
 
+use super::node::GRPC;
 use super::{LEASE, node_with_lease};
 use crate::messages::etcdserverpb::*;
 use crate::{CallOptions, Dialect};
@@ -12,7 +13,7 @@ const PUT: &str = "/etcdserverpb.KV/Put";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 const KEEP: LeaseKeepAliveRequest = LeaseKeepAliveRequest { id: LEASE };
 const MOMENT: Duration = Duration::from_millis(10);
-const WITH_LEADER: CallOptions = CallOptions { dialect: Dialect::Grpc, requires_leader: true };
+const WITH_LEADER: CallOptions = CallOptions { requires_leader: true, ..GRPC };
 
 fn put() -> PutRequest {
     PutRequest { key: "a".into(), ..Default::default() }
@@ -25,7 +26,7 @@ fn both_dialects_wait_for_a_leader_as_long_as_etcd_does() {
             let mut node = node_with_lease();
             node.election_timeout = Duration::from_millis(election_timeout_ms);
             node.leaderless_since = Some(node.now);
-            let options = CallOptions { dialect, requires_leader: false };
+            let options = CallOptions { dialect, ..GRPC };
             let [mut served, mut refused] = [(); 2].map(|()| node.begin_with(options, PUT, &put()));
             node.pass(Duration::from_secs(wait_s) - MOMENT, &mut refused);
             assert_eq!(refused.end, None, "{dialect:?}, {election_timeout_ms} ms");

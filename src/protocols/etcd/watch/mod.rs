@@ -52,6 +52,7 @@ use crate::access::ReadNeeds;
 use crate::call::OUTPUT_BYTES_TARGET;
 use crate::messages::etcdserverpb::watch_request::RequestUnion;
 use crate::messages::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::redirection::{accepts_redirection, is_cut_off, stream_status, watch_hold};
 use crate::retries::retry_time;
 use crate::state::{Signal, await_set_change, confirmed_revision, request_confirmation};
 use crate::status::CallError;
@@ -73,7 +74,7 @@ const STEP_MESSAGES_MAX: usize = 1024;
 /// | `advance` | the next turn, while events are left | itself; `confirm_messages`; `on_caught_up` |
 /// | `confirm_messages` | a confirmation, or the authorization of a new watch | `take_messages` |
 /// | `take_messages` | the next turn | `advance` |
-/// | `on_caught_up` | the next turn, if it has sent progress | `advance`; else `await_events` |
+/// | `on_caught_up` | the next turn, if it has sent progress | `advance`; else `await_events`; `redirect` if this member is cut off |
 /// | `await_events` | a change, a message of the client, or a timeout | `on_signal` |
 /// | `on_signal` | a confirmation, if the node has been idle for long | `advance` |
 struct WatchStream {
@@ -92,6 +93,7 @@ struct WatchStream {
     progress_at: Moment,
     /// The node's state has been unreadable since this time.
     stalled_since: Option<Moment>,
+    opened_at: Moment,
     meter: WatchMeter,
 }
 
@@ -120,8 +122,10 @@ pub(crate) fn watch(cx: &mut Context<'_>) -> StepResult {
         progress_requests: ProgressRequests::default(),
         progress_at: cx.node.now() + cx.node.limits().progress_interval,
         stalled_since: None,
+        opened_at: cx.node.now(),
         meter: WatchMeter::new(cx.node.watch_counters()),
     };
+    cx.call.handler_redirects = accepts_redirection(cx.call.options);
     Box::new(stream).advance(cx)
 }
 
@@ -175,6 +179,9 @@ impl WatchStream {
         let now = cx.node.now();
         if now.since(*self.stalled_since.get_or_insert(now)) >= STALL_MAX.max(retry_time(cx.node)) {
             return Err(CallError::of(ErrorCode::Timeout, "this node can't read its data; ask another node"));
+        }
+        if self.must_redirect(cx) {
+            return Err(stream_status(cx.call.options));
         }
         wait(WakeOn::Pause, |cx| then(self, cx))
     }
@@ -396,7 +403,34 @@ impl WatchStream {
         if self.is_finished(cx) {
             return Ok(HandlerStep::Done);
         }
+        if self.must_redirect(cx) {
+            return self.redirect(complete, cx);
+        }
         self.await_events(now)
+    }
+
+    /// Whether the client should resume its watches at another member, because this member gets no further changes.
+    #[inline]
+    fn must_redirect(&self, cx: &Context<'_>) -> bool {
+        cx.call.handler_redirects
+            && is_cut_off(cx.node)
+            && cx.node.now().since(self.opened_at) >= watch_hold(self.set.watches().len())
+    }
+
+    /// Ends the stream, which has sent all events up to `complete`.
+    ///
+    /// The client resumes each watch after its last event. If the history has dropped that revision, the resumed watch
+    /// would be canceled. So such a watch first gets a progress notification, even if it has asked for none.
+    #[cold]
+    fn redirect(&self, complete: Revision, cx: &mut Context<'_>) -> StepResult {
+        let oldest = |view: View<'_>| view.first_watchable().max(view.compacted().unwrap_or_default());
+        let oldest = cx.read(&ReadNeeds::Login, oldest)?.unwrap_or_default();
+        for (id, watch) in self.set.watches() {
+            if watch.from <= oldest.min(complete) {
+                cx.send(&response_to(*id, complete, cx));
+            }
+        }
+        Err(stream_status(cx.call.options))
     }
 
     fn may_answer_progress_requests(&self, complete: Revision) -> bool {

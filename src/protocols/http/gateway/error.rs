@@ -13,6 +13,7 @@ fn http_status(code: Code) -> u16 {
         Code::NotFound => 404,
         Code::FailedPrecondition => 412,
         Code::ResourceExhausted => 429,
+        Code::Canceled => 499,
         Code::Unknown | Code::Internal => 500,
         Code::Unimplemented => 501,
         Code::Unavailable => 503,

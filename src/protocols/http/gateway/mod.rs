@@ -22,7 +22,8 @@ use raftkv_base::Moment;
 use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX};
 use raftkv_etcd::schema::SCHEMA;
 use raftkv_etcd::{
-    Answer, Call, CallError, CallHost, CallOptions, CallProgress, CallShape, Dialect, ETCD_VERSION, Method,
+    Answer, Call, CallError, CallHost, CallOptions, CallProgress, CallShape, ClientLibrary, Dialect, ETCD_VERSION,
+    Method,
 };
 use raftkv_net::PortState;
 
@@ -120,7 +121,8 @@ impl GatewayCall {
         }
         let requires_leader = request.header("grpc-metadata-hasleader") == Some("true");
         let token = request.header("authorization").map(|value| Call::token_in(value.as_bytes()));
-        let mut call = Call::new(method, CallOptions { dialect: Dialect::Gateway, requires_leader }, token);
+        let options = CallOptions { dialect: Dialect::Gateway, requires_leader, library: ClientLibrary::Other };
+        let mut call = Call::new(method, options, token);
         if let Some(timeout) = request.header("grpc-timeout").and_then(|value| parse_timeout(value.as_bytes())) {
             call.set_deadline(port.now + timeout);
         }

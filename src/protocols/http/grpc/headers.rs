@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use raftkv_api::access::Secret;
-use raftkv_etcd::{Call, CallError, CallOptions, CallShape, Code, Dialect, Method};
+use raftkv_etcd::{Call, CallError, CallOptions, CallShape, ClientLibrary, Code, Dialect, Method};
 use raftkv_http2::{FIELD_BYTES_MAX, Header, HeaderBlock};
 
 use super::inbound::{Compression, Inbound};
@@ -31,6 +31,7 @@ pub struct GrpcHead {
     is_post: bool,
     is_grpc: bool,
     requires_leader: bool,
+    library: ClientLibrary,
     token: Option<Secret>,
     timeout: Option<Duration>,
     compression: Compression,
@@ -96,6 +97,8 @@ impl GrpcHead {
             self.compression = Compression::Gzip;
         } else if name == b"token" || (name == b"authorization" && self.token.is_none()) {
             self.note_token(value);
+        } else if name == b"client-api-version" {
+            self.library = ClientLibrary::Go;
         }
     }
 
@@ -120,7 +123,8 @@ impl GrpcHead {
         let refusal = method.is_none().then(|| self.refusal());
         // A refused call fails before it runs, so any method will do.
         let method = method.unwrap_or(Method::PUT);
-        let options = CallOptions { dialect: Dialect::Grpc, requires_leader: self.requires_leader };
+        let options =
+            CallOptions { dialect: Dialect::Grpc, requires_leader: self.requires_leader, library: self.library };
         let is_bulk = method == Method::RANGE || method.shape() == CallShape::Download;
         GrpcStream {
             call: Call::new(method, options, self.token.take()),

@@ -75,6 +75,29 @@ fn a_client_that_requires_a_leader_is_refused_without_one() {
 }
 
 #[test]
+fn a_node_without_its_peers_sends_the_calls_and_watches_of_go_elsewhere() {
+    const CANCELED: u32 = 1;
+    let mut site = Site::prepare(3).start(&[]);
+    let mut client = GrpcClient::to(&site.http(1));
+    client.metadata.push(("client-api-version", "3.6"));
+    eventually("the node serves a read", || client.try_call::<()>(RANGE, &range_of("a")).is_ok());
+    let stream = client.watch(watch_of(range_of("a")));
+    site.cluster.kill(2);
+    site.cluster.kill(3);
+    let CallEnd(code, sentence) = client.end_of(stream);
+    assert!(code == UNAVAILABLE && sentence.contains("cut off"), "{code}: {sentence}");
+    assert_eq!(client.refusal(PUT, &put_of("a", "v")), ended(CANCELED, "etcdserver: no leader"));
+    assert_eq!(client.refusal(RANGE, &range_of("a")), ended(CANCELED, "etcdserver: no leader"));
+    site.cluster.spawn(2);
+    let mut found = None;
+    eventually("the node has a quorum again", || {
+        found = client.try_call::<RangeResponse>(RANGE, &range_of("a")).ok();
+        found.is_some()
+    });
+    assert_eq!(found.unwrap().count, 0, "a redirected put is never applied");
+}
+
+#[test]
 fn the_member_list_has_the_url_of_a_member_that_is_down() {
     let mut site = Site::prepare(3).start(&[]);
     let expected = [1, 2, 3].map(|node| vec![format!("http://{}", site.http(node))]);

@@ -1,0 +1,132 @@
+//! Decides when a member that is cut off from its cluster sends a caller to another endpoint. Runs on an event loop of
+//! the HTTP port.
+//!
+//! etcd's client for Go spreads its calls over all endpoints, and keeps using a member that can't reach its peers. It
+//! repeats any unary call at its next endpoint after the code CANCELED, and reopens a stream after UNAVAILABLE. The
+//! clients for other languages would report these codes as failures, so only Go's client gets them.
+//!
+//! **A redirected call must never take effect here**, because its client sends it again. So a call is redirected only
+//! at its first request, and only in these two cases:
+//!
+//! - The request is a write that the node has never got. While the node lacks a quorum, the call *holds* such a write.
+//! - The request is a read, and the node has answered it with `no_leader`.
+//!
+//! **The client may have no other endpoint that works.** It makes 100 attempts, and must not give up sooner than a
+//! client that is never redirected. So each attempt waits for a leader:
+//!
+//! | call | an attempt waits for | and ends with |
+//! |---|---|---|
+//! | unary | a hundredth of the [`retry_time`] | CANCELED |
+//! | unary, repeated by the client after UNAVAILABLE too, and [returning](crate::returning_calls) | 5/4 of the `retry_time` | the usual error |
+//! | keep-alives | the next sweep | UNAVAILABLE |
+//! | watches | [`watch_hold`] | UNAVAILABLE |
+
+use std::time::Duration;
+
+use raftkv_api::ErrorCode;
+use raftkv_base::Moment;
+
+use crate::call::{CallOptions, ClientLibrary};
+use crate::host::CallHost;
+use crate::methods::Method;
+use crate::retries::retry_time;
+use crate::returning_calls::{Attempt, Fingerprint};
+use crate::status::{CallError, Code};
+
+/// The default number of attempts in Go's client, in all versions from 3.4 on.
+const CLIENT_ATTEMPTS: u32 = 100;
+/// Go's client repeats these methods after UNAVAILABLE. So each of its attempts may wait for the whole `retry_time`.
+const REPEATABLE_METHODS: [&str; 11] = [
+    "Range",
+    "LeaseGrant",
+    "LeaseRevoke",
+    "LeaseTimeToLive",
+    "LeaseLeases",
+    "MemberList",
+    "MoveLeader",
+    "UserGet",
+    "UserList",
+    "RoleGet",
+    "RoleList",
+];
+
+const WATCH_HOLD_MIN: Duration = Duration::from_secs(1);
+const HOLD_PER_WATCH: Duration = Duration::from_millis(1);
+
+const CUT_OFF: &str = "this member is cut off from its cluster; ask another one";
+
+/// The next step of a unary call that has had no effect, and lacks a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// The call ends with [`redirect_status`].
+    Redirect,
+    /// The call waits, even beyond the `retry_time`.
+    KeepWaiting,
+    /// The call waits and fails like that of any other client.
+    Usual,
+}
+
+/// The first request of a unary call.
+pub(crate) struct WaitingCall {
+    pub method: Method,
+    pub fingerprint: Fingerprint,
+    pub deadline: Option<Moment>,
+    pub waited: Duration,
+}
+
+/// Whether the member should send its callers elsewhere.
+///
+/// A member that hears a majority may be in a slow election, and its callers could move to the frozen old leader. So
+/// that member keeps them until the first of them would fail. It may also be cut off only from the leader.
+pub(crate) fn is_cut_off(node: &dyn CallHost) -> bool {
+    let is_overdue = |since| node.clock_at_turn().since(since) >= retry_time(node);
+    node.has_lost_leader() && (node.hears_no_majority() || node.leaderless_since().is_some_and(is_overdue))
+}
+
+/// Whether the caller follows redirections, and has not asked for the error `no leader` instead.
+pub(crate) fn accepts_redirection(options: CallOptions) -> bool {
+    options.library == ClientLibrary::Go && !options.requires_leader
+}
+
+pub(crate) fn judge(call: &WaitingCall, node: &dyn CallHost) -> Verdict {
+    if !is_cut_off(node) {
+        return Verdict::Usual;
+    }
+    let hold = retry_time(node) / CLIENT_ATTEMPTS;
+    if call.waited < hold {
+        return Verdict::KeepWaiting;
+    }
+    // The client logs in whenever it reopens a stream, and ends the stream's watches for good if that login fails.
+    let is_login = call.method.name() == "Authenticate";
+    let attempt = Attempt { method: call.method, fingerprint: call.fingerprint, deadline: call.deadline, hold };
+    let must_outlast_outage = is_login || REPEATABLE_METHODS.contains(&call.method.name());
+    if !must_outlast_outage || !node.is_returning(&attempt) {
+        return Verdict::Redirect;
+    }
+    // The short attempts have used up to a fifth of the client's attempts. The other attempts make up for them.
+    if call.waited < retry_time(node) * 5 / 4 {
+        Verdict::KeepWaiting
+    } else if is_login {
+        Verdict::Redirect
+    } else {
+        Verdict::Usual
+    }
+}
+
+/// Go's client recognizes an error by its message alone. So after its last attempt, it reports etcd's usual error.
+pub(crate) fn redirect_status() -> CallError {
+    CallError { code: Code::Canceled, ..CallError::of(ErrorCode::NoLeader, format!("nothing was done, and {CUT_OFF}")) }
+}
+
+/// The status for a stream of keep-alives or watches. Unless the client has asked for `no leader`, the message must be
+/// none of etcd's. Go's client ends its watches after `no leader`, and a single keep-alive after any message of etcd.
+pub(crate) fn stream_status(options: CallOptions) -> CallError {
+    let no_leader = CallError::of(ErrorCode::NoLeader, CUT_OFF);
+    if options.requires_leader { no_leader } else { CallError { message: format!("raftkv: {CUT_OFF}"), ..no_leader } }
+}
+
+/// The least lifetime of a stream with this many watches. The client reopens the stream at once, perhaps at the same
+/// member, and then resumes its watches one by one.
+pub(crate) fn watch_hold(watches: usize) -> Duration {
+    WATCH_HOLD_MIN + HOLD_PER_WATCH * u32::try_from(watches).unwrap_or(u32::MAX)
+}
