@@ -14,6 +14,7 @@ from stores import Etcd, Raftkv, Store, Stores
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--stand-in", action="store_true", help="test etcd in raftkv's place, to check the tests")
+    parser.addoption("--figures", action="store_true", help="measure etcd too, and write bench/README.md's figures")
 
 
 @pytest.fixture

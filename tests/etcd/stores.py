@@ -18,6 +18,8 @@ class Node:
         self.number = number
         self.address = site.new_address()
         self.peer_address = site.new_address()
+        # With etcd's flags, a node can listen behind a relay at its peer address.
+        self.peer_listen_address = self.peer_address
         self.data = site.new_path(f"data{number}")
         self.process: Process
 
@@ -147,6 +149,7 @@ class Etcd(Store):
     """A cluster that starts with etcd's flags. A test can swap its program."""
 
     runs_raftkv = False
+    options: tuple[str, ...] = ()
 
     def etcd_program(self) -> str:
         if not self.runs_raftkv:
@@ -166,13 +169,13 @@ class Etcd(Store):
         ]
 
     def command(self, node: Node) -> Command:
-        command = [self.etcd_program(), *self.identity(node), f"--listen-peer-urls=http://{node.peer_address}"]
+        command = [self.etcd_program(), *self.identity(node), f"--listen-peer-urls=http://{node.peer_listen_address}"]
         command += [f"--listen-client-urls={self.url(node)}", f"--advertise-client-urls={self.url(node)}"]
         if self.certificates:
             files = Certificates.in_folder(self.certificates_folder / f"node{node.number}")
             command += [f"--trusted-ca-file={files.authority}", f"--cert-file={files.certificate}"]
             command += [f"--key-file={files.key}", "--client-cert-auth"]
-        return [*command, "--unsafe-no-fsync"]
+        return [*command, "--unsafe-no-fsync", *self.options]
 
     def start_from(self, snapshot: Path, *options: str) -> None:
         # A copy of member/snap/db ends without a hash.

@@ -1,5 +1,6 @@
-//! Measures every figure of bench/README.md on one machine, and writes the page's tables and plots. The same run writes
-//! the headline figures of README.md. The prose between the marked regions stays untouched.
+//! Measures the figures of bench/README.md on one machine, and writes the page's tables and plots. The same run writes
+//! the headline figures of README.md. The prose between the marked regions stays untouched, and so does the region
+//! `cut-off`, which needs Kubernetes.
 //!
 //! `comparison` and `sections` measure and make the tables. `maintenance` times backups and the replacement of a node.
 //! `recovery` measures memory, restarts and failovers beside etcd.
@@ -269,8 +270,9 @@ mod tests {
     #[test]
     fn the_page_has_no_table_or_plot_outside_its_regions() {
         let mut page = fs::read_to_string(programs::repository().join(PAGE)).unwrap();
-        for section in Section::value_variants() {
-            page = markdown::replace_region(&page, &section.name(), "").unwrap();
+        // tests/etcd/test_cut_off.py writes the last of these regions.
+        for name in Section::value_variants().iter().map(|section| section.name()).chain(["cut-off".to_string()]) {
+            page = markdown::replace_region(&page, &name, "").unwrap();
         }
         assert_eq!(page.lines().find(|line| line.starts_with(['|', '!'])), None);
     }
