@@ -119,6 +119,12 @@ impl Mark {
         }
     }
 
+    /// Whether a range lies in this segment.
+    pub(super) fn names(&self, segment: &Segment) -> bool {
+        let name = segment.name();
+        self.ranges.iter().any(|range| range.file == name)
+    }
+
     fn encode(&self) -> String {
         let mut body = String::from("raftkv suspect\n");
         let mut line = |name: &str, value: &str| writeln!(body, "{name}: {value}").expect("a String takes everything");

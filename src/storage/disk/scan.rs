@@ -292,6 +292,10 @@ impl Survey {
         (location.offset - self.origin.offset) / SECTOR_BYTES as u64
     }
 
+    pub fn has_corruption(&self) -> bool {
+        self.corruption.is_some()
+    }
+
     /// Call this after everything up to the end of the log was examined.
     pub fn tail_state(self) -> TailState {
         let complete = self.own.map(|own| (sectors_of(own.header.run.length) * SECTOR_BYTES) as u64);
@@ -308,7 +312,7 @@ impl Survey {
 
 /// The batches that wrong sectors claim to belong to. If the disk writes a batch to a wrong location, the batch is missing
 /// at the right location, and the log seems to end there. The sectors at the wrong location still name the batch.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct MisplacedBatches {
     /// The highest batch of each incarnation. If there are too many incarnations, only the lowest ones are kept.
     batches: BTreeMap<u32, u64>,

@@ -21,7 +21,7 @@ use raftkv_base::limits::LOG_FORMAT_VERSION;
 
 use super::disk::{Disk, DiskFile};
 use super::error::{Damage, OpenError};
-use super::reuse::PreviousUse;
+use super::reuse::{PreviousUse, infer_previous_use};
 use super::sector::{BLOCK_BYTES, SectorMark, be_u32, be_u64};
 use super::window::read_around_damage;
 use crate::limits::SEGMENT_BYTES_MAX;
@@ -85,8 +85,8 @@ impl Segment {
         Segment { file, sequence, bytes, header_damage: None, previous_use: None }
     }
 
-    /// Opens a segment. If its header is damaged, the file's name and length replace it. An intact header that
-    /// contradicts them is an error.
+    /// Opens a segment. If its header is damaged, the file's name, length and sectors replace it. An intact header
+    /// that contradicts them is an error.
     pub fn open(disk: &dyn Disk, sequence: u64) -> Result<Segment, OpenError> {
         let name = segment_name(sequence);
         let file = disk.open(&name)?;
@@ -112,13 +112,11 @@ impl Segment {
                 Damage::at(&name, 0, format!("it has {length} bytes, which is not the length of a segment")).into()
             );
         }
-        Ok(Segment {
-            file,
-            sequence,
-            bytes: length,
-            header_damage,
-            previous_use: previous_use.filter(|_| owner == sequence),
-        })
+        let mut previous_use = previous_use.filter(|_| owner == sequence);
+        if previous_use.is_none() && header_damage.is_some() {
+            previous_use = infer_previous_use(disk, &*file, sequence, length)?;
+        }
+        Ok(Segment { file, sequence, bytes: length, header_damage, previous_use })
     }
 
     pub fn name(&self) -> String {

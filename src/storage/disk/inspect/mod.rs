@@ -278,6 +278,9 @@ impl Inspection {
             let what = format!("{}; the log may have continued after entry {}", corruption.what, map.last());
             self.damage.push(Damage::at(segment_name(corruption.location.segment), corruption.location.offset, what));
         }
+        if scanned.uncertain.is_none() {
+            self.segments.set_unused_after(scanned.walk.at().segment);
+        }
         if let Some(Cut { file, offset, bytes, batch }) = &scanned.cut {
             self.notes.push(format!(
                 "batch {batch} at byte {offset} of {file} looks like an unfinished write, which was never acknowledged; \

@@ -109,6 +109,11 @@ impl Segments {
         self.map = Some(map);
     }
 
+    /// The log certainly ends in segment `active`. The later segments hold no batch, even if they are damaged.
+    pub(super) fn set_unused_after(&mut self, active: u64) {
+        self.rows.range_mut(active + 1..).for_each(|(_, row)| row.state = SegmentState::Unused);
+    }
+
     /// The log is read from the oldest of `snapshots` on. Forgets an earlier attempt.
     pub(super) fn begin(&mut self, snapshots: &FoundSnapshots) {
         self.first = snapshots.first_segment();
@@ -193,7 +198,7 @@ impl Segments {
     }
 
     fn unread_from(&self, first: u64) -> impl Iterator<Item = u64> {
-        self.rows.range(first..).filter(|(_, row)| row.batches == 0).map(|(sequence, _)| *sequence)
+        self.rows.range(first..).filter(|(_, row)| row.state == SegmentState::Unreadable).map(|(sequence, _)| *sequence)
     }
 
     /// Reads segment `first` and those that follow it without a gap, until the first one that is known.

@@ -8,7 +8,8 @@
 //! 5. The last batch is written again. The space after it is zeroed: as far as a torn write can reach, or to the
 //!    segment's end if the log's end is damaged.
 //! 6. Damaged batches are remade if they lack no entry that the log still needs.
-//! 7. Prepared segments are zeroed as far as a torn write can reach, and the term slots are rewritten.
+//! 7. Prepared segments are zeroed as far as a torn write can reach, or to their end if the mark names them. The term slots
+//!    are rewritten.
 //!
 //! After a killed process or a failed fsync, the page cache can hold bytes that are not on disk. A later fsync does not
 //! write them. So recovery trusts nothing that may exist only in the cache: it writes such data again in place and
@@ -79,7 +80,10 @@ impl ScannedLog {
         snapshots.settle(disk)?;
         self.repair_dead(disk)?;
         self.resize_empty(disk, settings)?;
-        let ready = settle_waiting(disk, std::mem::take(&mut self.waiting), settings, self.uncertain.is_some())?;
+        let waiting = std::mem::take(&mut self.waiting);
+        let may_have_damage =
+            |segment: &Segment| self.uncertain.is_some() || mark.as_ref().is_some_and(|mark| mark.names(segment));
+        let ready = settle_waiting(disk, waiting, settings, may_have_damage)?;
         // The folder's own name was durable before the first segment got its name.
         disk.sync_dir(WAL_DIR)?;
         let slots = slots.make_durable()?;
@@ -291,7 +295,7 @@ fn settle_waiting(
     disk: &dyn Disk,
     waiting: Vec<Segment>,
     settings: &WalSettings,
-    end_uncertain: bool,
+    may_have_damage: impl Fn(&Segment) -> bool,
 ) -> io::Result<VecDeque<Segment>> {
     if waiting.iter().any(|segment| segment.bytes != settings.segment_bytes) {
         for segment in waiting.iter().rev() {
@@ -300,7 +304,7 @@ fn settle_waiting(
         return Ok(VecDeque::new());
     }
     for segment in &waiting {
-        let reach = if end_uncertain { segment.bytes } else { SEGMENT_HEADER_BYTES + extent_max() };
+        let reach = if may_have_damage(segment) { segment.bytes } else { SEGMENT_HEADER_BYTES + extent_max() };
         segment.erase(SEGMENT_HEADER_BYTES, segment.bytes.min(reach))?;
         segment.file.sync_data()?;
     }

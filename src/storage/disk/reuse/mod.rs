@@ -11,6 +11,7 @@
 //! | file | content |
 //! |---|---|
 //! | `previous_use` | the record of a file's previous use, and how it tells unwritten sectors from torn and damaged ones |
+//! | `inference` | finds the previous use again if a damaged header has lost its record |
 //! | `spares` | which dropped segments wait for reuse, and when the node frees them |
 //! | `check` | reads a spare, and zeroes everything that the record does not explain |
 //!
@@ -19,11 +20,13 @@
 //! read sectors of the next use, which are invalid under the old name.
 
 mod check;
+mod inference;
 mod previous_use;
 mod spares;
 #[cfg(test)]
 mod tests;
 
 pub(super) use check::{CheckStep, SpareCheck};
+pub(super) use inference::infer_previous_use;
 pub(super) use previous_use::PreviousUse;
 pub(super) use spares::{Spare, SpareSegments};

@@ -18,8 +18,8 @@
 //!   | sequence u64 | last batch u64 | mark u8 | crc32 u32 |
 //! ```
 //!
-//! The checksum also covers the segment's new sequence number. If both copies are lost, the batches stay valid, but the
-//! sectors of the previous use count as damage.
+//! The checksum also covers the segment's new sequence number. If both copies are lost, `inference` finds the previous use
+//! from its sectors.
 
 use raftkv_base::guard::{Guard, holds};
 
@@ -79,6 +79,16 @@ impl PreviousUse {
         let location = SectorLocation { segment: self.sequence, offset };
         self.has_marked(sector)
             && (matches!(inspect(sector, location), Sector::Valid(..)) || !holds(Guard::PreviousUseChecked))
+    }
+
+    /// Whether the sector at `offset` would be valid for this previous use with another batch number. The previous use had at most
+    /// `batches_max` batches.
+    pub fn has_written_with_other_number(&self, sector: &[u8], offset: u64, batches_max: u64) -> bool {
+        let mut restored = sector.to_vec();
+        (self.last_batch.saturating_sub(batches_max)..=self.last_batch).any(|batch| {
+            put_ending(&mut restored, batch, self.mark);
+            self.has_written(&restored, offset)
+        })
     }
 
     /// Whether the sector still ends like one of this previous use, whatever its beginning is.

@@ -112,8 +112,10 @@ fn a_flipped_bit_in_the_header_or_the_free_space_loses_no_entry() {
 fn without_its_whole_header_a_segment_keeps_its_batches_and_is_reused_again() {
     let Overwrite { after, file, index, .. } = overwrite(SectorMark::Second, 2);
     (0..8).for_each(|sector| after.break_sector(&file, sector));
+    let intact = after.contents(&file);
     let mut log = TestLog::open(after.attach());
-    assert!(log.last() == index && log.opened.recovered.damage.end_uncertain);
+    assert!(log.last() == index && log.is_suspect() && !log.opened.recovered.damage.end_uncertain);
+    assert!(after.contents(&file) == intact, "the header names the previous use again");
     log.opened.repairer.clear_mark().unwrap();
     for round in 0..6 {
         log.round(1).unwrap();

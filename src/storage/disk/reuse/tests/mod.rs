@@ -1,7 +1,8 @@
-//! A log that takes snapshots and reuses its segments, for the tests in `faults` and `pool`.
+//! A log that takes snapshots and reuses its segments, for the tests in `faults`, `pool` and `unused`.
 
 mod faults;
 mod pool;
+mod unused;
 
 use std::error::Error;
 use std::sync::Arc;

@@ -18,22 +18,27 @@
 //! | none, and `scan` finds nothing or a torn write | any | the log ends before *b* |
 //! | none, and `scan` finds damage | intact | *b* is what its own header says |
 //! | none, and `scan` finds damage | lost | the log ends before *b*, but may have continued: its end is uncertain |
+//!
+//! Damage in a segment that provably never held a batch (`unused`) does not count in this table.
+
+mod unused;
 
 use std::io;
 use std::sync::Arc;
 
-use super::disk::Disk;
-use super::error::{Damage, OpenError};
-use super::map::{BatchLocation, LogOrigin};
-use super::record::BatchSummary;
-use super::salvage::Salvaged;
-use super::scan::{
+use self::unused::UnusedSegments;
+use crate::disk::Disk;
+use crate::error::{Damage, OpenError};
+use crate::map::{BatchLocation, LogOrigin};
+use crate::record::BatchSummary;
+use crate::salvage::Salvaged;
+use crate::scan::{
     Corruption, Head, IntactBatch, MisplacedBatches, Survey, TailState, Torn, read_batch, read_head, read_payload,
     rest_is_zero,
 };
-use super::sector::{SectorLocation, SectorTag};
-use super::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name};
-use super::window::{Window, read_around_damage};
+use crate::sector::{SectorLocation, SectorTag};
+use crate::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name};
+use crate::window::{Window, read_around_damage};
 
 /// A batch, whole or damaged.
 pub(super) struct WalkedBatch {
@@ -63,7 +68,7 @@ pub(super) enum LogEnd {
 
 pub(super) struct Walk {
     disk: Arc<dyn Disk>,
-    /// The sequence number of the last segment.
+    /// The sequence number of the last segment that may hold a batch.
     last: u64,
     /// The segment that is being read; `None` before the first read.
     window: Option<Window>,
@@ -77,8 +82,8 @@ pub(super) struct Walk {
     pub claims: MisplacedBatches,
     /// Segments whose header is damaged.
     pub headers: Vec<Segment>,
-    /// Bytes after a segment's last batch that belong to no batch, although the log continues in the next segment. They
-    /// extend from the given location to the segment's end.
+    /// Bytes that belong to no batch. They follow a segment's last batch although the log continues in the next segment, or
+    /// lie in an unused segment. They extend from the given location to the segment's end.
     pub stray_bytes: Vec<(Segment, Corruption)>,
     /// The last batch to read, if it is known. The walk reads nothing after it.
     limit: Option<(BatchLocation, BatchSummary)>,
@@ -165,6 +170,7 @@ impl Walk {
     fn not_whole(&mut self, origin: SectorLocation) -> Result<WalkStep, OpenError> {
         let own = self.own_head(origin)?;
         let mut survey = Survey::new(origin, self.batch, self.incarnation, own);
+        let claims_before = self.claims.clone();
         let next = match self.look_ahead(&mut survey, origin)? {
             Some(head) => {
                 Some(NextBatch { location: head.location, batch: head.tag.batch, previous: head.header.previous })
@@ -175,6 +181,10 @@ impl Walk {
                 previous: Some(written),
             }),
         };
+        if next.is_none() && survey.has_corruption() && self.exclude_unused()? {
+            self.claims = claims_before;
+            return self.next();
+        }
         let own =
             own.map(|head| (head.location, BatchSummary { run: head.header.run, incarnation: head.tag.incarnation }));
         match (next, own) {
@@ -193,6 +203,16 @@ impl Walk {
                 (TailState::Damaged(corruption), None) => Ok(WalkStep::End(LogEnd::Uncertain(corruption))),
             },
         }
+    }
+
+    /// Lets the walk end before the unused segments, if one of them is damaged. Returns whether that is the case.
+    fn exclude_unused(&mut self) -> Result<bool, OpenError> {
+        // The next start has a higher incarnation than the last batch, and the start after a torn write a higher one again.
+        let expected = SectorTag { batch: self.batch, incarnation: self.incarnation.saturating_add(2) };
+        let Some(unused) = UnusedSegments::find(&*self.disk, self.at, self.last, expected)? else { return Ok(false) };
+        self.last = unused.first - 1;
+        self.stray_bytes.extend(unused.damaged);
+        Ok(true)
     }
 
     /// Returns the first sector of the expected batch at `location`, if it is intact and agrees with the batches before it.
