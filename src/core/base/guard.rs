@@ -466,6 +466,8 @@ guards! {
     SecretHidden,
     /// After a reload, each port checks its open connections again.
     OpenConnectionsRechecked,
+    /// A member that is cut off makes etcd's client repeat a call only if the node has never got a write of that call.
+    RedirectedWithoutEffect,
 
     // ---- users -------------------------------------------------------------------------------------------------
     /// Each node judges a write when it applies it.

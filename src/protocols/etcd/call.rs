@@ -27,6 +27,7 @@ use raftkv_api::ErrorCode;
 use raftkv_api::access::limits::SECRET_BYTES_MAX;
 use raftkv_api::access::{Caller, Secret};
 use raftkv_base::Moment;
+use raftkv_base::guard::{Guard, holds};
 use raftkv_interthread::events::CLEAN_UP_PART;
 
 use crate::access::explain_refusal;
@@ -416,7 +417,9 @@ impl Call {
 
     /// Whether the client may repeat this call elsewhere, provided that the current requests have no effect.
     fn is_redirectable(&self) -> bool {
-        accepts_redirection(self.io.options) && self.method.is_redirectable() && self.is_at_first_request
+        accepts_redirection(self.io.options)
+            && self.method.is_redirectable()
+            && (self.is_at_first_request || !holds(Guard::RedirectedWithoutEffect))
     }
 
     fn judge(&self, pending: &PendingRequests, node: &dyn CallHost) -> Verdict {
@@ -502,7 +505,7 @@ impl Call {
     /// The node has got these requests, and may have forwarded or appended them. So only reads can be redirected.
     #[cold]
     fn judge_failed_requests(&self, pending: &PendingRequests, node: &dyn CallHost) -> Verdict {
-        let is_without_effect = !pending.has_write();
+        let is_without_effect = !pending.has_write() || !holds(Guard::RedirectedWithoutEffect);
         if self.is_redirectable() && is_without_effect && pending.all_lack_leader() {
             self.judge(pending, node)
         } else {
