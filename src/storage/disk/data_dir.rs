@@ -28,10 +28,12 @@ use super::etcd_directory::{checked_node_folder, has_flat_fence, node_folder};
 pub use super::identity::Wanted;
 use super::identity::{IDENTITY_FILE, Identity, IdentityFile};
 use super::lock::{DirectoryLock, LOCK_FILE, LockState, lock};
+use super::ownership::{check_writable, explained_error};
 use super::real::{RealDisk, sync_directory};
 use super::recovery::ReadSoFar;
 use super::segment::{WAL_DIR, sequence_of};
 use super::slots::TERM_FILE;
+use super::snapshot::SNAPSHOT_DIR;
 use super::wal::{OpenedLog, Wal, WalSettings};
 
 /// `raftkv restore` makes the files in this folder. It is gone when the directory is complete.
@@ -56,14 +58,10 @@ impl DataDir {
     /// Opens the directory at `path`, or creates it with its parents.
     pub fn open(path: &Path, wanted: &Wanted) -> Result<DataDir, OpenError> {
         DataDir::open_path(path, wanted).map_err(|error| match error {
+            // The error names the repair. It must not suggest another directory: a node there is another instance, whose vote
+            // does not count.
             OpenError::Io(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                // For an existing directory, the message must not suggest another one. A node with another directory is
-                // another instance, whose vote never counts.
-                let way_out = match path.is_dir() {
-                    true => "run the node as the directory's owner",
-                    false => "run the node as a user who may make it, or name a directory elsewhere",
-                };
-                OpenError::Configuration(format!("{error}; {way_out}"))
+                OpenError::Configuration(error.to_string())
             }
             other => other,
         })
@@ -94,6 +92,7 @@ impl DataDir {
         }
         check_is_ours(path)?;
         remove_unfinished_recovery(path);
+        warnings.extend(about_closed_folders(path));
         let disk = RealDisk::open(path)?;
         let identity = Identity::open(&disk, wanted, InstanceId(random_u128()?));
         let identity = identity.map_err(|error| error.in_directory(path))?;
@@ -194,7 +193,7 @@ pub(super) fn create_directory(path: &Path) -> Result<(), OpenError> {
     create_directory(parent)?;
     match DirBuilder::new().mode(MODE).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            return Err(shown("create the directory", path, error));
+            return Err(explained_error(path, "create the directory", path, error).into());
         }
         _ => {}
     }
@@ -262,6 +261,12 @@ fn check_is_ours(path: &Path) -> Result<(), OpenError> {
         )));
     }
     Ok(())
+}
+
+/// The node can run until it needs a new file in such a folder. That may be days later.
+fn about_closed_folders(path: &Path) -> Vec<String> {
+    let folders = [path.to_path_buf(), path.join(WAL_DIR), path.join(SNAPSHOT_DIR)];
+    folders.iter().filter_map(|folder| check_writable(path, folder).err()).map(|denial| denial.to_string()).collect()
 }
 
 /// Sets the directory's mode to 0700, and returns a warning if it was another one. The node also runs if the mode can't

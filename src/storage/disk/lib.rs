@@ -44,6 +44,7 @@
 //! | `usage`, `last_backup` | the size of the log, and the last backup, for `raftkv status` |
 //! | `reader` | reads entries that memory no longer holds, on another thread |
 //! | `owner` | the id of a node whose options name none |
+//! | `ownership/` | root works as the Unix user of the directory; the explanation of a denied access |
 //! | `identity`, `lock`, `data_dir` | the owner of the data; the lock of a running node; the directory and its mode |
 //! | `error` | why storage does not open, and why it stops |
 //! | `mutants` | planted bugs, only with the feature `mutants` |
@@ -80,6 +81,7 @@ mod mutants;
 mod new_directory;
 mod obsolete;
 mod owner;
+mod ownership;
 mod prepare;
 mod read_only;
 mod reader;
@@ -119,6 +121,8 @@ pub use memory::{Crash, DiskFault, DiskOperation, DiskRates, Fate, HeldSyncs, Me
 pub use new_directory::NewDirectory;
 pub use obsolete::{OBSOLETE_ENDING, ObsoleteFiles};
 pub use owner::DirectoryOwner;
+#[doc(hidden)]
+pub use ownership::{OwnerRights, as_root, explain_denial};
 pub use prepare::{Pace, PreparedSegment, SegmentJob};
 pub use raftkv_base::Space;
 pub use reader::LogReader;

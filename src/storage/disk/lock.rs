@@ -6,8 +6,9 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use super::disk::{file_error, is_full};
+use super::disk::is_full;
 use super::error::OpenError;
+use super::ownership::explained_error;
 
 pub(super) const LOCK_FILE: &str = "lock";
 
@@ -24,9 +25,9 @@ impl Drop for DirectoryLock {
 }
 
 /// Allows one node for each directory. The kernel releases the lock when the process ends, however it ends.
-pub(super) fn lock(path: &Path) -> Result<DirectoryLock, OpenError> {
-    let path = path.join(LOCK_FILE);
-    let failed = |doing, error| file_error(doing, path.display().to_string(), error);
+pub(super) fn lock(directory: &Path) -> Result<DirectoryLock, OpenError> {
+    let path = directory.join(LOCK_FILE);
+    let failed = |doing, error| explained_error(directory, doing, &path, error);
     let mut options = OpenOptions::new();
     let opened = options.read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
     let mut file = opened.map_err(|error| failed("open", error))?;
@@ -68,12 +69,12 @@ pub(super) struct LockState {
 }
 
 impl LockState {
-    /// Looks at the lock of the directory at `path`, and changes nothing. Without a lock, no node has used the directory.
-    pub fn read(path: &Path) -> io::Result<LockState> {
-        let path = path.join(LOCK_FILE);
+    /// Looks at the lock of `directory`, and changes nothing. Without a lock, no node has used the directory.
+    pub fn read(directory: &Path) -> io::Result<LockState> {
+        let path = directory.join(LOCK_FILE);
         let mut file = match File::open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(LockState::default()),
-            file => file.map_err(|error| file_error("open", path.display().to_string(), error))?,
+            file => file.map_err(|error| explained_error(directory, "open", &path, error))?,
         };
         let locked = rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockShared);
         Ok(LockState { is_held: locked == Err(rustix::io::Errno::WOULDBLOCK), holder: holder(&mut file) })

@@ -20,6 +20,7 @@ use crate::disk::{Disk, file_error};
 use crate::error::OpenError;
 use crate::identity::IDENTITY_FILE;
 use crate::lock::{DirectoryLock, LOCK_FILE, lock};
+use crate::ownership::explained_error;
 use crate::real::{RealDisk, sync_directory};
 use crate::segment::WAL_DIR;
 use crate::slots::TERM_FILE;
@@ -109,7 +110,7 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     let removed = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
     match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(file_error("remove", path.display().to_string(), error))
+            Err(explained_error(path.parent().unwrap_or(path), "remove", path, error))
         }
         _ => Ok(()),
     }

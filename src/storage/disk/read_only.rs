@@ -29,7 +29,7 @@ fn refuse<T>(doing: &'static str, name: &str) -> io::Result<T> {
 impl Disk for ReadOnlyDisk {
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let name = self.0.path(name);
-        let file = File::open(&name).map_err(|error| file_error("open", name.display().to_string(), error))?;
+        let file = File::open(&name).map_err(|error| self.0.error_at("open", &name, error))?;
         Ok(Arc::new(ReadOnlyFile { file, name: name.display().to_string() }))
     }
 

@@ -22,6 +22,7 @@ use std::time::SystemTime;
 use parking_lot::Mutex;
 
 use super::disk::{Disk, DiskFile, SYNC, SYNC_DIR, check_blocks, file_error};
+use super::ownership::explained_error;
 use super::sector::{AlignedBuffer, BLOCK_BYTES};
 
 /// An existing directory. [`super::DataDir`] makes and locks it.
@@ -35,7 +36,7 @@ pub struct RealDisk {
 impl RealDisk {
     pub fn open(root: impl Into<PathBuf>) -> io::Result<RealDisk> {
         let root = root.into();
-        if !root.metadata().map_err(|error| shown("open", &root, error))?.is_dir() {
+        if !root.metadata().map_err(|error| explained_error(&root, "open", &root, error))?.is_dir() {
             let error = io::Error::new(io::ErrorKind::NotADirectory, "it is not a directory");
             return Err(shown("open", &root, error));
         }
@@ -51,6 +52,11 @@ impl RealDisk {
         if name.is_empty() { self.root.clone() } else { self.root.join(name) }
     }
 
+    /// The error of an operation on a name. The owner or the mode of a file may be its cause.
+    pub(super) fn error_at(&self, doing: &'static str, path: &Path, error: io::Error) -> io::Error {
+        explained_error(&self.root, doing, path, error)
+    }
+
     /// Describes a file, unless its content also belongs to another name, such as the operator's copy.
     fn unshared(&self, name: &str) -> Option<Metadata> {
         self.path(name).symlink_metadata().ok().filter(|about| about.is_file() && about.nlink() == 1)
@@ -63,8 +69,12 @@ impl RealDisk {
 
     fn open_with(&self, doing: &'static str, name: &str, options: &mut OpenOptions) -> io::Result<RealFile> {
         let path = self.path(name);
-        let file =
-            options.read(true).write(true).mode(0o600).open(&path).map_err(|error| shown(doing, &path, error))?;
+        let file = options
+            .read(true)
+            .write(true)
+            .mode(0o600)
+            .open(&path)
+            .map_err(|error| self.error_at(doing, &path, error))?;
         Ok(RealFile { file, path, direct: OnceLock::new(), direct_io: Arc::clone(&self.direct_io) })
     }
 }
@@ -115,7 +125,7 @@ impl Disk for RealDisk {
         let path = self.path(name);
         match DirBuilder::new().mode(0o700).create(&path) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !path.is_dir() => {
-                Err(shown("create the directory", &path, error))
+                Err(self.error_at("create the directory", &path, error))
             }
             _ => Ok(()),
         }
@@ -123,12 +133,12 @@ impl Disk for RealDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let path = self.path(from);
-        std::fs::rename(&path, self.path(to)).map_err(|error| shown("rename", &path, error))
+        std::fs::rename(&path, self.path(to)).map_err(|error| self.error_at("rename", &path, error))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let path = self.path(name);
-        std::fs::remove_file(&path).map_err(|error| shown("remove", &path, error))
+        std::fs::remove_file(&path).map_err(|error| self.error_at("remove", &path, error))
     }
 
     fn shrink(&self, name: &str, bytes: u64) -> io::Result<bool> {
@@ -158,7 +168,7 @@ impl Disk for RealDisk {
             names.sort();
             Ok(names)
         };
-        read().map_err(|error| shown("list", &path, error))
+        read().map_err(|error| self.error_at("list", &path, error))
     }
 
     fn sync_dir(&self, dir: &str) -> io::Result<()> {

@@ -29,6 +29,7 @@ use crate::inspect::StoppedDir;
 use crate::last_backup::BACKUP_FILE;
 use crate::lock::{DirectoryLock, LOCK_FILE, lock};
 use crate::mark::SUSPECT_FILE;
+use crate::ownership::check_writable;
 use crate::read_only::ReadOnlyDisk;
 use crate::real::sync_directory;
 use crate::segment::WAL_DIR;
@@ -51,6 +52,10 @@ impl ReplacedDirectory {
         let path = &checked_node_folder(path)?;
         if !is_half_recovered(path) {
             StoppedDir::open(path)?;
+        }
+        // A folder that moves into another one must be writable, too.
+        for folder in [path.clone(), path.join(SNAPSHOT_DIR), path.join(WAL_DIR)] {
+            check_writable(path, &folder)?;
         }
         let directory = ReplacedDirectory { path: path.to_path_buf(), _lock: lock(path)? };
         if !directory.is_half_done() {

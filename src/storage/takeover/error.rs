@@ -6,7 +6,7 @@ use std::path::Path;
 
 use raftkv_backup::RestoreError;
 use raftkv_base::{OptionNames, Worded};
-use raftkv_disk::{ImageError, OpenError, TakeoverDirectory};
+use raftkv_disk::{ImageError, OpenError, TakeoverDirectory, explain_denial};
 
 use crate::refusal::PlanRefusal;
 
@@ -56,7 +56,13 @@ impl Worded for TakeoverError {
 
 impl TakeoverError {
     pub(crate) fn file(path: &Path, source: impl Into<io::Error>) -> TakeoverError {
-        TakeoverError::File { path: path.display().to_string(), source: source.into() }
+        let mut source = source.into();
+        if source.kind() == io::ErrorKind::PermissionDenied
+            && let Some(explanation) = explain_denial(path.parent().unwrap_or(path), path)
+        {
+            source = io::Error::new(source.kind(), format!("{source}; {explanation}"));
+        }
+        TakeoverError::File { path: path.display().to_string(), source }
     }
 
     pub(crate) fn damaged(path: &Path, what: impl Display) -> TakeoverError {

@@ -5,6 +5,7 @@ mod continuous;
 mod export;
 mod import;
 mod inspect;
+mod ownership;
 mod recover;
 mod restore;
 mod streams;

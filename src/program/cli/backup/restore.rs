@@ -14,7 +14,7 @@ use raftkv_backup::{BackupFile, FromEtcd, RestoreError, Restored, Restoring};
 use raftkv_base::limits::SEGMENT_BYTES_MIN;
 use raftkv_base::{NodeId, Revision, counted};
 use raftkv_clock::unix_ms;
-use raftkv_disk::{DataDir, NewDirectory, WalSettings, Wanted};
+use raftkv_disk::{DataDir, NewDirectory, OwnerRights, WalSettings, Wanted, as_root};
 use serde_json::json;
 
 use super::file::{Refusal, open_for};
@@ -122,10 +122,12 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
     if args.address.is_unspecified() {
         return Err(refused(format!("nobody can dial {}; name this machine with --address HOST:PORT", args.address)));
     }
+    let rights = OwnerRights::assume(&args.data_dir).map_err(|error| refused(error.to_string()))?;
+    rights.notes().iter().for_each(|note| complain(note));
     // This comes first, because it needs no passphrase.
     let directory = NewDirectory::create(&args.data_dir).map_err(|error| refused(error.to_string()))?;
     let interrupted = || refused("interrupted; nothing was restored".to_string());
-    let opened = open_for(SearchPurpose::Restore, &args.file, args.to, &args.keys, &args.data_dir);
+    let opened = as_root(|| open_for(SearchPurpose::Restore, &args.file, args.to, &args.keys, &args.data_dir));
     let BackupFile { name: file, bytes, image, etcd, position } =
         opened.map_err(|refusal| if interrupt.is_set() { interrupted() } else { refusal })?;
     let name = args.cluster.clone().unwrap_or_else(|| image.head().cluster_name.clone());

@@ -12,7 +12,8 @@ use raftkv_base::limits::SEGMENT_BYTES_MIN;
 use raftkv_base::{ClusterId, Members, NodeId, counted};
 use raftkv_client::{Client, ClientSettings, Seen};
 use raftkv_disk::{
-    DataDir, Identity, ImageHead, OpenError, ReadSoFar, ReplacedDirectory, WalSettings, Wanted, is_fenced_against_etcd,
+    DataDir, Identity, ImageHead, OpenError, OwnerRights, ReadSoFar, ReplacedDirectory, WalSettings, Wanted,
+    is_fenced_against_etcd,
 };
 use raftkv_workers::recovered_state::{LostEntries, RecoveredState};
 
@@ -81,6 +82,8 @@ pub fn run(args: &RecoverArgs) -> Exit {
 /// An error is a sentence for the user.
 fn recover(args: &RecoverArgs) -> Result<Exit, String> {
     assert!(args.new_cluster, "the option is required");
+    let rights = OwnerRights::assume(&args.data_dir).map_err(explain)?;
+    rights.notes().iter().for_each(|note| complain(note));
     let directory = ReplacedDirectory::open(&args.data_dir).map_err(explain)?;
     if directory.is_half_done() {
         complain("an earlier recovery was interrupted while it replaced the files; this one finishes it");

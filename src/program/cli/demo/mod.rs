@@ -17,7 +17,7 @@ use raftkv_api::ReadBy;
 use raftkv_base::NodeId;
 use raftkv_base::text::decode_file;
 use raftkv_client::{Client, ClientSettings};
-use raftkv_disk::DataDir;
+use raftkv_disk::{DataDir, OwnerRights};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -176,7 +176,8 @@ fn set_up(args: &DemoArgs, cleanup: &Mutex<Cleanup>) -> Result<Vec<Plan>, String
     if remembered.is_none() && args.data_dir.is_some() {
         let lines: String = plans.iter().map(|plan| format!("{} {}\n", plan.id, plan.address.port())).collect();
         let file = folder.join(PORTS_FILE);
-        std::fs::write(&file, lines).map_err(|error| format!("{}: {error}", file.display()))?;
+        let written = OwnerRights::assume_for_file(&file).and_then(|_rights| std::fs::write(&file, lines));
+        written.map_err(|error| format!("{}: {error}", file.display()))?;
     }
     Ok(plans)
 }
@@ -190,6 +191,7 @@ fn folder(args: &DemoArgs, cleanup: &Mutex<Cleanup>) -> Result<PathBuf, String> 
         return Ok(folder);
     };
     let wrong = |error: io::Error| format!("--data-dir {}: {error}; give another directory", folder.display());
+    let _rights = OwnerRights::assume_for_file(folder).map_err(wrong)?;
     DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(wrong)?;
     cleanup.lock().folder = Some(lock(folder)?);
     std::path::absolute(folder).map_err(wrong)

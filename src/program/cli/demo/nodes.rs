@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 use raftkv_args::addresses::Address;
 use rustix::process::{Pid, Signal, kill_process};
 
+use raftkv_disk::OwnerRights;
+
 use crate::node::config::VARIABLE_PREFIX;
 
 /// A node that has not stopped within this time after SIGTERM is killed.
@@ -72,7 +74,8 @@ impl Nodes {
         for plan in plans {
             let named =
                 |path: &Path, error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
-            let opened = OpenOptions::new().create(true).append(true).mode(0o600).open(&plan.log);
+            let opened = OwnerRights::assume_for_file(&plan.log)
+                .and_then(|_rights| OpenOptions::new().create(true).append(true).mode(0o600).open(&plan.log));
             let log = opened.map_err(|error| named(&plan.log, error))?;
             let child = Command::new(program)
                 .arg("node")

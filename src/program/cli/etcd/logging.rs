@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 use jiff::Timestamp;
 use log::{Level, LevelFilter};
 use parking_lot::Mutex;
+use raftkv_disk::OwnerRights;
 use raftkv_workers::logging::latest_lines::LATEST_LINES;
 use serde_json::json;
 
@@ -122,11 +123,16 @@ fn open_output(name: &str) -> Result<Box<dyn Write + Send>, String> {
     match name {
         "stderr" => Ok(Box::new(io::stderr())),
         "stdout" => Ok(Box::new(io::stdout())),
-        _ => match File::options().create(true).append(true).open(output_path(name)) {
+        _ => match open_file(output_path(name)) {
             Ok(file) => Ok(Box::new(file)),
             Err(error) => Err(unusable_output(name, &error)),
         },
     }
+}
+
+fn open_file(path: &Path) -> io::Result<File> {
+    let _rights = OwnerRights::assume_for_file(path)?;
+    File::options().create(true).append(true).open(path)
 }
 
 fn output_path(name: &str) -> &Path {

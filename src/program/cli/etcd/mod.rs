@@ -37,7 +37,7 @@ use flags::Flags;
 use flags::command_line::{self, NoStart};
 use node_options::{OPTION_NAMES, word};
 use raftkv_auth::secrets::TokenRules;
-use raftkv_disk::Wanted;
+use raftkv_disk::{OwnerRights, Wanted};
 use raftkv_etcd::ETCD_VERSION;
 use raftkv_server::node::settings::checks;
 use raftkv_server::node::settings::{MoreSettings, Settings};
@@ -150,6 +150,8 @@ fn run_node(flags: Flags) -> Result<Exit, String> {
     let stop = node::prepare_process()?;
     let Configuration { mut setup, tls, args, token_rules } = Configuration::read(&flags, tls::load)?;
     let ports = ports::bind(&flags, &tls, &mut setup)?;
+    let rights = OwnerRights::assume_with_etcd_log(&setup.settings.data_dir, flags.path("wal-dir")).map_err(word)?;
+    rights.notes().iter().for_each(|note| log::warn!("{note}"));
     let directory = takeover::run(&flags, &tls, &setup)?;
     let layout = cluster::apply(&flags, &tls, &mut setup)?;
     checks::members(&setup.settings).map_err(word)?;

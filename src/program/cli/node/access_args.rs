@@ -7,6 +7,7 @@ use clap::{ArgAction, Args};
 use raftkv_api::access::Secret;
 use raftkv_api::access::limits::PASSWORD_BYTES_MAX;
 use raftkv_base::{NodeId, NodeOption, OptionNames};
+use raftkv_disk::{OwnerRights, as_root, explain_denial};
 use raftkv_interthread::audit::{AuditScope, AuditSink};
 use raftkv_server::node::settings::MoreSettings;
 use raftkv_workers::scripts::NewInterpreter;
@@ -84,7 +85,9 @@ impl AccessArgs {
 
     pub fn open_audit_log(&self, node: NodeId, more: &mut MoreSettings) -> Result<Option<Arc<AuditLog>>, String> {
         let Some(path) = &self.audit_log else { return Ok(None) };
-        let log = AuditLog::open(path, node).map_err(|error| audit_log_error(path, &error, more.option_names))?;
+        // The log's thread keeps these rights, and so gives a rotated file the same owner.
+        let opened = as_root(|| OwnerRights::assume_for_file(path).and_then(|_rights| AuditLog::open(path, node)));
+        let log = opened.map_err(|error| audit_log_error(path, &error, more.option_names))?;
         let log = Arc::new(log);
         more.audit_sink = Some(Arc::clone(&log) as Arc<dyn AuditSink>);
         Ok(Some(log))
@@ -93,5 +96,8 @@ impl AccessArgs {
 
 fn audit_log_error(path: &Path, error: &std::io::Error, names: OptionNames) -> String {
     let option = names.of(NodeOption::AuditLog);
-    format!("{option} {} can't be opened: {error}; name a file in a folder that this user may write", path.display())
+    let is_denied = error.kind() == std::io::ErrorKind::PermissionDenied && path.is_file();
+    let repair = is_denied.then(|| explain_denial(path, path)).flatten();
+    let advice = repair.as_deref().unwrap_or("name a file in a folder that this user may write");
+    format!("{option} {} can't be opened: {error}; {advice}", path.display())
 }

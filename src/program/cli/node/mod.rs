@@ -34,7 +34,7 @@ use config::Sources;
 use log::{Level, LevelFilter};
 use parking_lot::Mutex;
 use raftkv_base::NodeId;
-use raftkv_disk::OpenError;
+use raftkv_disk::{OpenError, OwnerRights};
 use raftkv_server::node::settings::{MoreSettings, Settings};
 use raftkv_server::node::start::{Node, NodeError, Stopper};
 use raftkv_workers::background::report::PROGRAM;
@@ -122,6 +122,9 @@ fn prepare(args: &NodeArgs) -> Result<(Settings, MoreSettings, Option<Arc<AuditL
 
 fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result<Node, NodeError> {
     let http = args.http.bind(&mut settings, more)?;
+    // The node's threads keep these rights.
+    let rights = OwnerRights::assume(&settings.data_dir)?;
+    settings.warnings.extend_from_slice(rights.notes());
     let mut node = start_node(&settings, &args.http.announced_in(&settings, more))?;
     if let Some(http) = http {
         http_args::serve(http, &mut node)?;

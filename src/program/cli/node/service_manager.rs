@@ -6,12 +6,13 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
+use raftkv_disk::as_root;
 use sd_notify::NotifyState;
 
 /// Tells systemd, if it has started the node.
 pub(crate) fn notify(state: NotifyState<'_>) {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else { return };
-    if let Err(error) = send(&name, &format!("{state}\n")) {
+    if let Err(error) = as_root(|| send(&name, &format!("{state}\n"))) {
         log::warn!("the service manager at NOTIFY_SOCKET can't be reached: {error}");
     }
 }

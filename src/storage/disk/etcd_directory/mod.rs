@@ -40,6 +40,7 @@ pub use relocation::relocate;
 pub use takeover::{Layout, TakeoverDirectory};
 
 use crate::error::OpenError;
+use crate::ownership::check_readable;
 
 const MEMBER: &str = "member";
 const NODE_FOLDER: &str = "raftkv";
@@ -58,6 +59,7 @@ pub fn node_folder(path: &Path) -> PathBuf {
 
 /// Like [`node_folder`], but refuses a directory in which a node or a command would pass over data.
 pub(crate) fn checked_node_folder(path: &Path) -> Result<PathBuf, OpenError> {
+    check_folders_are_readable(path)?;
     if relocation::is_unfinished(path) {
         return Err(refusal(path, "is half moved into its folder \"member\"; start the member as etcd to finish that"));
     }
@@ -72,6 +74,15 @@ pub(crate) fn checked_node_folder(path: &Path) -> Result<PathBuf, OpenError> {
         ));
     }
     Ok(node_folder(path))
+}
+
+/// A closed folder would look like a wiped one, and the advice for that is to finish the wipe.
+fn check_folders_are_readable(path: &Path) -> Result<(), OpenError> {
+    let member = path.join(MEMBER);
+    let inner = [NODE_FOLDER, STAGING, ETCD_SNAP, ETCD_LOG].map(|name| member.join(name));
+    let log_fence = member.join(ETCD_LOG).join(LOG_FENCE);
+    let mut folders = [path.to_path_buf(), member].into_iter().chain(inner).chain([log_fence]);
+    folders.try_for_each(|folder| check_readable(path, &folder))
 }
 
 /// Whether the directory has a node's files, in either layout.

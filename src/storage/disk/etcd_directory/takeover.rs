@@ -23,8 +23,9 @@ use raftkv_base::guard::{Guard, holds};
 use rustix::fs::{Access, access};
 
 use super::{
-    ETCD_LOG, ETCD_SNAP, FLAT_FENCE, KEPT, MEMBER, NODE_FOLDER, STAGING, UNUSED, check_has_database_fence,
-    check_is_unambiguous, fence, flat, has, has_node, is_mount_point, node_folder, refusal, relocation, start_mark,
+    ETCD_LOG, ETCD_SNAP, FLAT_FENCE, KEPT, LOG_FENCE, MEMBER, NODE_FOLDER, STAGING, UNUSED, check_folders_are_readable,
+    check_has_database_fence, check_is_unambiguous, fence, flat, has, has_node, is_mount_point, node_folder, refusal,
+    relocation, start_mark,
 };
 use crate::data_dir::{DataDir, create_directory, random_u128};
 use crate::disk::{Disk, file_error};
@@ -32,6 +33,7 @@ use crate::error::OpenError;
 use crate::identity::{IDENTITY_FILE, Identity, Wanted};
 use crate::limits::DISK_LOW_WATER_BYTES;
 use crate::new_directory::remove;
+use crate::ownership::{check_writable, explain_denial};
 use crate::read_only::ReadOnlyDisk;
 use crate::real::{RealDisk, sync_directory};
 use crate::replaced_directory::rename;
@@ -58,6 +60,11 @@ impl TakeoverDirectory {
     /// Creates a missing directory, and completes each step that was interrupted.
     pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<TakeoverDirectory, OpenError> {
         create_directory(path)?;
+        check_folders_are_readable(path)?;
+        // Each start renames its marks there.
+        let member = path.join(MEMBER);
+        check_writable(path, &member)?;
+        check_writable(path, &member.join(ETCD_LOG).join(LOG_FENCE))?;
         relocation::finish_interrupted(path)?;
         let directory = TakeoverDirectory::examine(path, wal_dir)?;
         flat::adopt_unfinished_takeover(path)?;
@@ -151,10 +158,8 @@ impl TakeoverDirectory {
         let changed = [self.path.clone(), self.member.clone(), self.log_folder()].into_iter().chain(moved);
         for folder in changed.filter(|folder| folder.is_dir()) {
             if let Err(error) = access(&folder, Access::WRITE_OK) {
-                return Err(refusal(
-                    &folder,
-                    &format!("can't get the fence against etcd: {error}; run as etcd's user"),
-                ));
+                let advice = explain_denial(&self.path, &folder).unwrap_or_else(|| "run as etcd's user".to_string());
+                return Err(refusal(&folder, &format!("can't get the fence against etcd: {error}; {advice}")));
             }
         }
         Ok(())

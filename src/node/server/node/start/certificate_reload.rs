@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 use raftkv_base::limits::TLS_RELOAD_INTERVAL;
+use raftkv_disk::as_root;
 use raftkv_tls::Certificates;
 
 /// A drop ends the thread.
@@ -19,7 +20,7 @@ impl CertificateReloader {
         let (mut trust, mut said) = (certificates.trust(), Vec::new());
         std::thread::Builder::new().name("certificates".into()).spawn(move || {
             while ended.recv_timeout(TLS_RELOAD_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                certificates.reload();
+                as_root(|| certificates.reload());
                 if !Arc::ptr_eq(&std::mem::replace(&mut trust, certificates.trust()), &trust) {
                     log::info!("the changed files of the certificates are in use");
                 }

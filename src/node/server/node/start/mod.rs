@@ -370,7 +370,7 @@ pub fn load_tls(
         warnings
             .push(format!("all users of this machine can read the key {}; run chmod o-r on it", files.key.display()));
     }
-    let certificates = Certificates::load_as(files, Some(settings.id));
+    let certificates = raftkv_disk::as_root(|| Certificates::load_as(files, Some(settings.id)));
     let tls = NodeTls {
         certificates: certificates.map_err(|error| NodeError::Configuration(error.to_string()))?,
         mode: more.tls_mode,

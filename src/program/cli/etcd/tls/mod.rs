@@ -4,15 +4,18 @@
 
 pub mod checks;
 
+use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use raftkv_base::url::{Scheme, Url};
+use raftkv_disk::{OwnerRights, explain_denial};
 use raftkv_interthread::users::unverified_peers::{TRUST_VARIABLE, UnverifiedPeers};
 use raftkv_net::{CLIENT_RULES_VARIABLE, NodeTls, PeerUrlRules, SplitTls};
 use raftkv_tls::{AllowedNames, Certificates, Counterpart, Protocols, TlsFiles, TlsMode, TlsRules};
 
 use super::flags::Flags;
+use super::node_options::word;
 use super::{Setup, ciphers};
 use crate::certs::SelfSigned;
 
@@ -300,6 +303,8 @@ impl SideFlags {
         let [certificate, key] = ["cert.pem", "key.pem"].map(|name| data_dir.join(self.folder).join(name));
         let files = TlsFiles::new(&certificate, &key, "");
         if certificate.exists() && key.exists() {
+            check_readable(data_dir, &certificate)?;
+            check_readable(data_dir, &key)?;
             return Ok(files);
         }
         let urls = self.listeners.iter().flat_map(|name| flags.urls(name));
@@ -309,12 +314,27 @@ impl SideFlags {
         match new_certificates {
             NewCertificates::InMemory => Ok(files.with_unwritten(made.certificate, made.key)),
             NewCertificates::InDataDirectory => {
-                made.write(&certificate, &key).map_err(failed)?;
+                let _rights = OwnerRights::assume_with_etcd_log(data_dir, flags.path("wal-dir")).map_err(word)?;
+                made.write(&certificate, &key).map_err(|error| failed(error) + &denial_of(data_dir, &key))?;
                 log::info!("--{} has made the certificate {}", self.automatic, certificate.display());
                 Ok(files)
             }
         }
     }
+}
+
+fn check_readable(data_dir: &Path, path: &Path) -> Result<(), String> {
+    match std::fs::File::open(path) {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            Err(format!("cannot open {}: {error}{}", path.display(), denial_of(data_dir, path)))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The end of a message. Empty unless an owner or a mode keeps this process from using `path`.
+fn denial_of(data_dir: &Path, path: &Path) -> String {
+    explain_denial(data_dir, path).map_or_else(String::new, |explanation| format!("; {explanation}"))
 }
 
 #[cfg(test)]

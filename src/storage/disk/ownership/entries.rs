@@ -1,0 +1,142 @@
+//! Root's walk through the node's files, before it takes the rights of their user. The walk uses handles and follows no link. It
+//! leaves other names alone, because etcd's installers keep files of their own in the data directory.
+
+use std::ffi::{OsStr, OsString};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+
+use rustix::fs::{AtFlags, chownat};
+
+use super::credentials::Credentials;
+use super::location::Inode;
+use crate::disk::file_error;
+use crate::error::OpenError;
+
+/// The names that raftkv and etcd use in a data directory.
+const OWN_NAMES: [&str; 16] = [
+    "lock",
+    "identity",
+    "term",
+    "wal",
+    "snapshot",
+    "backup",
+    "suspect",
+    "restored.new",
+    "recovered",
+    "before-recovery-",
+    "member",
+    "member.before-raftkv",
+    "member.unused",
+    "takeover.unfinished",
+    "fixtures",
+    "proxy",
+];
+/// The folders with replaced files. A takeover and a recovery move links there, and don't read them again.
+const KEPT_NAMES: [&str; 4] = ["before-", "unused", "member.before-raftkv", "member.unused"];
+/// The deepest file is `member/raftkv/before-recovery-ID/snapshot/FILE`. The rest is headroom.
+const DEPTH_MAX: usize = 8;
+
+/// Whether `name` is one of `known`, perhaps with the ending `.new`. A known name that ends with `-` takes any ending.
+fn is_among(name: &OsStr, known: &[&str]) -> bool {
+    let name = name.to_string_lossy();
+    let is_ending = |known: &str, ending: &str| known.ends_with('-') || ["", ".new"].contains(&ending);
+    known.iter().any(|known| name.strip_prefix(known).is_some_and(|ending| is_ending(known, ending)))
+}
+
+/// Some names in one directory, and everything below them.
+pub(super) struct Entries<'a> {
+    directory: &'a Inode,
+    names: Vec<OsString>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Usage {
+    Used,
+    Kept,
+}
+
+/// Gets an entry, its directory and its usage.
+type Visitor<'a> = dyn FnMut(&Inode, &Inode, Usage) -> Result<(), OpenError> + 'a;
+
+impl<'a> Entries<'a> {
+    pub fn of_node(directory: &'a Inode) -> io::Result<Entries<'a>> {
+        let names = directory.names()?.into_iter().filter(|name| is_among(name, &OWN_NAMES)).collect();
+        Ok(Entries { directory, names })
+    }
+
+    /// The files of etcd's log in its `--wal-dir`.
+    pub fn of_etcd_log(directory: &'a Inode) -> io::Result<Entries<'a>> {
+        let names = directory.names()?.into_iter().filter(|name| name.as_encoded_bytes().ends_with(b".wal")).collect();
+        Ok(Entries { directory, names })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.names.is_empty()
+    }
+
+    /// Refuses each symbolic link that another user than root could have placed.
+    pub fn check_links(&self) -> Result<(), OpenError> {
+        self.visit(0, Usage::Used, &mut |entry, directory, usage| {
+            if usage == Usage::Kept || !entry.about.is_symlink() {
+                return Ok(());
+            }
+            // The fence against etcd is a link to itself.
+            if Some(entry.link_target()?.as_os_str()) == entry.path.file_name() {
+                return Ok(());
+            }
+            entry.check_link_in(directory)
+        })
+    }
+
+    /// Gives root's files and folders to `owner`, and counts them. An older version has left such files when root ran it.
+    pub fn give_to(&self, owner: &Credentials) -> Result<u64, OpenError> {
+        let mut count = 0;
+        self.visit(0, Usage::Used, &mut |entry, _, usage| {
+            let is_skipped = usage == Usage::Kept && has_other_names(entry);
+            if entry.belongs_to_root() && (entry.about.is_dir() || entry.about.is_file()) && !is_skipped {
+                give(entry, owner)?;
+                count += 1;
+            }
+            Ok(())
+        })?;
+        Ok(count)
+    }
+
+    fn visit(&self, depth: usize, usage: Usage, visitor: &mut Visitor<'_>) -> Result<(), OpenError> {
+        for name in &self.names {
+            let entry = match self.directory.child(name) {
+                // A running node removes files.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                entry => entry
+                    .map_err(|error| file_error("open", self.directory.path.join(name).display().to_string(), error))?,
+            };
+            visitor(&entry, self.directory, usage)?;
+            // A root without capabilities can't list a closed folder, and can't use it either.
+            if entry.about.is_dir()
+                && depth < DEPTH_MAX
+                && let Ok(names) = entry.names()
+            {
+                let usage = if is_among(name, &KEPT_NAMES) { Usage::Kept } else { usage };
+                Entries { directory: &entry, names }.visit(depth + 1, usage, visitor)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn has_other_names(entry: &Inode) -> bool {
+    !entry.about.is_dir() && entry.about.nlink() > 1
+}
+
+/// Refuses a hard link, with which a user could get any file of root.
+pub(super) fn give(entry: &Inode, owner: &Credentials) -> Result<(), OpenError> {
+    let path = entry.path.display();
+    if has_other_names(entry) {
+        return Err(OpenError::Configuration(format!(
+            "{path} is a hard link to a file of root, and root follows no link that another user could have placed; if it is a \
+             file of this node, replace it by a copy"
+        )));
+    }
+    chownat(&entry.handle, "", Some(owner.user), Some(owner.group), AtFlags::EMPTY_PATH)
+        .map_err(|error| file_error("change the owner of", path.to_string(), error.into()).into())
+}
