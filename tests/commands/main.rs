@@ -4,6 +4,7 @@
 mod common;
 mod data;
 mod latency;
+mod next_step;
 mod output;
 mod past;
 mod prompt;

@@ -117,8 +117,8 @@ pub use paged_scan::{ListingRestarts, PagedScan};
 #[doc(inline)]
 pub use record::Value;
 pub use reports::{
-    ContinuousBackup, HandOver, HistorySize, OperationProgress, PlacementStatus, Rejoin, Report, StoredData,
-    StoredSnapshot, TakenBackup,
+    ContinuousBackup, HandOver, HistorySize, OperationProgress, PlacementStatus, QuorumFacts, Rejoin, Report,
+    StoredData, StoredSnapshot, TakenBackup,
 };
 /// The released name of `MemberRequest`.
 #[doc(hidden)]

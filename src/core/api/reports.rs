@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_base::{LogIndex, NodeId, Revision};
+use raftkv_base::{LogIndex, NodeId, Revision, Term};
 
 /// The data that a node stores, and the space that they take.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub struct StoredData {
     pub history: Option<HistorySize>,
     /// The last rejoin of each member that the node has seen since its start.
     pub rejoins: Vec<Rejoin>,
+    /// `None` from an older version.
+    pub quorum: Option<QuorumFacts>,
 }
 
 /// A member has got a new data directory under its old id.
@@ -47,6 +49,22 @@ impl Rejoin {
     pub fn new(node: NodeId, age: Duration) -> Rejoin {
         Rejoin { node, age }
     }
+}
+
+/// The facts with which a client advises an operator while the cluster has no leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QuorumFacts {
+    /// The term of the last log entry. Of two logs, the one with the higher term is newer.
+    pub last_term: Term,
+    /// The voters according to the node's log.
+    pub voters: Vec<NodeId>,
+    /// During a change of the voters, a quorum also needs a majority of these.
+    pub outgoing_voters: Vec<NodeId>,
+    /// These voters have a new data directory, which does not count among the outgoing voters.
+    pub rejoining_voters: Vec<NodeId>,
+    /// The node was started with etcd's flags.
+    pub runs_as_etcd: bool,
 }
 
 /// The size of the past versions on one node.

@@ -19,6 +19,7 @@
 //! | `etcd_node` | the node, as these calls see it |
 //! | `probes` | health and readiness, also in etcd's forms |
 //! | `monitoring`, `metrics`, `page` | the status; the text for Prometheus; the live page |
+//! | `next_step` | the advice for a cluster without a leader, which `raftkv status` gives too |
 //! | `limits` | the limits of this crate |
 //! | `json` | answers as JSON |
 //! | `history` | the versions of one key |
@@ -43,6 +44,8 @@ pub mod limits;
 mod login;
 mod metrics;
 mod monitoring;
+#[doc(hidden)]
+pub mod next_step;
 mod origin;
 mod page;
 mod port;

@@ -1,4 +1,4 @@
-//! `/metrics`, `/v1/status`, `/v1/slow`, `/v1/node` and `/v1/prefixes`.
+//! `/metrics`, `/v1/status`, `/v1/slow`, `/v1/node`, `/v1/next-step` and `/v1/prefixes`.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -20,6 +20,7 @@ use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, run_routine, unexpected};
 use crate::json::{bytes_json, slow_json, status_json, storage_json};
+use crate::next_step::{NextStep, NodeAnswer};
 
 /// A scrape that has taken this long leaves out the shares of the clients.
 const SLOW_SCRAPE: Duration = Duration::from_secs(1);
@@ -106,6 +107,36 @@ pub fn node(request: &HttpRequest, site: &Site) -> Handled {
             })
         })
     })
+}
+
+/// The advice of `raftkv status`, from the answers of this node and of the peers that it reaches. Null while it knows a leader.
+pub fn next_step() -> Handled {
+    with_facts(|status, stored, _| {
+        if status.leader.is_some() {
+            return respond_with_step(None);
+        }
+        let facts = stored.and_then(|stored| stored.quorum.clone());
+        let own = NodeAnswer::Status { status: Box::new(status.clone()), facts, address: None };
+        let linked = status.peers.iter().filter(|peer| peer.down_because.is_empty());
+        ask_for_next_step(linked.map(|peer| peer.id).collect(), vec![own])
+    })
+}
+
+/// Asks the `unasked` members one after the other.
+fn ask_for_next_step(mut unasked: Vec<NodeId>, mut answers: Vec<NodeAnswer>) -> Handled {
+    let Some(node) = unasked.pop() else { return respond_with_step(NextStep::choose(&answers)) };
+    ask(Request::OfMember { node, question: MemberRequest::Status }, move |status, _| {
+        let Ok(Outcome::Status(status)) = status else { return ask_for_next_step(unasked, answers) };
+        ask(Request::OfMember { node, question: MemberRequest::Storage }, move |stored, _| {
+            let facts = if let Ok(Outcome::Storage(stored)) = stored { stored.quorum } else { None };
+            answers.push(NodeAnswer::Status { status, facts, address: None });
+            ask_for_next_step(unasked, answers)
+        })
+    })
+}
+
+fn respond_with_step(step: Option<NextStep>) -> Handled {
+    respond(HttpResponse::json(200, &json!({ "next_step": step.as_ref().map(NextStep::to_json) })))
 }
 
 pub fn prefixes(request: &HttpRequest) -> Handled {

@@ -99,6 +99,7 @@ pub fn route(request: HttpRequest, caller: ClientTrust, port: &PortState, site: 
         "/v1/status" => ("GET, HEAD", &|_| monitoring::status()),
         "/v1/slow" => ("GET, HEAD", &|_| monitoring::slow()),
         "/v1/node" => ("GET, HEAD", &|request| monitoring::node(&request, site)),
+        "/v1/next-step" => ("GET, HEAD", &|_| monitoring::next_step()),
         "/v1/prefixes" => ("GET, HEAD", &|request| monitoring::prefixes(&request)),
         "/v1/user" => ("GET, HEAD", &|request| super::user::own(&request)),
         "/v1/keys" => ("GET, HEAD", &|request| keys::list(&request)),
@@ -118,7 +119,7 @@ pub fn route(request: HttpRequest, caller: ClientTrust, port: &PortState, site: 
         _ => {
             let known = "/, /health, /ready, /livez, /readyz, /metrics, /v1/status, /v1/slow, /v1/kv/KEY, /v1/keys, \
                          /v1/history, /v1/prefixes, /v1/node, /v1/user, /v1/watch, /v1/txn, /v1/activity, /v1/folder, \
-                         /v1/databases, /v1/access, /v1/login, /version, /v3/";
+                         /v1/databases, /v1/access, /v1/login, /v1/next-step, /version, /v3/";
             return Err(HttpError::new(404, "unknown_command", format!("this path is unknown; the paths are {known}")));
         }
     };

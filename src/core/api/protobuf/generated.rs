@@ -988,8 +988,27 @@ pub struct Storage {
     pub leadership: ::core::option::Option<PlacementStatus>,
     #[prost(message, optional, tag = "12")]
     pub history: ::core::option::Option<HistorySize>,
+    #[prost(message, optional, tag = "14")]
+    pub quorum: ::core::option::Option<QuorumFacts>,
     #[prost(message, repeated, tag = "20")]
     pub rejoins: ::prost::alloc::vec::Vec<Rejoin>,
+}
+/// What a client needs to advise an operator while the cluster has no leader.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuorumFacts {
+    /// The term of the last log entry.
+    #[prost(uint64, tag = "1")]
+    pub last_term: u64,
+    #[prost(uint32, repeated, tag = "2")]
+    pub voters: ::prost::alloc::vec::Vec<u32>,
+    /// Empty unless a change of the voters is in progress.
+    #[prost(uint32, repeated, tag = "3")]
+    pub outgoing_voters: ::prost::alloc::vec::Vec<u32>,
+    #[prost(bool, tag = "4")]
+    pub runs_as_etcd: bool,
+    /// These voters have a new data directory, which does not count among the outgoing voters.
+    #[prost(uint32, repeated, tag = "5")]
+    pub rejoining_voters: ::prost::alloc::vec::Vec<u32>,
 }
 /// A member has got a new data directory under its old id.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -9,7 +9,8 @@ use super::frame::BadFrame;
 use super::generated as proto;
 use crate::{
     ContinuousBackup, HandOver, HistorySize, Latency, Leader, OperationProgress, PeerStatus, Percentiles,
-    PlacementStatus, Rejoin, Report, ScrubStatus, StageLatency, Status, StoredData, StoredSnapshot, TakenBackup,
+    PlacementStatus, QuorumFacts, Rejoin, Report, ScrubStatus, StageLatency, Status, StoredData, StoredSnapshot,
+    TakenBackup,
 };
 
 pub fn status_to_proto(status: &Status) -> proto::Status {
@@ -181,6 +182,7 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         ref leadership,
         ref rejoins,
         history,
+        ref quorum,
     } = *storage;
     let progress = Some(proto::Progress { snapshot: writing, backup: reading, install, defragmentation });
     let snapshot = snapshot.map(|StoredSnapshot { index, revision, keys, bytes, taken_ms }| proto::StoredSnapshot {
@@ -211,6 +213,7 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         }),
         leadership: leadership.as_ref().map(leadership_to_proto),
         rejoins: rejoins.iter().map(rejoin_to_proto).collect(),
+        quorum: quorum.as_ref().map(quorum_to_proto),
         history: history.map(|HistorySize { plain_bytes, stored_bytes, stored_bytes_max }| proto::HistorySize {
             plain_bytes,
             stored_bytes,
@@ -234,6 +237,7 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         ref leadership,
         ref rejoins,
         history,
+        ref quorum,
     } = *said;
     let progress = progress.map_or_else(
         OperationProgress::default,
@@ -271,6 +275,7 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         }),
         leadership: leadership.as_ref().map(leadership_from_proto),
         rejoins: rejoins.iter().filter_map(rejoin_from_proto).collect(),
+        quorum: quorum.as_ref().map(quorum_from_proto),
         history: history.map(|size| HistorySize::new(size.plain_bytes, size.stored_bytes, size.stored_bytes_max)),
     }
 }
@@ -281,6 +286,28 @@ fn rejoin_to_proto(rejoin: &Rejoin) -> proto::Rejoin {
 
 fn rejoin_from_proto(said: &proto::Rejoin) -> Option<Rejoin> {
     Some(Rejoin::new(NodeId::new(said.node)?, Duration::from_millis(said.age_ms)))
+}
+
+fn quorum_to_proto(facts: &QuorumFacts) -> proto::QuorumFacts {
+    let numbers = |ids: &[NodeId]| ids.iter().map(|id| id.get()).collect();
+    proto::QuorumFacts {
+        last_term: facts.last_term.0,
+        voters: numbers(&facts.voters),
+        outgoing_voters: numbers(&facts.outgoing_voters),
+        rejoining_voters: numbers(&facts.rejoining_voters),
+        runs_as_etcd: facts.runs_as_etcd,
+    }
+}
+
+fn quorum_from_proto(said: &proto::QuorumFacts) -> QuorumFacts {
+    let ids = |numbers: &[u32]| numbers.iter().copied().filter_map(NodeId::new).collect();
+    QuorumFacts {
+        last_term: Term(said.last_term),
+        voters: ids(&said.voters),
+        outgoing_voters: ids(&said.outgoing_voters),
+        rejoining_voters: ids(&said.rejoining_voters),
+        runs_as_etcd: said.runs_as_etcd,
+    }
 }
 
 fn leadership_to_proto(leadership: &PlacementStatus) -> proto::PlacementStatus {

@@ -342,6 +342,13 @@ fn storage(random: &mut Random) -> StoredData {
             crate::HandOver::new(any_node(random), Duration::from_millis(number(random)), text(random))
         }),
     });
+    made.quorum = maybe(random, |random| crate::QuorumFacts {
+        last_term: raftkv_base::Term(number(random)),
+        voters: vec![any_node(random), any_node(random)],
+        outgoing_voters: Vec::from_iter(maybe(random, any_node)),
+        rejoining_voters: Vec::from_iter(maybe(random, any_node)),
+        runs_as_etcd: flag(random),
+    });
     made.continuous_backup = maybe(random, |random| {
         crate::ContinuousBackup::new(Duration::from_millis(number(random)), Duration::from_millis(number(random)))
     });

@@ -495,6 +495,7 @@ impl Replica {
         stored.continuous_backup = self.state.shared().status.continuous_backup(now);
         stored.rejoins = self.state.shared().cluster_events.rejoins(now);
         stored.leadership = self.placement.status(&self.cluster, now);
+        stored.quorum = Some(self.membership.quorum_facts(&self.cluster));
         stored
     }
 }

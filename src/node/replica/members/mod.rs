@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_api::ChangeRefusal::{Changing, Lagging, LeaderNotReady};
-use raftkv_api::{ErrorCode, MemberChange, Reply, Status};
+use raftkv_api::{ErrorCode, MemberChange, QuorumFacts, Reply, Status};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, PROFILES_LEVEL, RETIRED_IDS_LEVEL};
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, MemberProfile, Members, Moment, NodeId, Role, Term};
@@ -119,6 +119,18 @@ impl MembershipManager {
 
     pub fn cluster_name(&self) -> &str {
         &self.cluster_name
+    }
+
+    pub fn quorum_facts(&self, cluster: &ClusterState) -> QuorumFacts {
+        let view = cluster.raft().view();
+        let ids = |set: &[Member]| set.iter().map(|member| member.id).collect();
+        let mut facts = QuorumFacts::default();
+        facts.last_term = cluster.raft().term_at(view.last).unwrap_or_default();
+        facts.voters = ids(&view.members.voters);
+        facts.outgoing_voters = ids(&view.members.outgoing);
+        facts.rejoining_voters = facts.voters.iter().copied().filter(|id| view.members.is_rejoining(*id)).collect();
+        facts.runs_as_etcd = self.settings.is_some();
+        facts
     }
 
     /// The cluster's name and id, as the status shows them.

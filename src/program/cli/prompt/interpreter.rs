@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::secrets;
 use crate::arguments::login::warn_about_plain_text;
-use crate::cluster::status::storage;
+use crate::cluster::status::{quorum, storage};
 use crate::cluster::{scrub, snapshot, status};
 use crate::coordination::watch;
 use crate::keys::trace;
@@ -331,6 +331,10 @@ impl PromptInterpreter {
         let members = status::members(&self.client, leading.as_ref());
         self.printer.worst = self.printer.worst.max(status::verdict(&cluster_status, leading.as_ref()));
         let mut object = output::cluster_status_json(&cluster_status, leading.as_ref(), members.as_ref());
+        let next_step =
+            leading.is_none().then(|| quorum::next_step(&storage::ask(&self.client, &cluster_status))).flatten();
+        quorum::add_to(&mut object, next_step.as_ref());
+        quorum::tell(next_step.as_ref());
         // A node sends the digest 0 to a user without the role monitor.
         if cluster_status.nodes.iter().any(|seen| seen.status.as_ref().is_ok_and(|status| status.digest == 0)) {
             let stored = storage::ask(&self.client, &cluster_status);

@@ -8,6 +8,8 @@ use raftkv_api::{
 use raftkv_base::{NodeId, whole_ms};
 use serde_json::{Value, json};
 
+use crate::next_step::has_data;
+
 pub fn status_json(status: &Status) -> Value {
     let peers: Vec<Value> = status
         .peers
@@ -32,6 +34,7 @@ pub fn status_json(status: &Status) -> Value {
         "commit": status.commit.0,
         "applied": status.applied.0,
         "last": status.last.0,
+        "has_data": has_data(status),
         "revision": status.revision.0,
         "keys": status.keys,
         "digest": format!("{:016x}", status.digest),
@@ -84,6 +87,7 @@ pub fn storage_json(storage: &StoredData) -> Value {
         "continuous_backup": storage.continuous_backup.as_ref().map(continuous_backup_json),
         "certificate_expires_ms": storage.certificate_expires_ms,
         "log_bytes": storage.log_bytes,
+        "last_term": storage.quorum.as_ref().map(|facts| facts.last_term.0),
         "disk_free": storage.disk_free,
         "disk_total": storage.disk_total,
         "data_bytes": storage.data_bytes,

@@ -91,7 +91,7 @@ async function refreshStatus(signal) {
   const status = await get("v1/status", signal);
   const activity = await fetchActivity(cluster?.activity, signal);
   const isFirst = !cluster;
-  cluster = { status, activity, reports: cluster?.reports ?? new Map() };
+  cluster = { status, activity, reports: cluster?.reports ?? new Map(), nextStep: status.leader ? undefined : cluster?.nextStep };
   showCurrent();
   showStages(status);
   if (isFirst) announce("members");
@@ -119,10 +119,20 @@ async function refreshReports(signal) {
   await Promise.all(requests);
 }
 
+/** @param {AbortSignal} signal */
+async function refreshNextStep(signal) {
+  if (!cluster || cluster.status.leader) return;
+  const answer = await get("v1/next-step", signal).catch(() => null);
+  if (signal.aborted || !cluster || cluster.status.leader) return;
+  cluster.nextStep = answer?.next_step?.message;
+  if (!isStale()) show();
+}
+
 export function startCluster() {
   on("login", forget);
   // A hidden tab does not poll, but its title stays visible.
   on("visibilitychange", () => document.hidden && showStale());
   poll(1000, [], refreshStatus, showError);
   poll(2000, ["members"], refreshReports, showError);
+  poll(2000, ["members"], refreshNextStep, showError);
 }

@@ -48,12 +48,11 @@ export function backupsOf({ status, reports }) {
 function problemsOf(cluster) {
   const { members, no_members_because } = cluster.status;
   const problems = members ? [] : [capitalized(no_members_because ?? "the leader does not answer")];
-  const ifLost = members
-    ? "If it is lost for good, run raftkv member replace."
-    : "If most nodes are lost for good, see raftkv manual recovery.";
+  if (cluster.nextStep) problems.unshift(`Next step: ${cluster.nextStep}. raftkv status also asks the nodes that this one can't reach.`);
+  const ifLost = members ? " If it is lost for good, run raftkv member replace." : "";
   for (const { id, problem, ownProblems, downBecause } of membersOf(cluster)) {
     problems.push(...ownProblems.map((text) => `Node ${id}: ${text}`));
-    const advice = downBecause ? `Start it, or check the network. ${ifLost}` : "raftkv status shows more.";
+    const advice = downBecause ? `Start it, or check the network.${ifLost}` : "raftkv status shows more.";
     if (problem || downBecause) problems.push(`Node ${id}: ${problem || downBecause}. ${advice}`);
   }
   return problems;

@@ -1,6 +1,6 @@
 // Shows the overview: backups and sizes, nodes, charts, events, clients and slow requests.
 
-/** @import { Activity, Cluster, Report, Sample, SlowList, SlowRequest } from "./types.mjs" */
+/** @import { Activity, Cluster, NodeStatus, Report, Sample, SlowList, SlowRequest } from "./types.mjs" */
 import { bytesOf } from "./bytes.mjs";
 import { drawChart, latencyScale, rateScale } from "./chart.mjs";
 import { element, fill, fillTable, tableRow } from "./dom.mjs";
@@ -50,7 +50,8 @@ function backupFacts(cluster) {
 function storageFacts({ status: { keys, revision, storage, leader, applied, last }, activity }) {
   // After a restart, a node applies its log only once a leader names the commit. Its few keys would look like a loss.
   const isBehind = !leader && applied < last;
-  const stored = fact("Keys", count(keys), isBehind ? "log not fully applied" : `revision ${count(revision)}`);
+  if (isBehind) return [fact("Keys", "unknown", `has data up to log entry ${count(last)}, not fully applied`)];
+  const stored = fact("Keys", count(keys), `revision ${count(revision)}`);
   if (!storage) return [stored];
   const { data_bytes, data_bytes_max, history_bytes, snapshot, certificate_expires_ms } = storage;
   return [
@@ -101,10 +102,19 @@ function nodeCard(member, cluster) {
   return card;
 }
 
+/**
+ * Without a leader, the revision says nothing about a node's data.
+ * @param {NodeStatus} status
+ */
+function describeData({ leader, has_data, last, revision }) {
+  if (leader) return `revision ${count(revision)}`;
+  return has_data ? `has data up to log entry ${count(last)}` : "empty";
+}
+
 /** @param {Report} report */
 function reportLines({ status, storage }) {
-  const lines = [`revision ${count(status.revision)} · up ${duration(status.uptime_ms)} · ${status.version}`];
-  if (storage) lines.push(`data ${size(storage.data_bytes)} · disk free ${size(storage.disk_free)}`);
+  const lines = [`${describeData(status)} · up ${duration(status.uptime_ms)} · ${status.version}`];
+  if (storage && status.leader) lines.push(`data ${size(storage.data_bytes)} · disk free ${size(storage.disk_free)}`);
   for (const [task, percent] of Object.entries(storage?.progress ?? {})) {
     if (percent !== null) lines.push(`${task} ${percent} %`);
   }

@@ -24,6 +24,7 @@ export interface NodeStatus {
   keys: number;
   applied: number;
   last: number;
+  has_data: boolean;
   uptime_ms: number;
   peers: { id: number; address: string; down_because: string }[];
   problems: string[];
@@ -111,6 +112,8 @@ export interface Cluster {
   status: Status;
   activity: Activity;
   reports: Map<number, Report | null>;
+  /** From `/v1/next-step`, while the node knows no leader. */
+  nextStep?: string;
 }
 
 export interface KeyEntry {

@@ -48,6 +48,7 @@ const CASES: &[(&str, &str)] = &[
     ("login", "POST /v1/login"),
     ("monitor", "GET /v1/node?id=1"),
     ("monitor", "GET /v1/node?id=2"),
+    ("monitor", "GET /v1/next-step"),
     ("read:a", "GET /v1/watch?key=a&from=1"),
     ("read:p/", "GET /v1/watch?prefix=p/&previous"),
     (

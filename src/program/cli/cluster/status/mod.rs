@@ -2,6 +2,7 @@
 
 pub(crate) mod latency;
 mod leadership;
+pub(crate) mod quorum;
 mod rejoins;
 pub(crate) mod safe_to_stop;
 pub(crate) mod storage;
@@ -48,8 +49,10 @@ Columns:
   LEADER      the leader that this node knows
   COMMIT      the last log entry that this node knows to be on the disks of a majority
   APPLIED     the last log entry whose effect reads can see
-  REVISION    counts the writes
-  NOTE        problems of this node; empty if there are none
+  REVISION    counts the writes. ?: the node has restarted, and applies its log once there is a leader
+  NOTE        problems of this node; empty if there are none. Without a leader: whether the node has data
+
+Without a leader, a message names the next step.
 
 Columns of the second table, which nodes of older versions lack:
   SNAPSHOT    the age of the node's newest snapshot
@@ -108,11 +111,13 @@ pub fn run(args: StatusArgs) -> Exit {
     let (cluster_status, leading) = await_leader(&mut client, until, || args.wait);
     let members = members(&client, leading.as_ref());
     let stored = storage::ask(&client, &cluster_status);
+    let next_step = leading.is_none().then(|| quorum::next_step(&stored)).flatten();
     let mut out = BytesMut::new();
     match args.server.answers.json {
         true => {
             let mut object = output::cluster_status_json(&cluster_status, leading.as_ref(), members.as_ref());
             stored.add_to(&mut object);
+            quorum::add_to(&mut object, next_step.as_ref());
             output::line(&mut out, &object);
         }
         false => {
@@ -121,7 +126,9 @@ pub fn run(args: StatusArgs) -> Exit {
         }
     }
     stored.tell_denial();
-    emit(&out).max(verdict(&cluster_status, leading.as_ref())).max(one_cluster(&cluster_status))
+    let exit = emit(&out).max(verdict(&cluster_status, leading.as_ref())).max(one_cluster(&cluster_status));
+    quorum::tell(next_step.as_ref());
+    exit
 }
 
 /// Asks only the nodes that the user named.
@@ -232,6 +239,7 @@ pub fn verdict(cluster_status: &ClusterStatus, leading: Option<&Leading>) -> Exi
             .any(|seen| seen.status.as_ref().is_err_and(|error| error.is(ErrorCode::NoLeader)))
         {
             complain("no leader; without one, the nodes that answer can't tell whether this login is right");
+            complain(quorum::STEP_WITHOUT_STATUS);
             return Exit::Refused;
         }
         let refuses = |seen: &Seen| matches!(seen.status, Err(Error::Refused(_)));
@@ -267,7 +275,7 @@ fn row(seen: &Seen, cluster_status: &ClusterStatus, members: Option<&MemberList>
             status.leader.as_ref().map_or("-".to_string(), |leader| leader.id.to_string()),
             status.commit.to_string(),
             status.applied.to_string(),
-            status.revision.to_string(),
+            quorum::revision(status),
             brief_duration(status.uptime),
             note(status, cluster_status),
         ],
@@ -290,9 +298,9 @@ fn role(status: &Status, members: Option<&MemberList>) -> String {
     format!("{}{}", status.role.as_str(), if status.holds_lease { " (lease)" } else { "" })
 }
 
-/// The NOTE column: the node's problems, the entries that it has not applied yet, and its broken links.
+/// The NOTE column: the node's data and problems, the entries that it has not applied yet, and its broken links.
 fn note(status: &Status, cluster_status: &ClusterStatus) -> String {
-    let mut notes = status.problems.clone();
+    let mut notes: Vec<String> = quorum::data_note(status).into_iter().chain(status.problems.clone()).collect();
     let behind = status.commit.0.saturating_sub(status.applied.0);
     if behind > 0 {
         notes.push(format!("{} not applied yet", counted(behind, "entry", "entries")));

@@ -1,0 +1,57 @@
+//! The parts of `raftkv status` for a cluster without a leader: which nodes have data, and the next step.
+
+use raftkv_api::Status;
+use raftkv_base::Revision;
+use raftkv_client::{Error, Seen};
+use raftkv_http::next_step::{NextStep, NodeAnswer, has_data};
+use serde_json::Value;
+
+use super::storage::Stored;
+use crate::output::complain;
+
+/// For nodes that run, but can't check a login.
+pub const STEP_WITHOUT_STATUS: &str = "next step: start the missing nodes, which the log of each running node names, and keep all \
+    data directories. raftkv inspect DIR shows whether a stopped node has data. Only if too many data directories are lost for \
+    good, see raftkv manual recovery";
+
+/// For a cluster without a leader. `None`: no node has sent its status.
+pub fn next_step(stored: &Stored<'_>) -> Option<NextStep> {
+    let answers = stored.nodes.iter().filter_map(|(Seen { address, id, status }, storage)| match status {
+        Ok(status) => Some(NodeAnswer::Status {
+            status: Box::new(status.clone()),
+            facts: storage.as_ref().and_then(|known| known.quorum.clone()),
+            address: Some(address.clone()),
+        }),
+        Err(Error::Refused(_)) => id.map(NodeAnswer::Refusal),
+        Err(_) => None,
+    });
+    NextStep::choose(&answers.collect::<Vec<_>>())
+}
+
+pub fn add_to(cluster_status: &mut Value, step: Option<&NextStep>) {
+    cluster_status["next_step"] = step.map_or(Value::Null, NextStep::to_json);
+}
+
+pub fn tell(step: Option<&NextStep>) {
+    if let Some(step) = step {
+        complain(&format!("next step: {step}"));
+    }
+}
+
+/// The REVISION column. A 0 at a node with data would invite a wipe.
+pub fn revision(status: &Status) -> String {
+    let is_unknown = status.revision == Revision::ZERO && status.leader.is_none() && status.applied < status.last;
+    if is_unknown { "?".to_string() } else { status.revision.to_string() }
+}
+
+/// The note of a node that knows no leader.
+pub fn data_note(status: &Status) -> Option<String> {
+    if status.leader.is_some() {
+        return None;
+    }
+    if !has_data(status) {
+        return Some("empty: it has no data".to_string());
+    }
+    let unapplied = if status.applied < status.last { ", which it applies once there is a leader" } else { "" };
+    Some(format!("has data up to log entry {}{unapplied}", status.last))
+}

@@ -1,0 +1,117 @@
+//! Words the next step. Each text names the harmless remedy first.
+
+use std::fmt;
+
+use raftkv_base::NodeId;
+use serde_json::{Value, json};
+
+use super::{NextStep, Survivor};
+
+const LAST_RESORT: &str = "Only if too many data directories are lost for good, see raftkv manual recovery";
+
+impl NextStep {
+    /// The words in `action` are a promise to programs. `message` is for people.
+    pub fn to_json(&self) -> Value {
+        let (action, mut nodes) = match self {
+            NextStep::Start { missing, .. } => ("start", missing.clone()),
+            NextStep::CheckNodes { nodes, .. } => ("check_nodes", nodes.clone()),
+            NextStep::CheckNetwork { pairs } => {
+                ("check_network", pairs.iter().flat_map(|pair| [pair.0, pair.1]).collect())
+            }
+            NextStep::Recover { survivor, .. } => ("recover", [&[survivor.id], &survivor.rivals[..]].concat()),
+            NextStep::SeparateClusters => ("separate_clusters", Vec::new()),
+            NextStep::AwaitFormation | NextStep::AwaitElection => ("wait", Vec::new()),
+        };
+        nodes.sort();
+        nodes.dedup();
+        json!({ "action": action, "nodes": nodes.into_iter().map(NodeId::get).collect::<Value>(), "message": self.to_string() })
+    }
+}
+
+impl fmt::Display for NextStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            NextStep::Start { missing, lost, newest } => {
+                let missing = list(missing);
+                write!(f, "start {missing}, and keep all data directories. If a node runs already, check the network to it. ")?;
+                match newest {
+                    Some(id) => write!(f, "{}Of the nodes that answer, node {id} has the newest data. ", about_lost(lost))?,
+                    None => write!(f, "The nodes that answer are empty, and a new cluster needs all its members. ")?,
+                }
+                f.write_str(LAST_RESORT)
+            }
+            NextStep::CheckNodes { nodes, lost } => write!(
+                f,
+                "read the log of {}, and keep all data directories: a node that runs but sends no status may hang, be cut off, \
+                 or demand a login, and it may have the newest data. {}{LAST_RESORT}",
+                list(nodes),
+                about_lost(lost)
+            ),
+            NextStep::CheckNetwork { pairs } => {
+                let pairs: Vec<String> = pairs.iter().map(|(one, other)| format!("{one} and {other}")).collect();
+                write!(
+                    f,
+                    "check the network, the addresses and the certificates between nodes {}: they run, but are not connected",
+                    pairs.join(", ")
+                )
+            }
+            NextStep::Recover { lost, survivor } => write!(
+                f,
+                "too few voters have their data. {}If not, stop all nodes, and {} This loses the writes that never reached that \
+                 node; see raftkv manual recovery",
+                about_lost(lost),
+                how_to_recover(survivor)
+            ),
+            NextStep::SeparateClusters => f.write_str(
+                "the nodes have the data of different clusters, so keep all data directories, and find the right cluster with \
+                 raftkv manual cluster",
+            ),
+            NextStep::AwaitFormation => f.write_str(
+                "all nodes are empty, so wait until a new cluster has formed; if none does, their logs say why. If the cluster had \
+                 data, start the nodes with their old data directories, or restore a backup",
+            ),
+            NextStep::AwaitElection => f.write_str(
+                "wait for the election, because enough nodes run with their data. If it takes more than some seconds, read their \
+                 problems and logs for a full or damaged disk, and check whether the network drops packets",
+            ),
+        }
+    }
+}
+
+/// Sentences with a space at their end. Empty without such nodes.
+fn about_lost(lost: &[NodeId]) -> String {
+    if lost.is_empty() {
+        return String::new();
+    }
+    format!(
+        "The original data directory is missing at {}. If it still exists, as on a volume that is not mounted, restart the node \
+         with it. ",
+        list(lost)
+    )
+}
+
+fn how_to_recover(Survivor { id, address, last, runs_as_etcd, rivals }: &Survivor) -> String {
+    let place = if address.is_empty() { String::new() } else { format!(" ({address})") };
+    let step = if *runs_as_etcd {
+        "start that member once with its usual flags and --force-new-cluster"
+    } else {
+        "run there, with its data directory as DIR: raftkv recover --new-cluster --data-dir DIR"
+    };
+    if rivals.is_empty() {
+        return format!("go to node {id}{place}, which has the newest data, up to log entry {last}; {step}.");
+    }
+    format!(
+        "compare node {id}{place}, which has the longest log, with {}: raftkv inspect DIR shows the last entry of each. Go to \
+         the node with the highest term there, and among those to the longest log; {step}.",
+        list(rivals)
+    )
+}
+
+/// `node 1`, or `nodes 1, 2 and 3`.
+fn list(ids: &[NodeId]) -> String {
+    let ids: Vec<String> = ids.iter().map(NodeId::to_string).collect();
+    match ids.split_last() {
+        Some((last, others)) if !others.is_empty() => format!("nodes {} and {last}", others.join(", ")),
+        _ => format!("node {}", ids.concat()),
+    }
+}
