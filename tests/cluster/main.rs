@@ -12,6 +12,8 @@ mod kills;
 mod leader;
 mod members;
 mod memory;
+#[cfg(target_os = "linux")]
+mod memory_limits;
 mod messages;
 mod moved_node;
 mod one_put;

@@ -1,7 +1,7 @@
 //! Incidents: the intervals in which something on a node took long. They are the evidence for the causes of slow
 //! requests. Nodes tell each other their incidents, and the timelines of traced requests, in a [`PeerNote`].
 //! Other notes let the nodes take turns with their snapshots, compare their fitness to lead, and report their free memory for the history.
-//! A node also fetches lost history with notes.
+//! A node also fetches lost history with notes, and announces a changed limit on the data.
 
 use std::time::Duration;
 
@@ -144,6 +144,8 @@ pub enum PeerNote {
     HistoryWanted { sent: Moment, cursor: HistoryCursor },
     /// The answer. `block` is empty if the sender can't give it.
     HistoryBlock { sent: Moment, cursor: HistoryCursor, block: Vec<u8> },
+    /// The sender's limit on the data has changed since its start. It repeats this note. `sent` is as in `Snapshot`.
+    DataLimit { sent: Moment, bytes: u64 },
     /// Asks the leader to put the sender's name and client URLs into the log. The sender repeats this note.
     Profile(Box<MemberProfile>),
     /// Asks the leader to name this new data directory for the sender's id. The sender repeats this note.

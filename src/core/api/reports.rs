@@ -31,6 +31,8 @@ pub struct StoredData {
     pub leadership: Option<PlacementStatus>,
     /// `None` from an older version, or if the cluster keeps no history.
     pub history: Option<HistorySize>,
+    /// The memory that the process may use now. `None` from an older version, or if the node knows no limit.
+    pub memory_bytes_max: Option<u64>,
     /// The last rejoin of each member that the node has seen since its start.
     pub rejoins: Vec<Rejoin>,
     /// `None` from an older version.

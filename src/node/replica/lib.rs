@@ -29,6 +29,7 @@
 //! | `placement` | when the leader gives way to a faster or preferred member |
 //! | `snapshots` | when the node takes a snapshot, and the clients that wait for it |
 //! | `health` | the problems of this node, and its status |
+//! | `memory` | the limits that follow from this node's memory |
 //! | `defragmenter` | when the node defragments its memory |
 //! | `jobs`, `log_pages` | the work that the replica gives to other threads |
 //! | `limits` | the limits of this crate |
@@ -49,6 +50,7 @@ pub mod jobs;
 pub mod limits;
 pub mod log_pages;
 mod members;
+mod memory;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod node_requests;
@@ -74,6 +76,7 @@ pub use coordination::{Replica, ReplicaConfig, RequestLocation};
 pub use effects::{Effects, Recipient};
 pub use health::problems::describe_silence;
 pub use members::profiles::MemberSettings;
+pub use memory::MemoryLimits;
 pub use snapshots::catching_up::LogGrowth;
 pub use time::compaction::{AutoCompaction, RetentionPolicy};
 pub use time::trimming::HistoryBudget;

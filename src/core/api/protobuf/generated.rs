@@ -988,6 +988,9 @@ pub struct Storage {
     pub leadership: ::core::option::Option<PlacementStatus>,
     #[prost(message, optional, tag = "12")]
     pub history: ::core::option::Option<HistorySize>,
+    /// The memory that the process may use. Absent: the node knows no limit.
+    #[prost(uint64, optional, tag = "13")]
+    pub memory_bytes_max: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "14")]
     pub quorum: ::core::option::Option<QuorumFacts>,
     #[prost(message, repeated, tag = "20")]
@@ -1659,6 +1662,9 @@ pub struct Incidents {
     /// In place of incidents.
     #[prost(message, optional, tag = "7")]
     pub history_fetch: ::core::option::Option<HistoryFetch>,
+    /// In place of incidents: the sender's limit on the data, which has changed since its start.
+    #[prost(uint64, optional, tag = "8")]
+    pub data_bytes_max: ::core::option::Option<u64>,
 }
 /// A request for a block of the history, or its answer. src/core/api/incident.rs describes the fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

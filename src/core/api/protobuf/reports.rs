@@ -182,6 +182,7 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         ref leadership,
         ref rejoins,
         history,
+        memory_bytes_max,
         ref quorum,
     } = *storage;
     let progress = Some(proto::Progress { snapshot: writing, backup: reading, install, defragmentation });
@@ -212,6 +213,7 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
             lag_ms: whole_ms(lag),
         }),
         leadership: leadership.as_ref().map(leadership_to_proto),
+        memory_bytes_max,
         rejoins: rejoins.iter().map(rejoin_to_proto).collect(),
         quorum: quorum.as_ref().map(quorum_to_proto),
         history: history.map(|HistorySize { plain_bytes, stored_bytes, stored_bytes_max }| proto::HistorySize {
@@ -237,6 +239,7 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         ref leadership,
         ref rejoins,
         history,
+        memory_bytes_max,
         ref quorum,
     } = *said;
     let progress = progress.map_or_else(
@@ -274,6 +277,7 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
             ContinuousBackup::new(Duration::from_millis(since_poll_ms), Duration::from_millis(lag_ms))
         }),
         leadership: leadership.as_ref().map(leadership_from_proto),
+        memory_bytes_max,
         rejoins: rejoins.iter().filter_map(rejoin_from_proto).collect(),
         quorum: quorum.as_ref().map(quorum_from_proto),
         history: history.map(|size| HistorySize::new(size.plain_bytes, size.stored_bytes, size.stored_bytes_max)),

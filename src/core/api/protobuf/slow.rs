@@ -164,6 +164,9 @@ pub fn note_to_proto(note: &PeerNote) -> proto::PeerNote {
             let wanted_bytes = Some(*wanted_bytes);
             Note::Incidents(proto::Incidents { sent_ns: sent.0, wanted_bytes, ..Default::default() })
         }
+        PeerNote::DataLimit { sent, bytes } => {
+            Note::Incidents(proto::Incidents { sent_ns: sent.0, data_bytes_max: Some(*bytes), ..Default::default() })
+        }
         PeerNote::FitnessReport(report) => Note::Incidents(proto::Incidents {
             sent_ns: report.sent.0,
             fitness_report: Some(fitness_report_to_proto(report)),
@@ -210,6 +213,9 @@ pub fn note_from_proto(note: proto::PeerNote) -> Result<PeerNote, BadFrame> {
         }
         Note::Incidents(proto::Incidents { sent_ns, wanted_bytes: Some(wanted_bytes), .. }) => {
             PeerNote::SpaceAlarm { sent: Moment(sent_ns), wanted_bytes }
+        }
+        Note::Incidents(proto::Incidents { sent_ns, data_bytes_max: Some(bytes), .. }) => {
+            PeerNote::DataLimit { sent: Moment(sent_ns), bytes }
         }
         Note::Incidents(proto::Incidents { sent_ns, incidents, snapshot: None, .. }) => PeerNote::Incidents {
             sent: Moment(sent_ns),

@@ -331,6 +331,7 @@ fn storage(random: &mut Random) -> StoredData {
     (*log_bytes, *data_bytes, *data_bytes_max) = (number(random), number(random), number(random));
     (*disk_free, *disk_total) = (maybe(random, number), maybe(random, number));
     made.certificate_expires_ms = maybe(random, number);
+    made.memory_bytes_max = maybe(random, number);
     made.history = maybe(random, |random| crate::HistorySize::new(number(random), number(random), number(random)));
     made.rejoins =
         several(random, |random| crate::Rejoin::new(any_node(random), Duration::from_millis(number(random))));

@@ -94,7 +94,7 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
         figure: number(random),
     };
     let cursor = |random: &mut Random| HistoryCursor { after: Revision(number(random)), skipped: number(random) };
-    match random.below(12) {
+    match random.below(13) {
         0 => PeerNote::Incidents { sent: Moment(number(random)), incidents: several(random, incident) },
         1 => PeerNote::Trace { id: random.next() },
         2 => PeerNote::Snapshot { sent: Moment(number(random)), phase: SnapshotPhase::Idle },
@@ -120,6 +120,7 @@ pub fn peer_note(random: &mut Random) -> PeerNote {
             block: vec![7; random.below(3) as usize],
         },
         10 => PeerNote::Rejoin(raftkv_base::InstanceId(random.next().into())),
+        11 => PeerNote::DataLimit { sent: Moment(number(random)), bytes: number(random) },
         _ => PeerNote::Traced { id: random.next(), timeline: Box::new(timeline(random)) },
     }
 }

@@ -115,6 +115,17 @@ fn alone_with_peers(limits: NetLimits) -> Node {
 }
 
 #[test]
+fn a_changed_limit_on_the_data_reaches_the_peers_and_later_handshakes() {
+    let [one, two] = pair([quick(), quick()], |_| {});
+    one.link_up();
+    let note = raftkv_api::incident::PeerNote::DataLimit { sent: raftkv_base::Moment::ZERO, bytes: 7 };
+    one.send(ToNet::Tell { to: None, note: note.clone() });
+    let told = two.expect("a note", |event| if let FromNet::Told { note, .. } = event { Some(note) } else { None });
+    assert_eq!(told, note);
+    assert_eq!(one.greet(&one.hello_from(2)).1.from.data_bytes_max, 7);
+}
+
+#[test]
 fn two_nodes_link_both_ways_and_exchange_messages_forwards_and_answers() {
     let [one, two] = pair([quick(), quick()], |_| {});
     assert_eq!((one.link_up(), two.link_up()), (node_id(2), node_id(1)));

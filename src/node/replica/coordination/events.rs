@@ -17,6 +17,7 @@ use crate::coordination::Replica;
 use crate::effects::{Effects, Recipient};
 use crate::jobs::EndedSnapshot;
 use crate::members::on_removed;
+use crate::memory::MemoryLimits;
 use crate::notifications::notify_of_gap;
 use crate::reply;
 use crate::snapshots::catching_up::LogGrowth;
@@ -55,6 +56,7 @@ impl Replica {
                 self.expiry.on_link_up(&self.cluster, &self.state, &self.time);
                 self.cluster.peers_mut().on_link_up(now, peer, (instance, is_new));
                 self.budget.on_announced(peer, data_bytes_max);
+                self.limit_announcer.on_link_up();
             }
             FromNet::HttpUrl { node, url } => self.urls.on_announced(node, url),
             FromNet::Moved { peer, address, is_announced } => {
@@ -80,6 +82,7 @@ impl Replica {
         match note {
             PeerNote::Snapshot { phase, .. } => self.snapshots.on_peer_phase(&self.cluster, now, from, phase, effects),
             PeerNote::SpaceAlarm { wanted_bytes, .. } => self.budget.on_alarm_note(&self.cluster, now, wanted_bytes),
+            PeerNote::DataLimit { bytes, .. } => self.budget.on_announced(from, bytes),
             PeerNote::FitnessReport(report) => {
                 if report.has_light_writers {
                     self.state.shared().light_writers.note_of_peer(self.state.shared().status.cluster_second());
@@ -166,6 +169,14 @@ impl Replica {
 
     pub fn on_password_result(&mut self, result: JobResult) {
         self.access.authenticator().on_password_result(result)
+    }
+
+    /// Takes the limits in force: at the start, and after each change.
+    pub fn on_memory_limits(&mut self, limits: MemoryLimits) {
+        if self.budget.own_limit() != Some(limits.data_bytes) {
+            self.limit_announcer.on_changed(limits.data_bytes);
+        }
+        self.budget.on_limits(limits);
     }
 
     /// Takes a periodic sample of the memory of this process.

@@ -39,6 +39,7 @@ use crate::members::profiles::MemberSettings;
 use crate::members::transfer::Transfers;
 use crate::members::urls::MemberUrls;
 use crate::members::{MembershipManager, is_only_for_learners};
+use crate::memory::announcer::LimitAnnouncer;
 use crate::node_requests::NodeRequests;
 use crate::placement::LeaderPlacement;
 use crate::reads::PendingReads;
@@ -120,6 +121,7 @@ pub struct Replica {
     first_revision: Option<FirstRevision>,
     refiller: HistoryRefiller,
     budget: DataBudget,
+    limit_announcer: LimitAnnouncer,
     lease_budget: LeaseBudget,
     defragmenter: Defragmenter,
     health: NodeHealth,
@@ -161,6 +163,7 @@ impl Replica {
             first_revision: None,
             refiller: HistoryRefiller::default(),
             budget: DataBudget::default(),
+            limit_announcer: LimitAnnouncer::default(),
             lease_budget: LeaseBudget::default(),
             defragmenter: Defragmenter::default(),
             health: NodeHealth::new(now),
@@ -488,6 +491,7 @@ impl Replica {
         let mut stored = StoredData::default();
         stored.data_bytes = self.state.data_bytes();
         stored.data_bytes_max = self.budget.data_bytes_max();
+        stored.memory_bytes_max = self.budget.memory_bytes_max();
         stored.history = self.trimmer.history_size(&self.state, &self.budget);
         stored.progress.install =
             self.snapshots.install_progress(&self.cluster).map(|(_, percent)| OperationProgress::percent(percent, 100));

@@ -36,6 +36,7 @@ impl Replica {
         self.budget.update(&mut self.cluster, &self.state, &self.defragmenter, now);
         self.budget.update_alarms(&self.cluster, &self.state, now, effects);
         self.budget.update_history(&self.cluster, &self.state, now, effects);
+        self.limit_announcer.tick(now, effects);
         self.defragmenter.tick(&self.state, now);
         self.snapshots.tick(&self.cluster, &self.state, now, effects);
         self.tick_history(now, effects);

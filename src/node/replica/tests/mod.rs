@@ -10,6 +10,7 @@ mod installing;
 mod leases;
 mod lost_history;
 mod members;
+mod memory;
 mod placement;
 mod problems;
 mod quota;

@@ -30,7 +30,7 @@ use raftkv_workers::consensus::{CompressionPolicy, Consensus, ConsensusEvent, Co
 use raftkv_workers::end::{End, ShutdownHandle, spawn};
 use raftkv_workers::event_sink::Channels;
 use raftkv_workers::host::machine::Fact;
-use raftkv_workers::host::memory::MemoryWatch;
+use raftkv_workers::host::memory_watch::MemoryWatch;
 use raftkv_workers::passwords::{PasswordWorker, random_bytes};
 use raftkv_workers::scripts::ScriptWorker;
 use raftkv_workers::wal::{WalEvent, WalLoop, WalWork};
@@ -42,6 +42,7 @@ use super::settings::{MoreSettings, Tuning};
 pub struct CoreParts {
     pub tuning: Tuning,
     pub more: MoreSettings,
+    pub memory_watch: MemoryWatch,
     /// Also names the node and its cluster.
     pub data_dir: DataDir,
     /// See [`raftkv_raft::Config::bootstrap`].
@@ -160,7 +161,7 @@ impl OpenedCore {
         let OpenedLog { wal, recovered, reader, repairer, snapshots, state, report } = log;
         let (id, now) = (parts.data_dir.node(), raftkv_clock::now());
         let consensus = parts.consensus(recovered, state, Arc::clone(&shared), peer_credit, now);
-        let CoreParts { tuning, more, data_dir, seed, is_volatile, on_role_change, network, .. } = parts;
+        let CoreParts { tuning, more, memory_watch, data_dir, seed, is_volatile, on_role_change, network, .. } = parts;
         let (to_wal, wal_inbox) = inbox(wakes.spin());
         let (to_background, background_inbox) = inbox(Spin::OFF);
         let (shutdown, ended) = ShutdownHandle::new();
@@ -193,7 +194,7 @@ impl OpenedCore {
         let slow_log = stages.clone().map(|stages| SlowLog::new(id, stages, shared.clone(), more.slow_threshold));
         let background = background.explaining(slow_log);
         let background = BackgroundLoop {
-            background: background.watching(MemoryWatch::new(more.memory_bytes_max)).answering(images, reporter),
+            background: background.watching(memory_watch).answering(images, reporter),
             inbox: background_inbox,
             exits: exits(Box::new(|| {})),
             shutdown: shutdown.clone(),

@@ -48,7 +48,7 @@ use snapshotting::{AWAITED_PAUSE_FACTOR, Snapshotter};
 
 use super::consensus::ConsensusEvent;
 use super::end::{End, ShutdownHandle};
-use super::host::memory::MemoryWatch;
+use super::host::memory_watch::MemoryWatch;
 use super::wal::WalEvent;
 use crate::event_sink::{Channels, EventSink};
 use crate::limits::PROBLEMS_REPORT_INTERVAL;

@@ -30,7 +30,7 @@ pub use raftkv_kv::CompressionPolicy;
 use raftkv_metrics::{ConsensusMeter, Stages};
 use raftkv_raft::{Body, DiskEvent};
 use raftkv_replica::jobs::EndedSnapshot;
-use raftkv_replica::{Effects, LogGrowth, MemoryUse, Replica};
+use raftkv_replica::{Effects, LogGrowth, MemoryLimits, MemoryUse, Replica};
 use raftkv_threads::{Gone, Inbox, WokenBy};
 
 use self::compression::CompressionPacer;
@@ -58,6 +58,8 @@ pub enum ConsensusEvent {
     SpaceShortage(Option<SpaceShortage>),
     /// A periodic sample of the memory of this process.
     Memory(MemoryUse),
+    /// The limits in force: at the start, and after each change.
+    MemoryLimits(MemoryLimits),
     /// A sample of the free space on the disk, in bytes.
     DiskFree(u64),
     /// The progress of the scrub. `beyond_repair` describes damage that no other node's copy can repair.
@@ -289,6 +291,7 @@ impl Consensus {
             ConsensusEvent::SpaceShortage(shortage) => self.replica.on_shortage(shortage),
             ConsensusEvent::DiskFree(bytes) => self.replica.on_disk_free(bytes),
             ConsensusEvent::Memory(memory) => self.replica.on_resident(now, memory, &mut self.effects),
+            ConsensusEvent::MemoryLimits(limits) => self.replica.on_memory_limits(limits),
             ConsensusEvent::Scrubbed { status, beyond_repair } => self.replica.on_scrubbed(status, beyond_repair),
             ConsensusEvent::SnapshotDue => self.replica.on_snapshot_due(&mut self.effects),
             ConsensusEvent::LogGrown(growth) => self.replica.on_log_grown(now, growth, &mut self.effects),

@@ -1,19 +1,14 @@
 //! The memory that this process may use, and the memory that it uses. Reads `/proc` and the files of the control groups,
 //! so only Linux has these figures.
-//!
-//! The background thread looks at the memory regularly. Consensus then stops the growth of the data if the process is near
-//! its limit, and defragments the memory if it has large holes.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::cell::Cell;
+use std::path::Path;
+use std::{fs, io};
 
-use raftkv_base::Moment;
-use raftkv_replica::MemoryUse;
 pub use raftkv_replica::shared_budget_bytes;
 
-use crate::consensus::ConsensusEvent;
-use crate::event_sink::EventSink;
-use crate::limits::{DATA_MEMORY_PERCENT, MEMORY_CHECK_INTERVAL, MEMORY_RESERVE_BYTES, SMALL_DATA_MEMORY_PERCENT};
+use super::control_groups::GroupFolders;
+use crate::limits::{DATA_MEMORY_PERCENT, MEMORY_RESERVE_BYTES, SMALL_DATA_MEMORY_PERCENT};
 
 /// The default limit on the data of a node with this memory.
 pub fn data_share(memory_bytes: u64) -> u64 {
@@ -23,9 +18,42 @@ pub fn data_share(memory_bytes: u64) -> u64 {
 
 /// The smallest limit on this process's memory: the machine's memory, or that of a control group.
 pub fn limit() -> Option<u64> {
-    let read = |path: &Path| fs::read_to_string(path).ok();
-    let machine = read(Path::new("/proc/meminfo")).and_then(|text| kibibytes(&text, "MemTotal:"));
-    machine.into_iter().chain(group_limits(&read)).min()
+    LimitDetector::default().detect()
+}
+
+/// Reads the [`limit`] again and again.
+#[derive(Debug, Default)]
+pub(super) struct LimitDetector {
+    folders: GroupFolders,
+    last: Option<u64>,
+}
+
+impl LimitDetector {
+    pub fn detect(&mut self) -> Option<u64> {
+        self.detect_with(|path| fs::read_to_string(path))
+    }
+
+    /// A missing file sets no limit. After any other error, such as a lack of descriptors, the limit does not rise.
+    fn detect_with(&mut self, read: impl Fn(&Path) -> io::Result<String>) -> Option<u64> {
+        let has_failed = Cell::new(false);
+        let read = |path: &Path| {
+            let text = read(path);
+            let is_lasting =
+                |error: &io::Error| matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied);
+            if text.as_ref().is_err_and(|error| !is_lasting(error)) {
+                has_failed.set(true);
+            }
+            text.ok()
+        };
+        let machine = read(Path::new("/proc/meminfo")).and_then(|text| kibibytes(&text, "MemTotal:"));
+        let mut limits = group_limits(&mut self.folders, &read);
+        if has_failed.get() {
+            self.folders = GroupFolders::default();
+            limits.extend(self.last);
+        }
+        self.last = limits.into_iter().chain(machine).min();
+        self.last
+    }
 }
 
 /// Our resident memory.
@@ -40,96 +68,68 @@ pub(super) fn kibibytes(text: &str, name: &str) -> Option<u64> {
 }
 
 /// The memory limits of this process's control groups and of the groups above them, in version 1 and 2.
-fn group_limits(read: &impl Fn(&Path) -> Option<String>) -> Vec<u64> {
-    let folders = group_folders("memory", read).into_iter();
+fn group_limits(folders: &mut GroupFolders, read: &impl Fn(&Path) -> Option<String>) -> Vec<u64> {
+    let folders = folders.current("memory", read).iter();
     let files =
         folders.flat_map(|folder| ["memory.max", "memory.high", "memory.limit_in_bytes"].map(|name| folder.join(name)));
     // A file without a limit says `max`, or a number that no memory has.
     files.filter_map(|file| read(&file)?.trim().parse().ok()).collect()
 }
 
-/// The folders of this process's control groups with `controller`, and of the groups above them.
-pub(super) fn group_folders(controller: &str, read: &impl Fn(&Path) -> Option<String>) -> Vec<PathBuf> {
-    let own = |file: &str| read(Path::new(file)).unwrap_or_default();
-    let (groups, mounts) = (own("/proc/self/cgroup"), own("/proc/self/mountinfo"));
-    mounts.lines().filter_map(|mount| folders(mount, &groups, controller)).flatten().collect()
-}
-
-/// The folder of the process's group in this mounted hierarchy, and the folders above it. `None`: this mount is no
-/// hierarchy with `controller`.
-///
-/// ```text
-/// 36 35 0:31 /root /sys/fs/cgroup/memory rw,nosuid shared:9 - cgroup cgroup rw,memory       a line of `mountinfo`
-/// 4:memory:/root/group                                                                      a line of `groups`
-/// ```
-fn folders(mount: &str, groups: &str, controller: &str) -> Option<Vec<PathBuf>> {
-    let (mount_fields, kind) = mount.split_once(" - ")?;
-    let mut mount_fields = mount_fields.split(' ').skip(3);
-    let (root, mounted_at) = (mount_fields.next()?, Path::new(mount_fields.next()?));
-    let mut kind = kind.split(' ');
-    let controller = match kind.next()? {
-        "cgroup2" => "",
-        "cgroup" if kind.next_back()?.split(',').any(|option| option == controller) => controller,
-        _ => return None,
-    };
-    let group = groups.lines().find_map(|line| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        controllers.split(',').any(|name| name == controller).then_some(group)
-    })?;
-    // A container may see its own group as the root of the hierarchy.
-    let below = Path::new(group).strip_prefix(root).unwrap_or(Path::new(""));
-    let folder = mounted_at.join(below);
-    Some(folder.ancestors().take_while(|above| above.starts_with(mounted_at)).map(Path::to_path_buf).collect())
-}
-
-/// Tells consensus how much memory the process uses.
-#[derive(Default)]
-pub struct MemoryWatch {
-    /// `None`: the watch does nothing.
-    limit: Option<u64>,
-    due_at: Moment,
-    /// The last report.
-    told: Option<MemoryUse>,
-}
-
-impl MemoryWatch {
-    pub fn new(limit: Option<u64>) -> MemoryWatch {
-        MemoryWatch { limit, ..MemoryWatch::default() }
-    }
-
-    pub fn due_at(&self) -> Option<Moment> {
-        self.limit.map(|_| self.due_at)
-    }
-
-    /// Whether the process is near its limit.
-    pub fn is_short(&self) -> bool {
-        self.told.is_some_and(MemoryUse::is_short)
-    }
-
-    pub fn is_tight(&self) -> bool {
-        self.told.is_some_and(MemoryUse::is_tight)
-    }
-
-    pub fn step(&mut self, now: Moment, exits: &mut impl EventSink) {
-        self.due_at = now + MEMORY_CHECK_INTERVAL;
-        let (Some(limit), Some(resident)) = (self.limit, resident()) else { return };
-        let memory = MemoryUse { resident, limit };
-        self.told = Some(memory);
-        exits.to_consensus(ConsensusEvent::Memory(memory));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Reads from a list of files.
+    const MOUNTS: (&str, &str) = ("/proc/self/mountinfo", "30 23 0:26 / /g rw - cgroup2 cgroup2 rw\n");
+
+    fn read_from(files: &[(&str, &str)], path: &Path) -> io::Result<String> {
+        let text = files.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| text.to_string());
+        text.ok_or(io::ErrorKind::NotFound.into())
+    }
+
     fn found(files: &[(&str, &str)]) -> Vec<u64> {
-        let read = |path: &Path| {
-            let text = files.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| *text);
-            text.map(str::to_string)
+        group_limits(&mut GroupFolders::default(), &|path| read_from(files, path).ok())
+    }
+
+    #[test]
+    fn a_detector_follows_each_group_and_the_move_to_another_group() {
+        let mut detector = LimitDetector::default();
+        let mut detect = |group: &str, own: &str, parent: &str| {
+            let files = [
+                ("/proc/meminfo", "MemTotal: 8 kB\n"),
+                ("/proc/self/cgroup", group),
+                MOUNTS,
+                ("/g/parent/own/memory.max", own),
+                ("/g/parent/memory.max", parent),
+                ("/g/other/memory.max", "700\n"),
+            ];
+            detector.detect_with(|path| read_from(&files, path))
         };
-        group_limits(&read)
+        for (own, parent, limit) in
+            [("2000", "max", 2000), ("900", "max", 900), ("max", "3000", 3000), ("max", "max", 8192)]
+        {
+            assert_eq!(detect("0::/parent/own\n", own, parent), Some(limit));
+        }
+        assert_eq!(detect("0::/other\n", "1", "1"), Some(700));
+    }
+
+    #[test]
+    fn a_file_that_can_t_be_opened_lifts_no_limit() {
+        let files =
+            [("/proc/meminfo", "MemTotal: 8 kB\n"), ("/proc/self/cgroup", "0::/\n"), MOUNTS, ("/g/memory.max", "500")];
+        for (failing, _) in files {
+            let mut detector = LimitDetector::default();
+            let read = |path: &Path| {
+                if path == Path::new(failing) {
+                    Err(io::Error::other("too many open files"))
+                } else {
+                    read_from(&files, path)
+                }
+            };
+            detector.detect_with(read);
+            assert_eq!(detector.detect_with(|path| read_from(&files, path)), Some(500), "{failing}");
+            assert_eq!(detector.detect_with(read), Some(500), "{failing}");
+        }
     }
 
     #[test]

@@ -2,14 +2,20 @@
 //!
 //! | file | content |
 //! |---|---|
+//! | `control_groups` | the folders of the process's control groups |
 //! | `memory` | the limit on memory, and the used memory |
+//! | `memory_limits` | the limits in force, from the options and from a detected limit that may change |
+//! | `memory_watch` | reports the limits and the used memory to consensus |
 //! | `processor` | the processor quota, and the time for which it has stopped the process |
 //! | `process` | the resources that this process uses, for the metrics |
 //! | `monitor` | the thread that measures the scheduling delay and the load |
 //! | `machine` | facts about the machine, for a support archive |
 
+mod control_groups;
 pub mod machine;
 pub mod memory;
+pub mod memory_limits;
+pub mod memory_watch;
 pub mod monitor;
 pub mod process;
 pub(crate) mod processor;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::memory::group_folders;
+use super::control_groups::{GroupFolders, group_folders};
 
 /// The files `cpu.stat` of this process's control groups, and of the groups above them.
 #[derive(Debug, Default)]
@@ -27,20 +27,14 @@ impl QuotaFiles {
 /// Follows the smallest quota of this process's control groups, also when the process moves to another group.
 #[derive(Debug, Default)]
 pub struct ProcessorQuota {
-    /// The content of `/proc/self/cgroup` for which `folders` holds.
-    groups: Option<String>,
-    folders: Vec<PathBuf>,
+    folders: GroupFolders,
 }
 
 impl ProcessorQuota {
     /// `None`: no group has a quota.
     pub fn read_millicores(&mut self) -> Option<u32> {
-        let groups = read(Path::new("/proc/self/cgroup"));
-        if groups != self.groups {
-            self.groups = groups;
-            self.folders = group_folders("cpu", &read);
-        }
-        self.folders.iter().filter_map(|folder| millicores_in(|file| read(&folder.join(file)))).min()
+        let folders = self.folders.current("cpu", &read);
+        folders.iter().filter_map(|folder| millicores_in(|file| read(&folder.join(file)))).min()
     }
 }
 

@@ -92,6 +92,7 @@ pub fn storage_json(storage: &StoredData) -> Value {
         "disk_total": storage.disk_total,
         "data_bytes": storage.data_bytes,
         "data_bytes_max": Some(storage.data_bytes_max).filter(|bytes| *bytes > 0),
+        "memory_bytes_max": storage.memory_bytes_max,
         "history_plain_bytes": storage.history.map(|history| history.plain_bytes),
         "history_bytes": storage.history.map(|history| history.stored_bytes),
         "history_bytes_max": storage.history.map(|history| history.stored_bytes_max),

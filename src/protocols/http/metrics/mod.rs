@@ -171,6 +171,7 @@ fn storage(out: &mut Exposition, stored: &StoredData) {
         "Memory that the keys and values may take.",
         Some(stored.data_bytes_max).filter(|bytes| *bytes > 0),
     );
+    out.one("memory_limit_bytes", "Memory that the process may use.", stored.memory_bytes_max);
     let history = stored.history;
     out.one("history_bytes", "Memory of the past versions.", history.map(|size| size.stored_bytes));
     out.one(

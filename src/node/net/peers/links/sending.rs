@@ -125,10 +125,15 @@ impl Peers {
         to: Option<NodeId>,
         note: PeerNote,
     ) {
+        if let PeerNote::DataLimit { bytes, .. } = note {
+            // A later handshake must not announce the old limit again.
+            self.me.data_bytes_max = bytes;
+        }
         let urgency = match note {
             PeerNote::Incidents { .. }
             | PeerNote::Snapshot { .. }
             | PeerNote::SpaceAlarm { .. }
+            | PeerNote::DataLimit { .. }
             | PeerNote::HistoryReport(_)
             | PeerNote::HistoryWanted { .. }
             | PeerNote::Profile(_)

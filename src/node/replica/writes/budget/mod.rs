@@ -41,6 +41,7 @@ use crate::limits::{
     DATA_NEAR_BYTES, DATA_WARNING_PERCENT, MEMORY_FULL_PERCENT, MEMORY_SHORT_PERCENT, MEMORY_TIGHT_PERCENT,
     WATCH_SETS_BYTES_MAX, WATCH_SETS_DATA_PERCENT,
 };
+use crate::memory::MemoryLimits;
 use crate::state_machine::StateMachine;
 use crate::writes::budget::alarm::SpaceAlarm;
 use crate::writes::budget::growth::{DataGrowth, Headroom, Reserved};
@@ -77,6 +78,8 @@ impl MemoryUse {
 pub struct DataBudget {
     /// The limit of this node: the bytes of data for which it has memory. `None`: it sets no limit.
     own: Option<u64>,
+    /// The memory that this process may use. `None`: it knows no limit.
+    memory_bytes_max: Option<u64>,
     /// The limit that each peer has announced last. 0: the peer runs an older version, which announces none.
     announced: BTreeMap<NodeId, u64>,
     /// The smallest limit of all voters.
@@ -135,6 +138,20 @@ struct SmallestLimit {
 impl DataBudget {
     pub fn set_own_limit(&mut self, data_bytes_max: Option<u64>) {
         self.own = data_bytes_max;
+    }
+
+    pub fn own_limit(&self) -> Option<u64> {
+        self.own
+    }
+
+    /// The data stay, even above a lower limit. The next tick refuses their growth.
+    pub fn on_limits(&mut self, limits: MemoryLimits) {
+        self.own = Some(limits.data_bytes);
+        self.memory_bytes_max = Some(limits.memory_bytes);
+    }
+
+    pub fn memory_bytes_max(&self) -> Option<u64> {
+        self.memory_bytes_max
     }
 
     /// Keeps the history until a compaction. With `u64::MAX`, only the memory limits it.

@@ -26,6 +26,7 @@ use raftkv_disk::{DataDir, Disk, MemoryDisk, OpenError, Wanted};
 use raftkv_interthread::events::{FromNet, PeerCredit};
 use raftkv_threads::{Spin, wake_cost};
 use raftkv_workers::end::End;
+use raftkv_workers::host::memory_watch::MemoryWatch;
 
 pub use self::client::EmbeddedClient;
 use self::connection::{AfterKill, EmbeddedConnection};
@@ -160,6 +161,7 @@ impl EmbeddedCluster {
         let parts = CoreParts {
             tuning,
             more: self.more.clone(),
+            memory_watch: MemoryWatch::new(self.more.memory_bytes_max),
             data_dir,
             bootstrap: self.bootstrap(),
             seed,

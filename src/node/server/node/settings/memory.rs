@@ -1,15 +1,26 @@
 //! Completes the settings for memory from the limits of the machine.
 
 use raftkv_base::mebibytes;
-use raftkv_workers::host::memory::{data_share, limit};
+use raftkv_workers::host::memory_limits::{LimitFollower, MemoryOptions};
+use raftkv_workers::host::memory_watch::MemoryWatch;
 
 use super::MoreSettings;
 
 /// Replaces the default limits by those of this machine.
 pub fn with_limits(settings: &MoreSettings) -> MoreSettings {
-    let memory = settings.memory_bytes_max.or_else(limit);
-    let share = memory.map(data_share);
-    MoreSettings { memory_bytes_max: memory, data_bytes_max: settings.data_bytes_max.or(share), ..settings.clone() }
+    with_watched_limits(settings).0
+}
+
+/// Like [`with_limits`]. The watch follows the later changes of these limits.
+pub(crate) fn with_watched_limits(settings: &MoreSettings) -> (MoreSettings, MemoryWatch) {
+    let options = MemoryOptions { memory_bytes: settings.memory_bytes_max, data_bytes: settings.data_bytes_max };
+    let follower = LimitFollower::new(options);
+    let mut completed = settings.clone();
+    if let Some(limits) = follower.at_start() {
+        completed.memory_bytes_max = Some(limits.memory_bytes);
+        completed.data_bytes_max = Some(limits.data_bytes);
+    }
+    (completed, MemoryWatch::following(follower))
 }
 
 /// The limits, for the log.

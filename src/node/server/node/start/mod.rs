@@ -205,10 +205,11 @@ impl Node {
         let seed = draw("a seed")? as u64;
         let flags = peers_of(settings, &bootstrap);
         let opening = RecoveryProgress::new(first_line(settings, more, address, &limits, instance));
-        let more = memory::with_limits(more);
+        let (more, memory_watch) = memory::with_watched_limits(more);
         let parts = CoreParts {
             tuning: settings.tuning.clone(),
             more: more.clone(),
+            memory_watch,
             data_dir,
             bootstrap,
             seed,

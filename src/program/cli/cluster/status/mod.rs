@@ -61,6 +61,7 @@ Columns of the second table, which nodes of older versions lack:
   DATA MAX    the memory that they may take; the node with the least memory decides
   DISK FREE   the free space on its disk
   HISTORY     the memory that the past versions take, and the room for them
+  MEMORY MAX  the memory that the process may use; it follows the limit of the control group
 
 Stages that --latency shows:
   decode              the network thread receives a request, and passes it on

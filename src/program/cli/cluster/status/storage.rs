@@ -82,7 +82,8 @@ impl Stored<'_> {
 
     /// The lines after the table of nodes. Empty if no node knows its storage.
     pub fn lines(&self, now: SystemTime) -> String {
-        let mut rows = vec![["ID", "SNAPSHOT", "LOG", "DATA", "DATA MAX", "DISK FREE", "HISTORY"].map(String::from)];
+        let header = ["ID", "SNAPSHOT", "LOG", "DATA", "DATA MAX", "DISK FREE", "HISTORY", "MEMORY MAX"];
+        let mut rows = vec![header.map(String::from)];
         rows.extend(self.known().map(|(seen, storage)| row(seen, storage, now)));
         if rows.len() == 1 {
             return String::new();
@@ -162,7 +163,7 @@ fn progress((seen, storage): (&Seen, &StoredData)) -> Option<String> {
     Some(format!("in progress on node {node}: {}\n", running.join(", ")))
 }
 
-fn row(seen: &Seen, storage: &StoredData, now: SystemTime) -> [String; 7] {
+fn row(seen: &Seen, storage: &StoredData, now: SystemTime) -> [String; 8] {
     let unknown = || "-".to_string();
     [
         seen.id.map_or_else(unknown, |id| id.to_string()),
@@ -178,6 +179,7 @@ fn row(seen: &Seen, storage: &StoredData, now: SystemTime) -> [String; 7] {
         storage.history.map_or_else(unknown, |history| {
             format!("{} of {}", size(history.stored_bytes), size(history.stored_bytes_max))
         }),
+        storage.memory_bytes_max.map_or_else(unknown, size),
     ]
 }
 
@@ -225,6 +227,7 @@ mod tests {
             stored.disk_total = Some(500 * GIB);
             stored.data_bytes = MIB / 2;
             stored.data_bytes_max = 3 * GIB;
+            stored.memory_bytes_max = Some(5 * GIB);
             stored.history = Some(raftkv_api::HistorySize::new(64 * MIB, 6 * MIB, GIB));
             stored
         }
@@ -252,6 +255,7 @@ mod tests {
         let new = {
             let mut stored = storage(Some(1_500_000));
             stored.data_bytes_max = 0;
+            stored.memory_bytes_max = None;
             stored.disk_free = None;
             stored.history = None;
             stored.snapshot = None;
@@ -262,9 +266,9 @@ mod tests {
         assert_eq!(
             stored.lines(at_ms(1_512_000)),
             "
-ID  SNAPSHOT   LOG     DATA     DATA MAX  DISK FREE  HISTORY
-1   8m32s ago  96 MiB  0.5 MiB  3072 MiB  120 GiB    6 MiB of 1024 MiB
-2   none       96 MiB  0.5 MiB  -         -          -
+ID  SNAPSHOT   LOG     DATA     DATA MAX  DISK FREE  HISTORY            MEMORY MAX
+1   8m32s ago  96 MiB  0.5 MiB  3072 MiB  120 GiB    6 MiB of 1024 MiB  5120 MiB
+2   none       96 MiB  0.5 MiB  -         -          -                  -
 
 continuous backup: none that these nodes know of
 last backup: 12s ago, revision 1500, from node 2

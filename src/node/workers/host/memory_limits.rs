@@ -1,0 +1,103 @@
+//! Combines the options with the detected limit on the memory, which may change while the node runs.
+//!
+//! | option | limit in force |
+//! |---|---|
+//! | no option for the memory | the detected limit |
+//! | `--memory-mib` | the option, unless the detected limit has fallen below it since the start |
+//! | no option for the data | the default share of the memory in force |
+//! | `--data-mib` | the option |
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raftkv_base::Moment;
+use raftkv_replica::MemoryLimits;
+
+use super::memory::{LimitDetector, data_share};
+
+/// The control groups are read at most this often.
+const DETECTION_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The limits that the operator has named, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MemoryOptions {
+    pub memory_bytes: Option<u64>,
+    pub data_bytes: Option<u64>,
+}
+
+impl MemoryOptions {
+    /// `None`: the memory has no limit.
+    fn in_force(self, detected_at_start: Option<u64>, detected: Option<u64>) -> Option<MemoryLimits> {
+        // A start accepts an option that is a little above the detected limit.
+        let fallen = detected.filter(|detected| Some(*detected) < detected_at_start);
+        let memory_bytes = match self.memory_bytes {
+            Some(named) => fallen.map_or(named, |fallen| fallen.min(named)),
+            None => detected?,
+        };
+        Some(MemoryLimits { memory_bytes, data_bytes: self.data_bytes.unwrap_or(data_share(memory_bytes)) })
+    }
+}
+
+/// Follows the limits of this process.
+#[derive(Debug)]
+pub struct LimitFollower {
+    options: MemoryOptions,
+    detected_at_start: Option<u64>,
+    detection: Mutex<Detection>,
+}
+
+#[derive(Debug)]
+struct Detection {
+    detector: LimitDetector,
+    limits: Option<MemoryLimits>,
+    due_at: Moment,
+}
+
+impl LimitFollower {
+    pub fn new(options: MemoryOptions) -> LimitFollower {
+        let mut detector = LimitDetector::default();
+        let detected_at_start = detector.detect();
+        let detection = Mutex::new(Detection { detector, limits: None, due_at: Moment::ZERO });
+        LimitFollower { options, detected_at_start, detection }
+    }
+
+    /// `None`: the memory has no limit.
+    pub fn at_start(&self) -> Option<MemoryLimits> {
+        self.options.in_force(self.detected_at_start, self.detected_at_start)
+    }
+
+    pub fn current(&self, now: Moment) -> Option<MemoryLimits> {
+        let detection = &mut *self.detection.lock();
+        if now >= detection.due_at {
+            detection.due_at = now + DETECTION_INTERVAL;
+            detection.limits = self.options.in_force(self.detected_at_start, detection.detector.detect());
+        }
+        detection.limits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The limits on the memory and on the data of a node that has started with 2,000 MB. All figures are in MB.
+    fn in_force(memory: Option<u64>, data: Option<u64>, detected: u64) -> (u64, u64) {
+        const MB: u64 = 1_000_000;
+        let options = MemoryOptions { memory_bytes: memory.map(|mb| mb * MB), data_bytes: data.map(|mb| mb * MB) };
+        let limits = options.in_force(Some(2000 * MB), Some(detected * MB)).unwrap();
+        (limits.memory_bytes / MB, limits.data_bytes / MB)
+    }
+
+    #[test]
+    fn the_default_limits_follow_the_detected_limit_in_both_directions() {
+        assert_eq!([1000, 4000].map(|detected| in_force(None, None, detected)), [(1000, 600), (4000, 2400)]);
+    }
+
+    #[test]
+    fn an_option_stays_unless_the_memory_falls_below_it() {
+        assert_eq!([1600, 4000].map(|detected| in_force(Some(1500), None, detected)), [(1500, 900); 2]);
+        assert_eq!(in_force(Some(1500), None, 1000), (1000, 600));
+        assert_eq!(in_force(Some(2100), None, 2000), (2100, 1260));
+        assert_eq!([1000, 4000].map(|detected| in_force(None, Some(800), detected)), [(1000, 800), (4000, 800)]);
+    }
+}

@@ -1,0 +1,72 @@
+//! Tells consensus how much memory the process uses, and which limits are in force. Runs on the background thread.
+//!
+//! Consensus then stops the growth of the data if the process is near its limit, and defragments the memory if it has large holes.
+
+use std::sync::Arc;
+
+use raftkv_base::{Moment, mebibytes};
+use raftkv_replica::{MemoryLimits, MemoryUse};
+
+use super::memory::resident;
+use super::memory_limits::LimitFollower;
+use crate::consensus::ConsensusEvent;
+use crate::event_sink::EventSink;
+use crate::limits::MEMORY_CHECK_INTERVAL;
+
+#[derive(Default)]
+pub struct MemoryWatch {
+    /// `None`: the watch does nothing.
+    limit: Option<u64>,
+    /// `None`: the limit never changes.
+    follower: Option<Arc<LimitFollower>>,
+    due_at: Moment,
+    /// The last reports.
+    told: Option<MemoryUse>,
+    told_limits: Option<MemoryLimits>,
+}
+
+impl MemoryWatch {
+    /// Watches a fixed limit.
+    pub fn new(limit: Option<u64>) -> MemoryWatch {
+        MemoryWatch { limit, ..MemoryWatch::default() }
+    }
+
+    pub fn following(follower: LimitFollower) -> MemoryWatch {
+        let limit = follower.at_start().map(|limits| limits.memory_bytes);
+        MemoryWatch { follower: Some(Arc::new(follower)), ..MemoryWatch::new(limit) }
+    }
+
+    pub fn due_at(&self) -> Option<Moment> {
+        self.limit.map(|_| self.due_at)
+    }
+
+    /// Whether the process is near its limit.
+    pub fn is_short(&self) -> bool {
+        self.told.is_some_and(MemoryUse::is_short)
+    }
+
+    pub fn is_tight(&self) -> bool {
+        self.told.is_some_and(MemoryUse::is_tight)
+    }
+
+    pub fn step(&mut self, now: Moment, exits: &mut impl EventSink) {
+        self.due_at = now + MEMORY_CHECK_INTERVAL;
+        self.report_limits(now, exits);
+        let (Some(limit), Some(resident)) = (self.limit, resident()) else { return };
+        let memory = MemoryUse { resident, limit };
+        self.told = Some(memory);
+        exits.to_consensus(ConsensusEvent::Memory(memory));
+    }
+
+    fn report_limits(&mut self, now: Moment, exits: &mut impl EventSink) {
+        let current = self.follower.as_ref().and_then(|follower| follower.current(now));
+        let Some(limits) = current.filter(|limits| self.told_limits != Some(*limits)) else { return };
+        if let Some(before) = self.limit.filter(|before| *before != limits.memory_bytes) {
+            let [before, memory, data] = [before, limits.memory_bytes, limits.data_bytes].map(mebibytes);
+            log::info!("the limit on the memory has changed from {before} to {memory}; data: at most {data}");
+        }
+        self.limit = Some(limits.memory_bytes);
+        self.told_limits = Some(limits);
+        exits.to_consensus(ConsensusEvent::MemoryLimits(limits));
+    }
+}
