@@ -5,9 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use raftkv::api::{ErrorCode, StoredData};
+use raftkv::base::{LogIndex, Random};
 
 use crate::common::site::eventually;
-use crate::common::{Processes, secluded, small_file_system};
+use crate::common::{Processes, WAIT_MAX, secluded, small_file_system};
 
 const MIB: u64 = 1024 * 1024;
 
@@ -48,4 +49,67 @@ fn a_member_learns_the_changing_memory_limit_of_another_member() {
         limit_to(500);
         eventually("a put passes again", || client.put("new", "value").is_ok());
     });
+}
+
+/// The options of a node that has less memory than [`write`] writes.
+const SMALL: &[&str] = &["--memory-mib", "100"];
+const VALUES: usize = 110;
+
+/// Puts values of 1 MiB that don't shrink, to so many keys in turn.
+fn write(cluster: &Processes, keys: usize) {
+    let mut random = Random::new(1);
+    let mut value: Vec<u8> = (0..(MIB - 1024) / 8).flat_map(|_| random.next().to_be_bytes()).collect();
+    let mut client = cluster.client_of(&[1], WAIT_MAX);
+    for put in 0..VALUES {
+        // The compression must find no part of a version in the next one.
+        value.rotate_left(300_001);
+        client.put(format!("k{}", put % keys), value.clone()).unwrap();
+    }
+}
+
+fn take_snapshot(cluster: &Processes) {
+    let mut client = cluster.client_of(&[1], WAIT_MAX);
+    client.put("last", "value").unwrap();
+    client.snapshot(&cluster.address(1), LogIndex::ZERO, WAIT_MAX).unwrap();
+}
+
+/// The system can drop the pages of the program's code at any time, so they cause no lack of memory.
+fn assert_small_peak(cluster: &Processes, node: usize) {
+    let peak = cluster.memory_bytes(node, "VmHWM") - cluster.memory_bytes(node, "RssFile");
+    assert!(peak < 100 * MIB, "{} MiB", peak / MIB);
+}
+
+#[test]
+fn a_small_member_joins_and_starts_with_the_newest_history_only() {
+    let mut cluster = Processes::start_with(1, &["--history-mib", "1000"]);
+    write(&cluster, 2);
+    (0..2).for_each(|_| take_snapshot(&cluster));
+    let small = cluster.add_joining(1);
+    cluster.add_options(small, SMALL);
+    for start in 1..=2 {
+        cluster.spawn(small);
+        cluster.await_log(small, "holds the history only from revision", start);
+        cluster.converge();
+        assert_small_peak(&cluster, small);
+        cluster.kill(small);
+    }
+}
+
+#[test]
+fn data_beyond_the_memory_stop_a_node_with_a_message_and_stay_on_its_disk() {
+    const WHY: &str = "don't fit into this node's memory of 100 MiB";
+    let mut cluster = Processes::start(1);
+    write(&cluster, VALUES);
+    // The data are first in the log, and then in a snapshot.
+    for (stops, status) in [(1, 12), (2, 10)] {
+        cluster.kill(1);
+        cluster.put_before(1, &["env", "RAFTKV_NODE_MEMORY_MIB=100"]);
+        cluster.spawn(1);
+        assert_eq!(cluster.end(1), Some(status));
+        cluster.await_log(1, WHY, stops);
+        cluster.put_before(1, &[]);
+        cluster.start_all();
+        take_snapshot(&cluster);
+    }
+    assert!(cluster.client().get("k0").unwrap().is_some());
 }

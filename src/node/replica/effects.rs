@@ -110,6 +110,8 @@ pub struct Effects {
     pub record_cluster: Option<ClusterId>,
     /// A committed entry can't be applied, so the node must end.
     pub fatal: Option<ApplyError>,
+    /// The current data don't fit into the memory, so the node must end with this sentence.
+    pub out_of_memory: Option<String>,
 }
 
 impl Effects {

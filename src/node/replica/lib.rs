@@ -29,7 +29,7 @@
 //! | `placement` | when the leader gives way to a faster or preferred member |
 //! | `snapshots` | when the node takes a snapshot, and the clients that wait for it |
 //! | `health` | the problems of this node, and its status |
-//! | `memory` | the limits that follow from this node's memory |
+//! | `memory` | the limits that follow from this node's memory; keeps the state within them |
 //! | `defragmenter` | when the node defragments its memory |
 //! | `jobs`, `log_pages` | the work that the replica gives to other threads |
 //! | `limits` | the limits of this crate |
@@ -73,6 +73,7 @@ mod writes;
 pub use access::AccessSettings;
 pub use cluster::wrong_cluster::PEERS_AWAITED;
 pub use coordination::{Replica, ReplicaConfig, RequestLocation};
+pub use defragmenter::RETURN_DELAY;
 pub use effects::{Effects, Recipient};
 pub use health::problems::describe_silence;
 pub use members::profiles::MemberSettings;

@@ -41,6 +41,7 @@
 //! | `inspect/`, `read_only` | says what a directory holds, without changing it |
 //! | `repair` | remakes damaged batches from entries that peers still have |
 //! | `scrub` | reads all durable data again while the node runs |
+//! | `load_budget` | the memory that the load of a snapshot may take |
 //! | `usage`, `last_backup` | the size of the log, and the last backup, for `raftkv status` |
 //! | `reader` | reads entries that memory no longer holds, on another thread |
 //! | `owner` | the id of a node whose options name none |
@@ -72,6 +73,7 @@ mod inspect;
 mod last_backup;
 #[doc(hidden)]
 pub mod limits;
+mod load_budget;
 mod lock;
 mod map;
 mod mark;
@@ -116,6 +118,7 @@ pub use inspect::{
     InspectedEntry, InspectedLog, InspectedSegment, Inspection, Scope, SegmentState, Segments, StoppedDir, inspect,
 };
 pub use last_backup::{read_last_backup, write_last_backup};
+pub use load_budget::LoadBudget;
 pub use mark::{Mark, MarkedRange};
 pub use memory::{Crash, DiskFault, DiskOperation, DiskRates, Fate, HeldSyncs, MemoryDisk};
 pub use new_directory::NewDirectory;

@@ -8,7 +8,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use raftkv_base::{Entry, EntryId, EntryKind, LogIndex, Members};
+use raftkv_api::protobuf::trim_of_envelope;
+use raftkv_base::{Entry, EntryId, EntryKind, LogIndex, Members, Revision};
 
 use super::map::{DamagedBatch, LogMap, LogOrigin};
 use super::salvage::{Lost, Salvaged};
@@ -26,6 +27,8 @@ pub(super) struct Replay {
     /// The last incarnation that wrote a batch over a missing entry in the same term; 0 if none did. Such a batch shows
     /// that the log was cut before the missing entry.
     pub cut_in: u32,
+    /// The largest trim of the history that the log asks for, and its entry.
+    trim: Option<(Revision, LogIndex)>,
     /// Whole batches that contain placeholders.
     replaced: Vec<u64>,
     entries_bytes: usize,
@@ -47,6 +50,7 @@ impl Replay {
             batches: 0,
             records: 0,
             cut_in: 0,
+            trim: None,
             replaced: Vec::new(),
             entries_bytes: 0,
             entries_bytes_max,
@@ -103,6 +107,11 @@ impl Replay {
         }
     }
 
+    /// The log trims the history up to this revision, unless a later leader replaces that entry.
+    pub fn trimmed_revision(&self) -> Revision {
+        self.trim.map_or(Revision::ZERO, |(oldest, _)| oldest)
+    }
+
     /// Lets the log begin after `last`, on disk at `origin`.
     pub fn begin_after(&mut self, last: EntryId, origin: LogOrigin) {
         self.map.begin_after(last, origin);
@@ -114,6 +123,7 @@ impl Replay {
     pub fn begin_anew(&mut self, origin: LogOrigin) {
         self.map.begin_anew(origin);
         self.members.clear();
+        self.trim = None;
         self.entries.clear();
         self.entries_bytes = 0;
     }
@@ -122,6 +132,9 @@ impl Replay {
         if entry.kind == EntryKind::Members {
             let members = Members::decode(&entry.data).map_err(|what| BadEntry { index: entry.index, what })?;
             self.members.push((entry.index, Arc::new(members)));
+        }
+        if entry.kind == EntryKind::Commands {
+            self.trim = self.trim.max(trim_of_envelope(&entry.data).map(|oldest| (oldest, entry.index)));
         }
         self.entries_bytes += entry.cost_bytes();
         self.entries.push_back(entry);
@@ -144,6 +157,7 @@ impl Replay {
         for dropped in self.entries.drain(kept..) {
             self.entries_bytes -= dropped.cost_bytes();
         }
+        self.trim.take_if(|(_, at)| *at >= index);
         self.members.truncate(self.members.partition_point(|(at, _)| *at < index));
     }
 }

@@ -35,7 +35,7 @@ pub fn truth() -> &'static Truth {
 }
 
 fn settings() -> WalSettings {
-    WalSettings { segment_bytes: 16 * 1024, log_memory_bytes_max: 2048, entry_bytes_max: 3 * 1024 }
+    WalSettings { segment_bytes: 16 * 1024, log_memory_bytes_max: 2048, entry_bytes_max: 3 * 1024, load_budget: None }
 }
 
 fn entry(index: u64, term: u64, bytes: usize) -> Entry {

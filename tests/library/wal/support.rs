@@ -13,7 +13,12 @@ pub const SEGMENT_BYTES: u64 = 16 * 1024;
 pub const CLUSTER: ClusterId = ClusterId(77);
 
 pub fn settings() -> WalSettings {
-    WalSettings { segment_bytes: SEGMENT_BYTES, log_memory_bytes_max: 1 << 20, entry_bytes_max: 8 * 1024 }
+    WalSettings {
+        segment_bytes: SEGMENT_BYTES,
+        log_memory_bytes_max: 1 << 20,
+        entry_bytes_max: 8 * 1024,
+        load_budget: None,
+    }
 }
 
 pub fn open(disk: &MemoryDisk) -> Result<OpenedLog, OpenError> {

@@ -62,6 +62,7 @@ impl World {
             segment_bytes: self.plan.segment_bytes,
             log_memory_bytes_max: self.plan.log_memory_bytes_max,
             entry_bytes_max: 32 * 1024,
+            load_budget: None,
         }
     }
 

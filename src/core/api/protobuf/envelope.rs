@@ -174,6 +174,33 @@ pub fn version_of_envelope(data: &[u8]) -> u32 {
     Reader::new(data).number_32(1).unwrap_or(0)
 }
 
+/// The largest revision up to which a command of the envelope asks to trim the history. A start calls this for each entry of its log,
+/// so it decodes only short commands that begin like a trim. It may miss a trim in an unusual form.
+pub fn trim_of_envelope(data: &[u8]) -> Option<Revision> {
+    let mut message = Reader::new(data);
+    message.number_32(1)?;
+    message.number(2)?;
+    let commands = std::iter::from_fn(|| message.present_bytes(3)?);
+    commands.filter_map(trim_of_command).max()
+}
+
+fn trim_of_command(command: &[u8]) -> Option<Revision> {
+    const TRIM_BYTES_MAX: usize = 24;
+    let field = command.first().filter(|_| command.len() <= TRIM_BYTES_MAX)? >> 3;
+    // These are the fields `trim` and `routine`.
+    if !matches!(field, 11 | 14) {
+        return None;
+    }
+    match command_from_proto(proto::Command::decode(command).ok()?).ok()?.kind {
+        CommandKind::Trim { oldest } => Some(oldest),
+        CommandKind::Routine(routine) => match routine.root() {
+            api::Instruction::Trim(oldest) => Some(*oldest),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
 /// `None`: the envelope is faulty, or its fields are in another order than raftkv writes them. prost then decides.
 pub(super) fn read_usual(data: &Bytes) -> Option<LoggedEnvelope<'_>> {
     let mut message = Reader::new(data);
@@ -389,6 +416,21 @@ mod tests {
     fn envelope(operations: Vec<Operation>) -> Envelope {
         let command = Command { operations: operations.into(), ..Command::default() };
         Envelope { version: ENVELOPE_VERSION, cluster_time_ms: 1, date_ms: 0, commands: vec![command] }
+    }
+
+    #[test]
+    fn the_trims_of_a_leader_and_of_a_compaction_are_found_among_other_commands() {
+        let routine = |instruction| CommandKind::Routine(api::Routine::new(instruction).into());
+        let oldest = Revision(u64::MAX);
+        for (kind, expected) in [
+            (CommandKind::Trim { oldest }, Some(oldest)),
+            (routine(api::Instruction::Trim(oldest)), Some(oldest)),
+            (routine(api::Instruction::RequireRevision(oldest)), None),
+        ] {
+            let mut mixed = Envelope { version: ENVELOPE_VERSION_MAX, ..envelope(vec![put(1, 1)]) };
+            mixed.commands.extend([kind.into(), delete(1).into()]);
+            assert_eq!(trim_of_envelope(&encode_envelope(&mixed)), expected);
+        }
     }
 
     fn delete(key_bytes: usize) -> Operation {

@@ -63,10 +63,15 @@ impl HistoryLoader {
         }
     }
 
-    pub fn finish(self, history: &mut History) {
+    /// Follows the last block. Drops all versions unless they lead to the current records.
+    pub fn drop_unjoined(&self, history: &mut History) {
         if history.versions.digest() != self.extent.total {
             history.restart_after(self.extent.last_replacement, self.extent.total);
         }
+    }
+
+    /// Keeps the index of the versions that the history lacks.
+    pub fn finish(self, history: &mut History) {
         let mut lost = self.index_entries;
         lost.retain(|(_, revision)| history.trimmed < *revision && *revision <= history.oldest);
         lost.sort_unstable();

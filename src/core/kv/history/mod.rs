@@ -24,12 +24,13 @@
 //!
 //! From `LEAN_STORAGE_LEVEL` on, a node may lose the oldest versions to damage on its disk (`loader`). So `apply` must not depend on
 //! any past version, nor on [`History::oldest`]. The digest keeps the trimmed versions, and snapshots keep the index.
-//! `refill` gets such versions back from another node.
+//! A node also drops versions that its memory can't hold (`eviction`). `refill` gets such versions back from another node.
 
 pub(super) mod block;
 mod blocks;
 mod budget;
 pub(super) mod compression;
+mod eviction;
 pub(super) mod loader;
 mod lookup;
 pub(super) mod metadata;
@@ -66,6 +67,8 @@ pub struct History {
     trimmed: Revision,
     /// The index of those versions, ascending.
     lost_index: Arc<Vec<IndexEntry>>,
+    /// The revision of the last eviction.
+    evicted_until: Revision,
     /// All keys that the revision `oldest` has changed, ascending, if they are known.
     oldest_keys: Option<Vec<Box<[u8]>>>,
     versions: PastVersions,
@@ -139,6 +142,7 @@ impl History {
             oldest,
             trimmed: oldest,
             lost_index: Arc::default(),
+            evicted_until: Revision::ZERO,
             oldest_keys: None,
             versions,
             creations,

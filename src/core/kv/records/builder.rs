@@ -90,6 +90,11 @@ impl RecordBatch {
     pub fn records(&self) -> u64 {
         self.records.len() as u64
     }
+
+    /// The memory of the records.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
 }
 
 impl RecordsBuilder {

@@ -1,5 +1,7 @@
 //! Makes a store from the records and the auxiliary state of a snapshot. Pure.
 
+use std::ops::Bound;
+
 use bytes::Bytes;
 use raftkv_api::RecordParts;
 use raftkv_base::Revision;
@@ -23,6 +25,8 @@ pub struct StoreBuilder {
     store: Box<Store>,
     /// `None`: the state needs no blocks.
     history_loader: Option<Box<HistoryLoader>>,
+    /// `None`: the history has no limit.
+    history_bytes_max: Option<u64>,
 }
 
 impl StoreBuilder {
@@ -30,7 +34,12 @@ impl StoreBuilder {
     pub fn new(revision: Revision) -> StoreBuilder {
         let mut store = Box::<Store>::default();
         store.revisions.advance_to(revision);
-        StoreBuilder { records: Box::new(RecordsBuilder::new(revision)), store, history_loader: None }
+        StoreBuilder {
+            records: Box::new(RecordsBuilder::new(revision)),
+            store,
+            history_loader: None,
+            history_bytes_max: None,
+        }
     }
 
     /// See [`View::readable_from`](crate::View::readable_from).
@@ -55,6 +64,19 @@ impl StoreBuilder {
     /// Adds the next records. After an error, the builder is as it was before.
     pub fn append(&mut self, batch: RecordBatch) -> Result<(), BadRecord> {
         self.records.append(batch)
+    }
+
+    /// Keeps only the newest versions that fit into `bytes_max`. Call it after the items, and before the blocks of the history.
+    pub fn limit_history(&mut self, bytes_max: u64) {
+        self.history_bytes_max = self.store.evictable_history().map(|_| bytes_max);
+    }
+
+    /// Leaves out the versions that were replaced up to `revision`. Call it like [`StoreBuilder::limit_history`].
+    pub fn skip_history_until(&mut self, revision: Revision) {
+        let revision = revision.min(self.store.revisions.current());
+        if let Some(history) = self.store.evictable_history() {
+            history.drop_until(revision);
+        }
     }
 
     /// Adds the next item of the auxiliary state.
@@ -87,6 +109,9 @@ impl StoreBuilder {
             AuxiliaryItem::Block(block) => {
                 if let Some(loader) = &self.history_loader {
                     loader.add_block(history, block, maker);
+                }
+                if let Some(bytes_max) = self.history_bytes_max {
+                    history.evict_loaded(bytes_max);
                 }
             }
             AuxiliaryItem::ChangeMetadata(metadata) => {
@@ -122,8 +147,18 @@ impl StoreBuilder {
     pub fn finish(mut self) -> Store {
         let store = &mut *self.store;
         store.records = self.records.finish();
-        if let (Some(loader), Some(history)) = (self.history_loader, store.revisions.history_mut()) {
-            loader.finish(history);
+        let revision = store.revisions.current();
+        if let Some(history) = store.revisions.history_mut() {
+            let records = store.records.tree();
+            if let Some(loader) = &self.history_loader {
+                loader.drop_unjoined(history);
+            }
+            if let Some(bytes_max) = self.history_bytes_max {
+                history.evict_for_creations(bytes_max, revision, records.len(), records.iter_from(Bound::Unbounded));
+            }
+            if let Some(loader) = self.history_loader {
+                loader.finish(history);
+            }
         }
         store.revisions.finish_loaded_history(store.records.tree(), &store.context);
         for prefix in Vec::from_iter(store.access.quotas().prefixes().cloned()) {

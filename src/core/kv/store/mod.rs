@@ -165,6 +165,17 @@ impl Store {
         history.take_compressed(batch, self.records.maker_mut());
     }
 
+    /// Evicts the oldest versions of this node's history towards `bytes_max`, but only about `count_max` of them. The state does not
+    /// change. Returns whether it has evicted any.
+    pub fn evict_history(&mut self, bytes_max: u64, count_max: usize) -> bool {
+        self.is_settled() && self.evictable_history().is_some_and(|history| history.evict(bytes_max, count_max))
+    }
+
+    /// `None`: the digest needs each past version at this feature level.
+    fn evictable_history(&mut self) -> Option<&mut History> {
+        self.revisions.history_mut().filter(|_| self.context.level() >= LEAN_STORAGE_LEVEL)
+    }
+
     /// Follows [`RefillProgress::Ready`](crate::RefillProgress::Ready). The state does not change.
     pub fn take_refilled(&mut self, refill: &mut HistoryRefill) {
         self.revisions.history_mut().expect("the refill comes from the history").take_refilled(refill);

@@ -1,4 +1,4 @@
-//! A store that has loaded only some blocks of its history.
+//! A store that has loaded only some blocks of its history, or has evicted versions.
 
 use raftkv_api::incident::HistoryCursor;
 use raftkv_api::{Instruction, Routine, RoutineCondition};
@@ -47,18 +47,32 @@ pub(super) fn blocks(store: &Store) -> Vec<Vec<u8>> {
 }
 
 pub(super) fn load<'a>(store: &Store, blocks: impl IntoIterator<Item = &'a Vec<u8>>) -> Store {
+    load_with(store, blocks, |_| {})
+}
+
+fn load_with<'a>(
+    store: &Store,
+    blocks: impl IntoIterator<Item = &'a Vec<u8>>,
+    before_blocks: impl Fn(&mut StoreBuilder),
+) -> Store {
     let mut builder =
         StoreBuilder::new(store.view().revision()).level_and_time(store.view().level(), store.view().time_ms());
     let mut frozen = store.freeze();
     frozen.take_history();
     frozen.records_after(None).for_each(|record| builder.push(record.parts()).unwrap());
     frozen.auxiliary_items(&mut AuxiliaryCursor::default(), |item| builder.push_item(item).is_ok());
+    before_blocks(&mut builder);
     blocks.into_iter().for_each(|block| builder.push_item(block).unwrap());
     builder.finish()
 }
 
 fn loaded_with<'a>(store: &Store, blocks: impl IntoIterator<Item = &'a Vec<u8>>) -> Store {
-    let loaded = reloaded(&load(store, blocks));
+    checked_suffix(store, &load(store, blocks))
+}
+
+/// Checks that `partial` has the newest revisions of `store`, also after a snapshot. Returns the state from that snapshot.
+fn checked_suffix(store: &Store, partial: &Store) -> Store {
+    let loaded = reloaded(partial);
     assert_eq!(loaded.view().digest(), store.view().digest());
     let oldest = loaded.view().oldest_revision();
     for at in (oldest.0..=store.view().revision().0).map(Revision) {
@@ -110,8 +124,15 @@ fn the_blocks_of_two_copies_join() {
 
 #[test]
 fn a_store_without_its_history_applies_like_the_others() {
-    let mut whole = written(1);
-    let mut damaged = loaded_with(&whole, []);
+    let mut evicted = written(1);
+    while evicted.evict_history(0, 7) {}
+    let limited = load_with(&written(1), &blocks(&written(1)), |builder| builder.limit_history(50_000));
+    for damaged in [loaded_with(&written(1), []), evicted, limited] {
+        assert_applies_alike(written(1), damaged);
+    }
+}
+
+fn assert_applies_alike(mut whole: Store, mut damaged: Store) {
     let unlimited = HistoryLimits::plain(u64::MAX);
     assert_eq!(damaged.view().history().unwrap().trim_for(unlimited, 0, Revision::ZERO), None);
     for revision in (1..70).map(Revision) {
@@ -129,6 +150,57 @@ fn a_store_without_its_history_applies_like_the_others() {
             assert_eq!(damaged.view().digest(), whole.view().digest());
         }
     }
+}
+
+#[test]
+fn a_load_and_an_eviction_keep_the_newest_revisions_that_fit() {
+    for seed in 0..3 {
+        let whole = written(seed);
+        let all_bytes = whole.view().history().unwrap().evictable_bytes();
+        for bytes_max in [0, 20_000, 100_000, all_bytes - 1] {
+            let loaded = load_with(&whole, &blocks(&whole), |builder| builder.limit_history(bytes_max));
+            let mut evicted = written(seed);
+            while evicted.evict_history(bytes_max, 7) {}
+            for partial in [loaded, evicted] {
+                let history = partial.view().history().unwrap();
+                let kept = bytes_max.saturating_sub(20_000)..=bytes_max;
+                assert!(history.has_evicted() && kept.contains(&history.evictable_bytes()), "{kept:?}");
+                checked_suffix(&whole, &partial);
+            }
+        }
+        let loaded = load_with(&whole, &blocks(&whole), |builder| builder.limit_history(all_bytes * 11 / 10));
+        assert_same_history(&loaded, &whole);
+    }
+}
+
+#[test]
+fn a_load_counts_the_creations_of_current_keys_against_its_limit() {
+    let mut whole = store();
+    whole.on_level(LEAN_STORAGE_LEVEL);
+    (0..3000).for_each(|key| drop(whole.apply(&put(key.to_string(), "first"))));
+    let loaded = load_with(&whole, [], |builder| builder.limit_history(20_000));
+    assert!((9000..=10_000).contains(&loaded.view().history().unwrap().evictable_bytes()));
+    assert_eq!(loaded.view().digest(), whole.view().digest());
+}
+
+#[test]
+fn a_load_that_skips_the_versions_of_a_later_trim_is_whole_after_that_trim() {
+    for oldest in (3..=66).step_by(3).map(Revision) {
+        let mut whole = written(1);
+        let mut loaded = load_with(&whole, &blocks(&whole), |builder| builder.skip_history_until(oldest));
+        assert_eq!(checked_suffix(&whole, &loaded).view().oldest_revision(), oldest.min(whole.view().revision()));
+        for store in [&mut whole, &mut loaded] {
+            store.apply(&CommandKind::Trim { oldest }.into());
+        }
+        assert_same_history(&loaded, &whole);
+    }
+}
+
+#[test]
+fn a_history_whose_digest_needs_each_version_evicts_none() {
+    let mut old = store();
+    (0..3).for_each(|_| drop(old.apply(&put("key", "value"))));
+    assert!(!old.evict_history(0, 100));
 }
 
 #[test]

@@ -176,13 +176,18 @@ impl Replica {
         if self.budget.own_limit() != Some(limits.data_bytes) {
             self.limit_announcer.on_changed(limits.data_bytes);
         }
+        if self.budget.memory_bytes_max().is_some_and(|before| before < limits.memory_bytes) {
+            self.trimmer.on_more_memory();
+        }
         self.budget.on_limits(limits);
+        self.memory_enforcer.on_limits(limits);
     }
 
     /// Takes a periodic sample of the memory of this process.
     pub fn on_resident(&mut self, now: Moment, memory: MemoryUse, effects: &mut Effects) {
         self.budget.on_memory(memory.is_short().then_some(memory));
         self.budget.history_mut().on_resident(&self.cluster, &self.state, now, memory);
+        self.memory_enforcer.on_resident(&self.cluster, &self.state, now, memory.resident);
         self.defragmenter.on_resident(&self.cluster, &self.state, now, memory, effects);
     }
 
@@ -228,7 +233,7 @@ impl Replica {
         self.access.on_rules_changed(&self.state, locked.store.view().access());
         self.state.shared().watch_index.lock().end_all_waits();
         drop(locked);
-        self.trimmer.on_state_loaded(&self.state, now);
+        self.trimmer.find_gap(&self.state, now);
         self.refiller.on_state_replaced();
     }
 }

@@ -40,6 +40,7 @@ use crate::members::transfer::Transfers;
 use crate::members::urls::MemberUrls;
 use crate::members::{MembershipManager, is_only_for_learners};
 use crate::memory::announcer::LimitAnnouncer;
+use crate::memory::enforcer::MemoryEnforcer;
 use crate::node_requests::NodeRequests;
 use crate::placement::LeaderPlacement;
 use crate::reads::PendingReads;
@@ -122,6 +123,7 @@ pub struct Replica {
     refiller: HistoryRefiller,
     budget: DataBudget,
     limit_announcer: LimitAnnouncer,
+    memory_enforcer: MemoryEnforcer,
     lease_budget: LeaseBudget,
     defragmenter: Defragmenter,
     health: NodeHealth,
@@ -164,6 +166,7 @@ impl Replica {
             refiller: HistoryRefiller::default(),
             budget: DataBudget::default(),
             limit_announcer: LimitAnnouncer::default(),
+            memory_enforcer: MemoryEnforcer::default(),
             lease_budget: LeaseBudget::default(),
             defragmenter: Defragmenter::default(),
             health: NodeHealth::new(now),

@@ -58,10 +58,13 @@ impl Replica {
         self.node_requests.expire(&self.cluster, now, effects);
     }
 
-    /// Refills lost versions of the history, and proposes its compactions and trims.
+    /// Evicts and refills versions of the history, and proposes its compactions and trims.
     fn tick_history(&mut self, now: Moment, effects: &mut Effects) {
+        if self.memory_enforcer.tick(&self.cluster, &self.state, now, effects) {
+            self.trimmer.find_gap(&self.state, now);
+        }
         self.trimmer.check_for_loss(&self.cluster, &self.state, now);
-        if self.trimmer.has_loss() {
+        if self.trimmer.needs_refill() {
             self.refiller.maybe_begin(&self.state, now);
         }
         self.refiller.step(&self.cluster, &self.state, &self.budget, now, effects);

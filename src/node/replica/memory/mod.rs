@@ -1,16 +1,78 @@
-//! The limits that follow from this node's memory. They may change while the node runs. Pure.
+//! The limits that follow from this node's memory, and how much of its state fits. The limits may change while the node runs. Pure.
+//!
+//! The leader keeps the state within the memory of each voter (`writes::budget`). That does not protect a node whose state was
+//! written for more memory. So a node also checks by itself, while it loads a snapshot and while it applies the log.
 //!
 //! | file | content |
 //! |---|---|
 //! | `announcer` | tells the peers a changed limit on the data |
+//! | `enforcer` | keeps the state within the memory while the node applies the log |
 
 pub(crate) mod announcer;
+pub(crate) mod enforcer;
+
+use raftkv_base::limits::HISTORY_DATA_PERCENT;
+use raftkv_base::{NodeOption, OptionNames, mebibytes};
+
+use crate::time::trimming::RETAINED_BYTES_MIN;
+use crate::writes::budget::history::capacity::MEMORY_TARGET_PERCENT;
+
+const MIB: u64 = 1024 * 1024;
+/// The data don't fit from this share of the usable memory on, in percent. The pages of the program's code count as resident,
+/// and are a further margin, because the kernel drops them before it kills a process.
+const EXHAUSTED_PERCENT: u64 = 98;
+/// The history leaves this much memory for the threads, the connections and the log of a node that has just started. A small
+/// node leaves an eighth of its memory.
+const STARTUP_RESERVE_BYTES: u64 = 32 * MIB;
 
 /// The limits in force, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryLimits {
     /// The memory that the process may use.
     pub memory_bytes: u64,
+    /// The part of it that the process can really get. The kernel and other processes need some of a machine's memory.
+    pub usable_bytes: u64,
     /// The memory that the data may take.
     pub data_bytes: u64,
+    /// The same without an option.
+    pub default_data_bytes: u64,
+}
+
+impl MemoryLimits {
+    /// Whether the memory is used up, and the current data are the reason. Data within their default limit never are: the resident
+    /// memory also has freed pages, and the memory of a program that embeds the node.
+    pub fn is_exhausted_by(self, data_bytes: u64, resident_bytes: u64) -> bool {
+        data_bytes > self.default_data_bytes && resident_bytes >= self.usable_bytes / 100 * EXHAUSTED_PERCENT
+    }
+
+    /// The memory for past versions, in a process that has `resident_bytes` without them.
+    pub fn history_bytes_max(self, resident_bytes: u64) -> u64 {
+        let reserve_bytes = STARTUP_RESERVE_BYTES.min(self.usable_bytes / 8);
+        let free_bytes =
+            (self.usable_bytes / 100 * MEMORY_TARGET_PERCENT).saturating_sub(reserve_bytes + resident_bytes);
+        RETAINED_BYTES_MIN.max(free_bytes - allocator_overhead(free_bytes))
+    }
+
+    /// The space that the default limits promise to the history beside `data_bytes`.
+    fn assured_history_bytes(self, data_bytes: u64) -> u64 {
+        (self.default_data_bytes / 100 * (100 + HISTORY_DATA_PERCENT)).saturating_sub(data_bytes)
+    }
+
+    /// Why the node stops, and the way out. The current data take at least `data_bytes`.
+    pub fn describe_exhaustion(self, data_bytes: u64, names: OptionNames) -> String {
+        let [data, limit, usable] =
+            [data_bytes, self.memory_bytes, self.usable_bytes].map(|bytes| mebibytes(bytes / MIB * MIB));
+        let others = if usable == limit { String::new() } else { format!(", of which it can get {usable}") };
+        format!(
+            "the current data need about {data} or more, and don't fit into this node's memory of {limit}{others}; no data were \
+             deleted; give the node more memory, at best 2.5 times its data: raise the limit of its container or service, \
+             and {} if it is set",
+            names.of(NodeOption::MemoryMib)
+        )
+    }
+}
+
+/// The most by which the real memory of records exceeds their estimated `bytes`.
+fn allocator_overhead(bytes: u64) -> u64 {
+    bytes / 16
 }

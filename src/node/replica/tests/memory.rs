@@ -1,14 +1,24 @@
-//! A node whose limits on the memory change while it runs.
+//! A node whose limits on the memory change while it runs, or whose log was written for more memory.
 
+use raftkv_api::Envelope;
 use raftkv_api::incident::PeerNote;
+use raftkv_api::protobuf::encode_envelope;
 use raftkv_base::limits::LEAN_STORAGE_LEVEL;
 
 use super::history_space::flooded_leader;
 use super::*;
-use crate::MemoryLimits;
+use crate::testing::put_entry;
+use crate::{MemoryLimits, MemoryUse};
+
+const MB: u64 = 1_000_000;
+
+fn limits_of(memory_bytes: u64) -> MemoryLimits {
+    let data_bytes = memory_bytes / 2;
+    MemoryLimits { memory_bytes, usable_bytes: memory_bytes, data_bytes, default_data_bytes: data_bytes }
+}
 
 fn limit_data(rig: &mut Rig, data_bytes: u64) -> Effects {
-    rig.replica.on_memory_limits(MemoryLimits { memory_bytes: 2 * data_bytes, data_bytes });
+    rig.replica.on_memory_limits(limits_of(2 * data_bytes));
     rig.tick()
 }
 
@@ -59,4 +69,65 @@ fn only_a_changed_limit_is_announced_and_a_new_link_gets_it_again() {
     assert_eq!(announced(rig.tick()), Some(50_000));
     rig.now = rig.now + Duration::from_secs(10);
     assert_eq!(announced(rig.tick()), Some(50_000));
+}
+
+/// A follower with 40 MB, whose leader has committed up to entry `commit`. It gets no later sample of its memory.
+fn small_follower(commit: u64) -> Rig {
+    let mut rig = Rig::start(0);
+    rig.follow();
+    rig.replica.on_memory_limits(limits_of(40 * MB));
+    rig.turn(|replica, now, effects| replica.on_resident(now, MemoryUse { resident: 2 * MB, limit: 40 * MB }, effects));
+    rig.append(
+        2,
+        2,
+        (1, 1),
+        vec![entry(2, 2, EntryKind::Level, Bytes::copy_from_slice(&LEAN_STORAGE_LEVEL.to_be_bytes()))],
+        commit,
+    );
+    rig
+}
+
+/// Applies the next entry, with a value of 131 kB. Returns the effects of the following tick.
+fn apply_put(rig: &mut Rig, key: u64) -> Effects {
+    let index = rig.replica.view().last.0 + 1;
+    let commands = vec![Operation::Put { key: key.to_string().into(), value: vec![0; 131_000].into() }.into()];
+    let data = encode_envelope(&Envelope { version: 1, commands, ..Envelope::default() });
+    rig.append(2, 2, (index - 1, 2), vec![raftkv_base::Entry { data, ..put_entry(index, 2, 0) }], index);
+    rig.tick()
+}
+
+fn asks_for_history(effects: Effects) -> bool {
+    effects.net.iter().any(|event| matches!(event, ToNet::Tell { note: PeerNote::HistoryWanted { .. }, .. }))
+}
+
+#[test]
+fn a_replay_evicts_the_history_that_does_not_fit_and_only_more_memory_begins_a_refill() {
+    let mut rig = small_follower(150);
+    while rig.replica.applied() < LogIndex(152) {
+        let effects = apply_put(&mut rig, 0);
+        assert!(effects.out_of_memory.is_none() && !asks_for_history(effects));
+        assert!(history_bytes(&rig) < 17 * MB);
+    }
+    assert!(history_bytes(&rig) > 7 * MB);
+    assert_eq!(rig.replica.store().view().trimmed_revision(), Revision::ZERO);
+    rig.replica.on_memory_limits(MemoryLimits { usable_bytes: 200 * MB, ..limits_of(40 * MB) });
+    assert!(!asks_for_history(apply_put(&mut rig, 0)));
+    let status = format!("{:?}", replies(&rig.ask(Request::Status)));
+    assert!(status.contains("it has no memory for the history before revision"), "{status}");
+    rig.replica.on_memory_limits(limits_of(1000 * MB));
+    rig.turn(|replica, now, effects| {
+        replica.on_resident(now, MemoryUse { resident: 30 * MB, limit: 1000 * MB }, effects)
+    });
+    assert!(asks_for_history(rig.tick()));
+}
+
+#[test]
+fn data_beyond_the_memory_stop_a_replay_but_not_a_voter_that_has_caught_up() {
+    let stop = |commit| {
+        let mut rig = small_follower(commit);
+        (0..170).find_map(|key| apply_put(&mut rig, key).out_of_memory)
+    };
+    let why = stop(1000).unwrap();
+    assert!(why.contains("don't fit into this node's memory of 38 MiB"), "{why}");
+    assert_eq!(stop(2), None);
 }

@@ -2,11 +2,13 @@
 //!
 //! A snapshot omits the versions that were trimmed while it was written. So a loaded state may lack versions without any damage.
 //! They count as lost only if they are still untrimmed when the node has caught up.
+//!
+//! A node also lacks the versions that it has evicted for lack of memory. It fetches those only after it has got more memory.
 
 use std::time::Duration;
 
 use raftkv_base::{LogIndex, Moment, Revision};
-use raftkv_kv::View;
+use raftkv_kv::{History, View};
 
 use crate::cluster::ClusterState;
 use crate::state_machine::StateMachine;
@@ -18,9 +20,11 @@ const APPEND_WAIT_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HistoryGap {
     oldest: Revision,
-    /// The cluster time of the snapshot. No missing version was replaced later.
+    /// The cluster time of the snapshot or the eviction. No missing version was replaced later.
     time_ms: u64,
     phase: Phase,
+    /// The memory is too small for the missing versions.
+    awaits_memory: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,13 +35,14 @@ enum Phase {
 }
 
 impl HistoryGap {
-    /// `None`: the state, which was just loaded, has the whole history.
-    pub fn of_loaded(state: &StateMachine, now: Moment) -> Option<HistoryGap> {
+    /// `None`: the state has the whole history.
+    pub fn of(state: &StateMachine, now: Moment) -> Option<HistoryGap> {
         let store = state.store();
         let gap = HistoryGap {
             oldest: store.view().oldest_revision(),
             time_ms: state.applied_time_ms(),
             phase: Phase::Loaded { last: state.applied(), at: now },
+            awaits_memory: store.view().history().is_some_and(History::has_evicted),
         };
         (!gap.is_closed(store.view())).then_some(gap)
     }
@@ -47,8 +52,12 @@ impl HistoryGap {
         view.trimmed_revision() >= self.oldest.min(view.oldest_revision())
     }
 
-    pub fn is_lost(&self) -> bool {
-        self.phase == Phase::Lost
+    pub fn needs_refill(&self) -> bool {
+        self.phase == Phase::Lost && !self.awaits_memory
+    }
+
+    pub fn on_more_memory(&mut self) {
+        self.awaits_memory = false;
     }
 
     /// Whether all missing versions were replaced before the cluster time `time_ms`.
@@ -73,12 +82,19 @@ impl HistoryGap {
     }
 
     pub fn problem(&self) -> Option<String> {
-        self.is_lost().then(|| {
-            format!(
-                "it has lost the history before revision {}, and answers revision_compacted for it: the current data are \
-                 complete, and this ends when it has fetched those revisions from another member, or the cluster trims them",
-                self.oldest
-            )
-        })
+        if self.phase != Phase::Lost {
+            return None;
+        }
+        let oldest = self.oldest;
+        if self.awaits_memory {
+            return Some(format!(
+                "it has no memory for the history before revision {oldest}, and answers revision_compacted for it: the current \
+                 data are complete, and this ends when the cluster trims or compacts those revisions, or the node gets more memory"
+            ));
+        }
+        Some(format!(
+            "it has lost the history before revision {oldest}, and answers revision_compacted for it: the current data are \
+             complete, and this ends when it has fetched those revisions from another member, or the cluster trims them"
+        ))
     }
 }

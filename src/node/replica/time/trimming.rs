@@ -49,7 +49,7 @@ impl Default for HistoryBudget {
 }
 
 /// The budget for etcd's clients while a member is short of memory. The answer to a delete may need the deleted version.
-const RETAINED_BYTES_MIN: u64 = 4 * 1024 * 1024;
+pub(crate) const RETAINED_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// The same in a cluster whose data have no limit.
 const RETAINED_BYTES_WITHOUT_LIMIT: u64 = 1024 * 1024 * 1024;
 
@@ -71,8 +71,15 @@ impl HistoryTrimmer {
         self.limits = limits;
     }
 
-    pub fn on_state_loaded(&mut self, state: &StateMachine, now: Moment) {
-        self.gap = HistoryGap::of_loaded(state, now);
+    /// Follows the load of a state, and each eviction.
+    pub fn find_gap(&mut self, state: &StateMachine, now: Moment) {
+        self.gap = HistoryGap::of(state, now);
+    }
+
+    pub fn on_more_memory(&mut self) {
+        if let Some(gap) = &mut self.gap {
+            gap.on_more_memory();
+        }
     }
 
     /// Runs with every tick, in every role.
@@ -87,8 +94,8 @@ impl HistoryTrimmer {
         }
     }
 
-    pub fn has_loss(&self) -> bool {
-        self.gap.is_some_and(|gap| gap.is_lost())
+    pub fn needs_refill(&self) -> bool {
+        self.gap.is_some_and(|gap| gap.needs_refill())
     }
 
     pub fn loss_problem(&self) -> Option<String> {

@@ -11,7 +11,7 @@ use crossbeam_channel::Receiver;
 use raftkv_api::access::Secret;
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{LogIndex, Members, Moment, Random};
-use raftkv_disk::{DataDir, LoadedState, OpenError, OpenedLog, Pace, ReadSoFar, RecoveryReport};
+use raftkv_disk::{DataDir, LoadedState, OpenError, OpenedLog, Pace, ReadSoFar, RecoveryReport, WalSettings};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{KnownMembers, Outbox, PeerCredit};
 use raftkv_metrics::Stages;
@@ -125,10 +125,11 @@ pub struct OpenedCore {
 impl OpenedCore {
     /// Recovers the log, and makes everything in it durable again. Calls `progress` for each batch that it has read.
     pub fn open(parts: CoreParts, progress: &mut dyn FnMut(ReadSoFar)) -> Result<OpenedCore, OpenError> {
-        let CoreParts { tuning, data_dir, .. } = &parts;
+        let CoreParts { tuning, more, memory_watch, data_dir, .. } = &parts;
         let wakes = wake_cost::choose(tuning.spin);
         let stages = tuning.measure_stages.then(|| Arc::new(Stages::new(raftkv_clock::now)));
-        let log = data_dir.open_log(tuning.wal_settings(), progress)?;
+        let load_budget = memory_watch.load_budget(more.option_names).map(|budget| budget as _);
+        let log = data_dir.open_log(WalSettings { load_budget, ..tuning.wal_settings() }, progress)?;
         let (inbox, receiver) = inbox(wakes.spin());
         let MoreSettings { call_limits, option_names, .. } = parts.more;
         let shared = Arc::new(SharedState { call_limits, option_names, ..SharedState::default() });
@@ -192,7 +193,7 @@ impl OpenedCore {
         let snapshotter = Snapshotter::new(snapshots, more.snapshot_log_bytes_min, Pace::WithRests);
         let background = Background::new(data_dir, reader, repairer, scrubber, snapshotter, Pace::WithRests);
         let slow_log = stages.clone().map(|stages| SlowLog::new(id, stages, shared.clone(), more.slow_threshold));
-        let background = background.explaining(slow_log);
+        let background = background.explaining(slow_log).loading_within(memory_watch.load_budget(more.option_names));
         let background = BackgroundLoop {
             background: background.watching(memory_watch).answering(images, reporter),
             inbox: background_inbox,

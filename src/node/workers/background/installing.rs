@@ -1,21 +1,25 @@
 //! Gets the state from another node: writes the parts of a snapshot to the disk, checks the whole, and loads the state
 //! after the wal has installed it. Runs on the background thread, in steps.
 //!
-//! The old state is freed before the new one is loaded. So a node never holds both.
+//! The old state is freed before the new one is loaded. So a node never holds both. If the memory is tight, the load also waits
+//! until the allocator has returned the freed pages. The load keeps only the newest history that fits.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raftkv_api::OperationProgress;
 use raftkv_base::limits::FREED_NODES_MAX;
 use raftkv_base::{Moment, mebibytes};
-use raftkv_disk::{Incoming, IncomingStep, Loading, LoadingStep, Pace, Snapshot, Snapshots};
+use raftkv_disk::{Incoming, IncomingStep, Loading, LoadingStep, OpenError, Pace, Snapshot, Snapshots};
 use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, SnapshotPart};
+use raftkv_replica::RETURN_DELAY;
 
 use crate::consensus::ConsensusEvent;
 use crate::end::End;
 use crate::event_sink::EventSink;
+use crate::host::load_budget::ProcessBudget;
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::node::background::installing";
@@ -23,9 +27,22 @@ const LOG_TARGET: &str = "raftkv_server::node::background::installing";
 /// The time between two lines about the progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
+/// The time between two looks at the memory, while a load waits for it.
+const MEMORY_RETRY: Duration = Duration::from_millis(50);
+/// A snapshot of short keys and values takes up to this multiple of its size in memory.
+const LOADED_SIZE_FACTOR: u64 = 2;
+
 /// The part of `percent` that is done.
 fn share((done, total): (u64, u64), percent: u64) -> u64 {
     percent * u64::from(OperationProgress::percent(done, total)) / 100
+}
+
+/// The snapshot was checked before its install, so only a lack of memory is an error of the configuration.
+fn end_of_load(error: OpenError) -> End {
+    match error {
+        OpenError::Configuration(why) => End::Io(why),
+        other => End::Damaged(other.to_string()),
+    }
 }
 
 #[derive(Default)]
@@ -37,6 +54,10 @@ pub struct SnapshotInstaller {
     /// States that a snapshot has replaced.
     old: VecDeque<Frozen>,
     loading: Option<Loading>,
+    /// `None`: a load has no limit.
+    budget: Option<Arc<ProcessBudget>>,
+    /// Until then, the memory of an old state may still be resident.
+    returned_at: Moment,
     /// A snapshot was refused for its damaged history, so that consensus asks another node. The next one need not have an intact
     /// history, because the node must get the current data.
     accepts_damaged_history: bool,
@@ -48,6 +69,17 @@ pub struct SnapshotInstaller {
 }
 
 impl SnapshotInstaller {
+    pub fn within(budget: Option<Arc<ProcessBudget>>) -> SnapshotInstaller {
+        SnapshotInstaller { budget, ..SnapshotInstaller::default() }
+    }
+
+    /// Whether the rest of the load may make the memory tight.
+    pub fn is_memory_tight(&self) -> bool {
+        let Some((loading, budget)) = self.loading.as_ref().zip(self.budget.as_ref()) else { return false };
+        let (loaded_bytes, file_bytes) = loading.progress();
+        budget.is_tight_with(LOADED_SIZE_FACTOR * (file_bytes - loaded_bytes))
+    }
+
     /// Tells consensus and the log how much of the install is done. To receive the data and to check it are two thirds of the
     /// bytes, and to load it is the last third.
     fn report(&mut self, now: Moment, exits: &mut impl EventSink) {
@@ -130,7 +162,8 @@ impl SnapshotInstaller {
         let replaced = snapshots.replace(installed);
         replaced.map_err(|error| End::Io(format!("the log before a snapshot can't be removed: {error}")))?;
         let loading = snapshots.load().map_err(|error| End::Damaged(error.to_string()))?;
-        (self.loading, self.due_at) = (Some(loading), Some(now));
+        self.loading = Some(loading.within(self.budget.clone().map(|budget| budget as _)));
+        self.due_at = Some(now);
         Ok(())
     }
 
@@ -138,6 +171,12 @@ impl SnapshotInstaller {
     pub fn step(&mut self, now: Moment, pace: Pace, exits: &mut impl EventSink) -> Result<(), End> {
         let begun = Instant::now();
         self.report(now, exits);
+        if !self.old.is_empty() {
+            self.returned_at = now + RETURN_DELAY;
+        } else if now < self.returned_at && self.is_memory_tight() {
+            self.due_at = Some(now + MEMORY_RETRY);
+            return Ok(());
+        }
         self.due_at = self.advance(exits)?.then(|| now + pace.interval(begun, 1));
         Ok(())
     }
@@ -159,7 +198,7 @@ impl SnapshotInstaller {
                 self.old.pop_front();
             }
         } else if let Some(loading) = self.loading.take() {
-            match loading.step().map_err(|error| End::Damaged(error.to_string()))? {
+            match loading.step().map_err(end_of_load)? {
                 LoadingStep::More(more) => self.loading = Some(*more),
                 LoadingStep::Done(state, history) => {
                     history

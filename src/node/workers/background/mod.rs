@@ -48,6 +48,7 @@ use snapshotting::{AWAITED_PAUSE_FACTOR, Snapshotter};
 
 use super::consensus::ConsensusEvent;
 use super::end::{End, ShutdownHandle};
+use super::host::load_budget::ProcessBudget;
 use super::host::memory_watch::MemoryWatch;
 use super::wal::WalEvent;
 use crate::event_sink::{Channels, EventSink};
@@ -211,6 +212,11 @@ impl Background {
         Background { memory, ..self }
     }
 
+    /// Loads the snapshots of other nodes within `budget`.
+    pub fn loading_within(self, budget: Option<Arc<ProcessBudget>>) -> Background {
+        Background { installer: SnapshotInstaller::within(budget), ..self }
+    }
+
     /// `images` has a random first number, and `reporter` knows the settings.
     pub fn answering(self, images: Images, reporter: Reporter) -> Background {
         Background { images, reporter, ..self }
@@ -262,6 +268,10 @@ impl Background {
                     self.installer.free(now, state);
                 }
                 self.installer.on_installed(now, snapshot, &mut self.snapshotter.snapshots)?;
+                if self.installer.is_memory_tight() {
+                    // An image keeps the old state.
+                    self.images.on_memory(true, exits);
+                }
             }
             BackgroundEvent::StateIsWrong { right_until } => {
                 if let Some(state) = self.snapshotter.on_wrong_state(right_until)? {

@@ -346,6 +346,9 @@ impl Consensus {
         self.operator_log.on_turn(&self.replica, &self.effects);
         if !only_serves {
             self.operator_log.report_conditions(now, &self.replica);
+            if let Some(why) = self.effects.out_of_memory.take() {
+                return AfterTurn::End(End::Io(why));
+            }
         }
         if let Some(error) = self.effects.fatal.take() {
             return AfterTurn::End(End::Damaged(error.to_string()));

@@ -61,6 +61,12 @@ pub fn resident() -> Option<u64> {
     kibibytes(&fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }
 
+/// The memory that this process has, plus the memory and the swap space that the machine could still give it.
+pub(super) fn obtainable() -> Option<u64> {
+    let machine = fs::read_to_string("/proc/meminfo").ok()?;
+    Some(resident()? + kibibytes(&machine, "MemAvailable:")? + kibibytes(&machine, "SwapFree:")?)
+}
+
 /// The value of the line `name  VALUE kB`, in bytes.
 pub(super) fn kibibytes(text: &str, name: &str) -> Option<u64> {
     let value = text.lines().find_map(|line| line.strip_prefix(name))?;

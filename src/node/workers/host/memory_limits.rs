@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use raftkv_base::Moment;
 use raftkv_replica::MemoryLimits;
 
-use super::memory::{LimitDetector, data_share};
+use super::memory::{LimitDetector, data_share, obtainable};
 
 /// The control groups are read at most this often.
 const DETECTION_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,8 +34,22 @@ impl MemoryOptions {
             Some(named) => fallen.map_or(named, |fallen| fallen.min(named)),
             None => detected?,
         };
-        Some(MemoryLimits { memory_bytes, data_bytes: self.data_bytes.unwrap_or(data_share(memory_bytes)) })
+        let default_data_bytes = data_share(memory_bytes);
+        Some(MemoryLimits {
+            memory_bytes,
+            usable_bytes: detected.map_or(memory_bytes, |detected| detected.min(memory_bytes)),
+            data_bytes: self.data_bytes.unwrap_or(default_data_bytes),
+            default_data_bytes,
+        })
     }
+}
+
+/// Counts only the memory that the machine can give. It rounds to 1 % of the limit, so that the result seldom changes.
+fn within_machine(mut limits: MemoryLimits, obtainable_bytes: Option<u64>) -> MemoryLimits {
+    if let Some(bytes) = obtainable_bytes.filter(|bytes| *bytes < limits.usable_bytes) {
+        limits.usable_bytes = bytes - bytes % (limits.memory_bytes / 100).max(1);
+    }
+    limits
 }
 
 /// Follows the limits of this process.
@@ -70,7 +84,8 @@ impl LimitFollower {
         let detection = &mut *self.detection.lock();
         if now >= detection.due_at {
             detection.due_at = now + DETECTION_INTERVAL;
-            detection.limits = self.options.in_force(self.detected_at_start, detection.detector.detect());
+            let limits = self.options.in_force(self.detected_at_start, detection.detector.detect());
+            detection.limits = limits.map(|limits| within_machine(limits, obtainable()));
         }
         detection.limits
     }
@@ -91,6 +106,14 @@ mod tests {
     #[test]
     fn the_default_limits_follow_the_detected_limit_in_both_directions() {
         assert_eq!([1000, 4000].map(|detected| in_force(None, None, detected)), [(1000, 600), (4000, 2400)]);
+    }
+
+    #[test]
+    fn neither_an_option_nor_a_limit_makes_more_memory_usable_than_there_is() {
+        let limits =
+            MemoryOptions { memory_bytes: Some(2100), data_bytes: None }.in_force(Some(2000), Some(2000)).unwrap();
+        let usable = [None, Some(5000), Some(1900)].map(|obtainable| within_machine(limits, obtainable).usable_bytes);
+        assert_eq!(usable, [2000, 2000, 1890]);
     }
 
     #[test]

@@ -4,9 +4,10 @@
 
 use std::sync::Arc;
 
-use raftkv_base::{Moment, mebibytes};
+use raftkv_base::{Moment, OptionNames, mebibytes};
 use raftkv_replica::{MemoryLimits, MemoryUse};
 
+use super::load_budget::ProcessBudget;
 use super::memory::resident;
 use super::memory_limits::LimitFollower;
 use crate::consensus::ConsensusEvent;
@@ -34,6 +35,11 @@ impl MemoryWatch {
     pub fn following(follower: LimitFollower) -> MemoryWatch {
         let limit = follower.at_start().map(|limits| limits.memory_bytes);
         MemoryWatch { follower: Some(Arc::new(follower)), ..MemoryWatch::new(limit) }
+    }
+
+    /// `None`: a load has no limit, because the node shares its process with the other nodes of an embedded cluster.
+    pub fn load_budget(&self, option_names: OptionNames) -> Option<Arc<ProcessBudget>> {
+        self.follower.clone().map(|follower| Arc::new(ProcessBudget::new(follower, option_names)))
     }
 
     pub fn due_at(&self) -> Option<Moment> {

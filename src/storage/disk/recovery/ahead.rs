@@ -1,15 +1,22 @@
-//! Loads the newest snapshot and its history on another thread, while the caller reads the log. Changes nothing on disk.
+//! Loads the newest snapshot on another thread, while the caller reads the log. Changes nothing on disk.
+//!
+//! A load with a budget stops before the history, because only the log shows which part of it is trimmed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use crate::error::OpenError;
 use crate::snapshot::{Loading, LoadingStep};
 
 /// Advances `loading` until `work` returns. The caller does the remaining steps, so it can report their progress, and an error
 /// in the log does not wait for them.
 ///
-/// `None`: there is no load to continue. After an error, a new load meets that error again.
-pub(super) fn load_during<T>(loading: Option<Loading>, work: impl FnOnce() -> T) -> (Option<LoadingStep>, T) {
+/// `None`: there is no load to continue. After damage, a new load meets that damage again. An exceeded budget stays an error,
+/// because a new load would begin while the memory of this one is still resident.
+pub(super) fn load_during<T>(
+    loading: Option<Loading>,
+    work: impl FnOnce() -> T,
+) -> (Option<Result<LoadingStep, OpenError>>, T) {
     let must_stop = AtomicBool::new(false);
     thread::scope(|scope| {
         let loader = loading.and_then(|loading| {
@@ -22,10 +29,11 @@ pub(super) fn load_during<T>(loading: Option<Loading>, work: impl FnOnce() -> T)
     })
 }
 
-fn load_until(mut loading: Loading, must_stop: impl Fn() -> bool) -> Option<LoadingStep> {
+fn load_until(mut loading: Loading, must_stop: impl Fn() -> bool) -> Option<Result<LoadingStep, OpenError>> {
     loop {
-        match loading.step().ok()? {
-            LoadingStep::More(more) if !must_stop() => loading = *more,
+        match loading.step() {
+            Ok(LoadingStep::More(more)) if !must_stop() && !more.awaits_trim() => loading = *more,
+            Err(OpenError::Damaged(_) | OpenError::Io(_)) => return None,
             step => return Some(step),
         }
     }
@@ -66,9 +74,9 @@ mod tests {
     fn the_caller_gets_the_whole_state_wherever_the_thread_stops() {
         let stopped = load_until(begin(0), || true);
         let complete = load_until(begin(0), || false);
-        assert!(matches!((&stopped, &complete), (Some(LoadingStep::More(_)), Some(LoadingStep::Done(..)))));
+        assert!(matches!((&stopped, &complete), (Some(Ok(LoadingStep::More(_))), Some(Ok(LoadingStep::Done(..))))));
         for step in [stopped, complete, load_during(Some(begin(0)), || ()).0] {
-            let state = match step.unwrap() {
+            let state = match step.unwrap().unwrap() {
                 LoadingStep::More(loading) => loading.finish(&mut |_| ()).unwrap().0,
                 LoadingStep::Done(state, _) => *state,
             };

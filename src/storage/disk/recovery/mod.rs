@@ -161,7 +161,8 @@ impl Found {
         let slots = SlotsFound::read(&**disk)?;
         let mark = Mark::read(&**disk)?;
         let history = snapshots.history.live();
-        let newest = snapshots.load_ahead(&**disk).map(|loading| loading.with_history(disk, &history));
+        let budget = || settings.load_budget.clone();
+        let newest = snapshots.load_ahead(&**disk, budget()).map(|loading| loading.with_history(disk, &history));
         let progress = &mut Progress::new(report, settings.segment_bytes);
         let (mut ahead, found) = load_during(newest, || {
             snapshots.find_log(|snapshots| {
@@ -177,17 +178,19 @@ impl Found {
         let log = match (scanned, &slots) {
             (Some(mut scanned), Some(slots)) => {
                 scanned.check(slots, cluster, &snapshots)?;
+                let trimmed = scanned.replay.trimmed_revision();
                 let load = |name: &str, last| {
-                    let loading = match ahead.take() {
+                    let loading = match ahead.take().transpose()? {
                         Some(LoadingStep::Done(state, loaded)) if state.about.last == last => {
                             return Ok((*state, loaded));
                         }
                         Some(LoadingStep::More(loading)) if loading.is_of(name) => *loading,
-                        _ => {
-                            Loading::begin(&**disk, name.to_string(), last)?.on_all_cores().with_history(disk, &history)
-                        }
+                        _ => Loading::begin(&**disk, name.to_string(), last)?
+                            .within(budget())
+                            .on_all_cores()
+                            .with_history(disk, &history),
                     };
-                    loading.finish(&mut |read| progress.on_snapshot(read))
+                    loading.before_trim(trimmed).finish(&mut |read| progress.on_snapshot(read))
                 };
                 let state = scanned.load(&mut snapshots, load)?.map(|loaded| snapshots.on_loaded(loaded));
                 Some((scanned, state))

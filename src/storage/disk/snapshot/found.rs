@@ -16,6 +16,7 @@ use super::remake::{remake_head, segments_on_disk};
 use super::{LoadedState, SNAPSHOT_DIR};
 use crate::disk::Disk;
 use crate::error::{Damage, FOREIGN_SNAPSHOT, OpenError, WITHOUT_SNAPSHOT};
+use crate::load_budget::LoadBudget;
 use crate::map::LogOrigin;
 use crate::segment::{FIRST_SEQUENCE, WAL_DIR};
 
@@ -191,9 +192,11 @@ impl FoundSnapshots {
 
     /// Begins to load the newest snapshot if it is large, so that other cores work while the caller reads the log. After
     /// an error, [`FoundSnapshots::load`] meets that error again.
-    pub fn load_ahead(&self, disk: &dyn Disk) -> Option<Loading> {
+    pub fn load_ahead(&self, disk: &dyn Disk, budget: Option<Arc<dyn LoadBudget>>) -> Option<Loading> {
         let newest = self.counted.last().filter(|newest| Loading::is_large(newest.bytes))?;
-        Loading::begin(disk, newest.name.clone(), newest.head.last).ok().map(Loading::on_all_cores)
+        Loading::begin(disk, newest.name.clone(), newest.head.last)
+            .ok()
+            .map(|loading| loading.within(budget).on_all_cores())
     }
 
     /// The log can't be used. If that may be because of missing or damaged snapshots, the returned error names them.

@@ -3,11 +3,15 @@
 //! Most of the work is to check the chunks, and to allocate and hash their records. A start gives this work to a thread
 //! on each core, if the file is large. The threads read the file in turns, so the disk sees one sequential reader. The
 //! caller adds their results to the state in the order of the file. The history files come last.
+//!
+//! With a [`LoadBudget`], the load ends with an error as soon as the current data don't fit. The history gets the memory that
+//! they leave: the load reads it from the oldest version on, and evicts old versions to make room for newer ones.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 
 use parking_lot::Mutex;
@@ -21,11 +25,14 @@ use super::history::{HistoryFile, HistoryLoading, LoadedHistory};
 use super::read::{ChunkReader, WRONG_DIGEST, read_about, refusal};
 use crate::disk::Disk;
 use crate::error::{Damage, OpenError};
+use crate::load_budget::LoadBudget;
 
 /// A file gets a thread for each part of this size. A smaller file needs less time than an election.
 const THREAD_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// More threads would only wait for their turn to read.
 const THREADS_MAX: usize = 8;
+/// The memory of auxiliary items, as a multiple of their size in the file. It is a rough estimate: a lease takes more.
+const AUXILIARY_MEMORY_FACTOR: u64 = 3;
 
 /// Makes the state from a file in steps.
 pub struct Loading {
@@ -43,6 +50,8 @@ pub struct Loading {
     history: HistoryLoading,
     /// The size of the history files.
     history_bytes: u64,
+    /// The load leaves out the versions that were replaced up to this revision. `None`: the history has begun.
+    skipped_until: Option<Revision>,
 }
 
 pub enum LoadingStep {
@@ -56,6 +65,12 @@ struct Chunks {
     revision: Revision,
     /// With the number of the next chunk.
     reader: Mutex<(ChunkReader, u32)>,
+    budget: OnceLock<Arc<dyn LoadBudget>>,
+    /// The number of records in the file.
+    records: u64,
+    /// The records in the decoded chunks, and an estimate of the memory of those chunks.
+    decoded_records: AtomicU64,
+    decoded_bytes: AtomicU64,
 }
 
 /// An intact chunk.
@@ -79,9 +94,24 @@ impl Chunks {
             let mut records = RecordBatch::new(self.revision);
             let content = read_chunk(buffer, number, |record| records.push(record).map_err(|error| error.to_string()));
             let content = content.map_err(|what| refusal(&self.name, start, what))?;
-            Ok(DecodedChunk { start, end: start + buffer.len() as u64, content, records })
+            let chunk = DecodedChunk { start, end: start + buffer.len() as u64, content, records };
+            self.check_budget(&chunk).map(|()| chunk)
         });
         (number, decoded)
+    }
+
+    /// Each thread checks its own chunks, because the threads may be far ahead of the caller.
+    fn check_budget(&self, chunk: &DecodedChunk) -> Result<(), OpenError> {
+        let Some(budget) = self.budget.get() else { return Ok(()) };
+        let added_bytes = match chunk.content {
+            ChunkContent::Auxiliary(_) => (chunk.end - chunk.start) * AUXILIARY_MEMORY_FACTOR,
+            _ => chunk.records.bytes(),
+        };
+        let bytes = self.decoded_bytes.fetch_add(added_bytes, Ordering::Relaxed) + added_bytes;
+        let records =
+            self.decoded_records.fetch_add(chunk.records.records(), Ordering::Relaxed) + chunk.records.records();
+        let for_other_records = (bytes / records.max(1)).saturating_mul(self.records.saturating_sub(records));
+        budget.check_data(bytes, bytes.saturating_add(for_other_records)).map_err(OpenError::Configuration)
     }
 
     /// The work of one thread. It ends with the first chunk that has no records.
@@ -149,7 +179,15 @@ impl Loading {
             .readable_from(about.readable_from)
             .level_and_time(about.level, about.cluster_time_ms);
         let (loaded_bytes, file_bytes) = (Some(reader.at()), reader.file_bytes());
-        let chunks = Arc::new(Chunks { name, revision: about.revision, reader: Mutex::new((reader, 1)) });
+        let chunks = Arc::new(Chunks {
+            name,
+            revision: about.revision,
+            reader: Mutex::new((reader, 1)),
+            budget: OnceLock::new(),
+            records: about.records,
+            decoded_records: AtomicU64::new(0),
+            decoded_bytes: AtomicU64::new(0),
+        });
         Ok(Loading {
             chunks,
             decoders: None,
@@ -161,7 +199,31 @@ impl Loading {
             file_bytes,
             history: HistoryLoading::default(),
             history_bytes: 0,
+            skipped_until: Some(Revision::ZERO),
         })
+    }
+
+    /// Keeps the load within `budget`. Call it before the load gets further threads.
+    pub fn within(self, budget: Option<Arc<dyn LoadBudget>>) -> Loading {
+        if let Some(budget) = budget {
+            self.chunks.budget.get_or_init(|| budget);
+        }
+        self
+    }
+
+    /// A later entry trims the history up to `trimmed`, so a load with a budget leaves those versions out. If that entry is never
+    /// committed, the node fetches them from a peer.
+    pub(in super::super) fn before_trim(mut self, trimmed: Revision) -> Loading {
+        if self.chunks.budget.get().is_some() {
+            // The trim keeps the names of the keys that its last revision has changed.
+            self.skipped_until = self.skipped_until.map(|_| Revision(trimmed.0.saturating_sub(1)));
+        }
+        self
+    }
+
+    /// Whether the next step would begin a history that [`Loading::before_trim`] can shorten.
+    pub(in super::super) fn awaits_trim(&self) -> bool {
+        self.loaded_bytes.is_none() && self.history.bytes_left() > 0 && self.chunks.budget.get().is_some()
     }
 
     /// Also loads the state's past versions from `files`, which are ascending.
@@ -204,8 +266,12 @@ impl Loading {
     pub fn step(mut self) -> Result<LoadingStep, OpenError> {
         if self.loaded_bytes.is_some() {
             self.add_chunk()?;
+            return Ok(LoadingStep::More(Box::new(self)));
         }
-        if self.loaded_bytes.is_some() || self.history.step(&mut self.builder) {
+        if let Some(skipped_until) = self.skipped_until.take() {
+            self.begin_history(skipped_until);
+        }
+        if self.history.step(&mut self.builder) {
             return Ok(LoadingStep::More(Box::new(self)));
         }
         let store = self.builder.finish();
@@ -213,6 +279,14 @@ impl Loading {
             return Err(Damage::new(&self.chunks.name, WRONG_DIGEST).into());
         }
         Ok(LoadingStep::Done(Box::new(LoadedState { about: self.about, store }), self.history.finish()))
+    }
+
+    fn begin_history(&mut self, skipped_until: Revision) {
+        if let Some(budget) = self.chunks.budget.get() {
+            self.builder.limit_history(budget.history_bytes_max());
+            self.builder.skip_history_until(skipped_until);
+            self.history.skip_files_before(skipped_until);
+        }
     }
 
     fn add_chunk(&mut self) -> Result<(), OpenError> {
@@ -262,6 +336,7 @@ mod tests {
 
     use super::*;
     use crate::MemoryDisk;
+    use crate::load_budget::FixedBudget;
     use crate::snapshot::ChunkMaker;
     use crate::snapshot::format::HEAD_BYTES;
 
@@ -286,9 +361,13 @@ mod tests {
     }
 
     fn begin(file: &[u8], threads: usize) -> Loading {
+        begin_within(file, threads, None)
+    }
+
+    fn begin_within(file: &[u8], threads: usize, budget: Option<Arc<dyn LoadBudget>>) -> Loading {
         let disk = MemoryDisk::new().attach();
         disk.create("file").unwrap().write_at(0, file).unwrap();
-        Loading::begin(&*disk, "file".to_string(), EntryId::default()).unwrap().on_threads(threads)
+        Loading::begin(&*disk, "file".to_string(), EntryId::default()).unwrap().within(budget).on_threads(threads)
     }
 
     #[test]
@@ -312,6 +391,14 @@ mod tests {
             assert!(error(0).contains(said), "{}", error(0));
             assert_eq!(error(5), error(0));
         }
+    }
+
+    #[test]
+    fn threads_stop_at_the_budget_although_nobody_takes_their_results() {
+        let mut loading = begin_within(&state_and_file().1, 3, Some(Arc::new(FixedBudget(1_000_000))));
+        loading.decoders.as_mut().unwrap().threads.drain(..).for_each(|thread| thread.join().unwrap());
+        assert!(loading.chunks.decoded_bytes.load(Ordering::Relaxed) < 2_500_000);
+        assert!(matches!(loading.finish(&mut |_| ()), Err(OpenError::Configuration(_))));
     }
 
     #[test]

@@ -1,9 +1,12 @@
 //! The settings of the log, and their limits. The wal, recovery and the readers of a stopped node share them. Pure.
 
+use std::sync::Arc;
+
 use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, LOG_MEMORY_BYTES_MAX, SEGMENT_BYTES};
 
 use crate::error::OpenError;
 use crate::limits::SEGMENT_BYTES_MAX;
+use crate::load_budget::LoadBudget;
 use crate::record::{BATCH_HEADER_BYTES, RECORD_HEADER_BYTES, extent_of};
 use crate::sector::BLOCK_BYTES;
 use crate::segment::SEGMENT_HEADER_BYTES;
@@ -17,6 +20,8 @@ pub struct WalSettings {
     pub log_memory_bytes_max: usize,
     /// The largest entry that will be appended. A small embedded node can lower it, and then use small segments.
     pub entry_bytes_max: usize,
+    /// The memory for the state. `None`: recovery loads the whole history, also the part that the log trims later.
+    pub load_budget: Option<Arc<dyn LoadBudget>>,
 }
 
 impl Default for WalSettings {
@@ -25,6 +30,7 @@ impl Default for WalSettings {
             segment_bytes: SEGMENT_BYTES,
             log_memory_bytes_max: LOG_MEMORY_BYTES_MAX,
             entry_bytes_max: ENTRY_DATA_BYTES_MAX,
+            load_budget: None,
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use raftkv_kv::{Store, StoreBuilder};
+use raftkv_base::Revision;
+use raftkv_kv::{History, Store, StoreBuilder};
 
 use super::{HistoryFile, HistoryReader, read_blocks};
 use crate::disk::Disk;
@@ -30,7 +31,12 @@ impl LoadedHistory {
                  cluster has trimmed the revisions between them since, this node has lost them; the current data are complete"
             )
         });
-        damaged.chain(lost).collect()
+        let evicted = store.view().history().is_some_and(History::has_evicted).then(|| {
+            format!(
+                "this node's memory holds the history only from revision {oldest} on; the current data are complete"
+            )
+        });
+        damaged.chain(evicted.or(lost)).collect()
     }
 }
 
@@ -56,6 +62,11 @@ impl HistoryLoading {
     pub fn begin(&mut self, rest: ChunkReader) {
         self.received = Some(rest).filter(ChunkReader::has_more);
         self.loaded.is_from_files = self.received.is_none();
+    }
+
+    /// Leaves out the files that have no version after `revision`.
+    pub fn skip_files_before(&mut self, revision: Revision) {
+        self.files.retain(|reader| reader.file.until >= revision);
     }
 
     pub fn bytes_left(&self) -> u64 {

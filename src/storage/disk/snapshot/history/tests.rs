@@ -1,6 +1,9 @@
 //! History files together with snapshots, starts, scrubs and transfers, on a disk in memory.
 
-use raftkv_api::{Action, Command, CommandKind, Operation, Transaction};
+use std::sync::Arc;
+
+use raftkv_api::protobuf::encode_envelope;
+use raftkv_api::{Action, Command, CommandKind, Envelope, Operation, Transaction};
 use raftkv_base::limits::LEAN_STORAGE_LEVEL;
 use raftkv_base::{ClusterId, Entry, EntryKind, HardState, InstanceId, LogIndex, Members, NodeId, Random, Term};
 use raftkv_kv::Store;
@@ -8,9 +11,10 @@ use raftkv_raft::{Install, Persist, SnapshotPart, SnapshotRead};
 use smallvec::smallvec;
 
 use super::*;
+use crate::load_budget::FixedBudget;
 use crate::{
-    DataDir, DiskOperation, Incoming, IncomingStep, MemoryDisk, OpenedLog, Scope, SnapshotAbout, SnapshotStep,
-    WalSettings, Wanted, inspect,
+    DataDir, DiskOperation, Incoming, IncomingStep, MemoryDisk, OpenError, OpenedLog, Scope, SnapshotAbout,
+    SnapshotStep, WalSettings, Wanted, inspect,
 };
 
 /// A log and a state. The entries are empty, so a start has only the state of its snapshot.
@@ -28,14 +32,19 @@ fn incompressible(seed: u64, bytes: usize) -> Vec<u8> {
 
 impl Node {
     fn start(disk: MemoryDisk) -> Node {
+        Node::start_within(disk, None).unwrap()
+    }
+
+    fn start_within(disk: MemoryDisk, memory_bytes: Option<u64>) -> Result<Node, OpenError> {
         let wanted = Wanted { node: NodeId::new(1).unwrap(), cluster_name: "test".into() };
         let settings = WalSettings { segment_bytes: 32 * 1024, entry_bytes_max: 4096, ..WalSettings::default() };
-        let mut log =
-            DataDir::on(disk.attach(), &wanted, InstanceId(1)).unwrap().open_log(settings, &mut |_| {}).unwrap();
+        let settings =
+            WalSettings { load_budget: memory_bytes.map(|bytes| Arc::new(FixedBudget(bytes)) as _), ..settings };
+        let mut log = DataDir::on(disk.attach(), &wanted, InstanceId(1)).unwrap().open_log(settings, &mut |_| {})?;
         let mut store = log.state.take().map_or_else(Store::new, |state| state.store);
         store.on_level(LEAN_STORAGE_LEVEL);
         let last = EntryId { index: log.recovered.log.last_index, term: Term(1) };
-        Node { disk, log, store, last }
+        Ok(Node { disk, log, store, last })
     }
 
     /// Takes a snapshot after every ten revisions.
@@ -174,6 +183,48 @@ fn a_snapshot_writes_only_the_new_versions_also_after_a_start() {
     node.append_entry().snapshot().unwrap();
     assert_eq!(node.revision_ranges(), [(0, 10), (10, 20), (20, 30)]);
     assert_eq!(node.restarted().history(), (0, 30));
+}
+
+#[test]
+fn a_start_with_little_memory_has_the_newest_history_and_its_snapshot_builds_on_the_same_files() {
+    let mut large = Node::start(MemoryDisk::new());
+    (0..3).for_each(|_| large.put(10, 20_000).snapshot().unwrap());
+    let mut small = Node::start_within(large.disk.fork(), Some(335_000)).unwrap();
+    assert_eq!((small.history(), small.store.view().digest()), ((14, 30), large.store.view().digest()));
+    assert!(small.log.report.warnings[0].contains("only from revision 14 on"));
+    assert_eq!(small.restarted().history(), (0, 30), "the files stay until the next snapshot");
+    small.put(10, 16).snapshot().unwrap();
+    assert_eq!(small.revision_ranges(), [(10, 20), (20, 30), (30, 40)]);
+    assert_eq!(small.restarted().history(), (14, 40));
+}
+
+#[test]
+fn data_beyond_the_memory_end_the_start_and_cost_no_snapshot() {
+    let mut node = Node::with_files(1);
+    node.put(1, 100_000).snapshot().unwrap();
+    let files = node.disk.files();
+    let refused = Node::start_within(node.disk.clone(), Some(50_000)).err();
+    assert!(matches!(refused, Some(OpenError::Configuration(_))), "{refused:?}");
+    assert_eq!(node.disk.files(), files);
+}
+
+#[test]
+fn a_start_leaves_out_the_history_that_its_log_trims_unless_that_entry_was_replaced() {
+    let mut node = Node::with_files(3);
+    let commands = vec![Command::from(CommandKind::Trim { oldest: Revision(25) })];
+    let data = encode_envelope(&Envelope { version: commands[0].version(), commands, ..Envelope::default() });
+    let trim = Entry { index: node.last.index.next(), term: Term(1), kind: EntryKind::Commands, data };
+    node.persist(Persist { entries: vec![trim.clone()], ..Persist::default() });
+    let started = |disk| Node::start_within(disk, Some(u64::MAX)).unwrap();
+    let damaged = node.disk.fork();
+    damaged.flip_bit(&node.files()[1].name(), 40, 0);
+    let trimmed = started(damaged);
+    assert_eq!((trimmed.history(), trimmed.log.report.warnings.len()), ((24, 30), 0), "it reads no trimmed file");
+
+    let entries = vec![Entry { term: Term(2), kind: EntryKind::Noop, data: Default::default(), ..trim }];
+    let hard_state = Some(HardState { term: Term(2), vote: None });
+    node.log.wal.persist(&[Persist { hard_state, entries, ..Persist::default() }]).unwrap();
+    assert_eq!(started(node.disk.fork()).history(), (0, 30));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::writes::budget::MemoryUse;
 /// The budget for the data and the history, in percent of the limit on the data. By default, that is 78 % of the memory.
 const SHARED_BUDGET_PERCENT: u64 = 130;
 /// The history keeps the process below this share of its memory, in percent. Refusals begin at `MEMORY_SHORT_PERCENT`.
-const MEMORY_TARGET_PERCENT: u64 = 85;
+pub const MEMORY_TARGET_PERCENT: u64 = 85;
 /// It also leaves this much memory free. A flood of writes needs it until trims take effect, however small the node is.
 const MEMORY_HEADROOM_BYTES: u64 = 256 * 1024 * 1024;
 /// The free disk space that the history leaves for the log.
@@ -20,12 +20,28 @@ pub fn shared_budget_bytes(data_bytes_max: u64) -> u64 {
     (data_bytes_max / 100).saturating_mul(SHARED_BUDGET_PERCENT)
 }
 
+/// The largest recent size of the data and the history. Freed memory stays resident for a while. If it counted as overhead, each
+/// trim would cause another trim.
+#[derive(Debug, Default)]
+pub struct RecentPeak {
+    bytes: u64,
+    at: Moment,
+}
+
+impl RecentPeak {
+    /// Takes the present size, and returns the peak.
+    pub fn update(&mut self, now: Moment, bytes: u64) -> u64 {
+        if bytes >= self.bytes || now.since(self.at) >= RETURN_DELAY {
+            *self = RecentPeak { bytes, at: now };
+        }
+        self.bytes
+    }
+}
+
 /// The limits that follow from the samples of the memory and of the disk.
 #[derive(Debug, Default)]
 pub struct MeasuredCapacity {
-    /// The largest recent size of the data and the history, and its time. Freed memory stays resident for a while. If it
-    /// counted as overhead, each trim would cause another trim.
-    peak: (u64, Moment),
+    peak: RecentPeak,
     memory_bytes: Option<u64>,
     disk_bytes: Option<u64>,
 }
@@ -33,11 +49,7 @@ pub struct MeasuredCapacity {
 impl MeasuredCapacity {
     /// The data and the stored history take `used_bytes` of the `memory`.
     pub fn on_resident(&mut self, now: Moment, memory: MemoryUse, used_bytes: u64) {
-        let (peak_bytes, peak_at) = self.peak;
-        if used_bytes >= peak_bytes || now.since(peak_at) >= RETURN_DELAY {
-            self.peak = (used_bytes, now);
-        }
-        let overhead_bytes = memory.resident.saturating_sub(self.peak.0);
+        let overhead_bytes = memory.resident.saturating_sub(self.peak.update(now, used_bytes));
         let target_bytes =
             (memory.limit / 100 * MEMORY_TARGET_PERCENT).min(memory.limit.saturating_sub(MEMORY_HEADROOM_BYTES));
         self.memory_bytes = Some(target_bytes.saturating_sub(overhead_bytes));

@@ -1,0 +1,127 @@
+//! Keeps the state within this node's memory while the node applies the log. Pure.
+//!
+//! Committed entries can't be refused, and the leader's trims come too late for a node that is behind.
+//!
+//! | the node | its memory | result |
+//! |---|---|---|
+//! | replays the log after its start | is beyond the target for the history | it evicts its oldest history |
+//! | has caught up once, and writes no snapshot | is full | the same |
+//! | replays the log, or has no vote | is used up by growing data | it stops with a message |
+//!
+//! A voter that has caught up never stops, because the leader keeps the data from growing, and the node can still serve deletes.
+//!
+//! The log can add hundreds of MiB between two samples of the memory. So each tick predicts the resident memory from the estimated
+//! size of the state.
+
+use raftkv_base::Moment;
+use raftkv_base::limits::LEAN_STORAGE_LEVEL;
+
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::limits::MEMORY_FULL_PERCENT;
+use crate::memory::{MemoryLimits, allocator_overhead};
+use crate::state_machine::StateMachine;
+use crate::writes::budget::history::capacity::{MEMORY_TARGET_PERCENT, RecentPeak};
+
+/// The versions that one tick evicts. One turn applies fewer.
+const EVICTED_VERSIONS_MAX: usize = 128 * 1024;
+
+#[derive(Debug, Default)]
+pub struct MemoryEnforcer {
+    limits: Option<MemoryLimits>,
+    peak: RecentPeak,
+    sample: Option<Sample>,
+    /// The size of the data at the last tick.
+    data_bytes: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    estimated_bytes: u64,
+    /// The resident memory beyond the estimate.
+    overhead_bytes: u64,
+}
+
+/// The estimated memory of the replica.
+#[derive(Clone, Copy)]
+struct Estimate {
+    /// The part of the state that no eviction frees.
+    data_bytes: u64,
+    evictable_bytes: u64,
+    log_bytes: u64,
+}
+
+impl Estimate {
+    fn of(cluster: &ClusterState, state: &StateMachine) -> Estimate {
+        let all_bytes = state.data_and_history_bytes();
+        let store = state.store();
+        let evictable = store.view().history().filter(|_| cluster.level() >= LEAN_STORAGE_LEVEL);
+        let evictable_bytes = evictable.map_or(0, |history| history.evictable_bytes());
+        let log_bytes = cluster.raft().log_bytes().0 as u64;
+        Estimate { data_bytes: all_bytes - evictable_bytes, evictable_bytes, log_bytes }
+    }
+
+    fn total_bytes(self) -> u64 {
+        self.data_bytes + self.evictable_bytes + self.log_bytes
+    }
+}
+
+impl Sample {
+    fn predict_resident(self, estimated_bytes: u64) -> u64 {
+        self.overhead_bytes + estimated_bytes + allocator_overhead(estimated_bytes.saturating_sub(self.estimated_bytes))
+    }
+}
+
+impl MemoryEnforcer {
+    pub fn on_limits(&mut self, limits: MemoryLimits) {
+        self.limits = Some(limits);
+    }
+
+    pub fn on_resident(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, resident_bytes: u64) {
+        // A state that is still being loaded would count as overhead.
+        if self.limits.is_some() && !cluster.raft().lacks_state() {
+            let estimated_bytes = self.peak.update(now, Estimate::of(cluster, state).total_bytes());
+            self.sample =
+                Some(Sample { estimated_bytes, overhead_bytes: resident_bytes.saturating_sub(estimated_bytes) });
+        }
+    }
+
+    /// Returns whether it has evicted versions.
+    pub fn tick(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) -> bool {
+        let Some((limits, sample)) = self.limits.zip(self.sample) else { return false };
+        if cluster.raft().lacks_state() || !state.is_settled() {
+            return false;
+        }
+        let estimate = Estimate::of(cluster, state);
+        self.peak.update(now, estimate.total_bytes());
+        let has_grown = self.data_bytes.replace(estimate.data_bytes).is_some_and(|before| before < estimate.data_bytes);
+        let resident_bytes = sample.predict_resident(estimate.total_bytes());
+        // A replay stays below the share at which the node reports a shortage. That report would cost all members their history.
+        let percent_max = if state.is_replaying() { MEMORY_TARGET_PERCENT } else { MEMORY_FULL_PERCENT };
+        if resident_bytes < limits.usable_bytes / 100 * percent_max {
+            return false;
+        }
+        let without_history = sample.predict_resident(estimate.total_bytes() - estimate.evictable_bytes);
+        let may_stop = state.is_replaying() || !cluster.raft().members().is_voter(cluster.id());
+        if may_stop && has_grown && limits.is_exhausted_by(estimate.data_bytes, without_history) {
+            effects.out_of_memory = Some(limits.describe_exhaustion(estimate.data_bytes, state.shared().option_names));
+            return false;
+        }
+        evict(state, estimate, limits, without_history)
+    }
+}
+
+/// The process has `resident_bytes` without its history.
+fn evict(state: &StateMachine, estimate: Estimate, limits: MemoryLimits, resident_bytes: u64) -> bool {
+    let mut bytes_max = limits.history_bytes_max(resident_bytes);
+    if !state.is_replaying() {
+        // A frozen copy explains the shortage, and would keep the evicted versions.
+        if state.store().has_copies() {
+            return false;
+        }
+        // Buffers and holes can fill the memory for a moment. They must not cost the history that clients count on.
+        bytes_max = bytes_max.max(limits.assured_history_bytes(estimate.data_bytes));
+    }
+    estimate.evictable_bytes > bytes_max
+        && state.shared().served.write().store.evict_history(bytes_max, EVICTED_VERSIONS_MAX)
+}

@@ -1,0 +1,53 @@
+//! Keeps the load of a snapshot within the memory of this process. It measures the resident memory, because an estimate alone would
+//! refuse data that fit.
+
+use std::sync::Arc;
+
+use raftkv_base::OptionNames;
+use raftkv_disk::LoadBudget;
+use raftkv_replica::{MemoryLimits, MemoryUse};
+
+use super::memory::resident;
+use super::memory_limits::LimitFollower;
+
+#[derive(Debug)]
+pub struct ProcessBudget {
+    follower: Arc<LimitFollower>,
+    option_names: OptionNames,
+}
+
+impl ProcessBudget {
+    pub(super) fn new(follower: Arc<LimitFollower>, option_names: OptionNames) -> ProcessBudget {
+        ProcessBudget { follower, option_names }
+    }
+
+    /// The limits in force, and the resident memory. `None`: the system does not tell them.
+    fn measure(&self) -> Option<(MemoryLimits, u64)> {
+        self.follower.current(raftkv_clock::now()).zip(resident())
+    }
+
+    /// Whether `added_bytes` would make the memory tight.
+    pub fn is_tight_with(&self, added_bytes: u64) -> bool {
+        self.measure().is_some_and(|(limits, resident)| {
+            MemoryUse { resident: resident.saturating_add(added_bytes), limit: limits.usable_bytes }.is_tight()
+        })
+    }
+}
+
+impl LoadBudget for ProcessBudget {
+    fn check_data(&self, loaded_bytes: u64, expected_bytes: u64) -> Result<(), String> {
+        // Small data always pass, so the usual load measures nothing here.
+        let limits =
+            self.follower.current(raftkv_clock::now()).filter(|limits| limits.is_exhausted_by(loaded_bytes, u64::MAX));
+        match limits {
+            Some(limits) if resident().is_some_and(|resident| limits.is_exhausted_by(loaded_bytes, resident)) => {
+                Err(limits.describe_exhaustion(expected_bytes, self.option_names))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn history_bytes_max(&self) -> u64 {
+        self.measure().map_or(u64::MAX, |(limits, resident)| limits.history_bytes_max(resident))
+    }
+}
