@@ -59,7 +59,7 @@ pub(super) struct Agreement {
 const ROUNDS_MAX: u32 = 20;
 
 impl Agreement {
-    fn digest_of(&self, index: LogIndex) -> Option<u64> {
+    pub fn digest_of(&self, index: LogIndex) -> Option<u64> {
         let first = self.known.front()?.index;
         let position = usize::try_from(index.0.checked_sub(first.0)?).ok()?;
         self.known.get(position).map(|known| known.digest)
@@ -135,10 +135,11 @@ impl Raft {
     /// Runs with each heartbeat that is due. Asks about the latest entry once all voters have answered or had enough
     /// time.
     pub(super) fn next_check(&mut self) {
+        let awaits_learner = self.awaits_learner(self.agreement.asked);
         let agreement = &mut self.agreement;
-        // Learners answer, too, but the slower voters decide.
-        let have_answered =
-            self.membership.current().voters.iter().all(|voter| agreement.answers.contains_key(&voter.id));
+        // Learners answer, too, but the voters decide.
+        let have_answered = !awaits_learner
+            && self.membership.current().voters.iter().all(|voter| agreement.answers.contains_key(&voter.id));
         agreement.rounds += 1;
         if !have_answered && agreement.rounds < ROUNDS_MAX && agreement.asked > LogIndex::ZERO {
             return;
@@ -161,8 +162,13 @@ impl Raft {
         if let Some(agreed) = check.agreed {
             self.compare(agreed);
         }
-        let digest = self.agreement.digest_of(check.asked)?;
-        Some(StateDigest { index: check.asked, digest })
+        match self.agreement.digest_of(check.asked) {
+            Some(digest) => Some(StateDigest { index: check.asked, digest }),
+            // This node has forgotten that digest. A later one takes no part in the check, but shows what it has applied.
+            None => {
+                self.agreement.known.front().copied().filter(|first| (LogIndex(1)..first.index).contains(&check.asked))
+            }
+        }
     }
 
     /// The digest of this node's state after `index` is not that of the records in memory.

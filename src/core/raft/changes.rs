@@ -15,7 +15,8 @@
 //! nothing more, and steps down when all its entries are committed.
 //!
 //! A new voter was a learner before. It *keeps up* if it answers, and has got everything that was in the log an election
-//! timeout ago. So the cluster does not have to wait for it when another node fails.
+//! timeout ago. So the cluster does not have to wait for it when another node fails. It must also have loaded its state and
+//! applied the log (`applied`).
 //!
 //! # Rejoin
 //!
@@ -212,10 +213,11 @@ impl Raft {
         }
     }
 
-    /// Whether the learner gets the log as fast as it grows, according to this leader.
+    /// Whether the learner gets and applies the log as fast as it grows, according to this leader.
     pub fn keeps_up(&self, learner: NodeId) -> bool {
         let RoleState::Leader(leading) = &self.state else { return false };
         let catch_up = leading.peers.get(&learner).and_then(|progress| progress.catch_up);
-        catch_up.is_some_and(|catch_up| catch_up.keeps_up) || !holds(Guard::PromotedWhenCurrent)
+        (catch_up.is_some_and(|catch_up| catch_up.keeps_up) && self.has_applied(learner))
+            || !holds(Guard::PromotedWhenCurrent)
     }
 }

@@ -50,6 +50,7 @@
 //! | `transfer.rs` | how a leader hands over to its successor |
 //! | `delays.rs` | how long a silent node may still be at work |
 //! | `agreement.rs` | whether all nodes have the same state |
+//! | `applied.rs` | whether a learner has loaded its state and applied the log |
 //! | `log.rs`, `durability.rs` | terms and entries; which of them are on disk |
 //! | `persists.rs` | what goes to the disk, and which messages wait for it |
 //! | `membership.rs`, `quorum.rs` | the members; what a majority is |
@@ -79,6 +80,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod agreement;
+mod applied;
 mod changes;
 mod commit;
 mod compaction;

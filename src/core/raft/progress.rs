@@ -24,6 +24,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Entry, InstanceId, LogIndex, Member, Moment, Space};
 
 use super::Config;
+use super::applied::AppliedReport;
 use super::changes::CatchUpRound;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +78,8 @@ pub(super) struct Progress {
     pub memory: Space,
     /// `None`: the peer counts as a voter.
     pub catch_up: Option<CatchUpRound>,
+    /// `None`: the peer has sent this leader no digest of its state.
+    pub applied: Option<AppliedReport>,
     in_flight: VecDeque<InFlight>,
     in_flight_bytes: usize,
     /// The time at which the peer last acknowledged an append in flight.
@@ -109,6 +112,7 @@ impl Progress {
             space: Space::Plenty,
             memory: Space::Plenty,
             catch_up: None,
+            applied: None,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             acked_at: now,

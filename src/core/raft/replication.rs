@@ -483,6 +483,9 @@ impl Raft {
         (progress.space, progress.memory) = (space, memory);
         progress.on_heartbeat_answered(round);
         self.on_promised(now, peer.0, round, promise_ms);
+        if let Some(digest) = digest {
+            self.note_peer_applied(now, peer.0, digest);
+        }
         if let Some(digest) = digest
             && !self.membership.is_foreign_instance(peer.0, peer.1)
         {

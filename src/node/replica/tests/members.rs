@@ -1,15 +1,16 @@
 //! Changes of the members on a leader: the links to nodes that join or leave, their data directories, and new addresses.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv_api::{MemberChange, Request};
-use raftkv_base::InstanceId;
-use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
-use raftkv_interthread::events::FromNet;
-use raftkv_raft::Body;
+use raftkv_base::limits::{HEARTBEAT_INTERVAL, PEER_PROTOCOL_LEVEL};
+use raftkv_base::{InstanceId, Space};
+use raftkv_interthread::events::{FromNet, ToNet};
+use raftkv_raft::{Body, Message, StateDigest};
 
 use crate::Effects;
-use crate::testing::{Rig, instance, link_up_with, node};
+use crate::testing::{Rig, instance, link_up_with, node, put};
 
 /// A leader that has just appended node 6 as a learner, and the effects of that turn. The entry is not committed.
 fn with_learner() -> (Rig, Effects) {
@@ -147,4 +148,37 @@ fn a_member_that_leaves_keeps_its_links_until_the_change_is_committed() {
     let (last, before) = known.split_last().expect("the net thread gets the members");
     assert!(last.members.get(node(5)).is_none(), "{last:?}");
     assert!(before.len() > 1 && before.iter().all(|known| known.members.get(node(5)).is_some()), "{before:?}");
+}
+
+/// The leader has heard from node 6 for a second, while it committed a put with each heartbeat. Node 6 has each entry on its disk at
+/// once. With `applies`, it applies an entry between two heartbeats. Returns whether it has a vote.
+fn is_promoted(applies: bool) -> bool {
+    let (mut rig, _) = with_learner();
+    accepted(&mut rig, PEER_PROTOCOL_LEVEL, false);
+    accepted(&mut rig, PEER_PROTOCOL_LEVEL, true);
+    let mut digests = BTreeMap::new();
+    for _ in 0..20 {
+        let applied_by_learner = rig.replica.applied();
+        rig.ask(put());
+        commit_all(&mut rig);
+        rig.receive(6, 2, Body::AppendAccepted { matched: rig.replica.view().last, round: 0 });
+        digests.insert(rig.replica.applied(), rig.replica.store().view().digest());
+        rig.now = rig.now + HEARTBEAT_INTERVAL;
+        for event in rig.tick().net {
+            let ToNet::Send { message: Message { to, body: Body::Heartbeat { round, check, .. }, .. } } = event else {
+                continue;
+            };
+            let has_state = to != node(6) || (applies && check.asked <= applied_by_learner);
+            let digest = digests.get(&check.asked).filter(|_| has_state);
+            let digest = digest.map(|digest| StateDigest { index: check.asked, digest: *digest });
+            let (space, memory) = (Space::Plenty, Space::Plenty);
+            rig.receive(to.get(), 2, Body::HeartbeatReply { round, digest, space, promise_ms: 0, memory });
+        }
+    }
+    rig.replica.view().members.is_voter(node(6))
+}
+
+#[test]
+fn a_learner_gets_its_vote_only_after_it_has_applied_the_log_also_under_load() {
+    assert_eq!([false, true].map(is_promoted), [false, true]);
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use raftkv_api::incident::PeerNote;
 use raftkv_base::limits::{HEARTBEAT_INTERVAL, PEER_PROTOCOL_LEVEL, REJOIN_LEVEL};
-use raftkv_base::{ClusterId, Entry, EntryKind, InstanceId, LogIndex, Members, Term};
+use raftkv_base::{ClusterId, Entry, EntryKind, InstanceId, LogIndex, Members, Space, Term};
 use raftkv_interthread::events::{FromNet, ToNet};
-use raftkv_raft::{Body, Message, Recovered};
+use raftkv_raft::{Body, Message, Recovered, StateDigest};
 
 use crate::limits::REJOIN_SILENCE_MIN;
 use crate::testing::{Rig, config, entry, instance, link_up_with, members, node, noop};
@@ -49,8 +49,12 @@ fn run(rig: &mut Rig, time: Duration, five: NodeFive) -> Vec<Members> {
             rig.receive(voter, 2, Body::AppendAccepted { matched: last, round: 0 });
         }
         let body = Body::AppendAccepted { matched: if five.keeps_up { last } else { LogIndex(1) }, round: 0 };
-        let message = Message { from: node(5), to: node(1), instance: five.directory, term: Term(2), body };
-        rig.on_net(FromNet::Raft { message });
+        let digest = Some(StateDigest { index: rig.replica.applied(), digest: rig.replica.store().view().digest() });
+        let (space, memory) = (Space::Plenty, Space::Plenty);
+        for body in [body, Body::HeartbeatReply { round: 0, digest, space, promise_ms: 0, memory }] {
+            let message = Message { from: node(5), to: node(1), instance: five.directory, term: Term(2), body };
+            rig.on_net(FromNet::Raft { message });
+        }
         if five.asks {
             rig.on_net(FromNet::Told { from: node(5), note: PeerNote::Rejoin(NEW) });
         }
