@@ -176,6 +176,12 @@ guards! {
     ReplacedDirectoryUncounted,
     /// A new directory does not campaign while its rejoin is joint.
     RejoinerAwaitsChange,
+    /// A node repeats its vote only for the data directory that has got it.
+    VoteForOneDirectory,
+    /// A lost entry after a joint entry may have been committed by the new voters alone.
+    NewVotersMayHaveCommitted,
+    /// A voter rejoins only if the other voters can form a majority.
+    RejoinNeedsMajority,
     /// A vote counts only for the data directory that has asked for it.
     VoteNamesCandidate,
     /// A directory that its own log does not name yet votes for a candidate with a later log.

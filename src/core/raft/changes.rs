@@ -30,11 +30,15 @@
 //! | rule | danger without it |
 //! |---|---|
 //! | In the joint entry, nobody counts for the old directory. The other voters alone must form both majorities. | A count by id would let the new directory stand in for the old one. |
-//! | The new directory campaigns only after the joint entry. The old one can't win by then. | A voter repeats its vote for the same id, and could elect both in one term. |
+//! | A node repeats its vote only for the same directory. | One voter could elect both directories in one term. |
+//! | The new directory campaigns only after the joint entry. | Its leadership would gain nothing, and a leader counts itself by its id. |
 //! | A vote names the directory that has asked for it. | The old directory could count the votes for the new one. |
 //! | The new directory votes even before its log has the change. | The change can be committed without it, and the next election may need its vote. |
 //!
-//! `tests/model` explores these rules.
+//! **Limit.** If all voters that have the change lose it with the end of their logs, a returning old directory can win their
+//! unanimous election (see `repair`). That election reports that acknowledged writes may be lost.
+//!
+//! `tests/model` explores these rules and this limit.
 
 use std::sync::Arc;
 

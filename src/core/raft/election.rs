@@ -448,6 +448,7 @@ impl Raft {
             return out.send.push(reply);
         }
         self.hard_state.vote = Some(from);
+        self.voted_directory = Some(request.instance);
         self.become_follower(now, term, None, format!("it votes for node {from} in term {term}"), out);
         self.reset_election_deadline(now);
         self.send_when_durable(now, LogIndex::ZERO, reply, out);
@@ -476,8 +477,15 @@ impl Raft {
             && self.has_vote((request.last_term, request.last_index))
             && self.may_vote()
             && self.leader.is_none()
-            && (self.hard_state.vote.is_none_or(|vote| vote == request.from) || !holds(Guard::VoteOnce))
+            && (self.is_vote_free_for(request) || !holds(Guard::VoteOnce))
             && (self.log.is_covered_by(request.last_index, request.last_term) || !holds(Guard::VoteForCompleteLog))
+    }
+
+    /// Whether this node has voted for nobody else in its term. Two directories may campaign under one id. After a restart, the
+    /// node no longer knows which of them has got its vote, and repeats the vote for neither.
+    fn is_vote_free_for(&self, request: &VoteRequest) -> bool {
+        let is_same_directory = self.voted_directory == Some(request.instance) || !holds(Guard::VoteForOneDirectory);
+        self.hard_state.vote.is_none_or(|vote| vote == request.from && is_same_directory)
     }
 
     pub(super) fn on_vote_reply(&mut self, now: Moment, from: NodeId, reply: VoteResponse, out: &mut Outputs) {

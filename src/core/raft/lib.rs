@@ -146,6 +146,8 @@ pub struct Raft {
     random: Random,
     /// The current term, and this node's vote in it. `durability` knows whether they are durable.
     hard_state: HardState,
+    /// The data directory that has got this node's last vote since the start. The stored vote names only its id.
+    voted_directory: Option<InstanceId>,
     log: Log,
     durability: Durability,
     membership: Membership,
@@ -249,6 +251,7 @@ impl Raft {
             announced: (role, hard_state.term, None),
             config,
             hard_state,
+            voted_directory: None,
             log,
             membership,
             state: RoleState::Follower,

@@ -17,6 +17,11 @@ pub(super) fn reached<T: Ord>(members: &Members, value: impl Fn(&Member) -> Opti
     Some(incoming.min(reached_by_outgoing(members, &value)?))
 }
 
+/// The same as [`reached`] for the members at the end of a joint change.
+pub(super) fn reached_without_outgoing<T: Ord>(members: &Members, value: impl Fn(&Member) -> Option<T>) -> Option<T> {
+    reached_in(&members.voters, &value)
+}
+
 #[cold]
 fn reached_by_outgoing<T: Ord>(members: &Members, value: &impl Fn(&Member) -> Option<T>) -> Option<T> {
     let is_replaced = |member: &Member| members.is_rejoining(member.id) && holds(Guard::ReplacedDirectoryUncounted);

@@ -164,6 +164,23 @@ fn fetched_entries_count_only_as_far_as_their_terms_match_the_log() {
 }
 
 #[test]
+fn a_vote_is_repeated_only_for_the_directory_that_has_got_it() {
+    let mut cluster = formed(3);
+    cluster.crash(id(1));
+    cluster.pass(2 * ELECTION_TIMEOUT_MAX);
+    for (directory, is_granted) in [(103, true), (3, false), (103, true)] {
+        let vote = Body::Vote { last_index: LogIndex(9), last_term: Term(1), transfer: false };
+        give(&mut cluster, Message { instance: InstanceId(directory), ..message(3, 2, 2, vote) });
+        cluster.persist(id(2));
+        let reply = cluster.network.pop().map(|reply| reply.body);
+        assert!(
+            matches!(reply, Some(Body::VoteReply { granted, .. }) if granted == is_granted),
+            "{directory}: {reply:?}"
+        );
+    }
+}
+
+#[test]
 fn a_vote_for_another_directory_of_the_candidate_s_id_elects_nobody() {
     let mut cluster = formed(3);
     cluster.crash(id(1));

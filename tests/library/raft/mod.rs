@@ -558,6 +558,7 @@ scripts! {
     reads_minority
     reads_new_leader
     rejoin
+    rejoin_damage
     rejoin_five
     rejoin_joint
     rejoin_unaware

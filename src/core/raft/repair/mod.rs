@@ -30,7 +30,7 @@
 //!
 //! **Elections.** The log of a suspect node may have been longer. So its vote does not prove that the candidate has all
 //! committed entries. If *all* voters vote for a candidate, its log is at least as up-to-date as every other log. So it
-//! has every committed entry that any node still holds. This lets a cluster elect a leader although its intact nodes are
+//! has every committed entry that an intact voter holds. This lets a cluster elect a leader although its intact nodes are
 //! no majority.
 //!
 //! At least one voter must be intact, even then. If all voters have lost the end of their logs, the last acknowledged
@@ -434,7 +434,15 @@ impl Raft {
                 .is_some_and(|(instance, absence)| *absence == Absence::Never && member.instance == Some(*instance));
             (member.id == self.config.id || !denied).then_some(())
         };
-        self.membership.since(index).any(|members| quorum::reached(members, may_hold).is_some())
+        // The entry that ends a joint change may be among the missing ones. It needs only a majority of the new voters.
+        let may_have_committed = |members: &Members| {
+            if holds(Guard::NewVotersMayHaveCommitted) {
+                quorum::reached_without_outgoing(members, may_hold)
+            } else {
+                quorum::reached(members, may_hold)
+            }
+        };
+        self.membership.since(index).any(|members| may_have_committed(members).is_some())
     }
 
     /// Whether the entry may have been committed, but every other voter has answered that it can't send it.
