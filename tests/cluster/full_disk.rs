@@ -1,6 +1,8 @@
-//! A real node on a real file system that is full, either of the node's own log or of other files.
+//! A real node on a real file system that is full, either of the node's own log or of other files. etcd's Defragment frees its files.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -10,7 +12,7 @@ use raftkv::base::limits::SEGMENTS_READY;
 use raftkv::client::Error;
 
 use crate::common::small_file_system::{SmallFileSystem, mount, run};
-use crate::common::{Processes, RAFTKV, WAIT_MAX, skip};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, free_ports, skip};
 
 /// FreeSpace for a log, and the space that stays free for small files.
 const SMALL: &str = "size=48m,mode=700";
@@ -257,4 +259,38 @@ fn a_start_whose_overwrites_have_no_space_waits_for_it() {
     cluster.leader();
     assert_eq!(cluster.client().get("before").unwrap().expect("it was acknowledged").value, "1");
     assert_eq!(cluster.stop(1), Some(0));
+}
+
+fn defragment(address: &str) -> String {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
+    let headers = format!("Host: {address}\r\nContent-Length: 2\r\nConnection: close");
+    write!(stream, "POST /v3/maintenance/defragment HTTP/1.1\r\n{headers}\r\n\r\n{{}}").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
+}
+
+#[test]
+fn defragment_returns_when_the_old_files_are_gone_and_the_data_survive_a_kill() {
+    let http = format!("127.0.0.1:{}", free_ports(1)[0]);
+    let mut cluster = Processes::start_with(1, &["--history-mib", "1", "--http", &http]);
+    let files = |cluster: &Processes, folder: &str| -> Vec<String> {
+        let names = fs::read_dir(cluster.data_dir(1).join(folder)).into_iter().flatten().flatten();
+        names.map(|name| name.file_name().into_string().unwrap()).collect()
+    };
+    let mut client = cluster.client();
+    client.put("k", "small").unwrap();
+    assert!(defragment(&http).starts_with("HTTP/1.1 200"));
+    assert_eq!(files(&cluster, "snapshot"), [""; 0], "a snapshot would gain nothing");
+
+    (0..20).for_each(|byte| client.put("k", vec![byte; 256 * 1024]).map(|_| ()).unwrap());
+    let response = defragment(&http);
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    let log = files(&cluster, "wal");
+    assert!(!log.iter().any(|name| name.starts_with("0000000000000001")), "{log:?}");
+
+    cluster.kill(1);
+    cluster.start_all();
+    assert!(cluster.client().get("k").unwrap().unwrap().value == vec![19; 256 * 1024]);
 }

@@ -250,6 +250,8 @@ guards! {
     SpareChecked,
     /// A segment with a second link is not reused.
     SpareUnshared,
+    /// A damaged segment counts as unused only if an unwritten block excludes a batch at its beginning.
+    UnusedSegmentProven,
     /// The possible damage is marked before a repair begins.
     MarkFirst,
     /// A node with another data directory does not count in quorums under its old id.

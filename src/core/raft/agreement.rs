@@ -49,6 +49,8 @@ pub(super) struct Agreement {
     /// Nodes whose digest differed from the majority's, and the entry after which it did.
     differing: BTreeMap<NodeId, LogIndex>,
     confirmed: LogIndex,
+    /// The last entry on whose digest a majority has agreed. This node may not have applied it.
+    agreed_index: LogIndex,
     /// This node's own state is wrong, since this entry at the latest.
     diverged: Option<LogIndex>,
     /// The driver knows that.
@@ -127,6 +129,12 @@ impl Raft {
         self.agreement.confirmed > LogIndex::ZERO && self.has_right_state()
     }
 
+    /// The last entry that a majority has applied, as far as this node knows. Unlike the commit index, it also advances while this
+    /// node takes no entries.
+    pub fn agreed_index(&self) -> LogIndex {
+        self.agreement.agreed_index
+    }
+
     /// On a leader: the nodes whose state differs from the majority's, and the entry after which it did.
     pub fn differing(&self) -> &BTreeMap<NodeId, LogIndex> {
         &self.agreement.differing
@@ -182,6 +190,7 @@ impl Raft {
     }
 
     fn compare(&mut self, agreed: StateDigest) {
+        self.agreement.agreed_index = self.agreement.agreed_index.max(agreed.index);
         let own = self.agreement.digest_of(agreed.index);
         if own == Some(agreed.digest) {
             self.agreement.confirmed = self.agreement.confirmed.max(agreed.index);

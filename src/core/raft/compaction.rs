@@ -2,7 +2,7 @@
 //!
 //! A snapshot that was taken of a wrong state would make the mistake permanent. So the log stays until a majority has
 //! agreed with this node's digest at the snapshot's last entry or later (see `agreement`). Even then, the node keeps the
-//! snapshot before that, and the log after it.
+//! snapshot before that, and the log after it, unless its disk is short of space.
 
 use std::collections::VecDeque;
 
@@ -91,6 +91,17 @@ impl Raft {
         self.begin_log_after(begin, out);
     }
 
+    /// Drops everything before the newest snapshot, to free space. Returns false if that snapshot ends before `at_least`, or if no
+    /// majority has confirmed it yet.
+    pub fn drop_log_before_newest_snapshot(&mut self, at_least: LogIndex, out: &mut Outputs) -> bool {
+        let is_usable = |newest: &EntryId| newest.index >= at_least && self.is_confirmed(newest.index);
+        if let Some(newest) = self.compaction.newest.filter(is_usable) {
+            self.compaction.unconfirmed.retain(|taken| taken.before > newest);
+            self.begin_log_after(newest, out);
+        }
+        self.log.start().index >= at_least
+    }
+
     /// Drops the log up to `begin`, which is the end of a snapshot of this node.
     pub(super) fn begin_log_after(&mut self, begin: EntryId, out: &mut Outputs) {
         if begin.index <= self.log.start().index {
@@ -108,15 +119,18 @@ impl Raft {
     /// Whether a peer that answers this leader still needs an entry up to `begin`, and the log is not too long.
     fn is_needed_after(&self, now: Moment, begin: LogIndex) -> bool {
         let is_long = self.compaction.unconfirmed.len() > KEPT_FOR_PEERS;
-        let needs = |progress: &Progress| progress.snapshot.unwrap_or(progress.matched) < begin;
-        !is_long
-            && holds(Guard::LogKeptForPeers)
-            && self.followers().any(|(_, progress)| self.hears(now, progress) && needs(progress))
+        !is_long && holds(Guard::LogKeptForPeers) && self.is_log_needed_by_peer(now, begin)
+    }
+
+    /// Whether a peer that answers this leader still needs an entry up to `index`.
+    pub fn is_log_needed_by_peer(&self, now: Moment, index: LogIndex) -> bool {
+        let needs = |progress: &Progress| progress.snapshot.unwrap_or(progress.matched) < index;
+        self.followers().any(|(_, progress)| self.hears(now, progress) && needs(progress))
     }
 
     /// Whether a majority has the same state as this node after the entry at `index` or a later one. A node that is alone
     /// has nobody to compare with.
-    pub(super) fn is_confirmed(&self, index: LogIndex) -> bool {
+    pub fn is_confirmed(&self, index: LogIndex) -> bool {
         let confirmed = self.membership.is_alone() || self.confirmed_until() >= index;
         (confirmed || !holds(Guard::SnapshotConfirmed)) && self.agreement.diverged().is_none()
     }

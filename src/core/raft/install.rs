@@ -1,9 +1,10 @@
 //! A node that gets its state from another node, because the log no longer goes back far enough.
 //!
-//! A node *needs* a snapshot in four cases:
+//! A node *needs* a snapshot in five cases:
 //!
 //! - The leader has dropped the node's next entry, and says so (`LogDropped`).
 //! - A peer has dropped an entry that this node's disk has lost (see `repair`).
+//! - The node's disk has no space for the log, but enough for the leader's state.
 //! - The node's state is wrong: it differs from the majority's.
 //! - The node has started without a state, because its own snapshots are damaged. Its log is intact, so it votes: the others
 //!   may need its vote to elect the leader that sends the snapshot. It acknowledges entries only if it has waited for a state
@@ -194,6 +195,18 @@ impl Raft {
     pub(super) fn pauses_for_right_state(&self) -> bool {
         let is_coming = |needed: &Needed| needed.source.is_some() || needed.unanswered >= UNANSWERED_BEFORE_PAUSE;
         self.install.needed.as_ref().is_some_and(is_coming) && self.agreement.diverged().is_some()
+    }
+
+    /// Asks for a snapshot that includes the committed entry at `at_least`, in place of the log up to there.
+    pub fn request_transfer(&mut self, at_least: LogIndex) {
+        self.install.need(at_least.min(LogIndex(COUNTER_MAX)));
+    }
+
+    /// Takes back [`Raft::request_transfer`]. A leader that has dropped its log, and a lost entry, each ask again by themselves.
+    pub fn cancel_transfer(&mut self, out: &mut Outputs) {
+        if self.has_right_state() && self.install.needed.take().is_some() {
+            out.useless_transfers.push(self.install.transfer);
+        }
     }
 
     /// This node's state differs from the majority's.

@@ -13,7 +13,7 @@ use raftkv_kv::Frozen;
 use raftkv_kv::apply::ApplyError;
 use raftkv_raft::Outputs;
 
-use crate::jobs::{FrozenState, NodeRequest};
+use crate::jobs::{FrozenState, NodeRequest, ReclaimTask};
 use raftkv_interthread::script_jobs::ScriptJob;
 
 /// The address of a reply.
@@ -84,6 +84,8 @@ pub struct Effects {
     pub snapshot_wanted: Option<LogIndex>,
     /// Requests that the background thread answers, each with its number.
     pub node_requests: Vec<(u64, NodeRequest)>,
+    /// File work by which the node frees its disk.
+    pub reclaim_tasks: Vec<ReclaimTask>,
     /// Work for the thread that hashes passwords.
     pub password_job: Option<PasswordJob>,
     pub script_job: Option<ScriptJob>,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raftkv_api::access::Caller;
 use raftkv_api::{Error, Outcome, SlowCommand, StoredData};
-use raftkv_base::LogIndex;
+use raftkv_base::{LogIndex, Revision};
 use raftkv_kv::{Frozen, SnapshotAbout};
 
 use super::log_pages::LogRead;
@@ -74,4 +74,48 @@ impl EndedSnapshot {
         let index = about.last.index;
         EndedSnapshot { index, result: Ok(Outcome::Snapshot { revision, index, bytes, keys }) }
     }
+}
+
+/// File work by which a node frees its disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReclaimTask {
+    /// Answer with [`ReclaimEvent::Measured`]. The history in memory begins at `oldest`, and has this stored size.
+    Measure { oldest: Revision, history_bytes: u64 },
+    /// Prepare no segment while less than this is free. 0 ends the reservation.
+    Reserve { free_bytes: u64 },
+    /// Remove the last prepared segment.
+    RemoveSegment,
+    /// Remove all history files.
+    RemoveHistory,
+}
+
+#[derive(Debug)]
+pub enum ReclaimEvent {
+    Measured(Result<Box<DiskUsage>, String>),
+    /// Whether the history is only in memory, because the disk had no space for it.
+    HistoryUnsaved(bool),
+}
+
+/// The files of a node, by what would free their space.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DiskUsage {
+    /// It includes the parts of an unfinished transfer, which the next transfer replaces.
+    pub free_bytes: u64,
+    /// The last entry of the newest intact snapshot, and the size of that file.
+    pub newest: Option<LogIndex>,
+    pub newest_bytes: u64,
+    /// The snapshots before the newest one, and the segments that only they need.
+    pub older_bytes: u64,
+    /// The other full segments.
+    pub later_log_bytes: u64,
+    /// All history files, and those that the next snapshot drops.
+    pub history_bytes: u64,
+    pub trimmed_history_bytes: u64,
+    pub has_prepared_segment: bool,
+    pub segment_bytes: u64,
+    /// The free space that a new segment must leave.
+    pub low_water_bytes: u64,
+    pub last_durable: LogIndex,
+    /// The node is writing a snapshot, or freeing dropped files.
+    pub is_changing: bool,
 }

@@ -38,6 +38,8 @@ pub enum WalEvent {
     SegmentPrepared { segment: PreparedSegment },
     /// The background thread can't create a segment at the moment.
     NoSpace,
+    /// Remove this prepared segment, because a snapshot needs its space.
+    RemovePrepared { sequence: u64 },
     /// Repeat the write that the full disk refused.
     WriteAgain,
     /// Write both term slots again, because one of them is damaged on the disk.
@@ -125,6 +127,7 @@ impl WalWork {
                 self.schedule_retry(); // the new segment shows that there is space
             }
             WalEvent::NoSpace => {} // `before_sleep` reports it to consensus
+            WalEvent::RemovePrepared { sequence } => self.wal.remove_prepared(sequence),
             WalEvent::WriteAgain => self.schedule_retry(),
             WalEvent::RewriteSlots => self.slots_are_damaged = true,
             WalEvent::Stop => {

@@ -138,9 +138,19 @@ fn await_disarm(alarm: AlarmMember, deadline: Moment, cx: &mut Context<'_>) -> S
     wait(WakeOn::Pause, move |cx| await_disarm(alarm, deadline, cx))
 }
 
-/// raftkv has no database file to defragment. The call succeeds, so that runbooks for etcd keep working.
+/// The method Defragment. The node replaces its files by one snapshot, if that frees space. As in etcd, the call ends when the
+/// space is free. Unlike in etcd, the node serves other calls meanwhile.
 pub(crate) fn defragment(cx: &mut Context<'_>) -> StepResult {
     require_root("defragment", cx)?;
+    let call = cx.node.quota().defragment_calls.add();
+    await_defragment(call, cx)
+}
+
+fn await_defragment(call: u64, cx: &mut Context<'_>) -> StepResult {
+    let Some(result) = cx.node.quota().defragment_calls.result_of(call) else {
+        return wait(WakeOn::Pause, move |cx| await_defragment(call, cx));
+    };
+    result?;
     cx.finish(&DefragmentResponse { header: cx.header(cx.local_revision()) })
 }
 

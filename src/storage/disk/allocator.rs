@@ -23,6 +23,9 @@
 //! the free space are its reserve. It keeps two if it has a spare, if the disk is getting full, or after the wal has waited. A quota
 //! does not show in the free space, and can leave deletes only half a segment.
 //!
+//! A node that starts with an exhausted reserve could not commit the first entry of a term. It would never apply its deletes, and
+//! so never free its disk. Each start therefore grants a quarter of the segment's rest as a further reserve.
+//!
 //! A start needs no space, unless it finds damage. Then it writes the suspect mark, a small file. Prepared segments
 //! leave some space for it.
 
@@ -38,7 +41,7 @@ use super::prepare::{
     reuse_at_once,
 };
 use super::reuse::SpareSegments;
-use super::sector::SectorLocation;
+use super::sector::{BLOCK_BYTES, SectorLocation};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
 use crate::limits::SEGMENTS_READY;
 
@@ -54,6 +57,8 @@ pub(super) struct SegmentAllocator {
     active: Segment,
     /// Where the next batch goes in the active segment.
     offset: u64,
+    /// The end of the reserve that the start has granted in the active segment; 0 in later segments.
+    granted_until: u64,
     /// Prepared segments after the active one, ascending.
     ready: VecDeque<Segment>,
     /// The preparation of the job that prepares the next segment.
@@ -82,11 +87,13 @@ impl SegmentAllocator {
         // segment.
         let is_full = check_space(&*disk, segment_bytes).is_err();
         let preparation = is_full.then(|| Arc::new(SegmentPreparation::placeholder()));
+        let granted_until = offset + (active.bytes - offset) / BLOCK_BYTES / 4 * BLOCK_BYTES;
         SegmentAllocator {
             disk,
             segment_bytes,
             active,
             offset,
+            granted_until,
             ready,
             preparation,
             is_waiting: false,
@@ -123,6 +130,7 @@ impl SegmentAllocator {
         };
         assert_eq!(self.active.sequence, sequence, "segments are used in order");
         self.offset = SEGMENT_HEADER_BYTES;
+        self.granted_until = 0;
         self.ready_wanted = if self.is_one_ready_enough() { 1 } else { SEGMENTS_READY };
         self.owes_job = self.ready_wanted < SEGMENTS_READY;
         Ok(())
@@ -162,7 +170,7 @@ impl SegmentAllocator {
             _ if self.is_waiting => Space::Exhausted,
             _ if !self.is_short() => Space::Plenty,
             (SEGMENTS_READY.., _) | (1, false) => Space::Plenty,
-            (0, true) => Space::Exhausted,
+            (0, true) if self.offset >= self.granted_until => Space::Exhausted,
             _ => Space::Low,
         }
     }
@@ -281,7 +289,7 @@ impl SegmentAllocator {
     }
 
     /// The sequence number of the last prepared segment, or of the active one if none is ready.
-    fn last_sequence(&self) -> u64 {
+    pub fn last_sequence(&self) -> u64 {
         self.ready.back().map_or(self.active.sequence, |segment| segment.sequence)
     }
 }

@@ -27,7 +27,7 @@
 //! | `prepare/`, `allocator` | new segments, made ahead of need; the location of the next batch, and the free space |
 //! | `reuse/` | dropped segments in place of zeroed ones, and how their old sectors count as never written |
 //! | `scan` | examines one location of a segment, and tells a torn write from damage |
-//! | `walk` | reads the log batch by batch, and identifies damaged batches |
+//! | `walk/` | reads the log batch by batch, and identifies damaged batches and unused segments |
 //! | `replay`, `map` | build the log from its batches, and know where entries lie and which are missing |
 //! | `slots` | term and vote |
 //! | `mark` | the durable mark of a node that is suspect |

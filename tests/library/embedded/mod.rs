@@ -4,6 +4,7 @@ mod crash;
 mod damage;
 mod embedding;
 mod lost_snapshots;
+mod reclaiming;
 mod replay;
 mod space;
 mod user_programs;

@@ -153,10 +153,13 @@ fn full_disks_refuse_puts_take_deletes_start_again_and_go_on_once_there_is_space
             .unwrap_or_else(|error| panic!("a full disk kept node {id} from starting: {error}"));
     }
     let deadline = Instant::now() + WAIT_MAX;
-    while !all.iter().any(|id| says(&rig.nodes.status(*id), "its disk is full")) {
+    while !all.iter().any(|id| says(&rig.nodes.status(*id), "its disk is nearly full")) {
         assert!(Instant::now() < deadline, "no node knows after its start that its disk is full");
         std::thread::yield_now();
     }
+
+    // The start has granted a small reserve, so that a leader can commit its first entry.
+    rig.assert_everything_is_there(deleted);
 
     rig.make_space();
     rig.put_until_taken();

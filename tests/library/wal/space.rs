@@ -202,15 +202,18 @@ fn the_space_is_reported_as_exhausted_while_a_large_persist_waits() {
 }
 
 #[test]
-fn a_start_on_a_full_disk_knows_its_free_space_at_once() {
+fn a_start_on_a_full_disk_knows_its_free_space_at_once_and_grants_a_small_reserve() {
     let disk = MemoryDisk::new();
     let mut opened = open(&disk);
     let mut background = Background::default();
     disk.set_capacity(0);
-    assert!(write(&mut opened, &mut background, &disk, 0, 1000, Space::Exhausted) > 0);
+    let last = write(&mut opened, &mut background, &disk, 0, 1000, Space::Exhausted);
+    assert!(last > 0);
     drop(background);
     disk.crash();
-    assert_eq!(open(&disk).wal.space(), Space::Exhausted);
+    let mut opened = open(&disk);
+    assert_eq!(opened.wal.space(), Space::Low);
+    assert_eq!(write(&mut opened, &mut Background::default(), &disk, last, 1000, Space::Exhausted), last + 1);
 }
 
 /// A quota does not show in the free space. So the disk can refuse the zeros of a segment that the wal makes itself.

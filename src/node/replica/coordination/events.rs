@@ -15,7 +15,7 @@ use raftkv_raft::{DiskEvent, Input, StateDigest};
 use crate::cluster::wrong_cluster::{on_other_cluster, on_protected_cluster};
 use crate::coordination::Replica;
 use crate::effects::{Effects, Recipient};
-use crate::jobs::EndedSnapshot;
+use crate::jobs::{EndedSnapshot, ReclaimEvent};
 use crate::members::on_removed;
 use crate::memory::MemoryLimits;
 use crate::notifications::notify_of_gap;
@@ -150,7 +150,12 @@ impl Replica {
     /// Answers the requests that the snapshot satisfies. If it has failed, all requests that have waited for it are refused, because
     /// the next snapshot would fail too.
     pub fn on_snapshot_ended(&mut self, ended: &EndedSnapshot, effects: &mut Effects) {
+        self.snapshots.reclaimer().on_snapshot_ended(&self.state, ended, effects);
         self.snapshots.requests().on_snapshot_ended(&self.cluster, ended, effects)
+    }
+
+    pub fn on_reclaim(&mut self, now: Moment, event: ReclaimEvent, effects: &mut Effects) {
+        self.snapshots.reclaimer().on_event(&mut self.cluster, &self.state, &mut self.forwarder, now, event, effects)
     }
 
     /// Refuses all requests that wait for a snapshot.

@@ -483,6 +483,7 @@ impl Replica {
         problems.extend(self.trimmer.loss_problem());
         problems.extend(self.snapshots.install_problem(&self.cluster));
         problems.extend(self.snapshots.join_problem(&self.cluster));
+        problems.extend(self.snapshots.space_problems());
         let status = self.health.status(&self.cluster, &self.state, now, self.membership.cluster_label(), problems);
         let status = self.access.redact_status(&self.state, recipient.caller(), status);
         effects.reply(recipient, self.cluster.reply(Ok(Outcome::Status(Box::new(status)))));

@@ -403,6 +403,15 @@ impl Replica {
     ) {
         self.cluster.peers_mut().on_heard(now, from);
         self.follow_new_leader(now, effects);
+        if self.snapshots.reclaimer().has_asked(from, id) {
+            return self.snapshots.reclaimer().on_leader_answer(
+                &mut self.cluster,
+                &self.state,
+                now,
+                reply.result,
+                effects,
+            );
+        }
         match self.node_requests.take_question(from, id) {
             Some(recipient) => effects.reply(recipient, self.cluster.reply(reply.result)),
             None => self.forwarder.on_reply(&self.cluster, now, (from, id), reply, effects),

@@ -62,8 +62,9 @@ pub fn disk_space_problem(cluster: &ClusterState, node: NodeId, space: Space) ->
         }
         shortage => {
             let why = shortage.as_ref().map_or(String::new(), |shortage| format!(" ({})", shortage.what));
+            let deletes = if space == Space::Low { " or delete enough keys" } else { "" };
             format!(
-                "its disk is {how}{why}: {what}; make room in the file system of its data directory, and it \
+                "its disk is {how}{why}: {what}; make room in the file system of its data directory{deletes}, and it \
                  continues by itself"
             )
         }

@@ -5,10 +5,12 @@
 //! | `requests` | the clients that wait for a snapshot |
 //! | `catching_up` | postpones a snapshot while the node applies a backlog |
 //! | `staggering` | keeps the voters from writing their snapshots at the same time |
+//! | `reclaiming/` | frees the disk of a node that is short of space |
 //! | `freeze` | copies the applied state |
 
 pub(crate) mod catching_up;
 pub(crate) mod freeze;
+mod reclaiming;
 mod requests;
 mod staggering;
 
@@ -21,6 +23,7 @@ use crate::cluster::availability::{why_no_leader, without_snapshot};
 use crate::effects::Effects;
 use crate::snapshots::catching_up::{LogGrowth, PostponedSnapshot};
 use crate::snapshots::freeze::{freeze_for_snapshot, why_no_snapshot};
+use crate::snapshots::reclaiming::SpaceReclaimer;
 use crate::snapshots::requests::SnapshotRequests;
 use crate::snapshots::staggering::Staggering;
 use crate::state_machine::StateMachine;
@@ -34,6 +37,7 @@ pub struct SnapshotScheduler {
     requests: SnapshotRequests,
     postponed: Option<PostponedSnapshot>,
     staggering: Staggering,
+    reclaimer: SpaceReclaimer,
     /// The state must be frozen for a snapshot as soon as it is settled.
     owes_snapshot: bool,
     /// The last node that has sent its data, and how much of that is installed, in percent.
@@ -43,6 +47,14 @@ pub struct SnapshotScheduler {
 impl SnapshotScheduler {
     pub fn requests(&mut self) -> &mut SnapshotRequests {
         &mut self.requests
+    }
+
+    pub fn reclaimer(&mut self) -> &mut SpaceReclaimer {
+        &mut self.reclaimer
+    }
+
+    pub fn space_problems(&self) -> impl Iterator<Item = String> {
+        self.reclaimer.problems()
     }
 
     pub fn on_log_grown(
@@ -79,7 +91,8 @@ impl SnapshotScheduler {
         }
     }
 
-    pub fn tick(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
+    pub fn tick(&mut self, cluster: &mut ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
+        self.reclaimer.tick(cluster, state, now, effects);
         if let Some(growth) = self.postponed.as_mut().and_then(|postponed| postponed.tick(cluster, state, now)) {
             self.postponed = None;
             self.schedule(cluster, state, now, growth, effects);
@@ -116,6 +129,7 @@ impl SnapshotScheduler {
         if is_writing {
             self.postponed = None;
         }
+        self.reclaimer.on_writing(is_writing);
         self.staggering.on_writing(now, is_writing, effects);
     }
 
@@ -136,6 +150,7 @@ impl SnapshotScheduler {
     }
 
     pub fn on_install_progress(&mut self, cluster: &ClusterState, percent: u64) {
+        self.reclaimer.on_install_progress();
         let from = cluster.raft().state_source().or(self.state_from.map(|(from, _)| from));
         self.state_from = from.map(|from| (from, percent));
     }
@@ -161,6 +176,11 @@ impl SnapshotScheduler {
         }
         if cluster.lacks_snapshot() {
             return Some(without_snapshot("its disk"));
+        }
+        if self.reclaimer.is_fetching() {
+            return Some(
+                "it waits for the data from another node, because its disk has no space for the log".to_string(),
+            );
         }
         let waits = cluster.raft().needs_snapshot() && cluster.raft().diverged().is_none();
         waits.then(|| {

@@ -40,6 +40,10 @@ impl Background {
             self.segment = Some((job, self.no_segments_until));
             return;
         }
+        if !job.is_begun() && self.is_space_reserved() {
+            self.segment = Some((job, now + FULL_RETRY));
+            return;
+        }
         let begun = Instant::now();
         let prepared = match self.pace {
             Pace::AtOnce => job.run(&*self.disk).map(Some),

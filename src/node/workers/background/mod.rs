@@ -8,6 +8,7 @@
 //! | `snapshotting`, `installing` | writes snapshots of this node's state; installs the snapshots of other nodes |
 //! | `sending` | the pace of the snapshots that other nodes get |
 //! | `disk_space` | prepares segments, and reports a full disk |
+//! | `reclaiming`, `unsaved_history` | frees space on a full disk; a history for which the disk had no space |
 //! | `scrubbing`, `repairing` | the schedule of the scrub; restores lost entries |
 //! | `slow_log` | the slow requests of this node, and their causes |
 //! | `storage`, `report` | which data this node stores; facts for a support archive |
@@ -15,6 +16,7 @@
 mod disk_space;
 pub mod images;
 pub mod installing;
+mod reclaiming;
 mod repairing;
 pub mod report;
 pub mod scrubbing;
@@ -24,6 +26,7 @@ pub mod snapshotting;
 pub mod storage;
 #[cfg(test)]
 mod tests;
+mod unsaved_history;
 
 use std::io;
 use std::sync::Arc;
@@ -33,11 +36,11 @@ use images::Images;
 use installing::SnapshotInstaller;
 use raftkv_api::{Outcome, SlowList};
 use raftkv_base::limits::FETCH_BYTES_MAX;
-use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, Revision, SpaceShortage};
+use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, NodeId, Revision, Space, SpaceShortage};
 use raftkv_disk::{DataDir, Disk, LogReader, OpenError, Pace, Repairer, SegmentJob, Snapshot, is_full};
 use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, Fetch, SnapshotPart, SnapshotRead};
-use raftkv_replica::jobs::{FrozenState, NodeRequest};
+use raftkv_replica::jobs::{FrozenState, NodeRequest, ReclaimTask};
 use raftkv_threads::Inbox;
 use repairing::report_mended;
 use report::Reporter;
@@ -110,6 +113,13 @@ pub enum BackgroundEvent {
     /// Remove the snapshots that end after this entry.
     StateIsWrong {
         right_until: LogIndex,
+    },
+    /// A step by which the node frees its disk.
+    Reclaim(ReclaimTask),
+    /// A transfer to `peer` begins, whose disk has this much space.
+    ReceiverSpace {
+        peer: NodeId,
+        space: Space,
     },
     /// Read a part of a snapshot for another node.
     ReadSnapshot(SnapshotRead),
@@ -257,6 +267,8 @@ impl Background {
             BackgroundEvent::HistoryRefilled => self.snapshotter.on_history_refilled(),
             BackgroundEvent::CopiesCostly => self.images.give_up_abandoned(now, exits),
             BackgroundEvent::DropLog { last } => self.snapshotter.drop_before(now, last)?,
+            BackgroundEvent::Reclaim(task) => self.reclaim(task, exits)?,
+            BackgroundEvent::ReceiverSpace { peer, space } => self.snapshotter.snapshots.on_receiver_space(peer, space),
             BackgroundEvent::ReadSnapshot(wanted) => self.send(now, WantedPart::Snapshot(wanted), exits),
             BackgroundEvent::StorePart { transfer, part } => {
                 self.installer.store(now, transfer, &part, &self.snapshotter.snapshots, exits)?;

@@ -20,6 +20,7 @@ use raftkv_raft::{DiskEvent, SnapshotRead};
 use raftkv_replica::LogGrowth;
 use raftkv_replica::jobs::{EndedSnapshot, FrozenState};
 
+use super::unsaved_history::UnsavedHistory;
 use crate::consensus::ConsensusEvent;
 use crate::end::End;
 use crate::event_sink::EventSink;
@@ -82,8 +83,15 @@ pub struct Snapshotter {
     wanted: Option<LogIndex>,
     /// A snapshot is damaged, or its history needs a repair. This is the time of the next attempt to replace it.
     replace_at: Option<Moment>,
+    /// Damage is a reason for `replace_at`.
+    is_replacing_damage: bool,
     /// The time of the next step that frees the dropped files.
     free_at: Option<Moment>,
+    /// The free space that new segments must leave while the node frees its disk; otherwise 0.
+    reserved_bytes: u64,
+    /// The free space that history files must leave on a disk that is or was short of space.
+    history_margin_bytes: u64,
+    unsaved_history: UnsavedHistory,
 }
 
 impl Snapshotter {
@@ -104,8 +112,40 @@ impl Snapshotter {
             checked: None,
             wanted: None,
             replace_at,
+            is_replacing_damage: replace_at.is_some(),
             free_at: None,
+            reserved_bytes: 0,
+            history_margin_bytes: 0,
+            unsaved_history: UnsavedHistory::default(),
         }
+    }
+
+    pub(super) fn reserve(&mut self, free_bytes: u64) {
+        self.reserved_bytes = free_bytes;
+    }
+
+    /// `None`: no snapshot needs more space. A complete file may wait for the log, and so for the next segment.
+    pub(super) fn reserved_bytes(&self) -> Option<u64> {
+        (self.reserved_bytes > 0 && self.job.as_ref().is_none_or(SnapshotJob::is_growing))
+            .then_some(self.reserved_bytes)
+    }
+
+    /// `fits`: the history would leave `margin_bytes` free.
+    pub(super) fn on_space_for_history(&mut self, margin_bytes: u64, fits: bool) {
+        self.history_margin_bytes = margin_bytes;
+        if self.unsaved_history.on_measured(fits) {
+            self.replace_at = Some(Moment::ZERO);
+        }
+    }
+
+    /// Frees the space of the history files, unless a snapshot builds on them.
+    pub(super) fn remove_history(&mut self) -> Result<(), End> {
+        if self.job.is_none() {
+            log::warn!(target: LOG_TARGET, "the history files give way to the log, so a restart would lose the history; make room");
+            self.snapshots.remove_history().map_err(unremoved)?;
+            self.unsaved_history.on_files(false);
+        }
+        Ok(())
     }
 
     /// The time at which the snapshot in progress began.
@@ -137,8 +177,9 @@ impl Snapshotter {
         self.pause_factor = self.pause_factor.min(pause_factor);
     }
 
-    /// Tells consensus when a snapshot has begun or ended, for whatever reason.
+    /// Tells consensus when a snapshot has begun or ended, for whatever reason, and whether the history is on disk.
     pub fn report_writing(&mut self, exits: &mut impl EventSink) {
+        self.unsaved_history.report(exits);
         if self.is_job_told != self.job.is_some() {
             self.is_job_told = self.job.is_some();
             exits.to_consensus(ConsensusEvent::SnapshotWriting(self.is_job_told));
@@ -160,6 +201,7 @@ impl Snapshotter {
         let removed = self.snapshots.remove_damaged();
         removed.map_err(|error| End::Io(format!("a damaged snapshot can't be removed: {error}")))?;
         self.replace_at = Some(now);
+        self.is_replacing_damage = true;
         exits.to_consensus(ConsensusEvent::SnapshotDamaged(true));
         self.report_newest(exits);
         Ok(())
@@ -172,6 +214,7 @@ impl Snapshotter {
     }
 
     fn on_replaced(&mut self, exits: &mut impl EventSink) {
+        self.is_replacing_damage = false;
         if self.replace_at.take().is_some() {
             exits.to_consensus(ConsensusEvent::SnapshotDamaged(false));
         }
@@ -181,6 +224,8 @@ impl Snapshotter {
     /// Returns its state, for the caller to free.
     pub fn on_installed(&mut self, last: EntryId, exits: &mut impl EventSink) -> Option<Frozen> {
         self.on_replaced(exits);
+        self.unsaved_history.on_files(true);
+        exits.to_consensus(ConsensusEvent::SnapshotRefused(None));
         let outdated = self.job.take_if(|job| job.about().last <= last)?;
         self.due_at = None;
         outdated.give_up()
@@ -292,7 +337,10 @@ impl Snapshotter {
             && self.snapshots.newest() == Some(state.about.last)
             && state.about.level >= LEAN_STORAGE_LEVEL;
         if self.job.is_none() && (is_new || repairs_history) {
-            self.job = Some(self.snapshots.begin(state.about, state.records));
+            let job = self.job.insert(self.snapshots.begin(state.about, state.records));
+            if self.reserved_bytes > 0 || self.snapshots.needs_history_repair() {
+                job.leave_free(self.history_margin_bytes);
+            }
             (self.begun, self.due_at) = (now, Some(now));
             self.pause_factor = PAUSE_FACTOR;
         }
@@ -303,7 +351,9 @@ impl Snapshotter {
         self.step_check(now, exits)?;
         if self.job.is_none() && self.replace_at.is_some_and(|at| at <= now) {
             self.replace_at = Some(now + REPLACE_RETRY);
-            exits.to_consensus(ConsensusEvent::SnapshotDue);
+            if self.is_replacing_damage || !self.unsaved_history.lacks_space() {
+                exits.to_consensus(ConsensusEvent::SnapshotDue);
+            }
         }
         self.step_job(now, exits)?;
         if self.is_job_outdated {
@@ -423,6 +473,7 @@ impl Snapshotter {
     fn end(&mut self) {
         self.is_needed_by_peer = false;
         (self.job, self.due_at) = (None, None);
+        self.unsaved_history.on_files(!self.snapshots.needs_history_repair());
     }
 
     /// Consensus no longer needs the log up to `last`, nor older snapshots.

@@ -29,7 +29,7 @@ use raftkv_interthread::script_jobs::ScriptResult;
 pub use raftkv_kv::CompressionPolicy;
 use raftkv_metrics::{ConsensusMeter, Stages};
 use raftkv_raft::{Body, DiskEvent};
-use raftkv_replica::jobs::EndedSnapshot;
+use raftkv_replica::jobs::{EndedSnapshot, ReclaimEvent};
 use raftkv_replica::{Effects, LogGrowth, MemoryLimits, MemoryUse, Replica};
 use raftkv_threads::{Gone, Inbox, WokenBy};
 
@@ -92,6 +92,8 @@ pub enum ConsensusEvent {
     SnapshotDamaged(bool),
     /// Why the disk has refused the last snapshot. `None`: it has accepted one.
     SnapshotRefused(Option<String>),
+    /// A report for a node that frees its disk.
+    Reclaim(ReclaimEvent),
     /// The state of an adopted snapshot.
     StateLoaded(Box<LoadedState>),
     /// Refuse new requests, answer the accepted ones, then end.
@@ -307,6 +309,7 @@ impl Consensus {
             ConsensusEvent::ScriptResults(results) => self.replica.on_script_results(now, results, &mut self.effects),
             ConsensusEvent::StateProgress { percent } => self.replica.on_state_progress(percent),
             ConsensusEvent::SnapshotRefused(why) => self.replica.on_snapshot_refused(why),
+            ConsensusEvent::Reclaim(event) => self.replica.on_reclaim(now, event, &mut self.effects),
             ConsensusEvent::SnapshotDamaged(is_damaged) => self.replica.on_snapshot_damaged(is_damaged),
             ConsensusEvent::StateLoaded(state) => self.replica.on_state_loaded(now, *state, &mut self.effects),
             ConsensusEvent::Stop => {

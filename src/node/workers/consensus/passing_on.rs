@@ -95,6 +95,10 @@ fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl
         exits.to_background(BackgroundEvent::StateIsWrong { right_until });
     }
     take_each(&mut effects.raft.snapshot_reads, |wanted| {
+        if wanted.offset == 0 {
+            let space = replica.short_of_space().find(|(node, _)| *node == wanted.to).map(|(_, space)| space);
+            exits.to_background(BackgroundEvent::ReceiverSpace { peer: wanted.to, space: space.unwrap_or_default() });
+        }
         exits.to_background(BackgroundEvent::ReadSnapshot(wanted));
     });
     take_each(&mut effects.raft.useless_transfers, |transfer| {
@@ -112,6 +116,8 @@ fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl
     if std::mem::take(&mut effects.raft.cleared) {
         exits.to_background(BackgroundEvent::ClearMark);
     }
+    // A measurement must follow the other work of its turn.
+    take_each(&mut effects.reclaim_tasks, |task| exits.to_background(BackgroundEvent::Reclaim(task)));
 }
 
 /// Empties `list` into `take`. The lists are nearly always empty, and the check costs less than a drain of an empty

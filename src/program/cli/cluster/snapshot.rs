@@ -18,7 +18,7 @@ use crate::{Exit, output};
 #[command(after_help = "\
 A node also takes snapshots by itself. It keeps the last two, and the log after the older one. So the disk gets space \
 back only after the second snapshot. Write any key between two runs. If nothing has changed since a node's last \
-snapshot, the node checks that one, and the command prints it.
+snapshot, the node checks that one, and the command prints it. A node whose disk is full frees it without this command.
 
 A snapshot is no backup, because it is on the same disk: see raftkv manual backups.
 

@@ -1,7 +1,7 @@
 //! Snapshots of the state, which replace the beginning of the log.
 //!
-//! A node keeps at least two snapshots, and the log after the oldest one. If the newest snapshot is damaged, the node loads
-//! the one before it and applies more of the log.
+//! A node usually keeps at least two snapshots, and the log after the oldest one. If the newest snapshot is damaged, the node loads
+//! the one before it and applies more of the log. Only a node that frees its disk keeps a single snapshot for a while.
 //!
 //! While a snapshot is written, its name ends with `.snap.new`. While it is received, and until the wal installs it, the name
 //! ends with `.received.new`. A start removes both.
@@ -22,6 +22,7 @@
 //! | `remake` | makes a damaged head again |
 //! | `load` | makes the state from a file |
 //! | `sink` | writes the chunks of a state that is not in memory |
+//! | `usage` | the space of the files, for a node that frees its disk |
 //! | `examine` | checks one file for `raftkv inspect` |
 
 mod chunks;
@@ -38,6 +39,7 @@ mod remake;
 mod scrub;
 mod send;
 mod sink;
+mod usage;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,6 +117,8 @@ pub struct Snapshots {
     damaged: BTreeSet<EntryId>,
     /// The snapshot of which each other node has got the last part.
     sent: BTreeMap<NodeId, EntryId>,
+    /// The nodes that get a snapshot without the history files.
+    without_history: BTreeSet<NodeId>,
     /// The start has given up a damaged snapshot.
     has_lost_one: bool,
     /// The first segment that was not removed.
@@ -167,7 +171,20 @@ impl Snapshots {
         let obsolete = ObsoleteFiles::new(Arc::clone(&disk));
         let history = Arc::new(Mutex::new(found.history.clone()));
         let sent = BTreeMap::new();
-        Snapshots { disk, map, kept, history, damaged, sent, has_lost_one, first_segment, obsolete, part_bytes }
+        let without_history = BTreeSet::new();
+        Snapshots {
+            disk,
+            map,
+            kept,
+            history,
+            damaged,
+            sent,
+            without_history,
+            has_lost_one,
+            first_segment,
+            obsolete,
+            part_bytes,
+        }
     }
 
     /// Whether the log after the last snapshot is long enough for the next one, and larger than about `bytes_min`.

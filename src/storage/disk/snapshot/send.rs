@@ -6,11 +6,13 @@
 //!
 //! The receiver stores all these bytes as one file. History files differ between nodes, and after a repair. A transfer stays with
 //! one sender, and the receiver begins anew if the size of the whole changes.
+//!
+//! A receiver whose disk is short of space gets no history files. It fetches the past versions once it has space.
 
 use std::io;
 
-use raftkv_base::LogIndex;
 use raftkv_base::limits::LEAN_STORAGE_LEVEL;
+use raftkv_base::{LogIndex, NodeId, Space};
 use raftkv_raft::{SnapshotPart, SnapshotRead};
 
 use super::format::HEAD_BYTES;
@@ -30,6 +32,15 @@ impl Snapshots {
         self.read_at_most(wanted, u64::MAX)
     }
 
+    /// Call this before the first part of each transfer to `peer`.
+    pub fn on_receiver_space(&mut self, peer: NodeId, space: Space) {
+        if space == Space::Plenty {
+            self.without_history.remove(&peer);
+        } else {
+            self.without_history.insert(peer);
+        }
+    }
+
     /// Like [`Snapshots::read`], for a part of at most `bytes_max` bytes. Whole blocks keep the receiver's writes aligned.
     pub fn read_at_most(&mut self, wanted: &SnapshotRead, bytes_max: u64) -> io::Result<Option<SnapshotPart>> {
         loop {
@@ -42,7 +53,7 @@ impl Snapshots {
                 (None, Some(newest)) => (*newest, 0),
                 (None, None) => return Ok(None),
             };
-            match self.read_part(snapshot, offset, bytes_max.min(self.part_bytes as u64)) {
+            match self.read_part(wanted.to, snapshot, offset, bytes_max.min(self.part_bytes as u64)) {
                 Ok(part) => {
                     self.sent.insert(wanted.to, part.last);
                     return Ok(Some(part));
@@ -56,8 +67,14 @@ impl Snapshots {
         }
     }
 
-    fn read_part(&self, snapshot: Snapshot, offset: u64, bytes_max: u64) -> Result<SnapshotPart, OpenError> {
-        let history = self.history_to_send(snapshot)?;
+    fn read_part(
+        &self,
+        to: NodeId,
+        snapshot: Snapshot,
+        offset: u64,
+        bytes_max: u64,
+    ) -> Result<SnapshotPart, OpenError> {
+        let history = if self.without_history.contains(&to) { Vec::new() } else { self.history_to_send(snapshot)? };
         let own_bytes = snapshot.bytes.saturating_sub(HEAD_BYTES);
         let bytes_total = own_bytes + bytes_of(&history);
         let length = bytes_total.saturating_sub(offset).min(bytes_max);

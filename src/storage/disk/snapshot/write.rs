@@ -53,6 +53,8 @@ pub struct SnapshotJob {
     history: Option<PendingHistory>,
     /// See [`SnapshotJob::allow_waiting`].
     waiting_bytes_max: u64,
+    /// See [`SnapshotJob::leave_free`].
+    free_bytes_min: u64,
     /// The size of the snapshot before this one.
     expected_bytes: u64,
     stage: Stage,
@@ -104,6 +106,7 @@ impl SnapshotJob {
             history_files: Arc::clone(&snapshots.history),
             history: history.map(PendingHistory::new),
             waiting_bytes_max: 0,
+            free_bytes_min: 0,
             about,
             stage: if is_repair { Stage::BeginRepair(frozen) } else { Stage::Begin(frozen) },
             is_unfinished: is_repair,
@@ -127,6 +130,16 @@ impl SnapshotJob {
     /// The job may wait for trims until the log has grown by `log_bytes`.
     pub fn allow_waiting(&mut self, log_bytes: u64) {
         self.waiting_bytes_max = log_bytes;
+    }
+
+    /// The job gives up the history files if less than `bytes` are free before one of them.
+    pub fn leave_free(&mut self, bytes: u64) {
+        self.free_bytes_min = bytes;
+    }
+
+    /// Whether the snapshot's own file has not reached its size yet.
+    pub fn is_growing(&self) -> bool {
+        matches!(self.stage, Stage::Begin(_) | Stage::Write(_))
     }
 
     /// Whether nobody needs the file yet. After an error, the node can then go on, and take another snapshot later.
@@ -269,7 +282,8 @@ impl SnapshotJob {
     fn begin_history(&mut self, snapshot: Option<Snapshot>) -> io::Result<SnapshotStep> {
         let Some(history) = self.history.take() else { return self.publish(snapshot) };
         let history = history.finish(&self.map);
-        let writer = HistoryWriter::begin(Arc::clone(&self.disk), &mut self.history_files.lock(), history);
+        let mut writer = HistoryWriter::begin(Arc::clone(&self.disk), &mut self.history_files.lock(), history);
+        writer.leave_free(self.free_bytes_min);
         self.stage = Stage::History(snapshot, Box::new(writer));
         Ok(SnapshotStep::More)
     }

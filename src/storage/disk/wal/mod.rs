@@ -413,6 +413,13 @@ impl Wal {
         self.allocator.add_segment(prepared);
     }
 
+    /// Removes the last prepared segment if it has this number, because a snapshot needs its space. A repeated call has no effect.
+    pub fn remove_prepared(&mut self, sequence: u64) {
+        if self.failed.is_none() && self.allocator.last_sequence() == sequence {
+            self.allocator.give_up_segment();
+        }
+    }
+
     /// Writes term and vote again, because a scrub found a damaged slot. Errors have the same meaning as in
     /// [`Wal::persist`].
     pub fn rewrite_slots(&mut self) -> Result<(), WalError> {

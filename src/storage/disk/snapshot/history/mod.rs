@@ -190,7 +190,7 @@ impl HistoryFiles {
     }
 
     /// Gives up the files before `oldest`. The log must be durable up to the trim.
-    fn trim(&mut self, oldest: Revision) {
+    pub(super) fn trim(&mut self, oldest: Revision) {
         // A file that ends with `oldest` may hold versions that the next file lacks.
         let has_later = self.live().iter().any(|file| file.until > oldest);
         self.set_state(FileState::Obsolete, |file, _| file.until < oldest || !has_later);

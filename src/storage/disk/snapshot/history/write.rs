@@ -48,6 +48,8 @@ pub(in crate::snapshot) struct HistoryWriter {
     read_back: Option<ChunkReader>,
     is_repair: bool,
     is_given_up: bool,
+    /// With less free space, the writer begins no file.
+    free_bytes_min: u64,
     /// The bytes that were written, plus those that were read back.
     bytes_done: u64,
     chunk: Vec<u8>,
@@ -91,10 +93,15 @@ impl HistoryWriter {
             read_back: None,
             is_repair: files.needs_repair(),
             is_given_up,
+            free_bytes_min: DISK_LOW_WATER_BYTES,
             bytes_done: 0,
             chunk: Vec::new(),
             copy: AlignedBuffer::default(),
         }
+    }
+
+    pub fn leave_free(&mut self, bytes: u64) {
+        self.free_bytes_min = bytes.max(DISK_LOW_WATER_BYTES);
     }
 
     pub fn bytes_done(&self) -> u64 {
@@ -163,8 +170,8 @@ impl HistoryWriter {
     }
 
     fn create(&mut self) -> io::Result<OpenFile> {
-        if self.disk.free_bytes()? < DISK_LOW_WATER_BYTES {
-            let why = format!("less than {} are free", mebibytes(DISK_LOW_WATER_BYTES));
+        if self.disk.free_bytes()? < self.free_bytes_min {
+            let why = format!("less than {} are free", mebibytes(self.free_bytes_min));
             return Err(io::Error::new(io::ErrorKind::StorageFull, why));
         }
         let after = self.added.last().or(self.reused.last()).map_or(self.history.oldest(), |last| last.until);

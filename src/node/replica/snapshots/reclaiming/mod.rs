@@ -1,0 +1,400 @@
+//! Frees the disk of a node that is short of space, and serves etcd's Defragment.
+//!
+//! Usually only a growing log causes a snapshot, and only the next snapshot drops the files before it. A full disk stops both. So the
+//! node takes a snapshot if that gains space, and drops all older files as soon as a majority has confirmed its state. The second
+//! snapshot follows after the next entry.
+//!
+//! A follower with a full disk gets no more entries, so it never sees the deletes. It asks the leader for the size of the data, and
+//! fetches the leader's snapshot if that gains space.
+//!
+//! A *round* consists of the steps up to one such snapshot. A measurement of the disk precedes each step.
+//!
+//! | phase | event | next phase |
+//! |---|---|---|
+//! | idle | the pause has ended, and the disk needs attention | measuring |
+//! | measuring | this node lags | asking the leader |
+//! | measuring, asking the leader | the plan needs a new snapshot, or a check of the newest one | awaiting the snapshot; fetching |
+//! | measuring, asking the leader | any other result | idle |
+//! | awaiting the snapshot | the snapshot is durable and intact | awaiting the majority |
+//! | awaiting the majority | the node has dropped the older files | idle |
+//! | fetching | the node has adopted the snapshot | idle |
+//! | any | a failure, or the deadline | idle |
+//!
+//! | file | content |
+//! |---|---|
+//! | `plan` | the next step for a measured disk |
+//! | `situation` | what the state of the node and of the cluster allows |
+//! | `experience` | corrects the measurements by earlier results |
+//! | `round` | the reserved space, and the waiting Defragment |
+
+mod experience;
+mod plan;
+mod round;
+mod situation;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use raftkv_api::access::Caller;
+use raftkv_api::{Answer, Error, ErrorCode, Outcome, Request};
+use raftkv_base::{LogIndex, Moment, NodeId, Space, mebibytes};
+use raftkv_interthread::events::ToNet;
+
+use self::experience::{Attempt, Experience};
+use self::plan::{ReclaimStep, history_blocks_log, next_step};
+use self::round::Round;
+use self::situation::{
+    Source, describe_replacement, has_readers, is_log_stuck, is_short, leader_if_lagging, no_majority, no_space,
+    own_space, snapshot_bytes, why_impossible,
+};
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::forwarding::Forwarder;
+use crate::jobs::{DiskUsage, EndedSnapshot, ReclaimEvent, ReclaimTask};
+use crate::snapshots::freeze::why_no_snapshot;
+use crate::state_machine::StateMachine;
+
+/// The pause between two rounds, and between two steps of a round.
+const ROUND_PAUSE: Duration = Duration::from_secs(1);
+const STEP_PAUSE: Duration = Duration::from_millis(50);
+/// How long the node waits for the leader's answer, for a majority, and for the next percent of a transfer.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
+const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(10);
+const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long the node waits for a snapshot that nobody is writing. The check of a large snapshot takes minutes.
+const CHECK_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
+/// How long the log stays for a follower or a continuous backup that has not read it yet.
+const READERS_WAIT_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub struct SpaceReclaimer {
+    phase: Phase,
+    ticked_at: Moment,
+    round: Round,
+    experience: Experience,
+    /// The node takes an ordinary snapshot once it has applied a later entry.
+    snapshot_owed_after: Option<LogIndex>,
+    is_writing: bool,
+    /// Entries have waited for a segment at the last measurement. A single measurement may have met an ordinary fsync.
+    was_log_stuck: bool,
+    is_history_unsaved: bool,
+    /// The space that the disk lacks for a snapshot which would free more.
+    lacking_bytes: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    Idle { until: Moment },
+    Measuring,
+    AskingLeader { usage: DiskUsage, question: (NodeId, u64), deadline: Moment },
+    AwaitingSnapshot { purpose: Purpose, at_least: LogIndex, deadline: Moment },
+    AwaitingMajority { purpose: Purpose, index: LogIndex, since: Moment },
+    Fetching { attempt: Attempt, deadline: Moment },
+}
+
+impl Default for Phase {
+    fn default() -> Phase {
+        Phase::Idle { until: Moment::ZERO }
+    }
+}
+
+/// Why the node drops the files before a snapshot.
+#[derive(Clone, Copy, Debug)]
+enum Purpose {
+    MakeRoom,
+    Replace(Attempt),
+}
+
+impl SpaceReclaimer {
+    pub fn tick(&mut self, cluster: &mut ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
+        self.ticked_at = now;
+        match self.phase {
+            Phase::Idle { until } => self.maybe_measure(cluster, state, now, until, effects),
+            Phase::AskingLeader { usage, deadline, .. } if now >= deadline => {
+                self.end_without_step(cluster, state, now, &usage, Err(no_majority(cluster)), effects);
+            }
+            Phase::AwaitingSnapshot { deadline, .. } => {
+                let is_late = now >= deadline && !self.is_writing;
+                if let Some(why) = why_no_snapshot(cluster).or_else(|| is_late.then(|| "no snapshot has begun".into()))
+                {
+                    self.fail(state, now, Error::new(ErrorCode::NoSnapshot, why), effects);
+                }
+            }
+            Phase::AwaitingMajority { purpose, index, since } => {
+                let is_free = now.since(since) >= READERS_WAIT_MAX || !has_readers(cluster, state, now, index, since);
+                if is_free && cluster.raft_mut().drop_log_before_newest_snapshot(index, &mut effects.raft) {
+                    self.on_dropped(now, purpose, index, effects);
+                } else if now.since(since) >= MAJORITY_WAIT_MAX {
+                    self.fail(state, now, no_majority(cluster), effects);
+                }
+            }
+            Phase::Fetching { attempt, .. } if !cluster.raft().needs_snapshot() => {
+                self.on_replaced(now, attempt, effects)
+            }
+            Phase::Fetching { deadline, .. } if now >= deadline => {
+                cluster.raft_mut().cancel_transfer(&mut effects.raft);
+                self.fail(
+                    state,
+                    now,
+                    Error::new(ErrorCode::NoSnapshot, "the leader's snapshot has not arrived"),
+                    effects,
+                );
+            }
+            Phase::Measuring | Phase::AskingLeader { .. } | Phase::Fetching { .. } => {}
+        }
+    }
+
+    fn maybe_measure(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        now: Moment,
+        until: Moment,
+        effects: &mut Effects,
+    ) {
+        let is_requested = self.round.take_request(state);
+        if !is_short(cluster) && !self.round.is_open() {
+            self.experience = Experience::default();
+            self.lacking_bytes = None;
+            self.phase = Phase::Idle { until: until.min(now + ROUND_PAUSE) };
+            if !self.is_history_unsaved && !self.owes_snapshot(state) {
+                return;
+            }
+        }
+        if now < until && !is_requested {
+            return;
+        }
+        let store = state.store();
+        let history_bytes = store.view().history().map_or(0, |history| history.stored_bytes());
+        effects.reclaim_tasks.push(ReclaimTask::Measure { oldest: store.view().oldest_revision(), history_bytes });
+        self.phase = Phase::Measuring;
+    }
+
+    pub fn on_event(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        forwarder: &mut Forwarder,
+        now: Moment,
+        event: ReclaimEvent,
+        effects: &mut Effects,
+    ) {
+        let usage = match event {
+            ReclaimEvent::HistoryUnsaved(is_unsaved) => {
+                self.is_history_unsaved = is_unsaved;
+                return;
+            }
+            ReclaimEvent::Measured(Err(why)) => {
+                return self.fail(state, now, Error::new(ErrorCode::NoSnapshot, why), effects);
+            }
+            ReclaimEvent::Measured(Ok(usage)) => *usage,
+        };
+        if self.round.has_replaced() && usage.is_changing {
+            self.phase = Phase::Idle { until: now + STEP_PAUSE };
+        } else if self.round.has_replaced() || !(is_short(cluster) || self.round.is_open()) {
+            self.end_without_step(cluster, state, now, &usage, Ok(()), effects);
+        } else if let Some(leader) = leader_if_lagging(cluster) {
+            let (id, term) = (forwarder.new_forward_id(), cluster.raft().term_and_leader().0);
+            effects.net.push(ToNet::Forward { to: leader, id, term, caller: Caller::NODE, request: Request::Storage });
+            self.phase = Phase::AskingLeader { usage, question: (leader, id), deadline: now + ANSWER_WAIT_MAX };
+        } else {
+            let history_bytes = state.data_and_history_bytes() - state.data_bytes();
+            let estimated_bytes = snapshot_bytes(cluster, state.data_bytes(), history_bytes);
+            let attempt = Attempt { index: state.applied(), estimated_bytes, free_bytes: usage.free_bytes };
+            self.take_step(cluster, state, now, usage, (Source::ThisNode, attempt), effects);
+        }
+    }
+
+    /// Whether this node waits for the answer `id` of the node `from`.
+    pub fn has_asked(&self, from: NodeId, id: u64) -> bool {
+        matches!(self.phase, Phase::AskingLeader { question, .. } if question == (from, id))
+    }
+
+    pub fn on_leader_answer(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        now: Moment,
+        answer: Answer,
+        effects: &mut Effects,
+    ) {
+        let (Phase::AskingLeader { usage, .. }, Ok(Outcome::Storage(stored))) = (self.phase, answer) else { return };
+        let history_bytes = stored.history.map_or(0, |history| history.stored_bytes);
+        let estimated_bytes = snapshot_bytes(cluster, stored.data_bytes, history_bytes);
+        let attempt = Attempt { index: cluster.raft().agreed_index(), estimated_bytes, free_bytes: usage.free_bytes };
+        self.take_step(cluster, state, now, usage, (Source::Leader, attempt), effects);
+    }
+
+    fn take_step(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        now: Moment,
+        usage: DiskUsage,
+        (source, attempt): (Source, Attempt),
+        effects: &mut Effects,
+    ) {
+        let is_log_stuck = is_log_stuck(cluster, &usage, source, attempt.index);
+        let was_log_stuck = std::mem::replace(&mut self.was_log_stuck, is_log_stuck);
+        if usage.is_changing && !is_log_stuck {
+            self.phase = Phase::Idle { until: now + if self.round.is_open() { STEP_PAUSE } else { ROUND_PAUSE } };
+            return;
+        }
+        let replacement = describe_replacement(cluster, &usage, source, attempt);
+        let corrected = self.experience.correct(now, usage, attempt);
+        let step = next_step(&corrected, replacement).filter(|_| !self.experience.has_replaced(attempt.index));
+        self.lacking_bytes = step.and_then(ReclaimStep::lacking_bytes);
+        let Some(step) = step else { return self.end_without_step(cluster, state, now, &usage, Ok(()), effects) };
+        if let Some(error) = why_impossible(cluster, state, source, step).or_else(|| self.round.why_endless()) {
+            self.end_without_step(cluster, state, now, &usage, Err(error), effects);
+        } else if !is_log_stuck {
+            self.begin_step(cluster, now, &usage, step, (source, attempt), effects);
+        } else if was_log_stuck && replacement.may_drop_older && usage.older_bytes > 0 {
+            // The next segment gets the space.
+            self.round.begin_step(0, effects);
+            self.await_snapshot(now, Purpose::MakeRoom, usage.newest.unwrap_or_default(), effects);
+        } else {
+            self.end_without_step(cluster, state, now, &usage, Err(no_space(cluster, "its log")), effects);
+        }
+    }
+
+    fn begin_step(
+        &mut self,
+        cluster: &mut ClusterState,
+        now: Moment,
+        usage: &DiskUsage,
+        step: ReclaimStep,
+        (source, attempt): (Source, Attempt),
+        effects: &mut Effects,
+    ) {
+        // A new segment must not take the space of the snapshot.
+        self.round.begin_step(attempt.estimated_bytes + usage.segment_bytes + usage.low_water_bytes, effects);
+        self.phase = Phase::Idle { until: now + STEP_PAUSE };
+        match (step, source) {
+            (ReclaimStep::Replace, Source::ThisNode) => {
+                self.await_snapshot(now, Purpose::Replace(attempt), attempt.index, effects);
+            }
+            (ReclaimStep::Replace, Source::Leader) => {
+                log::info!("the leader's data fit on this node's disk, so the node fetches them in place of its files");
+                cluster.raft_mut().request_transfer(attempt.index);
+                self.phase = Phase::Fetching { attempt, deadline: now + PROGRESS_WAIT_MAX };
+            }
+            (ReclaimStep::DropOlder, _) => {
+                self.await_snapshot(now, Purpose::MakeRoom, usage.newest.unwrap_or_default(), effects);
+            }
+            (ReclaimStep::RemoveSegment, _) => effects.reclaim_tasks.push(ReclaimTask::RemoveSegment),
+            (ReclaimStep::RemoveHistory, _) => effects.reclaim_tasks.push(ReclaimTask::RemoveHistory),
+            (ReclaimStep::Blocked { .. }, _) => unreachable!("a blocked step is impossible"),
+        }
+    }
+
+    /// The background thread writes a snapshot, or reads the one that includes `at_least` again. So the node never gives up its
+    /// fallback for a damaged file.
+    fn await_snapshot(&mut self, now: Moment, purpose: Purpose, at_least: LogIndex, effects: &mut Effects) {
+        effects.snapshot_wanted = effects.snapshot_wanted.max(Some(at_least));
+        self.phase = Phase::AwaitingSnapshot { purpose, at_least, deadline: now + CHECK_WAIT_MAX };
+    }
+
+    pub fn on_snapshot_ended(&mut self, state: &StateMachine, ended: &EndedSnapshot, effects: &mut Effects) {
+        let now = self.ticked_at;
+        let Phase::AwaitingSnapshot { purpose, at_least, .. } = self.phase else { return };
+        let Err(error) = &ended.result else {
+            if ended.index >= at_least {
+                self.phase = Phase::AwaitingMajority { purpose, index: ended.index, since: now };
+            }
+            return;
+        };
+        // The status shows the failure until the next snapshot.
+        self.snapshot_owed_after = Some(LogIndex::ZERO);
+        match purpose {
+            Purpose::Replace(attempt) if error.code == ErrorCode::NoSpace => {
+                self.experience.on_refusal(now, attempt);
+                self.phase = Phase::Idle { until: now + STEP_PAUSE };
+            }
+            _ => self.fail(state, now, error.clone(), effects),
+        }
+    }
+
+    fn on_dropped(&mut self, now: Moment, purpose: Purpose, index: LogIndex, effects: &mut Effects) {
+        log::info!("the snapshot up to entry {index} replaces all older files, to free space on the disk");
+        self.snapshot_owed_after = Some(index);
+        match purpose {
+            Purpose::MakeRoom => self.phase = Phase::Idle { until: now + STEP_PAUSE },
+            Purpose::Replace(attempt) => self.on_replaced(now, attempt, effects),
+        }
+    }
+
+    fn on_replaced(&mut self, now: Moment, attempt: Attempt, effects: &mut Effects) {
+        self.experience.on_success(attempt);
+        self.round.on_replaced(effects);
+        self.phase = Phase::Idle { until: now + STEP_PAUSE };
+    }
+
+    /// Ends the round, because no further snapshot can free space now.
+    fn end_without_step(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        now: Moment,
+        usage: &DiskUsage,
+        result: Result<(), Error>,
+        effects: &mut Effects,
+    ) {
+        // Without space in the log, not even a compaction could free the history files.
+        if own_space(cluster) == Space::Exhausted
+            && is_short(cluster)
+            && !usage.is_changing
+            && history_blocks_log(usage)
+        {
+            effects.reclaim_tasks.push(ReclaimTask::RemoveHistory);
+        }
+        let fits = snapshot_bytes(cluster, state.data_bytes(), 0) <= usage.free_bytes;
+        if self.owes_snapshot(state) && fits && !is_short(cluster) {
+            self.snapshot_owed_after = None;
+            effects.raft.snapshot_is_due = true;
+        }
+        self.round.end(state, result, effects);
+        self.phase = Phase::Idle { until: now + ROUND_PAUSE };
+    }
+
+    fn fail(&mut self, state: &StateMachine, now: Moment, error: Error, effects: &mut Effects) {
+        log::warn!("the node has not freed space on its disk: {}", error.message);
+        self.round.end(state, Err(error), effects);
+        self.phase = Phase::Idle { until: self.experience.on_failure(now) };
+    }
+
+    fn owes_snapshot(&self, state: &StateMachine) -> bool {
+        self.snapshot_owed_after.is_some_and(|index| state.applied() > index)
+    }
+
+    pub fn on_writing(&mut self, is_writing: bool) {
+        self.is_writing = is_writing;
+    }
+
+    pub fn on_install_progress(&mut self) {
+        if let Phase::Fetching { deadline, .. } = &mut self.phase {
+            *deadline = self.ticked_at + PROGRESS_WAIT_MAX;
+        }
+    }
+
+    pub fn is_fetching(&self) -> bool {
+        matches!(self.phase, Phase::Fetching { .. })
+    }
+
+    /// The log has a line for each refusal of the disk. So these are problems only in the status.
+    pub fn problems(&self) -> impl Iterator<Item = String> {
+        let blocked = self.lacking_bytes.map(|bytes| {
+            format!(
+                "a snapshot would free space on its disk, but needs about {} more: make that much room, or delete more keys",
+                mebibytes(bytes.next_multiple_of(1024 * 1024))
+            )
+        });
+        let unsaved = self.is_history_unsaved.then(|| {
+            "its history is only in memory, because its disk has no space for it: a restart would lose the past revisions, \
+             but no current data; make room or compact the history, and it writes the history by itself"
+                .to_string()
+        });
+        blocked.into_iter().chain(unsaved)
+    }
+}
