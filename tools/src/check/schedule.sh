@@ -81,7 +81,7 @@ at_lowest_priority() { (renice -n 19 -p "$BASHPID" >/dev/null && exec "$@"); }
 # The group of a program, by its name.
 group_of() {
   case $1 in
-    hardship | interfaces) echo "$1" ;;
+    hardship | interfaces | model) echo "$1" ;;
     *) echo others ;;
   esac
 }
