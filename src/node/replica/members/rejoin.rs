@@ -53,15 +53,27 @@ fn is_ready_to_rejoin(cluster: &ClusterState) -> bool {
 }
 
 /// The leader's side.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct RejoinRequests {
+    /// How long the old directory must be silent.
+    silence_min: Duration,
     /// The last request of each member: its directory, and the time of its arrival.
     requests: BTreeMap<NodeId, (InstanceId, Moment)>,
     /// The last time at which two processes ran under a member's id. One of them may have the old directory.
     duplicated_at: BTreeMap<NodeId, Moment>,
 }
 
+impl Default for RejoinRequests {
+    fn default() -> RejoinRequests {
+        RejoinRequests { silence_min: REJOIN_SILENCE_MIN, requests: BTreeMap::new(), duplicated_at: BTreeMap::new() }
+    }
+}
+
 impl RejoinRequests {
+    pub fn set_silence_min(&mut self, silence: Duration) {
+        self.silence_min = silence;
+    }
+
     pub fn on_request(&mut self, cluster: &ClusterState, now: Moment, from: NodeId, instance: InstanceId) {
         if cluster.raft().members().get(from).is_some() {
             self.requests.insert(from, (instance, now));
@@ -77,7 +89,7 @@ impl RejoinRequests {
     /// The members after the next rejoin that is due.
     pub fn next_step(&mut self, cluster: &ClusterState, now: Moment) -> Option<Members> {
         self.requests.retain(|_, (_, arrived_at)| now.since(*arrived_at) < REQUEST_LIFETIME);
-        self.duplicated_at.retain(|_, at| now.since(*at) < REJOIN_SILENCE_MIN);
+        self.duplicated_at.retain(|_, at| now.since(*at) < self.silence_min);
         let (id, (instance, _)) =
             self.requests.iter().find(|(id, (instance, _))| self.is_due(cluster, now, **id, *instance))?;
         Some(identified(cluster.raft().members(), *id, *instance))
@@ -85,7 +97,7 @@ impl RejoinRequests {
 
     fn is_due(&self, cluster: &ClusterState, now: Moment, id: NodeId, asking: InstanceId) -> bool {
         let Some((answering, since)) = cluster.raft().foreign_directory_of(id) else { return false };
-        let is_old_silent = now.since(since) >= REJOIN_SILENCE_MIN && !self.duplicated_at.contains_key(&id);
+        let is_old_silent = now.since(since) >= self.silence_min && !self.duplicated_at.contains_key(&id);
         cluster.level() >= REJOIN_LEVEL
             && has_majority_without(cluster.raft().members(), id)
             && answering == asking
