@@ -34,7 +34,7 @@ pub(crate) mod urls;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_api::ChangeRefusal::{Changing, Lagging, LeaderNotReady};
+use raftkv_api::ChangeRefusal::{Changing, LeaderNotReady};
 use raftkv_api::{ErrorCode, MemberChange, QuorumFacts, Reply, Status};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, PROFILES_LEVEL, RETIRED_IDS_LEVEL};
@@ -52,7 +52,7 @@ use crate::members::change::{changed, note_moves, retire_removed};
 use crate::members::list::members_reply;
 use crate::members::profiles::{MemberSettings, ProfilePublisher};
 use crate::members::rejoin::{RejoinRequester, RejoinRequests};
-use crate::members::rules::{next_step, older_members, too_many_learners, vacated, why_unsafe};
+use crate::members::rules::{next_step, older_members, too_many_learners, vacated, why_no_promotion, why_unsafe};
 use crate::reply;
 use crate::state_machine::StateMachine;
 use crate::writes::budget::DataBudget;
@@ -192,9 +192,8 @@ impl MembershipManager {
         let Some(wanted) = changed(&members, change, &vacated(cluster, now)).map_err(refused)? else { return Ok(None) };
         if let MemberChange::Promote { id } = change
             && !force
-            && !cluster.raft().keeps_up(*id)
+            && let Some(why) = why_no_promotion(cluster, *id)
         {
-            let why = format!("node {id} {Lagging}, so writes could have to wait for it; --force makes it a voter now");
             return Err(reply::busy(&why, cluster.leader()));
         }
         let settings = self.settings.as_ref();

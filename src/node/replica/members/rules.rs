@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_api::ChangeRefusal::{TooManyLearners, VotersMissing};
+use raftkv_api::ChangeRefusal::{Lagging, TooManyLearners, VotersMissing};
 use raftkv_api::MemberChange;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL};
@@ -53,6 +53,19 @@ pub fn too_many_learners(members: &Members, change: &MemberChange, learners_max:
     let is_refused = matches!(change, MemberChange::AddByUrls { stays_learner: true, .. }) && learners >= learners_max;
     is_refused
         .then(|| format!("the cluster takes {learners_max} {TooManyLearners}; promote one, or raise --max-learners"))
+}
+
+/// Why the learner `id` would weaken the cluster as a voter.
+pub fn why_no_promotion(cluster: &ClusterState, id: NodeId) -> Option<String> {
+    // The leader measures the directory that answers, and the vote would go to the one that the log names.
+    if cluster.raft().foreign_directory_of(id).is_some() {
+        return Some(format!(
+            "node {id} {Lagging} on the data directory that the cluster knows: it runs on another one, which would not count; \
+             the log of that node says what to do"
+        ));
+    }
+    let why = format!("node {id} {Lagging}, so writes could have to wait for it; --force makes it a voter now");
+    (!cluster.raft().keeps_up(id)).then_some(why)
 }
 
 /// Why the cluster could write nothing after the change, or only until the next node fails.

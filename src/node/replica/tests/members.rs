@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftkv_api::{MemberChange, Request};
 use raftkv_base::limits::{HEARTBEAT_INTERVAL, PEER_PROTOCOL_LEVEL};
-use raftkv_base::{InstanceId, Space};
+use raftkv_base::{InstanceId, Space, Term};
 use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_raft::{Body, Message, StateDigest};
 
@@ -39,6 +39,35 @@ fn commit_all(rig: &mut Rig) {
     let matched = rig.replica.view().last;
     for voter in [2, 3] {
         rig.receive(voter, 2, Body::AppendAccepted { matched, round: 0 });
+    }
+}
+
+#[test]
+fn a_learner_that_runs_on_another_directory_is_not_promoted() {
+    for directory in [instance(6), InstanceId(106)] {
+        let (mut rig, _) = with_learner();
+        commit_all(&mut rig);
+        accepted(&mut rig, PEER_PROTOCOL_LEVEL, true);
+        // While this voter is missing, the leader promotes nobody by itself.
+        rig.on_net(FromNet::LinkDown { peer: node(5), why: "it is down".to_string() });
+        for _ in 0..5 {
+            rig.now = rig.now + HEARTBEAT_INTERVAL;
+            rig.tick();
+            commit_all(&mut rig);
+            let matched = rig.replica.view().last;
+            rig.receive(4, 2, Body::AppendAccepted { matched, round: 0 });
+            let digest =
+                Some(StateDigest { index: rig.replica.applied(), digest: rig.replica.store().view().digest() });
+            let (space, memory) = (Space::Plenty, Space::Plenty);
+            let applied = Body::HeartbeatReply { round: 0, digest, space, promise_ms: 0, memory };
+            for body in [Body::AppendAccepted { matched, round: 0 }, applied] {
+                let message = Message { from: node(6), to: node(1), instance: directory, term: Term(2), body };
+                rig.on_net(FromNet::Raft { message });
+            }
+        }
+        assert!(!rig.replica.view().members.is_voter(node(6)));
+        rig.ask(Request::ChangeMembers { change: MemberChange::Promote { id: node(6) }, force: false });
+        assert_eq!(rig.replica.view().members.is_voter(node(6)), directory == instance(6));
     }
 }
 
