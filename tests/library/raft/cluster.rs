@@ -240,6 +240,19 @@ impl Cluster {
         self.start_elsewhere(node);
     }
 
+    /// The directories that `node` has had before the current one.
+    pub fn former_directories(&self, node: NodeId) -> Vec<InstanceId> {
+        self.former.iter().filter(|(id, _)| *id == node).map(|(_, former)| former.instance).collect()
+    }
+
+    /// Restarts `node` with one of its former directories, which gets the messages that are in flight.
+    pub fn mount(&mut self, node: NodeId, instance: InstanceId) {
+        self.crash(node);
+        let (_, former) = self.former.iter_mut().find(|(_, former)| former.instance == instance).expect("it is kept");
+        std::mem::swap(former, self.nodes.get_mut(&node).unwrap());
+        self.start(node);
+    }
+
     pub fn start(&mut self, node: NodeId) {
         let bootstrap = match self.nodes[&node].joins {
             true => Members { learners: vec![member(node, None)], ..Members::of(ClusterId(0), Vec::new()) },

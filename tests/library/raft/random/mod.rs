@@ -7,6 +7,10 @@
 //!
 //! With `Also::Changes`, nodes join, get and lose votes, and leave. The ids of removed nodes return with new directories.
 //! In the end, all members must have the whole log.
+//!
+//! With `Also::Rejoins`, nodes lose their directories and rejoin, and former directories return (see `rejoins`).
+
+mod rejoins;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,6 +23,7 @@ use crate::raft::cluster::{Cluster, Disk, Settings, id, member};
 use crate::raft::describe::{describe_health, describe_log, describe_members};
 
 const SEEDS: u64 = 400;
+const SEEDS_WITH_REJOINS: u64 = 60;
 const ACTIONS: usize = 1500;
 /// Most events that a failure prints.
 const EVENTS_SHOWN: usize = 60;
@@ -40,12 +45,14 @@ enum Also {
     Nothing,
     Damage,
     Changes,
+    Rejoins,
 }
 
 impl Run {
     fn new(seed: u64, also: Also) -> Run {
         let mut random = Random::new(seed);
-        let size = [1, 3, 3, 5, 7][random.below(5) as usize];
+        let sizes = if also == Also::Rejoins { [3, 3, 4, 5, 5] } else { [1, 3, 3, 5, 7] };
+        let size = sizes[random.below(5) as usize];
         let mut leases = Random::new(!seed);
         let mut size_of = |low: u64, high: u64| (low + random.below(high - low)) as usize;
         let settings = Settings {
@@ -84,6 +91,9 @@ impl Run {
     fn act(&mut self) {
         if self.also == Also::Changes && self.chance(8) {
             return self.change_members();
+        }
+        if self.also == Also::Rejoins && self.chance(4) {
+            return self.change_directories();
         }
         match self.random.below(100) {
             0..45 => self.move_a_message(),
@@ -370,6 +380,9 @@ impl Run {
         if self.also == Also::Changes {
             self.work_with_majority();
         }
+        if self.also == Also::Rejoins {
+            self.restore_directories();
+        }
         self.cluster.run(Duration::from_secs(4), &hung);
         if self.names_a_lost_entry() {
             return false;
@@ -438,7 +451,7 @@ struct Tally {
 fn run(seed: u64, also: Also) -> Tally {
     let mut run = Run::new(seed, also);
     // A change takes many messages.
-    let actions = if also == Also::Changes { 4 * ACTIONS } else { ACTIONS };
+    let actions = if matches!(also, Also::Changes | Also::Rejoins) { 4 * ACTIONS } else { ACTIONS };
     for _ in 0..actions {
         run.act();
     }
@@ -453,7 +466,7 @@ fn run_seeds(also: Also) -> (u64, Tally) {
     let number = |name| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
     let seeds = match number("RAFT_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("RAFT_SEEDS").unwrap_or(SEEDS),
+        None => 0..number("RAFT_SEEDS").unwrap_or(if also == Also::Rejoins { SEEDS_WITH_REJOINS } else { SEEDS }),
     };
     let mut all = Tally::default();
     for seed in seeds.clone() {
@@ -487,5 +500,13 @@ fn nodes_join_and_leave_at_random_and_the_members_always_agree() {
     let (seeds, Tally { committed, changes, ended, .. }) = run_seeds(Also::Changes);
     println!("{changes} entries named other members over {seeds} runs; {committed} entries committed");
     assert!(committed as u64 >= 10 * seeds && changes as u64 >= 4 * seeds, "too few entries or changes for a test");
+    assert_eq!(ended, 0);
+}
+
+#[test]
+fn directories_are_lost_and_return_at_random_and_no_committed_entry_is_lost() {
+    let (seeds, Tally { committed, changes, ended, .. }) = run_seeds(Also::Rejoins);
+    println!("{} rejoins over {seeds} runs; {committed} entries committed", changes / 2);
+    assert!(committed as u64 >= 10 * seeds && changes as u64 >= 2 * seeds, "too few entries or rejoins for a test");
     assert_eq!(ended, 0);
 }
