@@ -35,6 +35,8 @@ pub struct Checks {
     pub matching: Matching,
     pub commit: Commit,
     pub roster: Roster,
+    /// The highest committed feature level.
+    pub level: u32,
     /// For each node.
     pub shadows: Vec<Shadow>,
     /// For each node: the number of the last request that consensus has handed to the wal.
@@ -64,6 +66,7 @@ impl Checks {
         Checks {
             shadows: vec![Shadow::default(); plan.nodes],
             queued_seq: vec![None; plan.nodes],
+            roster: Roster::new(plan.changes.is_none()),
             rights,
             ..Checks::default()
         }
@@ -99,6 +102,13 @@ impl Checks {
         self.roster.members().map(|members| Members::clone(members)).into_iter().chain(later).collect()
     }
 
+    /// The latest members in the log of the node in slot `at`.
+    pub fn members_in_log_of(&self, at: usize) -> Option<Members> {
+        let log = self.shadows[at].queued.iter().enumerate().rev();
+        let mut entries = log.filter_map(|(position, term)| self.matching.entry(LogIndex(position as u64 + 1), *term));
+        Members::decode(&entries.find(|entry| entry.kind == EntryKind::Members)?.data).ok()
+    }
+
     /// The entry at `position` is now known to be committed, for the first time. Returns its kind. See [`Checks::deciding`].
     /// `now` comes from the fastest clock.
     pub fn on_committed(
@@ -119,7 +129,12 @@ impl Checks {
         if kind == EntryKind::Members {
             self.roster.on_committed(Members::decode(&entry.data).map_err(wrong)?)?;
         }
-        durable::on_committed(index, term, deciding, &self.shadows)?;
+        // A leader never counts by members that its log has replaced before this entry, or with it.
+        let outdated = deciding.iter().position(|members| Some(members) == self.roster.members()).unwrap_or_default();
+        durable::on_committed(index, term, &deciding[outdated..], &self.shadows)?;
+        if kind == EntryKind::Level {
+            self.level = self.level.max(levels::announced_by(entry));
+        }
         match kind {
             EntryKind::Level if levels::announced_by(entry) >= TRANSACTIONS_LEVEL => {
                 self.past.begin(self.model.revision())

@@ -19,6 +19,7 @@ use super::disk::{Location, reliable_copy};
 use super::faults::Fault;
 use super::node::{Node, log_terms};
 use super::plan::{Damages, Nemesis};
+use super::rejoins::Standing;
 use super::trace::Kind;
 use super::world::World;
 
@@ -42,7 +43,8 @@ impl World {
     pub fn spoil_memory(&mut self, at: usize) {
         let is_intact = |node: &mut Node| {
             let is_known = node.running().is_none_or(|running| running.replica().is_intact());
-            is_known && !node.is_wrong && !node.spoils_snapshot
+            let was_wrong = node.kept.iter().any(|directory| directory.is_wrong);
+            is_known && !node.is_wrong && !was_wrong && !node.spoils_snapshot
         };
         let voters = self.checks.roster.members().map_or(self.plan.founders(), |members| members.voters.len());
         if voters < 3 || !self.nodes.iter_mut().all(is_intact) {
@@ -118,7 +120,9 @@ impl World {
     }
 
     fn are_held_by_others(&self, at: usize, entries: &[(LogIndex, Term)]) -> bool {
-        let others = || (0..self.plan.nodes).filter(|other| *other != at);
+        // An election by all voters knows nothing of the copies in other directories.
+        let counts = |other: usize| self.plan.rejoins.is_none() || self.standing(other) == Standing::Seated;
+        let others = || (0..self.plan.nodes).filter(|other| *other != at && counts(*other));
         let is_known = |entry: &&(LogIndex, Term)| others().any(|other| self.holds_for_certain(other, **entry));
         let unknown: Vec<_> = entries.iter().filter(|entry| !is_known(entry)).collect();
         if unknown.is_empty() {

@@ -130,6 +130,17 @@ faults! {
     VoterDemoted "members changed: voter became a learner",
     VoterRemoved "members changed: voter removed",
     Returned "directory of a removed node deleted, for a new node",
+    VolumeLost "node restarted with an empty directory, the old one kept",
+    VoterRejoined "members changed: voter got a new directory",
+    RejoinStruck "fault aimed at an entry of a rejoin",
+    RejoinAfterFaults "rejoin pending at the end of the faults",
+    ReturnedSeated "directory returned that the cluster still knows",
+    ReturnedInRejoin "directory returned during the joint entry of a rejoin",
+    ReturnedReplaced "replaced directory returned",
+    ReturnedOlder "replaced directory returned, from before the last one",
+    ReturnedUnnamed "directory returned that is no member, and was not replaced",
+    ReturnedToUnaware "replaced directories returned to a member that has missed their rejoins",
+    MajorityLost "cluster stopped by lost volumes, until they returned",
     // The faults from here on need `Load::Users`.
     RightsChanged "users or roles changed",
     PasswordAccepted "password accepted",
@@ -171,6 +182,12 @@ impl Tally {
         let sum = |some: &[Fault]| some.iter().map(|fault| self.0[*fault as usize]).sum::<u64>();
         let of_voters = sum(&[Fault::VoterAdded, Fault::VoterReplaced, Fault::VoterDemoted, Fault::VoterRemoved]);
         (sum(&[Fault::LearnerAdded, Fault::LearnerRemoved]) + of_voters, of_voters)
+    }
+
+    /// The lost volumes, the rejoins of voters, and the directories that have returned.
+    pub fn rejoins(&self) -> (u64, u64, u64) {
+        let returns = self.0[Fault::ReturnedSeated as usize..=Fault::ReturnedUnnamed as usize].iter().sum();
+        (self.0[Fault::VolumeLost as usize], self.0[Fault::VoterRejoined as usize], returns)
     }
 
     pub fn never(&self, load: Load) -> Vec<Fault> {

@@ -16,6 +16,7 @@
 //! | `agents` | the clients that use leases, watches, locks, scripts and etcd's interface; root and the limited users |
 //! | `disk`, `clock` | the locations on a disk that damage can hit; the clocks of the nodes, which can fail |
 //! | `operator` | changes of the members, and new nodes |
+//! | `rejoins` | volumes that are lost, and old directories that return |
 //! | `damage` | the data that a disk may lose for good |
 //! | `checks`, `checkers` | the properties that must hold, one in each file; a naive model of the store |
 //! | `trace` | what happened in a run, as a hash and as text |
@@ -41,6 +42,7 @@ mod network;
 mod node;
 mod operator;
 mod plan;
+mod rejoins;
 mod runs;
 mod shrink;
 mod slow_election;

@@ -70,6 +70,12 @@ impl World {
         }
         let next = self.random.within(self.plan.nemesis_every / 4, 2 * self.plan.nemesis_every);
         self.schedule(next, Event::Nemesis);
+        self.strike_at_random();
+        Ok(())
+    }
+
+    /// Causes one of the faults in the plan.
+    pub fn strike_at_random(&mut self) {
         let nemesis = self.plan.nemeses[self.random.index(self.plan.nemeses.len())];
         let number = nemesis as u64;
         self.trace.note(self.now, 0, Kind::Nemesis, number, format_args!("{nemesis:?}"));
@@ -137,7 +143,6 @@ impl World {
                 self.damage(nemesis);
             }
         }
-        Ok(())
     }
 
     fn heal_after(&mut self, delay: Time, healing: Healing) {
@@ -152,10 +157,7 @@ impl World {
             Healing::Unblock(pairs) => self.unblock(&pairs),
             Healing::Roll { next } => self.roll(next),
             Healing::Unclog { from, to } => return self.unclog(from, to),
-            Healing::DiskIsFine { at } => {
-                self.nodes[at].disk.set_rates(DiskRates::default());
-                self.nodes[at].disk.set_capacity(u64::MAX);
-            }
+            Healing::DiskIsFine { at } => self.nodes[at].mend_disk(),
         }
         Ok(())
     }
@@ -195,13 +197,18 @@ impl World {
         self.heal_after(lasts, Healing::Unblock(pairs));
     }
 
-    /// Cuts off one node, then the next, until each node has been cut off once.
-    fn roll(&mut self, at: usize) {
-        let others: Vec<usize> = (0..self.plan.nodes).filter(|other| *other != at).collect();
-        let lasts = self.random.skewed(100 * MILLI, self.plan.lasts_max.min(2 * SECOND));
-        let pairs = across(&[at], &others);
+    /// For a while, the nodes of `side` reach only each other.
+    pub fn cut_off(&mut self, side: &[usize], lasts: Time) {
+        let others: Vec<usize> = (0..self.plan.nodes).filter(|other| !side.contains(other)).collect();
+        let pairs = across(side, &others);
         self.block(&pairs);
         self.heal_after(lasts, Healing::Unblock(pairs));
+    }
+
+    /// Cuts off one node, then the next, until each node has been cut off once.
+    fn roll(&mut self, at: usize) {
+        let lasts = self.random.skewed(100 * MILLI, self.plan.lasts_max.min(2 * SECOND));
+        self.cut_off(&[at], lasts);
         if at + 1 < self.plan.nodes {
             self.heal_after(lasts, Healing::Roll { next: at + 1 });
         }
@@ -347,7 +354,7 @@ impl World {
         self.arm(at);
     }
 
-    fn lose_power(&mut self, some: &[usize]) {
+    pub fn lose_power(&mut self, some: &[usize]) {
         for &at in some {
             self.trace.note(self.now, at + 1, Kind::Power, 0, format_args!("lost"));
             self.kill(at);

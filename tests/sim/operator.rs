@@ -53,7 +53,7 @@ fn address(at: usize) -> std::sync::Arc<str> {
     format!("sim:{}", at + 1).into()
 }
 
-fn slot_of(id: NodeId) -> usize {
+pub fn slot_of(id: NodeId) -> usize {
     id.get() as usize - 1
 }
 
@@ -63,6 +63,9 @@ fn counted(change: &Change) -> Fault {
     let Change { before, after } = change;
     let (old, new) = (ids(&before.voters), ids(&after.voters));
     let (old_learners, new_learners) = (ids(&before.learners), ids(&after.learners));
+    if change.rejoiner().is_some_and(|id| new.contains(&id)) {
+        return Fault::VoterRejoined;
+    }
     let has_left = old.difference(&new).next();
     match (new.difference(&old).next(), has_left) {
         (Some(_), Some(_)) => Fault::VoterReplaced,
@@ -126,6 +129,9 @@ impl World {
         let needed = self.checks.needed();
         if self.checks.roster.members().is_none() {
             return (0..self.plan.founders()).all(|at| some.contains(&at)); // a cluster forms with all its members
+        }
+        if self.plan.rejoins.is_some() {
+            return needed.iter().all(|members| self.are_enough_directories(some, members));
         }
         needed.iter().all(|members| is_quorum(members, |member| some.contains(&slot_of(member.id))))
     }
@@ -262,7 +268,7 @@ impl World {
 
     // ---- the operator's choice -----------------------------------------------------------------------------
 
-    /// The operator first removes members that have lost their directories.
+    /// The operator first removes members that have lost their directories. Where nodes rejoin, it mostly leaves them to that.
     fn draw_change(&mut self) -> Option<MemberChange> {
         let changes = self.plan.changes?;
         let members = self.checks.roster.members()?.clone();
@@ -272,7 +278,7 @@ impl World {
             is_refused || (member.instance.is_some() && !self.has_seat(at, &members))
         };
         let lost: Vec<NodeId> = members.all().filter(is_lost).map(|member| member.id).collect();
-        if !lost.is_empty() {
+        if !lost.is_empty() && (self.plan.rejoins.is_none() || self.operator.random.below(16) == 0) {
             return self.operator.pick(&lost).map(|id| MemberChange::Remove { id });
         }
         let ids = |set: &[Member]| set.iter().map(|member| member.id).collect::<Vec<_>>();

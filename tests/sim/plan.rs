@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use raftkv_base::Random;
 use raftkv_base::limits::{
-    COMPARISONS_LEVEL, LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, SNAPSHOT_PART_BYTES, SNAPSHOTS_LEVEL,
-    TRANSACTIONS_LEVEL,
+    COMPARISONS_LEVEL, LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, REJOIN_LEVEL, SNAPSHOT_PART_BYTES,
+    SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL,
 };
 use raftkv_raft::LeaderLeaseConfig;
 use raftkv_server::node::HistoryBudget;
@@ -28,7 +28,7 @@ pub const NEVER: Time = 3600 * SECOND;
 
 /// Length of the phase with faults, in simulated time.
 const SAFETY_PHASE: Time = 60 * SECOND;
-/// The same if the members change. Such a run has more nodes, and each new node gets all data.
+/// The same if the members or their directories change. Each new node gets all data, which slows the run.
 const SAFETY_PHASE_WITH_CHANGES: Time = 36 * SECOND;
 /// The same with users. They ask twice as often as the other clients.
 const SAFETY_PHASE_WITH_USERS: Time = 20 * SECOND;
@@ -163,6 +163,15 @@ pub struct ChangePlan {
     pub voters_min: usize,
 }
 
+/// How the operator loses volumes. All nodes run with `--auto-rejoin`.
+#[derive(Clone, Copy, Debug)]
+pub struct RejoinPlan {
+    /// The mean time between two changes of a directory. [`NEVER`]: each node keeps its directory.
+    pub every: Time,
+    /// How long a leader waits for an old directory. It is far shorter than in production, because safety must not need it.
+    pub silence: Time,
+}
+
 /// How much the clients ask: about 25 or 60 requests per simulated second, all clients together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Load {
@@ -177,6 +186,7 @@ pub struct Plan {
     /// With the spare nodes, if the members change.
     pub nodes: usize,
     pub changes: Option<ChangePlan>,
+    pub rejoins: Option<RejoinPlan>,
     pub clients: usize,
     /// One client in this many only reads.
     pub readers: u64,
@@ -257,6 +267,7 @@ impl Plan {
         let plan = plan.with_transactions(&mut Random::new(seed ^ 0x7472_616e_7361));
         let plan = plan.with_expiry(&mut Random::new(seed ^ 0x6578_7069_7279));
         let plan = plan.with_moves(&mut Random::new(seed ^ 0x6d_6f76_6573));
+        let plan = plan.with_rejoins(&mut Random::new(seed ^ 0x7265_6a6f_696e));
         let leases = draw_leases(&plan, &mut random);
         let levels = draw_levels(&plan, &mut random);
         let snapshots = draw_snapshots(&plan, &mut random);
@@ -294,6 +305,18 @@ impl Plan {
         Plan { nodes, changes: Some(ChangePlan { founders, every, voters_min }), damages, ..self }
     }
 
+    /// Three in ten plans without a drill lose volumes. A single node has no peer that could give it the data. Plans with
+    /// `Damages::Wipes` cover the nodes without the option.
+    fn with_rejoins(self, random: &mut Random) -> Plan {
+        let is_possible = self.drill.is_none() && self.nodes >= 2 && !matches!(self.damages, Damages::Wipes(_));
+        if random.below(10) >= 3 || !is_possible {
+            return self;
+        }
+        let silence = [0, 0, 200 * MILLI, SECOND][random.index(4)];
+        let every = silence + random.skewed(SECOND / 2, 2 * SECOND);
+        Plan { rejoins: Some(RejoinPlan { every, silence }), ..self }
+    }
+
     /// Nodes move in half of the plans in which the members and their directories stay the same.
     fn with_moves(mut self, random: &mut Random) -> Plan {
         let is_settled = self.changes.is_none() && self.damages == Damages::None;
@@ -320,8 +343,14 @@ impl Plan {
         match self.changes {
             _ if self.has_users => SAFETY_PHASE_WITH_USERS,
             Some(_) => SAFETY_PHASE_WITH_CHANGES,
+            None if self.rejoins.is_some() => SAFETY_PHASE_WITH_CHANGES,
             None => SAFETY_PHASE,
         }
+    }
+
+    /// Whether a slot may hold a node that is no member, by the operator's will.
+    pub fn has_operator(&self) -> bool {
+        self.changes.is_some() || self.rejoins.is_some()
     }
 
     /// The number of nodes that form the cluster.
@@ -332,6 +361,7 @@ impl Plan {
     /// The feature level of the newest program in this run.
     pub fn level(&self) -> u32 {
         match self.changes {
+            _ if self.rejoins.is_some() => REJOIN_LEVEL,
             _ if self.has_users || self.has_expiry => COMPARISONS_LEVEL,
             _ if self.has_transactions => TRANSACTIONS_LEVEL,
             Some(_) => MEMBER_CHANGES_LEVEL,
@@ -411,6 +441,7 @@ impl Plan {
         Plan {
             nodes,
             changes: None,
+            rejoins: None,
             clients,
             readers: 4,
             keys: random.within(2, 5) as usize,
@@ -494,7 +525,7 @@ fn draw_leases(plan: &Plan, random: &mut Random) -> Vec<Option<LeaderLeaseConfig
 /// members need the new program on all nodes, so fewer of those seeds begin like that.
 fn draw_levels(plan: &Plan, random: &mut Random) -> Vec<u32> {
     let seeds = match plan.changes {
-        _ if plan.has_users => 8,
+        _ if plan.has_users || plan.rejoins.is_some() => 8,
         _ if plan.has_transactions => 4,
         Some(_) => 8,
         None => 2,
@@ -504,6 +535,7 @@ fn draw_levels(plan: &Plan, random: &mut Random) -> Vec<u32> {
     let behind = |at: usize| match at + plan.nodes {
         // The old program has no users.
         _ if plan.has_users => 7,
+        _ if plan.rejoins.is_some() => 1,
         // All features from expiry on share their plans, so an old program may lack any number of them.
         location if plan.has_expiry => [11, 10, 9, 8, 6, 3, 4, 1][location % 8],
         _ => 1,

@@ -179,6 +179,8 @@ fn report(total: &Total, elapsed: Duration, cores: usize, load: Load, twice: boo
     );
     let (changes, of_voters) = total.tally.changes();
     println!("{changes} changes of the members, {of_voters} of them change the voters");
+    let (lost, rejoins, returns) = total.tally.rejoins();
+    println!("{lost} volumes lost, {rejoins} rejoins of voters, {returns} directories returned");
     // Processor time gives the same figure on a machine that is busy with other work.
     let spent = processor_seconds();
     println!(

@@ -20,6 +20,7 @@ enum Part {
     DieVoting,
     DieSaving,
     ChangeMembers,
+    LoseVolumes,
 }
 
 impl Part {
@@ -32,6 +33,7 @@ impl Part {
             Part::DieVoting,
             Part::DieSaving,
             Part::ChangeMembers,
+            Part::LoseVolumes,
         ];
         Nemesis::ALL.into_iter().map(Part::Nemesis).chain(others)
     }
@@ -46,6 +48,7 @@ impl Part {
             Part::DieVoting => plan.dies_voting > 0,
             Part::DieSaving => plan.snapshots.dies_saving > 0,
             Part::ChangeMembers => plan.changes.is_some_and(|changes| changes.every < NEVER),
+            Part::LoseVolumes => plan.rejoins.is_some_and(|rejoins| rejoins.every < NEVER),
         }
     }
 
@@ -59,6 +62,7 @@ impl Part {
             Part::DieVoting => plan.dies_voting = 0,
             Part::DieSaving => (plan.snapshots.dies_saving, plan.snapshots.dies_installing) = (0, 0),
             Part::ChangeMembers => plan.changes.iter_mut().for_each(|changes| changes.every = NEVER),
+            Part::LoseVolumes => plan.rejoins.iter_mut().for_each(|rejoins| rejoins.every = NEVER),
         }
     }
 }

@@ -10,7 +10,6 @@ use std::collections::BinaryHeap;
 use bytes::Bytes;
 use linearizability::{History, Limits};
 use raftkv_base::{Moment, NodeId, Random, Role};
-use raftkv_disk::DiskRates;
 use raftkv_interthread::events::{ConnectionId, ToNet};
 use raftkv_workers::consensus::ConsensusEvent;
 
@@ -29,6 +28,7 @@ use super::network::{Network, Stage, WireId};
 use super::node::{Actor, Node, ProcessState};
 use super::operator::Operator;
 use super::plan::{Damages, Load, MILLI, Plan, SECOND};
+use super::rejoins::{Standing, VolumeEvent, VolumeOperator};
 use super::shrink::Cuts;
 use super::slow_election::SlowElection;
 use super::trace::{Kind, Readers, Trace};
@@ -139,6 +139,7 @@ pub enum Event {
     Retire {
         at: usize,
     },
+    Volumes(VolumeEvent),
     /// The next stage of the drill.
     Drill {
         turn: u64,
@@ -239,7 +240,10 @@ pub struct World {
     pub slow_election: Option<SlowElection>,
     pub course: Course,
     pub operator: Operator,
+    pub volumes: VolumeOperator,
     pub faults_are_on: bool,
+    /// When the liveness phase began.
+    healed_at: Time,
     /// In the liveness phase: the nodes without faults.
     pub majority: Vec<usize>,
     /// Counted at most once in each seed.
@@ -281,7 +285,9 @@ impl World {
             slow_election: None,
             course: Course::default(),
             operator: Operator::new(seed ^ 0x6f70_6572_6174, plan.nodes),
+            volumes: VolumeOperator::new(seed ^ 0x766f_6c75_6d65),
             faults_are_on: true,
+            healed_at: 0,
             majority: Vec::new(),
             majority_was_damaged: false,
             asked: 0,
@@ -312,7 +318,7 @@ impl World {
     /// The nodes to which a client may connect.
     pub fn reachable(&self) -> Vec<usize> {
         let some = if self.majority.is_empty() { (0..self.plan.nodes).collect() } else { self.majority.clone() };
-        let Some(members) = self.checks.roster.members().filter(|_| self.plan.changes.is_some()) else { return some };
+        let Some(members) = self.checks.roster.members().filter(|_| self.plan.has_operator()) else { return some };
         let is_asked = |at: &usize| match self.phase {
             Phase::Safety => !self.nodes[*at].is_absent,
             _ => self.has_seat(*at, members),
@@ -323,6 +329,7 @@ impl World {
     /// Runs to the end, or to the first violation.
     pub fn run(&mut self) -> Verdict {
         self.begin_changes();
+        self.begin_rejoins();
         for at in 0..self.plan.nodes {
             self.start(at);
         }
@@ -437,7 +444,8 @@ impl World {
                 Ok(())
             }
             Event::Heal(healing) => self.on_heal(*healing),
-            Event::FaultsEnd => self.end_faults(),
+            Event::Volumes(event) => self.on_volume_event(event),
+            Event::FaultsEnd => self.end_faults_with_rejoins(),
             Event::Converged => self.check_converged(),
             Event::SlowElection => self.check_slow_election(),
         }
@@ -445,21 +453,24 @@ impl World {
 
     // ---- the phase without faults ----------------------------------------------------------------------------
 
-    /// The faults end for a majority of intact nodes. All other nodes stay down.
-    fn end_faults(&mut self) -> Verdict {
+    /// The faults end for a majority of intact nodes. The other members stay down.
+    pub fn end_faults(&mut self) -> Verdict {
         self.faults_are_on = false;
+        self.healed_at = self.now;
         self.course = Course::default();
         self.phase = Phase::Liveness;
         // The node whose disk may have any fault is allowed to refuse a start, now or later.
         let is_given_up = |at: usize| self.plan.damages == Damages::One(at) && self.nodes[at].is_damaged;
         let is_gone = |at: &usize| {
             let node = &self.nodes[*at];
-            let members = self.checks.roster.members().filter(|_| self.plan.changes.is_some());
+            let members = self.checks.roster.members().filter(|_| self.plan.has_operator());
             let has_slot = members.map_or(*at < self.plan.founders(), |members| self.has_seat(*at, members));
             let is_wiped = node.is_wiped && self.plan.changes.is_none();
             is_wiped || !has_slot || is_given_up(*at) || matches!(node.process_state, ProcessState::Refused)
         };
         let intact: Vec<usize> = (0..self.plan.nodes).filter(|at| !is_gone(at)).collect();
+        let may_run = |at: &usize| !is_given_up(*at) && !matches!(self.nodes[*at].process_state, ProcessState::Refused);
+        let rejoining: Vec<usize> = (0..self.plan.nodes).filter(|at| self.awaits_rejoin(*at) && may_run(at)).collect();
         let is_damaged = self.nodes.iter().any(|node| node.is_damaged);
         if !self.are_enough(&intact) {
             self.trace.note(self.now, 0, Kind::Phase, 0, format_args!("no majority is intact"));
@@ -482,9 +493,13 @@ impl World {
                 majority.remove(gone);
             }
         }
+        self.tally.add(Fault::RejoinAfterFaults, rejoining.len() as u64);
+        majority.extend(rejoining);
         self.trace.note(self.now, 0, Kind::Phase, majority.len() as u64, format_args!("faults end for {majority:?}"));
         for at in 0..self.plan.nodes {
-            self.end_faults_of(at, majority.contains(&at));
+            // A replaced directory must not keep the majority from its work.
+            let disturbs = self.plan.rejoins.is_some() && self.standing(at) == Standing::Replaced;
+            self.end_faults_of(at, majority.contains(&at) || disturbs);
         }
         self.majority = majority;
         self.heal()?;
@@ -504,8 +519,7 @@ impl World {
     fn end_faults_of(&mut self, at: usize, is_in: bool) {
         let now = self.now;
         let node = &mut self.nodes[at];
-        node.disk.set_rates(DiskRates::default());
-        node.disk.set_capacity(u64::MAX);
+        node.mend_disk();
         node.stalled_until = 0;
         node.clock.drift(now, 0);
         if !is_in {
@@ -517,7 +531,7 @@ impl World {
 
     fn check_converged(&mut self) -> Verdict {
         let tick = self.plan.heartbeat.as_nanos() as Time / 5;
-        let late = self.now >= self.plan.faults_end() + LIVENESS_MIN.max(LIVENESS_TICKS * tick);
+        let late = self.now >= self.healed_at + LIVENESS_MIN.max(LIVENESS_TICKS * tick);
         let unanswered = self.clients.iter().filter(|client| !client.is_content).count();
         if self.phase == Phase::Liveness && unanswered == 0 {
             self.phase = Phase::Quiet;
@@ -569,8 +583,11 @@ impl World {
     fn are_equal(&mut self) -> bool {
         let last = self.checks.commit.last();
         let mut digests = Vec::new();
-        let members = self.checks.roster.members().cloned().filter(|_| self.plan.changes.is_some());
+        let members = self.checks.roster.members().cloned().filter(|_| self.plan.has_operator());
         for at in self.majority.clone() {
+            if self.awaits_rejoin(at) {
+                return false;
+            }
             if members.as_ref().is_some_and(|members| !self.has_seat(at, members)) {
                 continue; // a change that was in progress has removed it
             }
@@ -653,7 +670,8 @@ impl World {
     }
 
     fn count_disk_faults(&mut self) {
-        for (fault, times) in self.nodes.iter().flat_map(|node| fault_counts(&node.disk)) {
+        let kept = self.nodes.iter().flat_map(|node| &node.kept).map(|directory| &directory.disk);
+        for (fault, times) in self.nodes.iter().map(|node| &node.disk).chain(kept).flat_map(fault_counts) {
             self.tally.add(fault, times);
         }
     }

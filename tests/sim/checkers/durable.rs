@@ -25,7 +25,7 @@ pub struct Shadow {
     /// The entries that turn `durable` into `queued`, in order.
     pub pending: Vec<(LogIndex, Term)>,
     pub hard_state: HardState,
-    /// The durable logs of directories that were wiped or damaged later. Their entries still count as durable, because
+    /// The durable logs of directories that were wiped, taken away or damaged later. Their entries still count as durable, because
     /// a fault of the disk destroyed them, not a mistake of the node.
     former: Vec<(InstanceId, Vec<Term>)>,
 }
@@ -45,6 +45,17 @@ impl Shadow {
         let mut former = std::mem::take(&mut self.former);
         former.extend(self.instance.map(|instance| (instance, std::mem::take(&mut self.durable))));
         *self = Shadow { former, ..Shadow::default() };
+    }
+
+    /// The node gets the directory of `other`. Returns the shadow of the directory that it had, which may return in the same way.
+    pub fn exchange(&mut self, other: Shadow) -> Shadow {
+        let mut former = std::mem::take(&mut self.former);
+        // The log of the returning directory may change again, so its copy among the former logs must go.
+        if let Some(position) = former.iter().rposition(|(instance, _)| Some(*instance) == other.instance) {
+            former.remove(position);
+        }
+        former.extend(self.instance.map(|instance| (instance, self.durable.clone())));
+        std::mem::replace(self, Shadow { former, ..other })
     }
 
     /// The term of the entry before `index`, in the log that the wal got.
@@ -88,9 +99,9 @@ impl Shadow {
         self.of(instance).any(|durable| durable.get(index.0 as usize - 1) == Some(&term))
     }
 
-    /// The number of entries that were durable in the directory `instance` at best.
-    pub fn entries_max(&self, instance: InstanceId) -> usize {
-        self.of(instance).map(Vec::len).max().unwrap_or_default()
+    /// Whether an entry of this term is durable in the directory `instance`, or once was.
+    pub fn holds_term(&self, instance: InstanceId, term: Term) -> bool {
+        self.of(instance).any(|durable| durable.contains(&term))
     }
 }
 

@@ -1,25 +1,27 @@
-//! Each term has at most one leader (Raft paper, figure 3: election safety).
+//! Each term has at most one leader (Raft paper, figure 3: election safety). Two directories of one id are two leaders.
 
 use std::collections::BTreeMap;
 
-use raftkv_base::{NodeId, Term};
+use raftkv_base::{InstanceId, NodeId, Term};
 
 use super::{Verdict, ensure};
 
 #[derive(Default)]
 pub struct Leaders {
-    elected: BTreeMap<Term, NodeId>,
+    elected: BTreeMap<Term, (NodeId, InstanceId)>,
 }
 
 impl Leaders {
-    pub fn on_leader(&mut self, id: NodeId, term: Term) -> Verdict {
-        let first = *self.elected.entry(term).or_insert(id);
-        ensure("one leader per term", first == id, || format!("term {term}: node {first} and node {id} lead"))
+    pub fn on_leader(&mut self, id: NodeId, instance: InstanceId, term: Term) -> Verdict {
+        let (first, directory) = *self.elected.entry(term).or_insert((id, instance));
+        ensure("one leader per term", (first, directory) == (id, instance), || {
+            format!("term {term}: node {first} leads on directory {directory}, and node {id} on directory {instance}")
+        })
     }
 
     /// The latest term with a leader, and that leader.
     pub fn latest(&self) -> Option<(Term, NodeId)> {
-        self.elected.last_key_value().map(|(term, id)| (*term, *id))
+        self.elected.last_key_value().map(|(term, (id, _))| (*term, *id))
     }
 
     pub fn count(&self) -> usize {

@@ -4,7 +4,7 @@ use raftkv_base::limits::{
     ACCESS_ENVELOPE_VERSION, ACCESS_LEVEL, CALLERS_ENVELOPE_VERSION, COMPARISONS_ENVELOPE_VERSION, COMPARISONS_LEVEL,
     ENVELOPE_VERSION, ETCD_ENVELOPE_VERSION, ETCD_LEVEL, EXPIRY_ENVELOPE_VERSION, EXPIRY_LEVEL,
     KEY_LISTS_ENVELOPE_VERSION, KEY_LISTS_LEVEL, MEMBER_CHANGES_LEVEL, REDIS_ENVELOPE_VERSION, REDIS_LEVEL,
-    ROUTINES_LEVEL, SNAPSHOTS_LEVEL, TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL, data_format_of,
+    REJOIN_LEVEL, ROUTINES_LEVEL, SNAPSHOTS_LEVEL, TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL, data_format_of,
 };
 use raftkv_base::{Entry, EntryKind, Members, NodeId};
 
@@ -15,6 +15,7 @@ pub fn on_entry(id: NodeId, level: u32, entry: &Entry) -> Verdict {
     let needed = match entry.kind {
         EntryKind::Level => announced_by(entry).max(SNAPSHOTS_LEVEL),
         EntryKind::Commands if level < COMPARISONS_LEVEL => level_of_envelope(entry),
+        EntryKind::Members if Members::decode(&entry.data).is_ok_and(|members| is_rejoin(&members)) => REJOIN_LEVEL,
         // Older programs can read the entry if it names no joining nodes.
         EntryKind::Members if Members::decode(&entry.data).is_ok_and(|members| !members.joining.is_empty()) => {
             MEMBER_CHANGES_LEVEL
@@ -24,6 +25,10 @@ pub fn on_entry(id: NodeId, level: u32, entry: &Entry) -> Verdict {
     ensure("every member can read what is in the log", level >= needed, || {
         format!("node {id} knows feature levels up to {level}, and gets entry {} of level {needed}", entry.index)
     })
+}
+
+fn is_rejoin(members: &Members) -> bool {
+    members.voters.iter().any(|voter| members.is_rejoining(voter.id))
 }
 
 /// The level in an entry of kind `Level`.

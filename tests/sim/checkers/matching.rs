@@ -44,6 +44,11 @@ impl Matching {
         }
     }
 
+    /// The highest index that any log has had.
+    pub fn last_index(&self) -> LogIndex {
+        LogIndex(self.entries.len() as u64)
+    }
+
     /// All entries after `index` that ever existed.
     pub fn after(&self, index: LogIndex) -> impl Iterator<Item = &Entry> {
         self.entries.iter().skip(index.0 as usize).flatten().map(|known| &known.entry)

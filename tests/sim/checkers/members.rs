@@ -3,14 +3,17 @@
 //!
 //! - The voters change only through a joint entry, and the next change begins after the entry that ends this one.
 //! - A leader changes the members only after it has committed an entry of its own term.
-//! - A new voter has got entries of the log.
-//! - The data directory of a removed voter never becomes a member again, unless it has not learned of its cluster: it then
+//! - A voter is an id with a directory, so a rejoin changes the voters.
+//! - A new voter has got the log, up to an entry of the leader that gives it the vote.
+//! - A rejoin takes no vote and removes no member. Without an operator's request, the ids never change.
+//! - No directory is elected while the rejoin of its id is joint.
+//! - The data directory of a removed or replaced voter never becomes a member again, unless it has not learned of its cluster: it then
 //!   counts as new.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use raftkv_base::{Entry, EntryKind, InstanceId, LogIndex, Member, Members, Term};
+use raftkv_base::{Entry, EntryKind, InstanceId, LogIndex, Member, Members, NodeId, Term};
 
 use super::commit::Commit;
 use super::durable::Shadow;
@@ -30,6 +33,10 @@ pub struct Roster {
     committed: Option<Arc<Members>>,
     /// The same before the joint entry, if the last one is joint.
     settled: Option<Arc<Members>>,
+    /// Nobody asks for a change of the members.
+    has_fixed_ids: bool,
+    /// The data directories in any committed entry.
+    named: BTreeSet<InstanceId>,
     removed: BTreeSet<InstanceId>,
     /// The data directories that know their cluster.
     belonging: BTreeSet<InstanceId>,
@@ -49,17 +56,59 @@ fn votes(set: &[Member]) -> Vec<(u32, Option<InstanceId>)> {
     set.iter().map(|member| (member.id.get(), member.instance)).collect()
 }
 
+fn ids(set: &[Member]) -> Vec<NodeId> {
+    set.iter().map(|member| member.id).collect()
+}
+
+impl Change {
+    /// The member that has got another directory.
+    pub fn rejoiner(&self) -> Option<NodeId> {
+        let has_rejoined = |old: &&Member| {
+            old.instance.is_some() && self.after.get(old.id).is_some_and(|new| new.instance != old.instance)
+        };
+        self.before.all().find(has_rejoined).map(|member| member.id)
+    }
+
+    fn keeps_ids(&self) -> bool {
+        ids(&self.before.voters) == ids(&self.after.voters) && ids(&self.before.learners) == ids(&self.after.learners)
+    }
+}
+
+/// Node `id` was elected with these members in its log. Two leaders in one term would take two processes with that id at once,
+/// which no run has. So this checks the rule itself, and not its consequences.
+pub fn on_leader(id: NodeId, term: Term, members: &Members) -> Verdict {
+    ensure("no directory is elected while its rejoin is joint", !members.is_rejoining(id), || {
+        format!("node {id} leads term {term} with {members:?}")
+    })
+}
+
 impl Roster {
+    pub fn new(has_fixed_ids: bool) -> Roster {
+        Roster { has_fixed_ids, ..Roster::default() }
+    }
+
+    pub fn has_named(&self, instance: InstanceId) -> bool {
+        self.named.contains(&instance)
+    }
+
+    /// Whether the directory of this former voter never counts again.
+    pub fn was_removed(&self, voter: &Member) -> bool {
+        voter.instance.is_some_and(|instance| self.removed.contains(&instance))
+    }
+
     pub fn members(&self) -> Option<&Arc<Members>> {
         self.committed.as_ref()
     }
 
     /// Call this at each start of a node, and when it learns the id of its cluster.
     pub fn on_directory(&mut self, instance: InstanceId, knows_cluster: bool) {
-        match knows_cluster {
-            true => self.belonging.insert(instance),
-            false => self.belonging.remove(&instance),
-        };
+        if knows_cluster {
+            self.belonging.insert(instance);
+        } else {
+            // A crash may have come before the id was durable.
+            self.belonging.remove(&instance);
+            self.removed.remove(&instance);
+        }
     }
 
     pub fn on_committed(&mut self, members: Members) -> Verdict {
@@ -73,6 +122,7 @@ impl Roster {
             ensure(ONE_AT_A_TIME, is_next, || format!("{members:?} follow {before:?}"))?;
         }
         let known: BTreeSet<InstanceId> = members.all().filter_map(|member| member.instance).collect();
+        self.named.extend(&known);
         let returned = known.iter().find(|instance| self.removed.contains(instance));
         ensure("the data directory of a removed voter never becomes a member again", returned.is_none(), || {
             format!("directory {returned:?} was removed, and is among {members:?}")
@@ -82,7 +132,12 @@ impl Roster {
         {
             let voters = before.voters.iter().filter_map(|voter| voter.instance);
             self.removed.extend(voters.filter(|one| !known.contains(one) && self.belonging.contains(one)));
-            self.completed.push(Change { before, after: members });
+            let change = Change { before, after: members };
+            let is_automatic = self.has_fixed_ids || change.rejoiner().is_some();
+            ensure("a rejoin takes no vote, and removes no member", !is_automatic || change.keeps_ids(), || {
+                format!("{:?} follow {:?}", change.after, change.before)
+            })?;
+            self.completed.push(change);
         }
         Ok(())
     }
@@ -95,12 +150,16 @@ impl Roster {
         self.appended.push((entry.index, entry.term));
         let wrong = |what| Violation { property: "log matching", what };
         let members = Members::decode(&entry.data).map_err(wrong)?;
-        let is_new = |voter: &&Member| members.is_joint() && !members.outgoing.iter().any(|old| old.id == voter.id);
+        let is_new =
+            |voter: &&Member| members.is_joint() && !members.outgoing.iter().any(|old| old.instance == voter.instance);
         members.voters.iter().filter(is_new).try_for_each(|voter| {
             let shadow = &shadows[voter.id.get() as usize - 1];
-            let has_log = voter.instance.is_some_and(|instance| shadow.entries_max(instance) > 0);
-            ensure("a new voter has got entries of the log", has_log, || {
-                format!("entry {} makes node {} a voter, and its log is empty", entry.index, voter.id)
+            let has_log = voter.instance.is_some_and(|instance| shadow.holds_term(instance, entry.term));
+            ensure("a new voter has got the log", has_log, || {
+                format!(
+                    "entry {} makes node {} a voter, and its log has no entry of term {}",
+                    entry.index, voter.id, entry.term
+                )
             })
         })
     }

@@ -490,7 +490,7 @@ impl World {
         );
         // This node may be no member. The client goes to another one.
         let is_last = self.clients[who].asked.is_empty();
-        let is_lost = answer == Err(ErrorCode::NoLeader) && is_last && self.plan.changes.is_some();
+        let is_lost = answer == Err(ErrorCode::NoLeader) && is_last && self.plan.has_operator();
         if is_extended(&asked.request) {
             self.on_extended_answer(who, asked, &answer)?;
         } else {

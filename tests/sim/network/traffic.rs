@@ -39,7 +39,7 @@ impl World {
                 self.queue_for(at, to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
             }
             ToNet::WatchSignal(_) => self.on_watch_signal(at),
-            ToNet::Tell { to: Some(to), note: note @ PeerNote::FitnessReport(_) } => {
+            ToNet::Tell { to: Some(to), note: note @ (PeerNote::FitnessReport(_) | PeerNote::Rejoin(_)) } => {
                 self.queue_for(at, to, Urgency::Control, &PeerFrame::Note(note));
             }
             ToNet::DrainClients(_) => {}
@@ -83,7 +83,8 @@ impl World {
             out.push((wire, bytes));
         }
         let requests = net.dispatchers.iter().map(|dispatcher| dispatcher.admission().requests()).sum();
-        memory::on_held(id, "requests under way", requests, 2 * net.limits.requests_max)?;
+        // Polls and keep-alives may exceed the limit. Without a leader, they outnumber the smallest limits.
+        memory::on_held(id, "requests under way", requests, 2 * net.limits.requests_max.max(16))?;
         net.shares.verdict()?;
         for (wire, bytes) in out {
             for frame in frames_of(bytes) {

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{InstanceId, LogIndex, Moment, NodeId, Random, Role, Term};
-use raftkv_disk::MemoryDisk;
+use raftkv_disk::{DiskRates, MemoryDisk};
 use raftkv_redis::ScriptWork;
 use raftkv_replica::Replica;
 use raftkv_workers::background::{Background, BackgroundEvent};
@@ -38,6 +38,7 @@ use super::checkers::commit::Commit;
 use super::clock::Clock;
 use super::network::NodeNet;
 use super::plan::SECOND;
+use super::rejoins::Directory;
 use super::world::{Time, World};
 
 pub const CLUSTER_NAME: &str = "sim";
@@ -92,6 +93,8 @@ pub struct Node {
     pub joins: bool,
     /// The directory with which the node was removed from the cluster, until it is deleted.
     pub removed: Option<InstanceId>,
+    /// The directories that the operator has taken from this node, the latest last.
+    pub kept: Vec<Directory>,
 }
 
 pub enum ProcessState {
@@ -173,6 +176,7 @@ impl Node {
             is_absent: false,
             joins: false,
             removed: None,
+            kept: Vec::new(),
         }
     }
 
@@ -197,6 +201,12 @@ impl Node {
         self.paused_until = 0;
         self.consensus_paused_until = 0;
         self.pause_backlog = 0;
+    }
+
+    /// The disk has space again, and its operations succeed. Damaged data stays damaged.
+    pub fn mend_disk(&self) {
+        self.disk.set_rates(DiskRates::default());
+        self.disk.set_capacity(u64::MAX);
     }
 
     pub fn is_up(&self) -> bool {

@@ -1,11 +1,11 @@
 //! Passes the result of each turn of consensus to the checkers.
 
-use raftkv_base::{EntryKind, LogIndex, Role};
+use raftkv_base::{EntryKind, LogIndex, Members, Role};
 use raftkv_workers::wal::WalEvent;
 
 use super::super::checkers::lease::Lease;
 use super::super::checkers::transactions::CommitPosition;
-use super::super::checkers::{Verdict, completeness, levels, memory, state};
+use super::super::checkers::{Verdict, completeness, levels, members, memory, state};
 use super::super::faults::Fault;
 use super::super::trace::Kind;
 use super::super::world::World;
@@ -21,6 +21,7 @@ impl World {
             return Ok(());
         }
         self.checks.queued_seq[at] = last;
+        let mut appended = Vec::new();
         for persist in persists {
             if let Some(install) = persist.install {
                 let terms = self.checks.commit.terms(install.last.index);
@@ -31,10 +32,16 @@ impl World {
                 if self.plan.has_expiry {
                     self.checks.early.on_queued(self.clocks.fastest(self.now), entry);
                 }
+                if entry.kind == EntryKind::Members && self.checks.matching.entry(entry.index, entry.term).is_none() {
+                    appended.extend(Members::decode(&entry.data));
+                }
                 let before = self.checks.shadows[at].term_before(entry.index);
                 self.checks.on_queued(entry, before.unwrap_or_default())?;
                 self.checks.shadows[at].on_queued(entry.index, entry.term);
             }
+        }
+        for members in appended {
+            self.on_members_appended(at, &members);
         }
         Ok(())
     }
@@ -51,7 +58,9 @@ impl World {
         let is_elected = view.role == Role::Leader && (seen.role, seen.term) != (Role::Leader, view.term);
         if is_elected {
             self.trace.note(self.now, at + 1, Kind::Lead, view.term.0, format_args!("term {}", view.term));
-            self.checks.leaders.on_leader(id, view.term)?;
+            let instance = self.checks.shadows[at].instance.expect("a running node has a directory");
+            self.checks.leaders.on_leader(id, instance, view.term)?;
+            members::on_leader(id, view.term, &view.members)?;
             let term_at = |index| replica.term_at(index);
             completeness::on_leader(id, view.term, &self.checks.commit, start, term_at)?;
         }

@@ -2,6 +2,7 @@
 //! compare the result with what was durable.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use raftkv_api::access::Secret;
 use raftkv_base::limits::PROMISE_MAX;
@@ -132,6 +133,9 @@ impl World {
         let mut replica = replica.running_scripts(true);
         if self.plan.has_priorities && self.nodes[at].level >= raftkv_base::limits::CHANGE_METADATA_LEVEL {
             replica = replica.placing_leader((seed % 3) as u32);
+        }
+        if let Some(rejoins) = self.plan.rejoins {
+            replica = replica.rejoining(true).replacing_directories_after(Duration::from_nanos(rejoins.silence));
         }
         self.checks.past.on_state(&self.checks.model, &replica)?;
         let view = replica.view();

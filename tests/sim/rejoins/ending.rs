@@ -1,0 +1,93 @@
+//! The end of the faults in a seed with rejoins.
+//!
+//! If a majority has its directories, it must complete every pending rejoin. Otherwise all nodes run without faults for a while,
+//! and must commit nothing. Then the old directories return, and the cluster must serve again.
+
+use raftkv_base::limits::REJOIN_LEVEL;
+use raftkv_base::{LogIndex, Member, Members};
+
+use super::super::chance::Chance;
+use super::super::checkers::members::is_quorum;
+use super::super::checkers::{Verdict, ensure};
+use super::super::faults::Fault;
+use super::super::operator::slot_of;
+use super::super::plan::SECOND;
+use super::super::trace::Kind;
+use super::super::world::{Event, Time, World};
+use super::{Standing, VolumeEvent};
+
+/// An outage lasts this much longer than the silence after which a rejoin could begin.
+const OUTAGE: Time = 4 * SECOND;
+
+impl World {
+    /// Most replaced directories give way to their successors. The others go on disturbing.
+    pub(super) fn settle_volumes(&mut self) {
+        self.volumes.rests = true;
+        for at in self.slots_where(|world, at| world.standing(at) == Standing::Replaced) {
+            if !self.volumes.one_in(4) {
+                self.return_seat(at);
+            }
+        }
+    }
+
+    /// Some seeds lose further volumes at the last moment. Then the outage or the check of liveness begins.
+    pub fn end_faults_with_rejoins(&mut self) -> Verdict {
+        let Some(rejoins) = self.plan.rejoins.filter(|_| self.wipes_volumes()) else { return self.end_faults() };
+        // A leader may be about to promote a learner, and could not know that its volume has just gone.
+        let losses = if self.plan.changes.is_some() { 0 } else { [0, 0, 0, 1, 1, 2][self.volumes.random.index(6)] };
+        for _ in 0..losses {
+            let seated = self.slots_where(|world, at| world.standing(at) == Standing::Seated);
+            self.volumes.pick(&seated).into_iter().for_each(|at| self.lose_volume(at));
+        }
+        if !self.has_lost_majority() {
+            return self.end_faults();
+        }
+        self.faults_are_on = false;
+        self.tally.count(Fault::MajorityLost);
+        self.trace.note(self.now, 0, Kind::Phase, 3, format_args!("faults end, but no majority has its directories"));
+        for at in 0..self.plan.nodes {
+            self.nodes[at].mend_disk();
+            self.start(at);
+        }
+        let last = self.checks.matching.last_index();
+        self.schedule(rejoins.silence + OUTAGE, Event::Volumes(VolumeEvent::EndOutage { last }));
+        self.heal()
+    }
+
+    /// Whether too few voters have their directories, whichever change of the members is committed.
+    fn has_lost_majority(&self) -> bool {
+        let has_majority = |members: &Members| is_quorum(&members.without_outgoing(), |member| self.is_mounted(member));
+        let needed = self.checks.needed();
+        !needed.is_empty() && !needed.iter().any(has_majority)
+    }
+
+    /// Acknowledgements that were in flight may have committed the entries up to `last`.
+    pub(super) fn end_outage(&mut self, last: LogIndex) -> Verdict {
+        let commit = self.checks.commit.last();
+        ensure("a cluster that has lost a majority of its directories stays stopped", commit <= last, || {
+            format!("the logs ended at entry {last}, and entry {commit} is committed")
+        })?;
+        for at in self.slots_where(World::is_seat_kept) {
+            self.return_seat(at);
+        }
+        self.end_faults()
+    }
+
+    /// Whether the nodes in `some` can lead, commit and elect under `members`, by their directories.
+    ///
+    /// A node with a damaged log may need the votes of all voters. If any directory is missing, the undamaged nodes must
+    /// therefore be enough. One is always missing during a rejoin, and its id counts for no outgoing voter.
+    pub fn are_enough_directories(&self, some: &[usize], members: &Members) -> bool {
+        let is_there = |member: &Member| some.contains(&slot_of(member.id)) && self.is_mounted(member);
+        let are_all_there = members.voting().all(is_there);
+        let counts =
+            |member: &Member| is_there(member) && (are_all_there || !self.nodes[slot_of(member.id)].is_damaged);
+        let is_replaced = |member: &Member| members.is_rejoining(member.id) && members.outgoing.contains(member);
+        is_quorum(members, |member| counts(member) && !is_replaced(member))
+    }
+
+    /// Whether a healed majority must give the node in this slot its seat.
+    pub fn awaits_rejoin(&self, at: usize) -> bool {
+        self.plan.rejoins.is_some() && self.checks.level >= REJOIN_LEVEL && self.standing(at) == Standing::New
+    }
+}
