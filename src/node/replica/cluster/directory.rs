@@ -2,7 +2,7 @@
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::REJOIN_LEVEL;
-use raftkv_base::{InstanceId, NodeOption, OptionNames};
+use raftkv_base::{InstanceId, Members, NodeId, NodeOption, OptionNames};
 
 use crate::cluster::ClusterState;
 use crate::cluster::levels::why_below_level;
@@ -29,6 +29,13 @@ impl OwnDirectory {
 pub fn is_new(cluster: &ClusterState) -> bool {
     let is_used = cluster.directory().knows_cluster || cluster.raft().was_member();
     !is_used || !holds(Guard::OnlyNewDirectoryRejoins)
+}
+
+/// Whether the other voters can commit the joint entry. With two voters, that entry would block every later election, even after the
+/// return of the old directory.
+pub fn has_majority_without(members: &Members, id: NodeId) -> bool {
+    let others = members.voters.iter().filter(|voter| voter.id != id).count();
+    others > members.voters.len() / 2 || !holds(Guard::RejoinNeedsMajority)
 }
 
 /// The directory that has replaced this one, according to a peer.
@@ -58,14 +65,23 @@ pub fn advice(cluster: &ClusterState, names: OptionNames) -> String {
              the node with {auto_rejoin}, and it gets its vote back by itself"
         );
     }
-    match why_below_level(cluster, REJOIN_LEVEL).filter(|_| cluster.level() < REJOIN_LEVEL) {
-        Some(why) => format!("it can't rejoin yet, because {why}"),
-        None => format!(
-            "it rejoins by itself once a majority of the other voters runs, it has caught up, and the old directory has been \
-             silent for {} s. If the volume of node {id} is only not mounted, stop the node now, and mount it",
-            REJOIN_SILENCE_MIN.as_secs()
-        ),
+    if !has_majority_without(cluster.raft().members(), id) {
+        return "it can't rejoin, because the other voters are no majority. Start it with its previous directory; if that \
+                directory is lost for good, see raftkv manual recovery"
+            .to_string();
     }
+    if let Some(why) = why_below_level(cluster, REJOIN_LEVEL).filter(|_| cluster.level() < REJOIN_LEVEL) {
+        return format!(
+            "it can't rejoin yet, because {why}. Without an upgrade, run raftkv member remove {id}, and start the node with an \
+             empty directory and {}; with TLS, it then needs a new id and certificate",
+            names.of(NodeOption::Join)
+        );
+    }
+    format!(
+        "it rejoins by itself once the other voters have a leader, it has caught up, and the old directory has been silent for \
+         {} s. If the volume of node {id} still exists, stop the node now, and mount that volume",
+        REJOIN_SILENCE_MIN.as_secs()
+    )
 }
 
 fn advice_for_used_directory(names: OptionNames) -> String {
@@ -74,4 +90,17 @@ fn advice_for_used_directory(names: OptionNames) -> String {
          lie beneath the mount point of this volume. If that one is gone, move this directory away, and start the node with {}",
         names.of(NodeOption::AutoRejoin)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{members, node};
+
+    #[test]
+    fn one_of_two_voters_does_not_rejoin_but_a_learner_beside_them_does() {
+        let of = |voters: usize| Members::of(members().cluster, members().voters[..voters].to_vec());
+        assert!(!has_majority_without(&of(2), node(2)));
+        assert!(has_majority_without(&of(2), node(3)) && has_majority_without(&of(3), node(3)));
+    }
 }

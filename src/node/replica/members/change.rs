@@ -181,8 +181,8 @@ fn add(
         }
         (Some(_), Some(instance)) => {
             return Err(format!(
-                "the cluster knows node {id} {OtherDirectory} {instance}; if that one is lost for good, run \
-                 raftkv member remove {id}, and this node joins by itself; with TLS, it needs a new id"
+                "the cluster knows node {id} {OtherDirectory} {instance}; if that one is lost for good, restart this node \
+                 with --auto-rejoin. Or run raftkv member remove {id}, and this node joins by itself; with TLS, it needs a new id"
             ));
         }
         (Some(known), None) if is_same_address(&known.address, address) => {
@@ -247,8 +247,8 @@ fn replace(
 ) -> Result<Option<Members>, String> {
     if old == new {
         return Err(format!(
-            "node {old} can't replace itself; to give it another data directory, run raftkv member remove {old}, and start \
-             it with an empty directory and --join; with TLS, it needs a new id and certificate"
+            "node {old} can't replace itself; to give it another data directory, start it with an empty directory and \
+             --auto-rejoin"
         ));
     }
     if members.get(old).is_none() {

@@ -99,29 +99,9 @@ impl RejoinRequests {
         let Some((answering, since)) = cluster.raft().foreign_directory_of(id) else { return false };
         let is_old_silent = now.since(since) >= self.silence_min && !self.duplicated_at.contains_key(&id);
         cluster.level() >= REJOIN_LEVEL
-            && has_majority_without(cluster.raft().members(), id)
+            && directory::has_majority_without(cluster.raft().members(), id)
             && answering == asking
             && cluster.raft().keeps_up(id)
             && (is_old_silent || !holds(Guard::RejoinAfterSilence))
-    }
-}
-
-/// Whether the other voters can commit the joint entry. With two voters, that entry would block every later election, even after the
-/// return of the old directory.
-fn has_majority_without(members: &Members, id: NodeId) -> bool {
-    let others = members.voters.iter().filter(|voter| voter.id != id).count();
-    others > members.voters.len() / 2 || !holds(Guard::RejoinNeedsMajority)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::{members, node};
-
-    #[test]
-    fn one_of_two_voters_does_not_rejoin_but_a_learner_beside_them_does() {
-        let of = |voters: usize| Members::of(members().cluster, members().voters[..voters].to_vec());
-        assert!(!has_majority_without(&of(2), node(2)));
-        assert!(has_majority_without(&of(2), node(3)) && has_majority_without(&of(3), node(3)));
     }
 }

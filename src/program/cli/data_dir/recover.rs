@@ -180,7 +180,7 @@ fn check_others_are_gone(survivor: &RecoveredState, old: &Identity) -> Result<()
     if alive.len() > members.voters.len() / 2 {
         return Err(format!(
             "nothing has changed: nodes {} of this cluster run, and they are a majority, so nothing is lost; if this node is \
-             of no use there, run raftkv member remove {}",
+             of no use there, start it with an empty directory and --auto-rejoin, or run raftkv member remove {}",
             named.join(", "),
             old.node
         ));

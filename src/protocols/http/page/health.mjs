@@ -49,7 +49,7 @@ function problemsOf(cluster) {
   const { members, no_members_because } = cluster.status;
   const problems = members ? [] : [capitalized(no_members_because ?? "the leader does not answer")];
   if (cluster.nextStep) problems.unshift(`Next step: ${cluster.nextStep}. raftkv status also asks the nodes that this one can't reach.`);
-  const ifLost = members ? " If it is lost for good, run raftkv member replace." : "";
+  const ifLost = members ? " If its volume is lost, start it empty with --auto-rejoin. If its machine is lost, run raftkv member replace." : "";
   for (const { id, problem, ownProblems, downBecause } of membersOf(cluster)) {
     problems.push(...ownProblems.map((text) => `Node ${id}: ${text}`));
     const advice = downBecause ? `Start it, or check the network.${ifLost}` : "raftkv status shows more.";

@@ -8,6 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use raftkv_api::{ChangeRefusal, ErrorCode, MemberChange, Request};
+use raftkv_base::NodeId;
 use raftkv_client::{Client, ClientSettings, Deadline, Error};
 use raftkv_tls::Certificates;
 
@@ -17,6 +18,7 @@ const ATTEMPT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub struct JoinRequest {
+    pub id: NodeId,
     /// Names this node.
     pub change: MemberChange,
     /// The cluster in this node's options.
@@ -69,7 +71,7 @@ fn another_name(client: &mut Client, name: &str) -> Option<String> {
         .then(|| format!("{address} is a node of cluster {theirs}, and this one was started with --cluster {name}"))
 }
 
-fn ask(mut client: Client, JoinRequest { change, cluster_name, may_rejoin }: JoinRequest, ends: &AtomicBool) {
+fn ask(mut client: Client, JoinRequest { id, change, cluster_name, may_rejoin }: JoinRequest, ends: &AtomicBool) {
     let address = change.address().map_or("HOST:PORT".to_string(), ToString::to_string);
     let request = Request::ChangeMembers { change, force: false };
     let mut said = String::new();
@@ -89,7 +91,7 @@ fn ask(mut client: Client, JoinRequest { change, cluster_name, may_rejoin }: Joi
                 {
                     Err(format!(
                         "its id is that of a member with another data directory. The node rejoins by itself when the leader reaches \
-                         it; if it had another address, run raftkv member move ID {address}"
+                         it; if it had another address, run raftkv member move {id} {address}"
                     ))
                 }
                 answer => answer.map_err(|error| reason(&error)),

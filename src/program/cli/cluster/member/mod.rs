@@ -32,6 +32,7 @@ use promotion::{Ended, await_vote};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 A new node needs no command: raftkv node --id 4 --listen HOST:PORT --join HOST:PORT joins the cluster by itself.
+A node that has lost its volume needs none either: start it with an empty directory and --auto-rejoin.
 
 Examples:
   raftkv member list
