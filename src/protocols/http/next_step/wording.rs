@@ -57,8 +57,8 @@ impl fmt::Display for NextStep {
             }
             NextStep::Recover { lost, survivor } => write!(
                 f,
-                "too few voters have their data. {}If not, stop all nodes, and {} This loses the writes that never reached that \
-                 node; see raftkv manual recovery",
+                "too few voters have their data. {}Only if those data are lost for good, stop all nodes, and {} This loses \
+                 the writes that never reached that node; see raftkv manual recovery",
                 about_lost(lost),
                 how_to_recover(survivor)
             ),

@@ -199,7 +199,7 @@ fn become_owner(
     }
     let mut note = format!("root works as {user} in {shown}, so that this user can run the node");
     if given > 0 {
-        note += &format!("; it has got {} of root there", counted(given, "file or folder", "files and folders"));
+        note += &format!("; root has given {} to this user", counted(given, "file or folder", "files and folders"));
     }
     Ok(OwnerRights { _switch: Some(owner.switch_to()?), notes: vec![note] })
 }

@@ -45,7 +45,9 @@ impl Round {
     }
 
     pub fn why_endless(&self) -> Option<Error> {
-        (self.steps >= STEPS_MAX).then(|| Error::new(ErrorCode::NoSpace, "removed files have freed no space"))
+        let why = "the node has removed files, but the disk has no more space than before; check for a disk quota, or for other \
+                   writers";
+        (self.steps >= STEPS_MAX).then(|| Error::new(ErrorCode::NoSpace, why))
     }
 
     pub fn on_replaced(&mut self, effects: &mut Effects) {
