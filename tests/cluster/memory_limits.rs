@@ -16,7 +16,7 @@ fn storage(cluster: &Processes, node: usize) -> Option<StoredData> {
     cluster.client().storage(&cluster.address(node)).ok()
 }
 
-/// Files in a private mount take the place of the control groups, in both versions.
+/// Files in a private mount stand in for the control groups. The node reads those of this machine's version.
 #[test]
 fn a_member_learns_the_changing_memory_limit_of_another_member() {
     let name = "memory_limits::a_member_learns_the_changing_memory_limit_of_another_member";
@@ -73,9 +73,11 @@ fn take_snapshot(cluster: &Processes) {
     client.snapshot(&cluster.address(1), LogIndex::ZERO, WAIT_MAX).unwrap();
 }
 
-/// The system can drop the pages of the program's code at any time, so they cause no lack of memory.
-fn assert_small_peak(cluster: &Processes, node: usize) {
-    let peak = cluster.memory_bytes(node, "VmHWM") - cluster.memory_bytes(node, "RssFile");
+/// The system can drop the pages of the program's code at any time, so they cause no lack of memory. It may have dropped some
+/// since the peak, so `earlier_code_bytes` is a sample from about that time.
+fn assert_small_peak(cluster: &Processes, node: usize, earlier_code_bytes: u64) {
+    let code_bytes = earlier_code_bytes.max(cluster.memory_bytes(node, "RssFile"));
+    let peak = cluster.memory_bytes(node, "VmHWM") - code_bytes;
     assert!(peak < 100 * MIB, "{} MiB", peak / MIB);
 }
 
@@ -89,8 +91,9 @@ fn a_small_member_joins_and_starts_with_the_newest_history_only() {
     for start in 1..=2 {
         cluster.spawn(small);
         cluster.await_log(small, "holds the history only from revision", start);
+        let code_bytes = cluster.memory_bytes(small, "RssFile");
         cluster.converge();
-        assert_small_peak(&cluster, small);
+        assert_small_peak(&cluster, small, code_bytes);
         cluster.kill(small);
     }
 }

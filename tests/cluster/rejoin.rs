@@ -38,6 +38,11 @@ fn an_empty_node_gets_its_vote_back_under_its_certificate_and_its_old_directory_
     fs::rename(&old, &directory).unwrap();
     site.cluster.spawn(3);
     site.cluster.await_log(3, "this directory never counts again", 1);
+    site.cluster.kill(2);
+    // This put may apply later, so it has a key of its own.
+    let (status, output) = site.shell("raftkv put other stale --certs certs/client --timeout-ms 2000");
+    assert_ne!(status, 0, "the old directory has counted: {output}");
+    site.cluster.spawn(2);
     site.cluster.stop(3);
     fs::rename(&directory, &old).unwrap();
     fs::rename(&new, &directory).unwrap();

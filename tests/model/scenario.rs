@@ -12,7 +12,8 @@ pub enum Guard {
     OtherInstanceUncounted,
     /// A candidate counts votes by directory.
     FormationByAll,
-    /// The new directory does not count in the outgoing set of its rejoin.
+    /// The new directory does not count in the outgoing set of its rejoin. Where the product counts by id, its guard
+    /// `ReplacedDirectoryUncounted` ensures this.
     RejoinerCountsOnce,
     /// The old directory does not count in the outgoing set of a rejoin.
     ReplacedDirectoryUncounted,

@@ -120,6 +120,21 @@ mod tests {
     }
 
     #[test]
+    fn a_detector_follows_a_limit_of_version_1() {
+        let mut detector = LimitDetector::default();
+        for limit in [2000, 900, 3000] {
+            let text = limit.to_string();
+            let files = [
+                ("/proc/meminfo", "MemTotal: 8 kB\n"),
+                ("/proc/self/cgroup", "4:memory:/own\n"),
+                ("/proc/self/mountinfo", "36 35 0:31 / /g rw - cgroup cgroup rw,memory\n"),
+                ("/g/own/memory.limit_in_bytes", text.as_str()),
+            ];
+            assert_eq!(detector.detect_with(|path| read_from(&files, path)), Some(limit));
+        }
+    }
+
+    #[test]
     fn a_file_that_can_t_be_opened_lifts_no_limit() {
         let files =
             [("/proc/meminfo", "MemTotal: 8 kB\n"), ("/proc/self/cgroup", "0::/\n"), MOUNTS, ("/g/memory.max", "500")];

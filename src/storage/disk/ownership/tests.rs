@@ -24,7 +24,12 @@ impl Machine {
         fs::write(machine.path("secret"), "secret").unwrap();
         set_mode(&machine.path("secret"), 0o600);
         fs::create_dir(machine.path("home")).unwrap();
-        chown(machine.path("home"), Some(SERVICE.0), Some(SERVICE.1)).ok().map(|()| machine)
+        if let Err(error) = chown(machine.path("home"), Some(SERVICE.0), Some(SERVICE.1)) {
+            let thread = std::thread::current();
+            println!("SKIPPED {}: only root can change an owner: {error}", thread.name().unwrap_or_default());
+            return None;
+        }
+        Some(machine)
     }
 
     fn path(&self, name: &str) -> PathBuf {
