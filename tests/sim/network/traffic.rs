@@ -83,8 +83,10 @@ impl World {
             out.push((wire, bytes));
         }
         let requests = net.dispatchers.iter().map(|dispatcher| dispatcher.admission().requests()).sum();
-        // Polls and keep-alives may exceed the limit. Without a leader, they outnumber the smallest limits.
-        memory::on_held(id, "requests under way", requests, 2 * net.limits.requests_max.max(16))?;
+        // Polls and keep-alives may exceed the limit. Lost volumes cause long outages, in which they outnumber the smallest limits.
+        let requests_max =
+            if self.plan.rejoins.is_some() { net.limits.requests_max.max(16) } else { net.limits.requests_max };
+        memory::on_held(id, "requests under way", requests, 2 * requests_max)?;
         net.shares.verdict()?;
         for (wire, bytes) in out {
             for frame in frames_of(bytes) {
