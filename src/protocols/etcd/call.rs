@@ -35,7 +35,7 @@ use crate::host::CallHost;
 use crate::inbox::MessageQueue;
 use crate::methods::{self, CallShape, Method};
 use crate::pending::{PendingRequests, Resumption, SentRequest};
-use crate::redirection::{self, Verdict, WaitingCall, accepts_redirection, is_cut_off};
+use crate::redirection::{self, RedirectDecision, WaitingCall, accepts_redirection, should_redirect};
 use crate::retries::{is_transient, retry_time};
 use crate::returning_calls::Fingerprint;
 use crate::snapshot;
@@ -210,7 +210,7 @@ impl Call {
                 return self.fail(node, self.deadline_status());
             }
         }
-        if self.is_redirectable_stream() && is_cut_off(node) {
+        if self.is_redirectable_stream() && should_redirect(node) {
             return self.fail(node, redirection::stream_status(self.io.options));
         }
         if let CallState::Asking(pending) = &mut self.state {
@@ -408,10 +408,14 @@ impl Call {
             return self.send(pending, node);
         }
         match self.judge(&pending, node) {
-            Verdict::Redirect => self.end(Err(redirection::redirect_status()), node),
+            RedirectDecision::Redirect => self.end(Err(redirection::redirect_status()), node),
             // The node answers with the reason why it has no leader.
-            Verdict::Usual if !self.has_time_to_retry(pending.retries_since(), node) => self.send(pending, node),
-            Verdict::Usual | Verdict::KeepWaiting => self.state = CallState::Holding { pending, is_due: false },
+            RedirectDecision::Usual if !self.has_time_to_retry(pending.retries_since(), node) => {
+                self.send(pending, node)
+            }
+            RedirectDecision::Usual | RedirectDecision::KeepWaiting => {
+                self.state = CallState::Holding { pending, is_due: false }
+            }
         }
     }
 
@@ -422,7 +426,7 @@ impl Call {
             && (self.is_at_first_request || !holds(Guard::RedirectedWithoutEffect))
     }
 
-    fn judge(&self, pending: &PendingRequests, node: &dyn CallHost) -> Verdict {
+    fn judge(&self, pending: &PendingRequests, node: &dyn CallHost) -> RedirectDecision {
         let call = WaitingCall {
             method: self.method,
             fingerprint: self.io.fingerprint,
@@ -490,11 +494,11 @@ impl Call {
 
     fn on_all_answers(&mut self, mut pending: PendingRequests, node: &mut dyn CallHost) {
         if pending.has_error() {
-            let verdict = self.judge_failed_requests(&pending, node);
-            if verdict == Verdict::Redirect {
+            let decision = self.judge_failed_requests(&pending, node);
+            if decision == RedirectDecision::Redirect {
                 return self.end(Err(redirection::redirect_status()), node);
             }
-            if self.discard_transient_errors(&mut pending, verdict, node) {
+            if self.discard_transient_errors(&mut pending, decision, node) {
                 return self.back_off(pending, node);
             }
         }
@@ -504,12 +508,12 @@ impl Call {
 
     /// The node has got these requests, and may have forwarded or appended them. So only reads can be redirected.
     #[cold]
-    fn judge_failed_requests(&self, pending: &PendingRequests, node: &dyn CallHost) -> Verdict {
+    fn judge_failed_requests(&self, pending: &PendingRequests, node: &dyn CallHost) -> RedirectDecision {
         let is_without_effect = !pending.has_write() || !holds(Guard::RedirectedWithoutEffect);
         if self.is_redirectable() && is_without_effect && pending.all_lack_leader() {
             self.judge(pending, node)
         } else {
-            Verdict::Usual
+            RedirectDecision::Usual
         }
     }
 
@@ -530,12 +534,18 @@ impl Call {
     /// Discards transient errors, so that the handler does not see them. The call then repeats the failed requests.
     /// Returns whether any error was discarded.
     #[cold]
-    fn discard_transient_errors(&self, pending: &mut PendingRequests, verdict: Verdict, node: &dyn CallHost) -> bool {
-        if self.io.handler_redirects && is_cut_off(node) {
+    fn discard_transient_errors(
+        &self,
+        pending: &mut PendingRequests,
+        decision: RedirectDecision,
+        node: &dyn CallHost,
+    ) -> bool {
+        if self.io.handler_redirects && should_redirect(node) {
             return false;
         }
         let options = self.io.options;
-        let may_retry = verdict == Verdict::KeepWaiting || self.has_time_to_retry(pending.retries_since(), node);
+        let may_retry =
+            decision == RedirectDecision::KeepWaiting || self.has_time_to_retry(pending.retries_since(), node);
         // The scheduler drops a request at the client's deadline. `back_off` then ends the call with the proper status.
         // The deadline may have passed within this turn, so the check needs a new reading of the clock.
         let was_dropped = |code| {

@@ -19,7 +19,7 @@ use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
 use crate::messages::etcdserverpb::ResponseHeader;
-use crate::returning_calls::Attempt;
+use crate::returning_calls::CallAttempt;
 #[cfg(doc)]
 use crate::{Call, CallProgress, ReturningCalls};
 
@@ -113,7 +113,7 @@ pub trait CallHost {
     /// Whether a node that [has lost its leader](Self::has_lost_leader) has also heard no majority for that time.
     fn hears_no_majority(&self) -> bool;
     /// Passes `attempt` and the call's connection to [`ReturningCalls::note`] of the port's table.
-    fn is_returning(&self, attempt: &Attempt) -> bool;
+    fn is_returning(&self, attempt: &CallAttempt) -> bool;
     fn election_timeout(&self) -> Duration;
     /// Whether the node refuses puts with `no_space`.
     fn is_full(&self) -> bool;

@@ -76,6 +76,6 @@ pub use host::CallHost;
 pub use maintenance::ETCD_VERSION;
 pub use methods::{CallShape, Method};
 pub use retries::request_time;
-pub use returning_calls::{Attempt, ReturningCalls};
+pub use returning_calls::{CallAttempt, ReturningCalls};
 pub use status::{CallError, Code};
 pub use step::Answer;

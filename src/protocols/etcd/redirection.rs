@@ -30,7 +30,7 @@ use crate::call::{CallOptions, ClientLibrary};
 use crate::host::CallHost;
 use crate::methods::Method;
 use crate::retries::retry_time;
-use crate::returning_calls::{Attempt, Fingerprint};
+use crate::returning_calls::{CallAttempt, Fingerprint};
 use crate::status::{CallError, Code};
 
 /// The default number of attempts in Go's client, in all versions from 3.4 on.
@@ -57,7 +57,7 @@ const CUT_OFF: &str = "this member is cut off from its cluster; ask another one"
 
 /// The next step of a unary call that has had no effect, and lacks a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum RedirectDecision {
     /// The call ends with [`redirect_status`].
     Redirect,
     /// The call waits, even beyond the `retry_time`.
@@ -78,7 +78,7 @@ pub(crate) struct WaitingCall {
 ///
 /// A member that hears a majority may be in a slow election, and its callers could move to the frozen old leader. So
 /// that member keeps them until the first of them would fail. It may also be cut off only from the leader.
-pub(crate) fn is_cut_off(node: &dyn CallHost) -> bool {
+pub(crate) fn should_redirect(node: &dyn CallHost) -> bool {
     let is_overdue = |since| node.clock_at_turn().since(since) >= retry_time(node);
     node.has_lost_leader() && (node.hears_no_majority() || node.leaderless_since().is_some_and(is_overdue))
 }
@@ -88,28 +88,28 @@ pub(crate) fn accepts_redirection(options: CallOptions) -> bool {
     options.library == ClientLibrary::Go && !options.requires_leader
 }
 
-pub(crate) fn judge(call: &WaitingCall, node: &dyn CallHost) -> Verdict {
-    if !is_cut_off(node) {
-        return Verdict::Usual;
+pub(crate) fn judge(call: &WaitingCall, node: &dyn CallHost) -> RedirectDecision {
+    if !should_redirect(node) {
+        return RedirectDecision::Usual;
     }
     let hold = retry_time(node) / CLIENT_ATTEMPTS;
     if call.waited < hold {
-        return Verdict::KeepWaiting;
+        return RedirectDecision::KeepWaiting;
     }
     // The client logs in whenever it reopens a stream, and ends the stream's watches for good if that login fails.
     let is_login = call.method.name() == "Authenticate";
-    let attempt = Attempt { method: call.method, fingerprint: call.fingerprint, deadline: call.deadline, hold };
+    let attempt = CallAttempt { method: call.method, fingerprint: call.fingerprint, deadline: call.deadline, hold };
     let must_outlast_outage = is_login || REPEATABLE_METHODS.contains(&call.method.name());
     if !must_outlast_outage || !node.is_returning(&attempt) {
-        return Verdict::Redirect;
+        return RedirectDecision::Redirect;
     }
     // The short attempts have used up to a fifth of the client's attempts. The other attempts make up for them.
     if call.waited < retry_time(node) * 5 / 4 {
-        Verdict::KeepWaiting
+        RedirectDecision::KeepWaiting
     } else if is_login {
-        Verdict::Redirect
+        RedirectDecision::Redirect
     } else {
-        Verdict::Usual
+        RedirectDecision::Usual
     }
 }
 

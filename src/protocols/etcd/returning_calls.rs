@@ -37,7 +37,7 @@ impl Fingerprint {
 }
 
 /// One attempt of a call, at a member that is cut off.
-pub struct Attempt {
+pub struct CallAttempt {
     pub(crate) method: Method,
     pub(crate) fingerprint: Fingerprint,
     pub(crate) deadline: Option<Moment>,
@@ -68,12 +68,12 @@ pub struct ReturningCalls {
 
 impl ReturningCalls {
     /// Notes that `attempt` waits on `connection`. Returns whether its call is returning.
-    pub fn note(&mut self, connection: u64, attempt: &Attempt, now: Moment) -> bool {
+    pub fn note(&mut self, connection: u64, attempt: &CallAttempt, now: Moment) -> bool {
         if now >= self.purge_at {
             self.purge_at = now + PURGE_INTERVAL;
             self.calls.retain(|_, sightings| now < sightings.kept_until);
         }
-        let Attempt { method, fingerprint, deadline, hold } = *attempt;
+        let CallAttempt { method, fingerprint, deadline, hold } = *attempt;
         let own_key = CallKey { connection, method: method.index(), fingerprint, deadline };
         let (key, first) = match self.find(own_key, now) {
             Some((key, sightings)) => (key, sightings.first),
@@ -100,12 +100,12 @@ mod tests {
 
     const HOLD: Duration = Duration::from_millis(70);
 
-    fn read(message: &[u8], deadline: Option<Moment>) -> Attempt {
-        Attempt { method: Method::RANGE, fingerprint: Fingerprint::of(message), deadline, hold: HOLD }
+    fn read(message: &[u8], deadline: Option<Moment>) -> CallAttempt {
+        CallAttempt { method: Method::RANGE, fingerprint: Fingerprint::of(message), deadline, hold: HOLD }
     }
 
     /// Whether any of 100 attempts at this `interval` counts as returning. `attempt` also gives the connection.
-    fn is_recognized(interval: Duration, attempt: impl Fn(u32, Moment) -> (u64, Attempt)) -> bool {
+    fn is_recognized(interval: Duration, attempt: impl Fn(u32, Moment) -> (u64, CallAttempt)) -> bool {
         let mut table = ReturningCalls::default();
         (0..100).any(|number| {
             let now = Moment::ZERO + interval * number;

@@ -13,7 +13,7 @@ use raftkv_api::access::{AccessMode, Caller, Identity, Secret};
 use raftkv_api::{CapacityLimit, Error, Request};
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
-use raftkv_etcd::{Answer, Attempt, CallHost, ReadNeeds};
+use raftkv_etcd::{Answer, CallAttempt, CallHost, ReadNeeds};
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_interthread::counters::WatchCounters;
 use raftkv_interthread::quota::SharedQuota;
@@ -133,7 +133,7 @@ impl CallHost for EtcdNode<'_, '_> {
         self.context.shared().status.conditions.has(NodeCondition::CutOff)
     }
 
-    fn is_returning(&self, attempt: &Attempt) -> bool {
+    fn is_returning(&self, attempt: &CallAttempt) -> bool {
         self.site.returning_calls.lock().note(self.context.connection().number(), attempt, self.clock_at_turn())
     }
 

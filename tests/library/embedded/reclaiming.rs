@@ -156,7 +156,7 @@ fn a_history_without_space_is_shown_and_is_written_when_there_is_space() {
     assert!(rig.ask(|client| client.get_at("k1", before_deletes)).unwrap().is_some());
 }
 
-/// With a snapshot, the log before it makes room. Without one, a prepared segment does.
+/// With a snapshot, the node deletes the log before it. Without one, it deletes a prepared segment.
 #[test]
 fn a_disk_without_a_free_byte_frees_itself() {
     for has_snapshot in [true, false] {
@@ -178,7 +178,7 @@ fn a_node_that_restarts_with_an_exhausted_reserve_applies_its_deletes_and_frees_
     rig.put_until_refused();
     rig.delete_keys();
     assert!((0..20_000).any(|_| rig.ask(|client| client.delete("absent")).is_err()), "the reserve is used up");
-    rig.wait_until("the status names the way out", || says(&rig.nodes.status(node), "make that much room"));
+    rig.wait_until("the status names the way out", || says(&rig.nodes.status(node), "free that much space"));
     rig.nodes.lose_power(&[node]);
     rig.fill(node, SHORT_BYTES);
     rig.nodes.cluster.restart(node).unwrap();

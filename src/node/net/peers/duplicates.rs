@@ -35,7 +35,7 @@ use raftkv_base::{InstanceId, NodeId};
 
 use crate::limits::{RIVAL_RETURNS_MIN, RIVAL_RETURNS_TIME, RIVAL_SILENCE_MAX};
 
-/// A living peer sends several messages a second. After this silence, its machine may be lost together with its directory.
+/// A running peer sends several messages a second. After this silence, its machine may be lost together with its directory.
 const KNOWN_SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// The beginning of every message about two processes. A refused node recognizes such a message by this prefix.

@@ -7,7 +7,7 @@
 //! | a learner without a data directory | the node at its address has a new one | notes this directory |
 //! | a joining learner | it keeps up | makes it a voter, and removes the voter that it replaces |
 //! | a member at an address | it says that it runs at another one, and has answered there for a while | notes that address |
-//! | a member with a data directory | a new directory asks to take its place, and the old one is silent | notes the new directory |
+//! | a member with a data directory | a new directory asks to replace it, and the old one is silent | notes the new directory |
 //! | a member | it announces another name or other client URLs | notes them |
 //!
 //! A *new* directory belongs to no cluster yet. Only members get the log, and with it the id of the cluster. So a removed

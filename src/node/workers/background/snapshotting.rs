@@ -141,7 +141,7 @@ impl Snapshotter {
     /// Frees the space of the history files, unless a snapshot builds on them.
     pub(super) fn remove_history(&mut self) -> Result<(), End> {
         if self.job.is_none() {
-            log::warn!(target: LOG_TARGET, "the history files give way to the log, so a restart would lose the history; make room");
+            log::warn!(target: LOG_TARGET, "the history files give way to the log, so a restart would lose the history; free some space");
             self.snapshots.remove_history().map_err(unremoved)?;
             self.unsaved_history.on_files(false);
         }

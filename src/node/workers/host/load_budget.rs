@@ -8,22 +8,22 @@ use raftkv_disk::LoadBudget;
 use raftkv_replica::{MemoryLimits, MemoryUse};
 
 use super::memory::resident;
-use super::memory_limits::LimitFollower;
+use super::memory_limits::LimitTracker;
 
 #[derive(Debug)]
 pub struct ProcessBudget {
-    follower: Arc<LimitFollower>,
+    tracker: Arc<LimitTracker>,
     option_names: OptionNames,
 }
 
 impl ProcessBudget {
-    pub(super) fn new(follower: Arc<LimitFollower>, option_names: OptionNames) -> ProcessBudget {
-        ProcessBudget { follower, option_names }
+    pub(super) fn new(tracker: Arc<LimitTracker>, option_names: OptionNames) -> ProcessBudget {
+        ProcessBudget { tracker, option_names }
     }
 
     /// The limits in force, and the resident memory. `None`: the system does not tell them.
     fn measure(&self) -> Option<(MemoryLimits, u64)> {
-        self.follower.current(raftkv_clock::now()).zip(resident())
+        self.tracker.current(raftkv_clock::now()).zip(resident())
     }
 
     /// Whether `added_bytes` would make the memory tight.
@@ -38,7 +38,7 @@ impl LoadBudget for ProcessBudget {
     fn check_data(&self, loaded_bytes: u64, expected_bytes: u64) -> Result<(), String> {
         // Small data always pass, so the usual load measures nothing here.
         let limits =
-            self.follower.current(raftkv_clock::now()).filter(|limits| limits.is_exhausted_by(loaded_bytes, u64::MAX));
+            self.tracker.current(raftkv_clock::now()).filter(|limits| limits.is_exhausted_by(loaded_bytes, u64::MAX));
         match limits {
             Some(limits) if resident().is_some_and(|resident| limits.is_exhausted_by(loaded_bytes, resident)) => {
                 Err(limits.describe_exhaustion(expected_bytes, self.option_names))

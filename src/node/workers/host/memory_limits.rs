@@ -54,7 +54,7 @@ fn within_machine(mut limits: MemoryLimits, obtainable_bytes: Option<u64>) -> Me
 
 /// Follows the limits of this process.
 #[derive(Debug)]
-pub struct LimitFollower {
+pub struct LimitTracker {
     options: MemoryOptions,
     detected_at_start: Option<u64>,
     detection: Mutex<Detection>,
@@ -67,12 +67,12 @@ struct Detection {
     due_at: Moment,
 }
 
-impl LimitFollower {
-    pub fn new(options: MemoryOptions) -> LimitFollower {
+impl LimitTracker {
+    pub fn new(options: MemoryOptions) -> LimitTracker {
         let mut detector = LimitDetector::default();
         let detected_at_start = detector.detect();
         let detection = Mutex::new(Detection { detector, limits: None, due_at: Moment::ZERO });
-        LimitFollower { options, detected_at_start, detection }
+        LimitTracker { options, detected_at_start, detection }
     }
 
     /// `None`: the memory has no limit.

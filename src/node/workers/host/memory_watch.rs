@@ -9,7 +9,7 @@ use raftkv_replica::{MemoryLimits, MemoryUse};
 
 use super::load_budget::ProcessBudget;
 use super::memory::resident;
-use super::memory_limits::LimitFollower;
+use super::memory_limits::LimitTracker;
 use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
 use crate::limits::MEMORY_CHECK_INTERVAL;
@@ -19,7 +19,7 @@ pub struct MemoryWatch {
     /// `None`: the watch does nothing.
     limit: Option<u64>,
     /// `None`: the limit never changes.
-    follower: Option<Arc<LimitFollower>>,
+    tracker: Option<Arc<LimitTracker>>,
     due_at: Moment,
     /// The last reports.
     told: Option<MemoryUse>,
@@ -32,14 +32,14 @@ impl MemoryWatch {
         MemoryWatch { limit, ..MemoryWatch::default() }
     }
 
-    pub fn following(follower: LimitFollower) -> MemoryWatch {
-        let limit = follower.at_start().map(|limits| limits.memory_bytes);
-        MemoryWatch { follower: Some(Arc::new(follower)), ..MemoryWatch::new(limit) }
+    pub fn tracking(tracker: LimitTracker) -> MemoryWatch {
+        let limit = tracker.at_start().map(|limits| limits.memory_bytes);
+        MemoryWatch { tracker: Some(Arc::new(tracker)), ..MemoryWatch::new(limit) }
     }
 
     /// `None`: a load has no limit, because the node shares its process with the other nodes of an embedded cluster.
     pub fn load_budget(&self, option_names: OptionNames) -> Option<Arc<ProcessBudget>> {
-        self.follower.clone().map(|follower| Arc::new(ProcessBudget::new(follower, option_names)))
+        self.tracker.clone().map(|tracker| Arc::new(ProcessBudget::new(tracker, option_names)))
     }
 
     pub fn due_at(&self) -> Option<Moment> {
@@ -65,7 +65,7 @@ impl MemoryWatch {
     }
 
     fn report_limits(&mut self, now: Moment, exits: &mut impl EventSink) {
-        let current = self.follower.as_ref().and_then(|follower| follower.current(now));
+        let current = self.tracker.as_ref().and_then(|tracker| tracker.current(now));
         let Some(limits) = current.filter(|limits| self.told_limits != Some(*limits)) else { return };
         if let Some(before) = self.limit.filter(|before| *before != limits.memory_bytes) {
             let [before, memory, data] = [before, limits.memory_bytes, limits.data_bytes].map(mebibytes);

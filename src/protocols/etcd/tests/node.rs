@@ -18,7 +18,7 @@ use raftkv_kv::{CommandResult, Store, View};
 
 use crate::messages::etcdserverpb::ResponseHeader;
 use crate::{
-    Attempt, Call, CallError, CallHost, CallOptions, CallProgress, ClientLibrary, Dialect, Method, ReadNeeds,
+    Call, CallAttempt, CallError, CallHost, CallOptions, CallProgress, ClientLibrary, Dialect, Method, ReadNeeds,
     ReturningCalls,
 };
 
@@ -285,7 +285,7 @@ impl CallHost for Follower {
         self.hears_no_majority
     }
 
-    fn is_returning(&self, attempt: &Attempt) -> bool {
+    fn is_returning(&self, attempt: &CallAttempt) -> bool {
         self.returning_calls.borrow_mut().note(0, attempt, self.now)
     }
 

@@ -52,7 +52,7 @@ use crate::access::ReadNeeds;
 use crate::call::OUTPUT_BYTES_TARGET;
 use crate::messages::etcdserverpb::watch_request::RequestUnion;
 use crate::messages::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::redirection::{accepts_redirection, is_cut_off, stream_status, watch_hold};
+use crate::redirection::{accepts_redirection, should_redirect, stream_status, watch_hold};
 use crate::retries::retry_time;
 use crate::state::{Signal, await_set_change, confirmed_revision, request_confirmation};
 use crate::status::CallError;
@@ -413,7 +413,7 @@ impl WatchStream {
     #[inline]
     fn must_redirect(&self, cx: &Context<'_>) -> bool {
         cx.call.handler_redirects
-            && is_cut_off(cx.node)
+            && should_redirect(cx.node)
             && cx.node.now().since(self.opened_at) >= watch_hold(self.set.watches().len())
     }
 

@@ -6,15 +6,15 @@
 //! | file | content |
 //! |---|---|
 //! | this one | chooses the step |
-//! | `census` | the state of each member, according to all answers |
+//! | `member_states` | the state of each member, according to all answers |
 //! | `wording` | the step as a sentence, and as JSON |
 
-mod census;
+mod member_states;
 #[cfg(test)]
 mod tests;
 mod wording;
 
-use census::{Census, MemberState};
+use member_states::{MemberState, MemberStates};
 use raftkv_api::{QuorumFacts, Status};
 use raftkv_base::{LogIndex, NodeId};
 
@@ -63,25 +63,25 @@ pub struct Survivor {
     pub last: LogIndex,
     pub runs_as_etcd: bool,
     /// The other nodes with data, if the terms of the logs are unknown. A shorter log with a higher term is the newer one.
-    pub rivals: Vec<NodeId>,
+    pub other_candidates: Vec<NodeId>,
 }
 
 impl NextStep {
     /// For a cluster without a leader. `None`: no node has sent its status.
     pub fn choose(answers: &[NodeAnswer]) -> Option<NextStep> {
-        let census = Census::of(answers)?;
-        if census.has_several_clusters() {
+        let members = MemberStates::of(answers)?;
+        if members.has_several_clusters() {
             return Some(NextStep::SeparateClusters);
         }
-        let lost = census.voters_in(MemberState::Lost);
-        let (missing, unknown) = (census.voters_in(MemberState::Missing), census.voters_in(MemberState::Unknown));
-        let survivor = census.survivor();
-        let pairs = census.unconnected_pairs();
-        let running = [census.voters_in(MemberState::Intact), unknown.clone()].concat();
-        let runs_quorum = census.is_quorum(&running);
+        let lost = members.voters_in(MemberState::Lost);
+        let (missing, unknown) = (members.voters_in(MemberState::Missing), members.voters_in(MemberState::Unknown));
+        let survivor = members.survivor();
+        let pairs = members.unconnected_pairs();
+        let running = [members.voters_in(MemberState::Intact), unknown.clone()].concat();
+        let runs_quorum = members.is_quorum(&running);
         // Without the list of voters, the lost nodes may be learners, and the others may be a quorum.
-        let may_run_quorum = runs_quorum || (!census.knows_voters() && missing.is_empty());
-        Some(if may_run_quorum && !pairs.is_empty() && !census.has_connected_quorum() {
+        let may_run_quorum = runs_quorum || (!members.knows_voters() && missing.is_empty());
+        Some(if may_run_quorum && !pairs.is_empty() && !members.has_connected_quorum() {
             NextStep::CheckNetwork { pairs }
         } else if !missing.is_empty() {
             NextStep::Start { missing, lost, newest: survivor.map(|survivor| survivor.id) }

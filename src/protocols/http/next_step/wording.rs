@@ -18,7 +18,9 @@ impl NextStep {
             NextStep::CheckNetwork { pairs } => {
                 ("check_network", pairs.iter().flat_map(|pair| [pair.0, pair.1]).collect())
             }
-            NextStep::Recover { survivor, .. } => ("recover", [&[survivor.id], &survivor.rivals[..]].concat()),
+            NextStep::Recover { survivor, .. } => {
+                ("recover", [&[survivor.id], &survivor.other_candidates[..]].concat())
+            }
             NextStep::SeparateClusters => ("separate_clusters", Vec::new()),
             NextStep::AwaitFormation | NextStep::AwaitElection => ("wait", Vec::new()),
         };
@@ -90,20 +92,20 @@ fn about_lost(lost: &[NodeId]) -> String {
     )
 }
 
-fn how_to_recover(Survivor { id, address, last, runs_as_etcd, rivals }: &Survivor) -> String {
-    let place = if address.is_empty() { String::new() } else { format!(" ({address})") };
+fn how_to_recover(Survivor { id, address, last, runs_as_etcd, other_candidates }: &Survivor) -> String {
+    let at_address = if address.is_empty() { String::new() } else { format!(" ({address})") };
     let step = if *runs_as_etcd {
         "start that member once with its usual flags and --force-new-cluster"
     } else {
         "run there, with its data directory as DIR: raftkv recover --new-cluster --data-dir DIR"
     };
-    if rivals.is_empty() {
-        return format!("go to node {id}{place}, which has the newest data, up to log entry {last}; {step}.");
+    if other_candidates.is_empty() {
+        return format!("go to node {id}{at_address}, which has the newest data, up to log entry {last}; {step}.");
     }
     format!(
-        "compare node {id}{place}, which has the longest log, with {}: raftkv inspect DIR shows the last entry of each. Go to \
+        "compare node {id}{at_address}, which has the longest log, with {}: raftkv inspect DIR shows the last entry of each. Go to \
          the node with the highest term there, and among those to the longest log; {step}.",
-        list(rivals)
+        list(other_candidates)
     )
 }
 

@@ -13,10 +13,10 @@ use rustix::thread::{
 };
 
 /// The credentials before the first switch of this process.
-static OF_ROOT: OnceLock<Credentials> = OnceLock::new();
+static OF_ROOT: OnceLock<ThreadCredentials> = OnceLock::new();
 
 #[derive(Clone, Debug)]
-pub(super) struct Credentials {
+pub(super) struct ThreadCredentials {
     pub user: Uid,
     pub group: Gid,
     pub further_groups: Vec<Gid>,
@@ -24,15 +24,15 @@ pub(super) struct Credentials {
     pub capabilities: CapabilitySet,
 }
 
-impl Credentials {
-    fn of_thread() -> io::Result<Credentials> {
+impl ThreadCredentials {
+    fn of_thread() -> io::Result<ThreadCredentials> {
         let capabilities = capabilities(None)?.effective;
-        Ok(Credentials { user: geteuid(), group: getegid(), further_groups: getgroups()?, capabilities })
+        Ok(ThreadCredentials { user: geteuid(), group: getegid(), further_groups: getgroups()?, capabilities })
     }
 
     /// After an error, the thread has its earlier credentials.
     pub fn switch_to(&self) -> io::Result<Switch> {
-        let before = Credentials::of_thread()?;
+        let before = ThreadCredentials::of_thread()?;
         OF_ROOT.get_or_init(|| before.clone());
         let switch = Switch { before, _same_thread: PhantomData };
         self.apply()?;
@@ -69,7 +69,7 @@ fn set_effective(wanted: CapabilitySet) -> io::Result<()> {
 
 /// Gives the thread its earlier credentials when it is dropped.
 pub(super) struct Switch {
-    before: Credentials,
+    before: ThreadCredentials,
     _same_thread: PhantomData<*const ()>,
 }
 
@@ -83,6 +83,6 @@ impl Drop for Switch {
 /// outside the data directory that root has named, such as a key.
 pub fn as_root<T>(work: impl FnOnce() -> T) -> T {
     // If the switch fails, `work` reports the access that it lacks.
-    let _switch = OF_ROOT.get().filter(|_| !geteuid().is_root()).map(Credentials::switch_to);
+    let _switch = OF_ROOT.get().filter(|_| !geteuid().is_root()).map(ThreadCredentials::switch_to);
     work()
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 
 use rustix::fs::{AtFlags, chownat};
 
-use super::credentials::Credentials;
+use super::credentials::ThreadCredentials;
 use super::location::Inode;
 use crate::disk::file_error;
 use crate::error::OpenError;
@@ -89,7 +89,7 @@ impl<'a> Entries<'a> {
     }
 
     /// Gives root's files and folders to `owner`, and counts them. An older version has left such files when root ran it.
-    pub fn give_to(&self, owner: &Credentials) -> Result<u64, OpenError> {
+    pub fn give_to(&self, owner: &ThreadCredentials) -> Result<u64, OpenError> {
         let mut count = 0;
         self.visit(0, Usage::Used, &mut |entry, _, usage| {
             let is_skipped = usage == Usage::Kept && has_other_names(entry);
@@ -129,7 +129,7 @@ pub(super) fn has_other_names(entry: &Inode) -> bool {
 }
 
 /// Refuses a hard link, with which a user could get any file of root.
-pub(super) fn give(entry: &Inode, owner: &Credentials) -> Result<(), OpenError> {
+pub(super) fn give(entry: &Inode, owner: &ThreadCredentials) -> Result<(), OpenError> {
     let path = entry.path.display();
     if has_other_names(entry) {
         return Err(OpenError::Configuration(format!(

@@ -17,7 +17,7 @@ use rustix::process::{Gid, Uid, geteuid, getuid};
 use rustix::thread::CapabilitySet;
 
 use super::accounts::{describe_user, primary_group};
-use super::credentials::{Credentials, Switch};
+use super::credentials::{Switch, ThreadCredentials};
 use super::denial::shell_word;
 use super::entries::{Entries, give, has_other_names};
 use super::location::{Inode, Location, Target};
@@ -155,7 +155,7 @@ fn choose_owner(location: &Location, has_node: bool) -> Result<Option<UserAndGro
     }
 }
 
-fn credentials_for(location: &Location, ids: &UserAndGroup) -> Credentials {
+fn credentials_for(location: &Location, ids: &UserAndGroup) -> ThreadCredentials {
     let directory = &location.nearest.about;
     let needs_group = directory.uid() != ids.user && directory.mode() & 0o022 == 0o020;
     let mut capabilities = CapabilitySet::NET_BIND_SERVICE;
@@ -167,7 +167,7 @@ fn credentials_for(location: &Location, ids: &UserAndGroup) -> Credentials {
     if location.passed.iter().any(is_closed) {
         capabilities |= CapabilitySet::DAC_READ_SEARCH;
     }
-    Credentials {
+    ThreadCredentials {
         user: Uid::from_raw(ids.user),
         group: Gid::from_raw(ids.group),
         further_groups: Vec::from_iter(needs_group.then(|| Gid::from_raw(directory.gid()))),

@@ -5,7 +5,7 @@
 //! caller adds their results to the state in the order of the file. The history files come last.
 //!
 //! With a [`LoadBudget`], the load ends with an error as soon as the current data don't fit. The history gets the memory that
-//! they leave: the load reads it from the oldest version on, and evicts old versions to make room for newer ones.
+//! they leave: the load reads it from the oldest version on, and evicts old versions when newer ones need their memory.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

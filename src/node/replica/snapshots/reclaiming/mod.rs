@@ -24,10 +24,10 @@
 //! |---|---|
 //! | `plan` | the next step for a measured disk |
 //! | `situation` | what the state of the node and of the cluster allows |
-//! | `experience` | corrects the measurements by earlier results |
+//! | `attempts` | corrects the measurements by earlier results |
 //! | `round` | the reserved space, and the waiting Defragment |
 
-mod experience;
+mod attempts;
 mod plan;
 mod round;
 mod situation;
@@ -41,9 +41,9 @@ use raftkv_api::{Answer, Error, ErrorCode, Outcome, Request};
 use raftkv_base::{LogIndex, Moment, NodeId, Space, mebibytes};
 use raftkv_interthread::events::ToNet;
 
-use self::experience::{Attempt, Experience};
+use self::attempts::{AttemptHistory, ReclaimAttempt};
 use self::plan::{ReclaimStep, history_blocks_log, next_step};
-use self::round::Round;
+use self::round::ReclaimRound;
 use self::situation::{
     Source, describe_replacement, has_readers, is_log_stuck, is_short, leader_if_lagging, no_majority, no_space,
     own_space, snapshot_bytes, why_impossible,
@@ -71,8 +71,8 @@ const READERS_WAIT_MAX: Duration = Duration::from_secs(2);
 pub struct SpaceReclaimer {
     phase: Phase,
     ticked_at: Moment,
-    round: Round,
-    experience: Experience,
+    round: ReclaimRound,
+    attempts: AttemptHistory,
     /// The node takes an ordinary snapshot once it has applied a later entry.
     snapshot_owed_after: Option<LogIndex>,
     is_writing: bool,
@@ -90,7 +90,7 @@ enum Phase {
     AskingLeader { usage: DiskUsage, question: (NodeId, u64), deadline: Moment },
     AwaitingSnapshot { purpose: Purpose, at_least: LogIndex, deadline: Moment },
     AwaitingMajority { purpose: Purpose, index: LogIndex, since: Moment },
-    Fetching { attempt: Attempt, deadline: Moment },
+    Fetching { attempt: ReclaimAttempt, deadline: Moment },
 }
 
 impl Default for Phase {
@@ -102,8 +102,8 @@ impl Default for Phase {
 /// Why the node drops the files before a snapshot.
 #[derive(Clone, Copy, Debug)]
 enum Purpose {
-    MakeRoom,
-    Replace(Attempt),
+    FreeSpace,
+    Replace(ReclaimAttempt),
 }
 
 impl SpaceReclaimer {
@@ -155,7 +155,7 @@ impl SpaceReclaimer {
     ) {
         let is_requested = self.round.take_request(state);
         if !is_short(cluster) && !self.round.is_open() {
-            self.experience = Experience::default();
+            self.attempts = AttemptHistory::default();
             self.lacking_bytes = None;
             self.phase = Phase::Idle { until: until.min(now + ROUND_PAUSE) };
             if !self.is_history_unsaved && !self.owes_snapshot(state) {
@@ -201,7 +201,7 @@ impl SpaceReclaimer {
         } else {
             let history_bytes = state.data_and_history_bytes() - state.data_bytes();
             let estimated_bytes = snapshot_bytes(cluster, state.data_bytes(), history_bytes);
-            let attempt = Attempt { index: state.applied(), estimated_bytes, free_bytes: usage.free_bytes };
+            let attempt = ReclaimAttempt { index: state.applied(), estimated_bytes, free_bytes: usage.free_bytes };
             self.take_step(cluster, state, now, usage, (Source::ThisNode, attempt), effects);
         }
     }
@@ -222,7 +222,8 @@ impl SpaceReclaimer {
         let (Phase::AskingLeader { usage, .. }, Ok(Outcome::Storage(stored))) = (self.phase, answer) else { return };
         let history_bytes = stored.history.map_or(0, |history| history.stored_bytes);
         let estimated_bytes = snapshot_bytes(cluster, stored.data_bytes, history_bytes);
-        let attempt = Attempt { index: cluster.raft().agreed_index(), estimated_bytes, free_bytes: usage.free_bytes };
+        let attempt =
+            ReclaimAttempt { index: cluster.raft().agreed_index(), estimated_bytes, free_bytes: usage.free_bytes };
         self.take_step(cluster, state, now, usage, (Source::Leader, attempt), effects);
     }
 
@@ -232,7 +233,7 @@ impl SpaceReclaimer {
         state: &StateMachine,
         now: Moment,
         usage: DiskUsage,
-        (source, attempt): (Source, Attempt),
+        (source, attempt): (Source, ReclaimAttempt),
         effects: &mut Effects,
     ) {
         let is_log_stuck = is_log_stuck(cluster, &usage, source, attempt.index);
@@ -242,8 +243,8 @@ impl SpaceReclaimer {
             return;
         }
         let replacement = describe_replacement(cluster, &usage, source, attempt);
-        let corrected = self.experience.correct(now, usage, attempt);
-        let step = next_step(&corrected, replacement).filter(|_| !self.experience.has_replaced(attempt.index));
+        let corrected = self.attempts.correct(now, usage, attempt);
+        let step = next_step(&corrected, replacement).filter(|_| !self.attempts.has_replaced(attempt.index));
         self.lacking_bytes = step.and_then(ReclaimStep::lacking_bytes);
         let Some(step) = step else { return self.end_without_step(cluster, state, now, &usage, Ok(()), effects) };
         if let Some(error) = why_impossible(cluster, state, source, step).or_else(|| self.round.why_endless()) {
@@ -253,7 +254,7 @@ impl SpaceReclaimer {
         } else if was_log_stuck && replacement.may_drop_older && usage.older_bytes > 0 {
             // The next segment gets the space.
             self.round.begin_step(0, effects);
-            self.await_snapshot(now, Purpose::MakeRoom, usage.newest.unwrap_or_default(), effects);
+            self.await_snapshot(now, Purpose::FreeSpace, usage.newest.unwrap_or_default(), effects);
         } else {
             self.end_without_step(cluster, state, now, &usage, Err(no_space(cluster, "its log")), effects);
         }
@@ -265,7 +266,7 @@ impl SpaceReclaimer {
         now: Moment,
         usage: &DiskUsage,
         step: ReclaimStep,
-        (source, attempt): (Source, Attempt),
+        (source, attempt): (Source, ReclaimAttempt),
         effects: &mut Effects,
     ) {
         // A new segment must not take the space of the snapshot.
@@ -281,7 +282,7 @@ impl SpaceReclaimer {
                 self.phase = Phase::Fetching { attempt, deadline: now + PROGRESS_WAIT_MAX };
             }
             (ReclaimStep::DropOlder, _) => {
-                self.await_snapshot(now, Purpose::MakeRoom, usage.newest.unwrap_or_default(), effects);
+                self.await_snapshot(now, Purpose::FreeSpace, usage.newest.unwrap_or_default(), effects);
             }
             (ReclaimStep::RemoveSegment, _) => effects.reclaim_tasks.push(ReclaimTask::RemoveSegment),
             (ReclaimStep::RemoveHistory, _) => effects.reclaim_tasks.push(ReclaimTask::RemoveHistory),
@@ -309,7 +310,7 @@ impl SpaceReclaimer {
         self.snapshot_owed_after = Some(LogIndex::ZERO);
         match purpose {
             Purpose::Replace(attempt) if error.code == ErrorCode::NoSpace => {
-                self.experience.on_refusal(now, attempt);
+                self.attempts.on_refusal(now, attempt);
                 self.phase = Phase::Idle { until: now + STEP_PAUSE };
             }
             _ => self.fail(state, now, error.clone(), effects),
@@ -320,13 +321,13 @@ impl SpaceReclaimer {
         log::info!("the snapshot up to entry {index} replaces all older files, to free space on the disk");
         self.snapshot_owed_after = Some(index);
         match purpose {
-            Purpose::MakeRoom => self.phase = Phase::Idle { until: now + STEP_PAUSE },
+            Purpose::FreeSpace => self.phase = Phase::Idle { until: now + STEP_PAUSE },
             Purpose::Replace(attempt) => self.on_replaced(now, attempt, effects),
         }
     }
 
-    fn on_replaced(&mut self, now: Moment, attempt: Attempt, effects: &mut Effects) {
-        self.experience.on_success(attempt);
+    fn on_replaced(&mut self, now: Moment, attempt: ReclaimAttempt, effects: &mut Effects) {
+        self.attempts.on_success(attempt);
         self.round.on_replaced(effects);
         self.phase = Phase::Idle { until: now + STEP_PAUSE };
     }
@@ -361,7 +362,7 @@ impl SpaceReclaimer {
     fn fail(&mut self, state: &StateMachine, now: Moment, error: Error, effects: &mut Effects) {
         log::warn!("the node has not freed space on its disk: {}", error.message);
         self.round.end(state, Err(error), effects);
-        self.phase = Phase::Idle { until: self.experience.on_failure(now) };
+        self.phase = Phase::Idle { until: self.attempts.on_failure(now) };
     }
 
     fn owes_snapshot(&self, state: &StateMachine) -> bool {
@@ -386,13 +387,13 @@ impl SpaceReclaimer {
     pub fn problems(&self) -> impl Iterator<Item = String> {
         let blocked = self.lacking_bytes.map(|bytes| {
             format!(
-                "a snapshot would free space on its disk, but needs about {} more: make that much room, or delete more keys",
+                "a snapshot would free space on its disk, but needs about {} more: free that much space, or delete more keys",
                 mebibytes(bytes.next_multiple_of(1024 * 1024))
             )
         });
         let unsaved = self.is_history_unsaved.then(|| {
             "its history is only in memory, because its disk has no space for it: a restart would lose the past revisions, \
-             but no current data; make room or compact the history, and it writes the history by itself"
+             but no current data; free some space or compact the history, and it writes the history by itself"
                 .to_string()
         });
         blocked.into_iter().chain(unsaved)

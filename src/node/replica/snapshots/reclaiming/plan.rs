@@ -3,7 +3,7 @@
 //! A new snapshot replaces all older snapshots, the full segments, and the trimmed history files. A second snapshot follows later. So
 //! the *gain* is the size of those files, less twice the size of a new snapshot. Without a gain, the node does nothing.
 //!
-//! If the new snapshot does not fit, the node makes room in this order. It begins only if all steps together make enough room.
+//! If the new snapshot does not fit, the node deletes files in this order. It begins only if all steps together free enough space.
 //!
 //! | the node gives up | which costs, until the disk has space again |
 //! |---|---|
@@ -71,10 +71,10 @@ pub fn next_step(usage: &DiskUsage, replacement: Replacement) -> Option<ReclaimS
         (ReclaimStep::RemoveHistory, usage.history_bytes, replacement.is_urgent),
     ];
     let mut usable = sources.into_iter().filter(|(_, bytes, is_usable)| *is_usable && *bytes > 0);
-    let room_bytes = usage.free_bytes + usable.clone().map(|(_, bytes, _)| bytes).sum::<u64>();
+    let obtainable_bytes = usage.free_bytes + usable.clone().map(|(_, bytes, _)| bytes).sum::<u64>();
     match usable.next() {
-        Some((step, ..)) if replacement.bytes <= room_bytes => Some(step),
-        _ => Some(ReclaimStep::Blocked { lacking_bytes: replacement.bytes - room_bytes }),
+        Some((step, ..)) if replacement.bytes <= obtainable_bytes => Some(step),
+        _ => Some(ReclaimStep::Blocked { lacking_bytes: replacement.bytes - obtainable_bytes }),
     }
 }
 
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_node_makes_room_by_the_cheapest_step_and_only_if_all_steps_are_enough() {
+    fn the_node_frees_space_by_the_cheapest_step_and_only_if_all_steps_are_enough() {
         let mut usage = DiskUsage { older_bytes: MIB, has_prepared_segment: true, history_bytes: 2 * MIB, ..usage(0) };
         assert_eq!(next_step(&usage, of_mib(36)), Some(Blocked { lacking_bytes: MIB }));
         assert_eq!(next_step(&usage, of_mib(35)), Some(DropOlder));

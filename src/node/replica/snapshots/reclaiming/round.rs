@@ -10,7 +10,7 @@ use crate::state_machine::StateMachine;
 const STEPS_MAX: u32 = 12;
 
 #[derive(Debug, Default)]
-pub struct Round {
+pub struct ReclaimRound {
     /// The last call of Defragment that this round serves.
     request: Option<u64>,
     steps: u32,
@@ -19,7 +19,7 @@ pub struct Round {
     has_replaced: bool,
 }
 
-impl Round {
+impl ReclaimRound {
     pub fn is_open(&self) -> bool {
         self.request.is_some() || self.steps > 0
     }

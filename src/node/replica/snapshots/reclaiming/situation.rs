@@ -4,7 +4,7 @@ use raftkv_api::{Error, ErrorCode};
 use raftkv_base::limits::{CHANGE_METADATA_LEVEL, LEAN_STORAGE_LEVEL, SNAPSHOTS_LEVEL};
 use raftkv_base::{LogIndex, Moment, NodeId, Space};
 
-use super::experience::Attempt;
+use super::attempts::ReclaimAttempt;
 use super::plan::{ReclaimStep, Replacement};
 use crate::cluster::ClusterState;
 use crate::jobs::DiskUsage;
@@ -39,8 +39,8 @@ pub fn snapshot_bytes(cluster: &ClusterState, data_bytes: u64, history_bytes: u6
 /// The leader, if the majority has gone on, and this node can't follow it through the log.
 pub fn leader_if_lagging(cluster: &ClusterState) -> Option<NodeId> {
     let raft = cluster.raft();
-    let is_cut_off = is_short(cluster) && (own_space(cluster) == Space::Exhausted || raft.needs_snapshot());
-    let is_lagging = is_cut_off && raft.agreed_index() > raft.view().last;
+    let takes_no_entries = is_short(cluster) && (own_space(cluster) == Space::Exhausted || raft.needs_snapshot());
+    let is_lagging = takes_no_entries && raft.agreed_index() > raft.view().last;
     // A node that has just started knows no level before it has applied its log.
     let may_ask = cluster.level() >= CHANGE_METADATA_LEVEL || cluster.level() == 0;
     raft.term_and_leader().1.filter(|leader| *leader != cluster.id() && is_lagging && may_ask)
@@ -73,7 +73,10 @@ pub fn why_impossible(
 }
 
 pub fn no_space(cluster: &ClusterState, what: &str) -> Error {
-    Error::new(ErrorCode::NoSpace, format!("the disk of node {} has no space for {what}; make room", cluster.id()))
+    Error::new(
+        ErrorCode::NoSpace,
+        format!("the disk of node {} has no space for {what}; free some space", cluster.id()),
+    )
 }
 
 pub fn no_majority(cluster: &ClusterState) -> Error {
@@ -85,7 +88,7 @@ pub fn describe_replacement(
     cluster: &ClusterState,
     usage: &DiskUsage,
     source: Source,
-    attempt: Attempt,
+    attempt: ReclaimAttempt,
 ) -> Replacement {
     // The majority confirms only recent states, which a node that lags does not have.
     let is_confirmable = |index| source == Source::ThisNode || cluster.raft().is_confirmed(index);

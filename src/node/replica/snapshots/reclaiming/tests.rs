@@ -168,7 +168,7 @@ fn a_snapshot_that_exceeds_its_estimate_is_not_repeated() {
 }
 
 #[test]
-fn the_newest_snapshot_is_checked_before_the_older_files_make_room() {
+fn the_newest_snapshot_is_checked_before_the_older_files_are_dropped() {
     let mut follower = Follower::short(Space::Low);
     follower.agree(4);
     let effects = follower.measure(DiskUsage { free_bytes: 0, older_bytes: MIB, ..GARBAGE });
@@ -182,7 +182,7 @@ fn the_newest_snapshot_is_checked_before_the_older_files_make_room() {
 
 /// A quota does not show in the free space.
 #[test]
-fn after_a_refused_snapshot_the_node_makes_room_or_waits_for_a_change() {
+fn after_a_refused_snapshot_the_node_frees_space_or_waits_for_a_change() {
     let mut follower = Follower::short(Space::Low);
     follower.measure(GARBAGE);
     follower.end_snapshot(0, Err(ErrorCode::NoSpace));

@@ -1,7 +1,7 @@
 //! Completes the settings for memory from the limits of the machine.
 
 use raftkv_base::mebibytes;
-use raftkv_workers::host::memory_limits::{LimitFollower, MemoryOptions};
+use raftkv_workers::host::memory_limits::{LimitTracker, MemoryOptions};
 use raftkv_workers::host::memory_watch::MemoryWatch;
 
 use super::MoreSettings;
@@ -14,13 +14,13 @@ pub fn with_limits(settings: &MoreSettings) -> MoreSettings {
 /// Like [`with_limits`]. The watch follows the later changes of these limits.
 pub(crate) fn with_watched_limits(settings: &MoreSettings) -> (MoreSettings, MemoryWatch) {
     let options = MemoryOptions { memory_bytes: settings.memory_bytes_max, data_bytes: settings.data_bytes_max };
-    let follower = LimitFollower::new(options);
+    let tracker = LimitTracker::new(options);
     let mut completed = settings.clone();
-    if let Some(limits) = follower.at_start() {
+    if let Some(limits) = tracker.at_start() {
         completed.memory_bytes_max = Some(limits.memory_bytes);
         completed.data_bytes_max = Some(limits.data_bytes);
     }
-    (completed, MemoryWatch::following(follower))
+    (completed, MemoryWatch::tracking(tracker))
 }
 
 /// The limits, for the log.

@@ -31,7 +31,7 @@ use raftkv_net::{LocalAccess, MemberQuery};
 use raftkv_server::node::start::named_member::{MemberSettings, MemberStart, NamedMember};
 use raftkv_server::node::{Node, Settings};
 use raftkv_tls::Certificates;
-use running::{NewDirectory, RunningCluster};
+use running::{EmptyDirectory, RunningCluster};
 
 use super::Setup;
 use super::flags::Flags;
@@ -88,12 +88,12 @@ pub fn apply(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Layout, 
         }
         DirectoryOwner::Provisional(identity) => first_start(
             flags,
-            NewDirectory { instance: Some(identity.instance), may_rejoin },
+            EmptyDirectory { instance: Some(identity.instance), may_rejoin },
             certificates.clone(),
             settings,
         )?,
         DirectoryOwner::Nobody => {
-            first_start(flags, NewDirectory { instance: None, may_rejoin }, certificates.clone(), settings)?
+            first_start(flags, EmptyDirectory { instance: None, may_rejoin }, certificates.clone(), settings)?
         }
     };
     // With data, even a faulty value stops no start.
@@ -105,7 +105,7 @@ pub fn apply(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Layout, 
 /// Chooses the id of a member without data.
 fn first_start(
     flags: &Flags,
-    directory: NewDirectory,
+    directory: EmptyDirectory,
     certificates: Option<Certificates>,
     settings: &mut Settings,
 ) -> Result<(MemberStart, Layout), String> {

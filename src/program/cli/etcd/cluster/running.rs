@@ -18,7 +18,7 @@ const JOIN_PAUSE: Duration = Duration::from_millis(250);
 
 /// A data directory without log entries.
 #[derive(Clone, Copy)]
-pub struct NewDirectory {
+pub struct EmptyDirectory {
     /// The id that the directory has from an earlier attempt.
     pub instance: Option<InstanceId>,
     /// The directory may replace one that the member has lost.
@@ -80,7 +80,7 @@ impl RunningCluster {
     pub fn check_founder(
         &self,
         initial: &InitialCluster<'_>,
-        directory: NewDirectory,
+        directory: EmptyDirectory,
     ) -> Result<Option<NodeId>, String> {
         let Some(member) = self.member_at(initial.own_urls()) else { return Ok(None) };
         if member.instance.is_none() {
@@ -108,7 +108,7 @@ impl RunningCluster {
         token != DEFAULT_TOKEN && !self.members.all().any(|member| has_token(member) || is_taken_over(member))
     }
 
-    fn added_id(&self, urls: &[Url], directory: NewDirectory) -> Result<NodeId, String> {
+    fn added_id(&self, urls: &[Url], directory: EmptyDirectory) -> Result<NodeId, String> {
         let member = self.member_at(urls).ok_or_else(|| {
             let urls = url_texts(urls).join(",");
             format!("error validating peerURLs: the cluster has no member at {urls}; run etcdctl member add first")
@@ -119,7 +119,7 @@ impl RunningCluster {
 }
 
 /// A member that has lost its directory has lost its votes and its acknowledged entries.
-fn check_directory(member: &Member, directory: NewDirectory) -> Result<(), String> {
+fn check_directory(member: &Member, directory: EmptyDirectory) -> Result<(), String> {
     if member.instance.is_none() || member.instance == directory.instance || directory.may_rejoin {
         return Ok(());
     }
@@ -134,7 +134,7 @@ fn check_directory(member: &Member, directory: NewDirectory) -> Result<(), Strin
 pub fn find_added_member(
     query: &MemberQuery,
     initial: &InitialCluster<'_>,
-    directory: NewDirectory,
+    directory: EmptyDirectory,
 ) -> Result<(NodeId, RunningCluster), String> {
     let deadline = Instant::now() + JOIN_TIMEOUT;
     loop {

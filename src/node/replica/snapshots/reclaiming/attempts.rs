@@ -14,7 +14,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// One attempt to replace the files by a snapshot.
 #[derive(Clone, Copy, Debug)]
-pub struct Attempt {
+pub struct ReclaimAttempt {
     /// The snapshot includes this entry.
     pub index: LogIndex,
     pub estimated_bytes: u64,
@@ -24,17 +24,17 @@ pub struct Attempt {
 
 /// The attempts since the disk last had enough space.
 #[derive(Debug, Default)]
-pub struct Experience {
-    last_success: Option<Attempt>,
+pub struct AttemptHistory {
+    last_success: Option<ReclaimAttempt>,
     /// The last attempt for which the disk had no space, and the time from which a newer state may try again.
-    refusal: Option<(Attempt, Moment)>,
+    refusal: Option<(ReclaimAttempt, Moment)>,
     /// The pause after the last failure.
     pause: Duration,
 }
 
-impl Experience {
-    pub fn on_success(&mut self, attempt: Attempt) {
-        *self = Experience { last_success: Some(attempt), ..Experience::default() };
+impl AttemptHistory {
+    pub fn on_success(&mut self, attempt: ReclaimAttempt) {
+        *self = AttemptHistory { last_success: Some(attempt), ..AttemptHistory::default() };
     }
 
     /// Returns the time until which the node must not try again.
@@ -44,7 +44,7 @@ impl Experience {
     }
 
     /// The disk had no space for the snapshot.
-    pub fn on_refusal(&mut self, now: Moment, attempt: Attempt) {
+    pub fn on_refusal(&mut self, now: Moment, attempt: ReclaimAttempt) {
         self.refusal = Some((attempt, self.on_failure(now)));
     }
 
@@ -54,7 +54,7 @@ impl Experience {
     }
 
     /// The usage as it counts for the `next` attempt.
-    pub fn correct(&mut self, now: Moment, mut usage: DiskUsage, next: Attempt) -> DiskUsage {
+    pub fn correct(&mut self, now: Moment, mut usage: DiskUsage, next: ReclaimAttempt) -> DiskUsage {
         self.refusal.take_if(|(refused, retry_at)| {
             next.estimated_bytes < refused.estimated_bytes / 4 * 3 || (now >= *retry_at && next.index > refused.index)
         });

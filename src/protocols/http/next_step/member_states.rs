@@ -1,4 +1,4 @@
-//! Joins the answers of the nodes into one picture of the members.
+//! Derives the state of each member from the answers of all nodes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,13 +21,13 @@ pub enum MemberState {
 }
 
 #[derive(Clone, Copy)]
-struct Node<'a> {
+struct AnsweringNode<'a> {
     status: &'a Status,
     facts: Option<&'a QuorumFacts>,
     address: Option<&'a str>,
 }
 
-impl<'a> Node<'a> {
+impl<'a> AnsweringNode<'a> {
     fn counts(self) -> bool {
         has_data(self.status) && self.status.role != Role::Uncounted
     }
@@ -54,23 +54,26 @@ impl VoterSet {
     }
 }
 
-pub struct Census<'a> {
-    nodes: BTreeMap<NodeId, Node<'a>>,
+pub struct MemberStates<'a> {
+    nodes: BTreeMap<NodeId, AnsweringNode<'a>>,
     refusing: BTreeSet<NodeId>,
     /// The nodes with data of the cluster, the newest first.
-    with_data: Vec<Node<'a>>,
+    with_data: Vec<AnsweringNode<'a>>,
     /// A quorum needs a majority of each set. There are two during a change of the members.
     voter_sets: Vec<VoterSet>,
 }
 
-impl<'a> Census<'a> {
+impl<'a> MemberStates<'a> {
     /// `None`: no node has sent its status.
-    pub fn of(answers: &'a [NodeAnswer]) -> Option<Census<'a>> {
+    pub fn of(answers: &'a [NodeAnswer]) -> Option<MemberStates<'a>> {
         let (mut nodes, mut refusing) = (BTreeMap::new(), BTreeSet::new());
         for answer in answers {
             match answer {
                 NodeAnswer::Status { status, facts, address } => {
-                    nodes.insert(status.id, Node { status, facts: facts.as_ref(), address: address.as_deref() });
+                    nodes.insert(
+                        status.id,
+                        AnsweringNode { status, facts: facts.as_ref(), address: address.as_deref() },
+                    );
                 }
                 NodeAnswer::Refusal(id) => _ = refusing.insert(*id),
             }
@@ -80,7 +83,7 @@ impl<'a> Census<'a> {
             Some(newest) => voter_sets_of(*newest, &nodes),
             None => vec![VoterSet::of(members_listed_by(nodes.values().copied()))],
         };
-        (!nodes.is_empty()).then_some(Census { nodes, refusing, with_data, voter_sets })
+        (!nodes.is_empty()).then_some(MemberStates { nodes, refusing, with_data, voter_sets })
     }
 
     pub fn has_several_clusters(&self) -> bool {
@@ -158,12 +161,12 @@ impl<'a> Census<'a> {
             address: listed.or(newest.address).unwrap_or_default().to_string(),
             last: newest.status.last,
             runs_as_etcd: newest.facts.is_some_and(|facts| facts.runs_as_etcd),
-            rivals: if is_certain { Vec::new() } else { others.iter().map(|node| node.status.id).collect() },
+            other_candidates: if is_certain { Vec::new() } else { others.iter().map(|node| node.status.id).collect() },
         })
     }
 }
 
-fn voter_sets_of(newest: Node<'_>, nodes: &BTreeMap<NodeId, Node<'_>>) -> Vec<VoterSet> {
+fn voter_sets_of(newest: AnsweringNode<'_>, nodes: &BTreeMap<NodeId, AnsweringNode<'_>>) -> Vec<VoterSet> {
     let mut sets = match newest.facts {
         Some(facts) => vec![
             VoterSet::of(facts.voters.clone()),
@@ -178,26 +181,30 @@ fn voter_sets_of(newest: Node<'_>, nodes: &BTreeMap<NodeId, Node<'_>>) -> Vec<Vo
 }
 
 /// A member that runs as etcd reads its id from its directory. Without data, it may run at its old address under another id.
-fn empty_node_in_place_of(member: NodeId, newest: Node<'_>, nodes: &BTreeMap<NodeId, Node<'_>>) -> Option<NodeId> {
+fn empty_node_in_place_of(
+    member: NodeId,
+    newest: AnsweringNode<'_>,
+    nodes: &BTreeMap<NodeId, AnsweringNode<'_>>,
+) -> Option<NodeId> {
     let listed = &newest.status.peers.iter().find(|peer| peer.id == member)?.address;
-    let is_there = |node: &&Node<'_>| node.address.is_some_and(|address| is_same_address(address, listed));
+    let is_there = |node: &&AnsweringNode<'_>| node.address.is_some_and(|address| is_same_address(address, listed));
     nodes.values().find(is_there).filter(|node| !has_data(node.status)).map(|node| node.status.id)
 }
 
-fn knows_terms(nodes: &[Node<'_>]) -> bool {
+fn knows_terms(nodes: &[AnsweringNode<'_>]) -> bool {
     nodes.iter().all(|node| node.facts.is_some())
 }
 
 /// A node without a vote may still have got the newest entries. But one that has lost its volume may have formed a cluster of its
 /// own before it withdrew, and that log is of no use.
-fn newest_first<'a>(nodes: &BTreeMap<NodeId, Node<'a>>) -> Vec<Node<'a>> {
-    let counting: Vec<Node<'a>> = nodes.values().copied().filter(|node| node.counts()).collect();
-    let is_of_cluster = |node: &Node<'a>| {
+fn newest_first<'a>(nodes: &BTreeMap<NodeId, AnsweringNode<'a>>) -> Vec<AnsweringNode<'a>> {
+    let counting: Vec<AnsweringNode<'a>> = nodes.values().copied().filter(|node| node.counts()).collect();
+    let is_of_cluster = |node: &AnsweringNode<'a>| {
         counting.is_empty()
             || node.cluster().is_none()
             || counting.iter().any(|known| known.cluster() == node.cluster())
     };
-    let mut with_data: Vec<Node<'a>> =
+    let mut with_data: Vec<AnsweringNode<'a>> =
         nodes.values().copied().filter(|node| has_data(node.status)).filter(is_of_cluster).collect();
     let is_by_term = knows_terms(&with_data);
     with_data.sort_by_key(|node| {
@@ -207,7 +214,7 @@ fn newest_first<'a>(nodes: &BTreeMap<NodeId, Node<'a>>) -> Vec<Node<'a>> {
     with_data
 }
 
-fn members_listed_by<'a>(nodes: impl IntoIterator<Item = Node<'a>>) -> Vec<NodeId> {
-    let listed = |node: Node<'a>| node.status.peers.iter().map(|peer| peer.id).chain([node.status.id]);
+fn members_listed_by<'a>(nodes: impl IntoIterator<Item = AnsweringNode<'a>>) -> Vec<NodeId> {
+    let listed = |node: AnsweringNode<'a>| node.status.peers.iter().map(|peer| peer.id).chain([node.status.id]);
     nodes.into_iter().flat_map(listed).collect::<BTreeSet<_>>().into_iter().collect()
 }
