@@ -10,7 +10,7 @@
 //! | `members`, `profile`, `url`, `address` | the members of a cluster, with their names, URLs and addresses |
 //! | `moment`, `random`, `chunked` | time and random numbers for pure code; a queue that grows without pauses |
 //! | `stage`, `steps` | the stages of a request, and the hooks that log its steps |
-//! | `quantity`, `text`, `words` | durations, sizes and files as people write them; numbers in sentences |
+//! | `quantity`, `text`, `words` | durations, sizes and files as people write them; numbers, ids and paths in sentences |
 //! | `options` | the options that messages name, and each front end's names for them |
 //! | `limits`, `guard` | the constants of formats; the safety rules that tests can remove |
 

@@ -1,6 +1,8 @@
-//! Numbers for sentences that people read.
+//! Numbers, node ids and words of a shell, for sentences that people read.
 
 use std::time::Duration;
+
+use crate::NodeId;
 
 const MIB: u64 = 1024 * 1024;
 
@@ -38,6 +40,25 @@ pub fn brief(length: Duration) -> String {
     }
 }
 
+/// Formats ids as `node 1` or `nodes 1 and 2`. Returns `None` for an empty list.
+pub fn nodes(ids: &[NodeId]) -> Option<String> {
+    let (last, others) = ids.split_last()?;
+    if others.is_empty() {
+        return Some(format!("node {last}"));
+    }
+    let others: Vec<String> = others.iter().map(NodeId::to_string).collect();
+    Some(format!("nodes {} and {last}", others.join(", ")))
+}
+
+/// Quotes `word` if a shell would not read it as one word.
+pub fn shell_word(word: &str) -> String {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-=:@%+,".contains(c);
+    match !word.is_empty() && word.chars().all(plain) {
+        true => word.to_string(),
+        false => format!("'{}'", word.replace('\'', "'\\''")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -47,6 +68,13 @@ mod tests {
         assert_eq!([0, 1, 2].map(|count| counted(count, "pass", "passes")), ["0 passes", "1 pass", "2 passes"]);
         let shown = [0, 1, MIB / 2, 48 * MIB, 3 * MIB + 200_000].map(mebibytes);
         assert_eq!(shown, ["0 MiB", "less than 0.1 MiB", "0.5 MiB", "48 MiB", "3.1 MiB"]);
+    }
+
+    #[test]
+    fn a_path_or_an_option_is_one_word_to_a_shell() {
+        assert_eq!(shell_word("2=127.0.0.1:5002"), "2=127.0.0.1:5002");
+        assert_eq!(shell_word("/my demo/node1"), "'/my demo/node1'");
+        assert_eq!(shell_word("it's"), "'it'\\''s'");
     }
 
     #[test]

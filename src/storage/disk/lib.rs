@@ -136,8 +136,8 @@ pub use replaced_directory::ReplacedDirectory;
 pub use scrub::{Scrub, ScrubStep};
 pub use sector::BLOCK_BYTES;
 pub use snapshot::{
-    ChunkContent, ChunkMaker, ChunkSink, ExaminedHistory, ExaminedSnapshot, HistoryFile, Incoming, IncomingStep,
-    LoadedHistory, LoadedState, Loading, LoadingStep, SNAPSHOT_DIR, Snapshot, SnapshotAbout, SnapshotJob,
+    ChunkContent, ChunkMaker, ChunkSink, ExaminedHistory, ExaminedSnapshot, HISTORY_FILE_BYTES, HistoryFile, Incoming,
+    IncomingStep, LoadedHistory, LoadedState, Loading, LoadingStep, SNAPSHOT_DIR, Snapshot, SnapshotAbout, SnapshotJob,
     SnapshotScrub, SnapshotStep, Snapshots, WRONG_DIGEST, about_chunk,
 };
 pub use usage::log_bytes;

@@ -1,7 +1,10 @@
 //! Explains why this node can't serve a client, and whether waiting helps. No function here changes any state.
 
+use std::time::Duration;
+
 use raftkv_api::Reply;
 use raftkv_base::limits::ELECTION_TAKES_MAX;
+use raftkv_base::words::nodes;
 use raftkv_base::{
     EntryId, LogIndex, Moment, NodeId, NodeOption, OptionNames, Role, Space, SpaceShortage, Worded, counted,
 };
@@ -30,10 +33,14 @@ pub fn expects_leader(cluster: &ClusterState, now: Moment) -> bool {
         && !cluster.lacks_snapshot()
 }
 
-/// Whether this node has had no leader for longer than an election takes. Streams outlast a shorter time. As in etcd, the limit
-/// allows for two split votes.
+/// The longest usual election. As in etcd, this time allows for two split votes.
+pub fn election_time(cluster: &ClusterState) -> Duration {
+    ELECTION_TAKES_MAX.max(3 * cluster.raft().election_timeout_min())
+}
+
+/// Whether this node has had no leader for longer than an election takes. Streams outlast a shorter time.
 pub fn has_lost_leader(cluster: &ClusterState, now: Moment) -> bool {
-    cluster.leaderless_time(now) >= ELECTION_TAKES_MAX.max(3 * cluster.raft().election_timeout_min())
+    cluster.leaderless_time(now) >= election_time(cluster)
 }
 
 pub fn can_confirm_login(cluster: &ClusterState) -> bool {
@@ -189,16 +196,6 @@ pub fn no_space_reply(cluster: &ClusterState, now: Moment) -> Reply {
     let short: Vec<NodeId> = short.map(|(node, _)| node).collect();
     let own = cluster.shortage().filter(|_| short.contains(&cluster.id()));
     reply::no_space(space, short, own, cluster.leader())
-}
-
-/// Formats ids as `node 1` or `nodes 1 and 2`. Returns `None` for an empty list.
-pub fn nodes(ids: &[NodeId]) -> Option<String> {
-    let (last, others) = ids.split_last()?;
-    if others.is_empty() {
-        return Some(format!("node {last}"));
-    }
-    let others: Vec<String> = others.iter().map(NodeId::to_string).collect();
-    Some(format!("nodes {} and {last}", others.join(", ")))
 }
 
 /// Describes a node that has no intact snapshot, and whose log does not go back to the first entry.

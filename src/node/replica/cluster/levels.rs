@@ -14,11 +14,11 @@ use bytes::Bytes;
 use raftkv_api::{ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL};
+use raftkv_base::words::nodes;
 use raftkv_base::{EntryKind, Member, Members, Moment, NodeId, Term};
 use raftkv_raft::Input;
 
 use crate::cluster::ClusterState;
-use crate::cluster::availability::nodes;
 use crate::effects::Effects;
 use crate::state_machine::StateMachine;
 

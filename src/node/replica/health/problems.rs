@@ -1,9 +1,10 @@
 //! Describes the problems that the Raft state shows: damaged logs, full disks and silent peers.
 
+use raftkv_base::words::nodes;
 use raftkv_base::{EntryId, NodeId, OptionNames, Space, SpaceShortage, counted};
 use raftkv_raft::Health;
 
-use crate::cluster::availability::{NOBODY_IS_INTACT, every_copy_is_bad, nodes};
+use crate::cluster::availability::{NOBODY_IS_INTACT, every_copy_is_bad};
 use crate::cluster::{ClusterState, directory};
 
 /// Whether this node's log is complete, and no node's state is known to be wrong.

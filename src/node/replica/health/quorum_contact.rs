@@ -4,12 +4,11 @@
 
 use std::time::Duration;
 
-use raftkv_base::limits::ELECTION_TAKES_MAX;
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::status::{NodeCondition, NodeConditions};
 
 use crate::cluster::ClusterState;
-use crate::cluster::availability::has_lost_leader;
+use crate::cluster::availability::{election_time, has_lost_leader};
 
 /// A busy machine can cause a shorter silence, whatever the election timeout is.
 const SILENCE_MIN: Duration = Duration::from_secs(1);
@@ -33,8 +32,7 @@ fn is_quorum_silent(cluster: &ClusterState, now: Moment) -> bool {
 /// Whether this node has had no leader, and has heard no majority, for longer than an election takes. In a slow
 /// election, the voters still hear each other's pre-votes.
 fn is_cut_off(cluster: &ClusterState, now: Moment) -> bool {
-    let election_time = ELECTION_TAKES_MAX.max(3 * cluster.raft().election_timeout_min());
-    has_lost_leader(cluster, now) && !hears_majority(cluster, now, election_time)
+    has_lost_leader(cluster, now) && !hears_majority(cluster, now, election_time(cluster))
 }
 
 /// While the voters change, only the new voters count here.
@@ -53,6 +51,7 @@ fn hears(cluster: &ClusterState, peer: NodeId, now: Moment, within: Duration) ->
 #[cfg(test)]
 mod tests {
     use raftkv_base::Term;
+    use raftkv_base::limits::ELECTION_TAKES_MAX;
     use raftkv_interthread::events::FromNet;
     use raftkv_interthread::status::NodeCondition::{CutOff, LeaderLost, QuorumSilent};
     use raftkv_raft::Body;

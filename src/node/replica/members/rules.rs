@@ -6,10 +6,10 @@ use raftkv_api::ChangeRefusal::{Lagging, TooManyLearners, VotersMissing};
 use raftkv_api::MemberChange;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL};
+use raftkv_base::words::nodes;
 use raftkv_base::{Joining, Member, Members, Moment, NodeId, is_dialable, is_same_address};
 
 use crate::cluster::ClusterState;
-use crate::cluster::availability::nodes;
 use crate::cluster::peers::PeerLink;
 use crate::members::change::{identified, moved, promoted};
 use crate::state_machine::StateMachine;

@@ -3,6 +3,7 @@
 use std::io;
 
 use raftkv_base::Revision;
+use raftkv_disk::HISTORY_FILE_BYTES;
 use raftkv_disk::limits::{DISK_LOW_WATER_BYTES, SEGMENTS_READY};
 use raftkv_replica::jobs::{DiskUsage, ReclaimEvent, ReclaimTask};
 
@@ -11,9 +12,6 @@ use crate::consensus::ConsensusEvent;
 use crate::end::End;
 use crate::event_sink::EventSink;
 use crate::wal::WalEvent;
-
-/// The writer of the history checks the free space once for each file, and closes a file at this size.
-const HISTORY_FILE_BYTES: u64 = 8 * 1024 * 1024;
 
 impl Background {
     pub(super) fn reclaim(&mut self, task: ReclaimTask, exits: &mut impl EventSink) -> Result<(), End> {

@@ -12,6 +12,7 @@ use raftkv_args::addresses::{Address, parse_id};
 use raftkv_backup::continuous::{ReplayPosition, SearchPurpose};
 use raftkv_backup::{BackupFile, FromEtcd, RestoreError, Restored, Restoring};
 use raftkv_base::limits::SEGMENT_BYTES_MIN;
+use raftkv_base::words::shell_word;
 use raftkv_base::{NodeId, Revision, counted};
 use raftkv_clock::unix_ms;
 use raftkv_disk::{DataDir, NewDirectory, OwnerRights, WalSettings, Wanted, as_root};
@@ -25,7 +26,7 @@ use crate::arguments::client::number_within;
 use crate::input::interrupt::Interrupt;
 use crate::node::args::check_cluster_name;
 use crate::output::progress::Progress;
-use crate::output::{complain, confirm, emit, emit_json, local_error_json, shell_word};
+use crate::output::{complain, confirm, emit, emit_json, local_error_json};
 use crate::when::When;
 
 /// etcd's clients take revisions as signed numbers, and the new cluster needs headroom for its writes.

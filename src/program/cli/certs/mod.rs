@@ -9,13 +9,14 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use raftkv_args::addresses::{Servers, parse_id};
 use raftkv_base::counted;
+use raftkv_base::words::shell_word;
 use raftkv_tls::{NODE_DOMAIN, node_name};
 
 pub(crate) use self::authority::SelfSigned;
 use self::authority::{Authority, CertificateSubject};
 use super::Exit;
 use super::arguments::units::Unit;
-use super::output::{complain, emit, shell_word};
+use super::output::{complain, emit};
 
 /// Makes, renews and revokes the certificates of a cluster
 #[derive(Args, Debug)]

@@ -9,6 +9,7 @@ use raftkv_api::ErrorCode;
 use raftkv_api::restored_revision::RevisionFloor;
 use raftkv_backup::{ImageReader, ImageSource, RestoreError, Restoring};
 use raftkv_base::limits::SEGMENT_BYTES_MIN;
+use raftkv_base::words::shell_word;
 use raftkv_base::{ClusterId, Members, NodeId, counted};
 use raftkv_client::{Client, ClientSettings, Seen};
 use raftkv_disk::{
@@ -25,7 +26,7 @@ use crate::input::confirmation;
 use crate::input::interrupt::Interrupt;
 use crate::output::progress::Progress;
 use crate::output::utc::Utc;
-use crate::output::{complain, emit, shell_word};
+use crate::output::{complain, emit};
 
 /// How long the other members of the old cluster may take to answer.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(2);

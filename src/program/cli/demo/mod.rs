@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use raftkv_api::ReadBy;
 use raftkv_base::NodeId;
 use raftkv_base::text::decode_file;
+use raftkv_base::words::shell_word;
 use raftkv_client::{Client, ClientSettings};
 use raftkv_disk::{DataDir, OwnerRights};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
@@ -26,7 +27,7 @@ use tempfile::TempDir;
 use super::arguments::client::AnswerArgs;
 use super::cluster::status;
 use super::node::signals::is_ignored;
-use super::output::{complain, shell_word};
+use super::output::complain;
 use super::{Exit, prompt};
 
 /// The demo gives up if the cluster has no leader after this time.

@@ -168,15 +168,6 @@ pub fn sentence(error: &Error) -> String {
     }
 }
 
-/// Quotes `word` if a shell would not read it as one word.
-pub fn shell_word(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-=:@%+,".contains(c);
-    match !word.is_empty() && word.chars().all(plain) {
-        true => word.to_string(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
-    }
-}
-
 /// Formats an answer. Each of its lines has a line end.
 pub fn outcome(outcome: Outcome, format: Format) -> BytesMut {
     let mut out = BytesMut::new();
@@ -332,13 +323,6 @@ mod tests {
     fn raw_prints_the_bytes_and_text_does_not() {
         assert_eq!(&outcome(value(b"\x1b[31m"), Format::Raw)[..], b"\x1b[31m\n");
         assert!(!outcome(value(b"\x1b[31m"), Format::Text).contains(&0x1b));
-    }
-
-    #[test]
-    fn a_path_or_an_option_is_one_word_to_a_shell() {
-        assert_eq!(shell_word("2=127.0.0.1:5002"), "2=127.0.0.1:5002");
-        assert_eq!(shell_word("/my demo/node1"), "'/my demo/node1'");
-        assert_eq!(shell_word("it's"), "'it'\\''s'");
     }
 
     #[test]

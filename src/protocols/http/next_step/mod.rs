@@ -17,6 +17,7 @@ mod wording;
 use member_states::{MemberState, MemberStates};
 use raftkv_api::{QuorumFacts, Status};
 use raftkv_base::{LogIndex, NodeId};
+pub use wording::LAST_RESORT;
 
 /// The result of asking one node for its status. A node that can't be reached has none.
 #[derive(Clone, Debug)]

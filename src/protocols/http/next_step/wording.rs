@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-use raftkv_base::NodeId;
+use raftkv_base::{NodeId, words};
 use serde_json::{Value, json};
 
 use super::{NextStep, Survivor};
 
-const LAST_RESORT: &str = "Only if too many data directories are lost for good, see raftkv manual recovery";
+pub const LAST_RESORT: &str = "Only if too many data directories are lost for good, see raftkv manual recovery";
 
 impl NextStep {
     /// The words in `action` are a promise to programs. `message` is for people.
@@ -109,11 +109,6 @@ fn how_to_recover(Survivor { id, address, last, runs_as_etcd, other_candidates }
     )
 }
 
-/// `node 1`, or `nodes 1, 2 and 3`.
 fn list(ids: &[NodeId]) -> String {
-    let ids: Vec<String> = ids.iter().map(NodeId::to_string).collect();
-    match ids.split_last() {
-        Some((last, others)) if !others.is_empty() => format!("nodes {} and {last}", others.join(", ")),
-        _ => format!("node {}", ids.concat()),
-    }
+    words::nodes(ids).unwrap_or_default()
 }

@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path, PathBuf};
 
+use raftkv_base::words;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid, getuid};
@@ -123,9 +124,5 @@ fn real_path(path: &Path) -> Option<PathBuf> {
 
 /// Quotes `path` if a shell would not read it as one word.
 pub(super) fn shell_word(path: &Path) -> String {
-    let word = path.to_string_lossy();
-    if word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-=:@%+,".contains(c)) {
-        return word.into_owned();
-    }
-    format!("'{}'", word.replace('\'', "'\\''"))
+    words::shell_word(&path.to_string_lossy())
 }

@@ -53,7 +53,7 @@ pub(super) use format::{CHUNK_HEADER_BYTES, ChunkSequence, Head, Unreadable, chu
 pub use format::{ChunkContent, SnapshotAbout, about_chunk};
 pub(super) use found::FoundSnapshots;
 use history::HistoryFiles;
-pub use history::{ExaminedHistory, HistoryFile, LoadedHistory};
+pub use history::{ExaminedHistory, HISTORY_FILE_BYTES, HistoryFile, LoadedHistory};
 use interval::SnapshotInterval;
 pub use load::{Loading, LoadingStep};
 use names::snapshot_name;

@@ -18,8 +18,10 @@ use crate::error::{Damage, OpenError};
 use crate::sector::AlignedBuffer;
 use crate::segment::overwrite;
 
+pub(super) const RECEIVED_ENDING: &str = ".received.new";
+
 fn received_name(last: LogIndex) -> String {
-    format!("{SNAPSHOT_DIR}/{:016x}.received.new", last.0)
+    format!("{SNAPSHOT_DIR}/{:016x}{RECEIVED_ENDING}", last.0)
 }
 
 /// A snapshot that is being received.

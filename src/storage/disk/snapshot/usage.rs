@@ -10,6 +10,7 @@ use std::io;
 
 use raftkv_base::{LogIndex, Revision};
 
+use super::receive::RECEIVED_ENDING;
 use super::{SNAPSHOT_DIR, Snapshot, Snapshots, segments_on_disk};
 use crate::segment::segment_name;
 
@@ -52,7 +53,7 @@ impl Snapshots {
     pub fn received_bytes(&self) -> u64 {
         // The folder is missing before the first snapshot, and the wal may rename the file at any time.
         let names = self.disk.list(SNAPSHOT_DIR).unwrap_or_default();
-        let received = names.iter().filter(|name| name.ends_with(".received.new"));
+        let received = names.iter().filter(|name| name.ends_with(RECEIVED_ENDING));
         received
             .filter_map(|name| self.disk.open(&format!("{SNAPSHOT_DIR}/{name}")).and_then(|file| file.len()).ok())
             .sum()

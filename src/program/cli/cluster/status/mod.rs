@@ -240,7 +240,7 @@ pub fn verdict(cluster_status: &ClusterStatus, leading: Option<&Leading>) -> Exi
             .any(|seen| seen.status.as_ref().is_err_and(|error| error.is(ErrorCode::NoLeader)))
         {
             complain("no leader; without one, the nodes that answer can't tell whether this login is right");
-            complain(quorum::STEP_WITHOUT_STATUS);
+            complain(&quorum::step_without_status());
             return Exit::Refused;
         }
         let refuses = |seen: &Seen| matches!(seen.status, Err(Error::Refused(_)));

@@ -3,16 +3,19 @@
 use raftkv_api::Status;
 use raftkv_base::Revision;
 use raftkv_client::{Error, Seen};
-use raftkv_http::next_step::{NextStep, NodeAnswer, has_data};
+use raftkv_http::next_step::{LAST_RESORT, NextStep, NodeAnswer, has_data};
 use serde_json::Value;
 
 use super::storage::Stored;
 use crate::output::complain;
 
 /// For nodes that run, but can't check a login.
-pub const STEP_WITHOUT_STATUS: &str = "next step: start the missing nodes, which the log of each running node names, and keep all \
-    data directories. raftkv inspect DIR shows whether a stopped node has data. Only if too many data directories are lost for \
-    good, see raftkv manual recovery";
+pub fn step_without_status() -> String {
+    format!(
+        "next step: start the missing nodes, which the log of each running node names, and keep all data directories. raftkv \
+         inspect DIR shows whether a stopped node has data. {LAST_RESORT}"
+    )
+}
 
 /// For a cluster without a leader. `None`: no node has sent its status.
 pub fn next_step(stored: &Stored<'_>) -> Option<NextStep> {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use raftkv_api::past::{Difference, KeyState, PastExpiry};
 use raftkv_api::{Applied, ErrorCode};
+use raftkv_base::words::shell_word;
 use raftkv_base::{LeaseId, counted};
 use raftkv_client::Client;
 
@@ -21,8 +22,8 @@ use crate::Exit;
 use crate::arguments::client::TransferArgs;
 use crate::backup::key_args::KeyArgs;
 use crate::input::confirmation;
+use crate::output::complain;
 use crate::output::progress::Progress;
-use crate::output::{complain, shell_word};
 use crate::when::When;
 
 /// Puts the keys below a prefix back as they were at a moment

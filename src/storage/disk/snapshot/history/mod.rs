@@ -38,6 +38,7 @@ pub(super) use pending::PendingHistory;
 use raftkv_base::{EntryId, Revision};
 pub use read::ExaminedHistory;
 pub(super) use read::{HistoryReader, check_block, read_blocks};
+pub use write::HISTORY_FILE_BYTES;
 pub(super) use write::{HistoryStep, HistoryWriter};
 
 use super::SNAPSHOT_DIR;

@@ -22,7 +22,8 @@ use crate::snapshot::format::{CHUNK_HEADER_BYTES, ChunkContent, ChunkKind, ITEM_
 use crate::snapshot::read::ChunkReader;
 
 /// A file is closed at this size, unless all its versions are of one revision. So trimmed versions take about this much space at most.
-const FILE_BYTES: u64 = if cfg!(test) { 300 * 1024 } else { 8 * 1024 * 1024 };
+/// The writer checks the free space once for each file.
+pub const HISTORY_FILE_BYTES: u64 = if cfg!(test) { 300 * 1024 } else { 8 * 1024 * 1024 };
 /// The versions of the frozen copy that one step frees.
 const FREED_VERSIONS_MAX: usize = 64 * 1024;
 
@@ -139,7 +140,7 @@ impl HistoryWriter {
             let Some(next) = &self.next_block else { break };
             if self.chunk.len() + ITEM_HEADER_BYTES + next.len() > SNAPSHOT_CHUNK_BYTES {
                 let written = self.added.last().filter(|_| self.open.is_some()).map_or(0, |file| file.bytes);
-                if written + (self.chunk.len() as u64) < FILE_BYTES {
+                if written + (self.chunk.len() as u64) < HISTORY_FILE_BYTES {
                     return Ok(None);
                 }
                 // The next block may have more versions of the last revision.
