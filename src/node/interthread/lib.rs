@@ -9,6 +9,7 @@
 //! | [`light_writers`] | whether a client needs short queues |
 //! | [`status`], [`users`] | the facts that consensus publishes about the node, and about its knowledge of the users |
 //! | [`quota`], [`call_limits`] | the use of the storage quota; the operator's limits for etcd's clients |
+//! | [`defragment_calls`] | the calls of etcd's Defragment that wait for consensus |
 //! | [`fair_queue`] | the order in which the waiting work of clients is served |
 //! | [`client_shares`] | the recent cost of each client, for operators |
 //! | [`cluster_events`] | the recent elections, outages and changes of members, for operators |
@@ -21,6 +22,7 @@ mod charge;
 pub mod client_shares;
 pub mod cluster_events;
 pub mod counters;
+pub mod defragment_calls;
 pub mod events;
 pub mod fair_queue;
 pub mod light_writers;

@@ -1,9 +1,8 @@
-//! The storage quota, and the operator's calls that free storage, as consensus and the event loops share them.
+//! The storage quota, as consensus and the event loops share it.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use raftkv_api::Error;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaUsage {
@@ -17,7 +16,6 @@ pub struct QuotaUsage {
 pub struct SharedQuota {
     usage: Mutex<Option<QuotaUsage>>,
     is_disarm_requested: AtomicBool,
-    pub defragment_calls: DefragmentCalls,
 }
 
 impl SharedQuota {
@@ -37,39 +35,5 @@ impl SharedQuota {
 
     pub fn take_disarm_request(&self) -> bool {
         self.is_disarm_requested.swap(false, Ordering::Relaxed)
-    }
-}
-
-/// The calls of etcd's Defragment, numbered from 1. One answer serves all calls that wait.
-#[derive(Debug, Default)]
-pub struct DefragmentCalls {
-    last: AtomicU64,
-    last_answered: AtomicU64,
-    /// The error in the last answer.
-    error: Mutex<Option<Error>>,
-}
-
-impl DefragmentCalls {
-    /// Returns the number of the new call. Consensus sees the call at its next tick.
-    pub fn add(&self) -> u64 {
-        self.last.fetch_add(1, Ordering::Relaxed) + 1
-    }
-
-    /// The last call, if it has no answer yet.
-    #[inline]
-    pub fn last_waiting(&self) -> Option<u64> {
-        let last = self.last.load(Ordering::Relaxed);
-        (last > self.last_answered.load(Ordering::Relaxed)).then_some(last)
-    }
-
-    /// Answers the calls up to `last`.
-    pub fn answer(&self, last: u64, result: Result<(), Error>) {
-        *self.error.lock() = result.err();
-        self.last_answered.store(last, Ordering::Release);
-    }
-
-    /// `None`: the call still waits.
-    pub fn result_of(&self, call: u64) -> Option<Result<(), Error>> {
-        (self.last_answered.load(Ordering::Acquire) >= call).then(|| self.error.lock().clone().map_or(Ok(()), Err))
     }
 }

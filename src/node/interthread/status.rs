@@ -8,6 +8,7 @@ use raftkv_api::ContinuousBackup;
 use raftkv_api::fitness::ProcessLoad;
 use raftkv_base::{Moment, Term, whole_ms};
 
+use crate::defragment_calls::DefragmentCalls;
 use crate::quota::SharedQuota;
 use crate::users::PublishedUsersState;
 
@@ -32,6 +33,7 @@ pub struct NodeStatus {
     process_load: Mutex<ProcessLoad>,
     pub conditions: NodeConditions,
     pub quota: SharedQuota,
+    pub defragment_calls: DefragmentCalls,
     pub users_state: PublishedUsersState,
 }
 

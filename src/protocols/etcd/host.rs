@@ -13,6 +13,7 @@ use raftkv_api::{Answer, CapacityLimit, Error, Request};
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_interthread::counters::WatchCounters;
+use raftkv_interthread::defragment_calls::DefragmentCalls;
 use raftkv_interthread::quota::SharedQuota;
 use raftkv_interthread::watch_index::WatchIndex;
 use raftkv_kv::View;
@@ -126,6 +127,7 @@ pub trait CallHost {
 
     fn limits(&self) -> &CallLimits;
     fn quota(&self) -> &SharedQuota;
+    fn defragment_calls(&self) -> &DefragmentCalls;
     /// Whether the port has memory for further large answers.
     fn has_memory(&self) -> bool;
     /// Charges `caller` for the keys or versions that a read has visited, so that the scheduler shares the node fairly.

@@ -142,12 +142,12 @@ fn await_disarm(alarm: AlarmMember, deadline: Moment, cx: &mut Context<'_>) -> S
 /// space is free. Unlike in etcd, the node serves other calls meanwhile.
 pub(crate) fn defragment(cx: &mut Context<'_>) -> StepResult {
     require_root("defragment", cx)?;
-    let call = cx.node.quota().defragment_calls.add();
+    let call = cx.node.defragment_calls().add();
     await_defragment(call, cx)
 }
 
 fn await_defragment(call: u64, cx: &mut Context<'_>) -> StepResult {
-    let Some(result) = cx.node.quota().defragment_calls.result_of(call) else {
+    let Some(result) = cx.node.defragment_calls().result_of(call) else {
         return wait(WakeOn::Pause, move |cx| await_defragment(call, cx));
     };
     result?;

@@ -16,6 +16,7 @@ use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
 use raftkv_etcd::{Answer, CallAttempt, CallHost, ReadNeeds};
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_interthread::counters::WatchCounters;
+use raftkv_interthread::defragment_calls::DefragmentCalls;
 use raftkv_interthread::quota::SharedQuota;
 use raftkv_interthread::status::NodeCondition;
 use raftkv_interthread::watch_index::WatchIndex;
@@ -174,6 +175,10 @@ impl CallHost for EtcdNode<'_, '_> {
 
     fn quota(&self) -> &SharedQuota {
         &self.site.shared.status.quota
+    }
+
+    fn defragment_calls(&self) -> &DefragmentCalls {
+        &self.site.shared.status.defragment_calls
     }
 
     fn limits(&self) -> &CallLimits {

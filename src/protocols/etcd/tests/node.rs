@@ -12,6 +12,7 @@ use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{ClusterId, Members, Moment, NodeId, Revision, Role};
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_interthread::counters::WatchCounters;
+use raftkv_interthread::defragment_calls::DefragmentCalls;
 use raftkv_interthread::quota::SharedQuota;
 use raftkv_interthread::watch_index::WatchIndex;
 use raftkv_kv::{CommandResult, Store, View};
@@ -60,6 +61,7 @@ pub struct Follower {
     pub limits: CallLimits,
     pub watch_counters: Arc<WatchCounters>,
     quota: SharedQuota,
+    defragment_calls: DefragmentCalls,
     /// The poll that waits for a change.
     poll: Option<Request>,
 }
@@ -104,6 +106,7 @@ impl Follower {
             limits: CallLimits::default(),
             watch_counters: Arc::default(),
             quota: SharedQuota::default(),
+            defragment_calls: DefragmentCalls::default(),
             poll: None,
         }
     }
@@ -321,6 +324,10 @@ impl CallHost for Follower {
 
     fn quota(&self) -> &SharedQuota {
         &self.quota
+    }
+
+    fn defragment_calls(&self) -> &DefragmentCalls {
+        &self.defragment_calls
     }
 
     fn limits(&self) -> &CallLimits {

@@ -34,7 +34,7 @@ impl ReclaimRound {
         if self.is_open() {
             return false;
         }
-        self.request = state.shared().status.quota.defragment_calls.last_waiting();
+        self.request = state.shared().status.defragment_calls.last_waiting();
         self.request.is_some()
     }
 
@@ -58,7 +58,7 @@ impl ReclaimRound {
     pub fn end(&mut self, state: &StateMachine, result: Result<(), Error>, effects: &mut Effects) {
         self.reserve(0, effects);
         if let Some(request) = std::mem::take(self).request {
-            state.shared().status.quota.defragment_calls.answer(request, result);
+            state.shared().status.defragment_calls.answer(request, result);
         }
     }
 

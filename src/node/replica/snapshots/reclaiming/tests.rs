@@ -246,7 +246,7 @@ fn the_status_shows_a_history_that_is_only_in_memory() {
 fn defragment_ends_when_the_files_are_gone_and_fails_without_a_majority() {
     let mut follower = Follower::with_space();
     let shared = follower.rig.shared.clone();
-    let calls = &shared.status.quota.defragment_calls;
+    let calls = &shared.status.defragment_calls;
     let unconfirmed = calls.add();
     follower.measure(GARBAGE);
     follower.end_snapshot(4, Ok(()));
