@@ -22,12 +22,13 @@
 //! Under load, a request waits until the event loop's *scheduler* admits it. If a gRPC call is canceled or passes its
 //! deadline, the call withdraws these waiting requests.
 
+mod redirecting;
+
 use bytes::{Bytes, BytesMut};
 use raftkv_api::ErrorCode;
 use raftkv_api::access::limits::SECRET_BYTES_MAX;
 use raftkv_api::access::{Caller, Secret};
 use raftkv_base::Moment;
-use raftkv_base::guard::{Guard, holds};
 use raftkv_interthread::events::CLEAN_UP_PART;
 
 use crate::access::explain_refusal;
@@ -35,7 +36,7 @@ use crate::host::CallHost;
 use crate::inbox::MessageQueue;
 use crate::methods::{self, CallShape, Method};
 use crate::pending::{PendingRequests, Resumption, SentRequest};
-use crate::redirection::{self, RedirectDecision, WaitingCall, accepts_redirection, should_redirect};
+use crate::redirection::{self, RedirectDecision, should_redirect};
 use crate::retries::{is_transient, retry_time};
 use crate::returning_calls::Fingerprint;
 use crate::snapshot;
@@ -229,14 +230,6 @@ impl Call {
         }
     }
 
-    /// Whether a sweep ends this stream if the member is cut off. A keep-alive may be in the log already, but is safe to
-    /// apply twice. The handler of watches ends its stream itself, unless the call still waits before that handler.
-    fn is_redirectable_stream(&self) -> bool {
-        let awaits_handler = matches!(self.state, CallState::BackingOff { .. }) && !self.io.handler_redirects;
-        self.io.options.library == ClientLibrary::Go
-            && (self.method.name() == "LeaseKeepAlive" || (self.method.shape() == CallShape::Watch && awaits_handler))
-    }
-
     fn is_expired(&self, now: Moment) -> bool {
         self.deadline.as_ref().is_some_and(|deadline| deadline.at <= now)
     }
@@ -399,43 +392,6 @@ impl Call {
         self.send(pending, node);
     }
 
-    /// Keeps a write away from a node that lacks a quorum. Otherwise the node might still forward or append the write,
-    /// and the call could never be redirected. The node has never got the requests in `pending`.
-    #[cold]
-    fn hold_or_send(&mut self, pending: PendingRequests, node: &mut dyn CallHost) {
-        let may_hold = self.is_redirectable() && pending.has_write() && !self.is_expired(node.clock_at_turn());
-        if !may_hold || !node.lacks_quorum() {
-            return self.send(pending, node);
-        }
-        match self.judge(&pending, node) {
-            RedirectDecision::Redirect => self.end(Err(redirection::redirect_status()), node),
-            // The node answers with the reason why it has no leader.
-            RedirectDecision::Usual if !self.has_time_to_retry(pending.retries_since(), node) => {
-                self.send(pending, node)
-            }
-            RedirectDecision::Usual | RedirectDecision::KeepWaiting => {
-                self.state = CallState::Holding { pending, is_due: false }
-            }
-        }
-    }
-
-    /// Whether the client may repeat this call elsewhere, provided that the current requests have no effect.
-    fn is_redirectable(&self) -> bool {
-        accepts_redirection(self.io.options)
-            && self.method.is_redirectable()
-            && (self.is_at_first_request || !holds(Guard::RedirectedWithoutEffect))
-    }
-
-    fn judge(&self, pending: &PendingRequests, node: &dyn CallHost) -> RedirectDecision {
-        let call = WaitingCall {
-            method: self.method,
-            fingerprint: self.io.fingerprint,
-            deadline: self.deadline.as_ref().map(|deadline| deadline.at),
-            waited: node.now().since(pending.retries_since()),
-        };
-        redirection::judge(&call, node)
-    }
-
     fn end(&mut self, mut status: Result<(), CallError>, node: &mut dyn CallHost) {
         if let Some(request) = self.io.clean_up.take().filter(|_| status.is_err()) {
             node.ask(CLEAN_UP_PART, self.io.caller(), *request, None);
@@ -504,17 +460,6 @@ impl Call {
         }
         self.is_at_first_request = false;
         self.resume(node, |cx| pending.resume_handler(cx));
-    }
-
-    /// The node has got these requests, and may have forwarded or appended them. So only reads can be redirected.
-    #[cold]
-    fn judge_failed_requests(&self, pending: &PendingRequests, node: &dyn CallHost) -> RedirectDecision {
-        let is_without_effect = !pending.has_write() || !holds(Guard::RedirectedWithoutEffect);
-        if self.is_redirectable() && is_without_effect && pending.all_lack_leader() {
-            self.judge(pending, node)
-        } else {
-            RedirectDecision::Usual
-        }
     }
 
     /// Pauses before the call repeats its failed requests.
