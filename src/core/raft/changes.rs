@@ -29,7 +29,7 @@
 //!
 //! | rule | danger without it |
 //! |---|---|
-//! | In the joint entry, nobody counts for the old directory. The other voters alone must form both majorities. | A count by id would let the new directory stand in for the old one. |
+//! | In the joint entry, the rejoining id does not count among the outgoing voters. The other voters alone must form that majority. | A count by id would let the new directory stand in for the old one. |
 //! | A node repeats its vote only for the same directory. | One voter could elect both directories in one term. |
 //! | The new directory campaigns only after the joint entry. | Its leadership would gain nothing, and a leader counts itself by its id. |
 //! | A vote names the directory that has asked for it. | The old directory could count the votes for the new one. |

@@ -29,8 +29,8 @@
 //! | Leader | Follower | a committed change of the members has taken its vote, and no successor has taken over |
 //! | Follower | Uncounted | the log assigns this node's id to another data directory, or a member says that it was removed |
 //!
-//! An *uncounted* node follows the leader and keeps the log, but does not campaign. It becomes a follower when the
-//! log names its directory.
+//! An *uncounted* node follows the leader and keeps the log, but does not campaign. It votes only for a later log, which may
+//! contain its rejoin. It becomes a follower when the log names its directory.
 //!
 //! # Files
 //!

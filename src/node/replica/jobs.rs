@@ -96,7 +96,7 @@ pub enum ReclaimEvent {
     HistoryUnsaved(bool),
 }
 
-/// The files of a node, by what would free their space.
+/// The sizes of a node's files, grouped by the step that would free their space.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DiskUsage {
     /// It includes the parts of an unfinished transfer, which the next transfer replaces.

@@ -24,7 +24,7 @@
 //! does not show in the free space, and can leave deletes only half a segment.
 //!
 //! A node that starts with an exhausted reserve could not commit the first entry of a term. It would never apply its deletes, and
-//! so never free its disk. Each start therefore grants a quarter of the segment's rest as a further reserve.
+//! so never free its disk. Each start therefore grants a further reserve: a quarter of the free space in the active segment.
 //!
 //! A start needs no space, unless it finds damage. Then it writes the suspect mark, a small file. Prepared segments
 //! leave some space for it.

@@ -1,4 +1,4 @@
-//! The standing of this node's data directory in the cluster, and the operator's next step if the cluster knows another one.
+//! Whether the cluster knows this node's data directory, and the operator's next step if it knows another one.
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::REJOIN_LEVEL;

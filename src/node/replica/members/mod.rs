@@ -10,8 +10,8 @@
 //! | a member with a data directory | a new directory asks to replace it, and the old one is silent | notes the new directory |
 //! | a member | it announces another name or other client URLs | notes them |
 //!
-//! A *new* directory belongs to no cluster yet. Only members get the log, and with it the id of the cluster. So a removed
-//! directory that has data is never new, and never counts again.
+//! A *new* directory belongs to no cluster yet. It records the cluster's id once a committed entry names it. So the directory of a
+//! removed member is never new, and never counts again.
 //!
 //! | file | content |
 //! |---|---|

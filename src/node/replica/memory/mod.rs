@@ -34,7 +34,7 @@ pub struct MemoryLimits {
     pub usable_bytes: u64,
     /// The memory that the data may take.
     pub data_bytes: u64,
-    /// The same without an option.
+    /// The memory that the data could take without `--data-mib`.
     pub default_data_bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The space that the snapshots and the log take, by what would free it. It runs on the background thread.
+//! Measures the snapshots and the log, grouped by the step that would free their space. It runs on the background thread.
 //!
 //! ```text
 //!   snapshots:   | older |            | newest |

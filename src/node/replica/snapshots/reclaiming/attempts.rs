@@ -8,7 +8,7 @@ use raftkv_base::{LogIndex, Moment};
 
 use crate::jobs::DiskUsage;
 
-/// The pause after a failure doubles from the first time to the second.
+/// The pause doubles with each failure, from `PAUSE_MIN` up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
 

@@ -5,7 +5,7 @@
 //!
 //! If the new snapshot does not fit, the node deletes files in this order. It begins only if all steps together free enough space.
 //!
-//! | the node gives up | which costs, until the disk has space again |
+//! | the node deletes | it lacks until the disk has space again |
 //! |---|---|
 //! | the files before the newest snapshot | the fallback for damage to that snapshot |
 //! | a prepared segment | the reserve for deletes |

@@ -1,4 +1,4 @@
-//! What the state of the node and of the cluster allows a node that frees its disk. Changes nothing. Pure.
+//! Tells whether the state of the node and of the cluster permits a step that frees the disk. Changes nothing. Pure.
 
 use raftkv_api::{Error, ErrorCode};
 use raftkv_base::limits::{CHANGE_METADATA_LEVEL, LEAN_STORAGE_LEVEL, SNAPSHOTS_LEVEL};
