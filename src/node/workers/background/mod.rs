@@ -8,7 +8,7 @@
 //! | `snapshotting`, `installing` | writes snapshots of this node's state; installs the snapshots of other nodes |
 //! | `sending` | the pace of the snapshots that other nodes get |
 //! | `disk_space` | prepares segments, and reports a full disk |
-//! | `reclaiming`, `unsaved_history` | frees space on a full disk; a history for which the disk had no space |
+//! | `reclaiming`, `space_needs`, `unsaved_history` | frees space on a full disk; the space that a snapshot needs; a history for which the disk had no space |
 //! | `scrubbing`, `repairing` | the schedule of the scrub; restores lost entries |
 //! | `slow_log` | the slow requests of this node, and their causes |
 //! | `storage`, `report` | which data this node stores; facts for a support archive |
@@ -23,6 +23,7 @@ pub mod scrubbing;
 mod sending;
 pub mod slow_log;
 pub mod snapshotting;
+mod space_needs;
 pub mod storage;
 #[cfg(test)]
 mod tests;

@@ -20,7 +20,7 @@ use raftkv_raft::{DiskEvent, SnapshotRead};
 use raftkv_replica::LogGrowth;
 use raftkv_replica::jobs::{EndedSnapshot, FrozenState};
 
-use super::unsaved_history::UnsavedHistory;
+use super::space_needs::SpaceNeeds;
 use crate::consensus::ConsensusEvent;
 use crate::end::End;
 use crate::event_sink::EventSink;
@@ -87,11 +87,7 @@ pub struct Snapshotter {
     is_replacing_damage: bool,
     /// The time of the next step that frees the dropped files.
     free_at: Option<Moment>,
-    /// The free space that new segments must leave while the node frees its disk; otherwise 0.
-    reserved_bytes: u64,
-    /// The free space that history files must leave on a disk that is or was short of space.
-    history_margin_bytes: u64,
-    unsaved_history: UnsavedHistory,
+    space: SpaceNeeds,
 }
 
 impl Snapshotter {
@@ -114,26 +110,22 @@ impl Snapshotter {
             replace_at,
             is_replacing_damage: replace_at.is_some(),
             free_at: None,
-            reserved_bytes: 0,
-            history_margin_bytes: 0,
-            unsaved_history: UnsavedHistory::default(),
+            space: SpaceNeeds::default(),
         }
     }
 
     pub(super) fn reserve(&mut self, free_bytes: u64) {
-        self.reserved_bytes = free_bytes;
+        self.space.reserve(free_bytes);
     }
 
     /// `None`: no snapshot needs more space. A complete file may wait for the log, and so for the next segment.
     pub(super) fn reserved_bytes(&self) -> Option<u64> {
-        (self.reserved_bytes > 0 && self.job.as_ref().is_none_or(SnapshotJob::is_growing))
-            .then_some(self.reserved_bytes)
+        self.space.reserved_bytes().filter(|_| self.job.as_ref().is_none_or(SnapshotJob::is_growing))
     }
 
     /// `fits`: the history would leave `margin_bytes` free.
     pub(super) fn on_space_for_history(&mut self, margin_bytes: u64, fits: bool) {
-        self.history_margin_bytes = margin_bytes;
-        if self.unsaved_history.on_measured(fits) {
+        if self.space.on_measured(margin_bytes, fits) {
             self.replace_at = Some(Moment::ZERO);
         }
     }
@@ -143,7 +135,7 @@ impl Snapshotter {
         if self.job.is_none() {
             log::warn!(target: LOG_TARGET, "the history files give way to the log, so a restart would lose the history; free some space");
             self.snapshots.remove_history().map_err(unremoved)?;
-            self.unsaved_history.on_files(false);
+            self.space.unsaved_history.on_files(false);
         }
         Ok(())
     }
@@ -179,7 +171,7 @@ impl Snapshotter {
 
     /// Tells consensus when a snapshot has begun or ended, for whatever reason, and whether the history is on disk.
     pub fn report_writing(&mut self, exits: &mut impl EventSink) {
-        self.unsaved_history.report(exits);
+        self.space.unsaved_history.report(exits);
         if self.is_job_told != self.job.is_some() {
             self.is_job_told = self.job.is_some();
             exits.to_consensus(ConsensusEvent::SnapshotWriting(self.is_job_told));
@@ -224,7 +216,7 @@ impl Snapshotter {
     /// Returns its state, for the caller to free.
     pub fn on_installed(&mut self, last: EntryId, exits: &mut impl EventSink) -> Option<Frozen> {
         self.on_replaced(exits);
-        self.unsaved_history.on_files(true);
+        self.space.unsaved_history.on_files(true);
         exits.to_consensus(ConsensusEvent::SnapshotRefused(None));
         let outdated = self.job.take_if(|job| job.about().last <= last)?;
         self.due_at = None;
@@ -338,8 +330,8 @@ impl Snapshotter {
             && state.about.level >= LEAN_STORAGE_LEVEL;
         if self.job.is_none() && (is_new || repairs_history) {
             let job = self.job.insert(self.snapshots.begin(state.about, state.records));
-            if self.reserved_bytes > 0 || self.snapshots.needs_history_repair() {
-                job.leave_free(self.history_margin_bytes);
+            if self.space.reserved_bytes().is_some() || self.snapshots.needs_history_repair() {
+                job.leave_free(self.space.history_margin_bytes());
             }
             (self.begun, self.due_at) = (now, Some(now));
             self.pause_factor = PAUSE_FACTOR;
@@ -351,7 +343,7 @@ impl Snapshotter {
         self.step_check(now, exits)?;
         if self.job.is_none() && self.replace_at.is_some_and(|at| at <= now) {
             self.replace_at = Some(now + REPLACE_RETRY);
-            if self.is_replacing_damage || !self.unsaved_history.lacks_space() {
+            if self.is_replacing_damage || !self.space.unsaved_history.lacks_space() {
                 exits.to_consensus(ConsensusEvent::SnapshotDue);
             }
         }
@@ -473,7 +465,7 @@ impl Snapshotter {
     fn end(&mut self) {
         self.is_needed_by_peer = false;
         (self.job, self.due_at) = (None, None);
-        self.unsaved_history.on_files(!self.snapshots.needs_history_repair());
+        self.space.unsaved_history.on_files(!self.snapshots.needs_history_repair());
     }
 
     /// Consensus no longer needs the log up to `last`, nor older snapshots.
