@@ -112,7 +112,7 @@ impl DuplicateDetector {
         reached: Option<&ProcessIdentity>,
         known: Option<InstanceId>,
     ) -> LinkOwner {
-        if self.asked_at.is_none_or(|at| now >= at + RIVAL_MEMORY) {
+        if self.is_outdated(now) {
             *self = DuplicateDetector::default();
         }
         self.asked_at = Some(now);
@@ -135,6 +135,11 @@ impl DuplicateDetector {
         let loser = if may_replace { &holder.process } else { newcomer };
         self.displaced = Some(loser.clone());
         if may_replace { LinkOwner::Newcomer } else { LinkOwner::Holder }
+    }
+
+    /// Whether the last conflict is so old that one of the processes has probably ended.
+    pub fn is_outdated(&self, now: Instant) -> bool {
+        self.asked_at.is_none_or(|at| now >= at + RIVAL_MEMORY)
     }
 
     /// Whether two processes are known to be alive.

@@ -143,6 +143,7 @@ impl Peers {
     /// yet. This node then opens a link to that address, so that it can answer the peer.
     fn note_address(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, from: &Identity) {
         let now = table.now();
+        self.duplicates.retain(|_, detector| !detector.is_outdated(now));
         if let Some(link) = self.links.get_mut(&from.id) {
             if !self.duplicates.get(&from.id).is_some_and(DuplicateDetector::has_duplicate) {
                 link.on_announced_address(&from.address);
