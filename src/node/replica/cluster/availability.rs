@@ -148,9 +148,13 @@ pub fn explain_no_leader(cluster: &ClusterState, names: OptionNames) -> String {
                  others"
             )
         }
-        _ if view.last == LogIndex::ZERO && !suspect => {
-            "a new cluster forms once all its members have answered".to_string()
-        }
+        _ if view.last == LogIndex::ZERO && !suspect => match directory::peer_with_data(cluster) {
+            Some(peer) => format!(
+                "node {id} has no data, and waits for a leader of the cluster to which node {peer} belongs; raftkv status \
+                     names the next step"
+            ),
+            None => "a new cluster forms once all its members have answered".to_string(),
+        },
         _ => match why_no_campaign(cluster) {
             Some(why) => format!("{needed}, and {why}"),
             None => needed.to_string(),

@@ -2,10 +2,11 @@
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::REJOIN_LEVEL;
-use raftkv_base::{InstanceId, Members, NodeId, NodeOption, OptionNames};
+use raftkv_base::{InstanceId, LogIndex, Members, NodeId, NodeOption, OptionNames};
 
 use crate::cluster::ClusterState;
 use crate::cluster::levels::why_below_level;
+use crate::cluster::peers::PeerLink;
 use crate::limits::REJOIN_SILENCE_MIN;
 
 #[derive(Debug)]
@@ -31,11 +32,19 @@ pub fn is_new(cluster: &ClusterState) -> bool {
     !is_used || !holds(Guard::OnlyNewDirectoryRejoins)
 }
 
-/// Whether the other voters can commit the joint entry. With two voters, that entry would block every later election, even after the
-/// return of the old directory.
-pub fn has_majority_without(members: &Members, id: NodeId) -> bool {
+/// Whether the other voters can commit the joint entry of a rejoin.
+fn has_majority_without(members: &Members, id: NodeId) -> bool {
     let others = members.voters.iter().filter(|voter| voter.id != id).count();
-    others > members.voters.len() / 2 || !holds(Guard::RejoinNeedsMajority)
+    others > members.voters.len() / 2
+}
+
+/// A peer that belongs to a cluster, if this node has an empty log. Then no new cluster can form with this node.
+pub fn peer_with_data(cluster: &ClusterState) -> Option<NodeId> {
+    if cluster.raft().view().last > LogIndex::ZERO {
+        return None;
+    }
+    let belongs_to_cluster = |link: &PeerLink| link.directory().is_some_and(|(_, is_new)| !is_new);
+    cluster.peers().iter().find(|(_, link)| belongs_to_cluster(link)).map(|(id, _)| *id)
 }
 
 /// The directory that has replaced this one, according to a peer.
@@ -70,6 +79,9 @@ pub fn advice(cluster: &ClusterState, names: OptionNames) -> String {
                 directory is lost for good, see raftkv manual recovery"
             .to_string();
     }
+    if !cluster.has_leader() {
+        return "it can rejoin only if the other voters elect a leader; raftkv status names the next step".to_string();
+    }
     if let Some(why) = why_below_level(cluster, REJOIN_LEVEL).filter(|_| cluster.level() < REJOIN_LEVEL) {
         return format!(
             "it can't rejoin yet, because {why}. Without an upgrade, run raftkv member remove {id}, and start the node with an \
@@ -78,7 +90,7 @@ pub fn advice(cluster: &ClusterState, names: OptionNames) -> String {
         );
     }
     format!(
-        "it rejoins by itself once the other voters have a leader, it has caught up, and the old directory has been silent for \
+        "it rejoins by itself once it has caught up, and the old directory has been silent for \
          {} s. If the volume of node {id} still exists, stop the node now, and mount that volume",
         REJOIN_SILENCE_MIN.as_secs()
     )

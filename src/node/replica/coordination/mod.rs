@@ -29,7 +29,7 @@ use crate::access::auditing::Auditor;
 use crate::access::{AccessControl, AccessSettings};
 use crate::cluster::ClusterState;
 use crate::cluster::availability::{explain_no_leader, is_stuck};
-use crate::cluster::directory::OwnDirectory;
+use crate::cluster::directory::{OwnDirectory, peer_with_data};
 use crate::defragmenter::Defragmenter;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::Forwarder;
@@ -460,6 +460,11 @@ impl Replica {
     /// For the log: why there may be no leader, as a part of a sentence.
     pub fn why_no_leader(&self) -> String {
         explain_no_leader(&self.cluster, self.option_names())
+    }
+
+    /// Whether this node has no data, and a peer has shown that the cluster exists already.
+    pub fn has_missed_formation(&self) -> bool {
+        peer_with_data(&self.cluster).is_some()
     }
 
     /// Whether this node leads and has a connection to `peer`.

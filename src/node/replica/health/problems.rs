@@ -18,7 +18,8 @@ pub fn uncounted_problem(cluster: &ClusterState, names: OptionNames) -> Option<S
     if cluster.is_removed() {
         return Some(directory::why_replaced(cluster, names).unwrap_or(why));
     }
-    Some(format!("{why}; {}. {}", directory::advice(cluster, names), describe_lost_vote(cluster)))
+    let problem = format!("{why}; {}", directory::advice(cluster, names));
+    Some(if cluster.has_leader() { format!("{problem}. {}", describe_lost_vote(cluster)) } else { problem })
 }
 
 /// The effect on the cluster while this node does not count.

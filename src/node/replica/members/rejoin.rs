@@ -99,9 +99,18 @@ impl RejoinRequests {
         let Some((answering, since)) = cluster.raft().foreign_directory_of(id) else { return false };
         let is_old_silent = now.since(since) >= self.silence_min && !self.duplicated_at.contains_key(&id);
         cluster.level() >= REJOIN_LEVEL
-            && directory::has_majority_without(cluster.raft().members(), id)
+            && (is_majority_ready_without(cluster, now, id) || !holds(Guard::RejoinNeedsMajority))
             && answering == asking
             && cluster.raft().keeps_up(id)
             && (is_old_silent || !holds(Guard::RejoinAfterSilence))
     }
+}
+
+/// Whether the other voters would commit the joint entry now. An entry that they can't commit blocks every later election,
+/// even after the return of the old directory. With two voters, they never can.
+fn is_majority_ready_without(cluster: &ClusterState, now: Moment, id: NodeId) -> bool {
+    let (view, progress) = (cluster.raft().view(), cluster.raft().progress());
+    let has_committed_entries = |voter: NodeId| progress.get(&voter).is_none_or(|peer| peer.matched >= view.commit);
+    let is_ready = |voter: &NodeId| *voter != id && cluster.is_responsive(now, *voter) && has_committed_entries(*voter);
+    view.members.voters.iter().map(|voter| voter.id).filter(is_ready).count() > view.members.voters.len() / 2
 }

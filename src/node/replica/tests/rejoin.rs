@@ -87,6 +87,16 @@ fn an_answer_of_the_old_directory_or_a_second_process_restarts_the_silence() {
 }
 
 #[test]
+fn no_rejoin_begins_while_a_voter_is_down_that_must_commit_it() {
+    let mut rig = leader_at(PEER_PROTOCOL_LEVEL);
+    run(&mut rig, REJOIN_SILENCE_MIN - SECOND, REJOINING);
+    rig.on_net(FromNet::LinkDown { peer: node(2), why: "it closed the connection".to_string() });
+    assert_eq!(run(&mut rig, 2 * SECOND, REJOINING), []);
+    rig.on_net(link_up_with(2, PEER_PROTOCOL_LEVEL, 0));
+    assert_eq!(run(&mut rig, SECOND, REJOINING).len(), 2);
+}
+
+#[test]
 fn a_directory_gets_no_vote_if_it_lags_or_does_not_ask_or_a_member_is_too_old() {
     for (level, five) in [
         (PEER_PROTOCOL_LEVEL, NodeFive { keeps_up: false, ..REJOINING }),
@@ -137,6 +147,14 @@ fn only_a_new_directory_with_the_option_and_an_agreed_state_asks() {
         let problems = rig.replica.problems(rig.now);
         assert!(problems.iter().any(|problem| problem.contains(advice)), "{problems:?}");
     }
+}
+
+#[test]
+fn an_empty_node_expects_no_new_cluster_once_a_peer_has_shown_its_own() {
+    let mut rig = Rig::recovered(Recovered::default(), 0);
+    assert!(rig.replica.why_no_leader().contains("a new cluster forms"));
+    rig.on_net(link_up_with(3, PEER_PROTOCOL_LEVEL, 0));
+    assert!(rig.replica.why_no_leader().contains("the cluster to which node 3 belongs"));
 }
 
 fn joint_entry(index: u64, term: u64) -> Entry {

@@ -189,7 +189,7 @@ impl OperatorLog {
 fn waits_for_founders(replica: &Replica) -> bool {
     let view = replica.view();
     let is_founder = view.members.is_voter(replica.id()) && view.members.voters.len() > 1;
-    is_founder && view.last == LogIndex::ZERO && !replica.health().suspect
+    is_founder && view.last == LogIndex::ZERO && !replica.health().suspect && !replica.has_missed_formation()
 }
 
 /// An election after a loss of data is a warning, because acknowledged writes may be lost.
