@@ -94,3 +94,25 @@ fn a_file_of_root_is_named_with_a_command_that_repairs_it() {
     }
     assert_service_has_the_key(&mut cluster);
 }
+
+#[test]
+fn a_node_that_has_run_as_root_stays_root_in_the_directory_of_a_user() {
+    let Some(mut cluster) = prepare("a_node_that_has_run_as_root_stays_root_in_the_directory_of_a_user", 1) else {
+        return;
+    };
+    let (data_dir, audit_log) = (cluster.data_dir(1), cluster.directory.path().join("audit"));
+    cluster.start_all();
+    cluster.client().put("k", "v").unwrap();
+    cluster.kill(1);
+    // Version 0.3.1 leaves these owners.
+    assert!(Command::new("chown").args(["-R", "0:0"]).arg(&data_dir).status().unwrap().success());
+    std::os::unix::fs::chown(&data_dir, Some(SERVICE.0), Some(SERVICE.1)).unwrap();
+    let other_disk = cluster.directory.path().join("other-disk");
+    fs::rename(data_dir.join("wal"), &other_disk).unwrap();
+    std::os::unix::fs::symlink(&other_disk, data_dir.join("wal")).unwrap();
+
+    cluster.add_options(1, &["--audit-log", audit_log.to_str().unwrap()]);
+    cluster.start_all();
+    assert!(cluster.client().get("k").unwrap().is_some());
+    assert_eq!([data_dir.join("identity"), audit_log].map(|path| path.metadata().unwrap().uid()), [0, 0]);
+}

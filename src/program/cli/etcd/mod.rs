@@ -158,7 +158,7 @@ fn run_node(flags: Flags) -> Result<Exit, String> {
     // A member that could not join has ended by now, and etcd can still start on its empty directory.
     let wanted = Wanted { node: setup.settings.id, cluster_name: setup.settings.cluster_name.clone() };
     directory.prepare_for_node(layout, &wanted).map_err(word)?;
-    let audit_log = args.access.open_audit_log(setup.settings.id, &mut setup.more)?;
+    let audit_log = args.access.open_audit_log(&setup.settings, &mut setup.more)?;
     let mut node = node::start_node(&setup.settings, &setup.more).map_err(word)?;
     node.access.shared.served.set_token_rules(token_rules);
     ports.serve(&mut node)?;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use clap::{ArgAction, Args};
 use raftkv_api::access::Secret;
 use raftkv_api::access::limits::PASSWORD_BYTES_MAX;
-use raftkv_base::{NodeId, NodeOption, OptionNames};
+use raftkv_base::{NodeOption, OptionNames};
 use raftkv_disk::{OwnerRights, as_root, explain_denial};
 use raftkv_interthread::audit::{AuditScope, AuditSink};
-use raftkv_server::node::settings::MoreSettings;
+use raftkv_server::node::settings::{MoreSettings, Settings};
 use raftkv_workers::scripts::NewInterpreter;
 
 use super::args::on_or_off;
@@ -83,10 +83,17 @@ impl AccessArgs {
         check_writable(path).map_err(|error| audit_log_error(path, &error, names))
     }
 
-    pub fn open_audit_log(&self, node: NodeId, more: &mut MoreSettings) -> Result<Option<Arc<AuditLog>>, String> {
+    pub fn open_audit_log(
+        &self,
+        settings: &Settings,
+        more: &mut MoreSettings,
+    ) -> Result<Option<Arc<AuditLog>>, String> {
         let Some(path) = &self.audit_log else { return Ok(None) };
         // The log's thread keeps these rights, and so gives a rotated file the same owner.
-        let opened = as_root(|| OwnerRights::assume_for_file(path).and_then(|_rights| AuditLog::open(path, node)));
+        let opened = as_root(|| {
+            let _rights = OwnerRights::assume_for_log(path, &settings.data_dir)?;
+            AuditLog::open(path, settings.id)
+        });
         let log = opened.map_err(|error| audit_log_error(path, &error, more.option_names))?;
         let log = Arc::new(log);
         more.audit_sink = Some(Arc::clone(&log) as Arc<dyn AuditSink>);

@@ -116,14 +116,14 @@ pub(crate) fn wait(node: Node, audit_log: Option<Arc<AuditLog>>) -> Exit {
 
 fn prepare(args: &NodeArgs) -> Result<(Settings, MoreSettings, Option<Arc<AuditLog>>), String> {
     let (settings, mut more) = (args.settings()?, args.more_settings()?);
-    let audit_log = args.access.open_audit_log(args.id, &mut more)?;
+    let audit_log = args.access.open_audit_log(&settings, &mut more)?;
     Ok((settings, more, audit_log))
 }
 
 fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result<Node, NodeError> {
     let http = args.http.bind(&mut settings, more)?;
     // The node's threads keep these rights.
-    let rights = OwnerRights::assume(&settings.data_dir)?;
+    let rights = OwnerRights::assume_for_node(&settings.data_dir)?;
     settings.warnings.extend_from_slice(rights.notes());
     let mut node = start_node(&settings, &args.http.announced_in(&settings, more))?;
     if let Some(http) = http {

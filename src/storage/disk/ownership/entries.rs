@@ -8,7 +8,8 @@ use std::os::unix::fs::MetadataExt;
 use rustix::fs::{AtFlags, chownat};
 
 use super::credentials::ThreadCredentials;
-use super::location::Inode;
+use super::location::{Inode, Location, Target};
+use super::trial::{check_target_usable, check_usable};
 use crate::disk::file_error;
 use crate::error::OpenError;
 
@@ -59,7 +60,12 @@ enum Usage {
 type Visitor<'a> = dyn FnMut(&Inode, &Inode, Usage) -> Result<(), OpenError> + 'a;
 
 impl<'a> Entries<'a> {
-    pub fn of_node(directory: &'a Inode) -> io::Result<Entries<'a>> {
+    /// Empty if the directory does not exist yet.
+    pub fn of_node(location: &'a Location) -> io::Result<Entries<'a>> {
+        let directory = &location.nearest;
+        if !matches!(location.target, Target::Directory) {
+            return Ok(Entries { directory, names: Vec::new() });
+        }
         let names = directory.names()?.into_iter().filter(|name| is_among(name, &OWN_NAMES)).collect();
         Ok(Entries { directory, names })
     }
@@ -76,8 +82,17 @@ impl<'a> Entries<'a> {
 
     /// Refuses each symbolic link that another user than root could have placed.
     pub fn check_links(&self) -> Result<(), OpenError> {
+        self.check_chosen_links(|_| true)
+    }
+
+    /// Like [`Entries::check_links`], but accepts a link to a folder. `chown -R` gives root's link to another disk to the user.
+    pub fn check_links_to_files(&self) -> Result<(), OpenError> {
+        self.check_chosen_links(|link| !link.path.is_dir())
+    }
+
+    fn check_chosen_links(&self, is_chosen: fn(&Inode) -> bool) -> Result<(), OpenError> {
         self.visit(0, Usage::Used, &mut |entry, directory, usage| {
-            if usage == Usage::Kept || !entry.about.is_symlink() {
+            if usage == Usage::Kept || !entry.about.is_symlink() || !is_chosen(entry) {
                 return Ok(());
             }
             // The fence against etcd is a link to itself.
@@ -88,12 +103,34 @@ impl<'a> Entries<'a> {
         })
     }
 
+    /// Checks that `owner` could use each file after [`Entries::give_to`].
+    pub fn check_usable_by(&self, owner: &ThreadCredentials) -> Result<(), OpenError> {
+        self.visit(0, Usage::Used, &mut |entry, _, usage| {
+            if is_to_give(entry, usage) {
+                check_has_one_name(entry)?;
+            } else if usage == Usage::Used && entry.about.is_symlink() {
+                check_target_usable(&entry.path, owner)?;
+            } else if usage == Usage::Used {
+                check_usable(&entry.path, &entry.about, owner)?;
+            }
+            Ok(())
+        })
+    }
+
+    pub fn has_files_to_give(&self) -> Result<bool, OpenError> {
+        let mut is_found = false;
+        self.visit(0, Usage::Used, &mut |entry, _, usage| {
+            is_found |= is_to_give(entry, usage);
+            Ok(())
+        })?;
+        Ok(is_found)
+    }
+
     /// Gives root's files and folders to `owner`, and counts them. An older version has left such files when root ran it.
     pub fn give_to(&self, owner: &ThreadCredentials) -> Result<u64, OpenError> {
         let mut count = 0;
         self.visit(0, Usage::Used, &mut |entry, _, usage| {
-            let is_skipped = usage == Usage::Kept && has_other_names(entry);
-            if entry.belongs_to_root() && (entry.about.is_dir() || entry.about.is_file()) && !is_skipped {
+            if is_to_give(entry, usage) {
                 give(entry, owner)?;
                 count += 1;
             }
@@ -124,12 +161,17 @@ impl<'a> Entries<'a> {
     }
 }
 
+fn is_to_give(entry: &Inode, usage: Usage) -> bool {
+    let is_skipped = usage == Usage::Kept && has_other_names(entry);
+    entry.belongs_to_root() && (entry.about.is_dir() || entry.about.is_file()) && !is_skipped
+}
+
 pub(super) fn has_other_names(entry: &Inode) -> bool {
     !entry.about.is_dir() && entry.about.nlink() > 1
 }
 
 /// Refuses a hard link, with which a user could get any file of root.
-pub(super) fn give(entry: &Inode, owner: &ThreadCredentials) -> Result<(), OpenError> {
+fn check_has_one_name(entry: &Inode) -> Result<(), OpenError> {
     let path = entry.path.display();
     if has_other_names(entry) {
         return Err(OpenError::Configuration(format!(
@@ -137,6 +179,12 @@ pub(super) fn give(entry: &Inode, owner: &ThreadCredentials) -> Result<(), OpenE
              file of this node, replace it by a copy"
         )));
     }
+    Ok(())
+}
+
+pub(super) fn give(entry: &Inode, owner: &ThreadCredentials) -> Result<(), OpenError> {
+    check_has_one_name(entry)?;
+    let path = entry.path.display();
     chownat(&entry.handle, "", Some(owner.user), Some(owner.group), AtFlags::EMPTY_PATH)
         .map_err(|error| file_error("change the owner of", path.to_string(), error.into()).into())
 }

@@ -97,12 +97,31 @@ pub(super) struct Location {
     /// The last directory of the path that exists.
     pub nearest: Inode,
     pub target: Target,
+    /// The last link in the path that another user than root could have placed.
+    pub refused_link: Option<RefusedLink>,
+}
+
+pub(super) struct RefusedLink {
+    pub refusal: String,
+    /// Whether the link chooses the target itself, and not a directory above it.
+    pub ends_path: bool,
 }
 
 impl Location {
+    /// Refuses a path with a link that another user than root could have placed.
     pub fn of(path: &Path) -> Result<Location, OpenError> {
+        let location = Location::through_all_links(path)?;
+        location.check_links()?;
+        Ok(location)
+    }
+
+    pub fn check_links(&self) -> Result<(), OpenError> {
+        self.refused_link.as_ref().map_or(Ok(()), |link| Err(OpenError::Configuration(link.refusal.clone())))
+    }
+
+    pub fn through_all_links(path: &Path) -> io::Result<Location> {
         let top = Inode::open(CWD, "/".as_ref(), "/".into(), OFlags::empty())?;
-        let mut location = Location { passed: Vec::new(), nearest: top, target: Target::Missing };
+        let mut location = Location { passed: Vec::new(), nearest: top, target: Target::Missing, refused_link: None };
         // The command itself reports an empty path.
         let Ok(path) = path::absolute(path) else { return Ok(location) };
         let mut remaining: Vec<OsString> = path.iter().rev().map(OsString::from).collect();
@@ -112,7 +131,10 @@ impl Location {
             if next.about.is_dir() {
                 location.passed.push(std::mem::replace(&mut location.nearest, next));
             } else if next.about.is_symlink() && links < LINKS_MAX {
-                next.check_link_in(&location.nearest)?;
+                if let Err(refusal) = next.check_link_in(&location.nearest) {
+                    let ends_path = remaining.is_empty() || location.refused_link.is_some_and(|link| link.ends_path);
+                    location.refused_link = Some(RefusedLink { refusal: refusal.to_string(), ends_path });
+                }
                 remaining.extend(next.link_target()?.iter().rev().map(OsString::from));
                 links += 1;
             } else if remaining.is_empty() {

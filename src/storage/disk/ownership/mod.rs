@@ -8,12 +8,14 @@
 //! | file | content |
 //! |---|---|
 //! | `rights` | chooses the user for a path, and takes its rights |
-//! | `location` | resolves a path, without following a link of another user than root |
+//! | `node` | the milder rules for a node and its logs, which stay root's where a command would refuse |
+//! | `trial` | checks that the user could do the work |
+//! | `location` | resolves a path, and notices each link of another user than root |
 //! | `entries` | checks the node's files for links, and gives root's files to the directory's user |
 //! | `credentials` | the user, groups and capabilities of one thread |
 //! | `denial` | explains a denied access, with the command that repairs it |
 //! | `accounts` | the names and groups of users |
-//! | `unsupported` | stands in for `rights` on other systems than Linux, whose threads share their credentials |
+//! | `unsupported` | stands in for `rights` and `node` on other systems than Linux, whose threads share their credentials |
 
 mod accounts;
 #[cfg(target_os = "linux")]
@@ -24,9 +26,13 @@ mod entries;
 #[cfg(target_os = "linux")]
 mod location;
 #[cfg(target_os = "linux")]
+mod node;
+#[cfg(target_os = "linux")]
 mod rights;
 #[cfg(all(test, target_os = "linux"))]
 mod tests;
+#[cfg(target_os = "linux")]
+mod trial;
 #[cfg(not(target_os = "linux"))]
 mod unsupported;
 

@@ -21,6 +21,7 @@ use super::credentials::{Switch, ThreadCredentials};
 use super::denial::shell_word;
 use super::entries::{Entries, give, has_other_names};
 use super::location::{Inode, Location, Target};
+use super::trial::{check_may_give, check_switch};
 use crate::error::OpenError;
 use crate::identity::IDENTITY_FILE;
 
@@ -37,23 +38,20 @@ pub struct OwnerRights {
 }
 
 impl OwnerRights {
-    /// Takes the rights of the user of a data directory, which may not exist yet.
+    /// Takes the rights of the user of a data directory, which may not exist yet, for a command that writes it.
     pub fn assume(data_dir: &Path) -> Result<OwnerRights, OpenError> {
-        OwnerRights::assume_with_etcd_log(data_dir, None)
+        OwnerRights::assume_for_command(data_dir, None)
     }
 
     /// Like [`OwnerRights::assume`]. A takeover also writes to etcd's `--wal-dir`.
-    pub fn assume_with_etcd_log(data_dir: &Path, wal_dir: Option<&Path>) -> Result<OwnerRights, OpenError> {
+    pub(super) fn assume_for_command(data_dir: &Path, wal_dir: Option<&Path>) -> Result<OwnerRights, OpenError> {
         if !is_root() {
             return Ok(OwnerRights::default());
         }
         let location = Location::of(data_dir)?;
         let log_location = wal_dir.map(Location::of).transpose()?;
         let log_folder = log_location.as_ref().filter(|log| matches!(log.target, Target::Directory));
-        let mut entries = Vec::new();
-        if matches!(location.target, Target::Directory) {
-            entries.push(Entries::of_node(&location.nearest)?);
-        }
+        let mut entries = vec![Entries::of_node(&location)?];
         let has_node = entries.iter().any(|entries| !entries.is_empty());
         let mut has_log_of_root = false;
         if let Some(Location { nearest: folder, .. }) = log_folder {
@@ -83,13 +81,13 @@ impl OwnerRights {
         let owner = credentials_for(&location, &UserAndGroup::of(&location.nearest));
         // A pipe or a device of root stays root's.
         let is_special = file_of_root.is_some_and(|file| !file.about.is_file());
-        if owner.user.is_root() || is_special || owner.switch_to().is_err() {
+        if owner.user.is_root() || is_special || check_switch(&owner).is_err() {
             return Ok(OwnerRights::default());
         }
         if let Some(file) = file_of_root {
             give(file, &owner)?;
         }
-        Ok(OwnerRights { _switch: Some(owner.switch_to()?), notes: Vec::new() })
+        OwnerRights::of_user(&owner, Vec::new())
     }
 
     /// Sentences for the operator.
@@ -97,25 +95,29 @@ impl OwnerRights {
         &self.notes
     }
 
-    fn of_root(warning: Option<String>) -> OwnerRights {
+    pub(super) fn of_user(owner: &ThreadCredentials, notes: Vec<String>) -> io::Result<OwnerRights> {
+        Ok(OwnerRights { _switch: Some(owner.switch_to()?), notes })
+    }
+
+    pub(super) fn of_root(warning: Option<String>) -> OwnerRights {
         OwnerRights { _switch: None, notes: Vec::from_iter(warning) }
     }
 }
 
-fn is_root() -> bool {
+pub(super) fn is_root() -> bool {
     getuid().is_root() && geteuid().is_root()
 }
 
 /// The ids that new files get.
-struct UserAndGroup {
-    user: u32,
+pub(super) struct UserAndGroup {
+    pub user: u32,
     group: u32,
 }
 
 impl UserAndGroup {
     /// `chown USER` leaves root's group on a directory. The user does not have the rights of that group, and must not get them
     /// through a link. In containers, users without an account do run with this group.
-    fn of(inode: &Inode) -> UserAndGroup {
+    pub fn of(inode: &Inode) -> UserAndGroup {
         let user = inode.about.uid();
         let group = match inode.about.gid() {
             0 => primary_group(user).unwrap_or(0),
@@ -126,7 +128,7 @@ impl UserAndGroup {
 }
 
 /// Applies the table at the top. `None`: root stays root.
-fn choose_owner(location: &Location, has_node: bool) -> Result<Option<UserAndGroup>, OpenError> {
+pub(super) fn choose_owner(location: &Location, has_node: bool) -> Result<Option<UserAndGroup>, OpenError> {
     let directory = &location.nearest;
     let exists = matches!(location.target, Target::Directory);
     if exists && directory.is_shared() {
@@ -155,7 +157,7 @@ fn choose_owner(location: &Location, has_node: bool) -> Result<Option<UserAndGro
     }
 }
 
-fn credentials_for(location: &Location, ids: &UserAndGroup) -> ThreadCredentials {
+pub(super) fn credentials_for(location: &Location, ids: &UserAndGroup) -> ThreadCredentials {
     let directory = &location.nearest.about;
     let needs_group = directory.uid() != ids.user && directory.mode() & 0o022 == 0o020;
     let mut capabilities = CapabilitySet::NET_BIND_SERVICE;
@@ -175,7 +177,21 @@ fn credentials_for(location: &Location, ids: &UserAndGroup) -> ThreadCredentials
     }
 }
 
-fn become_owner(
+/// Whether the chosen user also gets the directory itself.
+pub(super) fn gets_directory(location: &Location) -> bool {
+    location.nearest.belongs_to_root() && !location.nearest.is_shared()
+}
+
+pub(super) fn has_files_to_give(location: &Location, entries: &[Entries<'_>]) -> Result<bool, OpenError> {
+    for entries in entries {
+        if entries.has_files_to_give()? {
+            return Ok(true);
+        }
+    }
+    Ok(gets_directory(location))
+}
+
+pub(super) fn become_owner(
     data_dir: &Path,
     location: &Location,
     ids: &UserAndGroup,
@@ -183,14 +199,18 @@ fn become_owner(
 ) -> Result<OwnerRights, OpenError> {
     let (owner, user) = (credentials_for(location, ids), describe_user(ids.user));
     let shown = data_dir.display();
-    // This trial comes before each change. A container may run root without the capabilities for a switch.
-    if let Err(error) = owner.switch_to() {
+    // This trial comes before each change.
+    let mut trial = check_switch(&owner);
+    if trial.is_ok() && has_files_to_give(location, entries)? {
+        trial = check_may_give();
+    }
+    if let Err(error) = trial {
         return Ok(OwnerRights::of_root(Some(format!(
             "root can't work as {user} in {shown} ({error}), so new files there are root's"
         ))));
     }
     let mut given = 0;
-    if location.nearest.belongs_to_root() && !location.nearest.is_shared() {
+    if gets_directory(location) {
         give(&location.nearest, &owner)?;
         given += 1;
     }
@@ -201,11 +221,14 @@ fn become_owner(
     if given > 0 {
         note += &format!("; root has given {} to this user", counted(given, "file or folder", "files and folders"));
     }
-    Ok(OwnerRights { _switch: Some(owner.switch_to()?), notes: vec![note] })
+    if owner.capabilities.contains(CapabilitySet::DAC_READ_SEARCH) {
+        note += "; but a directory above is closed to this user, so open that directory, or move or mount the data";
+    }
+    Ok(OwnerRights::of_user(&owner, vec![note])?)
 }
 
 /// A warning if the directory seems to be meant for another user.
-fn warning_for_root(data_dir: &Path, location: &Location, has_node: bool) -> Option<String> {
+pub(super) fn warning_for_root(data_dir: &Path, location: &Location, has_node: bool) -> Option<String> {
     let directory = &location.nearest;
     let repair = format!("run: chown -R USER: {}/", shell_word(data_dir));
     if let Some(above) = location.passed.iter().chain([directory]).rfind(|above| !above.belongs_to_root()) {

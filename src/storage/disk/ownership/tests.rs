@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::path::{Path, PathBuf};
 
 use raftkv_base::NodeId;
+use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use tempfile::TempDir;
 
 use super::{OwnerRights, as_root};
@@ -68,11 +69,35 @@ fn open(path: &Path) -> Result<DataDir, crate::OpenError> {
     DataDir::open(path, &Wanted { node: NodeId::new(1).unwrap(), cluster_name: "test".into() })
 }
 
-/// Starts a node as root, and returns the owner of its identity.
+/// Opens the directory as a command of root, and returns the owner of its identity.
 fn start(path: &Path) -> (u32, u32) {
     let _rights = OwnerRights::assume(path).unwrap();
     open(path).unwrap();
     owner(&path.join("identity"))
+}
+
+/// Starts a node as root. Returns its user and its notes.
+fn start_node(path: &Path) -> (u32, String) {
+    let rights = OwnerRights::assume_for_node(path).unwrap();
+    open(path).unwrap();
+    (rustix::process::geteuid().as_raw(), rights.notes().concat())
+}
+
+fn assert_node_stays_root(path: &Path, warning: &str) {
+    let (user, notes) = start_node(path);
+    assert!(user == 0 && notes.contains(warning), "user {user}: {notes}");
+}
+
+/// Runs `work` in a thread that has lost a capability.
+fn without(capability: CapabilitySet, work: impl FnOnce() + Send) {
+    let limited = || {
+        let mut sets = capabilities(None).unwrap();
+        sets.effective -= capability;
+        sets.permitted -= capability;
+        set_capabilities(None, sets).unwrap();
+        work();
+    };
+    std::thread::scope(|scope| scope.spawn(limited).join().unwrap());
 }
 
 fn refusal(path: &Path) -> String {
@@ -89,6 +114,7 @@ fn new_files_belong_to_the_user_of_the_directory_or_else_of_its_parent() {
     assert_eq!(start(&machine.path("of-root")), ROOT);
     machine.directory("closed", ROOT, 0o700);
     assert_eq!(start(&machine.directory("closed/copy", SERVICE, 0o700)), SERVICE);
+    assert!(OwnerRights::assume(&machine.path("closed/copy")).unwrap().notes()[0].contains("closed to this user"));
 }
 
 #[test]
@@ -196,10 +222,99 @@ fn a_log_file_belongs_to_the_user_of_its_directory() {
 #[test]
 fn root_stays_root_for_the_log_of_an_etcd_that_has_run_as_root() {
     let Some(machine) = Machine::new() else { return };
+    fs::create_dir_all(machine.path("home/member/snap")).unwrap();
+    fs::write(machine.path("home/member/snap/db"), "").unwrap();
     for (name, ids) in [("wal-of-root", ROOT), ("wal-of-service", SERVICE)] {
         let wal_dir = machine.directory(name, ids, 0o700);
         fs::write(wal_dir.join("0-0.wal"), "").unwrap();
         let _rights = OwnerRights::assume_with_etcd_log(&machine.path("home"), Some(&wal_dir)).unwrap();
         assert_eq!((rustix::process::geteuid().as_raw(), owner(&wal_dir.join("0-0.wal"))), (ids.0, ids));
+    }
+}
+
+#[test]
+fn a_node_with_an_identity_of_root_stays_root_with_its_log_and_changes_no_owner() {
+    let Some(machine) = Machine::new() else { return };
+    let path = machine.directory("home/data", SERVICE, 0o700);
+    open(&path).unwrap();
+    assert_node_stays_root(&path, "chown -R USER:");
+    fs::hard_link(path.join("identity"), machine.path("copy")).unwrap();
+    machine.link_of_service("home/work", "home");
+    assert_node_stays_root(&machine.path("home/work/data"), "chown -R USER:");
+    let log = machine.path("home/log");
+    fs::write(&log, "").unwrap();
+    drop(OwnerRights::assume_for_log(&log, &path).unwrap());
+    assert_eq!([owner(&path.join("identity")), owner(&path.join("lock")), owner(&log)], [ROOT; 3]);
+}
+
+#[test]
+fn a_node_stays_root_if_the_user_could_not_use_its_files() {
+    let Some(machine) = Machine::new() else { return };
+    let path = machine.path("home/data");
+    assert_eq!(start_node(&path).0, SERVICE.0);
+
+    let disk = machine.directory("disk", ROOT, 0o700);
+    symlink(&disk, path.join("wal")).unwrap();
+    assert_node_stays_root(&path, "wal belongs to user root");
+    lchown(path.join("wal"), Some(SERVICE.0), None).unwrap();
+    fs::write(disk.join("segment"), "").unwrap();
+    chown(&disk, Some(SERVICE.0), None).unwrap();
+    assert_node_stays_root(&path, "segment belongs to user root");
+    chown(disk.join("segment"), Some(SERVICE.0), None).unwrap();
+    assert_eq!(start_node(&path).0, SERVICE.0);
+
+    fs::hard_link(machine.path("secret"), path.join("backup")).unwrap();
+    assert_node_stays_root(&path, "is a hard link");
+    machine.assert_secret_is_untouched();
+    fs::remove_file(path.join("backup")).unwrap();
+
+    chown(&path, Some(5001), Some(5001)).unwrap();
+    assert_node_stays_root(&path, "belongs to user 4242");
+}
+
+#[test]
+fn a_first_start_follows_a_link_of_a_user_to_a_directory() {
+    let Some(machine) = Machine::new() else { return };
+    machine.directory("of-root", ROOT, 0o755);
+    machine.directory("of-service", SERVICE, 0o755);
+    for (name, ids) in [("of-root", ROOT), ("of-service", SERVICE)] {
+        machine.link_of_service(&format!("home/{name}"), name);
+        let (path, log) = (machine.path(&format!("home/{name}/data")), machine.path(&format!("home/{name}/log")));
+        let rights = OwnerRights::assume_for_log(&log, &path).unwrap();
+        fs::write(&log, "").unwrap();
+        drop(rights);
+        assert_eq!((start_node(&path).0, owner(&log)), (ids.0, ids));
+    }
+}
+
+#[test]
+fn a_link_of_a_user_to_a_file_of_root_does_not_keep_a_node_root() {
+    let Some(machine) = Machine::new() else { return };
+    let path = machine.directory("home/data", SERVICE, 0o700);
+    machine.link_of_service("home/log", "secret");
+    assert!(OwnerRights::assume_for_log(&machine.path("home/log"), &path).is_err());
+    machine.link_of_service("home/data/identity", "secret");
+    let refusal = OwnerRights::assume_for_node(&path).err().unwrap().to_string();
+    assert!(refusal.contains("identity is a symbolic link of user 4242"), "{refusal}");
+    machine.assert_secret_is_untouched();
+}
+
+#[test]
+fn root_stays_root_without_a_capability_that_the_switch_needs() {
+    let Some(machine) = Machine::new() else { return };
+    // The first switch of the process records root's capabilities for `as_root`.
+    drop(OwnerRights::assume(&machine.path("home")).unwrap());
+    machine.directory("closed", ROOT, 0o700);
+    let below_closed = machine.directory("closed/data", SERVICE, 0o700);
+    let with_file_of_root = machine.directory("data", SERVICE, 0o700);
+    fs::write(with_file_of_root.join("lock"), "").unwrap();
+    for (capability, name, path) in [
+        (CapabilitySet::DAC_READ_SEARCH, "DAC_READ_SEARCH", &below_closed),
+        (CapabilitySet::CHOWN, "CHOWN", &with_file_of_root),
+    ] {
+        without(capability, || {
+            assert!(OwnerRights::assume(path).unwrap().notes()[0].contains(name));
+            assert_node_stays_root(path, name);
+        });
     }
 }

@@ -20,6 +20,14 @@ impl OwnerRights {
         Ok(OwnerRights(()))
     }
 
+    pub fn assume_for_node(_data_dir: &Path) -> Result<OwnerRights, OpenError> {
+        Ok(OwnerRights(()))
+    }
+
+    pub fn assume_for_log(_path: &Path, _data_dir: &Path) -> io::Result<OwnerRights> {
+        Ok(OwnerRights(()))
+    }
+
     pub fn notes(&self) -> &[String] {
         &[]
     }
