@@ -83,10 +83,12 @@ fn level(flags: &Flags) -> Result<LevelFilter, String> {
 impl LogSink {
     fn open(flags: &Flags) -> Result<LogSink, String> {
         let names = output_names(flags);
+        let data_dir = flags.data_dir();
+        let outputs = names.iter().map(|name| open_output(name, &data_dir)).collect::<Result<_, _>>()?;
         Ok(LogSink {
             format: if flags.text("log-format") == "console" { LogFormat::Console } else { LogFormat::Json },
             has_standard_stream: names.contains("stderr") || names.contains("stdout"),
-            outputs: Mutex::new(names.into_iter().map(open_output).collect::<Result<_, _>>()?),
+            outputs: Mutex::new(outputs),
         })
     }
 
@@ -119,19 +121,19 @@ fn output_names(flags: &Flags) -> BTreeSet<&str> {
     names
 }
 
-fn open_output(name: &str) -> Result<Box<dyn Write + Send>, String> {
+fn open_output(name: &str, data_dir: &Path) -> Result<Box<dyn Write + Send>, String> {
     match name {
         "stderr" => Ok(Box::new(io::stderr())),
         "stdout" => Ok(Box::new(io::stdout())),
-        _ => match open_file(output_path(name)) {
+        _ => match open_file(output_path(name), data_dir) {
             Ok(file) => Ok(Box::new(file)),
             Err(error) => Err(unusable_output(name, &error)),
         },
     }
 }
 
-fn open_file(path: &Path) -> io::Result<File> {
-    let _rights = OwnerRights::assume_for_file(path)?;
+fn open_file(path: &Path, data_dir: &Path) -> io::Result<File> {
+    let _rights = OwnerRights::assume_for_log(path, data_dir)?;
     File::options().create(true).append(true).open(path)
 }
 
