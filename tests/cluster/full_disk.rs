@@ -11,6 +11,7 @@ use raftkv::api::ErrorCode;
 use raftkv::base::limits::SEGMENTS_READY;
 use raftkv::client::Error;
 
+use crate::common::site::eventually;
 use crate::common::small_file_system::{SmallFileSystem, mount, run};
 use crate::common::{Processes, RAFTKV, WAIT_MAX, free_ports, skip};
 
@@ -290,7 +291,15 @@ fn defragment_returns_when_the_old_files_are_gone_and_the_data_survive_a_kill() 
     let log = files(&cluster, "wal");
     assert!(!log.iter().any(|name| name.starts_with("0000000000000001")), "{log:?}");
 
+    let snapshots = |cluster: &Processes| -> Vec<String> {
+        files(cluster, "snapshot").into_iter().filter(|name| name.ends_with(".snap")).collect()
+    };
     cluster.kill(1);
+    assert_eq!(snapshots(&cluster).len(), 2);
+    // A node that has freed a full disk has only the newer one.
+    let older = snapshots(&cluster).into_iter().min().unwrap();
+    fs::remove_file(cluster.data_dir(1).join("snapshot").join(older)).unwrap();
     cluster.start_all();
     assert!(cluster.client().get("k").unwrap().unwrap().value == vec![19; 256 * 1024]);
+    eventually("the node has a second snapshot", || snapshots(&cluster).len() == 2);
 }

@@ -94,6 +94,8 @@ pub enum ReclaimEvent {
     Measured(Result<Box<DiskUsage>, String>),
     /// Whether the history is only in memory, because the disk had no space for it.
     HistoryUnsaved(bool),
+    /// The start has found only the snapshot up to this entry, because the node had dropped the files before it.
+    SingleSnapshot(LogIndex),
 }
 
 /// The sizes of a node's files, grouped by the step that would free their space.

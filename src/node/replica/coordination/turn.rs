@@ -38,7 +38,7 @@ impl Replica {
         self.budget.update_history(&self.cluster, &self.state, now, effects);
         self.limit_announcer.tick(now, effects);
         self.defragmenter.tick(&self.state, now);
-        self.snapshots.tick(&mut self.cluster, &self.state, now, effects);
+        self.snapshots.tick(&mut self.cluster, &self.state, &mut self.forwarder, now, effects);
         self.tick_history(now, effects);
         self.expiry.maybe_propose(&mut self.cluster, &self.state, &mut self.time, now, effects);
         self.urls.tick(&mut self.cluster, &self.state, &mut self.time, now, effects);

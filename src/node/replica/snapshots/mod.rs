@@ -21,6 +21,7 @@ use raftkv_base::{LogIndex, Moment, NodeId};
 use crate::cluster::ClusterState;
 use crate::cluster::availability::{why_no_leader, without_snapshot};
 use crate::effects::Effects;
+use crate::forwarding::Forwarder;
 use crate::snapshots::catching_up::{LogGrowth, PostponedSnapshot};
 use crate::snapshots::freeze::{freeze_for_snapshot, why_no_snapshot};
 use crate::snapshots::reclaiming::SpaceReclaimer;
@@ -91,8 +92,15 @@ impl SnapshotScheduler {
         }
     }
 
-    pub fn tick(&mut self, cluster: &mut ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
-        self.reclaimer.tick(cluster, state, now, effects);
+    pub fn tick(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        forwarder: &mut Forwarder,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        self.reclaimer.tick(cluster, state, forwarder, now, effects);
         if let Some(growth) = self.postponed.as_mut().and_then(|postponed| postponed.tick(cluster, state, now)) {
             self.postponed = None;
             self.schedule(cluster, state, now, growth, effects);

@@ -18,7 +18,7 @@ use raftkv_disk::{Pace, Snapshot, SnapshotAbout, SnapshotJob, SnapshotScrub, Sna
 use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, SnapshotRead};
 use raftkv_replica::LogGrowth;
-use raftkv_replica::jobs::{EndedSnapshot, FrozenState};
+use raftkv_replica::jobs::{EndedSnapshot, FrozenState, ReclaimEvent};
 
 use super::space_needs::SpaceNeeds;
 use crate::consensus::ConsensusEvent;
@@ -88,12 +88,15 @@ pub struct Snapshotter {
     /// The time of the next step that frees the dropped files.
     free_at: Option<Moment>,
     space: SpaceNeeds,
+    /// The start has found only the snapshot up to this entry, and consensus does not know that yet.
+    unreported_single: Option<LogIndex>,
 }
 
 impl Snapshotter {
     pub fn new(snapshots: Snapshots, log_bytes_min: Option<u64>, pace: Pace) -> Snapshotter {
         let replace_at = (snapshots.has_lost_one() || snapshots.needs_history_repair()).then_some(Moment::ZERO);
         Snapshotter {
+            unreported_single: snapshots.without_fallback().filter(|_| !snapshots.has_lost_one()),
             snapshots,
             log_bytes_min,
             pace,
@@ -169,9 +172,12 @@ impl Snapshotter {
         self.pause_factor = self.pause_factor.min(pause_factor);
     }
 
-    /// Tells consensus when a snapshot has begun or ended, for whatever reason, and whether the history is on disk.
+    /// Tells consensus when a snapshot has begun or ended, for whatever reason, and what the disk lacks.
     pub fn report_writing(&mut self, exits: &mut impl EventSink) {
         self.space.unsaved_history.report(exits);
+        if let Some(index) = self.unreported_single.take() {
+            exits.to_consensus(ConsensusEvent::Reclaim(ReclaimEvent::SingleSnapshot(index)));
+        }
         if self.is_job_told != self.job.is_some() {
             self.is_job_told = self.job.is_some();
             exits.to_consensus(ConsensusEvent::SnapshotWriting(self.is_job_told));
@@ -602,6 +608,15 @@ mod tests {
             assert_eq!(ask(now, &mut answers), is_known, "{check_ms} ms");
             now = now + Duration::from_secs(5);
             assert!(!ask(now, &mut answers), "the check is too old");
+        }
+    }
+
+    #[test]
+    fn a_start_notices_a_snapshot_whose_older_files_were_dropped() {
+        for (dropped_before, single) in [(4, None), (6, Some(LogIndex(6)))] {
+            let mut snapshots = two_snapshots();
+            snapshots.drop_before(noop(dropped_before, 2).id()).unwrap();
+            assert_eq!(Snapshotter::new(snapshots, None, Pace::AtOnce).unreported_single, single);
         }
     }
 

@@ -59,6 +59,13 @@ impl Snapshots {
             .sum()
     }
 
+    /// The last entry of the only intact snapshot, if this node has dropped the files before it. A restored or received snapshot never
+    /// had such files.
+    pub fn without_fallback(&self) -> Option<LogIndex> {
+        let newest = self.intact().next_back().filter(|newest| !newest.head.replaces_log)?;
+        (self.map.lock().start() == newest.last()).then_some(newest.last().index)
+    }
+
     pub fn last_durable(&self) -> LogIndex {
         self.map.lock().last()
     }

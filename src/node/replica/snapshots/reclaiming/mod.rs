@@ -1,8 +1,8 @@
 //! Frees the disk of a node that is short of space, and serves etcd's Defragment.
 //!
 //! Usually only a growing log causes a snapshot, and only the next snapshot drops the files before it. A full disk stops both. So the
-//! node takes a snapshot if that gains space, and drops all older files as soon as a majority has confirmed its state. The second
-//! snapshot follows after the next entry.
+//! node takes a snapshot if that gains space, and drops all older files as soon as a majority has confirmed its state. A second
+//! snapshot, the *fallback*, follows as soon as it fits. With space for both, the node takes both first, so it never has only one.
 //!
 //! A follower with a full disk gets no more entries, so it never sees the deletes. It asks the leader for the size of the data, and
 //! fetches the leader's snapshot if that gains space.
@@ -14,9 +14,12 @@
 //! | idle | the pause has ended, and the disk needs attention | measuring |
 //! | measuring | this node lags | asking the leader |
 //! | measuring, asking the leader | the plan needs a new snapshot, or a check of the newest one | awaiting the snapshot; fetching |
+//! | measuring, asking the leader | the node owes the fallback, and has space for it | awaiting an entry |
 //! | measuring, asking the leader | any other result | idle |
-//! | awaiting the snapshot | the snapshot is durable and intact | awaiting the majority |
-//! | awaiting the majority | the node has dropped the older files | idle |
+//! | awaiting the snapshot | the snapshot is durable and intact | awaiting the majority; for the fallback, awaiting the drop |
+//! | awaiting the majority | the node has dropped the older files, or leaves that to the fallback | idle |
+//! | awaiting an entry | the node has applied an entry after its newest snapshot | awaiting the snapshot |
+//! | awaiting the drop | Raft has dropped the log before the first of the two snapshots | idle |
 //! | fetching | the node has adopted the snapshot | idle |
 //! | any | a failure, or the deadline | idle |
 //!
@@ -26,8 +29,10 @@
 //! | `situation` | what the state of the node and of the cluster allows |
 //! | `attempts` | corrects the measurements by earlier results |
 //! | `round` | the reserved space, and the waiting Defragment |
+//! | `fallback` | when the second snapshot is due, and the entry that it needs |
 
 mod attempts;
+mod fallback;
 mod plan;
 mod round;
 mod situation;
@@ -42,11 +47,12 @@ use raftkv_base::{LogIndex, Moment, NodeId, Space, mebibytes};
 use raftkv_interthread::events::ToNet;
 
 use self::attempts::{AttemptHistory, ReclaimAttempt};
+use self::fallback::{OwedSnapshot, request_empty_entry};
 use self::plan::{ReclaimStep, history_blocks_log, next_step};
 use self::round::ReclaimRound;
 use self::situation::{
-    Source, describe_replacement, has_readers, is_log_stuck, is_short, leader_if_lagging, no_majority, no_space,
-    own_space, snapshot_bytes, why_impossible,
+    Source, describe_replacement, has_readers, has_space_for_two, is_log_stuck, is_short, leader_if_lagging,
+    no_majority, no_space, own_space, snapshot_bytes, why_impossible,
 };
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
@@ -73,8 +79,7 @@ pub struct SpaceReclaimer {
     ticked_at: Moment,
     round: ReclaimRound,
     attempts: AttemptHistory,
-    /// The node takes an ordinary snapshot once it has applied a later entry.
-    snapshot_owed_after: Option<LogIndex>,
+    owed: OwedSnapshot,
     is_writing: bool,
     /// Entries have waited for a segment at the last measurement. A single measurement may have met an ordinary fsync.
     was_log_stuck: bool,
@@ -90,6 +95,8 @@ enum Phase {
     AskingLeader { usage: DiskUsage, question: (NodeId, u64), deadline: Moment },
     AwaitingSnapshot { purpose: Purpose, at_least: LogIndex, deadline: Moment },
     AwaitingMajority { purpose: Purpose, index: LogIndex, since: Moment },
+    AwaitingEntry { after: LogIndex, is_requested: bool, deadline: Moment },
+    AwaitingDrop { index: LogIndex, deadline: Moment },
     Fetching { attempt: ReclaimAttempt, deadline: Moment },
 }
 
@@ -99,15 +106,26 @@ impl Default for Phase {
     }
 }
 
-/// Why the node drops the files before a snapshot.
+/// Why the node needs a snapshot.
 #[derive(Clone, Copy, Debug)]
 enum Purpose {
     FreeSpace,
     Replace(ReclaimAttempt),
+    /// It follows the snapshot that ends with the entry `after`.
+    Fallback {
+        after: LogIndex,
+    },
 }
 
 impl SpaceReclaimer {
-    pub fn tick(&mut self, cluster: &mut ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
+    pub fn tick(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        forwarder: &mut Forwarder,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
         self.ticked_at = now;
         match self.phase {
             Phase::Idle { until } => self.maybe_measure(cluster, state, now, until, effects),
@@ -122,10 +140,20 @@ impl SpaceReclaimer {
                 }
             }
             Phase::AwaitingMajority { purpose, index, since } => {
-                let is_free = now.since(since) >= READERS_WAIT_MAX || !has_readers(cluster, state, now, index, since);
-                if is_free && cluster.raft_mut().drop_log_before_newest_snapshot(index, &mut effects.raft) {
-                    self.on_dropped(now, purpose, index, effects);
-                } else if now.since(since) >= MAJORITY_WAIT_MAX {
+                self.maybe_drop(cluster, state, now, purpose, (index, since), effects);
+            }
+            Phase::AwaitingEntry { after, .. } if state.applied() > after => {
+                self.await_snapshot(now, Purpose::Fallback { after }, state.applied(), effects);
+            }
+            Phase::AwaitingEntry { after, is_requested: false, deadline } => {
+                request_empty_entry(cluster, forwarder, now, effects);
+                self.phase = Phase::AwaitingEntry { after, is_requested: true, deadline };
+            }
+            Phase::AwaitingDrop { index, .. } if cluster.raft().log_start().index >= index => {
+                self.phase = Phase::Idle { until: now + STEP_PAUSE };
+            }
+            Phase::AwaitingEntry { deadline, .. } | Phase::AwaitingDrop { deadline, .. } => {
+                if now >= deadline {
                     self.fail(state, now, no_majority(cluster), effects);
                 }
             }
@@ -145,6 +173,38 @@ impl SpaceReclaimer {
         }
     }
 
+    /// The snapshot up to the entry `index` has been durable `since` that time.
+    fn maybe_drop(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        now: Moment,
+        purpose: Purpose,
+        (index, since): (LogIndex, Moment),
+        effects: &mut Effects,
+    ) {
+        let has_readers = has_readers(cluster, state, now, index, since);
+        let is_free = now.since(since) >= READERS_WAIT_MAX || !has_readers;
+        // Raft drops the older files by itself after the fallback, but not while a peer needs them.
+        if let Purpose::Replace(attempt) = purpose
+            && has_space_for_two(cluster, attempt)
+            && cluster.raft().is_confirmed(index)
+            && !has_readers
+        {
+            self.owed.owe_after(index);
+            self.round.on_replaced(effects);
+            self.await_entry(now, index);
+        } else if is_free && cluster.raft_mut().drop_log_before_newest_snapshot(index, &mut effects.raft) {
+            self.on_dropped(now, purpose, index, effects);
+        } else if now.since(since) >= MAJORITY_WAIT_MAX {
+            self.fail(state, now, no_majority(cluster), effects);
+        }
+    }
+
+    fn await_entry(&mut self, now: Moment, after: LogIndex) {
+        self.phase = Phase::AwaitingEntry { after, is_requested: false, deadline: now + MAJORITY_WAIT_MAX };
+    }
+
     fn maybe_measure(
         &mut self,
         cluster: &ClusterState,
@@ -158,7 +218,7 @@ impl SpaceReclaimer {
             self.attempts = AttemptHistory::default();
             self.lacking_bytes = None;
             self.phase = Phase::Idle { until: until.min(now + ROUND_PAUSE) };
-            if !self.is_history_unsaved && !self.owes_snapshot(state) {
+            if !self.is_history_unsaved && self.owed.due_after(cluster, state, now).is_none() {
                 return;
             }
         }
@@ -185,6 +245,7 @@ impl SpaceReclaimer {
                 self.is_history_unsaved = is_unsaved;
                 return;
             }
+            ReclaimEvent::SingleSnapshot(index) => return self.owed.owe_after(index),
             ReclaimEvent::Measured(Err(why)) => {
                 return self.fail(state, now, Error::new(ErrorCode::NoSnapshot, why), effects);
             }
@@ -301,17 +362,29 @@ impl SpaceReclaimer {
         let now = self.ticked_at;
         let Phase::AwaitingSnapshot { purpose, at_least, .. } = self.phase else { return };
         let Err(error) = &ended.result else {
-            if ended.index >= at_least {
-                self.phase = Phase::AwaitingMajority { purpose, index: ended.index, since: now };
+            match purpose {
+                _ if ended.index < at_least => {}
+                Purpose::Fallback { after } => {
+                    self.owed.on_taken();
+                    self.phase = Phase::AwaitingDrop { index: after, deadline: now + MAJORITY_WAIT_MAX };
+                }
+                _ => self.phase = Phase::AwaitingMajority { purpose, index: ended.index, since: now },
             }
             return;
         };
         // The status shows the failure until the next snapshot.
-        self.snapshot_owed_after = Some(LogIndex::ZERO);
+        self.owed.owe_after(LogIndex::ZERO);
+        if matches!(purpose, Purpose::Fallback { .. }) {
+            self.owed.on_failure(now);
+        }
         match purpose {
             Purpose::Replace(attempt) if error.code == ErrorCode::NoSpace => {
                 self.attempts.on_refusal(now, attempt);
                 self.phase = Phase::Idle { until: now + STEP_PAUSE };
+            }
+            // The older files may still take the space.
+            Purpose::Fallback { after } if error.code == ErrorCode::NoSpace && self.round.has_replaced() => {
+                self.phase = Phase::AwaitingMajority { purpose: Purpose::FreeSpace, index: after, since: now };
             }
             _ => self.fail(state, now, error.clone(), effects),
         }
@@ -319,9 +392,9 @@ impl SpaceReclaimer {
 
     fn on_dropped(&mut self, now: Moment, purpose: Purpose, index: LogIndex, effects: &mut Effects) {
         log::info!("the snapshot up to entry {index} replaces all older files, to free space on the disk");
-        self.snapshot_owed_after = Some(index);
+        self.owed.owe_after(index);
         match purpose {
-            Purpose::FreeSpace => self.phase = Phase::Idle { until: now + STEP_PAUSE },
+            Purpose::FreeSpace | Purpose::Fallback { .. } => self.phase = Phase::Idle { until: now + STEP_PAUSE },
             Purpose::Replace(attempt) => self.on_replaced(now, attempt, effects),
         }
     }
@@ -332,7 +405,7 @@ impl SpaceReclaimer {
         self.phase = Phase::Idle { until: now + STEP_PAUSE };
     }
 
-    /// Ends the round, because no further snapshot can free space now.
+    /// No further snapshot can free space now. The round ends, unless the fallback is due first.
     fn end_without_step(
         &mut self,
         cluster: &ClusterState,
@@ -351,9 +424,10 @@ impl SpaceReclaimer {
             effects.reclaim_tasks.push(ReclaimTask::RemoveHistory);
         }
         let fits = snapshot_bytes(cluster, state.data_bytes(), 0) <= usage.free_bytes;
-        if self.owes_snapshot(state) && fits && !is_short(cluster) {
-            self.snapshot_owed_after = None;
-            effects.raft.snapshot_is_due = true;
+        if let Some(after) =
+            self.owed.due_after(cluster, state, now).filter(|_| result.is_ok() && fits && !is_short(cluster))
+        {
+            return self.await_entry(now, after);
         }
         self.round.end(state, result, effects);
         self.phase = Phase::Idle { until: now + ROUND_PAUSE };
@@ -363,10 +437,6 @@ impl SpaceReclaimer {
         log::warn!("the node has not freed space on its disk: {}", error.message);
         self.round.end(state, Err(error), effects);
         self.phase = Phase::Idle { until: self.attempts.on_failure(now) };
-    }
-
-    fn owes_snapshot(&self, state: &StateMachine) -> bool {
-        self.snapshot_owed_after.is_some_and(|index| state.applied() > index)
     }
 
     pub fn on_writing(&mut self, is_writing: bool) {

@@ -1,7 +1,7 @@
 //! Tells whether the state of the node and of the cluster permits a step that frees the disk. Changes nothing. Pure.
 
 use raftkv_api::{Error, ErrorCode};
-use raftkv_base::limits::{CHANGE_METADATA_LEVEL, LEAN_STORAGE_LEVEL, SNAPSHOTS_LEVEL};
+use raftkv_base::limits::{CHANGE_METADATA_LEVEL, LEAN_STORAGE_LEVEL, SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL};
 use raftkv_base::{LogIndex, Moment, NodeId, Space};
 
 use super::attempts::ReclaimAttempt;
@@ -34,6 +34,11 @@ pub fn snapshot_bytes(cluster: &ClusterState, data_bytes: u64, history_bytes: u6
     let own_history_bytes = if cluster.level() < LEAN_STORAGE_LEVEL { history_bytes } else { 0 };
     // The figures may come from another node.
     EMPTY_SNAPSHOT_BYTES.saturating_add(data_bytes).saturating_add(own_history_bytes).min(u64::MAX / 8)
+}
+
+/// Whether the fallback fits too, before the node drops any file. An older cluster can't make the entry that the fallback needs.
+pub fn has_space_for_two(cluster: &ClusterState, attempt: ReclaimAttempt) -> bool {
+    !is_short(cluster) && 2 * attempt.estimated_bytes <= attempt.free_bytes && cluster.level() >= TRANSACTIONS_LEVEL
 }
 
 /// The leader, if the majority has gone on, and this node can't follow it through the log.

@@ -99,6 +99,23 @@ impl Follower {
         assert_eq!(self.tick().raft.log_begins_after, Some(id(4)));
     }
 
+    /// The node asks the leader for entry 5, and takes a snapshot after it.
+    fn take_fallback(&mut self) {
+        let is_request = |event: &ToNet| matches!(event, ToNet::Forward { request: Request::Transaction(_), .. });
+        assert!(self.tick().net.iter().any(is_request));
+        self.apply_entry(5);
+        assert_eq!(self.tick().snapshot_wanted, Some(LogIndex(5)));
+        self.end_snapshot(5, Ok(()));
+    }
+
+    /// A round on a disk with space, up to the confirmation of its first snapshot.
+    fn take_first_of_two(&mut self) {
+        self.measure(GARBAGE);
+        self.end_snapshot(4, Ok(()));
+        self.agree(4);
+        assert_eq!(self.tick().raft.log_begins_after, None);
+    }
+
     fn apply_entry(&mut self, index: u64) {
         self.rig.append(2, 2, (index - 1, 2), vec![noop(index, 2)], index);
     }
@@ -144,15 +161,26 @@ fn the_log_goes_only_after_a_majority_has_confirmed_the_new_snapshot() {
 }
 
 #[test]
-fn the_second_snapshot_follows_when_there_is_space_and_a_new_entry() {
+fn the_second_snapshot_follows_when_there_is_space_also_in_an_idle_cluster() {
     let mut follower = Follower::short(Space::Low);
     follower.replace_files();
     follower.rig.replica.on_shortage(None);
-    assert!(follower.measure(GARBAGE).frozen.is_none());
+    follower.measure(GARBAGE);
+    follower.take_fallback();
+    follower.tick();
+    follower.measure(GARBAGE);
     assert!(!follower.asks_for_measurement());
-    follower.apply_entry(5);
-    assert_eq!(follower.measure(GARBAGE).frozen.map(|frozen| frozen.about.last), Some(id(5)));
-    assert!(!follower.asks_for_measurement());
+}
+
+#[test]
+fn a_node_that_starts_with_a_single_snapshot_takes_a_second_one() {
+    let mut follower = Follower::with_space();
+    follower.report(ReclaimEvent::SingleSnapshot(LogIndex(3)));
+    follower.measure(GARBAGE);
+    assert_eq!(follower.tick().snapshot_wanted, Some(LogIndex(4)));
+    follower.end_snapshot(0, Err(ErrorCode::NoSpace));
+    assert!(!(0..50).any(|_| follower.asks_for_measurement()));
+    assert!((0..20).any(|_| follower.asks_for_measurement()));
 }
 
 #[test]
@@ -254,9 +282,26 @@ fn defragment_ends_when_the_files_are_gone_and_fails_without_a_majority() {
     assert!(matches!(calls.result_of(unconfirmed), Some(Err(_))));
 
     let call = calls.add();
-    follower.replace_files();
+    follower.take_first_of_two();
+    follower.take_fallback();
+    follower.rig.on_disk(DiskEvent::SnapshotTaken { last: id(5), before: Some(id(4)) });
+    assert!(!follower.asks_for_measurement(), "no majority has confirmed the fallback");
+    follower.agree(5);
+    follower.tick();
+    assert_eq!(follower.rig.replica.log_start(), id(4));
     follower.measure(DiskUsage { is_changing: true, ..GARBAGE });
     assert_eq!(calls.result_of(call), None);
     follower.measure(GARBAGE);
     assert_eq!(calls.result_of(call), Some(Ok(())));
+}
+
+#[test]
+fn defragment_drops_the_older_files_if_a_quota_refuses_the_fallback() {
+    let mut follower = Follower::with_space();
+    follower.rig.shared.status.defragment_calls.add();
+    follower.take_first_of_two();
+    follower.apply_entry(5);
+    assert_eq!(follower.tick().snapshot_wanted, Some(LogIndex(5)));
+    follower.end_snapshot(0, Err(ErrorCode::NoSpace));
+    assert_eq!(follower.tick().raft.log_begins_after, Some(id(4)));
 }

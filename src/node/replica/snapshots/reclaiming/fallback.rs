@@ -1,0 +1,70 @@
+//! Tracks the second snapshot that a node owes after it has replaced its files. Without it, one bad block would cost the node its data.
+//!
+//! Two snapshots must end with different entries. So a node of an idle cluster first causes an entry that changes nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftkv_api::Request;
+use raftkv_api::access::Caller;
+use raftkv_base::limits::TRANSACTIONS_LEVEL;
+use raftkv_base::{EntryKind, LogIndex, Moment};
+use raftkv_interthread::events::ToNet;
+use raftkv_raft::Input;
+
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::forwarding::Forwarder;
+use crate::snapshots::freeze::why_no_snapshot;
+use crate::state_machine::StateMachine;
+
+/// The pause after a failed attempt. A quota does not show in the free space, so each attempt may write a large file in vain.
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub struct OwedSnapshot {
+    /// The snapshot must include a later entry. `None`: the node owes none.
+    after: Option<LogIndex>,
+    paused_until: Moment,
+}
+
+impl OwedSnapshot {
+    pub fn owe_after(&mut self, index: LogIndex) {
+        self.after = self.after.max(Some(index));
+    }
+
+    pub fn on_taken(&mut self) {
+        *self = OwedSnapshot::default();
+    }
+
+    pub fn on_failure(&mut self, now: Moment) {
+        self.paused_until = now + RETRY_PAUSE;
+    }
+
+    /// The entry that the snapshot must follow. `None`: the node owes none, or can't take it now.
+    pub fn due_after(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> Option<LogIndex> {
+        let after = self.after.filter(|_| now >= self.paused_until && !state.is_replaying())?;
+        let gets_entry = state.applied() > after || (cluster.has_leader() && cluster.level() >= TRANSACTIONS_LEVEL);
+        (gets_entry && why_no_snapshot(cluster).is_none()).then_some(after)
+    }
+}
+
+/// Causes an entry that changes nothing. The caller needs a deadline, because the proposal may be refused or lost.
+pub fn request_empty_entry(cluster: &mut ClusterState, forwarder: &mut Forwarder, now: Moment, effects: &mut Effects) {
+    match cluster.raft().term_and_leader() {
+        (term, Some(to)) if to != cluster.id() => {
+            // No message asks for a no-op entry, but each transaction goes through the log.
+            let (id, request) = (forwarder.new_forward_id(), Request::Transaction(Arc::default()));
+            effects.net.push(ToNet::Forward { to, id, term, caller: Caller::NODE, request });
+        }
+        _ => {
+            cluster.raft_mut().step(
+                now,
+                Input::Propose { kind: EntryKind::Noop, data: Bytes::new() },
+                &mut effects.raft,
+            );
+            effects.raft.proposed = None;
+        }
+    }
+}
