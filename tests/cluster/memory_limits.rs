@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use raftkv::api::{ErrorCode, StoredData};
-use raftkv::base::{LogIndex, Random};
+use raftkv::base::{LogIndex, Random, Revision};
 
 use crate::common::site::eventually;
 use crate::common::{Processes, WAIT_MAX, secluded, small_file_system};
@@ -96,6 +96,24 @@ fn a_small_member_joins_and_starts_with_the_newest_history_only() {
         assert_small_peak(&cluster, small, code_bytes);
         cluster.kill(small);
     }
+}
+
+#[test]
+fn a_single_node_gets_its_evicted_history_back_with_more_memory() {
+    // The limit on the data leaves the history its space, so only the eviction could cause a trim.
+    let mut cluster = Processes::start_with(1, &["--history-mib", "1000"]);
+    write(&cluster, 2);
+    take_snapshot(&cluster);
+    cluster.kill(1);
+    cluster.put_before(1, &["env", "RAFTKV_NODE_MEMORY_MIB=100", "RAFTKV_NODE_DATA_MIB=99"]);
+    cluster.spawn(1);
+    cluster.await_log(1, "a restart with more memory brings those revisions back", 1);
+    // A trim would precede this put in the log.
+    cluster.client().put("last", "value").unwrap();
+    cluster.kill(1);
+    cluster.put_before(1, &[]);
+    cluster.start_all();
+    assert!(cluster.client().get_at("k0", Revision(1)).unwrap().is_some());
 }
 
 #[test]

@@ -8,8 +8,8 @@ pub trait LoadBudget: Debug + Send + Sync {
     /// and is a sentence for the operator.
     fn check_data(&self, loaded_bytes: u64, expected_bytes: u64) -> Result<(), String>;
 
-    /// The current data are loaded. Returns the memory that is left for past versions.
-    fn history_bytes_max(&self) -> u64;
+    /// The current data are loaded, and take `data_bytes`. Returns the memory for past versions, whose files have `history_bytes`.
+    fn history_bytes_max(&self, data_bytes: u64, history_bytes: u64) -> u64;
 }
 
 /// The bytes for the data, and as many for the history.
@@ -23,7 +23,7 @@ impl LoadBudget for FixedBudget {
         if loaded_bytes <= self.0 { Ok(()) } else { Err(format!("the data need {expected_bytes} bytes")) }
     }
 
-    fn history_bytes_max(&self) -> u64 {
+    fn history_bytes_max(&self, _: u64, _: u64) -> u64 {
         self.0
     }
 }

@@ -181,11 +181,10 @@ impl Replica {
         if self.budget.own_limit() != Some(limits.data_bytes) {
             self.limit_announcer.on_changed(limits.data_bytes);
         }
-        if self.budget.memory_bytes_max().is_some_and(|before| before < limits.memory_bytes) {
+        if self.memory_enforcer.on_limits(limits) {
             self.trimmer.on_more_memory();
         }
         self.budget.on_limits(limits);
-        self.memory_enforcer.on_limits(limits);
     }
 
     /// Takes a periodic sample of the memory of this process.

@@ -4,7 +4,7 @@
 //!
 //! | the node | its memory | result |
 //! |---|---|---|
-//! | replays the log after its start | is beyond the target for the history | it evicts its oldest history |
+//! | replays the log after its start | is beyond the target, with more history than a running node accepts | it evicts its oldest history |
 //! | has caught up once, and writes no snapshot | is full | the same |
 //! | replays the log, or has no vote | is used up by growing data | it stops with a message |
 //!
@@ -15,6 +15,7 @@
 
 use raftkv_base::Moment;
 use raftkv_base::limits::LEAN_STORAGE_LEVEL;
+use raftkv_kv::History;
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
@@ -25,10 +26,14 @@ use crate::writes::budget::history::capacity::{MEMORY_TARGET_PERCENT, RecentPeak
 
 /// The versions that one tick evicts. One turn applies fewer.
 const EVICTED_VERSIONS_MAX: usize = 128 * 1024;
+/// A smaller rise of the usable memory is worth no refill, in percent.
+const CLEAR_RISE_PERCENT: u64 = 5;
 
 #[derive(Debug, Default)]
 pub struct MemoryEnforcer {
     limits: Option<MemoryLimits>,
+    /// The least usable memory since its last clear rise.
+    usable_bytes_min: Option<u64>,
     peak: RecentPeak,
     sample: Option<Sample>,
     /// The size of the data at the last tick.
@@ -73,8 +78,13 @@ impl Sample {
 }
 
 impl MemoryEnforcer {
-    pub fn on_limits(&mut self, limits: MemoryLimits) {
-        self.limits = Some(limits);
+    /// Returns whether the node has got more memory.
+    pub fn on_limits(&mut self, limits: MemoryLimits) -> bool {
+        let least_bytes = self.usable_bytes_min.unwrap_or(u64::MAX).min(limits.usable_bytes);
+        let has_risen = self.limits.replace(limits).is_some_and(|before| before.memory_bytes < limits.memory_bytes)
+            || limits.usable_bytes - least_bytes > least_bytes / 100 * CLEAR_RISE_PERCENT;
+        self.usable_bytes_min = Some(if has_risen { limits.usable_bytes } else { least_bytes });
+        has_risen
     }
 
     pub fn on_resident(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, resident_bytes: u64) {
@@ -96,7 +106,7 @@ impl MemoryEnforcer {
         self.peak.update(now, estimate.total_bytes());
         let has_grown = self.data_bytes.replace(estimate.data_bytes).is_some_and(|before| before < estimate.data_bytes);
         let resident_bytes = sample.predict_resident(estimate.total_bytes());
-        // A replay stays below the share at which the node reports a shortage. That report would cost all members their history.
+        // A long replay stays below the share at which the node reports a shortage. That report would cost all members their history.
         let percent_max = if state.is_replaying() { MEMORY_TARGET_PERCENT } else { MEMORY_FULL_PERCENT };
         if resident_bytes < limits.usable_bytes / 100 * percent_max {
             return false;
@@ -113,7 +123,10 @@ impl MemoryEnforcer {
 
 /// The process has `resident_bytes` without its history.
 fn evict(state: &StateMachine, estimate: Estimate, limits: MemoryLimits, resident_bytes: u64) -> bool {
-    let mut bytes_max = limits.history_bytes_max(resident_bytes);
+    // A history that was too long once stays at the target.
+    let has_evicted = state.store().view().history().is_some_and(History::has_evicted);
+    let history_bytes = if has_evicted { u64::MAX } else { estimate.evictable_bytes };
+    let mut bytes_max = limits.history_bytes_max(estimate.data_bytes, history_bytes, resident_bytes);
     if !state.is_replaying() {
         // A frozen copy explains the shortage, and would keep the evicted versions.
         if state.store().has_copies() {

@@ -14,6 +14,7 @@ pub(crate) mod enforcer;
 use raftkv_base::limits::HISTORY_DATA_PERCENT;
 use raftkv_base::{NodeOption, OptionNames, mebibytes};
 
+use crate::limits::MEMORY_FULL_PERCENT;
 use crate::time::trimming::RETAINED_BYTES_MIN;
 use crate::writes::budget::history::capacity::MEMORY_TARGET_PERCENT;
 
@@ -45,8 +46,20 @@ impl MemoryLimits {
         data_bytes > self.default_data_bytes && resident_bytes >= self.usable_bytes / 100 * EXHAUSTED_PERCENT
     }
 
-    /// The memory for past versions, in a process that has `resident_bytes` without them.
-    pub fn history_bytes_max(self, resident_bytes: u64) -> u64 {
+    /// The memory for a history of `history_bytes` beside `data_bytes`, in a process that has `resident_bytes` without it.
+    ///
+    /// A history that a running node would accept stays whole. A longer one is cut to the target for the memory, because a report
+    /// of short memory would make the leader trim it for good.
+    pub fn history_bytes_max(self, data_bytes: u64, history_bytes: u64, resident_bytes: u64) -> u64 {
+        let free_bytes = (self.usable_bytes / 100 * MEMORY_FULL_PERCENT).saturating_sub(resident_bytes);
+        let accepted_bytes =
+            history_bytes_within(self.data_bytes, data_bytes).min(free_bytes - allocator_overhead(free_bytes));
+        let target_bytes = self.history_target_bytes(resident_bytes);
+        if history_bytes <= accepted_bytes { accepted_bytes.max(target_bytes) } else { target_bytes }
+    }
+
+    /// The size to which an eviction cuts the history, in a process that has `resident_bytes` without it.
+    fn history_target_bytes(self, resident_bytes: u64) -> u64 {
         let reserve_bytes = STARTUP_RESERVE_BYTES.min(self.usable_bytes / 8);
         let free_bytes =
             (self.usable_bytes / 100 * MEMORY_TARGET_PERCENT).saturating_sub(reserve_bytes + resident_bytes);
@@ -55,7 +68,7 @@ impl MemoryLimits {
 
     /// The space that the default limits promise to the history beside `data_bytes`.
     fn assured_history_bytes(self, data_bytes: u64) -> u64 {
-        (self.default_data_bytes / 100 * (100 + HISTORY_DATA_PERCENT)).saturating_sub(data_bytes)
+        history_bytes_within(self.default_data_bytes, data_bytes)
     }
 
     /// Why the node stops, and the way out. The current data take at least `data_bytes`.
@@ -72,7 +85,31 @@ impl MemoryLimits {
     }
 }
 
+/// The space that a limit on the data leaves for the history beside `data_bytes`.
+fn history_bytes_within(limit_bytes: u64, data_bytes: u64) -> u64 {
+    (limit_bytes / 100).saturating_mul(100 + HISTORY_DATA_PERCENT).saturating_sub(data_bytes)
+}
+
 /// The most by which the real memory of records exceeds their estimated `bytes`.
 fn allocator_overhead(bytes: u64) -> u64 {
     bytes / 16
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_history_that_a_running_node_accepts_stays_whole_and_a_longer_one_is_cut_to_the_target() {
+        let memory_bytes = 256 * MIB;
+        let limits = MemoryLimits {
+            memory_bytes,
+            usable_bytes: memory_bytes,
+            data_bytes: 170 * MIB,
+            default_data_bytes: 102 * MIB,
+        };
+        let kept_mib =
+            |history_mib: u64| history_mib.min(limits.history_bytes_max(MIB, history_mib * MIB, 35 * MIB) / MIB);
+        assert_eq!([100, 169, 200].map(kept_mib), [100, 169, 141]);
+    }
 }

@@ -71,12 +71,13 @@ fn only_a_changed_limit_is_announced_and_a_new_link_gets_it_again() {
     assert_eq!(announced(rig.tick()), Some(50_000));
 }
 
-/// A follower with 40 MB, whose leader has committed up to entry `commit`. It gets no later sample of its memory.
-fn small_follower(commit: u64) -> Rig {
+/// A follower whose leader has committed up to entry `commit`. It gets no later sample of its memory.
+fn small_follower(commit: u64, limits: MemoryLimits) -> Rig {
     let mut rig = Rig::start(0);
     rig.follow();
-    rig.replica.on_memory_limits(limits_of(40 * MB));
-    rig.turn(|replica, now, effects| replica.on_resident(now, MemoryUse { resident: 2 * MB, limit: 40 * MB }, effects));
+    rig.replica.on_memory_limits(limits);
+    let memory = MemoryUse { resident: 2 * MB, limit: limits.memory_bytes };
+    rig.turn(|replica, now, effects| replica.on_resident(now, memory, effects));
     rig.append(
         2,
         2,
@@ -100,31 +101,46 @@ fn asks_for_history(effects: Effects) -> bool {
     effects.net.iter().any(|event| matches!(event, ToNet::Tell { note: PeerNote::HistoryWanted { .. }, .. }))
 }
 
-#[test]
-fn a_replay_evicts_the_history_that_does_not_fit_and_only_more_memory_begins_a_refill() {
-    let mut rig = small_follower(150);
+/// Replays 150 versions, which take about 39 MB with the log.
+fn replay_versions(limits: MemoryLimits) -> Rig {
+    let mut rig = small_follower(150, limits);
     while rig.replica.applied() < LogIndex(152) {
         let effects = apply_put(&mut rig, 0);
         assert!(effects.out_of_memory.is_none() && !asks_for_history(effects));
-        assert!(history_bytes(&rig) < 17 * MB);
+        assert!(history_bytes(&rig) < limits.usable_bytes / 2);
     }
-    assert!(history_bytes(&rig) > 7 * MB);
-    assert_eq!(rig.replica.store().view().trimmed_revision(), Revision::ZERO);
-    rig.replica.on_memory_limits(MemoryLimits { usable_bytes: 200 * MB, ..limits_of(40 * MB) });
-    assert!(!asks_for_history(apply_put(&mut rig, 0)));
-    let status = format!("{:?}", replies(&rig.ask(Request::Status)));
-    assert!(status.contains("it has no memory for the history before revision"), "{status}");
-    rig.replica.on_memory_limits(limits_of(1000 * MB));
-    rig.turn(|replica, now, effects| {
-        replica.on_resident(now, MemoryUse { resident: 30 * MB, limit: 1000 * MB }, effects)
-    });
-    assert!(asks_for_history(rig.tick()));
+    rig
+}
+
+#[test]
+fn a_replay_evicts_the_history_that_does_not_fit_and_only_more_memory_begins_a_refill() {
+    let busy_machine = MemoryLimits { usable_bytes: 40 * MB, ..limits_of(1000 * MB) };
+    for limits in [limits_of(40 * MB), busy_machine] {
+        let mut rig = replay_versions(limits);
+        assert!(history_bytes(&rig) > 7 * MB);
+        assert_eq!(rig.replica.store().view().trimmed_revision(), Revision::ZERO);
+        rig.replica.on_memory_limits(MemoryLimits { usable_bytes: 41 * MB, ..limits });
+        assert!(!asks_for_history(apply_put(&mut rig, 0)));
+        let status = format!("{:?}", replies(&rig.ask(Request::Status)));
+        assert!(status.contains("it has no memory for the history before revision"), "{status}");
+        rig.replica.on_memory_limits(limits_of(1000 * MB));
+        rig.turn(|replica, now, effects| {
+            replica.on_resident(now, MemoryUse { resident: 30 * MB, limit: 1000 * MB }, effects)
+        });
+        assert!(asks_for_history(rig.tick()));
+    }
+}
+
+#[test]
+fn a_replay_keeps_a_history_that_a_running_node_accepts() {
+    let rig = replay_versions(limits_of(49 * MB));
+    assert_eq!(rig.replica.store().view().oldest_revision(), Revision::ZERO);
 }
 
 #[test]
 fn data_beyond_the_memory_stop_a_replay_but_not_a_voter_that_has_caught_up() {
     let stop = |commit| {
-        let mut rig = small_follower(commit);
+        let mut rig = small_follower(commit, limits_of(40 * MB));
         (0..170).find_map(|key| apply_put(&mut rig, key).out_of_memory)
     };
     let why = stop(1000).unwrap();

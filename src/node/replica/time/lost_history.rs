@@ -4,6 +4,7 @@
 //! They count as lost only if they are still untrimmed when the node has caught up.
 //!
 //! A node also lacks the versions that it has evicted for lack of memory. It fetches those only after it has got more memory.
+//! A node that is alone gets them back only from its files, at a start.
 
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ pub(super) struct HistoryGap {
     phase: Phase,
     /// The memory is too small for the missing versions.
     awaits_memory: bool,
+    is_evicted: bool,
+    is_alone: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,11 +41,14 @@ impl HistoryGap {
     /// `None`: the state has the whole history.
     pub fn of(state: &StateMachine, now: Moment) -> Option<HistoryGap> {
         let store = state.store();
+        let is_evicted = store.view().history().is_some_and(History::has_evicted);
         let gap = HistoryGap {
             oldest: store.view().oldest_revision(),
             time_ms: state.applied_time_ms(),
             phase: Phase::Loaded { last: state.applied(), at: now },
-            awaits_memory: store.view().history().is_some_and(History::has_evicted),
+            awaits_memory: is_evicted,
+            is_evicted,
+            is_alone: false,
         };
         (!gap.is_closed(store.view())).then_some(gap)
     }
@@ -67,6 +73,7 @@ impl HistoryGap {
 
     /// Returns true once, when the gap turns out to be a loss.
     pub fn try_confirm(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> bool {
+        self.is_alone = is_alone(cluster);
         let (raft, applied) = (cluster.raft(), state.applied());
         if state.is_replaying() || raft.term_at(applied) != Some(raft.term_and_leader().0) {
             return false;
@@ -86,10 +93,18 @@ impl HistoryGap {
             return None;
         }
         let oldest = self.oldest;
+        if self.is_evicted && self.is_alone {
+            return Some(format!(
+                "it has no memory for the history before revision {oldest}, and answers revision_compacted for it: the current \
+                 data are complete; a restart with more memory brings those revisions back, unless the node has trimmed them or \
+                 taken a snapshot by then"
+            ));
+        }
         if self.awaits_memory {
             return Some(format!(
                 "it has no memory for the history before revision {oldest}, and answers revision_compacted for it: the current \
-                 data are complete, and this ends when the cluster trims or compacts those revisions, or the node gets more memory"
+                 data are complete, and this ends when the cluster trims or compacts those revisions, or the node gets more memory \
+                 and fetches them from a member that has them"
             ));
         }
         Some(format!(
@@ -97,4 +112,8 @@ impl HistoryGap {
              complete, and this ends when it has fetched those revisions from another member, or the cluster trims them"
         ))
     }
+}
+
+pub(super) fn is_alone(cluster: &ClusterState) -> bool {
+    cluster.raft().view().members.all().all(|member| member.id == cluster.id())
 }

@@ -10,7 +10,8 @@
 //! memory too, and is never refused. If deletes use up a member's memory, the leader drops the excess, and reports that.
 //!
 //! A leader may have lost versions that other members still hold (`lost_history`). It can't tell their size. So it trims them
-//! only together with later versions, when they have certainly expired, or when a member needs the space.
+//! only together with later versions, when they have certainly expired, or when a member needs the space. A node that is alone
+//! trims them at once, unless it has only evicted them: a start with more memory loads those from their files.
 
 use std::time::Duration;
 
@@ -19,14 +20,14 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{DATA_REPORT_INTERVAL, HISTORY_AGE, HISTORY_BYTES};
 use raftkv_base::{Moment, Revision, Term, mebibytes};
 use raftkv_kv::limits::TRIM_VERSIONS_MAX;
-use raftkv_kv::{HistoryLimits, View};
+use raftkv_kv::{History, HistoryLimits, View};
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
 use crate::limits::{DATA_WARNING_PERCENT, TICK_TRIMS_MAX};
 use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;
-use crate::time::lost_history::HistoryGap;
+use crate::time::lost_history::{HistoryGap, is_alone};
 use crate::writes::budget::DataBudget;
 
 /// Users' log filters rely on this name.
@@ -210,7 +211,7 @@ impl HistoryTrimmer {
         if oldest > trimmed {
             let has_expired = self.gap.is_some_and(|gap| gap.is_before(expired_ms));
             for_options = for_options.or(has_expired.then_some(oldest));
-            let wanted = if is_alone(cluster) || !budget.has_memory() {
+            let wanted = if has_lost_for_good(cluster, view) || !budget.has_memory() {
                 Some(oldest)
             } else {
                 budget.history().wanted_after(trimmed)
@@ -276,8 +277,9 @@ impl HistoryTrimmer {
     }
 }
 
-fn is_alone(cluster: &ClusterState) -> bool {
-    cluster.raft().view().members.all().all(|member| member.id == cluster.id())
+/// Whether neither a peer nor a file can bring back the versions that this node lacks.
+fn has_lost_for_good(cluster: &ClusterState, view: View<'_>) -> bool {
+    is_alone(cluster) && !view.history().is_some_and(History::has_evicted)
 }
 
 /// Like [`HistoryTrimmer::due_trim`], for a history that stays until a compaction.
@@ -293,7 +295,7 @@ fn due_trim_with_quota(
     let unneeded = unneeded_until(view, time, budget).filter(|unneeded| *unneeded > trimmed);
     let next_step = || history.trim_for(HistoryLimits::plain(0), 0, oldest);
     let for_compaction = unneeded.map(|unneeded| next_step().map_or(unneeded, |step| step.min(unneeded)));
-    let for_loss = (oldest > trimmed && is_alone(cluster)).then_some(oldest);
+    let for_loss = (oldest > trimmed && has_lost_for_good(cluster, view)).then_some(oldest);
     let for_memory = || {
         let limit = Some(budget.data_bytes_max()).filter(|limit| *limit > 0 && !budget.has_memory())?;
         let stored_bytes = limit.saturating_sub(view.bytes()).max(RETAINED_BYTES_MIN);

@@ -47,7 +47,9 @@ impl LoadBudget for ProcessBudget {
         }
     }
 
-    fn history_bytes_max(&self) -> u64 {
-        self.measure().map_or(u64::MAX, |(limits, resident)| limits.history_bytes_max(resident))
+    fn history_bytes_max(&self, data_bytes: u64, history_bytes: u64) -> u64 {
+        let Some((limits, resident)) = self.measure() else { return u64::MAX };
+        self.tracker.note_load(limits);
+        limits.history_bytes_max(data_bytes, history_bytes, resident)
     }
 }

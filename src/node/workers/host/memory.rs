@@ -10,6 +10,10 @@ pub use raftkv_replica::shared_budget_bytes;
 use super::control_groups::GroupFolders;
 use crate::limits::{DATA_MEMORY_PERCENT, MEMORY_RESERVE_BYTES, SMALL_DATA_MEMORY_PERCENT};
 
+/// A node counts on this share of its machine's memory, in percent, however little is available. The available memory dips for
+/// moments, and omits caches that the kernel can free, such as that of ZFS. Neither must cost the history, or stop the node.
+const ASSURED_MACHINE_PERCENT: u64 = 90;
+
 /// The default limit on the data of a node with this memory.
 pub fn data_share(memory_bytes: u64) -> u64 {
     let [least, most] = [SMALL_DATA_MEMORY_PERCENT, DATA_MEMORY_PERCENT].map(|percent| memory_bytes / 100 * percent);
@@ -63,8 +67,12 @@ pub fn resident() -> Option<u64> {
 
 /// The memory that this process has, plus the memory and the swap space that the machine could still give it.
 pub(super) fn obtainable() -> Option<u64> {
-    let machine = fs::read_to_string("/proc/meminfo").ok()?;
-    Some(resident()? + kibibytes(&machine, "MemAvailable:")? + kibibytes(&machine, "SwapFree:")?)
+    obtainable_on(&fs::read_to_string("/proc/meminfo").ok()?, resident()?)
+}
+
+fn obtainable_on(machine: &str, resident_bytes: u64) -> Option<u64> {
+    let bytes = resident_bytes + kibibytes(machine, "MemAvailable:")? + kibibytes(machine, "SwapFree:")?;
+    Some(bytes.max(kibibytes(machine, "MemTotal:")? / 100 * ASSURED_MACHINE_PERCENT))
 }
 
 /// The value of the line `name  VALUE kB`, in bytes.
@@ -151,6 +159,15 @@ mod tests {
             assert_eq!(detector.detect_with(|path| read_from(&files, path)), Some(500), "{failing}");
             assert_eq!(detector.detect_with(read), Some(500), "{failing}");
         }
+    }
+
+    #[test]
+    fn little_available_memory_costs_at_most_a_tenth_of_the_machine() {
+        let obtainable_kib = |available: u64| {
+            let machine = format!("MemTotal: 1000 kB\nMemAvailable: {available} kB\nSwapFree: 0 kB\n");
+            obtainable_on(&machine, 20 * 1024).unwrap() / 1024
+        };
+        assert_eq!([930, 10].map(obtainable_kib), [950, 900]);
     }
 
     #[test]

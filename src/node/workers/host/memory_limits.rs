@@ -65,19 +65,30 @@ struct Detection {
     detector: LimitDetector,
     limits: Option<MemoryLimits>,
     due_at: Moment,
+    /// The limits within which a load has chosen its history.
+    of_load: Option<MemoryLimits>,
 }
 
 impl LimitTracker {
     pub fn new(options: MemoryOptions) -> LimitTracker {
         let mut detector = LimitDetector::default();
         let detected_at_start = detector.detect();
-        let detection = Mutex::new(Detection { detector, limits: None, due_at: Moment::ZERO });
+        let detection = Mutex::new(Detection { detector, limits: None, due_at: Moment::ZERO, of_load: None });
         LimitTracker { options, detected_at_start, detection }
     }
 
     /// `None`: the memory has no limit.
     pub fn at_start(&self) -> Option<MemoryLimits> {
         self.options.in_force(self.detected_at_start, self.detected_at_start)
+    }
+
+    pub(super) fn note_load(&self, limits: MemoryLimits) {
+        self.detection.lock().of_load = Some(limits);
+    }
+
+    /// `None`: the node has loaded no snapshot.
+    pub(super) fn of_load(&self) -> Option<MemoryLimits> {
+        self.detection.lock().of_load
     }
 
     pub fn current(&self, now: Moment) -> Option<MemoryLimits> {

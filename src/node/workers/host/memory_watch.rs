@@ -65,7 +65,12 @@ impl MemoryWatch {
     }
 
     fn report_limits(&mut self, now: Moment, exits: &mut impl EventSink) {
-        let current = self.tracker.as_ref().and_then(|tracker| tracker.current(now));
+        let Some(tracker) = &self.tracker else { return };
+        // The memory may have risen since the load at the start. Consensus must see that rise, to refill the history.
+        if let Some(limits) = tracker.of_load().filter(|_| self.told_limits.is_none()) {
+            exits.to_consensus(ConsensusEvent::MemoryLimits(limits));
+        }
+        let current = tracker.current(now);
         let Some(limits) = current.filter(|limits| self.told_limits != Some(*limits)) else { return };
         if let Some(before) = self.limit.filter(|before| *before != limits.memory_bytes) {
             let [before, memory, data] = [before, limits.memory_bytes, limits.data_bytes].map(mebibytes);

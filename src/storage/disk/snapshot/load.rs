@@ -283,9 +283,10 @@ impl Loading {
 
     fn begin_history(&mut self, skipped_until: Revision) {
         if let Some(budget) = self.chunks.budget.get() {
-            self.builder.limit_history(budget.history_bytes_max());
-            self.builder.skip_history_until(skipped_until);
             self.history.skip_files_before(skipped_until);
+            let data_bytes = self.chunks.decoded_bytes.load(Ordering::Relaxed);
+            self.builder.limit_history(budget.history_bytes_max(data_bytes, self.history.bytes_left()));
+            self.builder.skip_history_until(skipped_until);
         }
     }
 
