@@ -1,7 +1,7 @@
 //! Replaces the data directory of a stopped node by a new one at the same path, for `raftkv recover`.
 //!
 //! The directory can be a volume of its own, so it stays, and its files change. The old ones move into the folder
-//! `before-recovery-CLUSTER`. Nothing removes them. If the process is killed or the power fails in a step:
+//! `before-recovery-ID`. Nothing removes them. If the process is killed or the power fails in a step:
 //!
 //! | step | the directory |
 //! |---|---|
@@ -25,7 +25,7 @@ use crate::disk::{Disk, file_error};
 use crate::error::OpenError;
 use crate::etcd_directory::checked_node_folder;
 use crate::identity::{IDENTITY_FILE, Identity};
-use crate::inspect::StoppedDir;
+use crate::inspect::{Scope, StoppedDir, inspect};
 use crate::last_backup::BACKUP_FILE;
 use crate::lock::{DirectoryLock, LOCK_FILE, lock};
 use crate::mark::SUSPECT_FILE;
@@ -38,7 +38,7 @@ use crate::snapshot::{FoundSnapshots, SNAPSHOT_DIR, SnapshotAbout};
 
 /// The parts of a data directory, in the order in which they are moved.
 pub(super) const PARTS: [&str; 6] = [BACKUP_FILE, SUSPECT_FILE, SNAPSHOT_DIR, WAL_DIR, TERM_FILE, IDENTITY_FILE];
-/// The cluster id follows.
+/// An id follows: see [`ReplacedDirectory::old_files`].
 pub(super) const OLD_FILES: &str = "before-recovery-";
 
 /// The data directory of a stopped node. No node can start on it before this value is dropped.
@@ -86,21 +86,42 @@ impl ReplacedDirectory {
         Identity::find(&*self.disk()?)
     }
 
+    /// The cluster whose data the directory holds. `None`: it holds none.
+    ///
+    /// A node that follows without a vote has entries, but its identity names no cluster. Its data may be the only copy.
+    pub fn cluster(&self, identity: &Identity) -> Result<Option<ClusterId>, OpenError> {
+        if identity.cluster.is_some() {
+            return Ok(identity.cluster);
+        }
+        let disk = self.disk()?;
+        if let Some((_, members)) = FoundSnapshots::list(&*disk, None)?.members {
+            return Ok(Some(members.cluster));
+        }
+        let content = inspect(&disk, Scope::Log, &mut |_, _| {})?;
+        match (content.members, content.refusal) {
+            (Some(members), _) => Ok(Some(members.cluster)),
+            (None, Some(refusal)) => Err(refusal),
+            (None, None) => Ok(None),
+        }
+    }
+
     /// Where to make the new data directory. It does not exist yet.
     pub fn unfinished(&self) -> PathBuf {
         self.path.join(UNFINISHED_RECOVERY)
     }
 
-    /// The folder for the files of this cluster.
-    pub fn old_files(&self, cluster: ClusterId) -> PathBuf {
-        self.path.join(format!("{OLD_FILES}{cluster}"))
+    /// The folder for the old files, named by the id of their cluster, or else of their directory. The name depends on the identity
+    /// alone, because an interrupted replacement may have moved the log away.
+    pub fn old_files(&self, old: &Identity) -> PathBuf {
+        let id = old.cluster.map_or_else(|| old.instance.to_string(), |cluster| cluster.to_string());
+        self.path.join(format!("{OLD_FILES}{id}"))
     }
 
     /// Checks that the old files can move into their folder. After [`ReplacedDirectory::publish`] has begun, a refusal would
     /// leave a directory without a node.
-    pub fn check_movable(&self, cluster: ClusterId) -> Result<(), OpenError> {
+    pub fn check_movable(&self, old: &Identity) -> Result<(), OpenError> {
         let refuse = |path: &Path, why: &str| Err(OpenError::Configuration(format!("{} {why}", path.display())));
-        for folder in [self.old_files(cluster), self.path.join(RECOVERED)] {
+        for folder in [self.old_files(old), self.path.join(RECOVERED)] {
             if folder.exists() {
                 return refuse(&folder, "is in the way, perhaps since another recovery; move it elsewhere");
             }
@@ -127,8 +148,8 @@ impl ReplacedDirectory {
     /// Completes an interrupted [`ReplacedDirectory::publish`].
     pub fn finish(&self) -> Result<(), OpenError> {
         let new_files = self.path.join(RECOVERED);
-        if let Some(Identity { cluster: Some(cluster), .. }) = self.identity_of_old_files()? {
-            let old_files = self.old_files(cluster);
+        if let Some(old) = self.identity_of_old_files()? {
+            let old_files = self.old_files(&old);
             create_directory(&old_files)?;
             move_parts(&self.path, &old_files)?;
         }
@@ -232,7 +253,7 @@ mod tests {
             assert!(directory.is_half_done());
             directory.finish().unwrap();
             assert!(!directory.is_half_done());
-            let old_files = directory.old_files(ClusterId(1));
+            let old_files = path.join(format!("{OLD_FILES}{}", ClusterId(1)));
             drop(directory);
             assert_eq!(fs::read_to_string(path.join(WAL_DIR).join("segment")).unwrap(), "2", "after {moves} moves");
             assert_eq!(fs::read_to_string(old_files.join(WAL_DIR).join("segment")).unwrap(), "1");
@@ -240,6 +261,21 @@ mod tests {
             assert_eq!(DataDir::open(&path, &wanted()).unwrap().cluster_id(), Some(ClusterId(2)));
             assert!(!path.join(RECOVERED).exists());
         }
+    }
+
+    #[test]
+    fn an_interrupted_replacement_keeps_the_old_files_of_an_identity_without_a_cluster() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path();
+        let instance = DataDir::open(path, &wanted()).unwrap().instance();
+        fs::write(path.join(TERM_FILE), "old").unwrap();
+        let old_files = path.join(format!("{OLD_FILES}{instance}"));
+        fs::create_dir_all(old_files.join(WAL_DIR)).unwrap();
+        make(&path.join(RECOVERED), 2);
+        ReplacedDirectory::open(path).unwrap().finish().unwrap();
+        assert_eq!(fs::read_to_string(old_files.join(TERM_FILE)).unwrap(), "old");
+        assert!(old_files.join(IDENTITY_FILE).exists());
+        assert_eq!(DataDir::open(path, &wanted()).unwrap().cluster_id(), Some(ClusterId(2)));
     }
 
     #[test]
@@ -258,9 +294,10 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         make(parent.path(), 1);
         let directory = ReplacedDirectory::open(parent.path()).unwrap();
-        directory.check_movable(ClusterId(1)).unwrap();
-        fs::create_dir(directory.old_files(ClusterId(1))).unwrap();
-        let refused = directory.check_movable(ClusterId(1)).unwrap_err().to_string();
+        let old = directory.identity().unwrap().unwrap();
+        directory.check_movable(&old).unwrap();
+        fs::create_dir(directory.old_files(&old)).unwrap();
+        let refused = directory.check_movable(&old).unwrap_err().to_string();
         assert!(refused.contains("is in the way"), "{refused}");
     }
 }

@@ -92,7 +92,7 @@ fn recover(args: &RecoverArgs) -> Result<Exit, String> {
         return say(&directory, &args.data_dir);
     }
     let (old, cluster) = member_of_cluster(&directory)?;
-    directory.check_movable(cluster).map_err(explain)?;
+    directory.check_movable(&old).map_err(explain)?;
     let survivor = load(&directory, cluster, args)?;
     check_is_needed(&survivor, &old)?;
     check_others_are_gone(&survivor, &old)?;
@@ -130,9 +130,10 @@ pub(crate) fn half_done(error: &OpenError) -> String {
 }
 
 fn member_of_cluster(directory: &ReplacedDirectory) -> Result<(Identity, ClusterId), String> {
-    let found = directory.identity().map_err(explain)?;
-    let member = found.and_then(|identity| identity.cluster.map(|cluster| (identity, cluster)));
-    member.ok_or_else(|| "this node has never belonged to a cluster, so it has no data to recover".to_string())
+    let no_data = "this node has never belonged to a cluster, so it has no data to recover";
+    let identity = directory.identity().map_err(explain)?.ok_or(no_data)?;
+    let cluster = directory.cluster(&identity).map_err(explain)?.ok_or(no_data)?;
+    Ok((identity, cluster))
 }
 
 fn load(directory: &ReplacedDirectory, cluster: ClusterId, args: &RecoverArgs) -> Result<RecoveredState, String> {

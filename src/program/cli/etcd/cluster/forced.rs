@@ -27,8 +27,9 @@ pub fn keep_only_this_member(
         return ReplacedDirectory::open(path).map_err(explain)?.finish().map_err(|error| half_done(&error));
     }
     let DirectoryOwner::Member(old) = DirectoryOwner::read(path).map_err(explain)? else { return Ok(()) };
-    let cluster = old.cluster.ok_or("this member has not finished its first start; start it without the flag")?;
     let directory = ReplacedDirectory::open(path).map_err(explain)?;
+    let cluster = directory.cluster(&old).map_err(explain)?;
+    let cluster = cluster.ok_or("this member has not finished its first start; start it without the flag")?;
     let disk = directory.disk().map_err(explain)?;
     let survivor = RecoveredState::load(&disk, cluster, LostEntries::Refuse, &mut |_| {}).map_err(explain)?;
     let members = &survivor.about.members.1;
@@ -42,7 +43,7 @@ pub fn keep_only_this_member(
         certificates: certificates.cloned(),
     };
     check_voters_are_gone(&query, members, &urls_of_other_voters(members, old.node, settings))?;
-    directory.check_movable(cluster).map_err(explain)?;
+    directory.check_movable(&old).map_err(explain)?;
     let floor = RevisionFloor { now_ms: raftkv_clock::unix_ms(SystemTime::now()), above: Revision::ZERO };
     // A signal ends the process, and the next start repeats or finishes the work.
     make_new(&directory, survivor, &old, floor, &Interrupt::default())
@@ -51,7 +52,7 @@ pub fn keep_only_this_member(
     log::warn!(
         "this member is now a new cluster, with higher revisions and without history; its old files are in {}. Remove \
          --force-new-cluster before you add members",
-        directory.old_files(cluster).display()
+        directory.old_files(&old).display()
     );
     Ok(())
 }
