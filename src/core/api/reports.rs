@@ -1,8 +1,9 @@
 //! The answers to [`super::Request::Storage`] and [`super::Request::Report`]: facts about one node for its operator.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_base::{LogIndex, NodeId, Revision, Term};
+use raftkv_base::{InstanceId, LogIndex, NodeId, Revision, Term};
 
 /// The data that a node stores, and the space that they take.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,6 +68,10 @@ pub struct QuorumFacts {
     pub rejoining_voters: Vec<NodeId>,
     /// The node was started with etcd's flags.
     pub runs_as_etcd: bool,
+    /// The node's own data directory.
+    pub directory: Option<InstanceId>,
+    /// The data directory of each member, according to the node's log. A rejoining voter has its new directory here.
+    pub member_directories: BTreeMap<NodeId, InstanceId>,
 }
 
 /// The size of the past versions on one node.

@@ -997,7 +997,7 @@ pub struct Storage {
     pub rejoins: ::prost::alloc::vec::Vec<Rejoin>,
 }
 /// What a client needs to advise an operator while the cluster has no leader.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QuorumFacts {
     /// The term of the last log entry.
     #[prost(uint64, tag = "1")]
@@ -1012,6 +1012,21 @@ pub struct QuorumFacts {
     /// These voters have a new data directory, which does not count among the outgoing voters.
     #[prost(uint32, repeated, tag = "5")]
     pub rejoining_voters: ::prost::alloc::vec::Vec<u32>,
+    /// The id of the node's own data directory, 16 bytes.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub directory: ::prost::bytes::Bytes,
+    /// According to the node's log.
+    #[prost(message, repeated, tag = "7")]
+    pub member_directories: ::prost::alloc::vec::Vec<MemberDirectory>,
+}
+/// The data directory by which the cluster knows a member.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberDirectory {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    /// 16 bytes.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub directory: ::prost::bytes::Bytes,
 }
 /// A member has got a new data directory under its old id.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raftkv_base::{LogIndex, NodeId, Revision, Role, Stage, Term, whole_ms};
+use raftkv_base::{InstanceId, LogIndex, NodeId, Revision, Role, Stage, Term, whole_ms};
 
-use super::convert::node_id;
+use super::convert::{instance_from_proto, instance_to_proto, node_id};
 use super::frame::BadFrame;
 use super::generated as proto;
 use crate::{
@@ -294,23 +294,33 @@ fn rejoin_from_proto(said: &proto::Rejoin) -> Option<Rejoin> {
 
 fn quorum_to_proto(facts: &QuorumFacts) -> proto::QuorumFacts {
     let numbers = |ids: &[NodeId]| ids.iter().map(|id| id.get()).collect();
+    let member_directory = |(node, directory): (&NodeId, &InstanceId)| proto::MemberDirectory {
+        node: node.get(),
+        directory: instance_to_proto(Some(*directory)),
+    };
     proto::QuorumFacts {
         last_term: facts.last_term.0,
         voters: numbers(&facts.voters),
         outgoing_voters: numbers(&facts.outgoing_voters),
         rejoining_voters: numbers(&facts.rejoining_voters),
         runs_as_etcd: facts.runs_as_etcd,
+        directory: instance_to_proto(facts.directory),
+        member_directories: facts.member_directories.iter().map(member_directory).collect(),
     }
 }
 
 fn quorum_from_proto(said: &proto::QuorumFacts) -> QuorumFacts {
     let ids = |numbers: &[u32]| numbers.iter().copied().filter_map(NodeId::new).collect();
+    let directory = |bytes: &[u8]| instance_from_proto(bytes).ok().flatten();
+    let member_directory = |said: &proto::MemberDirectory| NodeId::new(said.node).zip(directory(&said.directory));
     QuorumFacts {
         last_term: Term(said.last_term),
         voters: ids(&said.voters),
         outgoing_voters: ids(&said.outgoing_voters),
         rejoining_voters: ids(&said.rejoining_voters),
         runs_as_etcd: said.runs_as_etcd,
+        directory: directory(&said.directory),
+        member_directories: said.member_directories.iter().filter_map(member_directory).collect(),
     }
 }
 

@@ -349,6 +349,8 @@ fn storage(random: &mut Random) -> StoredData {
         outgoing_voters: Vec::from_iter(maybe(random, any_node)),
         rejoining_voters: Vec::from_iter(maybe(random, any_node)),
         runs_as_etcd: flag(random),
+        directory: maybe(random, |random| InstanceId(random.next().into())),
+        member_directories: [(any_node(random), InstanceId(random.next().into()))].into(),
     });
     made.continuous_backup = maybe(random, |random| {
         crate::ContinuousBackup::new(Duration::from_millis(number(random)), Duration::from_millis(number(random)))

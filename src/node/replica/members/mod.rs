@@ -130,6 +130,9 @@ impl MembershipManager {
         facts.outgoing_voters = ids(&view.members.outgoing);
         facts.rejoining_voters = facts.voters.iter().copied().filter(|id| view.members.is_rejoining(*id)).collect();
         facts.runs_as_etcd = self.settings.is_some();
+        facts.directory = Some(cluster.directory().instance);
+        let newest_directory = |member: &Member| Some((member.id, view.members.get(member.id)?.instance?));
+        facts.member_directories = view.members.all().filter_map(newest_directory).collect();
         facts
     }
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_api::{QuorumFacts, Status};
-use raftkv_base::{NodeId, Role, is_same_address};
+use raftkv_base::{InstanceId, NodeId, Role, is_same_address};
 
 use super::{NodeAnswer, Survivor, has_data};
 
@@ -36,6 +36,19 @@ impl<'a> AnsweringNode<'a> {
         self.status.cluster_name_and_id().1
     }
 
+    /// The directory of `member` according to this node's log.
+    fn directory_of(self, member: NodeId) -> Option<InstanceId> {
+        self.facts?.member_directories.get(&member).copied()
+    }
+
+    /// The directory that has replaced this node's, according to the log of `newest`. Only a leader's commit makes a node aware
+    /// of that, so the node's role does not show it. A new directory that awaits its rejoin is not in its own log.
+    fn successor_in(self, newest: AnsweringNode<'_>) -> Option<InstanceId> {
+        let id = self.status.id;
+        let own = self.facts?.directory.filter(|own| self.directory_of(id) == Some(*own))?;
+        newest.directory_of(id).filter(|known| *known != own)
+    }
+
     /// `None`: the node does not list this peer.
     fn has_link_to(self, peer: NodeId) -> Option<bool> {
         self.status.peers.iter().find(|known| known.id == peer).map(|known| known.down_because.is_empty())
@@ -61,6 +74,8 @@ pub struct MemberStates<'a> {
     with_data: Vec<AnsweringNode<'a>>,
     /// A quorum needs a majority of each set. There are two during a change of the members.
     voter_sets: Vec<VoterSet>,
+    /// The voters and the learners that the node with the newest data lists.
+    listed: Vec<NodeId>,
 }
 
 impl<'a> MemberStates<'a> {
@@ -83,7 +98,8 @@ impl<'a> MemberStates<'a> {
             Some(newest) => voter_sets_of(*newest, &nodes),
             None => vec![VoterSet::of(members_listed_by(nodes.values().copied()))],
         };
-        (!nodes.is_empty()).then_some(MemberStates { nodes, refusing, with_data, voter_sets })
+        let listed = with_data.first().map_or(Vec::new(), |newest| members_of(*newest, &nodes));
+        (!nodes.is_empty()).then_some(MemberStates { nodes, refusing, with_data, voter_sets, listed })
     }
 
     pub fn has_several_clusters(&self) -> bool {
@@ -103,10 +119,21 @@ impl<'a> MemberStates<'a> {
         self.voters().into_iter().filter(|id| self.state_of(*id) == state).collect()
     }
 
+    /// Includes the learners.
+    pub fn members_in(&self, state: MemberState) -> Vec<NodeId> {
+        self.listed.iter().copied().filter(|id| self.state_of(*id) == state).collect()
+    }
+
+    /// The members that run on a replaced directory, each with the directory that the cluster knows.
+    pub fn successors(&self) -> BTreeMap<NodeId, InstanceId> {
+        let Some((newest, others)) = self.with_data.split_first() else { return BTreeMap::new() };
+        others.iter().filter_map(|node| Some((node.status.id, node.successor_in(*newest)?))).collect()
+    }
+
     fn state_of(&self, id: NodeId) -> MemberState {
         let is_linked = || self.nodes.values().any(|node| node.has_link_to(id) == Some(true));
         match self.nodes.get(&id) {
-            Some(node) if node.counts() => MemberState::Intact,
+            Some(node) if node.counts() && !self.successors().contains_key(&id) => MemberState::Intact,
             Some(_) => MemberState::Lost,
             None if self.refusing.contains(&id) || is_linked() => MemberState::Unknown,
             None => MemberState::Missing,
@@ -174,10 +201,14 @@ fn voter_sets_of(newest: AnsweringNode<'_>, nodes: &BTreeMap<NodeId, AnsweringNo
         ],
         None => vec![VoterSet::of(members_listed_by([newest]))],
     };
-    for id in sets.iter_mut().flat_map(|set| &mut set.voters).filter(|id| !nodes.contains_key(id)) {
+    for id in sets.iter_mut().flat_map(|set| &mut set.voters) {
         *id = empty_node_in_place_of(*id, newest, nodes).unwrap_or(*id);
     }
     sets
+}
+
+fn members_of(newest: AnsweringNode<'_>, nodes: &BTreeMap<NodeId, AnsweringNode<'_>>) -> Vec<NodeId> {
+    members_listed_by([newest]).into_iter().map(|id| empty_node_in_place_of(id, newest, nodes).unwrap_or(id)).collect()
 }
 
 /// A member that runs as etcd reads its id from its directory. Without data, it may run at its old address under another id.
@@ -186,6 +217,9 @@ fn empty_node_in_place_of(
     newest: AnsweringNode<'_>,
     nodes: &BTreeMap<NodeId, AnsweringNode<'_>>,
 ) -> Option<NodeId> {
+    if nodes.contains_key(&member) {
+        return None;
+    }
     let listed = &newest.status.peers.iter().find(|peer| peer.id == member)?.address;
     let is_there = |node: &&AnsweringNode<'_>| node.address.is_some_and(|address| is_same_address(address, listed));
     nodes.values().find(is_there).filter(|node| !has_data(node.status)).map(|node| node.status.id)

@@ -1,7 +1,8 @@
 //! The operator's next step in a cluster without a leader, for `raftkv status` and the live page. Pure.
 //!
-//! A recovery can lose acknowledged writes. So it is the next step only if every voter has answered, and too few of them still
-//! have their data. Nodes of older versions send no [`QuorumFacts`]; the advice then says what remains to be checked.
+//! A recovery can lose acknowledged writes. So it is the next step only if every member has answered, none runs on a replaced
+//! directory, and too few voters still have their data.
+//! Nodes of older versions send no [`QuorumFacts`]; the advice then says what remains to be checked.
 //!
 //! | file | content |
 //! |---|---|
@@ -14,9 +15,11 @@ mod member_states;
 mod tests;
 mod wording;
 
+use std::collections::BTreeMap;
+
 use member_states::{MemberState, MemberStates};
 use raftkv_api::{QuorumFacts, Status};
-use raftkv_base::{LogIndex, NodeId};
+use raftkv_base::{InstanceId, LogIndex, NodeId};
 pub use wording::LAST_RESORT;
 
 /// The result of asking one node for its status. A node that can't be reached has none.
@@ -42,6 +45,8 @@ pub fn has_data(status: &Status) -> bool {
 pub enum NextStep {
     /// No node that answers is connected to the `missing` ones.
     Start { missing: Vec<NodeId>, lost: Vec<NodeId>, newest: Option<NodeId> },
+    /// The nodes in `successors` run on a directory that a rejoin has replaced. The values are their current directories.
+    ChangeDirectories { successors: BTreeMap<NodeId, InstanceId>, missing: Vec<NodeId> },
     /// These nodes run, but their data are unknown.
     CheckNodes { nodes: Vec<NodeId>, lost: Vec<NodeId> },
     /// Both nodes of each pair run, but are not connected.
@@ -77,6 +82,7 @@ impl NextStep {
         let lost = members.voters_in(MemberState::Lost);
         let (missing, unknown) = (members.voters_in(MemberState::Missing), members.voters_in(MemberState::Unknown));
         let survivor = members.survivor();
+        let successors = members.successors();
         let pairs = members.unconnected_pairs();
         let running = [members.voters_in(MemberState::Intact), unknown.clone()].concat();
         let runs_quorum = members.is_quorum(&running);
@@ -84,6 +90,8 @@ impl NextStep {
         let may_run_quorum = runs_quorum || (!members.knows_voters() && missing.is_empty());
         Some(if may_run_quorum && !pairs.is_empty() && !members.has_connected_quorum() {
             NextStep::CheckNetwork { pairs }
+        } else if !runs_quorum && !successors.is_empty() {
+            NextStep::ChangeDirectories { successors, missing }
         } else if !missing.is_empty() {
             NextStep::Start { missing, lost, newest: survivor.map(|survivor| survivor.id) }
         } else if !unknown.is_empty() {
@@ -91,10 +99,22 @@ impl NextStep {
         } else {
             match survivor {
                 Some(_) if runs_quorum => NextStep::AwaitElection,
-                Some(survivor) => NextStep::Recover { lost, survivor },
+                Some(survivor) => NextStep::towards_recovery(&members, lost, survivor),
                 None if pairs.is_empty() => NextStep::AwaitFormation,
                 None => NextStep::CheckNetwork { pairs },
             }
         })
+    }
+
+    /// A learner can't restore the quorum, but it may have newer data than `survivor`.
+    fn towards_recovery(members: &MemberStates<'_>, lost: Vec<NodeId>, survivor: Survivor) -> NextStep {
+        let (missing, unknown) = (members.members_in(MemberState::Missing), members.members_in(MemberState::Unknown));
+        if !missing.is_empty() {
+            NextStep::Start { missing, lost, newest: Some(survivor.id) }
+        } else if !unknown.is_empty() {
+            NextStep::CheckNodes { nodes: unknown, lost }
+        } else {
+            NextStep::Recover { lost, survivor }
+        }
     }
 }

@@ -52,6 +52,8 @@ impl Cluster {
             let mut facts = QuorumFacts::default();
             facts.last_term = Term(term);
             facts.voters = (1..=voters).map(id).collect();
+            facts.directory = Some(InstanceId(own.into()));
+            facts.member_directories = members().map(|(member, _)| (id(member), InstanceId(member.into()))).collect();
             Some((status, Some(facts)))
         };
         Cluster(members().filter_map(node).collect())
@@ -65,6 +67,12 @@ impl Cluster {
     fn cut(mut self, from: u32, to: u32) -> Cluster {
         let (status, _) = self.0.iter_mut().find(|(status, _)| status.id == id(from)).unwrap();
         status.peers.iter_mut().find(|peer| peer.id == id(to)).unwrap().down_because = "no route".to_string();
+        self
+    }
+
+    /// The log of the first running node names another directory for `member`.
+    fn with_successor_of(mut self, member: u32) -> Cluster {
+        self.0[0].1.as_mut().unwrap().member_directories.insert(id(member), SUCCESSOR);
         self
     }
 
@@ -90,6 +98,8 @@ impl Cluster {
 const DATA: Option<(u64, u64)> = Some((1, 9));
 const EMPTY: Option<(u64, u64)> = Some((0, 0));
 const DOWN: Option<(u64, u64)> = None;
+const NEWER: Option<(u64, u64)> = Some((1, 20));
+const SUCCESSOR: InstanceId = InstanceId(0xabc);
 
 #[test]
 fn missing_nodes_are_named_and_come_before_a_recovery() {
@@ -181,4 +191,40 @@ fn an_uncounted_node_has_no_vote_and_only_its_data_of_this_cluster_can_be_the_ne
     assert_eq!(cluster.action_and_nodes(), json!(["recover", [3]]));
     cluster.0[0].0.role = Role::Follower;
     assert_eq!(cluster.step(), NextStep::SeparateClusters);
+}
+
+#[test]
+fn a_learner_without_a_status_comes_before_a_recovery_but_delays_no_election() {
+    assert_eq!(Cluster::new(3, &[EMPTY, EMPTY, DATA, DOWN]).action_and_nodes(), json!(["start", [4]]));
+    assert_eq!(Cluster::new(3, &[EMPTY, DATA, DATA, DOWN]).step(), NextStep::AwaitElection);
+    let mut cluster = Cluster::new(3, &[EMPTY, EMPTY, DATA, EMPTY]);
+    cluster.0[3].0.id = id(104);
+    assert_eq!(cluster.action_and_nodes(), json!(["recover", [3]]));
+    cluster.0.pop();
+    assert_eq!(cluster.action_and_nodes(), json!(["check_nodes", [4]]));
+}
+
+#[test]
+fn a_replaced_directory_does_not_count_and_its_successor_comes_before_a_recovery() {
+    for second in [EMPTY, DOWN] {
+        for role in [Role::Follower, Role::Uncounted] {
+            let mut cluster = Cluster::new(3, &[NEWER, second, DATA]).with_successor_of(3);
+            cluster.0.last_mut().unwrap().0.role = role;
+            assert_eq!(cluster.action_and_nodes(), json!(["change_directory", [3]]));
+            let said = cluster.step().to_string();
+            assert!(said.contains(&format!("node 3 with data directory {SUCCESSOR}")), "{said}");
+            assert_eq!(said.contains("start node 2"), second == DOWN, "{said}");
+        }
+    }
+    assert_eq!(Cluster::new(3, &[NEWER, DATA, DATA]).with_successor_of(3).step(), NextStep::AwaitElection);
+    let learner = Cluster::new(3, &[NEWER, EMPTY, EMPTY, DATA]).with_successor_of(4);
+    assert_eq!(learner.action_and_nodes(), json!(["change_directory", [4]]));
+}
+
+#[test]
+fn a_directory_that_was_never_a_member_s_has_no_successor() {
+    let mut cluster = Cluster::new(3, &[NEWER, EMPTY, DATA]);
+    cluster.0[2].0.role = Role::Uncounted;
+    cluster.0[2].1.as_mut().unwrap().directory = Some(InstanceId(33));
+    assert_eq!(cluster.action_and_nodes(), json!(["recover", [1]]));
 }

@@ -1,8 +1,9 @@
 //! Words the next step. Each text names the harmless remedy first.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
-use raftkv_base::{NodeId, words};
+use raftkv_base::{InstanceId, NodeId, words};
 use serde_json::{Value, json};
 
 use super::{NextStep, Survivor};
@@ -14,6 +15,9 @@ impl NextStep {
     pub fn to_json(&self) -> Value {
         let (action, mut nodes) = match self {
             NextStep::Start { missing, .. } => ("start", missing.clone()),
+            NextStep::ChangeDirectories { successors, .. } => {
+                ("change_directory", successors.keys().copied().collect())
+            }
             NextStep::CheckNodes { nodes, .. } => ("check_nodes", nodes.clone()),
             NextStep::CheckNetwork { pairs } => {
                 ("check_network", pairs.iter().flat_map(|pair| [pair.0, pair.1]).collect())
@@ -42,6 +46,7 @@ impl fmt::Display for NextStep {
                 }
                 f.write_str(LAST_RESORT)
             }
+            NextStep::ChangeDirectories { successors, missing } => f.write_str(&how_to_change_directories(successors, missing)),
             NextStep::CheckNodes { nodes, lost } => write!(
                 f,
                 "read the log of {}, and keep all data directories: a node that runs but sends no status may hang, be cut off, \
@@ -89,6 +94,17 @@ fn about_lost(lost: &[NodeId]) -> String {
         "The original data directory is missing at {}. If it still exists, as on a volume that is not mounted, restart the node \
          with it. ",
         list(lost)
+    )
+}
+
+fn how_to_change_directories(successors: &BTreeMap<NodeId, InstanceId>, missing: &[NodeId]) -> String {
+    let restart = |(id, directory)| format!("restart node {id} with data directory {directory}");
+    let restarts: Vec<String> = successors.iter().map(restart).collect();
+    let start = if missing.is_empty() { String::new() } else { format!("Also start {}. ", list(missing)) };
+    format!(
+        "{}, which may lie beneath the mount point of the node's volume; raftkv inspect DIR shows this id as instance. The directory \
+         in use was replaced in a rejoin, and never counts again. {start}Keep all data directories. {LAST_RESORT}",
+        restarts.join(", and ")
     )
 }
 
