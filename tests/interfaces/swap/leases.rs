@@ -7,7 +7,7 @@ use raftkv::api::routine::LISTED_LEASES_MAX;
 use raftkv::api::{Action, ErrorCode, KeyRange, Lifetime, Request, Transaction};
 use raftkv::backup::ImageReader;
 use raftkv::base::access::{AccessMode, Permission};
-use raftkv::base::limits::{EXPIRED_KEYS_MAX, MANY_LEASES_LEVEL, TRANSACTION_KEYS_MAX};
+use raftkv::base::limits::{EXPIRED_KEYS_MAX, MANY_LEASES_LEVEL, PEER_PROTOCOL_LEVEL, TRANSACTION_KEYS_MAX};
 use raftkv::base::{Instruction, LeaseId};
 use raftkv::client::Client;
 use raftkv_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget};
@@ -27,7 +27,7 @@ const LONG_TIMEOUT: &[&str] =
 
 fn start(nodes: usize, options: &[&str]) -> Site {
     let site = Site::prepare(nodes).start(&[LONG_TIMEOUT, options].concat());
-    (1..=nodes).for_each(|node| site.cluster.await_log(node, &format!("feature level {MANY_LEASES_LEVEL}"), 1));
+    (1..=nodes).for_each(|node| site.cluster.await_log(node, &format!("feature level {PEER_PROTOCOL_LEVEL}"), 1));
     site
 }
 
