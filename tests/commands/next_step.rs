@@ -86,11 +86,7 @@ fn status_names_the_successor_of_a_replaced_directory_after_a_restart_of_all_nod
     (1..=3).for_each(|node| site.cluster.kill(node));
     site.succeed("mv node3 new && mv old node3 && rm -r node2");
     (1..=3).for_each(|node| site.cluster.spawn(node));
-    eventually("the next step is change_directory", || {
-        let status: Value =
-            serde_json::from_slice(&run(&site.cluster, &["status", "--json"], "").stdout).unwrap_or_default();
-        status["next_step"]["action"] == "change_directory" && status["next_step"]["nodes"] == json!([3])
-    });
+    await_step(&site, "change_directory", json!([3]));
     let new: Value = serde_json::from_str(&site.succeed("raftkv inspect new --json")).unwrap();
     let advice = format!("restart node 3 with data directory {}", new["instance"].as_str().unwrap());
     assert!(text(&run(&site.cluster, &["status"], "").stderr).contains(&advice));

@@ -59,6 +59,10 @@ impl Levels {
         self.announced.insert(peer, level);
     }
 
+    pub fn announced_by(&self, peer: NodeId) -> Option<u32> {
+        self.announced.get(&peer).copied()
+    }
+
     /// The `members` that have not announced `wanted` or a higher level, each with its last announcement. `me` is this node.
     pub fn below<'a>(
         &self,

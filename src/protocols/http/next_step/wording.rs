@@ -111,7 +111,8 @@ fn how_to_change_directories(successors: &BTreeMap<NodeId, InstanceId>, missing:
 fn how_to_recover(Survivor { id, address, last, runs_as_etcd, other_candidates }: &Survivor) -> String {
     let at_address = if address.is_empty() { String::new() } else { format!(" ({address})") };
     let step = if *runs_as_etcd {
-        "start that member once with its usual flags and --force-new-cluster"
+        "start that member once with its usual flags and --force-new-cluster; then empty the other members, and add each with \
+         etcdctl member add"
     } else {
         "run there, with its data directory as DIR: raftkv recover --new-cluster --data-dir DIR"
     };

@@ -1,7 +1,7 @@
 //! The parts of `raftkv status` for a cluster without a leader: which nodes have data, and the next step.
 
 use raftkv_api::Status;
-use raftkv_base::Revision;
+use raftkv_base::{Revision, Role};
 use raftkv_client::{Error, Seen};
 use raftkv_http::next_step::{LAST_RESORT, NextStep, NodeAnswer, has_data};
 use serde_json::Value;
@@ -55,6 +55,7 @@ pub fn data_note(status: &Status) -> Option<String> {
     if !has_data(status) {
         return Some("empty: it has no data".to_string());
     }
-    let unapplied = if status.applied < status.last { ", which it applies once there is a leader" } else { "" };
+    let will_apply = status.applied < status.last && status.role != Role::Uncounted;
+    let unapplied = if will_apply { ", which it applies once there is a leader" } else { "" };
     Some(format!("has data up to log entry {}{unapplied}", status.last))
 }
