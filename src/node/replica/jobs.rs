@@ -120,4 +120,6 @@ pub struct DiskUsage {
     pub last_durable: LogIndex,
     /// The node is writing a snapshot, or freeing dropped files.
     pub is_changing: bool,
+    /// The operator has turned automatic snapshots off, so only Defragment frees the disk.
+    pub is_freed_only_on_request: bool,
 }

@@ -46,7 +46,7 @@ impl Rig {
         let shared = disks.clone();
         let storage = Storage::Disks(Arc::new(move |id| shared[&id].attach()));
         let mut more = MoreSettings::default();
-        more.snapshot_log_bytes_min = None;
+        more.snapshot_log_bytes_min = Some(1024 * 1024 * MIB);
         let cluster = EmbeddedCluster::start_with(EmbeddedSettings { nodes, storage, tuning, seed: 7 }, &more).unwrap();
         let mut rig = Rig { nodes: Embedded { cluster, disks }, keys: 0 };
         (0..keys).for_each(|_| rig.put().unwrap());

@@ -58,6 +58,7 @@ impl Background {
             low_water_bytes: DISK_LOW_WATER_BYTES,
             last_durable: snapshots.last_durable(),
             is_changing: self.snapshotter.writing_since().is_some() || !snapshots.obsolete.is_empty(),
+            is_freed_only_on_request: !self.snapshotter.is_automatic(),
         })
     }
 

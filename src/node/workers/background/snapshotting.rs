@@ -117,6 +117,10 @@ impl Snapshotter {
         }
     }
 
+    pub(super) fn is_automatic(&self) -> bool {
+        self.log_bytes_min.is_some()
+    }
+
     pub(super) fn reserve(&mut self, free_bytes: u64) {
         self.space.reserve(free_bytes);
     }

@@ -51,8 +51,8 @@ use self::fallback::{OwedSnapshot, request_empty_entry};
 use self::plan::{ReclaimStep, history_blocks_log, next_step};
 use self::round::ReclaimRound;
 use self::situation::{
-    Source, describe_replacement, has_readers, has_space_for_two, is_log_stuck, is_short, leader_if_lagging,
-    no_majority, no_space, own_space, snapshot_bytes, why_impossible,
+    Source, describe_replacement, frees_by_itself, has_readers, has_space_for_two, is_log_stuck, is_short,
+    leader_if_lagging, no_majority, no_space, own_space, snapshot_bytes, why_impossible,
 };
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
@@ -253,7 +253,7 @@ impl SpaceReclaimer {
         };
         if self.round.has_replaced() && usage.is_changing {
             self.phase = Phase::Idle { until: now + STEP_PAUSE };
-        } else if self.round.has_replaced() || !(is_short(cluster) || self.round.is_open()) {
+        } else if self.round.has_replaced() || !(frees_by_itself(cluster, &usage) || self.round.is_open()) {
             self.end_without_step(cluster, state, now, &usage, Ok(()), effects);
         } else if let Some(leader) = leader_if_lagging(cluster) {
             let (id, term) = (forwarder.new_forward_id(), cluster.raft().term_and_leader().0);
@@ -417,7 +417,7 @@ impl SpaceReclaimer {
     ) {
         // Without space in the log, not even a compaction could free the history files.
         if own_space(cluster) == Space::Exhausted
-            && is_short(cluster)
+            && frees_by_itself(cluster, usage)
             && !usage.is_changing
             && history_blocks_log(usage)
         {

@@ -25,6 +25,10 @@ pub fn is_short(cluster: &ClusterState) -> bool {
     cluster.shortage().is_some_and(|shortage| shortage.is_full)
 }
 
+pub fn frees_by_itself(cluster: &ClusterState, usage: &DiskUsage) -> bool {
+    is_short(cluster) && !usage.is_freed_only_on_request
+}
+
 pub fn own_space(cluster: &ClusterState) -> Space {
     cluster.raft().short_of_space().find(|(node, _)| *node == cluster.id()).map_or(Space::Plenty, |(_, space)| space)
 }

@@ -29,6 +29,7 @@ const GARBAGE: DiskUsage = DiskUsage {
     low_water_bytes: 16 * MIB,
     last_durable: LogIndex(100),
     is_changing: false,
+    is_freed_only_on_request: false,
 };
 
 /// Node 2 leads, and entries 2 to 4 are applied.
@@ -304,4 +305,14 @@ fn defragment_drops_the_older_files_if_a_quota_refuses_the_fallback() {
     assert_eq!(follower.tick().snapshot_wanted, Some(LogIndex(5)));
     follower.end_snapshot(0, Err(ErrorCode::NoSpace));
     assert_eq!(follower.tick().raft.log_begins_after, Some(id(4)));
+}
+
+#[test]
+fn without_automatic_snapshots_only_defragment_frees_the_disk() {
+    let mut follower = Follower::short(Space::Exhausted);
+    let usage = DiskUsage { history_bytes: 100 * MIB, is_freed_only_on_request: true, ..GARBAGE };
+    let effects = follower.measure(usage);
+    assert_eq!((effects.snapshot_wanted, effects.reclaim_tasks), (None, Vec::new()));
+    follower.rig.shared.status.defragment_calls.add();
+    assert_eq!(follower.measure(usage).snapshot_wanted, Some(LogIndex(4)));
 }
