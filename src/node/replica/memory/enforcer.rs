@@ -28,6 +28,9 @@ use crate::writes::budget::history::capacity::{MEMORY_TARGET_PERCENT, RecentPeak
 const EVICTED_VERSIONS_MAX: usize = 128 * 1024;
 /// A smaller rise of the usable memory is worth no refill, in percent.
 const CLEAR_RISE_PERCENT: u64 = 5;
+/// Unlike a snapshot, the log does not tell the final size of the data.
+const UNKNOWN_REST: &str =
+    "the rest of the log may hold far more data, and raftkv status shows their size at any running member";
 
 #[derive(Debug, Default)]
 pub struct MemoryEnforcer {
@@ -114,7 +117,8 @@ impl MemoryEnforcer {
         let without_history = sample.predict_resident(estimate.total_bytes() - estimate.evictable_bytes);
         let may_stop = state.is_replaying() || !cluster.raft().members().is_voter(cluster.id());
         if may_stop && has_grown && limits.is_exhausted_by(estimate.data_bytes, without_history) {
-            effects.out_of_memory = Some(limits.describe_exhaustion(estimate.data_bytes, state.shared().option_names));
+            let why = limits.describe_exhaustion(estimate.data_bytes, state.shared().option_names);
+            effects.out_of_memory = Some(format!("{why}; {UNKNOWN_REST}"));
             return false;
         }
         evict(state, estimate, limits, without_history)

@@ -144,6 +144,6 @@ fn data_beyond_the_memory_stop_a_replay_but_not_a_voter_that_has_caught_up() {
         (0..170).find_map(|key| apply_put(&mut rig, key).out_of_memory)
     };
     let why = stop(1000).unwrap();
-    assert!(why.contains("don't fit into this node's memory of 38 MiB"), "{why}");
+    assert!(why.contains("don't fit into this node's memory of 38 MiB") && why.contains("far more data"), "{why}");
     assert_eq!(stop(2), None);
 }
