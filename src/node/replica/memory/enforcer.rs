@@ -26,6 +26,8 @@ use crate::writes::budget::history::capacity::{MEMORY_TARGET_PERCENT, RecentPeak
 
 /// The versions that one tick evicts. One turn applies fewer.
 const EVICTED_VERSIONS_MAX: usize = 128 * 1024;
+/// After its replay, a node can't use up this much memory between two samples. With such headroom, a tick spares the estimate.
+const AMPLE_HEADROOM_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 /// A smaller rise of the usable memory is worth no refill, in percent.
 const CLEAR_RISE_PERCENT: u64 = 5;
 /// Unlike a snapshot, the log does not tell the final size of the data.
@@ -103,6 +105,10 @@ impl MemoryEnforcer {
     pub fn tick(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) -> bool {
         let Some((limits, sample)) = self.limits.zip(self.sample) else { return false };
         if cluster.raft().lacks_state() || !state.is_settled() {
+            return false;
+        }
+        let sampled_bytes = sample.estimated_bytes + sample.overhead_bytes;
+        if !state.is_replaying() && sampled_bytes + AMPLE_HEADROOM_BYTES < limits.usable_bytes {
             return false;
         }
         let estimate = Estimate::of(cluster, state);
