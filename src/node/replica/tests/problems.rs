@@ -9,7 +9,7 @@ use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_raft::{Absence, Body, DiskEvent, EntryId, LogDamage, LogTail, Message, MissingEntry, Recovered};
 
 use super::{code, replies};
-use crate::testing::{Rig, config, entry, get, instance, link_up, members, node, noop, put};
+use crate::testing::{Rig, config, entry, get, instance, link_up, link_up_to_founder, members, node, noop, put};
 use crate::{Effects, Replica, ReplicaConfig};
 
 /// The error for a write that was refused, or `None`.
@@ -244,12 +244,12 @@ fn with_a_lost_entry() -> Rig {
 fn an_answer_without_a_leader_names_the_missing_peers_and_says_whether_a_retry_helps() {
     let mut forming = Rig::recovered(Recovered::default(), 0);
     let down = |peer| FromNet::LinkDown { peer: node(peer), why: "refused".to_string() };
-    (2..=4).for_each(|peer| drop(forming.on_net(link_up(peer))));
+    (2..=4).for_each(|peer| drop(forming.on_net(link_up_to_founder(peer))));
     forming.on_net(down(5));
     let why = no_leader(&mut forming);
     assert!(why.contains("a new cluster forms once all its members have answered; node 5 at h:5: refused"), "{why}");
     assert!(why.ends_with("; start the missing nodes, and try again"), "{why}");
-    forming.on_net(link_up(5));
+    forming.on_net(link_up_to_founder(5));
     assert!(no_leader(&mut forming).ends_with("all peers are connected; an election is under way, try again"));
 
     // A cluster that has formed needs only a majority.
@@ -338,6 +338,7 @@ fn a_node_that_counts_in_no_quorum_says_so_among_its_problems() {
     let says = |problem: &String| {
         problem.contains("counts in no quorum") && problem.ends_with("the cluster stops when 2 more nodes fail")
     };
-    assert!(status(&mut rig).problems.iter().any(says));
     assert!(no_leader(&mut rig).ends_with("; ask another node"));
+    rig.follow();
+    assert!(status(&mut rig).problems.iter().any(says));
 }

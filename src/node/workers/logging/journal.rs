@@ -209,7 +209,7 @@ mod tests {
 
     use raftkv_base::Space;
     use raftkv_raft::{Body, Recovered};
-    use raftkv_replica::testing::{Rig, link_up, node};
+    use raftkv_replica::testing::{Rig, link_up, link_up_to_founder, node};
 
     use super::*;
 
@@ -261,14 +261,14 @@ mod tests {
         let at_ms = |ms| Moment::ZERO + Duration::from_millis(ms);
         let hear = |rig: &mut Rig, event| drop(rig.on_net(event));
         hear(&mut rig, FromNet::LinkDown { peer: node(2), why: "connection refused".to_string() });
-        (3..=5).for_each(|peer| hear(&mut rig, link_up(peer)));
+        (3..=5).for_each(|peer| hear(&mut rig, link_up_to_founder(peer)));
         assert_eq!(operator_log.missing(at_ms(1000), &rig.replica), None);
         assert_eq!(operator_log.missing(at_ms(5999), &rig.replica), None);
         let report = operator_log.missing(at_ms(6000), &rig.replica).expect("it is time");
         assert!(report.starts_with("no leader for 5 s; a new cluster forms once all"), "{report}");
         assert!(report.contains("; node 2 at h:2: connection refused. To start without a member"), "{report}");
         assert_eq!(operator_log.missing(at_ms(10_999), &rig.replica), None);
-        hear(&mut rig, link_up(2));
+        hear(&mut rig, link_up_to_founder(2));
         let report = operator_log.missing(at_ms(11_000), &rig.replica).expect("it is time again");
         assert!(report.starts_with("no leader for 10 s; ") && report.contains("; all peers are connected"), "{report}");
 
