@@ -1,10 +1,11 @@
-//! Runs `stateright` on a scenario, and judges the result.
+//! Presents a scenario to `stateright`.
 
-use stateright::{Checker, HasDiscoveries, Model, Path};
+use stateright::{Model, Path};
 
 use crate::members::Set;
 use crate::properties::{INVARIANTS, Property};
 use crate::scenario::Scenario;
+use crate::search::Search;
 use crate::state::State;
 use crate::step::Step;
 
@@ -42,16 +43,7 @@ impl Scenario {
 
     /// Like [`Scenario::assert_invariants`], but passes over violations of the other invariants.
     pub fn assert_only(self, invariants: &[Property]) {
-        let checker = self.search(invariants);
-        for invariant in invariants {
-            if let Some(path) = checker.discovery(invariant.name) {
-                panic!("{}", checker.model().describe(invariant, path));
-            }
-        }
-        for situation in &checker.model().reaches {
-            assert!(checker.discovery(situation.name).is_some(), "never reached: {}", situation.name);
-        }
-        println!("{} states", checker.unique_state_count());
+        self.prove(invariants);
     }
 
     /// Searches for a state that violates `invariant`, and prints the steps that lead there.
@@ -59,25 +51,16 @@ impl Scenario {
     /// # Panics
     /// If the invariant holds in all states.
     pub fn assert_violates(self, invariant: Property) {
-        let checker = self.search(std::slice::from_ref(&invariant));
-        let Some(path) = checker.discovery(invariant.name) else {
-            panic!("holds in all {} states: {}", checker.unique_state_count(), invariant.name);
-        };
-        println!("{}", checker.model().describe(&invariant, path));
+        self.refute(invariant);
     }
+}
 
-    /// Visits states until one violates any of `invariants`.
-    fn search(self, invariants: &[Property]) -> impl Checker<Scenario> + use<> {
-        let names = invariants.iter().map(|invariant| invariant.name).collect();
-        self.checker().finish_when(HasDiscoveries::AnyOf(names)).spawn_bfs().join()
-    }
-
-    fn describe(&self, violated: &Property, path: Path<State, Step>) -> String {
+impl Search for Scenario {
+    fn describe(&self, path: Path<State, Step>) -> String {
         let last = path.last_state().clone();
         let first_leader = path.clone().into_states()[0].leader.expect("each run begins with a leader");
         format!(
-            "violated: {}\n{first_leader:?} leads, then {:?}\n{last:?}can win the next term: {:?}",
-            violated.name,
+            "{first_leader:?} leads, then {:?}\n{last:?}can win the next term: {:?}",
             path.into_actions(),
             self.winners(&last)
         )

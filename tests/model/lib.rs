@@ -33,6 +33,7 @@ pub mod properties;
 mod repair;
 mod replication;
 mod scenario;
+mod search;
 mod state;
 mod step;
 
