@@ -1,4 +1,5 @@
 //! A model of elections, changes of members, rejoins and the repair of a damaged log. `stateright` visits all its states.
+//! The module [`leases`] is a second model, of leases and their keep-alives.
 //!
 //! The model shares no code with the product. `election.rs`, `replication.rs`, `changes.rs` and `repair.rs` restate the
 //! rules of `src/core/raft`, so a change of these rules needs a change here.
@@ -27,6 +28,7 @@
 mod changes;
 mod check;
 mod election;
+pub mod leases;
 mod log;
 mod members;
 pub mod properties;

@@ -1,5 +1,8 @@
 //! The scenarios of the model. `--nocapture` prints the number of states of each, and the counterexample for each rule.
 
+#[path = "leases/tests.rs"]
+mod leases;
+
 use model::properties::*;
 use model::{Change, Directory, Guard, Id, Scenario};
 
