@@ -12,6 +12,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use limit::children::{self, Server};
 use limit::leftovers;
+use loadgen::arrivals::Arrivals;
 use loadgen::descriptors::allow_connections;
 use loadgen::driver::{Driver, Settings, Until};
 use loadgen::link::Protocol;
@@ -37,6 +38,7 @@ use sync::WriteMode;
 Examples:
   limit relay --clients 64            three processes, each write durable on two of them
   limit threaded-relay --clients 64   the same with raftkv's three threads in each process
+  limit relay --rate 500 --poisson    an open loop with random arrivals
   limit echo --clients 16 --depth 32  requests and answers without a disk
   limit sync                          the disk alone: one file, and three at once
   limit all --json -                  all measurements
@@ -92,6 +94,9 @@ struct LoadArguments {
     /// Open loop: requests per second over all connections [default: closed loop]
     #[arg(long, value_name = "PER_SECOND")]
     rate: Option<f64>,
+    /// Send at random moments; --rate is then the mean [default: even gaps]
+    #[arg(long, requires = "rate")]
+    poisson: bool,
     /// Size of a value, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     value_bytes: u32,
@@ -160,7 +165,8 @@ fn run(command: &Command) -> io::Result<()> {
 fn measure_all(measure: &MeasureArguments, figures: &mut Figures) -> io::Result<()> {
     measure_sync(measure, figures)?;
     for (clients, depth) in [(1, 1), (64, 1), (16, 32)] {
-        let load = LoadArguments { clients, depth, rate: None, value_bytes: 128, measure: measure.clone() };
+        let load =
+            LoadArguments { clients, depth, rate: None, poisson: false, value_bytes: 128, measure: measure.clone() };
         figures.add(&name_of("echo", &load), measure_echo(&load)?);
         for relay in ["relay", "threaded-relay"] {
             figures.add(&name_of(relay, &load), measure_relay(relay, &load)?);
@@ -224,7 +230,8 @@ fn drive(address: SocketAddr, load: &LoadArguments) -> io::Result<Value> {
     let measured = load.measure.duration();
     let until = Until::Time { warmup: measured / 5, measured };
     let (mut mixer, mut report) = (Mixer::new(plan), Report::default());
-    let elapsed = Driver::new(settings, &mut mixer, &mut report, until)?.run(|_| ())?;
+    let arrivals = if load.poisson { Arrivals::Poisson { seed: 1 } } else { Arrivals::Even };
+    let elapsed = Driver::new(settings, &mut mixer, &mut report, until)?.arriving(arrivals).run(|_| ())?;
     if !report.is_clean() {
         return Err(io::Error::other(report.summary(elapsed)));
     }
@@ -246,7 +253,8 @@ fn measure_sync(measure: &MeasureArguments, figures: &mut Figures) -> io::Result
 
 fn name_of(what: &str, load: &LoadArguments) -> String {
     let rate = load.rate.map_or(String::new(), |rate| format!(", {rate} a second"));
-    format!("{what}, {} clients, {} deep{rate}", load.clients, load.depth)
+    let arrivals = if load.poisson { " at random moments" } else { "" };
+    format!("{what}, {} clients, {} deep{rate}{arrivals}", load.clients, load.depth)
 }
 
 /// The figures by name. Each is printed when it is added.

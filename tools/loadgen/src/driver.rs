@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use mio::{Events, Interest, Poll, Token};
 use raftkv_api::{Applied, ReadBy};
 
+use crate::arrivals::{Arrivals, Schedule};
 use crate::history::{Asked, End, Witness};
 use crate::link::{Answered, Link, Protocol, Sent, Verdict};
 use crate::plan::Mixer;
@@ -95,6 +96,8 @@ pub struct Driver<'a> {
     start: Instant,
     until: Until,
     issued: u64,
+    /// `None`: closed loop.
+    schedule: Option<Schedule>,
     /// In an open loop, the search for a connection with capacity continues here.
     cursor: usize,
     draining: Option<Instant>,
@@ -123,6 +126,7 @@ impl<'a> Driver<'a> {
             unread: false,
         };
         let slots = (0..settings.connections).map(slot).collect();
+        let schedule = settings.rate.map(|rate| Schedule::new(rate, Arrivals::Even));
         Ok(Driver {
             settings,
             read_by: ReadBy::Leader,
@@ -140,6 +144,7 @@ impl<'a> Driver<'a> {
             start,
             until,
             issued: 0,
+            schedule,
             cursor: 0,
             draining: None,
         })
@@ -160,6 +165,12 @@ impl<'a> Driver<'a> {
     /// Sets the source address of all connections. `None`: the system chooses it.
     pub fn connecting_from(mut self, source: Option<IpAddr>) -> Driver<'a> {
         self.source = source;
+        self
+    }
+
+    /// Sets the arrivals of an open loop, which are even by default.
+    pub fn arriving(mut self, arrivals: Arrivals) -> Driver<'a> {
+        self.schedule = self.settings.rate.map(|rate| Schedule::new(rate, arrivals));
         self
     }
 
@@ -237,8 +248,8 @@ impl<'a> Driver<'a> {
     /// Sends every request that may be sent now. In an open loop, returns when the next request is due, unless all
     /// connections are full.
     fn issue(&mut self, touched: &mut Vec<usize>, now: Instant) -> Option<Instant> {
-        let due = match self.settings.rate {
-            Some(rate) => self.issue_due(rate, now, touched),
+        let due = match self.schedule {
+            Some(_) => self.issue_due(now, touched),
             None => {
                 for at in &*touched {
                     self.fill(*at, now);
@@ -277,11 +288,11 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Operation n is due at start + n / rate, even if earlier operations are still unanswered. Its latency counts from
+    /// An operation is due at its planned moment, even if earlier operations are unanswered. Its latency counts from
     /// that time, so that the backlog of a slow server shows. `None`: no connection has capacity, or the run has ended.
-    fn issue_due(&mut self, rate: f64, now: Instant, touched: &mut Vec<usize>) -> Option<Instant> {
+    fn issue_due(&mut self, now: Instant, touched: &mut Vec<usize>) -> Option<Instant> {
         while self.is_issuing(now) {
-            let due = self.start + Duration::from_secs_f64(self.issued as f64 / rate);
+            let due = self.start + self.schedule.as_ref()?.due();
             if due > now {
                 return Some(due);
             }
@@ -289,6 +300,7 @@ impl<'a> Driver<'a> {
             let at = (0..count).map(|step| (self.cursor + step) % count).find(|at| self.has_capacity(*at, now))?;
             self.cursor = (at + 1) % count;
             self.send(at, due);
+            self.schedule.as_mut()?.advance();
             touched.push(at);
         }
         None
@@ -554,6 +566,31 @@ mod tests {
         assert_eq!(report["writes"]["count"], 400);
         let rate = report["writes"]["per_second"].as_f64().unwrap();
         assert!(rate < 2100.0, "it can't be faster than asked, and is {rate}");
+    }
+
+    #[test]
+    fn a_latency_counts_from_the_planned_moment_although_the_connection_is_full() {
+        #[derive(Default)]
+        struct Ends(Vec<Instant>);
+        impl Witness for Ends {
+            fn record(&mut self, _: usize, _: &Asked, _: End, now: Instant) {
+                self.0.push(now);
+            }
+        }
+        // All requests are due within a millisecond, and each waits for the answer to the one before.
+        let (rate, arrivals) = (1e6, Arrivals::Poisson { seed: 1 });
+        let settings = Settings { depth: 1, ..settings(vec![server(0)], Some(rate)) };
+        let (mut mixer, mut report, mut ends) = (Mixer::new(plan()), Report::default(), Ends::default());
+        let driver = Driver::new(settings, &mut mixer, &mut report, Until::Count(200)).unwrap();
+        let start = driver.start;
+        let elapsed = driver.arriving(arrivals).watched_by(Some(&mut ends)).run(|_| ()).unwrap();
+        let (mut schedule, mut expected) = (Schedule::new(rate, arrivals), Report::default());
+        for end in ends.0 {
+            expected.on_done(true, end - start - schedule.due());
+            schedule.advance();
+        }
+        let writes = |report: &Report| report.json(serde_json::json!({}), elapsed)["writes"].clone();
+        assert_eq!(writes(&report), writes(&expected));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The loop that drives a load and reports its figures. `loadgen` uses it. `limit` and `compare` use it too, so that
 //! every figure includes the same costs of the load. `cost` uses only the client for gRPC.
 
+pub mod arrivals;
 pub mod descriptors;
 pub mod driver;
 pub mod grpc;

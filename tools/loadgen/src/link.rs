@@ -31,15 +31,14 @@ pub enum Protocol {
     Lines,
     /// The protocol of Redis, for comparisons
     Resp,
-    /// etcd's gRPC, for `compare`
-    #[value(skip)]
+    /// etcd's gRPC, on etcd or on raftkv's HTTP port; --depth is the number of streams
     Grpc,
 }
 
 impl Protocol {
-    /// Whether the servers have a leader. Only Redis has none.
-    pub fn has_leader(self) -> bool {
-        self != Protocol::Resp
+    /// Whether only raftkv speaks this protocol. Then a node can name the other nodes and the leader.
+    pub fn is_native(self) -> bool {
+        matches!(self, Protocol::Frames | Protocol::Lines)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Puts load on a raftkv cluster, and reports rates and latencies. In a closed loop, each connection keeps `--depth`
-//! requests in flight. In an open loop (`--rate`), requests leave at a fixed rate, however late the answers are. One
-//! thread drives all connections.
+//! requests in flight. In an open loop (`--rate`), requests leave at a fixed mean rate, however late the answers are.
+//! One thread drives all connections.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
+use loadgen::arrivals::Arrivals;
 use loadgen::descriptors::allow_connections;
 use loadgen::driver::{Driver, Settings, Until};
 use loadgen::history::{Recorder, Witness};
@@ -34,13 +35,14 @@ Examples:
   loadgen --preload --read-share 1 --read any
   loadgen --write transaction --operations 10
   loadgen --protocol resp --servers localhost:6379      the same load on Redis
+  loadgen --protocol grpc --servers localhost:2379 --connections 1 --depth 1000 --rate 500 --poisson
   loadgen --connections 10 --keys 5 --read-share 0.3 --history h.txt && linearizability h.txt
 
 Open loop (--rate): latency counts from the time at which a request was due, so that a stall of the server shows.
 Exit status: 0 every request succeeded, 1 errors or unknown outcomes, 2 usage, 3 no node can be reached."
 )]
 struct Arguments {
-    /// Nodes, separated by commas; one is enough, because it names the others
+    /// Nodes, separated by commas; one is enough, because it names the others; resp and grpc use exactly these nodes
     #[arg(long, value_name = "HOST:PORT,...", env = "RAFTKV_SERVERS", value_delimiter = ',')]
     #[arg(default_value = "127.0.0.1:5001")]
     servers: Vec<Address>,
@@ -59,6 +61,10 @@ struct Arguments {
     /// Open loop: operations per second over all connections [default: closed loop]
     #[arg(long, value_name = "PER_SECOND", value_parser = rate)]
     rate: Option<f64>,
+
+    /// Send at random moments, as many unrelated clients do; --rate is then the mean [default: even gaps]
+    #[arg(long, requires = "rate")]
+    poisson: bool,
 
     /// Size of a value, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = clap::value_parser!(u64).range(1..=1_048_576))]
@@ -121,7 +127,7 @@ struct Arguments {
     #[arg(long, value_name = "FILE", conflicts_with = "preload")]
     history: Option<String>,
 
-    /// Seed for the choice of keys and operations: the same seed sends the same requests
+    /// Seed for the choice of keys, operations and moments: the same seed sends the same requests
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     seed: u64,
 }
@@ -131,10 +137,20 @@ impl Arguments {
         WriteShape { kind: self.write, operations: self.operations }
     }
 
+    fn arrivals(&self) -> Arrivals {
+        if self.poisson { Arrivals::Poisson { seed: self.seed } } else { Arrivals::Even }
+    }
+
     /// Refuses options that contradict each other.
     fn check(&self) -> Result<(), String> {
         if self.read == ReadBy::Any && self.protocol != Protocol::Frames {
             return Err("--read any works only with --protocol frames; leave out --protocol or --read any".to_string());
+        }
+        if self.protocol == Protocol::Grpc && self.history.is_some() {
+            return Err("--history can't record --protocol grpc; leave out --history or --protocol".to_string());
+        }
+        if self.protocol == Protocol::Grpc && self.tls.certificates().is_some() {
+            return Err("--protocol grpc works only without TLS; leave out --certs or --protocol".to_string());
         }
         let Arguments { write, operations, keys, .. } = *self;
         if operations > 1 && write != WriteKind::Transaction {
@@ -204,7 +220,7 @@ fn main() -> ExitCode {
 /// Finds the nodes and the leader. `None`: no node can be reached, and the reasons were printed.
 fn settings(arguments: &Arguments) -> Option<Settings> {
     let given: Vec<String> = arguments.servers.iter().map(ToString::to_string).collect();
-    if !arguments.protocol.has_leader() {
+    if !arguments.protocol.is_native() {
         return Some(settings_for(arguments, given, None));
     }
     let mut client = Client::with_tls(given, ClientSettings::default(), arguments.tls.certificates());
@@ -277,7 +293,7 @@ fn run(arguments: &Arguments, settings: Settings) -> io::Result<bool> {
     let mut recorder = arguments.history.as_deref().map(recorder).transpose()?;
     let driver = Driver::new(settings, &mut mixer, &mut report, until)?;
     let witness = recorder.as_mut().map(|recorder| recorder as &mut dyn Witness);
-    let mut driver = driver.reading_by(arguments.read).watched_by(witness);
+    let mut driver = driver.arriving(arguments.arrivals()).reading_by(arguments.read).watched_by(witness);
     let elapsed = driver.run(|second| {
         say(&second.text);
         if written.is_ok() {
@@ -320,6 +336,7 @@ fn plan_json(arguments: &Arguments) -> Value {
         "connections": arguments.connections,
         "depth": arguments.depth,
         "rate": arguments.rate,
+        "poisson": arguments.poisson,
         "value_bytes": arguments.value_bytes,
         "keys": arguments.keys,
         "distribution": name(arguments.distribution.to_possible_value()),
@@ -353,6 +370,7 @@ mod tests {
             ("--write conditional --protocol lines", "--protocol"),
             ("--write transaction --protocol resp", "--protocol"),
             ("--write conditional --history h", "--history"),
+            ("--protocol grpc --history h", "--history"),
             ("--write conditional --operations 2", "--operations"),
             ("--write transaction --operations 10 --keys 9", "--keys"),
         ] {

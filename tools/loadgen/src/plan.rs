@@ -89,7 +89,7 @@ impl Mixer {
             return request.clone();
         }
         let rank = self.draw_rank();
-        if self.plan.read_share > 0.0 && self.fraction() < self.plan.read_share {
+        if self.plan.read_share > 0.0 && fraction(&mut self.random) < self.plan.read_share {
             Request::Get { key: self.plan.key(rank), revision: None }
         } else if self.shape.kind == WriteKind::Put {
             Request::Write(Operation::Put { key: self.plan.key(rank), value: self.value() })
@@ -117,7 +117,7 @@ impl Mixer {
     fn draw_rank(&mut self) -> u64 {
         let rank = match self.plan.distribution {
             Distribution::Zipf => {
-                let fraction = self.fraction();
+                let fraction = fraction(&mut self.random);
                 let rank = self.zipf.as_ref().map_or(0, |zipf| zipf.rank(fraction));
                 scatter(rank, self.plan.keys)
             }
@@ -136,11 +136,11 @@ impl Mixer {
         value.extend_from_slice(self.value.get(value.len()..).unwrap_or_default());
         value.into()
     }
+}
 
-    /// A number from 0 to 1, with all 53 bits of a double's precision.
-    fn fraction(&mut self) -> f64 {
-        (self.random.next() >> 11) as f64 / (1_u64 << 53) as f64
-    }
+/// A number from 0 to below 1, with all 53 bits of a double's precision.
+pub(crate) fn fraction(random: &mut Random) -> f64 {
+    (random.next() >> 11) as f64 / (1_u64 << 53) as f64
 }
 
 /// Maps neighbouring ranks to distant keys, so that the frequent keys do not share a page by accident.
