@@ -1,152 +1,177 @@
-//! Measures the cost of one operation: processor time by process and thread, context switches, and fdatasyncs. The figures
-//! come from /proc, so they exist only on Linux.
+//! Measures the cost of one operation: processor time by process and thread, context switches, wakes, packets, written
+//! bytes and fdatasyncs. The figures come from /proc, so they exist only on Linux. The meter reads /proc before and after
+//! a load, and so delays no request. `system_calls` counts in a pass of its own.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use loadgen::report::Second;
 use serde_json::{Value, json};
 
 use crate::machine;
+use crate::system_calls::NOT_COUNTED;
 use crate::systems::Running;
 use crate::table::{Spread, spread};
 
-/// The processor time and the sleeps of all threads with one name.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+/// The counters of one thread.
+#[derive(Clone, Debug, Default, PartialEq)]
 struct ThreadUsage {
+    name: String,
+    /// The scheduler's own sum of nanoseconds. Clock ticks are too coarse for an idle node.
     us: f64,
-    /// The number of waits for an event.
-    sleeps: f64,
+    /// How often the thread has slept, and so needed a wake. A wait for the disk is a sleep too.
+    wakes: f64,
 }
 
-type Threads = BTreeMap<String, ThreadUsage>;
+/// The threads of one process, by their ids.
+type Threads = BTreeMap<u32, ThreadUsage>;
 
 /// The counters of the machine and of all processes at one moment.
 struct Sample {
     machine: machine::Usage,
+    packets: Option<f64>,
     /// This process, which is the load generator.
     generator: Threads,
     servers: Vec<Threads>,
-    syncs: Option<f64>,
+    written_bytes: Option<f64>,
 }
 
 impl Sample {
+    /// `None`: the system does not report the machine's usage, or the threads of a server.
     fn now(on: &Running) -> Option<Sample> {
-        let servers = on.process_ids().map(threads).collect();
-        let generator = threads(std::process::id());
-        Some(Sample { machine: machine::usage()?, generator, servers, syncs: on.syncs() })
+        Some(Sample {
+            machine: machine::usage()?,
+            packets: machine::loopback_packets(),
+            generator: threads(std::process::id())?,
+            servers: on.process_ids().map(threads).collect::<Option<_>>()?,
+            written_bytes: on.process_ids().map(machine::written_bytes).sum(),
+        })
     }
 }
 
-fn threads(process: u32) -> Threads {
-    let mut threads = Threads::new();
-    for thread in fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten() {
-        // A thread may end at any time.
-        if let Some((name, used)) = thread_use(&thread.path()) {
-            let sum = threads.entry(name).or_default();
-            (sum.us, sum.sleeps) = (sum.us + used.us, sum.sleeps + used.sleeps);
-        }
-    }
-    threads
+fn threads(process: u32) -> Option<Threads> {
+    let entries = fs::read_dir(format!("/proc/{process}/task")).ok()?.flatten();
+    // A thread may end at any time.
+    let threads: Threads = entries
+        .filter_map(|thread| Some((thread.file_name().to_str()?.parse().ok()?, thread_usage(&thread.path())?)))
+        .collect();
+    (!threads.is_empty()).then_some(threads)
 }
 
-fn thread_use(thread: &Path) -> Option<(String, ThreadUsage)> {
+fn thread_usage(thread: &Path) -> Option<ThreadUsage> {
     let read = |file: &str| fs::read_to_string(thread.join(file)).ok();
     let nanos: f64 = read("schedstat")?.split(' ').next()?.parse().ok()?;
-    let sleeps = machine::field(&thread.join("status"), "voluntary_ctxt_switches")?.parse().ok()?;
+    let wakes = machine::field(&thread.join("status"), "voluntary_ctxt_switches")?.parse().ok()?;
     // The names of raftkv's threads end with the id of the node, and every node may lead.
     let name =
         read("comm")?.trim().trim_end_matches(|digit: char| digit.is_ascii_digit()).trim_end_matches('-').to_string();
-    Some((name, ThreadUsage { us: nanos / 1000.0, sleeps }))
+    Some(ThreadUsage { name, us: nanos / 1000.0, wakes })
 }
 
-/// Measures a load from its first second to its last one.
+/// The usage of each thread between two samples. /proc forgets a thread that has ended.
+fn used_between(begin: &Threads, end: &Threads) -> Vec<ThreadUsage> {
+    let used = |(id, end): (&u32, &ThreadUsage)| {
+        let begin = begin.get(id).cloned().unwrap_or_default();
+        ThreadUsage { name: end.name.clone(), us: end.us - begin.us, wakes: end.wakes - begin.wakes }
+    };
+    end.iter().map(used).collect()
+}
+
+fn sum_us(threads: &[ThreadUsage]) -> f64 {
+    threads.iter().map(|used| used.us).sum()
+}
+
+fn rise(begin: Option<f64>, end: Option<f64>) -> Option<f64> {
+    Some(end? - begin?)
+}
+
+/// Measures a system from `start` to `stop`.
 pub struct Meter<'a> {
     on: &'a Running,
+    syncs: Option<f64>,
     begin: Option<Sample>,
-    end: Option<Sample>,
-    operations: f64,
 }
 
 impl<'a> Meter<'a> {
-    pub fn new(on: &'a Running) -> Meter<'a> {
-        Meter { on, begin: None, end: None, operations: 0.0 }
+    pub fn start(on: &'a Running) -> Meter<'a> {
+        // The question for the syncs makes the servers work, so it stays outside the two samples.
+        let syncs = on.syncs();
+        Meter { on, syncs, begin: Sample::now(on) }
     }
 
-    /// Call this after each second of the load.
-    pub fn on_second(&mut self, second: &Second) {
-        let usage = Sample::now(self.on);
-        if self.begin.is_none() {
-            self.begin = usage;
-        } else {
-            self.operations += second.json["operations"]["count"].as_f64().unwrap_or(0.0);
-            self.end = usage;
-        }
-    }
-
-    /// The cost of one operation. Null: the load was shorter than two seconds, or the system does not report it.
-    pub fn json(&self) -> Value {
-        let samples = self.begin.as_ref().zip(self.end.as_ref()).filter(|_| self.operations > 0.0);
-        samples.map_or(Value::Null, |(begin, end)| Sample::cost(begin, end, self.operations))
+    /// `None`: the system does not report its usage.
+    pub fn stop(self) -> Option<Reading> {
+        let (begin, end) = (self.begin?, Sample::now(self.on)?);
+        Some(Reading { begin, end, syncs: rise(self.syncs, self.on.syncs()) })
     }
 }
 
-impl Sample {
-    /// The cost of each of the `operations` between two samples.
-    fn cost(begin: &Sample, end: &Sample, operations: f64) -> Value {
-        let each = |begin: f64, end: f64| (end - begin) / operations;
-        let of = |begin: &Threads, end: &Threads| -> Threads {
-            let each = |(name, end): (&String, &ThreadUsage)| {
-                let begin = begin.get(name).copied().unwrap_or_default();
-                (name.clone(), ThreadUsage { us: each(begin.us, end.us), sleeps: each(begin.sleeps, end.sleeps) })
-            };
-            end.iter().map(each).collect()
-        };
-        let us = |threads: &Threads| threads.values().map(|used| used.us).sum::<f64>();
-        let generator = of(&begin.generator, &end.generator);
-        let mut servers: Vec<Threads> =
-            begin.servers.iter().zip(&end.servers).map(|(begin, end)| of(begin, end)).collect();
+/// The result of a [`Meter`].
+pub struct Reading {
+    begin: Sample,
+    end: Sample,
+    /// The leader's fdatasyncs between the samples.
+    syncs: Option<f64>,
+}
+
+impl Reading {
+    /// The cost of each of the `operations`. Wakes and written bytes are those of all servers.
+    pub fn per(&self, operations: f64) -> Value {
+        let Reading { begin, end, syncs } = self;
+        let each = |total: f64| total / operations;
+        let mut servers: Vec<Vec<ThreadUsage>> =
+            begin.servers.iter().zip(&end.servers).map(|(begin, end)| used_between(begin, end)).collect();
         // The busiest server counts as the leader.
-        servers.sort_by(|one, other| us(other).total_cmp(&us(one)));
-        let sleeps = servers.iter().chain([&generator]).flat_map(BTreeMap::values).map(|used| used.sleeps).sum::<f64>();
-        let syncs = begin
-            .syncs
-            .zip(end.syncs)
-            .filter(|(begin, end)| end > begin)
-            .map(|(begin, end)| operations / (end - begin));
-        let [leader, follower] = [0, 1].map(|at| servers.get(at).map(us));
-        let threads =
-            |threads: &Threads| threads.iter().map(|(name, used)| (name.clone(), json!(used.us))).collect::<Value>();
+        servers.sort_by(|one, other| sum_us(other).total_cmp(&sum_us(one)));
+        let servers_us: Vec<f64> = servers.iter().map(|threads| each(sum_us(threads))).collect();
+        let by_name = |threads: &Vec<ThreadUsage>| {
+            let mut sums = BTreeMap::<String, f64>::new();
+            for used in threads {
+                *sums.entry(used.name.clone()).or_default() += each(used.us);
+            }
+            sums
+        };
         json!({
-            "machine_us": each(begin.machine.busy_us, end.machine.busy_us),
-            "user_us": each(begin.machine.user_us, end.machine.user_us),
-            "switches": each(begin.machine.switches, end.machine.switches),
-            "sleeps": sleeps,
-            "generator_us": us(&generator),
-            "leader_us": leader,
-            "follower_us": follower,
-            "operations_per_sync": syncs,
-            "threads": servers.iter().map(threads).collect::<Vec<_>>(),
+            "machine_us": each(end.machine.busy_us - begin.machine.busy_us),
+            "user_us": each(end.machine.user_us - begin.machine.user_us),
+            "switches": each(end.machine.switches - begin.machine.switches),
+            "wakes": each(servers.iter().flatten().map(|used| used.wakes).sum()),
+            "packets": rise(begin.packets, end.packets).map(each),
+            "written_bytes": rise(begin.written_bytes, end.written_bytes).map(each),
+            "generator_us": each(sum_us(&used_between(&begin.generator, &end.generator))),
+            "servers_us": servers_us.iter().sum::<f64>(),
+            "leader_us": servers_us.first(),
+            "follower_us": servers_us.get(1),
+            "operations_per_sync": syncs.filter(|syncs| *syncs > 0.0).map(|syncs| operations / syncs),
+            "threads": servers.iter().map(by_name).collect::<Vec<_>>(),
         })
     }
 }
 
 /// The column headings for [`cells`].
 pub const FIGURES: &str = "processor time, whole machine | user mode's part | leader | busiest follower | load generator | \
-                           context switches | sleeps | operations for each fdatasync";
+                           context switches | servers' wakes | servers' system calls | packets | \
+                           operations for each fdatasync";
 
 /// The cells of one row: the cost of one operation. `None`: no round has measured it.
 pub fn cells(rounds: &[Value]) -> Option<String> {
     let of = |key| spread(rounds, "cost", key);
     let us = |key| of(key).map_or("-".to_string(), |spread| format!("{:.1} us", spread.median));
-    let count = |key| of(key).map_or("-".to_string(), |spread| format!("{:.1}", spread.median));
+    let count = |key, missing: &str| of(key).map_or(missing.to_string(), |spread| format!("{:.2}", spread.median));
     let machine = of("machine_us")?;
-    let whole = format!("{:.1} us ({:.1}-{:.1})", machine.median, machine.low, machine.high);
-    let leader = format!("{}{}", us("leader_us"), by_thread(rounds, 0));
-    let follower = format!("{}{}", us("follower_us"), by_thread(rounds, 1));
-    let counts = ["switches", "sleeps", "operations_per_sync"].map(count).join(" | ");
-    Some(format!("{whole} | {} | {leader} | {follower} | {} | {counts}", us("user_us"), us("generator_us")))
+    let cells = [
+        format!("{:.1} us ({:.1}-{:.1})", machine.median, machine.low, machine.high),
+        us("user_us"),
+        us("leader_us") + &by_thread(rounds, 0),
+        us("follower_us") + &by_thread(rounds, 1),
+        us("generator_us"),
+        count("switches", "-"),
+        count("wakes", "-"),
+        count("system_calls", NOT_COUNTED),
+        count("packets", "-"),
+        count("operations_per_sync", "-"),
+    ];
+    Some(cells.join(" | "))
 }
 
 /// The threads of one server that use at least 1 us for each operation.
@@ -165,19 +190,46 @@ fn by_thread(rounds: &[Value], server: usize) -> String {
 mod tests {
     use super::*;
 
-    fn sample(busy_us: f64, servers_us: [f64; 3], syncs: f64) -> Sample {
-        let threads =
-            |us| Threads::from(["net", "wal"].map(|name| (name.to_string(), ThreadUsage { us, sleeps: 0.0 })));
-        let machine = machine::Usage { busy_us, user_us: 0.0, switches: 0.0 };
-        Sample { machine, generator: threads(0.0), servers: servers_us.map(threads).into(), syncs: Some(syncs) }
+    /// Each server has two equal threads. A thread wakes once in each 10 us.
+    fn sample(busy_us: f64, servers_us: [f64; 3], packets: f64) -> Sample {
+        let thread = |name: &str, us| ThreadUsage { name: name.to_string(), us, wakes: us / 10.0 };
+        let threads = |us| Threads::from([(1, thread("net", us)), (2, thread("wal", us))]);
+        Sample {
+            machine: machine::Usage { busy_us, user_us: 0.0, switches: 0.0 },
+            packets: Some(packets),
+            generator: threads(0.0),
+            servers: servers_us.map(threads).into(),
+            written_bytes: None,
+        }
+    }
+
+    fn reading() -> Reading {
+        Reading { begin: sample(100.0, [5.0; 3], 7.0), end: sample(600.0, [25.0, 95.0, 35.0], 67.0), syncs: Some(2.0) }
     }
 
     #[test]
     fn the_threads_of_a_server_add_up_to_its_cost() {
-        let cost = Sample::cost(&sample(100.0, [5.0; 3], 1.0), &sample(600.0, [25.0, 95.0, 35.0], 3.0), 10.0);
+        let mut round = json!({"cost": reading().per(10.0)});
+        assert_eq!(round["cost"]["servers_us"], 28.0);
+        round["cost"]["system_calls"] = json!(9.5);
         assert_eq!(
-            cells(&[json!({ "cost": cost })]).unwrap(),
-            "50.0 us (50.0-50.0) | 0.0 us | 18.0 us (net 9.0, wal 9.0) | 6.0 us (net 3.0, wal 3.0) | 0.0 us | 0.0 | 0.0 | 5.0"
+            cells(&[round]).unwrap(),
+            "50.0 us (50.0-50.0) | 0.0 us | 18.0 us (net 9.0, wal 9.0) | 6.0 us (net 3.0, wal 3.0) | 0.0 us | \
+             0.00 | 2.80 | 9.50 | 6.00 | 5.00"
         );
+    }
+
+    #[test]
+    fn a_missing_count_is_named_and_is_not_zero() {
+        let cost = reading().per(10.0);
+        assert!(cost["written_bytes"].is_null());
+        assert!(cells(&[json!({ "cost": cost })]).unwrap().contains(NOT_COUNTED));
+    }
+
+    #[test]
+    fn a_thread_that_has_ended_lowers_no_sum() {
+        let mut reading = reading();
+        reading.begin.servers[0].insert(3, ThreadUsage { name: "net".to_string(), us: 1000.0, wakes: 100.0 });
+        assert_eq!(reading.per(10.0)["servers_us"], 28.0);
     }
 }

@@ -100,6 +100,14 @@ pub fn usage() -> Option<Usage> {
     Some(Usage { busy_us: busy * TICK_US, user_us: (user + nice) * TICK_US, switches: *values("ctxt ")?.first()? })
 }
 
+/// The packets that all processes have sent over loopback, including TCP's bare acknowledgements.
+pub fn loopback_packets() -> Option<f64> {
+    let text = fs::read_to_string("/proc/net/dev").ok()?;
+    let counters = text.lines().find_map(|line| line.trim_start().strip_prefix("lo:"))?;
+    // The line begins with the received bytes and packets. Loopback receives each packet that it sends.
+    counters.split_whitespace().nth(1)?.parse().ok()
+}
+
 /// The first line that a program prints for `--version`.
 pub fn version(program: &Path) -> Option<String> {
     let output = Command::new(program).arg("--version").output().ok()?;

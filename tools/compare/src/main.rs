@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use limit::leftovers;
-use serde_json::json;
+use serde_json::{Value, json};
 
 mod commands;
 mod cost;
@@ -40,6 +40,7 @@ mod scripts;
 mod size;
 mod soak;
 mod storage;
+mod system_calls;
 mod systems;
 mod table;
 mod threads;
@@ -248,7 +249,8 @@ fn run(arguments: &Arguments) -> io::Result<()> {
         running.push(started);
     }
     let rounds_of = |load: &Workload| if common.wants(load.name) { common.rounds } else { 0 };
-    let rounds = measure(rounds_of, common.duration(), &programs, &running)?;
+    let rounds =
+        measure(rounds_of, &running, |load, on| workload::run_and_count(load, on, &programs, common.duration()))?;
     let versions = [Some(&programs.raftkv), programs.etcd.as_ref(), programs.redis.as_ref()];
     let versions: Vec<&Path> = versions.into_iter().flatten().map(PathBuf::as_path).collect();
     let settings = "3 nodes each of raftkv and etcd, defaults except etcd's quota of 8 GiB; one Redis with \
@@ -277,9 +279,8 @@ fn is_wanted(system: System, arguments: &Arguments, programs: &Programs) -> bool
 /// system.
 fn measure(
     rounds_of: impl Fn(&Workload) -> u32,
-    duration: Duration,
-    programs: &Programs,
     running: &[Running],
+    run_load: impl Fn(&Workload, &Running) -> io::Result<Value>,
 ) -> io::Result<Rounds> {
     let mut rounds = Rounds::new();
     for round in 0..WORKLOADS.iter().map(&rounds_of).max().unwrap_or(0) {
@@ -292,7 +293,7 @@ fn measure(
             let first = round as usize % systems.len();
             systems.rotate_left(first);
             for on in systems {
-                let figures = workload::run(workload, on, programs, duration)?;
+                let figures = run_load(workload, on)?;
                 let rate = figures[table::part(workload)]["per_second"].as_f64().unwrap_or(0.0);
                 eprintln!(
                     "round {} of {}: {}: {}: {rate:.0}/s",

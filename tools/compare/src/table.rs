@@ -7,6 +7,7 @@ use loadgen::shape::WriteShape;
 use serde_json::Value;
 
 use crate::cost;
+use crate::page::markdown::table;
 use crate::systems::System;
 use crate::workload::{WORKLOADS, Workload};
 
@@ -124,16 +125,10 @@ pub fn markdown(rounds: &Rounds) -> String {
         if let Some(line) = relative_to_plain(rounds, at) {
             let _ = writeln!(out, "\n{line}");
         }
-        let costs = System::ALL.iter().filter_map(|system| Some((system.name(), cost::cells(of(*system)?.1)?)));
-        for (at, (name, cells)) in costs.enumerate() {
-            if at == 0 {
-                let _ = writeln!(
-                    out,
-                    "\n| for each operation | {} |\n|---|---|---|---|---|---|---|---|---|",
-                    cost::FIGURES
-                );
-            }
-            let _ = writeln!(out, "| {name} | {cells} |");
+        let row = |system: System| Some(format!("{} | {}", system.name(), cost::cells(of(system)?.1)?));
+        let costs: Vec<String> = System::ALL.into_iter().filter_map(row).collect();
+        if !costs.is_empty() {
+            let _ = write!(out, "\n{}", table(&format!("for each operation | {}", cost::FIGURES), &costs));
         }
     }
     out

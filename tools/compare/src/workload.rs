@@ -8,12 +8,13 @@ use limit::leftovers::Process;
 use loadgen::driver::{Driver, Settings, Until};
 use loadgen::link::Protocol;
 use loadgen::plan::{Distribution, Mixer, Plan};
-use loadgen::report::{Report, Second};
+use loadgen::report::Report;
 use loadgen::shape::WriteShape;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cost::Meter;
 use crate::programs::Programs;
+use crate::system_calls::{COUNTED_PASS, SystemCallCounter};
 use crate::systems::{Running, System};
 
 pub const KEYS: u64 = 10_000;
@@ -82,7 +83,36 @@ pub const WORKLOADS: [Workload; 16] = [
 ];
 
 /// Runs a load on a system. Returns loadgen's report, with its fields "writes" and "reads", and the cost of an operation.
+/// The cost covers the warm-up too.
 pub fn run(workload: &Workload, on: &Running, programs: &Programs, duration: Duration) -> io::Result<Value> {
+    let meter = Meter::start(on);
+    let mut figures = run_unmetered(workload, on, programs, duration)?;
+    if let Some((reading, operations)) = meter.stop().zip(answered(&figures)) {
+        figures["cost"] = reading.per(operations);
+        if on.system == System::Etcd {
+            // etcd's load generator is another process, which reports its own time.
+            figures["cost"]["generator_us"] = json!(figures["processor_us"].as_f64().map(|us| us / operations));
+        }
+    }
+    Ok(figures)
+}
+
+/// Like [`run`], but then repeats the load briefly to count the servers' system calls.
+pub fn run_and_count(workload: &Workload, on: &Running, programs: &Programs, duration: Duration) -> io::Result<Value> {
+    let mut figures = run(workload, on, programs, duration)?;
+    if let Some(counter) = SystemCallCounter::start(on.process_ids()) {
+        let operations = answered(&run_unmetered(workload, on, programs, COUNTED_PASS)?);
+        figures["cost"]["system_calls"] = json!(counter.stop().zip(operations).map(|(calls, count)| calls / count));
+    }
+    Ok(figures)
+}
+
+/// The successful requests in a report, including those of the warm-up. `None`: no request has succeeded.
+fn answered(report: &Value) -> Option<f64> {
+    report["answered"].as_f64().filter(|count| *count > 0.0)
+}
+
+fn run_unmetered(workload: &Workload, on: &Running, programs: &Programs, duration: Duration) -> io::Result<Value> {
     match on.system {
         System::Etcd => run_etcd(workload, on, programs, duration),
         System::Echo | System::Relay | System::ThreadedRelay => drive(workload, on, Protocol::Lines, duration),
@@ -114,22 +144,12 @@ pub fn load(
     protocol: Protocol,
     duration: Duration,
 ) -> io::Result<(Report, Duration)> {
-    load_watched(workload, on, protocol, duration, |_| ())
-}
-
-fn load_watched(
-    workload: &Workload,
-    on: &Running,
-    protocol: Protocol,
-    duration: Duration,
-    each_second: impl FnMut(Second),
-) -> io::Result<(Report, Duration)> {
     let Workload { clients, depth, read_share, keys, value_bytes, rate, .. } = *workload;
     let settings = settings(on, protocol, clients, depth, rate);
     let until = Until::Time { warmup: duration / 10, measured: duration };
     let plan = Plan { keys, value_bytes, distribution: Distribution::Uniform, read_share, seed: 1, run: None };
     let (mut mixer, mut report) = (Mixer::new(plan).writing(workload.shape), Report::default());
-    let elapsed = Driver::new(settings, &mut mixer, &mut report, until)?.run(each_second)?;
+    let elapsed = Driver::new(settings, &mut mixer, &mut report, until)?.run(|_| ())?;
     Ok((report, elapsed))
 }
 
@@ -140,14 +160,11 @@ pub fn failed(report: &Value) -> f64 {
 }
 
 fn drive(workload: &Workload, on: &Running, protocol: Protocol, duration: Duration) -> io::Result<Value> {
-    let mut meter = Meter::new(on);
-    let (report, elapsed) = load_watched(workload, on, protocol, duration, |second| meter.on_second(&second))?;
+    let (report, elapsed) = load(workload, on, protocol, duration)?;
     if !report.is_clean() {
         return Err(io::Error::other(format!("{}: {}", on.system.name(), report.summary(elapsed).trim_end())));
     }
-    let mut figures = report.json(Value::Null, elapsed);
-    figures["cost"] = meter.json();
-    Ok(figures)
+    Ok(report.json(Value::Null, elapsed))
 }
 
 fn run_etcd(workload: &Workload, on: &Running, programs: &Programs, duration: Duration) -> io::Result<Value> {

@@ -355,7 +355,7 @@ impl<'a> Driver<'a> {
             Verdict::Done if answered.sent.since >= self.measured_from() => {
                 self.report.on_done(answered.sent.is_write, now - answered.sent.since);
             }
-            Verdict::Done => {}
+            Verdict::Done => self.report.on_done_in_warmup(),
             Verdict::Refused { code, applied } => {
                 self.report.on_failed(code, *applied);
                 self.slots[at].resume_at = now + PAUSE;

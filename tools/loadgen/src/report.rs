@@ -27,6 +27,8 @@ pub struct Report {
     /// Writes that may have been applied, by cause.
     unknown: BTreeMap<String, u64>,
     seconds: u64,
+    /// Successful requests whose latencies are not measured.
+    warmup_count: u64,
 }
 
 /// One second of a run, for people and for programs.
@@ -39,7 +41,7 @@ pub struct Second {
 impl Default for Report {
     fn default() -> Report {
         let (second, writes, reads) = (histogram(), histogram(), histogram());
-        Report { second, writes, reads, errors: BTreeMap::new(), unknown: BTreeMap::new(), seconds: 0 }
+        Report { second, writes, reads, errors: BTreeMap::new(), unknown: BTreeMap::new(), seconds: 0, warmup_count: 0 }
     }
 }
 
@@ -48,6 +50,10 @@ impl Report {
         let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
         self.second.saturating_record(nanos);
         if is_write { &mut self.writes } else { &mut self.reads }.saturating_record(nanos);
+    }
+
+    pub fn on_done_in_warmup(&mut self) {
+        self.warmup_count += 1;
     }
 
     pub fn on_failed(&mut self, code: &str, applied: Applied) {
@@ -108,6 +114,7 @@ impl Report {
             "seconds": elapsed.as_secs_f64(),
             "writes": latencies_json(&self.writes, elapsed),
             "reads": latencies_json(&self.reads, elapsed),
+            "answered": self.warmup_count + self.writes.len() + self.reads.len(),
             "errors": self.errors,
             "unknown": self.unknown,
         })
@@ -165,6 +172,15 @@ mod tests {
         assert_eq!(json["errors"]["busy"], 2);
         assert_eq!(json["writes"]["per_second"], 0.5);
         assert_eq!(json["reads"]["count"], 0);
+    }
+
+    #[test]
+    fn the_warmup_counts_only_among_all_answers() {
+        let mut report = Report::default();
+        report.on_done_in_warmup();
+        report.on_done(true, Duration::from_millis(2));
+        let json = report.json(json!({}), Duration::from_secs(1));
+        assert_eq!((&json["answered"], &json["writes"]["count"]), (&json!(2), &json!(1)));
     }
 
     #[test]

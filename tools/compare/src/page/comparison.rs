@@ -63,8 +63,11 @@ fn run(setup: &Setup<'_>) -> io::Result<Rounds> {
         let is_wanted = LOADS.iter().any(|(name, _)| *name == load.name) && !HEADLINES.contains(&load.name);
         if is_wanted { setup.sizes.rounds } else { 0 }
     };
-    let mut rounds = crate::measure(headlines, Duration::from_secs(headline_seconds), &setup.programs, &running)?;
-    rounds.extend(crate::measure(others, Duration::from_secs(1), &setup.programs, &running)?);
+    let run_for = |seconds| {
+        move |load: &Workload, on: &Running| workload::run(load, on, &setup.programs, Duration::from_secs(seconds))
+    };
+    let mut rounds = crate::measure(headlines, &running, run_for(headline_seconds))?;
+    rounds.extend(crate::measure(others, &running, run_for(1))?);
     Ok(rounds)
 }
 
