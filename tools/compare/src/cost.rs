@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
+use std::time::Instant;
 
 use serde_json::{Value, json};
 
@@ -28,6 +29,7 @@ type Threads = BTreeMap<u32, ThreadUsage>;
 
 /// The counters of the machine and of all processes at one moment.
 struct Sample {
+    at: Instant,
     machine: machine::Usage,
     packets: Option<f64>,
     /// This process, which is the load generator.
@@ -40,6 +42,7 @@ impl Sample {
     /// `None`: the system does not report the machine's usage, or the threads of a server.
     fn now(on: &Running) -> Option<Sample> {
         Some(Sample {
+            at: Instant::now(),
             machine: machine::usage()?,
             packets: machine::loopback_packets(),
             generator: threads(std::process::id())?,
@@ -115,6 +118,11 @@ pub struct Reading {
 }
 
 impl Reading {
+    /// The cost of one second.
+    pub fn per_second(&self) -> Value {
+        self.per((self.end.at - self.begin.at).as_secs_f64())
+    }
+
     /// The cost of each of the `operations`. Wakes and written bytes are those of all servers.
     pub fn per(&self, operations: f64) -> Value {
         let Reading { begin, end, syncs } = self;
@@ -195,6 +203,7 @@ mod tests {
         let thread = |name: &str, us| ThreadUsage { name: name.to_string(), us, wakes: us / 10.0 };
         let threads = |us| Threads::from([(1, thread("net", us)), (2, thread("wal", us))]);
         Sample {
+            at: Instant::now(),
             machine: machine::Usage { busy_us, user_us: 0.0, switches: 0.0 },
             packets: Some(packets),
             generator: threads(0.0),

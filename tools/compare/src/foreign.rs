@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use limit::leftovers::Process;
 use loadgen::link::Protocol;
+use raftkv_base::LeaseId;
 use serde_json::{Value, json};
 
 use crate::Common;
@@ -114,6 +115,12 @@ pub fn leader(gateways: &[String]) -> io::Result<usize> {
 
 pub fn status(gateway: &str) -> io::Result<Value> {
     post(gateway, "maintenance/status", &json!({}))
+}
+
+pub fn grant_lease(gateway: &str, ttl: Duration) -> io::Result<LeaseId> {
+    let granted = post(gateway, "lease/grant", &json!({"TTL": ttl.as_secs()}))?;
+    let id = granted["ID"].as_str().and_then(|id| id.parse().ok());
+    id.map(LeaseId).ok_or_else(|| io::Error::other(format!("a grant gets {granted}")))
 }
 
 /// Calls a method of a JSON gateway on a new connection. Returns the last message of the answer, which may be an error.

@@ -8,7 +8,7 @@
 //! `watch` measures the delay of events and the cost of watchers. `old` compares raftkv with an older program. `grpc` loads
 //! raftkv and etcd with the same client. `scripts` measures Redis's locks, limiters and failover. `overload` measures
 //! a polite client beside a greedy client or a slow leader. `distance` measures writes with a round trip between the
-//! nodes. `page` runs a selection and writes bench/README.md.
+//! nodes. `everyday` measures idle nodes and low rates. `page` runs a selection and writes bench/README.md.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,12 +22,14 @@ use serde_json::{Value, json};
 mod commands;
 mod cost;
 mod distance;
+mod everyday;
 mod following;
 mod foreign;
 mod grow;
 mod grpc;
 mod guesses;
 mod leader;
+mod load;
 mod machine;
 mod old;
 mod operation;
@@ -73,6 +75,7 @@ Examples:
   compare grpc --seconds 5                 the same gRPC client on raftkv and on etcd
   compare scripts --seconds 2              a limiter and a lock beside Redis, and a failover
   compare overload --seconds 5             a polite client beside a greedy client, and beside a slow leader
+  compare everyday --seconds 5             idle nodes, and puts at low rates in an open loop, beside etcd
   compare old PROGRAM --seconds 3          small and large writes beside an older raftkv
   compare page                             all figures of bench/README.md, written into that page
 
@@ -115,6 +118,8 @@ enum Command {
     Scripts(scripts::Arguments),
     /// A polite client beside a greedy client, and beside a slow leader, on raftkv and on etcd
     Overload(overload::Arguments),
+    /// Idle nodes, puts at low rates in an open loop, and leases, on raftkv, etcd and the relays
+    Everyday(everyday::Arguments),
     /// Writes on three nodes with round trips between them, on raftkv and on etcd
     Distance(distance::Arguments),
     /// Writes of small and large values, beside an older raftkv
@@ -124,6 +129,9 @@ enum Command {
     /// Holds idle connections for `grow`
     #[command(hide = true)]
     Hold { address: std::net::SocketAddr, count: usize },
+    /// Occupies a core for `everyday`
+    #[command(hide = true)]
+    Compute,
 }
 
 /// Duration, environment and subject of the measurements.
@@ -229,9 +237,11 @@ fn dispatch(arguments: &Arguments) -> io::Result<()> {
         Some(Command::Grpc(grpc)) => grpc::run(grpc),
         Some(Command::Scripts(scripts)) => scripts::run(scripts),
         Some(Command::Overload(overload)) => overload::run(overload),
+        Some(Command::Everyday(everyday)) => everyday::run(everyday),
         Some(Command::Distance(distance)) => distance::run(distance),
         Some(Command::Old(old)) => old::run(old),
         Some(Command::Hold { address, count }) => grow::hold(*address, *count),
+        Some(Command::Compute) => everyday::busy::compute(),
         Some(Command::Page(page)) => page::run(page),
     }
 }

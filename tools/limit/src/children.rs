@@ -53,9 +53,14 @@ impl Server {
 pub fn listen() -> io::Result<TcpListener> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     println!("{}", listener.local_addr()?);
+    end_with_parent();
+    Ok(listener)
+}
+
+/// In the child: ends the process when its standard input closes.
+pub fn end_with_parent() {
     std::thread::spawn(|| {
         let _ = io::stdin().read_to_end(&mut Vec::new());
         std::process::exit(0);
     });
-    Ok(listener)
 }

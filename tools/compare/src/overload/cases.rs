@@ -4,8 +4,9 @@ use std::io;
 
 use loadgen::link::Protocol;
 
-use super::load::{Endpoint, Flood};
+use super::load::Flood;
 use crate::grpc::Cluster;
+use crate::load::Endpoint;
 use crate::systems::System;
 
 pub struct Case {

@@ -14,10 +14,11 @@ use raftkv_base::Revision;
 use serde_json::{Value, json};
 
 use super::cases::{NodeRole, Target, TenantWork};
-use super::load::{self, Endpoint, Flood, Load, POLITE_PER_SECOND, WARMUP};
+use super::load::{self, Flood, POLITE_PER_SECOND, WARMUP};
 use super::results::ratio;
 use super::{both, lease};
 use crate::grpc::Cluster;
+use crate::load::{Endpoint, Load};
 use crate::machine;
 use crate::workload::{VALUE_BYTES, failed};
 
@@ -56,8 +57,8 @@ pub fn tenants(cluster: &Cluster<'_>, target: Target, work: TenantWork, measured
         endpoint.protocol = Protocol::Resp;
     }
     let depth = if work == TenantWork::Puts { 16 } else { 4 };
-    let flood = Load::closed(requests(work, "greedy"), TENANT_CONNECTIONS, depth);
-    let modest = Load {
+    let mut flood = Load::closed(requests(work, "greedy"), TENANT_CONNECTIONS, depth);
+    let mut modest = Load {
         rate: Some(POLITE_PER_SECOND),
         source: Some(MODEST_ADDRESS),
         ..Load::closed(requests(work, "modest"), MODEST_CONNECTIONS, 1)

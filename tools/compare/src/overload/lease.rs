@@ -8,9 +8,9 @@ use raftkv_api::{ErrorCode, IfNotLeading, LeaseCommand, Request};
 use raftkv_client::{Client, ClientSettings, Connection, Deadline};
 use serde_json::json;
 
-use super::load::Endpoint;
 use super::repeat_during;
 use crate::foreign;
+use crate::load::Endpoint;
 
 /// etcd grants no shorter lease with its default timeouts.
 const TTL: Duration = Duration::from_secs(2);
@@ -66,9 +66,7 @@ fn deadline() -> Deadline<'static> {
 }
 
 fn grant_by_gateway(address: &str) -> io::Result<KeepAlive<'_>> {
-    let granted = foreign::post(address, "lease/grant", &json!({"TTL": TTL.as_secs()}))?;
-    let id = granted.get("ID").ok_or_else(|| io::Error::other(format!("a grant gets {granted}")))?;
-    let request = json!({"ID": id});
+    let request = json!({"ID": foreign::grant_lease(address, TTL)?.0.to_string()});
     Ok(Box::new(move || {
         let answer = foreign::post(address, "lease/keepalive", &request)?;
         let result = answer.get("result").ok_or_else(|| io::Error::other(format!("a keep-alive gets {answer}")))?;

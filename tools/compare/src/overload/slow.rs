@@ -8,11 +8,12 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::cases::{NodeRole, Stress, Target};
-use super::load::{self, Endpoint, Flood, WARMUP};
+use super::load::{self, Flood, WARMUP};
 use super::results::ratio;
 use super::{both, repeat_during};
 use crate::foreign;
 use crate::grpc::Cluster;
+use crate::load::Endpoint;
 
 /// A starved node is stopped, and runs, for these times in turn.
 const STOPPED: Duration = Duration::from_millis(40);
