@@ -31,6 +31,7 @@ pub const PLOT_FILES: [(&str, Option<&str>); 3] =
     [("write-rate.svg", None), ("write-64.svg", Some(HEADLINES[0])), ("read-64.svg", Some(HEADLINES[1]))];
 
 pub fn measure(setup: &Setup<'_>) -> io::Result<String> {
+    let origin = setup.origin()?;
     let rounds = run(setup)?;
     let (mut rates, mut latencies) = (Vec::new(), Vec::new());
     for (name, label) in LOADS {
@@ -43,8 +44,7 @@ pub fn measure(setup: &Setup<'_>) -> io::Result<String> {
             latencies.push(format!("{label} | {}", cells.join(" | ")));
         }
     }
-    let header =
-        format!("per second | raftkv | {} | one {} | bare relay or echo", setup.origin.etcd, setup.origin.redis);
+    let header = format!("per second | raftkv | {} | one {} | bare relay or echo", origin.etcd, origin.redis);
     Ok([table(&header, &rates), table("p50, p99 | raftkv | etcd | Redis", &latencies), draw(setup, &rounds)?]
         .join("\n"))
 }

@@ -4,16 +4,19 @@ use std::io;
 
 use super::Section;
 use super::comparison::{READS, WRITES};
+use super::everyday::{HEADER, row_name};
 use super::markdown::{region, relabel, select, table};
 use super::recovery::MEMORY;
 use super::sections::{GRPC_GETS, GRPC_LIST, GRPC_PUTS};
+use crate::everyday::cases::{IDLE, USUAL_PUTS};
+use crate::everyday::results::{CORE_SHARE, P50, P99, PUT_TIME};
 
-pub const SOURCES: [Section; 3] = [Section::Comparison, Section::Grpc, Section::Memory];
+pub const SOURCES: [Section; 4] = [Section::Comparison, Section::Grpc, Section::Everyday, Section::Memory];
 const READS_NOTE: &str = "raftkv serves linearizable reads under a leader lease, while etcd asks a quorum.";
 
 pub fn from_page(page: &str) -> io::Result<String> {
-    let [comparison, grpc, memory] = SOURCES.map(|section| region(page, &section.name()));
-    let (comparison, grpc, memory) = (comparison?, grpc?, memory?);
+    let [comparison, grpc, everyday, memory] = SOURCES.map(|section| region(page, &section.name()));
+    let (comparison, grpc, everyday, memory) = (comparison?, grpc?, everyday?, memory?);
     let mut rows = Vec::new();
     for load in [WRITES, READS] {
         // The load has one row in the table of rates, and one in the table of latencies.
@@ -25,10 +28,34 @@ pub fn from_page(page: &str) -> io::Result<String> {
         let [label, raftkv, etcd] = cells(grpc, start)?;
         rows.push(format!("etcd's gRPC: {label} | {raftkv} | {etcd} | "));
     }
+    rows.extend(everyday_rows(everyday)?);
     let [label, raftkv, etcd, redis] = cells(memory, MEMORY)?;
     rows.push(format!("{label} | {raftkv} | {etcd} | {redis}"));
     let header = relabel(comparison, "per second", "figure", &[1, 2, 3])?;
-    Ok(table(&header, &rows.iter().map(|row| without_ranges(row)).collect::<Vec<_>>()) + "\n" + READS_NOTE)
+    let table = table(&header, &rows.iter().map(|row| without_ranges(row)).collect::<Vec<_>>());
+    let everyday_etcd = &select(everyday, HEADER, &[3])?[0];
+    Ok(format!(
+        "{table}\n{READS_NOTE}\nThe everyday rows compare with {everyday_etcd}. Their puts have 1 KiB, and arrive in gRPC at \
+         random moments."
+    ))
+}
+
+fn everyday_rows(section: &str) -> io::Result<[String; 3]> {
+    let median = |case, figure, column| -> io::Result<String> {
+        Ok(without_ranges(&select(section, &row_name(case, figure), &[column])?[0]))
+    };
+    let latencies = |column| -> io::Result<String> {
+        Ok(format!("{} ms, {} ms", median(USUAL_PUTS, P50, column)?, median(USUAL_PUTS, P99, column)?))
+    };
+    let row = |label: &str, case, figure| -> io::Result<String> {
+        Ok(format!("everyday, {label} | {} | {} | ", median(case, figure, 2)?, median(case, figure, 3)?))
+    };
+    let puts = USUAL_PUTS.label;
+    Ok([
+        format!("everyday, {puts}: p50, p99 | {} | {} | ", latencies(2)?, latencies(3)?),
+        row(&format!("{puts}: CPU time of all nodes for a put, us"), USUAL_PUTS, PUT_TIME)?,
+        row("idle: CPU time of all nodes, % of a core", IDLE, CORE_SHARE)?,
+    ])
 }
 
 /// The row whose label begins with `start`. The rest of a label may name a size of the run.
@@ -45,14 +72,35 @@ fn without_ranges(row: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::everyday::cases::CASES;
+    use crate::everyday::results::{self, Rounds};
+    use crate::systems::System;
+
+    /// The section from two rounds. Each figure of etcd is twice that of raftkv.
+    fn everyday_section() -> String {
+        let round = |scale: f64| {
+            let load = json!({"p50_ms": scale, "p99_ms": 3.0 * scale});
+            json!({"load": load, "cost": {"servers_us": 1000.0 * scale}, "second": {"servers_us": 20_000.0 * scale}})
+        };
+        let mut rounds = Rounds::new();
+        for case in CASES {
+            rounds.insert(case.name_on(System::Raftkv), vec![round(0.5), round(1.5)]);
+            rounds.insert(case.name_on(System::Etcd), vec![round(1.0), round(3.0)]);
+        }
+        crate::page::everyday::from_report(&results::markdown(&rounds), "etcd 4").unwrap()
+    }
 
     #[test]
     fn the_headline_repeats_the_medians_of_the_page_below_their_systems() {
+        let everyday = everyday_section();
         let page = format!(
             "<!-- begin comparison -->\n| per second | raftkv | etcd 3 | Redis 7 | limit |\n\
              | {WRITES} | 2 (1-3) | 4 | 5 | 6 |\n| {READS} | 7 | 8 | 9 | 10 |\n| {WRITES} | a | b | c |\n<!-- end comparison -->\
              <!-- begin grpc -->\n| {GRPC_PUTS} | 1 | 2 |\n| {GRPC_GETS} | 3 | 4 |\n| {GRPC_LIST} 9 | 5 | 6 |\n<!-- end grpc -->\
+             <!-- begin everyday -->\n{everyday}<!-- end everyday -->\
              <!-- begin memory -->\n| {MEMORY} 9 | 11 | 12 | 13 |\n<!-- end memory -->"
         );
         let headline = from_page(&page).unwrap();
@@ -63,6 +111,10 @@ mod tests {
             "p99 | a | b | c |\n",
             "| 5 | 6 |  |\n",
             "| 11 | 12 | 13 |\n",
+            "500 puts a second: p50, p99 | 1.00 ms, 3.00 ms | 2.00 ms, 6.00 ms |  |\n",
+            "for a put, us | 1,000 | 2,000 |  |\n",
+            "% of a core | 2.00 | 4.00 |  |\n",
+            "compare with etcd 4.",
         ] {
             assert!(headline.contains(row), "{row}{headline}");
         }

@@ -2,7 +2,7 @@
 //! the headline figures of README.md. The prose between the marked regions stays untouched, and so does the region
 //! `cut-off`, which needs Kubernetes.
 //!
-//! `comparison` and `sections` measure and make the tables. `maintenance` times backups and the replacement of a node.
+//! `comparison`, `everyday` and `sections` measure and make the tables. `maintenance` times backups and the replacement of a node.
 //! `recovery` measures memory, restarts and failovers beside etcd.
 //! `markdown` replaces regions and selects rows. `origin` describes the machine and the programs. `headline` copies
 //! the figures for README.md from the page.
@@ -16,6 +16,7 @@ use clap::{Args, ValueEnum};
 use crate::programs::{self, Programs};
 
 mod comparison;
+mod everyday;
 mod headline;
 mod maintenance;
 pub mod markdown;
@@ -33,12 +34,14 @@ const NOT_MEASURED: &str = "Not measured.";
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  compare page                        all sections: about 22 minutes on two cores, after the builds
+  compare page                        all sections: about 28 minutes on two cores, after the builds
   compare page --only failover        one section again, on the page's machine
+  compare page --only everyday --everyday-etcd PROGRAM
+                                      that section with another etcd: about 6 minutes
   compare page --quick --out results  a smoke test that leaves the repository unchanged
 
 Needs redis-server, redis-benchmark, and etcd 3.5 or later. tools/figures fetches that etcd, and runs this command.
-The exit status is 1 if a section has failed.")]
+--only everyday needs only etcd. The exit status is 1 if a section has failed.")]
 pub struct Arguments {
     /// Measure only this section; the machine must be the page's machine
     #[arg(long, value_enum, value_name = "SECTION")]
@@ -55,6 +58,9 @@ pub struct Arguments {
     /// Build nothing: take raftkv, limit and compare-etcd from this directory
     #[arg(long, value_name = "PATH")]
     programs: Option<PathBuf>,
+    /// The etcd of the section everyday, which names its version [default: from the search path]
+    #[arg(long, value_name = "PROGRAM")]
+    everyday_etcd: Option<PathBuf>,
 }
 
 /// The sections in the order of their measurement. Each section has a region of the same name.
@@ -62,6 +68,7 @@ pub struct Arguments {
 enum Section {
     Comparison,
     Grpc,
+    Everyday,
     Memory,
     Redis,
     Watch,
@@ -87,6 +94,7 @@ struct Sizes {
     rounds: u32,
     headline_rounds: u32,
     headline_seconds: u64,
+    everyday_seconds: u64,
     /// For loads that must fill queues or the log.
     long_seconds: u64,
     keys: u64,
@@ -104,6 +112,7 @@ const FULL: Sizes = Sizes {
     rounds: 3,
     headline_rounds: 5,
     headline_seconds: 2,
+    everyday_seconds: 3,
     long_seconds: 8,
     keys: 1_000_000,
     objects: 100_000,
@@ -116,6 +125,7 @@ const QUICK: Sizes = Sizes {
     rounds: 1,
     headline_rounds: 1,
     headline_seconds: 1,
+    everyday_seconds: 1,
     long_seconds: 1,
     keys: 20_000,
     objects: 1000,
@@ -130,9 +140,14 @@ struct Setup<'a> {
     arguments: &'a Arguments,
     sizes: Sizes,
     programs: Programs,
-    origin: Origin,
     /// The repository, or --out.
     root: PathBuf,
+}
+
+impl Setup<'_> {
+    fn origin(&self) -> io::Result<Origin> {
+        Origin::find(&self.arguments.directory)
+    }
 }
 
 pub fn run(arguments: &Arguments) -> io::Result<()> {
@@ -140,16 +155,24 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     let sections: Vec<Section> = Section::value_variants().iter().copied().filter(is_wanted).collect();
     // Finds an unusable --directory before the builds.
     drop(limit::leftovers::directory_in(&arguments.directory)?);
-    let origin = Origin::find(&arguments.directory)?;
+    if sections.contains(&Section::Everyday) {
+        origin::name_of_etcd(arguments.everyday_etcd.as_deref())?;
+    }
+    // The section `everyday` needs neither Redis, nor the page's etcd, nor `compare-etcd`.
+    let origin = (sections != [Section::Everyday]).then(|| Origin::find(&arguments.directory)).transpose()?;
     let root = destination(arguments)?;
     let recorded = markdown::region(&fs::read_to_string(root.join(PAGE))?, "origin")?.to_string();
     let is_repeat = !arguments.only.is_empty();
     if is_repeat && !arguments.quick {
-        origin.check(&recorded)?;
+        match &origin {
+            Some(origin) => origin.check(&recorded)?,
+            None => origin::check_machine(&arguments.directory, &recorded)?,
+        }
     }
-    let programs = Programs::find(arguments.programs.as_deref(), Vec::new())?.with_etcd()?;
+    let programs = Programs::find(arguments.programs.as_deref(), Vec::new())?;
+    let programs = if origin.is_some() { programs.with_etcd()? } else { programs };
     let measured = origin::date_and_commit(&programs);
-    let setup = Setup { arguments, sizes: if arguments.quick { QUICK } else { FULL }, programs, origin, root };
+    let setup = Setup { arguments, sizes: if arguments.quick { QUICK } else { FULL }, programs, root };
     let mut note = String::new();
     if !is_repeat {
         clear(&setup.root)?;
@@ -165,7 +188,7 @@ fn write_origin(setup: &Setup<'_>, measured: &str) -> io::Result<()> {
     let text = format!(
         "{}- rounds: {headline_rounds} of {headline_seconds} s for plain writes and reads of 64 clients, and for gRPC; \
          otherwise {rounds} of about 1 s, unless stated\n- measured: {measured}",
-        setup.origin.text()
+        setup.origin()?.text()
     );
     write_region(&setup.root.join(PAGE), "origin", &text)
 }
@@ -236,6 +259,7 @@ fn measure(section: Section, setup: &Setup<'_>) -> io::Result<String> {
     match section {
         Section::Comparison => comparison::measure(setup),
         Section::Grpc => sections::grpc(setup),
+        Section::Everyday => everyday::measure(setup),
         Section::Memory => recovery::memory(setup),
         Section::Redis => sections::redis(setup),
         Section::Watch => sections::watch(setup),

@@ -21,7 +21,7 @@ impl Origin {
     /// Fails unless the search path has Redis and a recent etcd.
     pub fn find(directory: &Path) -> io::Result<Origin> {
         let version_of = |program| installed(program).and_then(|path| version(&path)).unwrap_or_default();
-        let etcd = etcd_name(&version_of("etcd"))?;
+        let etcd = name_of_etcd(None)?;
         let redis = version_of("redis-server");
         let redis = redis.split(' ').find_map(|word| word.strip_prefix("v="));
         let (Some(redis), Some(_)) = (redis, installed("redis-benchmark")) else {
@@ -37,14 +37,26 @@ impl Origin {
 
     /// Fails if the page's `recorded` origin names another machine, etcd or Redis.
     pub fn check(&self, recorded: &str) -> io::Result<()> {
-        let text = self.text();
-        if recorded.starts_with(&text) {
-            return Ok(());
-        }
-        Err(io::Error::other(format!(
-            "--only: the page has {recorded:?}, but this is {text:?}; measure the whole page"
-        )))
+        check_start(recorded, &self.text())
     }
+}
+
+/// Fails if the page's `recorded` origin names another machine. This suffices for a section that names its own etcd.
+pub fn check_machine(directory: &Path, recorded: &str) -> io::Result<()> {
+    check_start(recorded, &format!("{}\n", machine(directory)))
+}
+
+fn check_start(recorded: &str, text: &str) -> io::Result<()> {
+    if recorded.starts_with(text) {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("--only: the page has {recorded:?}, but this is {text:?}; measure the whole page")))
+}
+
+/// The name with the version, such as `etcd 3.5.16`. `None`: the etcd of the search path. Fails unless it is recent.
+pub fn name_of_etcd(program: Option<&Path>) -> io::Result<String> {
+    let program = program.map(programs::existing).transpose()?.or_else(|| installed("etcd"));
+    etcd_name(&program.and_then(|program| version(&program)).unwrap_or_default())
 }
 
 /// `version_line`: the first line of `etcd --version`.
@@ -54,7 +66,7 @@ fn etcd_name(version_line: &str) -> io::Result<String> {
         return Ok(format!("etcd {version}"));
     }
     let [major, minor] = ETCD_VERSION_MIN;
-    let problem = format!("the page needs etcd {major}.{minor} or later, but the search path has {version}");
+    let problem = format!("the page needs etcd {major}.{minor} or later, but finds {version}");
     Err(io::Error::other(format!("{problem}; run tools/figures, which fetches it")))
 }
 

@@ -3,7 +3,7 @@
 //! A report often repeats a load of the main comparison as its control. The page shows only the ratios of such a report,
 //! so that no load has two figures.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::{fs, io};
 
 use clap::Parser;
@@ -22,8 +22,14 @@ pub const GRPC_LIST: &str = "list of";
 
 /// Runs `compare COMMAND`, and returns the directory with its results.
 fn run(setup: &Setup<'_>, command: &str) -> io::Result<TempDir> {
+    run_with(setup, command, &[])
+}
+
+/// Like [`run`], with further `options`, which may contain spaces.
+pub fn run_with(setup: &Setup<'_>, command: &str, options: &[&OsStr]) -> io::Result<TempDir> {
     let out = limit::leftovers::directory_in(&std::env::temp_dir())?;
     let mut words: Vec<OsString> = ["compare"].into_iter().chain(command.split(' ')).map(OsString::from).collect();
+    words.extend(options.iter().map(OsString::from));
     words.extend(["--directory".into(), setup.arguments.directory.clone().into(), "--out".into(), out.path().into()]);
     if let Some(programs) = &setup.arguments.programs {
         words.extend(["--programs".into(), programs.into()]);
