@@ -198,6 +198,8 @@ fn measure_relay(relay: &str, load: &LoadArguments) -> io::Result<Value> {
     let followers = followers.into_iter().collect::<io::Result<Vec<_>>>()?;
     let addresses: Vec<SocketAddr> = followers.iter().map(|follower| follower.address).collect();
     let leader = Server::start(&format!("{relay}-leader"), Some(&file("relay-a")), &addresses)?;
+    // The leader answers only after it has filled its file. An open loop would queue its requests meanwhile.
+    children::syncs(&leader.address.to_string())?;
     drive(leader.address, load)
 }
 
