@@ -27,7 +27,7 @@ use raftkv::base::{
     Expiry, Instruction, InstructionFault, InstructionResult, LeaseId, Revision, RoutineCondition, RoutineResult,
     SessionId,
 };
-use raftkv::client::Client;
+use raftkv::client::{Client, Error};
 use raftkv::disk::{DataDir, Wal, WalSettings, Wanted};
 use serde_json::{Value, json};
 
@@ -332,6 +332,16 @@ fn as_user(cluster: &Processes, round: u64) -> Client {
 
 /// Each of three rounds has added a user with a home, a role for the prefix `a` in that home, two tokens and a quota of 3 keys. Root
 /// has removed the second token. The user has taken the lease with the round's number, and has filled its quota.
+/// Repeats a write that is safe to repeat. The nodes have moved, so they connect anew when the log notes their addresses. That
+/// can lose the answer to a forwarded write.
+fn call_until_answered(client: &mut Client, write: &Request) -> Result<Outcome, Error> {
+    let mut answer = None;
+    eventually("the write has a certain outcome", || {
+        !matches!(answer.insert(client.call(write)), Err(Error::OutcomeUnknown { .. }))
+    });
+    answer.expect("the write was sent")
+}
+
 fn check_users(cluster: &Processes) {
     let by_token =
         |digits: String| cluster.client().with_credentials(Credentials::token(format!("rkv_{}", digits.repeat(32))));
@@ -346,8 +356,8 @@ fn check_users(cluster: &Processes) {
         assert!(by_token(format!("{round}a")).get("a-plain").unwrap().is_some());
         assert!(by_token(format!("{round}b")).get("a-plain").unwrap_err().is(ErrorCode::LoginFailed));
         let keep = Request::Lease(LeaseCommand::Keep(LeaseId(round)));
-        assert!(user.call(&keep).is_ok());
-        let refusal = as_user(cluster, round % 3 + 1).call(&keep).unwrap_err();
+        call_until_answered(&mut user, &keep).unwrap();
+        let refusal = call_until_answered(&mut as_user(cluster, round % 3 + 1), &keep).unwrap_err();
         assert!(refusal.to_string().contains("belongs to another user"), "{refusal}");
     }
 }
@@ -363,9 +373,11 @@ fn directories_of_format_9_open_with_their_users_their_quotas_and_the_owners_of_
         for (round, session) in (1..).zip([175_262_539_846_725_763, 175_262_539_846_725_765, 175_262_539_846_725_766]) {
             let id = WriteId { session: SessionId(session), number: 1, confirmed: 0 };
             let add = Request::from(Instruction::Add { key: "a-count".into(), amount: 5 }).numbered(Some(id));
-            let Ok(Outcome::Routine(first)) = as_user(cluster, round).call(&add) else { panic!("round {round}") };
+            let answer = call_until_answered(&mut as_user(cluster, round), &add);
+            let Ok(Outcome::Routine(first)) = answer else { panic!("round {round}: {answer:?}") };
             assert_eq!(first.returned, InstructionResult::Number(5));
-            assert!(cluster.client().call(&add).unwrap_err().is(ErrorCode::SessionExpired));
+            let refusal = call_until_answered(&mut cluster.client(), &add).unwrap_err();
+            assert!(refusal.is(ErrorCode::SessionExpired), "{refusal}");
         }
     });
 }

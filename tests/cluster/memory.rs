@@ -25,7 +25,7 @@ fn is_put(client: &mut Client, key: usize, fill: u8) -> bool {
                 return false;
             }
             // A busy machine may need more than `SHORT` for an answer. The same put twice does no harm.
-            Err(Error::OutcomeUnknown { .. }) if Instant::now() < deadline => {}
+            Err(Error::OutcomeUnknown { .. } | Error::Timeout { .. }) if Instant::now() < deadline => {}
             Err(error) => panic!("{error}"),
         }
     }

@@ -90,7 +90,9 @@ fn a_small_member_joins_and_starts_with_the_newest_history_only() {
     cluster.add_options(small, SMALL);
     for start in 1..=2 {
         cluster.spawn(small);
-        cluster.await_log(small, "holds the history only from revision", start);
+        cluster.await_log(small, "ready on", start);
+        // The second start may find only the files that the first one has kept, and then needs no eviction.
+        cluster.await_log(small, "holds the history only from revision", 1);
         let code_bytes = cluster.memory_bytes(small, "RssFile");
         cluster.converge();
         assert_small_peak(&cluster, small, code_bytes);
@@ -100,16 +102,16 @@ fn a_small_member_joins_and_starts_with_the_newest_history_only() {
 
 #[test]
 fn a_single_node_gets_its_evicted_history_back_with_more_memory() {
-    // The limit on the data leaves the history its space, so only the eviction could cause a trim.
     let mut cluster = Processes::start_with(1, &["--history-mib", "1000"]);
     write(&cluster, 2);
     take_snapshot(&cluster);
     cluster.kill(1);
-    cluster.put_before(1, &["env", "RAFTKV_NODE_MEMORY_MIB=100", "RAFTKV_NODE_DATA_MIB=99"]);
+    // As a leader, the small node would trim the history, depending on the memory that the program itself takes.
+    let late_election = ["RAFTKV_NODE_ELECTION_TIMEOUT_MIN_MS=50000", "RAFTKV_NODE_ELECTION_TIMEOUT_MAX_MS=60000"];
+    cluster.put_before(1, &[&["env", "RAFTKV_NODE_MEMORY_MIB=100"][..], &late_election].concat());
     cluster.spawn(1);
-    cluster.await_log(1, "a restart with more memory brings those revisions back", 1);
-    // A trim would precede this put in the log.
-    cluster.client().put("last", "value").unwrap();
+    cluster.await_log(1, "holds the history only from revision", 1);
+    cluster.await_log(1, "ready on", 2);
     cluster.kill(1);
     cluster.put_before(1, &[]);
     cluster.start_all();
