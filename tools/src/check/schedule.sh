@@ -64,7 +64,7 @@ run_logged() {
   printf '\n== %s (after %s s)\n' "$name" "$SECONDS" >"$log"
   { time "$@" </dev/null; } >>"$log" 2>&1 || status=$?
   if ((status != 0)); then
-    echo "$name (exit status $status)" >>"$logs/failed"
+    { echo "$name (exit status $status)" && summarize_failures "$log"; } >>"$logs/failed"
   fi
   # Without the lock, the outputs of two commands that end at the same moment may mix.
   if has flock; then
@@ -72,6 +72,17 @@ run_logged() {
   else
     cat "$log"
   fi
+}
+
+# summarize_failures LOG
+# Prints the failed tests, and the beginning of each panic. A CI service may show only the end of the whole output.
+summarize_failures() {
+  awk '
+    /^test .* FAILED$/ { print "  " $0 }
+    /^failures:$/ { is_report = 1 }
+    is_report && / panicked at / && ++panics <= 5 { lines_left = 3 }
+    lines_left-- > 0 { print "    " substr($0, 1, 400) }
+  ' "$1"
 }
 
 in_folder() { (cd "$1" && exec "${@:2}"); }
