@@ -45,7 +45,8 @@
 //! 7. Send `Tick` at least every `Config::heartbeat / 2`, because only ticks check timeouts, and also at
 //!    [`super::Raft::wakes_at`]. If more than `Config::heartbeat` passes between two ticks, the node was stalled, and has
 //!    not read the messages of that time. Send the next tick at once while [`super::Raft::has_undelivered`] is true: one
-//!    step hands out a bounded number of bytes.
+//!    step hands out a bounded number of bytes. A driver without open requests may postpone a tick until
+//!    [`super::Raft::idle_until`], if it then calls [`super::Raft::on_tick_postponed`].
 //! 8. Send `Damaged` only after the mark of the damaged directory is durable. Remove the mark only on `cleared`. Send
 //!    `Space` whenever the free space on the disk reaches another level.
 //! 9. After `adopted`, the old state must not be read. A persist of the same step has `install`. Once the wal has

@@ -333,6 +333,25 @@ impl Raft {
         Some(self.election_deadline.max(self.promised_until)).filter(|at| *at > now)
     }
 
+    /// The time of the next heartbeat: when a leader must send it, or when a follower should have got it. Before this time, ticks
+    /// matter only for open requests, and at [`Raft::wakes_at`]. `None`: each tick matters, because the lead is not settled.
+    #[inline]
+    pub fn idle_until(&self) -> Option<Moment> {
+        match &self.state {
+            RoleState::Leader(leading) => leading.transfer.is_none().then_some(leading.heartbeat_due),
+            RoleState::Follower if self.leader.is_some() && !self.leader_is_gone => {
+                // The leader sends a heartbeat with its first tick after the interval.
+                Some(self.leader_heard_at + self.config.heartbeat + self.config.heartbeat / 4)
+            }
+            RoleState::Follower | RoleState::PreCandidate { .. } | RoleState::Candidate(_) => None,
+        }
+    }
+
+    /// The driver has postponed the next tick on purpose, within [`Raft::idle_until`]. That time is no stall.
+    pub fn on_tick_postponed(&mut self, by: Duration) {
+        self.ticked_at = self.ticked_at + by;
+    }
+
     /// Why this node counts in no quorum. `None` if it counts, or if the entries that it still lacks may make it count.
     pub fn why_uncounted(&self, names: OptionNames) -> Option<String> {
         match self.removed_at() {

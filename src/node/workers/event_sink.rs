@@ -55,6 +55,9 @@ impl EventSink for Channels {
         match event {
             // Consensus knows whether it waits for the disk: see `Consensus::woken_by`.
             ConsensusEvent::Persisted { .. } => self.to_consensus.send_quietly(event),
+            // A routine sample can wait for the next heartbeat.
+            ConsensusEvent::DiskFree(_) => self.to_consensus.send_quietly(event),
+            ConsensusEvent::Memory(memory) if !memory.is_tight() => self.to_consensus.send_quietly(event),
             _ => drop(self.to_consensus.send(event)),
         }
     }

@@ -15,7 +15,7 @@ pub const DATA_MEMORY_PERCENT: u64 = 60;
 pub const MEMORY_RESERVE_BYTES: u64 = 256 * 1024 * 1024;
 /// The share of the data on a node that is too small for [`MEMORY_RESERVE_BYTES`], in percent.
 pub const SMALL_DATA_MEMORY_PERCENT: u64 = 40;
-/// How often a node compares its memory with its limit.
+/// How often a node compares its memory with its limit, unless it has ample memory and disk space.
 pub const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Bytes of committed entries that a follower collects while no request waits for them. Reached: the follower applies
 /// them. Each tick and each heartbeat applies them, too.

@@ -74,6 +74,11 @@ impl Authenticator {
         self.logins.retain(|caller| access.rights_of(caller).is_some());
     }
 
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        self.logins.is_idle()
+    }
+
     pub fn tick(&mut self, now: Moment) {
         self.logins.tick(now);
     }

@@ -118,6 +118,12 @@ impl AccessControl {
         &mut self.authenticator
     }
 
+    /// Whether a login waits for its turn or for its password's check.
+    #[inline]
+    pub fn has_logins(&self) -> bool {
+        !self.authenticator.is_idle()
+    }
+
     #[inline]
     pub fn is_in_use(&self) -> bool {
         self.changes > 0

@@ -321,6 +321,22 @@ impl Replica {
         Some(self.cluster.raft().wakes_at(now).map_or(step_at, |at| at.min(step_at)))
     }
 
+    /// The next deadline of an idle replica, apart from [`Replica::wakes_at`]. `None`: the replica has work for each tick.
+    #[inline]
+    pub fn idle_until(&self, now: Moment) -> Option<Moment> {
+        if !self.is_idle() || self.access.has_logins() || self.refiller.is_running() || self.state.is_replaying() {
+            return None;
+        }
+        let heartbeat_at = self.cluster.raft().idle_until()?;
+        let timestamp_at = self.expiry.due_at(&self.cluster, &self.state, &self.time, now);
+        Some(timestamp_at.map_or(heartbeat_at, |at| at.min(heartbeat_at)))
+    }
+
+    /// See [`raftkv_raft::Raft::on_tick_postponed`].
+    pub fn on_tick_postponed(&mut self, by: Duration) {
+        self.cluster.raft_mut().on_tick_postponed(by);
+    }
+
     // ---- the log and the state ------------------------------------------------------------------------------
 
     pub fn id(&self) -> NodeId {

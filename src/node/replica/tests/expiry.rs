@@ -36,6 +36,19 @@ fn a_key_stays_until_the_leaders_entry_is_applied() {
 }
 
 #[test]
+fn an_idle_leader_plans_to_wake_for_an_expiry_before_its_next_heartbeat() {
+    let mut rig = leader_at(EXPIRY_LEVEL);
+    rig.ask(put_for(100));
+    commit(&mut rig);
+    let put_at = rig.now;
+    rig.now = put_at + Duration::from_millis(80);
+    assert!(envelopes(rig.tick()).is_empty());
+    rig.now = rig.replica.idle_until(rig.now).expect("nothing waits");
+    assert_eq!(rig.now.since(put_at), Duration::from_millis(101));
+    assert_eq!(envelopes(rig.tick())[0].commands, [CommandKind::Expire.into()]);
+}
+
+#[test]
 fn an_idle_log_gets_timestamps_while_a_key_can_expire() {
     let mut rig = leader_at(EXPIRY_LEVEL);
     rig.ask(put_for(8000));

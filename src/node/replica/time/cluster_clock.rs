@@ -44,6 +44,12 @@ impl ClusterClock {
         }
     }
 
+    /// The local time at which this clock reaches `timestamp_ms`, or else ends its longest step. `None` before the first use.
+    pub fn local_time_of(&self, timestamp_ms: u64) -> Option<Moment> {
+        let left = Duration::from_millis(timestamp_ms.saturating_sub(self.timestamp_ms));
+        Some(self.at? + left.min(Self::ADVANCE_MAX))
+    }
+
     pub fn now_ms(&self) -> u64 {
         self.timestamp_ms
     }

@@ -61,6 +61,22 @@ impl ExpiryScheduler {
         }
     }
 
+    /// When this leader must propose the next entry, on its own clock.
+    #[inline]
+    pub fn due_at(
+        &self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        time: &ClusterTime,
+        now: Moment,
+    ) -> Option<Moment> {
+        if !time.may_timestamp(cluster, state) {
+            return None;
+        }
+        let deadline_ms = state.store().view().next_deadline_ms()?;
+        Some(time.local_time_of(next_timestamp_ms(state, deadline_ms)).unwrap_or(now))
+    }
+
     pub fn maybe_propose(
         &mut self,
         cluster: &mut ClusterState,

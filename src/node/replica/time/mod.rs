@@ -59,6 +59,11 @@ impl ClusterTime {
         self.clock.now_ms()
     }
 
+    /// See [`ClusterClock::local_time_of`].
+    pub fn local_time_of(&self, timestamp_ms: u64) -> Option<Moment> {
+        self.clock.local_time_of(timestamp_ms)
+    }
+
     pub fn date_ms(&mut self, now: Moment) -> u64 {
         self.calendar.date_ms(now)
     }

@@ -62,6 +62,11 @@ impl HistoryRefiller {
         true
     }
 
+    #[inline]
+    pub fn is_running(&self) -> bool {
+        self.refill.is_some()
+    }
+
     /// Runs with every tick, and after each answer.
     pub fn step(
         &mut self,

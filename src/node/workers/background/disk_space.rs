@@ -89,10 +89,10 @@ impl Background {
     }
 
     /// Lets a long history give way before the disk is full. After a failure, the last sample stays valid.
-    pub(super) fn report_free_space(&self, exits: &mut impl EventSink) {
-        if let Ok(bytes) = self.disk.free_bytes() {
-            exits.to_consensus(ConsensusEvent::DiskFree(bytes));
-        }
+    pub(super) fn report_free_space(&self, exits: &mut impl EventSink) -> Option<u64> {
+        let bytes = self.disk.free_bytes().ok()?;
+        exits.to_consensus(ConsensusEvent::DiskFree(bytes));
+        Some(bytes)
     }
 
     pub(super) fn report_shortage(&mut self, exits: &mut impl EventSink) {

@@ -396,8 +396,8 @@ impl Background {
             self.installer.step(now, self.pace, exits)?;
         }
         if self.memory.due_at().is_some_and(|at| at <= now) {
-            self.memory.step(now, exits);
-            self.report_free_space(exits);
+            let disk_free_bytes = self.report_free_space(exits);
+            self.memory.step(now, disk_free_bytes, exits);
             self.images.on_memory(self.memory.is_short(), exits);
             if self.memory.is_tight() {
                 self.snapshotter.limit_pause_factor(0);

@@ -2,7 +2,7 @@
 //!
 //! Each turn first handles events from the disk and from peers, and then a bounded number of client requests. The other
 //! requests stay in a queue of their own, so they never delay a heartbeat. The thread waits only for its inbox, at most
-//! until the next tick. Its sends never block.
+//! until its timer expires. Its sends never block.
 //!
 //! If a follower's turn holds only appends and completed fsyncs, it passes the entries to the wal, and *defers*
 //! applying. A later turn applies the entries of many appends together, while the store is in the processor's cache.
@@ -11,6 +11,7 @@
 mod compression;
 mod incidents;
 mod passing_on;
+mod timer;
 mod tracer;
 
 use std::collections::VecDeque;
@@ -35,6 +36,7 @@ use raftkv_threads::{Gone, Inbox, WokenBy};
 
 use self::compression::CompressionPacer;
 use self::incidents::IncidentDetector;
+use self::timer::TickTimer;
 use self::tracer::Tracer;
 use super::end::{End, ShutdownHandle};
 use super::logging::journal::OperatorLog;
@@ -117,10 +119,7 @@ pub struct Consensus {
     replica: Replica,
     peer_credit: PeerCredit,
     operator_log: OperatorLog,
-    /// The longest time between two ticks.
-    tick: Duration,
-    /// The time of the next tick.
-    tick_at: Moment,
+    timer: TickTimer,
     /// While the node stops: the time at which it gives up on the open requests.
     stop_at: Option<Moment>,
     /// The requests of clients that the replica has not got yet.
@@ -150,14 +149,13 @@ pub enum AfterTurn {
 }
 
 impl Consensus {
-    /// The replica gets a tick at least once every `tick`.
+    /// The replica gets a tick once every `tick`, unless it is idle.
     pub fn new(replica: Replica, peer_credit: PeerCredit, tick: Duration, now: Moment) -> Consensus {
         Consensus {
             operator_log: OperatorLog::new(),
             replica,
             peer_credit,
-            tick,
-            tick_at: now + tick,
+            timer: TickTimer::new(tick, now),
             stop_at: None,
             requests: VecDeque::new(),
             taken: Vec::new(),
@@ -196,7 +194,7 @@ impl Consensus {
 
     /// The latest time for the next turn, if no event arrives. `None`: now, because requests wait.
     pub fn sleeps_until(&self) -> Option<Moment> {
-        self.requests.is_empty().then_some(self.tick_at)
+        self.requests.is_empty().then_some(self.timer.wake_at())
     }
 
     /// The events for which the thread must wake before [`Consensus::sleeps_until`]. A completed fsync wakes it only if
@@ -228,7 +226,7 @@ impl Consensus {
         let had_waiting_requests = !self.requests.is_empty();
         self.take_events(events, &mut taken);
         let now = clock();
-        let has_tick = now >= self.tick_at;
+        let has_tick = self.timer.is_due(now);
         if has_tick {
             self.check_tick_delay(now, had_waiting_requests);
         }
@@ -241,7 +239,7 @@ impl Consensus {
             if !has_tick {
                 pacer.after_turn();
             } else if let Some(step_at) = pacer.after_tick(now) {
-                self.tick_at = self.tick_at.min(step_at);
+                self.timer.tick_by(step_at);
             }
         }
         after
@@ -268,12 +266,14 @@ impl Consensus {
 
     /// A late tick shows that this thread was overloaded, or that the whole process was stopped.
     fn check_tick_delay(&mut self, now: Moment, had_waiting_requests: bool) {
-        let delay = now.since(self.tick_at);
+        self.replica.on_tick_postponed(self.timer.postponement(now));
+        let planned_at = now.min(self.timer.wake_at());
+        let delay = now.since(planned_at);
         if delay >= PAUSE_MIN {
             self.replica.on_pause(delay);
         }
         if let Some((detector, _)) = &mut self.observers {
-            detector.on_tick(now, self.tick_at, had_waiting_requests, &self.replica, &mut self.effects.net);
+            detector.on_tick(now, planned_at, had_waiting_requests, &self.replica, &mut self.effects.net);
         }
     }
 
@@ -323,20 +323,20 @@ impl Consensus {
 
     /// The steps of a turn, after it has taken its `events` and read the clock.
     fn turn_at(&mut self, now: Moment, events: &mut Vec<ConsensusEvent>, exits: &mut impl EventSink) -> AfterTurn {
+        let has_tick = self.timer.is_due(now);
         let only_replicates =
-            now < self.tick_at && self.requests.is_empty() && events.iter().all(ConsensusEvent::only_replicates);
+            !has_tick && self.requests.is_empty() && events.iter().all(ConsensusEvent::only_replicates);
         // Requests and completed fsyncs change none of the conditions that the operator's log reports.
-        let only_serves =
-            now < self.tick_at && events.iter().all(|event| matches!(event, ConsensusEvent::Persisted { .. }));
+        let only_serves = !has_tick && events.iter().all(|event| matches!(event, ConsensusEvent::Persisted { .. }));
         if !only_replicates {
             self.replica.apply_committed(now, &mut self.effects);
         }
         if events.drain(..).try_for_each(|event| self.on_event(now, event)).is_break() {
             return AfterTurn::Abandoned;
         }
-        if now >= self.tick_at {
+        if has_tick {
             self.replica.tick(now, &mut self.effects);
-            self.tick_at = now + self.tick;
+            self.timer.on_tick(now);
         }
         self.take_requests(now);
         if only_replicates && !self.is_volatile && self.replica.may_apply_later(&self.effects) {
@@ -366,13 +366,17 @@ impl Consensus {
         AfterTurn::Another
     }
 
-    /// Moves the next tick forward if the replica has work left, or has an earlier deadline.
+    /// Plans the sleep. Moves the next tick forward if the replica has work left, or has an earlier deadline.
     #[inline(always)]
     fn schedule_next_turn(&mut self, now: Moment) {
+        if !self.effects.raft.role_changes.is_empty() {
+            self.timer.on_role_change(now);
+        }
+        self.timer.plan_sleep(now, self.replica.idle_until(now));
         if self.replica.has_more_work() {
-            self.tick_at = now;
+            self.timer.tick_by(now);
         } else if let Some(at) = self.replica.wakes_at(now) {
-            self.tick_at = self.tick_at.min(at);
+            self.timer.tick_by(at);
         }
     }
 
@@ -394,7 +398,7 @@ impl Consensus {
         let deferred = std::mem::take(&mut self.effects.raft.committed);
         self.replica.end_turn(now, &mut self.effects);
         if deferred.iter().map(Entry::cost_bytes).sum::<usize>() >= APPLY_DEFERRED_BYTES_MAX {
-            self.tick_at = now;
+            self.timer.tick_by(now);
         }
         self.effects.raft.committed = deferred;
     }
@@ -518,11 +522,11 @@ impl ConsensusLoop {
     }
 
     fn wait(&mut self) -> Result<(), Gone> {
-        let Some(tick_at) = self.consensus.sleeps_until() else { return Ok(()) };
+        let Some(wake_at) = self.consensus.sleeps_until() else { return Ok(()) };
         if self.consensus.has_deferred_entries() {
             self.inbox.skip_spin();
         }
-        self.inbox.wait(self.consensus.woken_by(), Some(tick_at))
+        self.inbox.wait(self.consensus.woken_by(), Some(wake_at))
     }
 }
 

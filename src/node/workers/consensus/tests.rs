@@ -3,8 +3,10 @@
 use std::cell::Cell;
 
 use raftkv_api::{IfNotLeading, Operation, Request};
-use raftkv_base::limits::{PROMISE_MAX, SNAPSHOTS_LEVEL, WRITES_MAX};
-use raftkv_base::{EntryKind, LogIndex, Term};
+use raftkv_base::limits::{
+    ELECTION_TIMEOUT_MAX, ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL, PROMISE_MAX, SNAPSHOTS_LEVEL, WRITES_MAX,
+};
+use raftkv_base::{EntryKind, LogIndex, Space, Term};
 use raftkv_interthread::events::Origin;
 use raftkv_interthread::status::NodeCondition;
 use raftkv_raft::{Check, Fetch, Message};
@@ -244,4 +246,114 @@ fn a_confirmed_read_does_not_time_out_during_a_pause() {
     consensus.turn(|| now + Duration::from_secs(60), std::iter::once(confirmation), &mut sent);
     let is_answered = |event: &ToNet| matches!(event, ToNet::Reply { reply, .. } if reply.result.is_ok());
     assert!(sent.net.iter().any(is_answered), "{:?}", sent.net);
+}
+
+const TICK: Duration = Duration::from_millis(10);
+
+/// Runs the turns that the timer causes until `end`. The peers answer each heartbeat, and accept each append. Returns the times
+/// of these turns, and the events for the network.
+fn lead_until(consensus: &mut Consensus, end: Moment) -> (Vec<Moment>, Vec<(Moment, Body)>) {
+    let mut wakes = Vec::new();
+    let mut messages = Vec::new();
+    while let Some(now) = consensus.sleeps_until().filter(|at| *at < end) {
+        wakes.push(now);
+        let mut sent = Sent::default();
+        consensus.turn(|| now, std::iter::empty(), &mut sent);
+        for event in sent.net {
+            let ToNet::Send { message } = event else { continue };
+            let answer = match &message.body {
+                Body::Heartbeat { round, .. } => {
+                    let space = Space::Plenty;
+                    Body::HeartbeatReply { round: *round, digest: None, space, promise_ms: 0, memory: space }
+                }
+                Body::Append { prev_index, entries, round, .. } => {
+                    Body::AppendAccepted { matched: LogIndex(prev_index.0 + entries.len() as u64), round: *round }
+                }
+                _ => continue,
+            };
+            let from = message.to.get();
+            let answer =
+                Message { from: node(from), to: node(1), instance: instance(from), term: message.term, body: answer };
+            let answer = ConsensusEvent::FromNet(FromNet::Raft { message: answer });
+            consensus.turn(|| now, std::iter::once(answer), &mut Sent::default());
+            messages.push((now, message.body));
+        }
+    }
+    (wakes, messages)
+}
+
+#[test]
+fn an_idle_leader_wakes_only_for_its_heartbeats() {
+    let mut rig = Rig::start(1);
+    rig.lead();
+    let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), TICK, rig.now).volatile(true);
+    consensus.peer_credit.take(1 << 30);
+    let (settling, _) = lead_until(&mut consensus, rig.now + Duration::from_secs(1));
+    assert_eq!(settling.len(), 99);
+    lead_until(&mut consensus, rig.now + Duration::from_secs(2));
+    let (wakes, messages) = lead_until(&mut consensus, rig.now + Duration::from_secs(3));
+    let heartbeats = messages.iter().filter(|(_, body)| matches!(body, Body::Heartbeat { .. }));
+    let mut heartbeats_at: Vec<Moment> = heartbeats.map(|(at, _)| *at).collect();
+    heartbeats_at.dedup();
+    assert_eq!(wakes, heartbeats_at);
+    assert_eq!(wakes.len(), 20);
+}
+
+/// Sends a follower `count` heartbeats, and asserts from the 30th on that its timer would not wake it in between.
+fn follow_heartbeats(consensus: &mut Consensus, mut now: Moment, count: u64) -> Moment {
+    for round in 0..count {
+        now = now + HEARTBEAT_INTERVAL + Duration::from_millis(1);
+        assert!(round < 30 || consensus.sleeps_until() > Some(now), "heartbeat {round}");
+        let body = Body::Heartbeat { commit: LogIndex(1), round, check: Check::default(), promise_ms: 0 };
+        applied_after(consensus, now, Some(from_peer(2, body)));
+    }
+    now
+}
+
+#[test]
+fn an_idle_follower_wakes_only_for_heartbeats_and_campaigns_in_time_without_them() {
+    let (mut consensus, now) = follower();
+    let heard_at = follow_heartbeats(&mut consensus, now, 40);
+    let missed_at = consensus.sleeps_until().unwrap();
+    applied_after(&mut consensus, missed_at, None);
+    assert_eq!(consensus.sleeps_until(), Some(missed_at + TICK), "a late heartbeat ends the long sleeps");
+    let mut now = heard_at;
+    while consensus.replica.view().leader.is_some() {
+        now = consensus.sleeps_until().unwrap();
+        applied_after(&mut consensus, now, None);
+    }
+    assert!(now.since(heard_at) <= ELECTION_TIMEOUT_MAX + Duration::from_millis(3), "{:?}", now.since(heard_at));
+}
+
+/// After stalls, a follower waits longer for its leader. That would delay each failover of a quiet cluster.
+#[test]
+fn a_follower_does_not_take_its_own_sleep_for_a_stall() {
+    let (mut consensus, now) = follower();
+    let mut now = follow_heartbeats(&mut consensus, now, 40);
+    for index in 2..10 {
+        // The put gets a tick, so the heartbeat right after it gets none, and the next tick comes 59 ms later.
+        applied_after(&mut consensus, now + Duration::from_millis(42), Some(committed_put(index, 1)));
+        now = follow_heartbeats(&mut consensus, now, 2);
+    }
+    let pre_vote = Body::PreVote { proposed: Term(2), last_index: LogIndex(9), last_term: Term(1) };
+    let mut sent = Sent::default();
+    let asked_at = now + ELECTION_TIMEOUT_MIN + Duration::from_millis(5);
+    while let Some(at) = consensus.sleeps_until().filter(|at| *at < asked_at) {
+        applied_after(&mut consensus, at, None);
+    }
+    consensus.turn(|| asked_at, std::iter::once(from_peer(3, pre_vote)), &mut sent);
+    let is_grant = |event: &ToNet| {
+        matches!(event, ToNet::Send { message: Message { body: Body::PreVoteReply { granted: true, .. }, .. } })
+    };
+    assert!(sent.net.iter().any(is_grant), "{:?}", sent.net);
+}
+
+#[test]
+fn a_waiting_request_gets_every_tick() {
+    let (mut consensus, now) = follower();
+    let now = follow_heartbeats(&mut consensus, now, 40);
+    let origin = Origin::single(CLIENT, 0);
+    let read = FromNet::Request { origin, request: get(), if_not_leading: IfNotLeading::Read, handed_on: now };
+    applied_after(&mut consensus, now, Some(ConsensusEvent::FromNet(read)));
+    assert_eq!(consensus.sleeps_until(), Some(now + TICK));
 }

@@ -3,6 +3,7 @@
 //! Consensus then stops the growth of the data if the process is near its limit, and defragments the memory if it has large holes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use raftkv_base::{Moment, OptionNames, mebibytes};
 use raftkv_replica::{MemoryLimits, MemoryUse};
@@ -13,6 +14,11 @@ use super::memory_limits::LimitTracker;
 use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
 use crate::limits::MEMORY_CHECK_INTERVAL;
+
+/// With this much free memory and free disk space, samples come only once in [`AMPLE_CHECK_INTERVAL`]. No load uses it up in that
+/// time, and the samples are a large part of an idle node's work.
+const AMPLE_FREE_BYTES: u64 = 2 * 1024 * 1024 * 1024;
+const AMPLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct MemoryWatch {
@@ -55,12 +61,17 @@ impl MemoryWatch {
         self.told.is_some_and(MemoryUse::is_tight)
     }
 
-    pub fn step(&mut self, now: Moment, exits: &mut impl EventSink) {
+    /// The caller samples the disk at the same times, so its free space affects the next interval.
+    pub fn step(&mut self, now: Moment, disk_free_bytes: Option<u64>, exits: &mut impl EventSink) {
         self.due_at = now + MEMORY_CHECK_INTERVAL;
         self.report_limits(now, exits);
         let (Some(limit), Some(resident)) = (self.limit, resident()) else { return };
         let memory = MemoryUse { resident, limit };
         self.told = Some(memory);
+        let usable_bytes = self.told_limits.map_or(limit, |limits| limits.usable_bytes);
+        if disk_free_bytes.unwrap_or(0).min(usable_bytes.saturating_sub(resident)) >= AMPLE_FREE_BYTES {
+            self.due_at = now + AMPLE_CHECK_INTERVAL;
+        }
         exits.to_consensus(ConsensusEvent::Memory(memory));
     }
 
@@ -79,5 +90,25 @@ impl MemoryWatch {
         self.limit = Some(limits.memory_bytes);
         self.told_limits = Some(limits);
         exits.to_consensus(ConsensusEvent::MemoryLimits(limits));
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use crate::event_sink::DiscardingSink;
+
+    #[test]
+    fn samples_are_rare_only_while_memory_and_disk_space_are_ample() {
+        let interval = |limit_bytes: u64, disk_free_bytes: Option<u64>| {
+            let mut watch = MemoryWatch::new(Some(limit_bytes));
+            watch.step(Moment::ZERO, disk_free_bytes, &mut DiscardingSink);
+            watch.due_at().unwrap().since(Moment::ZERO)
+        };
+        let ample = 100 * AMPLE_FREE_BYTES;
+        assert_eq!(interval(ample, Some(ample)), AMPLE_CHECK_INTERVAL);
+        assert_eq!(interval(AMPLE_FREE_BYTES, Some(ample)), MEMORY_CHECK_INTERVAL);
+        assert_eq!(interval(ample, Some(AMPLE_FREE_BYTES - 1)), MEMORY_CHECK_INTERVAL);
+        assert_eq!(interval(ample, None), MEMORY_CHECK_INTERVAL);
     }
 }
