@@ -19,6 +19,8 @@ mod moved_node;
 mod one_put;
 mod rejoin;
 mod templates;
+#[cfg(target_os = "linux")]
+mod time_slices;
 mod traced_put;
 mod volumes;
 mod wrong_cluster;

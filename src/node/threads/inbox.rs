@@ -19,7 +19,8 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use parking_lot::Mutex;
 use raftkv_base::Moment;
 
-use super::{Sleeper, Spin, SpinBackoff};
+use crate::spin::SpinBackoff;
+use crate::{Sleeper, Spin, Spinner};
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::threads::inbox";
@@ -66,8 +67,13 @@ pub fn inbox_with<T, W: Wake>(wake: W, spin: Spin) -> (InboxSender<T, W>, Inbox<
         senders: AtomicUsize::new(1),
         wake,
     });
-    let inbox =
-        Inbox { from_all, notifier: Arc::clone(&notifier), spin, should_spin: false, backoff: SpinBackoff::default() };
+    let inbox = Inbox {
+        from_all,
+        notifier: Arc::clone(&notifier),
+        spinner: Spinner::new(spin),
+        should_spin: false,
+        backoff: SpinBackoff::default(),
+    };
     (InboxSender { to_thread, notifier }, inbox)
 }
 
@@ -144,7 +150,7 @@ impl<T, W: Wake> Drop for InboxSender<T, W> {
 pub struct Inbox<T, W: Wake = Parked> {
     from_all: Receiver<T>,
     notifier: Arc<Notifier<W>>,
-    spin: Spin,
+    spinner: Spinner,
     /// An event has ended the last wait, so the next event may come soon. After a timeout, the thread sleeps without
     /// polling.
     should_spin: bool,
@@ -207,12 +213,19 @@ impl<T> Inbox<T> {
     /// Waits for an event, at most until `until`. The event stays in the channel for [`Inbox::drain`], which saves several copies
     /// of it.
     pub fn wait(&mut self, woken_by: WokenBy, until: Option<Moment>) -> Result<(), Gone> {
-        let check_channel = || check_channel(&self.from_all, &self.notifier.senders);
         let should_spin = std::mem::replace(&mut self.should_spin, true);
-        let found = if should_spin { self.backoff.attempt(|| self.spin.wait(check_channel)) } else { None };
-        if let Some(result) = found {
-            return result;
-        }
+        let found = if self.spinner.begin_wait() && should_spin { self.spin() } else { None };
+        let result = found.unwrap_or_else(|| self.sleep(woken_by, until));
+        self.spinner.end_wait();
+        result
+    }
+
+    fn spin(&mut self) -> Option<Result<(), Gone>> {
+        self.backoff.attempt(|| self.spinner.poll(|| check_channel(&self.from_all, &self.notifier.senders)))
+    }
+
+    fn sleep(&mut self, woken_by: WokenBy, until: Option<Moment>) -> Result<(), Gone> {
+        let check_channel = || check_channel(&self.from_all, &self.notifier.senders);
         loop {
             if let Some(result) = check_channel() {
                 return result;

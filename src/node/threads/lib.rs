@@ -5,6 +5,8 @@
 //! | `inbox` | the way into a thread |
 //! | `sleeper` | the flag that saves the wake of a thread that is awake |
 //! | `spin` | polling for a short time before a thread sleeps |
+//! | `spin_policy` | whether polling pays at the present load |
+//! | `time_slice` | a short time slice, with which a thread runs soon after its wake |
 //! | `wake_cost` | measures a wake on this machine, and chooses the time for polling |
 //! | `limits` | the limits of this crate |
 
@@ -13,6 +15,8 @@ mod inbox;
 pub mod limits;
 mod sleeper;
 mod spin;
+mod spin_policy;
+pub mod time_slice;
 pub mod wake_cost;
 
 // `sleeper` imports `atomic` and `guard` from its parent module, because `tests/library/sleeping_flag.rs` replaces
@@ -24,7 +28,8 @@ pub use inbox::{Gone, Inbox, InboxSender, Parked, Wake, WokenBy, inbox, inbox_wi
 use raftkv_base::guard;
 pub use raftkv_clock as clock;
 pub use sleeper::Sleeper;
-pub use spin::{Spin, SpinBackoff};
+pub use spin::{Spin, Spinner};
+pub use time_slice::TimeSlice;
 
 /// Gives the calling thread a low priority. Each busy thread of the usual priority leaves it a tenth of a core, so its work
 /// still ends under load. Only Linux has a priority for each thread. After an error, the thread keeps its priority.

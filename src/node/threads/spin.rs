@@ -4,10 +4,14 @@
 //! Waking a thread on a halted core is slow, most of all on virtual machines. It can take as long as the thread's work
 //! on a request. After most events the next one comes soon, so a thread polls for a short time first. Between two
 //! polls, it yields the core. If another thread has used the core meanwhile, no core is free, and the thread stops
-//! polling.
+//! polling. [`SpinPolicy`] decides whether polling pays at all.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use raftkv_base::Moment;
+
+use crate::spin_policy::SpinPolicy;
 
 /// If a yield takes longer than this, another thread has done real work on the core, so polling ends. With this limit,
 /// polling gives one client 1.3 times the rate. A limit of 10 us gives only 1.1 times.
@@ -32,24 +36,60 @@ impl Spin {
     pub fn at_most(self) -> Duration {
         self.0
     }
+}
+
+/// The polling of one thread. Each wait of the thread has three steps: [`Spinner::begin_wait`], [`Spinner::poll`] if
+/// polling pays, and [`Spinner::end_wait`] after the poll or the sleep.
+#[derive(Debug)]
+pub struct Spinner {
+    spin: Spin,
+    policy: SpinPolicy,
+    wait_began: Moment,
+}
+
+impl Spinner {
+    pub fn new(spin: Spin) -> Spinner {
+        Spinner { spin, policy: SpinPolicy::default(), wait_began: Moment::ZERO }
+    }
+
+    pub fn spin(&self) -> Spin {
+        self.spin
+    }
+
+    /// Returns whether polling pays.
+    #[inline]
+    pub fn begin_wait(&mut self) -> bool {
+        if self.spin.is_off() {
+            return false;
+        }
+        self.wait_began = raftkv_clock::now();
+        self.policy.pays(self.wait_began)
+    }
 
     /// Calls `check` until it finds something, the time is over, or another thread needs the core.
-    pub fn wait<T>(self, mut check: impl FnMut() -> Option<T>) -> Option<T> {
-        if self.is_off() {
-            return None;
-        }
-        let begun = Instant::now();
-        let mut last = begun;
+    pub fn poll<T>(&mut self, mut check: impl FnMut() -> Option<T>) -> Option<T> {
+        let mut last = self.wait_began;
         loop {
             if let Some(found) = check() {
                 return Some(found);
             }
             thread::yield_now();
-            let now = Instant::now();
-            if now - last > IDLE_YIELD_MAX || now - begun > self.0 {
+            let now = raftkv_clock::now();
+            if now.since(last) > IDLE_YIELD_MAX {
+                self.policy.on_slow_yield(now, now.since(last));
+                return None;
+            }
+            if now.since(self.wait_began) > self.spin.at_most() {
                 return None;
             }
             last = now;
+        }
+    }
+
+    #[inline]
+    pub fn end_wait(&mut self) {
+        if !self.spin.is_off() {
+            self.policy.on_wait(self.wait_began, raftkv_clock::now());
         }
     }
 }
@@ -57,7 +97,7 @@ impl Spin {
 /// Makes a thread skip its polling after recent polls have found nothing, mostly because other threads needed the core.
 /// Each unsuccessful poll doubles the number of skipped waits, and each successful poll halves it.
 #[derive(Debug, Default)]
-pub struct SpinBackoff {
+pub(crate) struct SpinBackoff {
     /// Four times the number of waits to skip after an unsuccessful poll. So the first two unsuccessful polls skip
     /// nothing.
     penalty: u32,
@@ -91,13 +131,16 @@ mod tests {
     #[test]
     fn a_spin_checks_until_it_finds_an_event() {
         let mut checks = 0;
-        let spin = Spin::new(Duration::from_secs(3600));
+        let mut spinner = Spinner::new(Spin::new(Duration::from_secs(3600)));
         let mut check = || {
             checks += 1;
             (checks == 2).then_some("it")
         };
         // On a busy machine, the first call may end early because another thread needs the core.
-        let found = (0..2).find_map(|_| spin.wait(&mut check));
+        let found = (0..2).find_map(|_| {
+            spinner.begin_wait();
+            spinner.poll(&mut check)
+        });
         assert_eq!(found, Some("it"));
     }
 
@@ -126,8 +169,25 @@ mod tests {
             checks += 1;
             None::<()>
         };
-        assert_eq!(Spin::new(Duration::from_micros(100)).wait(check), None);
+        let mut spinner = Spinner::new(Spin::new(Duration::from_micros(100)));
+        spinner.begin_wait();
+        assert_eq!(spinner.poll(check), None);
         assert!(checks > 0);
-        assert_eq!(Spin::OFF.wait(|| -> Option<()> { panic!("it polls although it is off") }), None);
+    }
+
+    #[test]
+    fn a_thread_does_not_poll_if_polling_is_off() {
+        let polls_with = |spin: Spin| {
+            let mut spinner = Spinner::new(spin);
+            // Two periods without a pause.
+            for second in [1, 2] {
+                spinner
+                    .policy
+                    .on_wait(Moment::ZERO + Duration::from_secs(second), Moment::ZERO + Duration::from_secs(second));
+            }
+            spinner.begin_wait()
+        };
+        assert!(polls_with(Spin::new(Duration::from_micros(100))));
+        assert!(!polls_with(Spin::OFF));
     }
 }

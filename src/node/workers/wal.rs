@@ -20,7 +20,7 @@ use raftkv_disk::{PreparedSegment, SyncTimer, Wal, WalError};
 use raftkv_interthread::events::ToNet;
 use raftkv_metrics::Stages;
 use raftkv_raft::{DiskEvent, Persist};
-use raftkv_threads::{Inbox, WokenBy};
+use raftkv_threads::{Inbox, TimeSlice, WokenBy};
 
 use super::background::BackgroundEvent;
 use super::consensus::ConsensusEvent;
@@ -258,7 +258,9 @@ pub struct WalLoop {
 
 impl WalLoop {
     pub fn run(mut self) {
+        let mut time_slice = TimeSlice::default();
         while !self.work.is_stopping() {
+            time_slice.update();
             self.work.before_sleep(&mut self.exits);
             if self.inbox.wait(WokenBy::AllEvents, None).is_err() {
                 return;

@@ -60,7 +60,7 @@ use mio::{Events, Token, Waker};
 use raftkv_api::CloseReason;
 use raftkv_interthread::events::{ConnectionId, Deliver, LoopId};
 use raftkv_metrics::NetCounters;
-use raftkv_threads::{Inbox, Spin};
+use raftkv_threads::{Inbox, Spinner, TimeSlice};
 
 use crate::clients::Clients;
 use crate::connections::ConnectionTable;
@@ -104,7 +104,7 @@ pub struct Net {
     /// Number of messages that the last turn took from the inbox.
     messages_taken: usize,
     events: Events,
-    spin: Spin,
+    spinner: Spinner,
     listeners: Listeners,
     /// The connections of the monitoring pool, oldest first. Some of them may have closed.
     monitoring: Vec<ConnectionId>,
@@ -135,7 +135,12 @@ impl Net {
         if let Some(group) = &mut self.group {
             group.prepare_thread();
         }
+        // Handshakes only compute, and must not preempt other threads.
+        let mut time_slice = (self.role() != Some(LoopRole::Handshakes)).then(TimeSlice::default);
         while !self.is_stopped() {
+            if let Some(time_slice) = &mut time_slice {
+                time_slice.update();
+            }
             self.turn()?;
         }
         for id in self.table.ids() {

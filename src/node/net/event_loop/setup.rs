@@ -12,7 +12,7 @@ use mio::{Events, Poll, Waker};
 use raftkv_clock::unix_ms;
 use raftkv_interthread::events::{Deliver, KnownMembers, LoopId, PeerCredit};
 use raftkv_metrics::NetCounters;
-use raftkv_threads::{Spin, inbox_with};
+use raftkv_threads::{Spin, Spinner, inbox_with};
 
 use super::WAKER;
 use crate::clients::multiplexed::{MultiplexedPort, ProtocolFactory};
@@ -111,7 +111,7 @@ impl Net {
             mailbox: mailbox.clone(),
             messages_taken: 0,
             events: Events::with_capacity(EVENTS_AT_ONCE),
-            spin,
+            spinner: Spinner::new(spin),
             listeners,
             monitoring: Vec::new(),
             port_full_warnings: WarningLimit::default(),
@@ -165,7 +165,7 @@ impl Net {
             id,
             me: Me { known: KnownMembers::default(), ..self.peers.me().clone() },
             listeners: Vec::new(),
-            spin: if role == LoopRole::Clients { self.spin } else { Spin::OFF },
+            spin: if role == LoopRole::Clients { self.spinner.spin() } else { Spin::OFF },
             seed: 0,
             counters: Arc::default(),
             clients: self.clients.port_for_further_loop(&self.port),

@@ -13,14 +13,23 @@ impl Net {
     /// Fetches the socket events from mio into `self.events`. Waits only if the loop has no work left.
     pub(super) fn sleep(&mut self) -> io::Result<()> {
         let has_work_left = !self.table.is_idle() || self.clients.has_work();
-        if !has_work_left && self.spin()? {
-            return Ok(());
+        if has_work_left {
+            self.saturation.counts.turns_with_work_left += 1;
+            return self.poll(Some(Duration::ZERO));
         }
-        self.saturation.counts.turns_with_work_left += u64::from(has_work_left);
-        let idle = !has_work_left && !self.may_accept();
-        // `may_sleep` raises the sleeping flag before it checks the inbox, so no message can arrive unnoticed: see
-        // `threads::sleeper`.
-        let timeout = if idle && self.inbox.may_sleep() { self.until_deadline() } else { Some(Duration::ZERO) };
+        let has_event = self.spinner.begin_wait() && self.spin()?;
+        if !has_event {
+            // `may_sleep` raises the sleeping flag before it checks the inbox, so no message can arrive unnoticed: see
+            // `threads::sleeper`.
+            let may_sleep = !self.may_accept() && self.inbox.may_sleep();
+            self.poll(if may_sleep { self.until_deadline() } else { Some(Duration::ZERO) })?;
+        }
+        self.spinner.end_wait();
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn poll(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         let polled = self.table.poll(&mut self.events, timeout);
         self.inbox.awake();
         match polled {
@@ -40,11 +49,11 @@ impl Net {
             && self.messages_taken <= SPIN_EVENTS_MAX
             && self.peers.credit().turn_bytes() <= SPIN_PEER_BYTES_MAX;
         let had_only_deadline = self.events.is_empty() && self.messages_taken == 0;
-        if self.spin.is_off() || !is_light || had_only_deadline {
+        if !is_light || had_only_deadline {
             return Ok(false);
         }
-        let Net { spin, inbox, table, events, .. } = self;
-        let found = spin.wait(|| {
+        let Net { spinner, inbox, table, events, .. } = self;
+        let found = spinner.poll(|| {
             if !inbox.is_empty() {
                 return Some(Ok(()));
             }

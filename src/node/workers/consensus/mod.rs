@@ -32,7 +32,7 @@ use raftkv_metrics::{ConsensusMeter, Stages};
 use raftkv_raft::{Body, DiskEvent};
 use raftkv_replica::jobs::{EndedSnapshot, ReclaimEvent};
 use raftkv_replica::{Effects, LogGrowth, MemoryLimits, MemoryUse, Replica};
-use raftkv_threads::{Gone, Inbox, WokenBy};
+use raftkv_threads::{Gone, Inbox, TimeSlice, WokenBy};
 
 use self::compression::CompressionPacer;
 use self::incidents::IncidentDetector;
@@ -509,7 +509,9 @@ pub struct ConsensusLoop {
 
 impl ConsensusLoop {
     pub fn run(mut self) {
+        let mut time_slice = TimeSlice::default();
         loop {
+            time_slice.update();
             if self.wait().is_err() {
                 return; // all senders are gone, because the node is being dropped
             }

@@ -133,6 +133,7 @@ fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result
 }
 
 pub(crate) fn start_node(settings: &Settings, more: &MoreSettings) -> Result<Node, NodeError> {
+    raftkv_threads::time_slice::enable();
     #[cfg(target_os = "linux")]
     let _huge_pages = huge_pages::HugePages::allow_for(&settings.data_dir, more);
     Node::start_awaiting_space(settings, more)

@@ -162,7 +162,7 @@ pub struct NodeArgs {
     #[arg(default_value_t = limits::SCRUB_INTERVAL.as_secs() / 3600)]
     pub scrub_hours: u64,
 
-    /// Time for which a thread polls for its next event before it sleeps, in microseconds. 0: it sleeps at once
+    /// Time for which a thread polls for its next event under continuous load, in microseconds. 0: it sleeps at once
     /// [default: measured at start. 0 if waking a thread is fast, else a few times as long as that takes, at most 200]
     #[arg(long, value_name = "US", value_parser = Unit::US.advising(SPIN_US))]
     pub spin_us: Option<u64>,
