@@ -74,8 +74,7 @@ impl Client {
         let (id, until) = self.grant_in_time(ttl)?;
         let validity = Arc::new(LeaseValidity { until: Mutex::new(until), ..LeaseValidity::default() });
         let interrupt = Arc::<AtomicBool>::default();
-        // A repeated keep-alive does no harm, so it needs no session.
-        let keeper = self.sibling_for_lease(ttl / ATTEMPTS_PER_TTL, Some(interrupt.clone())).without_session();
+        let keeper = self.sibling_for_lease(ttl / ATTEMPTS_PER_TTL, Some(interrupt.clone()));
         let revoker = self.sibling_for_lease(ttl, None);
         let lease = HeldLease { id, ttl, validity: validity.clone(), interrupt, client: Some(revoker) };
         let thread = std::thread::Builder::new().name("raftkv-lease".into());

@@ -8,7 +8,7 @@
 use raftkv_api::{ErrorCode, Outcome, RUN_WRITES_MAX, Request, RunAdmission, WriteRun};
 use raftkv_base::limits::SESSION_RESULTS_MAX;
 
-use super::session::{SessionState, is_from_older_version};
+use super::session::{SessionState, is_from_older_version, takes_number};
 use super::{Client, Error};
 
 // The cluster answers a repeated run from the session's stored results. So a session must be able to store the results
@@ -73,12 +73,12 @@ impl ScriptWriter {
 
 impl Client {
     /// Builds a run from the writes at the front of `writes`. Each write gets a number in the client's session. The run
-    /// ends before an invalid write, and before a write that already has a number. Returns `None` if no session is
+    /// ends before an invalid write, a keep-alive, or a write that already has a number. Returns `None` if no session is
     /// open, or if the run would have fewer than two writes.
     fn numbered_run(&mut self, writes: &[Request]) -> Option<WriteRun> {
         let mut run = WriteRun::new(RunAdmission::AllOrNone);
         for (write, id) in writes.iter().zip(self.session.next_ids()?) {
-            let fits = write.describe().fits_session() && write.check().is_ok();
+            let fits = takes_number(write) && write.check().is_ok();
             // The cluster may delete the keys of a revoked lease at any time before it answers the revocation. A later
             // write must not overtake these deletions, so that write waits for the next run.
             let must_wait = run.revokes_lease() && !write.revokes_lease();

@@ -7,6 +7,9 @@
 //! again. The cluster refuses a write with a confirmed number. So a delayed, abandoned write can't take effect after a
 //! later write of the same session.
 //!
+//! A keep-alive gets no number, because the session would need a durable write for it. It is safe to apply twice, so the
+//! client repeats it like a numbered write.
+//!
 //! | answer | to the first attempt | after an attempt with an unknown outcome |
 //! |---|---|---|
 //! | a result, or an error of the transaction itself | is returned | is returned |
@@ -71,7 +74,7 @@ struct PendingWrite {
 
 impl Client {
     /// Makes the client write without a session. Its first write then saves one round trip, but every lost answer ends
-    /// in [`Error::OutcomeUnknown`].
+    /// in [`Error::OutcomeUnknown`]. The client still repeats keep-alives.
     pub fn without_session(mut self) -> Client {
         self.session = SessionState::Disabled;
         self
@@ -107,7 +110,7 @@ impl Client {
         pending: &mut PendingWrite,
         deadline: Deadline<'_>,
     ) -> Result<Outcome, Failure> {
-        if write.describe().fits_session() && pending.numbered.is_none() {
+        if takes_number(write) && pending.numbered.is_none() {
             let Some(id) = self.next_write_id(deadline)? else {
                 // Without a session, an unknown outcome is final.
                 return self.attempt(write, deadline);
@@ -131,7 +134,7 @@ impl Client {
     fn on_failed_write(&mut self, write: &Request, pending: &mut PendingWrite, failure: Failure) -> Failure {
         let may_be_applied = pending.unknown_outcome.is_some();
         match failure {
-            // The write has a number in the session, so a second attempt is safe.
+            // The write has a number in the session, or is a keep-alive. So a second attempt is safe.
             Failure::Final(error @ Error::OutcomeUnknown { .. }) => {
                 self.leave_node();
                 pending.unknown_outcome.get_or_insert_with(|| error.clone());
@@ -182,6 +185,11 @@ impl Client {
             Err(failure) => Err(failure),
         }
     }
+}
+
+/// Whether the client gives `write` a number in its session.
+pub(super) fn takes_number(write: &Request) -> bool {
+    write.describe().fits_session() && !write.is_unnumbered_keep_alive()
 }
 
 /// Whether the cluster has produced `error` by applying the write. The session stores such an error like any result,

@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_api::{Command, CommandKind};
-use raftkv_base::limits::TRANSACTIONS_LEVEL;
+use raftkv_base::limits::{MARKED_LEASES_LEVEL, TRANSACTIONS_LEVEL};
 use raftkv_base::{Entry, EntryKind, LogIndex, Members, PersistSeq, Term};
 
 use super::checkers::commit::Commit;
 use super::checkers::durable::{self, Shadow};
 use super::checkers::early::Early;
+use super::checkers::keep_alives::KeepAlives;
 use super::checkers::late::Late;
 use super::checkers::leaders::Leaders;
 use super::checkers::linear::Linear;
@@ -51,6 +52,7 @@ pub struct Checks {
     pub linear: Linear,
     pub early: Early,
     pub late: Late,
+    pub keep_alives: KeepAlives,
     pub locks: Locks,
     /// In a run with users, this checker takes the commands in place of `model`.
     pub rights: Option<Rights>,
@@ -134,6 +136,7 @@ impl Checks {
         durable::on_committed(index, term, &deciding[outdated..], &self.shadows)?;
         if kind == EntryKind::Level {
             self.level = self.level.max(levels::announced_by(entry));
+            self.model.lifetimes.marks_leases = self.level >= MARKED_LEASES_LEVEL;
         }
         match kind {
             EntryKind::Level if levels::announced_by(entry) >= TRANSACTIONS_LEVEL => {
@@ -151,9 +154,12 @@ impl Checks {
                 }
                 self.on_stamp(now, index, term, envelope.cluster_time_ms)?;
                 envelope.commands.into_iter().try_for_each(|command| self.on_command(command, position))?;
+                // The removal of a mark ends its lease without a further stamp.
+                self.early.on_time(now, &self.model.lifetimes)?;
             }
             _ => {}
         }
+        self.keep_alives.on_committed(index, &self.model);
         Ok(kind)
     }
 
@@ -188,6 +194,7 @@ impl Checks {
         if let CommandKind::Routine(routine) = &command.kind
             && self.model.run_unsent(routine.root())
         {
+            self.keep_alives.on_routine(routine.root());
             return Ok(());
         }
         if let CommandKind::Routine(routine) = &command.kind

@@ -108,6 +108,10 @@ faults! {
     Trimmed "history trimmed",
     ExpiryAfterUpgrade "lifetime or watch refused until an upgrade",
     LeaseKept "client's lease kept alive",
+    KeptWithoutEntry "client's lease kept alive without an entry",
+    RefusedWithoutEntry "keep-alive of an ended lease refused without an entry",
+    MarkRemoved "mark of a lease removed after its last keep-alive",
+    MarksInherited "marks of leases removed by a new leader",
     LeaseEnded "client's lease ended with several keys",
     EndedLeaseRefused "use of an ended lease refused",
     ExpiredAfterPromise "expiry compared with the time of its request",
@@ -149,6 +153,8 @@ faults! {
     ChangeShownToUser "change delivered to a user's watch",
     UserWrote "write of a user applied",
     DeniedAtApply "write admitted, and denied when it was applied",
+    UserKeptLease "keep-alive of a user answered",
+    KeepAliveDenied "keep-alive denied",
     QuotaReached "write refused at a quota",
 }
 

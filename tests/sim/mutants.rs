@@ -43,12 +43,13 @@ const SAMPLE: [Guard; 6] = [
     Guard::ResendRecognized,
 ];
 /// Only runs with users can notice these guards.
-const OF_USERS: [Guard; 6] = [
+const OF_USERS: [Guard; 7] = [
     Guard::JudgedAtApply,
     Guard::JudgedAtRead,
     Guard::CallerForwarded,
     Guard::CredentialEnds,
     Guard::LeaseOwned,
+    Guard::KeepAlivePermitted,
     Guard::SessionOwned,
 ];
 const SAMPLE_SEEDS: u64 = 30;

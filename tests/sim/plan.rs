@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use raftkv_base::Random;
 use raftkv_base::limits::{
-    COMPARISONS_LEVEL, LEASE_DRIFT_PERCENT, MEMBER_CHANGES_LEVEL, PROMISE_MAX, REJOIN_LEVEL, SNAPSHOT_PART_BYTES,
+    LEASE_DRIFT_PERCENT, MARKED_LEASES_LEVEL, MEMBER_CHANGES_LEVEL, PROMISE_MAX, REJOIN_LEVEL, SNAPSHOT_PART_BYTES,
     SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL,
 };
 use raftkv_raft::LeaderLeaseConfig;
@@ -362,7 +362,7 @@ impl Plan {
     pub fn level(&self) -> u32 {
         match self.changes {
             _ if self.rejoins.is_some() => REJOIN_LEVEL,
-            _ if self.has_users || self.has_expiry => COMPARISONS_LEVEL,
+            _ if self.has_users || self.has_expiry => MARKED_LEASES_LEVEL,
             _ if self.has_transactions => TRANSACTIONS_LEVEL,
             Some(_) => MEMBER_CHANGES_LEVEL,
             None => SNAPSHOTS_LEVEL,

@@ -660,6 +660,8 @@ impl World {
         self.tally.add(Fault::Trimmed, self.checks.past.trims());
         self.tally.add(Fault::HistoryLost, u64::from(self.checks.past.has_loss()));
         self.tally.add(Fault::ExpiredAfterPromise, self.checks.early.ends_checked());
+        self.tally.add(Fault::MarkRemoved, self.checks.keep_alives.removals);
+        self.tally.add(Fault::MarksInherited, self.checks.keep_alives.inheritances);
         self.tally.add(Fault::StampChecked, self.checks.early.stamps_checked);
         self.tally.add(Fault::ExpiredUndisturbed, self.checks.late.ends_checked);
         if let Some(rights) = &self.checks.rights {

@@ -1,6 +1,7 @@
 //! Which writes the client sends again in its session.
 
-use raftkv_base::SessionId;
+use raftkv_api::LeaseResult;
+use raftkv_base::{LeaseId, SessionId};
 
 use super::*;
 
@@ -67,6 +68,16 @@ fn a_client_without_a_session_sends_a_write_once() {
     let server = acting(1, [Act::Close]);
     let error = client(&[&server.address], 60_000).without_session().put("k", "v").unwrap_err();
     assert_eq!((error.applied(), server.ids()), (Applied::Maybe, vec![[0; 3]]));
+}
+
+#[test]
+fn a_keep_alive_is_repeated_without_a_session() {
+    let ttl = Duration::from_secs(10);
+    let kept = Act::Answer(Ok(Outcome::Lease { revision: Revision(1), result: LeaseResult::Kept { ttl } }));
+    let server = acting(1, [Act::Close, refused(ErrorCode::OutcomeUnknown), kept]);
+    assert_eq!(client(&[&server.address], 60_000).keep_lease(LeaseId(7)), Ok(ttl));
+    assert_eq!(server.ids(), [[0; 3]; 3]);
+    assert_eq!(server.state.lock().unwrap().sessions, Some(0));
 }
 
 #[test]

@@ -170,6 +170,14 @@ impl Request {
         }
     }
 
+    /// Whether the request is a keep-alive without a number in a session. The leader may answer it without a log entry, so
+    /// the log does not order it among the client's other writes. It is safe to apply twice.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_unnumbered_keep_alive(&self) -> bool {
+        matches!(self, Request::Lease(LeaseCommand::Keep(_)))
+    }
+
     /// Describes the write in a [`Request::Once`]. A recursive call would keep [`Request::describe`] from being
     /// inlined.
     #[inline(never)]

@@ -157,6 +157,11 @@ pub enum Instruction {
     /// Lets the [`RoutineCondition::Each`] of all branches visit `COMPARED_KEYS_MAX` keys together. The node decides them before
     /// it runs the routine, and may need several turns for that. It needs `COMPARISONS_LEVEL`.
     CompareInSlices,
+    // All later instructions need `MARKED_LEASES_LEVEL`. Only the leader proposes them, and only with a timestamp.
+    /// Removes the marks of these leases, which are then over. It spares a lease whose deadline has not passed.
+    RemoveMarks(Vec<LeaseId>),
+    /// Removes the marks of all leases, and gives each of these leases its full TTL.
+    RemoveAllMarks,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -390,6 +395,7 @@ impl Instruction {
             CountKeys | Grant { .. } | Lease { .. } | Leases | Trim(_) => {}
             HoldHistory | RequireRevision(_) | Compact(_) | BeginRevisions | ExtendLeases { .. } => {}
             ChangeAccess(_) | DescribeAccess(_) | BeginScript | CompareInSlices => {}
+            RemoveMarks(_) | RemoveAllMarks => {}
         }
     }
 }

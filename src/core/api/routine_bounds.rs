@@ -4,9 +4,9 @@
 use raftkv_base::limits::{
     ACCESS_ENVELOPE_VERSION, CALLERS_ENVELOPE_VERSION, COMMAND_OVERHEAD_BYTES, COMPARISONS_ENVELOPE_VERSION,
     ENVELOPE_OPERATIONS_MAX, ETCD_ENVELOPE_VERSION, KEY_LISTS_ENVELOPE_VERSION, KEY_WORK_BYTES,
-    OLD_TRANSACTION_BYTES_MAX, OLD_VALUE_BYTES_MAX, PAST_QUERIES_ENVELOPE_VERSION, REDIS_ENVELOPE_VERSION,
-    REDIS_PREFIX_ENVELOPE_VERSION, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX, TRANSACTION_KEYS_MAX,
-    VALUE_BYTES_MAX,
+    MARKED_LEASES_ENVELOPE_VERSION, OLD_TRANSACTION_BYTES_MAX, OLD_VALUE_BYTES_MAX, PAST_QUERIES_ENVELOPE_VERSION,
+    REDIS_ENVELOPE_VERSION, REDIS_PREFIX_ENVELOPE_VERSION, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX,
+    TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
 };
 
 use super::access::limits::ACCESS_BYTES_MAX;
@@ -130,6 +130,16 @@ impl RoutineBounds {
                 self.is_long = true;
                 self.compares_in_slices = true;
                 self.require(COMPARISONS_ENVELOPE_VERSION);
+            }
+            RemoveMarks(leases) => {
+                self.writes = true;
+                self.parts += leases.len();
+                self.require(MARKED_LEASES_ENVELOPE_VERSION);
+            }
+            RemoveAllMarks => {
+                self.writes = true;
+                self.is_long = true;
+                self.require(MARKED_LEASES_ENVELOPE_VERSION);
             }
             Refuse(_) | Length(_) | CountKeys => {}
         }

@@ -438,6 +438,34 @@ guards! {
     ExpiredLeaseStaysExpired,
     /// A backup holds the leases and lifetimes, so their keys do not become permanent.
     ExpiryInBackup,
+    /// The leader answers a keep-alive without a write only after it has confirmed that it still leads.
+    KeepAliveConfirmed,
+    /// A keep-alive without a write needs the same permission as a keep-alive in the log.
+    KeepAlivePermitted,
+    /// A connection's keep-alives and its other writes are never in flight together.
+    KeepAliveOrdered,
+    /// The leader renews a lease without a write only if the log has marked that lease.
+    RenewalOnlyIfMarked,
+    /// The leader renews a lease without a write only before its end. Afterwards, the removal of its mark may be in the log.
+    RenewalBeforeEnd,
+    /// The leader counts the end of a marked lease from its last renewal.
+    RenewalRemembered,
+    /// A new leader renews no lease without a write until it has applied the removal of the earlier marks.
+    RenewalAfterInheritedMarks,
+    /// A marked lease is live at any cluster time.
+    MarkedLeaseStaysLive,
+    /// The leader removes the mark of a lease whose keep-alives stay out.
+    SilentLeaseUnmarked,
+    /// The removal of a mark spares a lease that an earlier keep-alive in the log has renewed.
+    LoggedKeepAliveWins,
+    /// A new leader removes the marks of earlier terms.
+    InheritedMarksRemoved,
+    /// A lease gets its full TTL when a new leader removes its mark.
+    InheritedLeaseGetsTtl,
+    /// After that extension, no outage extends the lease again before its next keep-alive.
+    InheritedLeaseExtendedOnce,
+    /// A backup gives a marked lease its full TTL.
+    BackupRenewsMarkedLease,
     /// A poll for trimmed revisions is refused.
     WatchGapReported,
     /// A watch from now begins at a revision that the leader has confirmed.

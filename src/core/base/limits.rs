@@ -12,7 +12,8 @@ pub const DATA_FORMAT_VERSION: u32 = data_format_of(PEER_PROTOCOL_LEVEL);
 /// The format that a directory gets before it holds an entry or a snapshot of this feature level.
 pub const fn data_format_of(level: u32) -> u32 {
     match level {
-        REJOIN_LEVEL.. => 16,
+        MARKED_LEASES_LEVEL.. => 17,
+        REJOIN_LEVEL => 16,
         MEMBER_FOLDER_LEVEL => 15,
         PROFILES_LEVEL => 14,
         LEAN_STORAGE_LEVEL => 13,
@@ -62,11 +63,13 @@ pub const LABELS_ENVELOPE_VERSION: u32 = PAST_QUERIES_ENVELOPE_VERSION;
 pub const KEY_LISTS_ENVELOPE_VERSION: u32 = 12;
 /// Version of an envelope with a routine that compares large ranges.
 pub const COMPARISONS_ENVELOPE_VERSION: u32 = 13;
+/// Version of an envelope that removes the marks of leases.
+pub const MARKED_LEASES_ENVELOPE_VERSION: u32 = 14;
 /// The newest version of an envelope. A node that has to apply an unknown version stops; it never skips an entry.
-pub const ENVELOPE_VERSION_MAX: u32 = COMPARISONS_ENVELOPE_VERSION;
+pub const ENVELOPE_VERSION_MAX: u32 = MARKED_LEASES_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
-pub const PEER_PROTOCOL_LEVEL: u32 = 18;
+pub const PEER_PROTOCOL_LEVEL: u32 = 19;
 /// The first level with ReadIndex requests, with which a node asks its leader how far to apply the log. A node
 /// sends no such request to a leader of a lower level, because an unknown message would break the link.
 pub const READ_INDEX_LEVEL: u32 = 2;
@@ -126,6 +129,8 @@ pub const COMPARISONS_LEVEL: u32 = 17;
 /// The first level at which a member can get a new data directory under its old id. Older programs would misjudge the joint
 /// entry of that change.
 pub const REJOIN_LEVEL: u32 = 18;
+/// The first level at which a keep-alive in the log marks its lease. The leader answers later keep-alives without a write.
+pub const MARKED_LEASES_LEVEL: u32 = 19;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
 /// with 100,000 writes a second, it uses this many in 115 days. No restored cluster begins below this revision.
 pub const RESTORE_REVISION_GAP: u64 = 1_000_000_000_000;

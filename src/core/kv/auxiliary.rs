@@ -32,6 +32,9 @@
 //!                                                                                    adds the total to the digest; left out while that is 0
 //! entry of its index      | 23 | revision | key |                                    not in the digest
 //! block, after all other items, or in a file of its own   | 24 |                     see `history/block`
+//!
+//! from `MARKED_LEASES_LEVEL` on:
+//! marked lease            | 26 | as 5 |
 //! ```
 //!
 //! `packing` describes numbers and bytes. The items come in this order, and each session is followed by its results. Each
@@ -50,7 +53,7 @@ use raftkv_auth::Access;
 use raftkv_base::{LeaseId, NodeId, Revision};
 
 use super::digest::{self, Digest};
-use super::expiry::tables::{ExpiryTrees, KeyExpiry, LeaseHead};
+use super::expiry::tables::{ExpiryTrees, KeyExpiry, LeaseHead, LeaseState};
 use super::history::block::{FrozenHistory, HistoryBlock};
 use super::history::loader::{HistoryExtent, IndexEntry};
 use super::history::metadata::{AuthorId, ChangeMetadata, MetadataQueue};
@@ -81,6 +84,7 @@ const INDEX_ENTRY: u8 = 23;
 pub(super) const HISTORY_BLOCK: u8 = 24;
 /// Occurs only within a block.
 pub(super) const COMPRESSED_VERSION: u8 = 25;
+const MARKED_LEASE: u8 = 26;
 
 /// A frozen auxiliary state.
 #[derive(Debug, Default)]
@@ -95,11 +99,20 @@ pub(super) struct AuxiliaryState {
     pub metadata: MetadataQueue,
     pub sessions: Tree<Arc<StoredSession>>,
     pub expiries: ExpiryTrees,
-    /// Whether the items tell which leases are extended.
-    pub with_extensions: bool,
+    pub lease_form: LeaseForm,
     /// The last items, packed.
     pub others: Vec<Bytes>,
+    /// It lacks [`AuxiliaryState::renewals_digest`].
     pub digest: Digest,
+}
+
+/// How the items show the leases.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum LeaseForm {
+    #[default]
+    WithStates,
+    /// See [`LeaseHead::for_backup`]. `time_ms` is the cluster time of the state.
+    ForBackup { time_ms: u64 },
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -139,6 +152,14 @@ impl AuxiliaryState {
         self.versions.is_empty()
     }
 
+    /// The change of the digest by the new deadlines that a backup gives to marked leases. For a backup, it visits all leases.
+    pub fn renewals_digest(&self) -> Digest {
+        let LeaseForm::ForBackup { time_ms } = self.lease_form else { return Digest::default() };
+        let marked = self.expiries.leases.iter_from(Bound::Unbounded).filter(|lease| lease.head.is_marked());
+        let changes = marked.map(|lease| lease_digest(lease.head.for_backup(time_ms)).minus(lease_digest(lease.head)));
+        changes.fold(Digest::default(), Digest::plus)
+    }
+
     /// Offers the items from `cursor` on to `take`. Returns `None` when `take` declines an item.
     pub fn offer(&self, cursor: &mut AuxiliaryCursor, mut take: impl FnMut(&[u8]) -> bool) -> Option<()> {
         let mut offer = |item: &[u8]| take(item).then_some(());
@@ -164,8 +185,11 @@ impl AuxiliaryState {
             (cursor.session, cursor.session_items) = (session.head.id + 1, 0);
         }
         for lease in self.expiries.leases.iter_from(Bound::Excluded(&cursor.lease.to_be_bytes())) {
-            let tag = if lease.head.is_extended && self.with_extensions { EXTENDED_LEASE } else { LEASE };
-            offer(lease_item(tag, lease.head).bytes())?;
+            let head = match self.lease_form {
+                LeaseForm::WithStates => lease.head,
+                LeaseForm::ForBackup { time_ms } => lease.head.for_backup(time_ms),
+            };
+            offer(lease_item(lease_tag(head.state), head).bytes())?;
             cursor.lease = lease.head.id.0;
         }
         for expiring in self.expiries.keys.iter_from(Bound::Excluded(&cursor.key)) {
@@ -348,6 +372,24 @@ fn session_item(head: SessionHead) -> ShortItem {
     ShortItem::of(SESSION, &[head.id, head.used, head.forgotten]).owned_by(head.owner)
 }
 
+fn lease_tag(state: LeaseState) -> u8 {
+    match state {
+        LeaseState::Plain => LEASE,
+        LeaseState::Extended => EXTENDED_LEASE,
+        LeaseState::Marked => MARKED_LEASE,
+    }
+}
+
+fn unpack_lease(state: LeaseState, from: &mut Unpacker<'_>) -> Option<LeaseHead> {
+    Some(LeaseHead {
+        id: LeaseId(from.number()?),
+        ttl_ms: from.number()?,
+        deadline_ms: from.number()?,
+        state,
+        owner: unpack_owner(from)?,
+    })
+}
+
 fn lease_item(tag: u8, head: LeaseHead) -> ShortItem {
     ShortItem::of(tag, &[head.id.0, head.ttl_ms, head.deadline_ms]).owned_by(head.owner)
 }
@@ -387,9 +429,13 @@ pub(super) fn lease_digest(head: LeaseHead) -> Digest {
     item_digest(lease_item(LEASE, head).bytes())
 }
 
-/// The digest that an extended lease adds to [`lease_digest`].
-pub(super) fn extension_digest(head: LeaseHead) -> Digest {
-    if head.is_extended { item_digest(lease_item(EXTENDED_LEASE, head).bytes()) } else { Digest::default() }
+/// The digest that an extended or marked lease adds to [`lease_digest`].
+pub(super) fn lease_state_digest(head: LeaseHead) -> Digest {
+    if head.state == LeaseState::Plain {
+        Digest::default()
+    } else {
+        item_digest(lease_item(lease_tag(head.state), head).bytes())
+    }
 }
 
 pub(super) fn expiring_digest(expiry: KeyExpiry, key: &[u8]) -> Digest {
@@ -457,13 +503,9 @@ impl AuxiliaryItem<'_> {
                 let (session, number, write) = (from.number()?, from.number()?, from.number()?);
                 return Some(AuxiliaryItem::Result { session, number, write, result: CommandResult::unpack(from.0)? });
             }
-            tag @ (LEASE | EXTENDED_LEASE) => AuxiliaryItem::Lease(LeaseHead {
-                id: LeaseId(from.number()?),
-                ttl_ms: from.number()?,
-                deadline_ms: from.number()?,
-                is_extended: tag == EXTENDED_LEASE,
-                owner: unpack_owner(&mut from)?,
-            }),
+            LEASE => AuxiliaryItem::Lease(unpack_lease(LeaseState::Plain, &mut from)?),
+            EXTENDED_LEASE => AuxiliaryItem::Lease(unpack_lease(LeaseState::Extended, &mut from)?),
+            MARKED_LEASE => AuxiliaryItem::Lease(unpack_lease(LeaseState::Marked, &mut from)?),
             KEY_WITH_DEADLINE => AuxiliaryItem::Expiring(KeyExpiry::DeadlineMs(from.number()?), from.sized()?),
             KEY_WITH_LEASE => AuxiliaryItem::Expiring(KeyExpiry::Lease(LeaseId(from.number()?)), from.sized()?),
             COMPACTION => AuxiliaryItem::Compaction(from.revision()?),
@@ -490,7 +532,7 @@ impl Digest {
     pub fn add_item(&mut self, item: &[u8]) -> Result<(), BadRecord> {
         *self = self.plus(match AuxiliaryItem::unpack(item).ok_or(BadRecord::Auxiliary)? {
             AuxiliaryItem::Version(replacement, record) => version_digest(replacement, digest::hash(record)),
-            AuxiliaryItem::Lease(head) => lease_digest(head).plus(extension_digest(head)),
+            AuxiliaryItem::Lease(head) => lease_digest(head).plus(lease_state_digest(head)),
             AuxiliaryItem::Extent(extent) => extent.total,
             AuxiliaryItem::OldestKeys(_) | AuxiliaryItem::IndexEntry(..) | AuxiliaryItem::Block(_) => Digest::default(),
             _ => item_digest(item),

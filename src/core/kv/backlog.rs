@@ -28,6 +28,8 @@ pub(super) enum Backlog {
     Comparisons(PendingRoutine),
     Deletion(ListDeletion),
     Extension(Extension),
+    /// A new leader removes the marks of all leases.
+    MarkRemoval,
     Measurement(Measurement),
     OrphanCleanup(OrphanCleanup),
     /// The history holds versions before its oldest revision.

@@ -15,6 +15,7 @@ use raftkv_base::Revision;
 use raftkv_base::limits::FREED_NODES_MAX;
 
 use super::auxiliary::{AuxiliaryCursor, AuxiliaryState};
+use super::digest::Digest;
 use super::expiry::tables::KeyExpiry;
 use super::history::block::FrozenHistory;
 use super::keys::KEYS_MAX;
@@ -63,8 +64,10 @@ impl Frozen {
     }
 
     /// Equals [`View::digest`] at the time of the freeze, if the copy has the auxiliary state.
+    ///
+    /// The copy for a backup visits all its leases here, which may take too long for the consensus thread.
     pub fn digest(&self) -> u64 {
-        self.digest
+        Digest::of_state(self.digest, self.revision).plus(self.auxiliary.renewals_digest()).at(self.revision)
     }
 
     /// The number of records.

@@ -96,6 +96,7 @@ pub use backup_item::BackupItem;
 pub use comparisons::SlicedComparisons;
 pub use defragmentation::Defragmentation;
 pub use digest::Digest;
+pub use expiry::marks::LeaseEnds;
 pub use expiry::tables::{KeyExpiry, LeaseHead};
 pub use frozen::Frozen;
 pub use history::block::{FrozenHistory, HistoryBlock, HistorySpan};

@@ -22,6 +22,7 @@ use raftkv_base::{LeaseId, NodeId, Revision, whole_ms};
 
 use super::comparisons::{empty_range_meets, meets};
 use super::draft::Draft;
+use super::expiry::marks::{LeaseEnds, LoggedEnds};
 use super::expiry::tables::KeyExpiry;
 use super::result::TransactionError;
 use super::script::{hash_of_key, hash_of_names};
@@ -75,7 +76,20 @@ impl View<'_> {
         now_ms: u64,
         listed_owner: Option<UserId>,
     ) -> Result<RoutineResult, RoutineError> {
-        let returned = RoutineRunner::new(&mut Draft::over(self), now_ms, listed_owner).run(routine.root())?;
+        self.read_routine_by(&LoggedEnds, routine, now_ms, listed_owner)
+    }
+
+    /// Like [`View::read_routine`], for a leader that knows the `ends` of the marked leases.
+    pub fn read_routine_by(
+        self,
+        ends: &dyn LeaseEnds,
+        routine: &Routine,
+        now_ms: u64,
+        listed_owner: Option<UserId>,
+    ) -> Result<RoutineResult, RoutineError> {
+        let mut draft = Draft::over(self);
+        let mut runner = RoutineRunner { ends, ..RoutineRunner::new(&mut draft, now_ms, listed_owner) };
+        let returned = runner.run(routine.root())?;
         Ok(self.routine_result(self.revision(), returned))
     }
 
@@ -143,6 +157,8 @@ pub(super) enum DeferredEffect {
     Compact(Revision),
     BeginRevisions,
     ExtendLeases { now_ms: u64 },
+    RemoveMarks(Vec<LeaseId>),
+    RemoveAllMarks,
     NoteUrl(NodeId, Bytes),
     Publish(Bytes, Bytes),
 }
@@ -150,6 +166,7 @@ pub(super) enum DeferredEffect {
 pub(super) struct RoutineRunner<'d, 'a> {
     draft: &'d mut Draft<'a>,
     now_ms: u64,
+    ends: &'d dyn LeaseEnds,
     listed_owner: Option<UserId>,
     effects: RoutineEffects,
     /// False for a logged routine if the nodes may hold different parts of the history.
@@ -158,7 +175,14 @@ pub(super) struct RoutineRunner<'d, 'a> {
 
 impl<'d, 'a> RoutineRunner<'d, 'a> {
     pub fn new(draft: &'d mut Draft<'a>, now_ms: u64, listed_owner: Option<UserId>) -> Self {
-        RoutineRunner { draft, now_ms, listed_owner, effects: RoutineEffects::default(), may_read_past: true }
+        RoutineRunner {
+            draft,
+            now_ms,
+            ends: &LoggedEnds,
+            listed_owner,
+            effects: RoutineEffects::default(),
+            may_read_past: true,
+        }
     }
 
     pub fn run(&mut self, instruction: &Instruction) -> Result<InstructionResult, RoutineError> {
@@ -237,6 +261,8 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             HoldHistory => self.defer(DeferredEffect::HoldHistory),
             BeginRevisions => self.defer(DeferredEffect::BeginRevisions),
             ExtendLeases { now_ms } => self.defer(DeferredEffect::ExtendLeases { now_ms: *now_ms }),
+            RemoveMarks(leases) => self.defer(DeferredEffect::RemoveMarks(leases.clone())),
+            RemoveAllMarks => self.defer(DeferredEffect::RemoveAllMarks),
             NoteUrl { node, url } => self.defer(DeferredEffect::NoteUrl(*node, url.clone())),
             Count(range) => number(draft.count(range)?),
             RequireRead(_) | BeginScript | CompareInSlices => InstructionResult::Done,
@@ -331,7 +357,8 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
     // ---- reads ---------------------------------------------------------------------------------------------
 
     fn ttl_ms(&self, key: &[u8]) -> Option<i64> {
-        let left = self.draft.stored.expiries().time_left(self.draft.expiry_of(key)?, self.now_ms)?;
+        let logged = self.draft.stored.expiries().time_left(self.draft.expiry_of(key)?, self.now_ms)?;
+        let left = self.draft.stored.time_left_by(self.ends, logged, self.now_ms);
         Some(whole_ms(left.time).try_into().unwrap_or(i64::MAX))
     }
 
@@ -369,12 +396,19 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
     /// Stops after the lease that passes the limit of the answer, so that the routine fails.
     fn leases(&self) -> InstructionResult {
         let expiries = self.draft.stored.expiries();
-        InstructionResult::Leases(expiries.leases_after(self.now_ms, self.listed_owner, LISTED_LEASES_MAX + 1))
+        InstructionResult::Leases(expiries.leases_after(
+            self.now_ms,
+            self.listed_owner,
+            LISTED_LEASES_MAX + 1,
+            self.ends,
+        ))
     }
 
     /// Stops after the key that passes the limit of the answer, so that the routine fails.
     fn lease(&self, id: LeaseId, keys_max: usize) -> Option<InstructionResult> {
-        let (left, expiries) = (self.draft.stored.lease_time_left(id, self.now_ms)?, self.draft.stored.expiries());
+        let stored = self.draft.stored;
+        let left = stored.time_left_by(self.ends, stored.lease_time_left(id, self.now_ms)?, self.now_ms);
+        let expiries = stored.expiries();
         let keys = expiries.keys_with(KeyExpiry::Lease(id)).take(keys_max).scan(0, |bytes, expiring| {
             let before = std::mem::replace(bytes, *bytes + expiring.key.len() + FOUND_OVERHEAD_BYTES);
             (before <= ROUTINE_ANSWER_BYTES_MAX).then(|| Bytes::copy_from_slice(&expiring.key))
@@ -403,7 +437,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
         let expiry = self.draft.expiry_of(from)?;
         let lease = expiry.lease().and_then(|id| self.draft.stored.expiries().lease(id));
         let foreign = lease.filter(|lease| self.listed_owner.is_some_and(|user| user != lease.head.owner));
-        Some(foreign.map_or(expiry, |lease| KeyExpiry::DeadlineMs(lease.head.deadline_ms)))
+        Some(foreign.map_or(expiry, |lease| KeyExpiry::DeadlineMs(lease.head.latest_end_ms(self.now_ms))))
     }
 
     fn copy(&mut self, from: &Bytes, to: &Bytes, expiry: Option<KeyExpiry>) -> InstructionResult {

@@ -30,6 +30,7 @@ pub enum NodeRequest {
 #[derive(Debug)]
 pub struct ImageStart {
     pub format: ImageFormat,
+    /// Its description lacks the digest, which may take too long for the consensus thread.
     pub state: FrozenState,
     /// See [`View::bytes`](raftkv_kv::View::bytes).
     pub data_bytes: u64,

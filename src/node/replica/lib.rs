@@ -24,7 +24,7 @@
 //! | `watches` | the signals for the watch engines |
 //! | `access` | the checks of permissions, logins, and the audit |
 //! | `scripts`, `notifications` | Redis's scripts; the notifications for its subscribers |
-//! | `time` | cluster time, expiry, and trims of the history |
+//! | `time` | cluster time, expiry, keep-alives, and trims of the history |
 //! | `members` | changes of the members, and leadership transfers |
 //! | `placement` | when the leader gives way to a faster or preferred member |
 //! | `snapshots` | when the node takes a snapshot, and the clients that wait for it |

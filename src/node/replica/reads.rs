@@ -9,11 +9,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_api::{Answer, Error, Instruction, InstructionResult, Leader, Outcome, Reply, Request, RoutineResult};
+use raftkv_api::{
+    Answer, Error, Instruction, InstructionResult, Leader, Outcome, Reply, Request, RoutineResult, TimeLeft,
+};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{LogIndex, Moment, Term};
 use raftkv_interthread::reads::{Permit, of_routine};
-use raftkv_kv::View;
+use raftkv_kv::{LeaseEnds, View};
 use raftkv_raft::{Input, Outputs, ReadId};
 
 use crate::cluster::ClusterState;
@@ -25,6 +27,7 @@ use crate::reply;
 use crate::route::{ReadRoute, Route};
 use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;
+use crate::time::keep_alives::KeepAlives;
 
 /// The source of the proof that a read is linearizable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +36,28 @@ pub enum ConfirmedBy {
     Majority,
     /// Another node leads, and names the index up to which this node must apply the log.
     Leader,
+}
+
+/// The sources for reads of the time that a key or a lease has left.
+pub struct ReadClock<'a> {
+    pub now: Moment,
+    pub time: &'a mut ClusterTime,
+    pub keep_alives: &'a KeepAlives,
+}
+
+impl ReadClock<'_> {
+    /// The cluster time, and the ends of the leases. The time of the last tick would report more time than is left.
+    fn sample(&mut self) -> (u64, impl LeaseEnds) {
+        let now_ms = self.time.advance(self.now);
+        (now_ms, self.keep_alives.ends_at(now_ms))
+    }
+
+    /// `logged` finds the time left by the log alone, at the given cluster time.
+    fn time_left(&mut self, view: View<'_>, logged: impl FnOnce(u64) -> Option<TimeLeft>) -> Answer {
+        let (now_ms, ends) = self.sample();
+        let left = logged(now_ms).map(|logged| view.time_left_by(&ends, logged, now_ms));
+        Ok(Outcome::TimeLeft { revision: view.revision(), left })
+    }
 }
 
 /// The reads that wait for the same confirmation. `answers` are complete, and wait only to be sent.
@@ -231,12 +256,12 @@ impl PendingReads {
     }
 
     /// Answers the confirmed reads whose index is applied, after the check of their rights. Returns the permitted
-    /// logins and backups, which other components must answer.
+    /// logins, backups and keep-alives, which other components must answer.
     pub fn answer_confirmed(
         &mut self,
         cluster: &ClusterState,
         state: &StateMachine,
-        time: &ClusterTime,
+        mut clock: ReadClock<'_>,
         effects: &mut Effects,
     ) -> Vec<(Recipient, Request)> {
         let readable_to = if holds(Guard::ReadAfterApplied) { state.applied() } else { cluster.raft().view().commit };
@@ -255,7 +280,7 @@ impl PendingReads {
             let reply = match Permit::new(store.view(), recipient.caller(), &request) {
                 _ if has_diverged => Some(reply::read_of_wrong_state(cluster.id(), leader.clone())),
                 Err(refusal) => Some(Reply { result: Err(refusal), leader: leader.clone() }),
-                Ok(permit) => read(cluster, state, time, &permit, leader.clone()),
+                Ok(permit) => read(cluster, state, &mut clock, &permit, leader.clone()),
             };
             match reply {
                 Some(reply) => effects.reply(recipient, reply),
@@ -318,24 +343,25 @@ fn on_reads_failed(
 fn read(
     cluster: &ClusterState,
     state: &StateMachine,
-    time: &ClusterTime,
+    clock: &mut ReadClock<'_>,
     permit: &Permit<'_, Request>,
     leader: Option<Leader>,
 ) -> Option<Reply> {
     let route = Route::of(permit.read()).as_read()?;
     let view = permit.view();
-    let now_ms = time.now_ms();
-    let time_left = |left| Ok(Outcome::TimeLeft { revision: view.revision(), left });
     let result = match route {
         ReadRoute::Keys => return Some(raftkv_interthread::reads::answer(permit, leader)),
         ReadRoute::Changes => {
             return why_no_history(cluster).or_else(|| Some(raftkv_interthread::reads::answer(permit, leader)));
         }
-        ReadRoute::KeyTimeLeft(key) => time_left(view.key_time_left(key, now_ms)),
-        ReadRoute::LeaseTimeLeft(lease) => time_left(view.lease_time_left(lease, now_ms)),
+        ReadRoute::KeyTimeLeft(key) => clock.time_left(view, |now_ms| view.key_time_left(key, now_ms)),
+        ReadRoute::LeaseTimeLeft(lease) => clock.time_left(view, |now_ms| view.lease_time_left(lease, now_ms)),
         ReadRoute::Routine(routine) => of_routine(match routine.root() {
             Instruction::Survey(prefix) => Ok(survey(state, view, prefix)),
-            _ => view.read_routine(routine, now_ms, permit.listed_owner()),
+            _ => {
+                let (now_ms, ends) = clock.sample();
+                view.read_routine_by(&ends, routine, now_ms, permit.listed_owner())
+            }
         }),
         // The watch engine takes this answer as the confirmation, and then serves the call.
         ReadRoute::WatchSet => match why_no_history(cluster) {

@@ -9,7 +9,8 @@ use raftkv_api::access::{Credentials, Secret};
 use raftkv_api::redis::ScriptCall;
 use raftkv_api::views::{IfNotLeadingView, RequestView};
 use raftkv_api::{
-    ErrorCode, IfNotLeading, Leader, LogPoll, MemberChange, MemberRequest, Reply, Request, Routine, SlowCommand,
+    ErrorCode, IfNotLeading, Leader, LeaseCommand, LogPoll, MemberChange, MemberRequest, Reply, Request, Routine,
+    SlowCommand,
 };
 use raftkv_base::{LeaseId, LogIndex, NodeId, Role};
 
@@ -27,6 +28,8 @@ pub enum Route<'a> {
 pub enum ClusterRoute<'a> {
     /// The leader appends the request to the log.
     Write,
+    /// The leader renews the lease without a write if it can, and otherwise appends the request to the log.
+    KeepAlive(LeaseId),
     /// The leader runs the script, and appends its effects to the log.
     Script(&'a Arc<ScriptCall>),
     /// The request waits for the proof that the state is new enough.
@@ -88,6 +91,7 @@ impl<'a> Route<'a> {
     #[inline(always)]
     pub fn of(request: &'a Request) -> Route<'a> {
         match request.view() {
+            RequestView::Lease(&LeaseCommand::Keep(id)) => Route::Cluster(ClusterRoute::KeepAlive(id)),
             RequestView::Write(_)
             | RequestView::Writes(_)
             | RequestView::Run(_)
@@ -165,7 +169,9 @@ impl<'a> Route<'a> {
     pub fn is_open_to_peers(self) -> bool {
         match self {
             Route::Status(_) => true,
-            Route::Cluster(ClusterRoute::Write | ClusterRoute::Script(_) | ClusterRoute::Members(_)) => true,
+            Route::Cluster(
+                ClusterRoute::Write | ClusterRoute::KeepAlive(_) | ClusterRoute::Script(_) | ClusterRoute::Members(_),
+            ) => true,
             Route::Cluster(ClusterRoute::Read(read)) => match read {
                 ReadRoute::Keys
                 | ReadRoute::KeyTimeLeft(_)

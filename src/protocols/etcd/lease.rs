@@ -4,9 +4,7 @@
 use std::time::Duration;
 
 use raftkv_api::access::Caller;
-use raftkv_api::{
-    ErrorCode, Instruction, InstructionResult, LeaseCommand, LeaseResult, Outcome, RUN_WRITES_MAX, Request,
-};
+use raftkv_api::{ErrorCode, Instruction, InstructionResult, LeaseCommand, LeaseResult, Outcome, Request};
 use raftkv_base::limits::TTL_MAX;
 use raftkv_base::{LeaseId, Revision, whole_ms};
 use raftkv_kv::View;
@@ -26,6 +24,8 @@ use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn
 const TTL_MIN_S: i64 = 2;
 /// As in etcd, a longer TTL is refused.
 const REQUESTED_TTL_MAX_S: i64 = 9_000_000_000;
+/// Most keep-alives that a stream sends to the node together.
+const KEEP_ALIVES_AT_ONCE_MAX: usize = 256;
 
 fn lease_of(id: i64) -> LeaseId {
     LeaseId(id.cast_unsigned())
@@ -77,26 +77,31 @@ fn on_revoked(answer: Answer, cx: &mut Context<'_>) -> StepResult {
 }
 
 /// Serves a stream of keep-alives. The call sends the waiting keep-alives to the node together, so that they share a
-/// log entry.
+/// confirmation or a log entry.
 pub(crate) fn keep_alive(cx: &mut Context<'_>) -> StepResult {
-    let mut ids = Vec::new();
-    while ids.len() < RUN_WRITES_MAX
-        && let Some(LeaseKeepAliveRequest { id }) = cx.next_message()?
-    {
-        ids.push(id);
-    }
-    if ids.is_empty() {
+    let requests = take_keep_alives(KEEP_ALIVES_AT_ONCE_MAX, cx)?;
+    if requests.is_empty() {
         return if cx.call.has_input_ended { Ok(HandlerStep::Done) } else { wait(WakeOn::Input, keep_alive) };
     }
-    let requests = ids.iter().map(|id| Request::Lease(LeaseCommand::Keep(lease_of(*id)))).collect();
-    let on_answers = |answers: Vec<Answer>, cx: &mut Context<'_>| {
-        for (id, answer) in ids.into_iter().zip(answers) {
-            let (revision, ttl) = renewed_ttl(answer, cx)?;
-            cx.send(&LeaseKeepAliveResponse { header: cx.header(revision), id, ttl });
-        }
-        wait(WakeOn::NextTurn, keep_alive)
-    };
-    Ok(HandlerStep::AskAll(requests, Box::new(on_answers)))
+    Ok(HandlerStep::KeepAlive(requests))
+}
+
+/// Turns at most `count_max` of the client's messages into requests.
+pub(crate) fn take_keep_alives(count_max: usize, cx: &mut Context<'_>) -> Result<Vec<Request>, CallError> {
+    let mut requests = Vec::new();
+    while requests.len() < count_max
+        && let Some(LeaseKeepAliveRequest { id }) = cx.next_message()?
+    {
+        requests.push(Request::Lease(LeaseCommand::Keep(lease_of(id))));
+    }
+    Ok(requests)
+}
+
+pub(crate) fn respond_to_keep_alive(request: &Request, answer: Answer, cx: &mut Context<'_>) -> Result<(), CallError> {
+    let Request::Lease(LeaseCommand::Keep(id)) = request else { unreachable!("the stream sends only keep-alives") };
+    let (revision, ttl) = renewed_ttl(answer, cx)?;
+    cx.send(&LeaseKeepAliveResponse { header: cx.header(revision), id: id.0.cast_signed(), ttl });
+    Ok(())
 }
 
 /// The revision and the TTL for the response to a keep-alive. As in etcd, an expired lease gets a TTL of 0, and no

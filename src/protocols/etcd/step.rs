@@ -50,8 +50,8 @@ pub(crate) enum HandlerStep {
     /// Like `Ask`, but with the node's own rights. The answer may hold data that needs an access right. The handler
     /// must keep such data from the client.
     AskAsNode(Request, Then<Answer>),
-    /// Sends several independent requests, and waits for all their answers.
-    AskAll(Vec<Request>, Then<Vec<Answer>>),
+    /// Sends the keep-alives of a stream together, and responds to each of them. The stream then takes its next messages.
+    KeepAlive(Vec<Request>),
     /// Waits for an event that needs no request.
     Wait(WakeOn, Then<()>),
 }

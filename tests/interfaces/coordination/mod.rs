@@ -1,6 +1,7 @@
 //! Expiry, watches, locks and elections on real nodes, through each interface.
 
 mod expiry;
+mod keep_alives;
 mod large_deletes;
 mod lock_command;
 mod locks;

@@ -7,6 +7,7 @@ mod administrator;
 mod candidate;
 mod counter;
 mod etcd;
+mod holder;
 mod scripter;
 mod tenant;
 mod user;
@@ -22,6 +23,7 @@ use self::administrator::Administrator;
 use self::candidate::LockCandidate;
 use self::counter::Counter;
 pub use self::etcd::{ETCD_PREFIX, EtcdAgent, FIRST_ETCD_AGENT};
+use self::holder::Holder;
 use self::scripter::Scripter;
 use self::tenant::Tenant;
 use self::user::User;
@@ -206,11 +208,21 @@ impl Call {
             let fits = matches!(answer, Ok(Outcome::Changes { .. }) | Err(ErrorCode::RevisionCompacted));
             return ensure("an answer fits its request", fits, || format!("{:?} got {answer:?}", self.request));
         }
-        let effect = checks.transactions.on_answer(&self.request, self.committed, answer)?[0];
-        checks.linear.on_answer(self.floor, effect.revision, effect.made_revision)?;
+        match checks.transactions.on_answer(&self.request, self.committed, answer) {
+            Ok(effects) => checks.linear.on_answer(self.floor, effects[0].revision, effects[0].made_revision)?,
+            Err(violation) => self.check_without_entry(world, answer, violation)?,
+        }
         world.tally.add(Fault::EndedLeaseRefused, u64::from(*answer == Err(ErrorCode::LeaseExpired)));
         let Some((mortal, ttl)) = self.promise(answer) else { return Ok(()) };
-        checks.early.on_promise(&mortal, self.by_fastest_clock + ttl.as_nanos() as Time)
+        world.checks.early.on_promise(&mortal, self.by_fastest_clock + ttl.as_nanos() as Time)
+    }
+
+    /// No entry explains `answer`. That is a `violation`, unless the request is a keep-alive that needs no entry.
+    fn check_without_entry(&self, world: &mut World, answer: &Answer, violation: Violation) -> Verdict {
+        let Request::Lease(LeaseCommand::Keep(id)) = self.request else { return Err(violation) };
+        let revision = world.checks.keep_alives.explain(id, self.committed, answer).ok_or(violation)?;
+        world.tally.count(if answer.is_ok() { Fault::KeptWithoutEntry } else { Fault::RefusedWithoutEntry });
+        world.checks.linear.on_answer(self.floor, revision, false)
     }
 
     /// The lifetime that `answer` acknowledges.
@@ -233,12 +245,13 @@ impl Call {
 
 impl World {
     pub fn start_agents(&mut self) {
-        let behaviours: [Box<dyn Behaviour>; 13] = [
+        let behaviours: [Box<dyn Behaviour>; 14] = [
             Box::<Counter>::default(),
             Box::new(Scripter),
             Box::new(Scripter),
             Box::<Tenant>::default(),
             Box::<Tenant>::default(),
+            Box::<Holder>::default(),
             Box::<Watcher>::default(),
             Box::new(Watcher::of_laggards()),
             Box::new(Watcher::in_crowd()),

@@ -54,6 +54,8 @@ pub struct User {
     watch: Option<WatchCursor>,
     /// The acknowledged era when the open request began. A waiting poll keeps that of the read before it.
     floor: usize,
+    /// The user who owns the lease of the open keep-alive.
+    lease_owner: u64,
 }
 
 pub fn home_of(user: &str) -> Bytes {
@@ -91,6 +93,7 @@ impl User {
             key: Bytes::new(),
             watch: None,
             floor: 0,
+            lease_owner: 0,
         }
     }
 
@@ -151,6 +154,10 @@ impl User {
             }
             (14..22, ..) => (Request::Write(put), Write::Put(whole)),
             (22..24, ..) => return self.run_of_puts(rights, random, number),
+            (24..27, Some(id), _) => {
+                self.lease_owner = rights.leases[&id];
+                return Request::Lease(LeaseCommand::Keep(id));
+            }
             _ => return Request::Get { key, revision: None },
         };
         rights.on_sent(tags_of(&request).remove(0), self.credential.clone(), write);
@@ -179,6 +186,23 @@ impl User {
         world.tally.add(Fault::UserWrote, answer.is_ok().into());
         world.tally.add(Fault::QuotaReached, (*answer == Err(ErrorCode::QuotaExceeded)).into());
         rights_in(&mut world.checks).on_written(tag, self.floor, fate)
+    }
+
+    /// Most keep-alives have no entry, so they are judged like reads.
+    fn check_keep_alive(&self, world: &mut World, answer: &Answer) -> Verdict {
+        let rights = rights_in(&mut world.checks);
+        let allows = |users: &Users| users.user_of(&self.credential).is_some_and(|user| user.id == self.lease_owner);
+        match answer {
+            Ok(Outcome::Lease { revision, .. }) => {
+                world.tally.count(Fault::UserKeptLease);
+                rights.on_allowed(self.floor, *revision, allows)
+            }
+            _ if is_denial(answer) => {
+                world.tally.count(Fault::KeepAliveDenied);
+                rights.on_denied(self.floor, allows)
+            }
+            _ => Ok(()),
+        }
     }
 
     fn check_read(&self, world: &mut World, request: &Request, answer: &Answer) -> Verdict {
@@ -268,6 +292,7 @@ impl Behaviour for User {
         let is_live = |users: &Users| users.user_of(&self.credential).is_some();
         match request {
             Request::Get { .. } | Request::Changes(_) => self.check_read(world, request, answer),
+            Request::Lease(LeaseCommand::Keep(_)) => self.check_keep_alive(world, answer),
             _ if is_denial(answer) => rights_in(&mut world.checks).on_denied(self.floor, is_live),
             // A node without a leader may accept an ended credential. Its later requests are judged again.
             Request::Login(_) | Request::Routine(_) => Ok(()),

@@ -1,15 +1,18 @@
 //! While a leader runs undisturbed, no key or lease lasts longer than twice its time to live.
 //!
 //! A leader is *undisturbed* while it can propose, and neither its next turn nor its next commit is late.
+//!
+//! A marked lease counts from the last keep-alive that any node has taken, and may last one more time to live. A failover may
+//! add that time, and so may the wait for the confirmation of that keep-alive.
 
 use std::collections::BTreeMap;
 
-use raftkv_base::{LogIndex, Term};
+use raftkv_base::{LeaseId, LogIndex, Term};
 use raftkv_replica::Replica;
 
 use super::super::plan::MILLI;
 use super::super::world::Time;
-use super::lifetimes::{Lifetimes, Mortal};
+use super::lifetimes::{CountdownState, Lifetimes, Mortal};
 use super::{Verdict, ensure};
 
 /// A longer wait for a turn or a commit is a disturbance.
@@ -30,6 +33,15 @@ pub struct Late {
 }
 
 impl Late {
+    /// A node takes a keep-alive, which it may answer without an entry.
+    pub fn on_keep_alive(&mut self, now: Time, id: LeaseId, lifetimes: &Lifetimes) {
+        let mortal = Mortal::Lease(id);
+        if let Some(countdown) = lifetimes.countdowns.get(&mortal).filter(|lease| lease.state == CountdownState::Marked)
+        {
+            self.began.insert(mortal, (countdown.from_ms, now));
+        }
+    }
+
     /// Call this before the model runs an expiry.
     pub fn on_expiry(&mut self, lifetimes: &Lifetimes) {
         let began = lifetimes.overdue().filter_map(|mortal| self.began.remove(mortal));
@@ -56,9 +68,12 @@ impl Late {
                 *began = (countdown.from_ms, now);
             }
             let age = now.saturating_sub(began.1.max(self.undisturbed_from));
-            ensure("an undisturbed leader ends lifetimes in time", age <= 2 * countdown.ttl.as_nanos() as Time, || {
-                format!("{mortal:?} with {countdown:?} remains after {} ms under node {}", age / MILLI, leader.id())
-            })
+            let ttls_max = if countdown.state == CountdownState::Marked { 3 } else { 2 };
+            ensure(
+                "an undisturbed leader ends lifetimes in time",
+                age <= ttls_max * countdown.ttl.as_nanos() as Time,
+                || format!("{mortal:?} with {countdown:?} remains after {} ms under node {}", age / MILLI, leader.id()),
+            )
         })
     }
 }

@@ -17,16 +17,26 @@ pub enum Mortal {
     Key(Bytes, Revision),
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CountdownState {
+    Plain,
+    Extended,
+    /// The leader may renew the lease without an entry, so no stamp ends it.
+    Marked,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct Countdown {
     pub ttl: Duration,
     pub from_ms: u64,
-    is_extended: bool,
+    pub state: CountdownState,
 }
 
 #[derive(Clone, Default)]
 pub struct Lifetimes {
     pub time_ms: u64,
+    /// Whether the committed feature level lets a keep-alive mark its lease.
+    pub marks_leases: bool,
     pub countdowns: BTreeMap<Mortal, Countdown>,
     /// Each expiring key ends with its owner.
     owners: BTreeMap<Bytes, Mortal>,
@@ -34,6 +44,10 @@ pub struct Lifetimes {
 
 impl Lifetimes {
     fn is_over(&self, countdown: &Countdown) -> bool {
+        countdown.state != CountdownState::Marked && self.is_past_deadline(countdown)
+    }
+
+    fn is_past_deadline(&self, countdown: &Countdown) -> bool {
         self.time_ms > countdown.from_ms + countdown.ttl.as_millis() as u64
     }
 
@@ -43,16 +57,47 @@ impl Lifetimes {
     }
 
     pub fn begin(&mut self, mortal: Mortal, ttl: Duration) {
-        self.countdowns.insert(mortal, Countdown { ttl, from_ms: self.time_ms, is_extended: false });
+        self.countdowns.insert(mortal, Countdown { ttl, from_ms: self.time_ms, state: CountdownState::Plain });
+    }
+
+    pub fn keep_alive(&mut self, id: LeaseId, ttl: Duration) {
+        let state = if self.marks_leases { CountdownState::Marked } else { CountdownState::Plain };
+        self.countdowns.insert(Mortal::Lease(id), Countdown { ttl, from_ms: self.time_ms, state });
+    }
+
+    /// A keep-alive that is earlier in the log saves its lease.
+    pub fn remove_marks(&mut self, leases: &[LeaseId]) {
+        for mortal in leases.iter().copied().map(Mortal::Lease) {
+            if let Some(&countdown) = self.countdowns.get(&mortal).filter(|countdown| self.is_past_deadline(countdown))
+            {
+                self.countdowns.insert(mortal, Countdown { state: CountdownState::Plain, ..countdown });
+            }
+        }
+    }
+
+    /// A new leader gives each marked lease its time to live, once between two keep-alives.
+    pub fn remove_all_marks(&mut self) {
+        for countdown in self.countdowns.values_mut().filter(|countdown| countdown.state == CountdownState::Marked) {
+            countdown.from_ms = self.time_ms;
+            countdown.state = CountdownState::Extended;
+        }
+    }
+
+    pub fn live_leases(&self) -> impl Iterator<Item = (LeaseId, Countdown)> {
+        self.countdowns.iter().filter_map(|(mortal, countdown)| match mortal {
+            Mortal::Lease(id) if !self.is_over(countdown) => Some((*id, *countdown)),
+            _ => None,
+        })
     }
 
     /// After an outage, each live lease has its time to live or 5 s, once between two keep-alives.
     pub fn extend_leases(&mut self, now_ms: u64) {
         for (mortal, countdown) in self.countdowns.clone() {
             let from_ms = now_ms.saturating_sub((countdown.ttl.as_millis() as u64).saturating_sub(5000));
-            let is_due = !self.is_over(&countdown) && !countdown.is_extended && from_ms > countdown.from_ms;
+            let is_due =
+                !self.is_over(&countdown) && countdown.state == CountdownState::Plain && from_ms > countdown.from_ms;
             if is_due && matches!(mortal, Mortal::Lease(_)) {
-                self.countdowns.insert(mortal, Countdown { from_ms, is_extended: true, ..countdown });
+                self.countdowns.insert(mortal, Countdown { from_ms, state: CountdownState::Extended, ..countdown });
             }
         }
     }

@@ -7,6 +7,7 @@ pub mod commit;
 pub mod completeness;
 pub mod durable;
 pub mod early;
+pub mod keep_alives;
 pub mod late;
 pub mod leaders;
 pub mod lease;

@@ -111,7 +111,7 @@ impl Model {
             }
             LeaseCommand::Keep(id) => {
                 let ttl = self.lifetimes.live_ttl(id)?;
-                self.lifetimes.begin(Mortal::Lease(id), ttl);
+                self.lifetimes.keep_alive(id, ttl);
                 LeaseResult::Kept { ttl }
             }
             LeaseCommand::End(id) => {
@@ -157,6 +157,8 @@ impl Model {
         match root {
             Instruction::BeginRevisions => self.revision = self.revision.max(Revision(1)),
             Instruction::ExtendLeases { now_ms } => self.lifetimes.extend_leases(*now_ms),
+            Instruction::RemoveMarks(leases) => self.lifetimes.remove_marks(leases),
+            Instruction::RemoveAllMarks => self.lifetimes.remove_all_marks(),
             _ if format!("{root:?}").contains(ETCD_PREFIX) => drop(self.on_copy(|copy| Ok(copy.perform(root)))),
             _ => return false,
         }

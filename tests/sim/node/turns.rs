@@ -2,9 +2,12 @@
 
 use std::cell::Cell;
 
+use raftkv_api::{LeaseCommand, Request};
+use raftkv_base::LeaseId;
+use raftkv_interthread::events::FromNet;
 use raftkv_raft::Persist;
 use raftkv_workers::background::BackgroundEvent;
-use raftkv_workers::consensus::AfterTurn;
+use raftkv_workers::consensus::{AfterTurn, ConsensusEvent};
 use raftkv_workers::end::End;
 
 use super::super::chance::{Chance, PerMillion};
@@ -16,6 +19,13 @@ use super::super::trace::Kind;
 use super::super::world::{Event, Time, World};
 use super::channels::take_due;
 use super::{Actor, ProcessState};
+
+fn kept_lease(event: &ConsensusEvent) -> Option<LeaseId> {
+    let ConsensusEvent::FromNet(FromNet::Request { request, .. } | FromNet::Forwarded { request, .. }) = event else {
+        return None;
+    };
+    if let Request::Lease(LeaseCommand::Keep(id)) = request { Some(*id) } else { None }
+}
 
 impl World {
     /// Call this when the node's clock has changed. Events that are due at a clock time then have another simulated
@@ -99,6 +109,7 @@ impl World {
         let most = if exits.random.below(16) == 0 { 1 + exits.random.index(4) } else { 4096 };
         take_due(&mut exits.channels.consensus, exits.now, exits.random, &mut events, most);
         let count = events.len();
+        let kept = Vec::from_iter(events.iter().filter_map(kept_lease));
         // If the thread stalled before it took its events, a clock that was read too early shows the time before the
         // stall.
         let before = actors.stood_since.filter(|_| count > 0).unwrap_or(now);
@@ -108,6 +119,9 @@ impl World {
         let after = actors.consensus.turn(clock, taken, &mut exits);
         self.scratch_consensus = events;
         self.trace.note(self.now, at + 1, Kind::Turn, count as u64, format_args!("of {count} events"));
+        for id in kept {
+            self.checks.late.on_keep_alive(self.now, id, &self.checks.model.lifetimes);
+        }
         self.observe_queued(at)?;
         self.observe(at)?;
         match after {

@@ -195,7 +195,7 @@ impl Home {
             CountKeys => *instruction = Count(KeyRange::prefix(&self.0)),
             Refuse(_) | Grant { .. } | Lease { .. } | Leases | Trim(_) | HoldHistory | RequireRevision(_) => {}
             Compact(_) | BeginRevisions | CompareInSlices | ExtendLeases { .. } | NoteUrl { .. } => {}
-            ChangeAccess(_) | DescribeAccess(_) | BeginScript => {}
+            ChangeAccess(_) | DescribeAccess(_) | BeginScript | RemoveMarks(_) | RemoveAllMarks => {}
         }
     }
 

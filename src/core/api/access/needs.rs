@@ -324,7 +324,9 @@ impl Needs for Instruction {
                 meet(need("run a transaction", Right::Login))
             }
             Trim(_) | Compact(_) => meet(power("compact the history", Privilege::Compact)),
-            ExtendLeases { .. } | NoteUrl { .. } => meet(power("act as a node", Privilege::Node)),
+            ExtendLeases { .. } | NoteUrl { .. } | RemoveMarks(_) | RemoveAllMarks => {
+                meet(power("act as a node", Privilege::Node))
+            }
             BeginScript => meet(power("run scripts", Privilege::Scripts)),
             Publish { channel, .. } => meet(on_key("publish to the channel named like", Write, channel)),
             ChangeAccess(change) => change.try_each_need(meet),

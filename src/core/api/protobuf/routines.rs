@@ -169,6 +169,8 @@ fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o 
             out.list(&part.keys, |out, key| out.sized(key))
         }
         CompareInSlices => out.tag(39),
+        RemoveMarks(leases) => out.tag(40).list(leases, |out, id| out.number(id.0)),
+        RemoveAllMarks => out.tag(41),
     }
 }
 
@@ -290,6 +292,8 @@ impl ElementBudget {
                 keys: self.list(from, Unpacker::bytes)?,
             })),
             39 => CompareInSlices,
+            40 => RemoveMarks(self.list(from, unpack_lease)?),
+            41 => RemoveAllMarks,
             _ => return None,
         })
     }

@@ -184,7 +184,17 @@ pub fn instruction(random: &mut Random) -> Instruction {
             )
         }
         10 if flag(random) => one_of::<fn(_) -> _, _>([Count, RequireRead], random)(range(random)),
-        10 => one_of([CountKeys, CompareInSlices, DeleteRange(range(random)), Trim(revision(random))], random),
+        10 => one_of(
+            [
+                CountKeys,
+                CompareInSlices,
+                RemoveMarks(vec![id]),
+                RemoveAllMarks,
+                DeleteRange(range(random)),
+                Trim(revision(random)),
+            ],
+            random,
+        ),
         11 => one_of([BeginScript, Publish { channel: key, message: bytes(random, 0) }], random),
         12 => {
             let from = one_of([Resume::Key(key), Resume::Cursor(Cursor(random.next()))], random);

@@ -12,8 +12,11 @@
 //! | over, unknown | keep-alive, revoke, put | the command is refused |
 //!
 //! A *piece* is a bounded number of keys that one revision deletes. A lease that fits into one piece is never split.
+//!
+//! `marks` has the further rules for leases that are being kept alive.
 
 mod by_expiry;
+pub(crate) mod marks;
 pub(crate) mod tables;
 
 use std::sync::Arc;
@@ -23,10 +26,12 @@ use raftkv_api::access::UserId;
 use raftkv_api::views::LifetimeView;
 use raftkv_api::{KeyRange, Lifetime, Record, TimeLeft};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{EXPIRED_KEYS_MAX, MANY_LEASES_LEVEL, SCAN_VISITS_MAX, TRANSACTION_REPLACED_BYTES_MAX};
+use raftkv_base::limits::{
+    EXPIRED_KEYS_MAX, MANY_LEASES_LEVEL, MARKED_LEASES_LEVEL, SCAN_VISITS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
+};
 use raftkv_base::{LeaseId, Revision, whole_ms};
 
-use self::tables::{Expiries, ExpiringKey, KeyExpiry, LeaseHead, StoredLease};
+use self::tables::{Expiries, ExpiringKey, KeyExpiry, LeaseHead, LeaseState, StoredLease};
 use super::access::CurrentCaller;
 use super::entry_context::EntryContext;
 use super::hidden_work::HiddenWork;
@@ -37,7 +42,7 @@ use super::tree::Tree;
 /// After an outage, a lease has at least this time, or its TTL if that is less. A format constant.
 const EXTENSION_MS: u64 = 5000;
 
-/// An extension of all live leases, in the order of their deadlines.
+/// An extension of all live leases without a mark, in the order of their deadlines.
 #[derive(Debug)]
 pub(super) struct Extension {
     now_ms: u64,
@@ -80,8 +85,7 @@ impl ExpiryBatch {
 
 impl Expiries {
     fn live_lease(&self, id: LeaseId, time_ms: u64) -> Result<&StoredLease, TransactionError> {
-        let is_live =
-            |lease: &&StoredLease| time_ms < lease.head.deadline_ms || !holds(Guard::ExpiredLeaseStaysExpired);
+        let is_live = |lease: &&StoredLease| lease.head.is_live_at(time_ms) || !holds(Guard::ExpiredLeaseStaysExpired);
         self.lease(id).filter(is_live).ok_or(TransactionError::LeaseExpired(id))
     }
 
@@ -117,13 +121,20 @@ impl Expiries {
     }
 
     pub(super) fn begin_lease(&mut self, id: LeaseId, ttl_ms: u64, owner: UserId, time_ms: u64) {
-        self.set_lease(LeaseHead { id, ttl_ms, deadline_ms: deadline_ms(time_ms, ttl_ms), is_extended: false, owner });
+        self.set_lease(LeaseHead {
+            id,
+            ttl_ms,
+            deadline_ms: deadline_ms(time_ms, ttl_ms),
+            state: LeaseState::Plain,
+            owner,
+        });
     }
 
     /// Returns the TTL of the lease.
-    pub(super) fn keep_alive(&mut self, id: LeaseId, time_ms: u64) -> Result<Duration, TransactionError> {
-        let head = self.live_lease(id, time_ms)?.head;
-        self.set_lease(LeaseHead { deadline_ms: deadline_ms(time_ms, head.ttl_ms), is_extended: false, ..head });
+    pub(super) fn keep_alive(&mut self, id: LeaseId, context: &EntryContext) -> Result<Duration, TransactionError> {
+        let head = self.live_lease(id, context.time_ms())?.head;
+        let state = if context.level() >= MARKED_LEASES_LEVEL { LeaseState::Marked } else { LeaseState::Plain };
+        self.set_lease(LeaseHead { deadline_ms: head.deadline_from(context.time_ms()), state, ..head });
         Ok(Duration::from_millis(head.ttl_ms))
     }
 
@@ -135,7 +146,8 @@ impl Expiries {
         records: &Tree<Record>,
     ) -> Result<(u64, ExpiryBatch), TransactionError> {
         let StoredLease { head, keys, .. } = *self.live_lease(id, time_ms)?;
-        self.set_lease(LeaseHead { deadline_ms: 0, ..head });
+        let state = if head.is_marked() { LeaseState::Plain } else { head.state };
+        self.set_lease(LeaseHead { deadline_ms: 0, state, ..head });
         let mut batch = ExpiryBatch::default();
         self.fill(&mut batch, KeyExpiry::Lease(id), records);
         Ok((keys, batch))
@@ -182,13 +194,17 @@ impl Expiries {
             KeyExpiry::DeadlineMs(deadline_ms) => (deadline_ms, None, 1),
             KeyExpiry::Lease(id) => self.lease(id).map(|lease| (lease.head.deadline_ms, Some(id), lease.keys))?,
         };
-        Some(TimeLeft::new(Duration::from_millis(expires_at_ms.saturating_sub(deadline_ms(now_ms, 0))), lease, keys))
+        Some(TimeLeft::new(time_until(expires_at_ms, now_ms), lease, keys))
     }
 }
 
 /// Timestamps are rounded down. Without the further millisecond, a key or a lease could expire that much too early.
 pub(super) fn deadline_ms(time_ms: u64, ttl_ms: u64) -> u64 {
     time_ms.saturating_add(ttl_ms).saturating_add(1)
+}
+
+fn time_until(end_ms: u64, now_ms: u64) -> Duration {
+    Duration::from_millis(end_ms.saturating_sub(deadline_ms(now_ms, 0)))
 }
 
 fn value_bytes(records: &Tree<Record>, key: &[u8]) -> usize {
@@ -208,8 +224,8 @@ impl Extension {
         self.after = (head.deadline_ms, head.id);
         work.add_keys(1);
         let extended_ms = deadline_ms(self.now_ms, head.ttl_ms.min(EXTENSION_MS));
-        if !head.is_extended && head.deadline_ms < extended_ms {
-            expiries.set_lease(LeaseHead { deadline_ms: extended_ms, is_extended: true, ..head });
+        if head.state == LeaseState::Plain && head.deadline_ms < extended_ms {
+            expiries.set_lease(LeaseHead { deadline_ms: extended_ms, state: LeaseState::Extended, ..head });
         }
         head.deadline_ms < deadline_ms(self.now_ms, EXTENSION_MS)
     }
@@ -235,7 +251,7 @@ impl OrphanCleanup {
 }
 
 impl View<'_> {
-    /// The cluster time from which a key or a lease is due to expire.
+    /// The cluster time from which a key or a lease without a mark is due to expire.
     pub fn next_deadline_ms(self) -> Option<u64> {
         self.expiries().next_expiry().map(|(deadline_ms, _)| deadline_ms)
     }
@@ -276,7 +292,7 @@ impl View<'_> {
         while *visits < SCAN_VISITS_MAX {
             *visits += 1;
             let head = self.expiries().next_by_id(owner, after)?.head;
-            if self.time_ms() < head.deadline_ms {
+            if head.is_live_at(self.time_ms()) {
                 listed.push(head.id);
             }
             after = head.id;
@@ -289,9 +305,14 @@ impl View<'_> {
         self.expiries().time_left(self.expiries().expiry_of(key)?, now_ms)
     }
 
+    /// Fails if no keep-alive can succeed any more.
+    pub fn live_lease(self, id: LeaseId) -> Result<LeaseHead, TransactionError> {
+        self.expiries().live_lease(id, self.time_ms()).map(|lease| lease.head)
+    }
+
     /// The remaining time of a lease. `None`: no keep-alive can succeed any more.
     pub fn lease_time_left(self, id: LeaseId, now_ms: u64) -> Option<TimeLeft> {
-        self.expiries().live_lease(id, self.time_ms()).ok()?;
+        self.live_lease(id).ok()?;
         self.expiries().time_left(KeyExpiry::Lease(id), now_ms)
     }
 

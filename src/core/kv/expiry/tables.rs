@@ -13,6 +13,8 @@ use raftkv_base::LeaseId;
 use raftkv_base::limits::{EXPIRY_OVERHEAD_BYTES, LEASES_MAX};
 
 use super::by_expiry::KeysByExpiry;
+use super::deadline_ms;
+use super::marks::LeaseEnds;
 use crate::auxiliary;
 use crate::digest::Digest;
 use crate::keys::Keyed;
@@ -38,15 +40,40 @@ pub struct ExpiringKey {
     pub key: Box<[u8]>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseState {
+    Plain,
+    /// A new leader has raised the deadline since the last keep-alive.
+    Extended,
+    /// The leader may renew the lease without a log entry. So the lease lasts at least until its deadline, and only the
+    /// leader knows its end.
+    Marked,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseHead {
     pub id: LeaseId,
     pub ttl_ms: u64,
     /// In cluster time. 0: the lease was revoked, and only waits for the deletion of its last keys.
     pub deadline_ms: u64,
-    /// A new leader has raised the deadline since the last keep-alive.
-    pub is_extended: bool,
+    pub state: LeaseState,
     pub owner: UserId,
+}
+
+impl LeaseHead {
+    pub fn is_marked(self) -> bool {
+        self.state == LeaseState::Marked
+    }
+
+    /// The deadline after a renewal at the cluster time `time_ms`.
+    pub fn deadline_from(self, time_ms: u64) -> u64 {
+        deadline_ms(time_ms, self.ttl_ms)
+    }
+
+    /// The cluster time of the last keep-alive in the log, if the lease is marked.
+    fn marked_at_ms(self) -> u64 {
+        self.deadline_ms.saturating_sub(self.deadline_from(0))
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -78,15 +105,18 @@ pub struct ExpiryTrees {
 #[derive(Debug, Default)]
 pub struct Expiries {
     trees: ExpiryTrees,
+    /// The leases without a mark. Only their deadlines make the leader write timestamps.
     leases_by_deadline: BTreeSet<(u64, LeaseId)>,
+    /// The other leases, by [`LeaseHead::marked_at_ms`].
+    marked: BTreeSet<(u64, LeaseId)>,
     /// The leases of each user. Leases without an owner are left out.
     owned: BTreeMap<UserId, BTreeSet<LeaseId>>,
     keys_by_expiry: KeysByExpiry,
     /// The length of all keys together.
     keys_bytes: usize,
     digest: Digest,
-    /// Covers [`LeaseHead::is_extended`], which backups leave out.
-    extensions_digest: Digest,
+    /// Covers [`LeaseHead::state`], which backups leave out.
+    states_digest: Digest,
 }
 
 impl Expiries {
@@ -94,8 +124,8 @@ impl Expiries {
         self.digest
     }
 
-    pub fn extensions_digest(&self) -> Digest {
-        self.extensions_digest
+    pub fn states_digest(&self) -> Digest {
+        self.states_digest
     }
 
     pub fn freeze(&self) -> ExpiryTrees {
@@ -144,21 +174,37 @@ impl Expiries {
         self.trees.leases.get(&id.0.to_be_bytes())
     }
 
-    /// At most `count_max` of the leases that last beyond `time_ms`, the earliest deadline first. With an `owner`, it visits only
-    /// that user's leases.
-    pub fn leases_after(&self, time_ms: u64, owner: Option<UserId>, count_max: usize) -> Vec<LeaseId> {
-        let Some(owner) = owner else {
-            let live = self.leases_by_deadline.range((time_ms.saturating_add(1), LeaseId(0))..);
-            return live.map(|(_, id)| *id).take(count_max).collect();
+    /// At most `count_max` of the leases that are live at `time_ms`, the earliest end first. With an `owner`, it visits only that
+    /// user's leases.
+    pub fn leases_after(
+        &self,
+        time_ms: u64,
+        owner: Option<UserId>,
+        count_max: usize,
+        ends: &dyn LeaseEnds,
+    ) -> Vec<LeaseId> {
+        let with_end = |head: LeaseHead| (ends.end_ms(head), head.id);
+        let mut live: Vec<(u64, LeaseId)> = if let Some(owner) = owner {
+            let owned = self.owned.get(&owner).into_iter().flatten().filter_map(|id| Some(self.lease(*id)?.head));
+            owned.filter(|head| head.is_live_at(time_ms)).map(with_end).take(count_max).collect()
+        } else {
+            let unmarked = self.leases_by_deadline.range((time_ms.saturating_add(1), LeaseId(0))..).copied();
+            unmarked.chain(self.marked_since(0).map(with_end)).take(count_max).collect()
         };
-        let owned = self.owned.get(&owner).into_iter().flatten();
-        let deadlines = owned.filter_map(|id| Some((self.lease(*id)?.head.deadline_ms, *id)));
-        let mut live = Vec::from_iter(deadlines.filter(|(deadline_ms, _)| *deadline_ms > time_ms).take(count_max));
         live.sort_unstable();
         live.into_iter().map(|(_, id)| id).collect()
     }
 
-    /// The lease that follows this deadline and id in the order of deadlines.
+    pub fn marked_count(&self) -> usize {
+        self.marked.len()
+    }
+
+    /// The marked leases whose last keep-alive in the log has the cluster time `time_ms` or a later one.
+    pub fn marked_since(&self, time_ms: u64) -> impl Iterator<Item = LeaseHead> {
+        self.marked.range((time_ms, LeaseId(0))..).filter_map(|(_, id)| Some(self.lease(*id)?.head))
+    }
+
+    /// The lease without a mark that follows this deadline and id in the order of deadlines.
     pub fn lease_after(&self, after: (u64, LeaseId)) -> Option<LeaseHead> {
         let (_, id) = self.leases_by_deadline.range((Bound::Excluded(after), Bound::Unbounded)).next()?;
         self.lease(*id).map(|lease| lease.head)
@@ -203,8 +249,12 @@ impl Expiries {
         }
         let keys = old.map_or(0, |old| old.keys);
         self.digest = self.digest.plus(auxiliary::lease_digest(head));
-        self.extensions_digest = self.extensions_digest.plus(auxiliary::extension_digest(head));
-        self.leases_by_deadline.insert((head.deadline_ms, head.id));
+        self.states_digest = self.states_digest.plus(auxiliary::lease_state_digest(head));
+        if head.is_marked() {
+            self.marked.insert((head.marked_at_ms(), head.id));
+        } else {
+            self.leases_by_deadline.insert((head.deadline_ms, head.id));
+        }
         self.trees.leases.insert(&StoredLease { key: head.id.0.to_be_bytes(), head, keys });
     }
 
@@ -218,8 +268,12 @@ impl Expiries {
     fn take_lease(&mut self, id: LeaseId) -> Option<StoredLease> {
         let lease = self.trees.leases.remove(&id.0.to_be_bytes())?;
         self.digest = self.digest.minus(auxiliary::lease_digest(lease.head));
-        self.extensions_digest = self.extensions_digest.minus(auxiliary::extension_digest(lease.head));
-        self.leases_by_deadline.remove(&(lease.head.deadline_ms, id));
+        self.states_digest = self.states_digest.minus(auxiliary::lease_state_digest(lease.head));
+        if lease.head.is_marked() {
+            self.marked.remove(&(lease.head.marked_at_ms(), id));
+        } else {
+            self.leases_by_deadline.remove(&(lease.head.deadline_ms, id));
+        }
         Some(lease)
     }
 

@@ -219,7 +219,7 @@ impl Store {
                     .grant(whole_ms(ttl), next_id, self.access.current(), &self.context)
                     .map(LeaseResult::Granted)
             }
-            LeaseCommandView::Keep(id) => Ok(LeaseResult::Kept { ttl: self.expiries.keep_alive(id, time_ms)? }),
+            LeaseCommandView::Keep(id) => Ok(LeaseResult::Kept { ttl: self.expiries.keep_alive(id, &self.context)? }),
             LeaseCommandView::End(id) => {
                 let (keys, first_piece) = self.expiries.revoke(id, time_ms, self.records.tree())?;
                 self.writer().delete_expired(first_piece);
@@ -277,6 +277,11 @@ impl Store {
             DeferredEffect::ExtendLeases { now_ms } => {
                 self.begin_backlog(Backlog::Extension(Extension::new(now_ms, &self.context)))
             }
+            DeferredEffect::RemoveMarks(leases) => {
+                self.work.add_keys(leases.len());
+                self.expiries.remove_marks(&leases, self.context.time_ms());
+            }
+            DeferredEffect::RemoveAllMarks => self.begin_backlog(Backlog::MarkRemoval),
             DeferredEffect::Publish(channel, message) => self.messages.push((channel, message)),
             DeferredEffect::NoteUrl(node, url) => self.urls.insert(node, url),
         }

@@ -8,7 +8,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{ETCD_LEVEL, LEAN_STORAGE_LEVEL};
 
 use super::Store;
-use crate::auxiliary::{self, AuxiliaryState, Counters};
+use crate::auxiliary::{self, AuxiliaryState, Counters, LeaseForm};
 use crate::digest::Digest;
 use crate::frozen::Frozen;
 use crate::history::History;
@@ -24,7 +24,7 @@ impl Store {
     /// The part of the digest that covers everything except the current records.
     pub(super) fn auxiliary_digest(&self) -> Digest {
         let history = self.revisions.history().map(History::digest).unwrap_or_default();
-        let for_etcd = self.retention.digest().plus(self.urls.digest()).plus(self.expiries.extensions_digest());
+        let for_etcd = self.retention.digest().plus(self.urls.digest()).plus(self.expiries.states_digest());
         let others = self.sessions.digest().plus(self.counters().digest()).plus(self.expiries.digest());
         history.plus(others).plus(for_etcd).plus(Digest::of_access(self.access.rules())).plus(self.staged.digest())
     }
@@ -92,15 +92,17 @@ impl Store {
             metadata,
             sessions,
             expiries,
-            with_extensions: true,
+            lease_form: LeaseForm::WithStates,
             others,
             digest,
         }
     }
 
-    /// Like [`Store::freeze`], without the history and the sessions. A backup has neither.
+    /// Like [`Store::freeze`], without the history and the sessions. A backup has neither. Each marked lease gets its full TTL,
+    /// because the state does not know its last keep-alive.
     pub fn freeze_for_backup(&self) -> Frozen {
-        let mut auxiliary = AuxiliaryState::default();
+        let lease_form = LeaseForm::ForBackup { time_ms: self.context.time_ms() };
+        let mut auxiliary = AuxiliaryState { lease_form, ..AuxiliaryState::default() };
         if holds(Guard::ExpiryInBackup) {
             (auxiliary.expiries, auxiliary.digest) = (self.expiries.freeze(), self.expiries.digest());
         }

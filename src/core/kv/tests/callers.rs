@@ -244,7 +244,10 @@ fn a_user_leaves_leases_for_other_users_and_its_removal_revokes_its_leases_witho
     let of_bob = grant(&mut store, bob);
     change(&mut store, RemoveUser { user: "ann".into() });
     store.settle();
-    assert_eq!(store.view().expiries().leases_after(0, None, usize::MAX), [with_key, of_bob]);
+    assert_eq!(
+        store.view().expiries().leases_after(0, None, usize::MAX, &crate::expiry::marks::LoggedEnds),
+        [with_key, of_bob]
+    );
 }
 
 #[test]

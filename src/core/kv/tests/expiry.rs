@@ -9,7 +9,7 @@ use raftkv_base::limits::{EXPIRED_KEYS_MAX, LEASES_MAX, MANY_LEASES_LEVEL};
 use super::*;
 use crate::TransactionError;
 
-fn run(store: &mut Store, command: LeaseCommand) -> Result<LeaseResult, TransactionError> {
+pub fn run(store: &mut Store, command: LeaseCommand) -> Result<LeaseResult, TransactionError> {
     match store.apply(&CommandKind::Lease { command, after: SessionId(0) }.into()) {
         CommandResult::Lease { result, .. } => Ok(result),
         CommandResult::Refused(refusal) => Err(*refusal),
@@ -31,7 +31,7 @@ pub fn put_for(key: &str, ttl_ms: u64) -> Action {
 }
 
 /// Returns the number of keys that stay.
-fn expire_at(store: &mut Store, time_ms: u64) -> usize {
+pub fn expire_at(store: &mut Store, time_ms: u64) -> usize {
     store.on_time(time_ms);
     store.apply(&CommandKind::Expire.into());
     *store = reloaded(store);

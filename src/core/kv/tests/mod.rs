@@ -10,6 +10,7 @@ mod expiry;
 mod key_lists;
 mod limits;
 mod lost_history;
+mod marks;
 mod model;
 mod past_queries;
 mod quotas;

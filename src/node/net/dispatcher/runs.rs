@@ -46,6 +46,10 @@ pub fn join(open: Option<&mut WriteRun>, mut request: Request) -> Result<Joined,
     if request.revokes_lease() {
         return Err(request);
     }
+    // A run always goes through the log, and most keep-alives need not.
+    if request.is_unnumbered_keep_alive() {
+        return Err(request);
+    }
     if let Some(run) = open {
         let bytes_before = run.cost_bytes();
         match run.push(request) {

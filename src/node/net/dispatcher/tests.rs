@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use raftkv_api::{
     Answer, ErrorCode, IfNotLeading, KeyRange, LeaseCommand, Operation, Outcome, Reply, Request, WatchPoll,
 };
-use raftkv_base::limits::{ETCD_LEVEL, RUNS_LEVEL};
+use raftkv_base::limits::{ETCD_LEVEL, PEER_PROTOCOL_LEVEL, RUNS_LEVEL};
 use raftkv_base::{LeaseId, Moment, NodeId, Revision};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{CLEAN_UP_PART, ConnectionId, FromNet, LoopId, Origin, ReplyAddress};
@@ -261,8 +261,35 @@ fn a_keep_alive_passes_the_waiting_writes_except_those_of_its_ordered_connection
     let admitted = free_capacity(&mut dispatcher, origins[0], &mut connections);
     let admitted = [admitted, free_capacity(&mut dispatcher, origins[1], &mut connections)].concat();
     let own = Vec::from_iter(admitted.into_iter().filter(|(origin, _)| origin.address.connection().is_some()));
-    assert!(matches!(&own[..], [(_, Request::Run(_)), (_, second)] if *second == keep), "{own:?}");
+    assert!(matches!(&own[..], [(_, Request::Run(_))]), "{own:?}");
     assert!(connections.ordered.unwrap().pipeline.wants_input());
+}
+
+#[test]
+fn keep_alives_and_other_writes_of_a_connection_are_never_in_flight_together() {
+    let (mut dispatcher, _) = dispatcher(PEER_PROTOCOL_LEVEL, 100);
+    let client = ordered(&mut dispatcher, b"LEASE GRANT 1h\nLEASE KEEP 7\nLEASE KEEP 8\nLEASE END 7\nLEASE KEEP 7\n");
+    let mut connections = Connections { ordered: Some(client), answers: Vec::new() };
+    for count in [1, 2, 1, 1] {
+        let in_flight = requests(&mut dispatcher);
+        assert_eq!(in_flight.len(), count, "{in_flight:?}");
+        for (origin, _) in in_flight {
+            dispatcher.on_reply(&origin, Reply::refused(ErrorCode::Busy, "any answer", None), &mut connections);
+        }
+        let (client, mut pending) = (connections.ordered.as_mut().unwrap(), Vec::new());
+        dispatcher.advance(client, &mut pending).unwrap();
+        dispatcher.submit(client, &mut pending, &|| Moment(100));
+    }
+}
+
+#[test]
+fn the_keep_alives_of_calls_join_no_run() {
+    let (mut dispatcher, _) = dispatcher(PEER_PROTOCOL_LEVEL, 100);
+    let keep = Request::Lease(LeaseCommand::Keep(LeaseId(7)));
+    for call in [1, 2] {
+        ask(&mut dispatcher, 9, call, keep.clone());
+    }
+    assert_eq!(Vec::from_iter(requests(&mut dispatcher).into_iter().map(|(_, request)| request)), [keep.clone(), keep]);
 }
 
 #[test]

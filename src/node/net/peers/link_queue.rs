@@ -61,6 +61,11 @@ impl LinkQueue {
         self.bytes == 0
     }
 
+    /// Whether further data would wait for more than one write to the socket.
+    pub fn has_backlog(&self) -> bool {
+        self.bytes > CHUNKS_AT_ONCE * CHUNK_BYTES
+    }
+
     /// Queues the frames that `encode` appends. After `QueueFull`, the caller must close the connection to the peer, so
     /// that consensus learns that messages are lost.
     pub fn push(&mut self, urgency: Urgency, encode: impl FnOnce(&mut BytesMut)) -> Result<(), QueueFull> {

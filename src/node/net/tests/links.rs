@@ -1,9 +1,9 @@
 //! Links between two nodes, and programs that pretend to be a peer.
 
 use bytes::BytesMut;
-use raftkv_api::{ActionResult, CloseReason, IfNotLeading, RecordMaker, Transaction, TransactionResult};
+use raftkv_api::{ActionResult, CloseReason, IfNotLeading, LeaseCommand, RecordMaker, Transaction, TransactionResult};
 use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, READ_INDEX_LEVEL, TRANSACTIONS_LEVEL, WRITE_LISTS_LEVEL};
-use raftkv_base::{Entry, EntryKind, LogIndex, Term};
+use raftkv_base::{Entry, EntryKind, LeaseId, LogIndex, Term};
 use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_raft::{Body, Check, Message};
 use raftkv_wire::{Hello, HelloReply, Identity, PeerFrame};
@@ -474,6 +474,34 @@ fn a_peer_that_reads_nothing_loses_the_link_and_delays_no_client() {
     one.link_down("bytes wait to be sent to it");
     one.assert_alive();
     one.link_up();
+}
+
+#[test]
+fn a_forwarded_keep_alive_overtakes_a_backlog_that_keeps_other_requests_out() {
+    // The sockets' buffers take far less than a quarter of these.
+    const APPENDS: usize = 200;
+    let [one, two] = pair([NetLimits { link_queue_bytes_max: 50_000_000, ..quick() }, quick()], |_| {});
+    one.link_up();
+    two.link_up();
+    two.credit.take(NetLimits::default().peer_credit_bytes_max);
+    let forward =
+        |id, request| ToNet::Forward { caller: Default::default(), to: node_id(2), id, term: Term(1), request };
+    let mut events = Vec::from_iter((0..APPENDS).map(|_| ToNet::Send { message: append(1, 2, 200_000) }));
+    events.extend([forward(1, Request::Lease(LeaseCommand::Keep(LeaseId(7)))), forward(2, get())]);
+    crate::send_all(&one.mailbox, &mut events);
+    let (_, id, reply) = one.unsent();
+    assert_eq!((id, reply.result.unwrap_err().code), (2, ErrorCode::Busy));
+
+    two.credit.give_back(NetLimits::default().peer_credit_bytes_max);
+    let mut earlier = 0;
+    two.expect("the keep-alive", |event| {
+        if let FromNet::Raft { message } = &event {
+            two.credit.give_back(message.cost_bytes());
+            earlier += 1;
+        }
+        matches!(event, FromNet::Forwarded { id: 1, .. }).then_some(())
+    });
+    assert!(earlier < APPENDS);
 }
 
 /// The queue does not reach its limit here, so only the deadline can end the link.

@@ -228,7 +228,7 @@ mod tests {
     fn a_level_that_this_version_does_not_know_stops_the_node_and_names_the_way_out() {
         let mut rig = Rig::start(0);
         let fatal = rig.append(2, 1, (1, 1), vec![level_entry(2, 1, 99)], 2).fatal.expect("the node must stop");
-        for part in ["feature level 99", "only levels up to 18", "run the version that wrote it, or a later one"] {
+        for part in ["feature level 99", "only levels up to 19", "run the version that wrote it, or a later one"] {
             assert!(fatal.to_string().contains(part), "{part:?} is missing: {fatal}");
         }
     }

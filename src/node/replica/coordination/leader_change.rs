@@ -21,6 +21,7 @@ impl Replica {
     /// Lets the requests that have waited for the new leader go on, before all newer ones.
     #[cold]
     fn on_leader_changed(&mut self, now: Moment, effects: &mut Effects) {
+        self.keep_alives.follow_role(&self.cluster);
         let before = self.forwarder.replace_leader(&self.cluster);
         let view = self.cluster.raft().view();
         if !self.cluster.raft().is_handing_over() {

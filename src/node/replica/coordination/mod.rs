@@ -7,10 +7,12 @@
 //! | `turn` | the steps that end a turn, in their order |
 //! | `router` | passes each request to the component that serves it |
 //! | `serving` | serves the requests whose answers need several components |
+//! | `renewing` | answers the keep-alives that need no write |
 //! | `leader_change` | holds requests while the leader changes, and releases them |
 
 mod events;
 mod leader_change;
+mod renewing;
 mod router;
 mod serving;
 mod turn;
@@ -52,6 +54,7 @@ use crate::time::ClusterTime;
 use crate::time::compaction::{AutoCompactor, RetentionPolicy};
 use crate::time::expiry::ExpiryScheduler;
 use crate::time::first_revision::FirstRevision;
+use crate::time::keep_alives::KeepAlives;
 use crate::time::refilling::HistoryRefiller;
 use crate::time::trimming::{HistoryBudget, HistoryTrimmer};
 use crate::watches::watched_entries::WatchedEntries;
@@ -117,6 +120,7 @@ pub struct Replica {
 
     snapshots: SnapshotScheduler,
     expiry: ExpiryScheduler,
+    keep_alives: KeepAlives,
     trimmer: HistoryTrimmer,
     compactor: Option<AutoCompactor>,
     first_revision: Option<FirstRevision>,
@@ -160,6 +164,7 @@ impl Replica {
             urls: MemberUrls::default(),
             snapshots: SnapshotScheduler::default(),
             expiry: ExpiryScheduler::default(),
+            keep_alives: KeepAlives::default(),
             trimmer: HistoryTrimmer::default(),
             compactor: None,
             first_revision: None,
@@ -329,7 +334,8 @@ impl Replica {
         }
         let heartbeat_at = self.cluster.raft().idle_until()?;
         let timestamp_at = self.expiry.due_at(&self.cluster, &self.state, &self.time, now);
-        Some(timestamp_at.map_or(heartbeat_at, |at| at.min(heartbeat_at)))
+        let lease_end_at = self.keep_alives.due_at(&self.time);
+        Some([timestamp_at, lease_end_at].into_iter().flatten().fold(heartbeat_at, Moment::min))
     }
 
     /// See [`raftkv_raft::Raft::on_tick_postponed`].
@@ -548,6 +554,10 @@ impl Replica {
 
     pub(crate) fn freeze_for_image(&self) -> Option<crate::jobs::FrozenState> {
         crate::snapshots::freeze::freeze_for_image(&self.cluster, &self.state)
+    }
+
+    pub(crate) fn keep_alives(&self) -> &KeepAlives {
+        &self.keep_alives
     }
 
     pub(crate) fn scripts(&self) -> &Scripts {

@@ -21,6 +21,7 @@ use raftkv_interthread::events::{Origin, ReplyAddress};
 use crate::access::ArrivalRefusal;
 use crate::cluster::availability::{can_confirm_login, no_leader_reply, why_no_member};
 use crate::coordination::Replica;
+use crate::coordination::renewing::KeepAliveStep;
 use crate::effects::{Effects, Recipient};
 use crate::reply;
 use crate::route::{BackupRoute, ClusterRoute, Decision, MembersRoute, ReadRoute, Route, decide};
@@ -313,9 +314,11 @@ impl Replica {
                     format!("the state of node {} serves no watches now; ask another node", self.cluster.id());
                 Err(Error::new(ErrorCode::NoLeader, message))
             }
-            ClusterRoute::Read(_) | ClusterRoute::Write | ClusterRoute::Script(_) | ClusterRoute::Members(_) => {
-                Ok(IfNotLeading::Forward)
-            }
+            ClusterRoute::Read(_)
+            | ClusterRoute::Write
+            | ClusterRoute::KeepAlive(_)
+            | ClusterRoute::Script(_)
+            | ClusterRoute::Members(_) => Ok(IfNotLeading::Forward),
         }
     }
 
@@ -350,14 +353,11 @@ impl Replica {
         effects: &mut Effects,
     ) -> Destination {
         let destination = match route {
-            ClusterRoute::Write if !self.access.is_in_use() => Destination::Proposals(term),
-            ClusterRoute::Write => match self.check_write(recipient, request) {
-                Ok(()) => Destination::UndividedProposals(term),
-                Err(refusal) => {
-                    let refusal = self.access.refusal_of(&self.state, recipient, request, refusal);
-                    self.refuse_write(now, recipient, refusal, effects);
-                    Destination::Done
-                }
+            ClusterRoute::Write => self.accept_write(now, term, recipient, request, effects),
+            ClusterRoute::KeepAlive(id) => match self.accept_keep_alive(now, recipient, id, request, effects) {
+                KeepAliveStep::Answered => Destination::Done,
+                KeepAliveStep::Confirm => Destination::LeaderReads,
+                KeepAliveStep::Propose => self.accept_write(now, term, recipient, request, effects),
             },
             ClusterRoute::Script(call) => {
                 match self.check_write(recipient, request) {
@@ -374,6 +374,28 @@ impl Replica {
         };
         Step::Admitted.pass(format_args!("{recipient:?}"));
         destination
+    }
+
+    #[inline(always)]
+    fn accept_write(
+        &mut self,
+        now: Moment,
+        term: Term,
+        recipient: Recipient,
+        write: &Request,
+        effects: &mut Effects,
+    ) -> Destination {
+        if !self.access.is_in_use() {
+            return Destination::Proposals(term);
+        }
+        match self.check_write(recipient, write) {
+            Ok(()) => Destination::UndividedProposals(term),
+            Err(refusal) => {
+                let refusal = self.access.refusal_of(&self.state, recipient, write, refusal);
+                self.refuse_write(now, recipient, refusal, effects);
+                Destination::Done
+            }
+        }
     }
 
     #[inline]

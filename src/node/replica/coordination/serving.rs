@@ -13,7 +13,7 @@ use crate::jobs::{ImageFormat, NodeRequest};
 use crate::members::list::members_reply;
 use crate::members::transfer::choose_successor;
 use crate::reply;
-use crate::route::{BackupRoute, MembersRoute, NodeRoute, ReadRoute, Route, StatusRoute};
+use crate::route::{BackupRoute, ClusterRoute, MembersRoute, NodeRoute, ReadRoute, StatusRoute};
 use crate::snapshots::freeze::{freeze_for_image, freeze_for_log};
 
 impl Replica {
@@ -131,9 +131,10 @@ impl Replica {
         request: &Request,
         effects: &mut Effects,
     ) {
-        match Route::of(request).as_read() {
-            Some(ReadRoute::Login(credentials)) => self.serve_login(now, recipient, credentials, effects),
-            Some(ReadRoute::Backup(route)) => self.serve_backup(now, recipient, route, effects),
+        match ClusterRoute::of_held(request) {
+            ClusterRoute::Read(ReadRoute::Login(credentials)) => self.serve_login(now, recipient, credentials, effects),
+            ClusterRoute::Read(ReadRoute::Backup(route)) => self.serve_backup(now, recipient, route, effects),
+            ClusterRoute::KeepAlive(id) => self.serve_confirmed_keep_alive(now, recipient, id, request, effects),
             _ => unreachable!("the state alone answers the other reads"),
         }
     }

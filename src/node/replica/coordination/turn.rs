@@ -19,6 +19,7 @@ use crate::effects::Effects;
 use crate::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
 use crate::members::transfer::any_successor;
 use crate::notifications::{notify_of_entry, notify_of_gap, tick_subscribers};
+use crate::reads::ReadClock;
 use crate::reply;
 use crate::state_machine::UnsettledEntry;
 use crate::watches::signal_watch_engines;
@@ -40,7 +41,7 @@ impl Replica {
         self.defragmenter.tick(&self.state, now);
         self.snapshots.tick(&mut self.cluster, &self.state, &mut self.forwarder, now, effects);
         self.tick_history(now, effects);
-        self.expiry.maybe_propose(&mut self.cluster, &self.state, &mut self.time, now, effects);
+        self.tick_expiry(now, effects);
         self.urls.tick(&mut self.cluster, &self.state, &mut self.time, now, effects);
         self.access.tick(&mut self.cluster, &self.state, &mut self.time, &self.proposer, now, effects);
         self.cluster.update_leaderless_since(now);
@@ -56,6 +57,17 @@ impl Replica {
         self.expire_requests(now, now, "it did not answer in time", effects);
         self.snapshots.requests().expire(&self.cluster, &self.state, now, effects);
         self.node_requests.expire(&self.cluster, now, effects);
+    }
+
+    /// Proposes the end of the keys and leases whose time is over.
+    fn tick_expiry(&mut self, now: Moment, effects: &mut Effects) {
+        let has_removed_marks = self.keep_alives.tick(&mut self.cluster, &self.state, &mut self.time, now, effects);
+        if has_removed_marks {
+            // The expiry follows at once, so that both entries share a write.
+            self.expiry.propose(&mut self.cluster, &self.state, &mut self.time, now, effects);
+        } else {
+            self.expiry.maybe_propose(&mut self.cluster, &self.state, &mut self.time, now, effects);
+        }
     }
 
     /// Evicts and refills versions of the history, and proposes its compactions and trims.
@@ -110,6 +122,9 @@ impl Replica {
         self.maybe_release(now, effects);
         // The leader's own entries go before the writes of clients, which could use up the capacity of the log.
         self.time.maybe_extend_leases(&mut self.cluster, &self.state, now, effects);
+        if self.keep_alives.is_inheriting() {
+            self.keep_alives.maybe_inherit(&mut self.cluster, &self.state, &mut self.time, now, effects);
+        }
         self.trimmer.retry(&mut self.cluster, &self.state, &mut self.time, &self.budget, now, effects);
         self.expiry.retry(&mut self.cluster, &self.state, &mut self.time, now, effects);
         self.propose_writes(now, effects);
@@ -142,7 +157,8 @@ impl Replica {
     fn answer_reads(&mut self, now: Moment, effects: &mut Effects) {
         self.reads.take_confirmations(&self.cluster, &mut self.forwarder, now, effects);
         if self.reads.has_confirmed() && self.state.is_settled() {
-            for (recipient, request) in self.reads.answer_confirmed(&self.cluster, &self.state, &self.time, effects) {
+            let clock = ReadClock { now, time: &mut self.time, keep_alives: &self.keep_alives };
+            for (recipient, request) in self.reads.answer_confirmed(&self.cluster, &self.state, clock, effects) {
                 self.serve_confirmed(now, recipient, &request, effects);
             }
         }

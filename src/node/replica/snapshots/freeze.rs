@@ -14,15 +14,14 @@ use crate::state_machine::StateMachine;
 /// A copy of the applied state. `None`: not all members can read a log that begins with a snapshot, or this node's
 /// state is known to be wrong.
 pub fn freeze_for_snapshot(cluster: &ClusterState, state: &StateMachine) -> Option<FrozenState> {
-    freeze_with(
-        cluster,
-        state,
-        if holds(Guard::AuxiliaryStateInSnapshot) { Store::freeze } else { Store::freeze_for_backup },
-    )
+    let freeze = if holds(Guard::AuxiliaryStateInSnapshot) { Store::freeze } else { Store::freeze_for_backup };
+    let mut frozen = freeze_with(cluster, state, freeze)?;
+    frozen.about.digest = frozen.records.digest();
+    Some(frozen)
 }
 
 /// The state for a client's image. An image has no sessions, so older versions can restore it unless a value is too large,
-/// the cluster has too many leases, or it has had users.
+/// the cluster has too many leases, or it has had users. The background thread adds the digest.
 pub fn freeze_for_image(cluster: &ClusterState, state: &StateMachine) -> Option<FrozenState> {
     let mut frozen = freeze_with(cluster, state, Store::freeze_for_backup)?;
     if !state.has_had_users() && state.store().view().lease_count() <= LEASES_MAX {
@@ -32,7 +31,7 @@ pub fn freeze_for_image(cluster: &ClusterState, state: &StateMachine) -> Option<
     Some(frozen)
 }
 
-/// The state to which a continuous backup applies later entries.
+/// The state to which a continuous backup applies later entries. The background thread adds the digest.
 pub fn freeze_for_log(cluster: &ClusterState, state: &StateMachine) -> Option<FrozenState> {
     freeze_with(cluster, state, Store::freeze_for_log)
 }
@@ -50,7 +49,7 @@ fn freeze_with(cluster: &ClusterState, state: &StateMachine, freeze: fn(&Store) 
     let last = last_of_intact_state(cluster, state).filter(|_| cluster.level() >= SNAPSHOTS_LEVEL)?;
     let records = freeze(&state.store());
     let members = cluster.raft().members_at(last.index)?;
-    let about = SnapshotAbout::of(&records, last, cluster.level(), state.applied_time_ms(), members);
+    let about = SnapshotAbout::without_digest(&records, last, cluster.level(), state.applied_time_ms(), members);
     Some(FrozenState { about, records })
 }
 

@@ -16,7 +16,7 @@ fn entry_of(index: u64, command: Command) -> Entry {
     entry(index, 2, EntryKind::Commands, raftkv_api::protobuf::encode_envelope(&envelope))
 }
 
-fn add_user(name: &str, roles: &[&str]) -> AccessChange {
+pub fn add_user(name: &str, roles: &[&str]) -> AccessChange {
     let roles = roles.iter().map(|role| role.to_string()).collect();
     AccessChange::AddUser(NewUser { name: name.into(), roles, ..NewUser::default() })
 }
@@ -36,14 +36,14 @@ fn waiting_poll() -> Request {
     Request::Changes(Box::new(poll))
 }
 
-fn ask_as(rig: &mut Rig, user: &str, request: Request) -> Effects {
+pub fn ask_as(rig: &mut Rig, user: &str, request: Request) -> Effects {
     let caller =
         rig.shared.served.access().identify_certificate(user).map_or(Caller::ANONYMOUS, |identity| identity.caller);
     let origin = Origin { requester: Requester::local(caller), ..Origin::single(CLIENT, 99) };
     rig.on_net(FromNet::Request { origin, request, if_not_leading: IfNotLeading::Forward, handed_on: Moment::ZERO })
 }
 
-fn codes(effects: &Effects) -> Vec<Option<ErrorCode>> {
+pub fn codes(effects: &Effects) -> Vec<Option<ErrorCode>> {
     replies(effects).into_iter().map(|(_, reply)| code(reply)).collect()
 }
 
@@ -85,7 +85,7 @@ fn a_restarted_node_hides_its_keys_until_it_has_a_leader_with_users_and_without(
     }
 }
 
-fn change(rig: &mut Rig, change: AccessChange) {
+pub fn change(rig: &mut Rig, change: AccessChange) {
     rig.ask(Instruction::from(change).into());
     assert_eq!(codes(&commit(rig)), [None]);
 }

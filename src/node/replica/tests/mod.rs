@@ -7,6 +7,7 @@ mod former_leader;
 mod history_space;
 mod images;
 mod installing;
+mod keep_alives;
 mod leases;
 mod lost_history;
 mod members;

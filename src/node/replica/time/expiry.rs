@@ -3,7 +3,8 @@
 //! The entry names no keys. Each node compares the deadlines with the entry's timestamp when it applies the entry. So a
 //! keep-alive that is earlier in the log always wins, and a replaced leader ends nothing.
 //!
-//! The same entry keeps the time in an idle log. Without it, a restart would begin all lifetimes again.
+//! The same entry keeps the time in an idle log. Without it, a restart would begin all lifetimes again. Marked leases need no
+//! such entries, because a new leader gives them their full TTL anyway.
 
 use raftkv_api::CommandKind;
 use raftkv_base::{LogIndex, Moment, Term, whole_ms};
@@ -95,6 +96,18 @@ impl ExpiryScheduler {
         if has_proposed || !time.may_timestamp(cluster, state) || !is_due {
             return;
         }
+        self.propose(cluster, state, time, now, effects);
+    }
+
+    /// Proposes an expiry, even if the applied state has nothing that is due. The leader must be allowed to write timestamps.
+    pub fn propose(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        time: &mut ClusterTime,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
         match time.propose_with_timestamp(cluster, state, now, CommandKind::Expire, effects) {
             Ok(proposed) => {
                 *self = ExpiryScheduler {

@@ -5,6 +5,7 @@
 //! | `cluster_clock` | the time in log entries |
 //! | `calendar` | the dates in log entries |
 //! | `expiry` | when keys and leases expire |
+//! | `keep_alives` | how the leader renews leases without a write |
 //! | `outage` | more time for leases after a time without a leader |
 //! | `trimming` | how much history stays |
 //! | `compaction` | automatic compactions of a history that stays until then |
@@ -17,6 +18,7 @@ mod cluster_clock;
 pub(crate) mod compaction;
 pub(crate) mod expiry;
 pub(crate) mod first_revision;
+pub(crate) mod keep_alives;
 mod lost_history;
 mod outage;
 pub(crate) mod refilling;
@@ -68,8 +70,10 @@ impl ClusterTime {
         self.calendar.date_ms(now)
     }
 
-    pub fn advance(&mut self, now: Moment) {
+    /// Returns the new cluster time.
+    pub fn advance(&mut self, now: Moment) -> u64 {
         self.clock.advance(now);
+        self.clock.now_ms()
     }
 
     /// Continues from the timestamp of a snapshot.
@@ -89,7 +93,8 @@ impl ClusterTime {
         if self.may_timestamp(cluster, state) { self.clock.now_ms().max(1) } else { 0 }
     }
 
-    /// This node has applied an entry of `term` with this timestamp.
+    /// This node has applied an entry of `term` with this timestamp. A leader's own entries never set its clock, not even
+    /// while it hands over. The clock could then jump forward, and shorten the leases that the leader has renewed without a write.
     pub fn on_timestamp(
         &mut self,
         cluster: &ClusterState,
@@ -98,7 +103,8 @@ impl ClusterTime {
         term: Term,
         timestamp_ms: u64,
     ) {
-        if timestamp_ms > 0 && cluster.raft().term_and_leader() != (term, Some(cluster.id())) {
+        let is_own = cluster.raft().role() == Role::Leader && cluster.raft().term_and_leader().0 == term;
+        if timestamp_ms > 0 && !is_own {
             self.clock.learn(state.applied_time_ms(), now);
         }
     }

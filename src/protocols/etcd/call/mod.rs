@@ -13,6 +13,7 @@
 //! | holding | the node has a quorum again, or the time for retries is over | asking |
 //! | holding, asking | this member is cut off, and the call has had no effect (see `redirection`) | ended |
 //! | asking | the node has answered all requests | as the handler's step says |
+//! | asking | a keep-alive is blocked, and later ones overtake it (see `pending::overtaking`) | asking |
 //! | asking | an answer is a transient error (see `retries`) | backing off |
 //! | asking | the node has admitted a request, and does not answer in time | ended |
 //! | backing off | the pause ends | asking, with the failed requests |
@@ -35,7 +36,7 @@ use crate::access::explain_refusal;
 use crate::host::CallHost;
 use crate::inbox::MessageQueue;
 use crate::methods::{self, CallShape, Method};
-use crate::pending::{PendingRequests, Resumption, SentRequest};
+use crate::pending::{KeepAliveBatch, PendingRequests, Resumption, SentRequest};
 use crate::redirection::{self, RedirectDecision, should_redirect};
 use crate::retries::{is_transient, retry_time};
 use crate::returning_calls::Fingerprint;
@@ -216,6 +217,12 @@ impl Call {
         }
         if let CallState::Asking(pending) = &mut self.state {
             pending.on_sweep(now, node);
+            let is_blocked = self.io.options.dialect == Dialect::Grpc && pending.check_for_blockage(now);
+            // Each added keep-alive postpones the time at which the node counts as hung, so the batch needs a limit of its own.
+            if is_blocked && now.since(pending.retries_since()) >= retry_time(node) + node.answers_within() {
+                return self
+                    .fail(node, CallError::of(ErrorCode::OutcomeUnknown, "the node has renewed no lease in time"));
+            }
         }
         let has_lost_leader = self.io.options.requires_leader && node.has_lost_leader();
         match &mut self.state {
@@ -316,7 +323,9 @@ impl Call {
             CallState::Waiting { until: WakeOn::Pause, is_due, .. }
             | CallState::Holding { is_due, .. }
             | CallState::BackingOff { is_due, .. } => *is_due,
-            CallState::Asking(pending) => pending.open_count() == 0 || (pending.has_waiting_poll() && has_message),
+            CallState::Asking(pending) => {
+                pending.open_count() == 0 || (pending.has_waiting_poll() && has_message) || pending.can_overtake()
+            }
             CallState::Ended(_) => true,
             CallState::Closed => false,
         }
@@ -332,8 +341,9 @@ impl Call {
                 CallState::New => self.begin(node),
                 CallState::Waiting { next, .. } => self.resume(node, |cx| next((), cx)),
                 CallState::Holding { pending, .. } => self.hold_or_send(pending, node),
-                CallState::Asking(pending) if pending.open_count() > 0 => self.interrupt_poll(pending, node),
-                CallState::Asking(pending) => self.on_all_answers(pending, node),
+                CallState::Asking(pending) if pending.open_count() == 0 => self.on_all_answers(pending, node),
+                CallState::Asking(pending) if pending.has_waiting_poll() => self.interrupt_poll(pending, node),
+                CallState::Asking(pending) => self.overtake(pending, node),
                 CallState::BackingOff { pending, .. } => self.send(pending, node),
                 CallState::Ended(status) => return CallProgress::Ended(status),
                 CallState::Closed => break,
@@ -375,8 +385,9 @@ impl Call {
                 (vec![SentRequest::new(request)], Resumption::One(then))
             }
             Ok(HandlerStep::Ask(request, then)) => (vec![SentRequest::new(request)], Resumption::One(then)),
-            Ok(HandlerStep::AskAll(requests, then)) => {
-                (requests.into_iter().map(SentRequest::new).collect(), Resumption::All(then))
+            Ok(HandlerStep::KeepAlive(requests)) => {
+                let batch = Box::new(KeepAliveBatch::new(node.now()));
+                (requests.into_iter().map(SentRequest::new).collect(), Resumption::KeepAlives(batch))
             }
             Ok(HandlerStep::Wait(until, next)) => {
                 self.state = CallState::Waiting { until, is_due: false, next };
@@ -446,6 +457,20 @@ impl Call {
     fn interrupt_poll(&mut self, mut pending: PendingRequests, node: &mut dyn CallHost) {
         pending.end_wait(node);
         self.state = CallState::Asking(pending);
+    }
+
+    /// Serves the other keep-alives of a stream while one of them is blocked.
+    #[cold]
+    fn overtake(&mut self, mut pending: PendingRequests, node: &mut dyn CallHost) {
+        match pending.overtake(&mut Context { node, call: &mut self.io }) {
+            Ok(added) => {
+                if let Some(deadline) = &mut self.deadline {
+                    deadline.possible_writes = deadline.possible_writes.saturating_add(added);
+                }
+                self.state = CallState::Asking(pending);
+            }
+            Err(status) => self.end(Err(status), node),
+        }
     }
 
     fn on_all_answers(&mut self, mut pending: PendingRequests, node: &mut dyn CallHost) {

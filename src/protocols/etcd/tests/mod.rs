@@ -1,5 +1,6 @@
 //! Calls in situations that real nodes can't be brought into on purpose. `tests/interfaces` has the others.
 
+mod keep_alives;
 mod leaderless;
 mod limits;
 mod node;

@@ -187,6 +187,7 @@ fn add_lifetimes_and_users(site: &Site, login: &str) {
     ));
     let mut client = site.cluster.client();
     let lease = client.grant_lease(Duration::from_secs(7200)).unwrap();
+    client.keep_lease(lease).unwrap();
     client.put_expiring("leased", "v", Lifetime::Lease(lease)).unwrap();
     client.put_expiring("timed", "v", Lifetime::Ttl(Duration::from_secs(3600))).unwrap();
 }

@@ -153,6 +153,8 @@ fn routines(Known { lease, revision, .. }: Known) -> Rows {
         ("compact", Trim(Revision(1))),
         ("compact", Compact(Revision(2))),
         ("node", ExtendLeases { now_ms: 1 }),
+        ("node", RemoveMarks(vec![lease])),
+        ("node", RemoveAllMarks),
         ("node", NoteUrl { node: id(1), url: ONE }),
         ("scripts", BeginScript),
         ("write:a", Publish { channel: A, message: ONE }),

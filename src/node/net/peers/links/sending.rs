@@ -6,7 +6,7 @@
 //! lost messages. This file opens no connection: see [`super::connecting`].
 
 use raftkv_api::incident::PeerNote;
-use raftkv_api::{CapacityLimit, CloseReason, ErrorCode, Outcome, Reply, Request};
+use raftkv_api::{CapacityLimit, CloseReason, ErrorCode, LeaseResult, Outcome, Reply, Request};
 use raftkv_base::NodeId;
 use raftkv_base::limits::{
     CHANGE_METADATA_LEVEL, COUNTED_AT_ONCE_BYTES, MEMBER_CHANGES_LEVEL, SUBSCRIBER_COUNTS_LEVEL, WRITE_LISTS_LEVEL,
@@ -47,18 +47,29 @@ impl Peers {
                 consensus.deliver(FromNet::Unsent { to, id, reply });
             }
             None => {
-                self.queue_for(table, consensus, to, Urgency::Data, &PeerFrame::Forward { id, term, caller, request })
+                let urgency =
+                    if request.is_unnumbered_keep_alive() { self.keep_alive_urgency(to) } else { Urgency::Data };
+                self.queue_for(table, consensus, to, urgency, &PeerFrame::Forward { id, term, caller, request })
             }
         }
     }
 
+    /// A keep-alive and its answer overtake a backlog of data, because a late answer can cost the holder its lock. Without a
+    /// backlog, they keep their order with the notes of a trace.
+    fn keep_alive_urgency(&self, to: NodeId) -> Urgency {
+        if self.links.get(&to).is_some_and(|link| link.queue.has_backlog()) { Urgency::Control } else { Urgency::Data }
+    }
+
     /// Returns an error if the request can't be forwarded to the leader `to`. The link may be down, its queue may be
-    /// more than half full, or the leader's version may be too old.
+    /// more than half full, or the leader's version may be too old. Keep-alives may use the other half, which their
+    /// admission window keeps them from filling.
     #[inline]
     fn why_not_forwarded(&self, to: NodeId, request: &Request) -> Option<(ErrorCode, String)> {
         match self.links.get(&to).filter(|link| link.is_up()) {
             None => Some(no_link_to_leader(to)),
-            Some(link) if link.queue.bytes() > self.limits.link_queue_bytes_max / 2 => {
+            Some(link)
+                if link.queue.bytes() > self.limits.link_queue_bytes_max / 2 && !request.is_unnumbered_keep_alive() =>
+            {
                 self.shared.refusals.count(CapacityLimit::Queues);
                 let queued = link.queue.bytes();
                 Some((ErrorCode::Busy, format!("{queued} bytes wait to be sent to node {to}, which leads; try again")))
@@ -94,7 +105,12 @@ impl Peers {
         mut reply: Reply,
     ) {
         let queued = self.links.get(&to).map_or(0, |link| link.queue.bytes());
+        let mut urgency = Urgency::Data;
         let refusal = match &reply.result {
+            Ok(Outcome::Lease { result: LeaseResult::Kept { .. }, .. }) => {
+                urgency = self.keep_alive_urgency(to);
+                None
+            }
             Ok(Outcome::Value { .. } | Outcome::Keys { .. } | Outcome::Scanned { .. } | Outcome::Changes { .. }) => {
                 Some((ErrorCode::Busy, "try again, or ask the leader"))
             }
@@ -113,7 +129,7 @@ impl Peers {
             let message = format!("{queued} bytes wait to be sent from the leader to node {to}; {way_out}");
             reply = Reply::refused(code, message, reply.leader);
         }
-        self.queue_for(table, consensus, to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
+        self.queue_for(table, consensus, to, urgency, &PeerFrame::ForwardReply { id, reply });
     }
 
     /// Sends a *note*, a message outside of Raft, to the peer `to`. If `to` is `None`, all peers get the note. A note

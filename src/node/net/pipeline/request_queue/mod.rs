@@ -19,6 +19,8 @@
 //!   together, because the earlier read could then show a newer state than the later read.
 //! - Revoking a lease deletes its keys in several log entries. So later writes wait for the answer to the revocation.
 //!   Only further revocations need not wait.
+//! - The leader may answer a keep-alive without the log, which orders the other writes. So keep-alives and other writes
+//!   are never in flight together.
 //!
 //! The connection's event loop runs this code. The code does no I/O and reads no clock.
 //!
@@ -43,6 +45,7 @@ use raftkv_interthread::events::reply_cost_bytes;
 use raftkv_wire::input;
 use raftkv_wire::protocol::{AnswerLength, Pacing, Protocol};
 
+use self::ordering::WriteOrder;
 use crate::pipeline::user::ConnectionUser;
 use crate::{Admission, NetLimits};
 
@@ -122,8 +125,7 @@ pub struct RequestQueue {
     /// same for all reads in flight.
     reads_allow_any_node: bool,
     writes_in_flight: usize,
-    /// Whether the last dispatched write [revokes a lease](Request::revokes_lease).
-    is_revoking_lease: bool,
+    last_write: WriteOrder,
     /// The memory of the writes in flight.
     writing_bytes: usize,
     /// Some writes, such as `APPEND`, copy values within the store. This field totals the possible copies of the writes
@@ -159,7 +161,7 @@ impl RequestQueue {
             reads_in_flight: 0,
             reads_allow_any_node: false,
             writes_in_flight: 0,
-            is_revoking_lease: false,
+            last_write: WriteOrder::Ordinary,
             writing_bytes: 0,
             copying_bytes: 0,
             reserved_answer_bytes: 0,

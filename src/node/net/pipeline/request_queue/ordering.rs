@@ -24,6 +24,29 @@ use crate::{Admission, MemoryPressure, PendingRequest, RequestQueue};
 /// allocated memory. Many such answers could arrive before the queue has learnt their size.
 const PAST_GETS_MAX: usize = 32;
 
+/// The kinds of writes that differ in which other writes may be in flight with them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WriteOrder {
+    Ordinary,
+    /// See [`Request::revokes_lease`].
+    Revocation,
+    /// See [`Request::is_unnumbered_keep_alive`].
+    KeepAlive,
+}
+
+impl WriteOrder {
+    #[inline(always)]
+    fn of(write: &Request) -> WriteOrder {
+        if write.revokes_lease() {
+            WriteOrder::Revocation
+        } else if write.is_unnumbered_keep_alive() && holds(Guard::KeepAliveOrdered) {
+            WriteOrder::KeepAlive
+        } else {
+            WriteOrder::Ordinary
+        }
+    }
+}
+
 impl RequestQueue {
     /// Releases the request for the next part of a long answer, once the client has read most of the output.
     pub(super) fn maybe_ask_next_part(&mut self, admission: &mut Admission, pending: &mut Vec<PendingRequest>) {
@@ -70,7 +93,7 @@ impl RequestQueue {
                 if is_write {
                     self.writes_in_flight += 1;
                     self.writing_bytes += cost_bytes;
-                    self.is_revoking_lease = request.revokes_lease();
+                    self.last_write = WriteOrder::of(request);
                 } else {
                     self.reads_in_flight += 1;
                     self.reads_allow_any_node = *if_not_leading == IfNotLeading::Read;
@@ -164,8 +187,9 @@ impl RequestQueue {
         match write {
             // A script runs on the applied state, so it would miss the earlier writes that are not applied yet.
             Request::Script(_) => false,
-            Request::Run(_) => !self.is_revoking_lease,
-            _ => !self.is_revoking_lease || write.revokes_lease(),
+            Request::Run(_) => self.last_write == WriteOrder::Ordinary,
+            _ if self.last_write == WriteOrder::Ordinary => WriteOrder::of(write) != WriteOrder::KeepAlive,
+            _ => WriteOrder::of(write) == self.last_write,
         }
     }
 

@@ -132,7 +132,7 @@ impl Images {
 
     /// Begins an image, whose first chunk is the answer to `request`.
     pub fn begin(&mut self, now: Moment, request: u64, start: ImageStart, exits: &mut impl EventSink) {
-        let ImageStart { format, state: FrozenState { about, records }, data_bytes } = start;
+        let ImageStart { format, state: FrozenState { mut about, records }, data_bytes } = start;
         if self.held.len() >= IMAGES_MAX && !self.memory_is_scarce {
             self.free_slot(now, exits);
         }
@@ -150,6 +150,7 @@ impl Images {
             self.unneeded.push(records);
             return refuse(request, ErrorCode::Busy, why, exits);
         }
+        about.digest = records.digest();
         self.last += 1;
         let has_all_keys = format.prefix().is_empty();
         self.held.push(HeldImage {

@@ -1,6 +1,7 @@
 //! Describes a routine for `raftkv inspect`, one instruction a line.
 
 use raftkv_api::{Attribute, Expiry, Instruction, KeyRange, RoutineCondition};
+use raftkv_base::counted;
 use raftkv_wire::{Quotes, key_text};
 
 fn word(bytes: &[u8]) -> String {
@@ -58,6 +59,8 @@ pub fn describe(instruction: &Instruction) -> Vec<String> {
         Compact(revision) => format!("(compact the history before revision {revision})"),
         CompareInSlices => "(compare large ranges in slices)".into(),
         BeginRevisions => "(begin at revision 1)".into(),
+        RemoveMarks(leases) => format!("(end {} without keep-alives)", counted(leases.len() as u64, "lease", "leases")),
+        RemoveAllMarks => "(give the marked leases their full TTL after a change of the leader)".into(),
         ExtendLeases { .. } => "(extend the leases after an outage)".into(),
         NoteUrl { node, url } => format!("(node {node} has the HTTP port {})", word(url)),
         Count(range) => format!("RANGE COUNT {}", bounds(range)),

@@ -3,11 +3,16 @@
 //!
 //! The call keeps each request until the step is complete, so that it can send the request again after a transient
 //! error. Under load, a request first waits until the event loop's *scheduler* admits it.
+//!
+//! `overtaking` has the further rules for a stream of keep-alives.
+
+mod overtaking;
 
 use raftkv_api::access::Caller;
 use raftkv_api::{Answer, ErrorCode, Request};
 use raftkv_base::Moment;
 
+pub(crate) use self::overtaking::KeepAliveBatch;
 use crate::host::CallHost;
 use crate::step::{Context, StepResult, Then};
 
@@ -44,7 +49,7 @@ impl SentRequest {
 /// The handler's next step, which takes the answers.
 pub(crate) enum Resumption {
     One(Then<Answer>),
-    All(Then<Vec<Answer>>),
+    KeepAlives(Box<KeepAliveBatch>),
 }
 
 impl PendingRequests {
@@ -161,10 +166,11 @@ impl PendingRequests {
     /// Passes the answers to the handler's next step.
     #[inline(always)]
     pub fn resume_handler(self, cx: &mut Context<'_>) -> StepResult {
-        let mut answers = self.parts.into_iter().filter_map(|sent| sent.answer);
         match self.then {
-            Resumption::One(then) => then(answers.next().expect("it has one part"), cx),
-            Resumption::All(then) => then(answers.collect(), cx),
+            Resumption::One(then) => {
+                then(self.parts.into_iter().find_map(|sent| sent.answer).expect("it has one part"), cx)
+            }
+            Resumption::KeepAlives(batch) => batch.finish(self.parts, cx),
         }
     }
 }

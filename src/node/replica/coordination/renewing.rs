@@ -1,0 +1,98 @@
+//! Answers the keep-alives that need no write. `time::keep_alives` decides which ones these are.
+//!
+//! Such an answer comes from this node's state, so the node confirms its lead as for a read. A leader lease does that at once.
+//! Without it, the keep-alive waits among the reads for a majority. The verdict and the check of permissions follow the
+//! confirmation, so they include each acknowledged revocation and each acknowledged change of the users.
+
+use std::time::Duration;
+
+use raftkv_api::{LeaseResult, Outcome, Request};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{LeaseId, Moment};
+use raftkv_interthread::reads::of_refusal;
+
+use crate::coordination::Replica;
+use crate::effects::{Effects, Recipient};
+use crate::time::keep_alives::KeepAliveVerdict;
+use crate::writes::proposal::Proposal;
+
+/// The next step of a keep-alive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum KeepAliveStep {
+    Answered,
+    /// A majority must confirm that this node still leads.
+    Confirm,
+    Propose,
+}
+
+impl Replica {
+    /// Takes a keep-alive for the lease `id`. This node leads.
+    #[inline(never)]
+    pub(super) fn accept_keep_alive(
+        &mut self,
+        now: Moment,
+        recipient: Recipient,
+        id: LeaseId,
+        request: &Request,
+        effects: &mut Effects,
+    ) -> KeepAliveStep {
+        if !self.keep_alives.is_renewing(&self.cluster, &self.state) {
+            return KeepAliveStep::Propose;
+        }
+        if !self.state.is_settled() {
+            return KeepAliveStep::Confirm;
+        }
+        if now < self.state.shared().served.until() || !holds(Guard::KeepAliveConfirmed) {
+            return self.try_answer_keep_alive(now, recipient, id, request, effects);
+        }
+        match self.keep_alives.judge(&self.cluster, &self.state, id, self.time.advance(now)) {
+            KeepAliveVerdict::Renew(_) | KeepAliveVerdict::Refuse(_) => KeepAliveStep::Confirm,
+            KeepAliveVerdict::Propose => KeepAliveStep::Propose,
+        }
+    }
+
+    /// Serves a keep-alive after [`KeepAliveStep::Confirm`]. The lease may have reached its end meanwhile.
+    pub(super) fn serve_confirmed_keep_alive(
+        &mut self,
+        now: Moment,
+        recipient: Recipient,
+        id: LeaseId,
+        request: &Request,
+        effects: &mut Effects,
+    ) {
+        if self.try_answer_keep_alive(now, recipient, id, request, effects) == KeepAliveStep::Propose {
+            // If this node accepts no proposals any more, the next turn passes the request on like any other write.
+            let (term, _) = self.cluster.raft().term_and_leader();
+            self.proposer.add(Proposal::new(term, recipient, request.clone()));
+        }
+    }
+
+    /// The lead must be confirmed.
+    fn try_answer_keep_alive(
+        &mut self,
+        now: Moment,
+        recipient: Recipient,
+        id: LeaseId,
+        request: &Request,
+        effects: &mut Effects,
+    ) -> KeepAliveStep {
+        let now_ms = self.time.advance(now);
+        let lease = match self.keep_alives.judge(&self.cluster, &self.state, id, now_ms) {
+            KeepAliveVerdict::Renew(lease) => Ok(lease),
+            KeepAliveVerdict::Refuse(refusal) => Err(of_refusal(&refusal)),
+            KeepAliveVerdict::Propose => return KeepAliveStep::Propose,
+        };
+        let permission = if holds(Guard::KeepAlivePermitted) {
+            self.access.enforce(&self.state, recipient, request)
+        } else {
+            Ok(())
+        };
+        let answer = permission.and(lease).map(|lease| {
+            self.keep_alives.renew(lease, now_ms);
+            let result = LeaseResult::Kept { ttl: Duration::from_millis(lease.ttl_ms) };
+            Outcome::Lease { revision: self.state.revision(), result }
+        });
+        effects.reply(recipient, self.cluster.reply(answer));
+        KeepAliveStep::Answered
+    }
+}

@@ -1,0 +1,319 @@
+//! The keep-alives that a leader answers without a write, and when their leases end.
+
+use raftkv_api::access::{AccessChange, AccessMode};
+use raftkv_api::{Action, Instruction, InstructionResult, LeaseCommand, LeaseResult, Lifetime};
+use raftkv_base::LeaseId;
+use raftkv_base::limits::{HEARTBEAT_INTERVAL, MARKED_LEASES_LEVEL};
+
+use super::access::{add_user, ask_as, change, codes};
+use super::*;
+use crate::AccessSettings;
+
+const LEASE: LeaseId = LeaseId(7);
+const TTL_MS: u64 = 2000;
+const KEEP: Request = Request::Lease(LeaseCommand::Keep(LEASE));
+const END: Request = Request::Lease(LeaseCommand::End(LEASE));
+const STEP_MS: u64 = HEARTBEAT_INTERVAL.as_millis() as u64;
+const OK: [Option<ErrorCode>; 1] = [None];
+const EXPIRED: [Option<ErrorCode>; 1] = [Some(ErrorCode::LeaseExpired)];
+const NO_ANSWER: [Option<ErrorCode>; 0] = [];
+
+fn grant(ttl_ms: u64) -> Request {
+    Instruction::Grant { id: LEASE, ttl_ms }.into()
+}
+
+/// Nodes 2 and 3 send `body` in the present term. Returns the effects of the second message.
+fn from_majority(rig: &mut Rig, body: Body) -> Effects {
+    let term = rig.replica.view().term.0;
+    rig.receive(2, term, body.clone());
+    rig.receive(3, term, body)
+}
+
+fn commit_all(rig: &mut Rig) -> Effects {
+    let matched = rig.replica.view().last;
+    from_majority(rig, Body::AppendAccepted { matched, round: 0 })
+}
+
+fn write(rig: &mut Rig, write: Request) {
+    assert_eq!(codes(&rig.ask(write)), NO_ANSWER, "it needs the log");
+    assert_eq!(codes(&commit_all(rig)), OK);
+}
+
+/// The majority answers the heartbeats in `sent`, with promises.
+fn answer_heartbeats(rig: &mut Rig, sent: &Effects) -> Effects {
+    let round = |event: &ToNet| match event {
+        ToNet::Send { message: Message { body: Body::Heartbeat { round, .. }, .. } } => Some(*round),
+        _ => None,
+    };
+    let round = sent.net.iter().find_map(round).expect("the leader has sent heartbeats");
+    let space = Space::Plenty;
+    from_majority(rig, Body::HeartbeatReply { round, digest: None, space, promise_ms: 100, memory: space })
+}
+
+/// Lets time pass under a leader with a leader lease. The followers' disks complete nothing.
+fn pass_stalled(rig: &mut Rig, ms: u64) {
+    for _ in 0..ms / STEP_MS {
+        rig.now = rig.now + HEARTBEAT_INTERVAL;
+        let sent = rig.tick();
+        answer_heartbeats(rig, &sent);
+    }
+}
+
+fn pass(rig: &mut Rig, ms: u64) {
+    for _ in 0..ms / STEP_MS {
+        pass_stalled(rig, STEP_MS);
+        commit_all(rig);
+    }
+}
+
+/// Returns the last time from now on at which [`LEASE`] still exists.
+fn remaining_ms(rig: &mut Rig) -> u64 {
+    let has_ended = |_: &u64| {
+        pass(rig, STEP_MS);
+        rig.replica.store().view().lease_count() == 0
+    };
+    (0..5 * TTL_MS).step_by(STEP_MS as usize).find(has_ended).expect("the lease ends")
+}
+
+/// The time left that a client is told. Both kinds of reads must agree.
+fn reported_ms(rig: &mut Rig) -> u64 {
+    let reads = [Request::LeaseTimeLeft(LEASE), Instruction::Lease { id: LEASE, with_keys: false }.into()];
+    let outcomes = reads.map(|read| {
+        let sent = rig.ask(read);
+        replies(&answer_heartbeats(rig, &sent))[0].1.result.clone().unwrap()
+    });
+    let [Outcome::TimeLeft { left: Some(left), .. }, Outcome::Routine(result)] = &outcomes else {
+        panic!("{outcomes:?}")
+    };
+    let InstructionResult::Lease { left_ms, .. } = result.returned else { panic!("{result:?}") };
+    assert_eq!(left.time, Duration::from_millis(left_ms));
+    left_ms
+}
+
+/// Its [`LEASE`] has been renewed without a write until now, long after its deadline in the log.
+fn leader_with_holder() -> Rig {
+    let mut rig = leader_at(MARKED_LEASES_LEVEL);
+    write(&mut rig, grant(TTL_MS));
+    write(&mut rig, KEEP);
+    for _ in 0..4 {
+        pass(&mut rig, TTL_MS / 2);
+        assert_eq!(codes(&rig.ask(KEEP)), OK);
+    }
+    rig
+}
+
+/// This node loses the lead, and wins a later term. Its first entry of that term is applied, and no later one.
+fn fail_over(rig: &mut Rig) {
+    let term = rig.replica.view().term.0;
+    rig.receive(2, term + 1, Body::AppendAccepted { matched: LogIndex::ZERO, round: 0 });
+    rig.win_term(term + 2, [(2, false), (3, false)]);
+    commit_all(rig);
+    rig.tick();
+}
+
+#[test]
+fn a_steady_holder_causes_no_entry() {
+    let mut rig = leader_with_holder();
+    write(&mut rig, Action::put_expiring("k", "v", Lifetime::Lease(LEASE)).into_request(Vec::new()));
+    let last = rig.replica.view().last;
+    let kept =
+        Outcome::Lease { revision: Revision(1), result: LeaseResult::Kept { ttl: Duration::from_millis(TTL_MS) } };
+    for _ in 0..10 {
+        pass(&mut rig, TTL_MS);
+        assert_eq!(replies(&rig.ask(KEEP))[0].1.result, Ok(kept.clone()));
+    }
+    assert_eq!(rig.replica.view().last, last);
+}
+
+#[test]
+fn an_idle_leader_plans_to_wake_for_the_end_of_a_lease_before_its_next_heartbeat() {
+    let mut rig = leader_with_holder();
+    let end = rig.now + Duration::from_millis(TTL_MS + 1);
+    pass(&mut rig, TTL_MS);
+    assert_eq!(rig.replica.idle_until(rig.now), Some(end));
+}
+
+#[test]
+fn a_dead_holders_lease_ends_on_time() {
+    let mut rig = leader_with_holder();
+    pass(&mut rig, 500);
+    // No tick has seen these milliseconds.
+    rig.now = rig.now + Duration::from_millis(20);
+    assert_eq!(reported_ms(&mut rig), TTL_MS - 520);
+    assert_eq!(remaining_ms(&mut rig), TTL_MS - 550);
+    let refused = rig.ask(KEEP);
+    assert_eq!((codes(&refused), refused.raft.persists.len()), (EXPIRED.to_vec(), 0));
+}
+
+#[test]
+fn the_first_keep_alive_goes_through_the_log() {
+    let mut rig = leader_at(MARKED_LEASES_LEVEL);
+    write(&mut rig, grant(TTL_MS));
+    pass(&mut rig, 500);
+    write(&mut rig, KEEP);
+    assert_eq!(remaining_ms(&mut rig), TTL_MS);
+}
+
+#[test]
+fn a_cluster_with_an_older_member_logs_each_keep_alive() {
+    let mut rig = leader_at(MARKED_LEASES_LEVEL - 1);
+    write(&mut rig, grant(TTL_MS));
+    for _ in 0..3 {
+        pass(&mut rig, 500);
+        write(&mut rig, KEEP);
+    }
+    assert_eq!(remaining_ms(&mut rig), TTL_MS);
+}
+
+#[test]
+fn keep_alives_are_answered_beside_a_blocked_write() {
+    let mut rig = leader_with_holder();
+    rig.ask(put());
+    for id in 0..4 {
+        pass_stalled(&mut rig, TTL_MS / 2);
+        assert_eq!(codes(&rig.ask(KEEP)), OK);
+        let forwarded =
+            FromNet::Forwarded { caller: Default::default(), from: node(2), id, term: Term(2), request: KEEP };
+        let answers = rig.on_net(forwarded).net;
+        assert!(matches!(answers[..], [ToNet::ForwardReply { reply: Reply { result: Ok(_), .. }, .. }]), "{answers:?}");
+    }
+    assert!(rig.replica.store().view().is_empty(), "the put is still blocked");
+}
+
+#[test]
+fn a_paused_leader_answers_only_after_a_majority_has_confirmed_its_lead() {
+    let mut rig = leader_with_holder();
+    rig.now = rig.now + Duration::from_secs(3600);
+    let asked = rig.ask(KEEP);
+    assert_eq!((codes(&asked), asked.raft.persists.len()), (NO_ANSWER.to_vec(), 0));
+    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), OK, "the pause of all nodes counts as a second");
+
+    rig.now = rig.now + Duration::from_secs(3600);
+    assert_eq!(codes(&rig.ask(KEEP)), NO_ANSWER);
+    rig.on_net(link_up(3));
+    let last = rig.replica.view().last.0;
+    let deposed = rig.append(3, 3, (last, 2), Vec::new(), last);
+    assert_eq!(codes(&deposed), NO_ANSWER);
+    forwarded(&deposed);
+}
+
+#[test]
+fn a_revocation_during_the_confirmation_refuses_the_keep_alive() {
+    let mut rig = leader_with_holder();
+    rig.now = rig.now + Duration::from_millis(200);
+    let asked = rig.ask(KEEP);
+    write(&mut rig, END);
+    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), EXPIRED);
+}
+
+#[test]
+fn a_keep_alive_whose_lease_ends_during_the_confirmation_goes_through_the_log() {
+    let mut rig = leader_with_holder();
+    pass(&mut rig, TTL_MS - 200);
+    rig.now = rig.now + Duration::from_millis(150);
+    let asked = rig.ask(KEEP);
+    rig.now = rig.now + Duration::from_millis(100);
+    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), NO_ANSWER);
+    rig.tick();
+    assert_eq!(codes(&commit_all(&mut rig)), EXPIRED);
+}
+
+#[test]
+fn a_keep_alive_after_the_proposed_removal_is_refused() {
+    let mut rig = leader_with_holder();
+    pass_stalled(&mut rig, TTL_MS + STEP_MS);
+    assert_eq!(codes(&rig.ask(KEEP)), NO_ANSWER);
+    assert_eq!(codes(&commit_all(&mut rig)), EXPIRED);
+}
+
+#[test]
+fn a_keep_alive_in_the_log_before_the_removal_renews_the_lease_for_one_ttl() {
+    let mut rig = leader_with_holder();
+    pass(&mut rig, TTL_MS);
+    rig.now = rig.now + Duration::from_millis(STEP_MS);
+    assert_eq!(codes(&rig.ask(KEEP)), NO_ANSWER);
+    let with_keep_alive = rig.replica.view().last;
+    pass_stalled(&mut rig, STEP_MS);
+    assert!(rig.replica.view().last > with_keep_alive, "the removal follows");
+    assert_eq!(codes(&from_majority(&mut rig, Body::AppendAccepted { matched: with_keep_alive, round: 0 })), OK);
+    pass_stalled(&mut rig, 500);
+    assert_eq!(codes(&rig.ask(KEEP)), OK);
+    assert_eq!(remaining_ms(&mut rig), TTL_MS);
+}
+
+#[test]
+fn a_failover_gives_a_full_ttl_and_the_next_failover_gives_nothing() {
+    let mut rig = leader_with_holder();
+    fail_over(&mut rig);
+    assert_eq!(reported_ms(&mut rig), TTL_MS);
+    let end = rig.now + Duration::from_millis(TTL_MS);
+    pass(&mut rig, 500);
+    fail_over(&mut rig);
+    let left_ms = end.since(rig.now).as_millis() as u64;
+    assert_eq!(remaining_ms(&mut rig), left_ms / STEP_MS * STEP_MS);
+}
+
+#[test]
+fn a_new_leader_logs_keep_alives_until_it_has_removed_the_marks() {
+    let mut rig = leader_at(MARKED_LEASES_LEVEL);
+    write(&mut rig, grant(TTL_MS));
+    write(&mut rig, KEEP);
+    fail_over(&mut rig);
+    pass_stalled(&mut rig, 500);
+    write(&mut rig, KEEP);
+    pass(&mut rig, 500);
+    assert_eq!(codes(&rig.ask(KEEP)), OK);
+    assert_eq!(remaining_ms(&mut rig), TTL_MS);
+}
+
+#[test]
+fn a_failed_hand_over_keeps_the_ends_and_the_clock() {
+    let mut rig = leader_with_holder();
+    rig.ask(put());
+    pass_stalled(&mut rig, 100);
+    rig.ask(Request::Transfer { to: Some(node(2)) });
+    assert_eq!(rig.replica.view().leader, None);
+    // The put has an older timestamp, and is applied during the hand-over.
+    pass(&mut rig, 400);
+    assert_eq!((rig.replica.view().leader, reported_ms(&mut rig)), (Some(node(1)), TTL_MS - 500));
+    let asked = rig.ask(KEEP);
+    assert_eq!(codes(&asked), NO_ANSWER, "the successor may still take over");
+    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), OK);
+    assert_eq!(remaining_ms(&mut rig), TTL_MS);
+}
+
+#[test]
+fn a_new_lease_does_not_inherit_the_end_of_a_revoked_lease_with_its_id() {
+    let mut rig = leader_with_holder();
+    for request in [END, grant(TTL_MS / 4), KEEP] {
+        write(&mut rig, request);
+    }
+    assert_eq!(remaining_ms(&mut rig), TTL_MS / 4);
+}
+
+#[test]
+fn the_leader_forgets_a_revoked_lease_before_its_end() {
+    let mut rig = leader_with_holder();
+    write(&mut rig, END);
+    pass(&mut rig, 2 * STEP_MS);
+    assert_eq!(rig.replica.keep_alives().row_count(), 0);
+}
+
+#[test]
+fn each_keep_alive_needs_its_permission() {
+    let mut rig = leader_at(MARKED_LEASES_LEVEL);
+    rig.replica = rig.replica.guarded(AccessSettings { certifies_peers: true, ..AccessSettings::default() });
+    let users = [add_user("root", &["root"]), add_user("ann", &[]), add_user("bob", &[])];
+    for step in users.into_iter().chain([AccessChange::SetMode(AccessMode::On)]) {
+        change(&mut rig, step);
+    }
+    for request in [grant(TTL_MS), KEEP] {
+        ask_as(&mut rig, "ann", request);
+        assert_eq!(codes(&commit_all(&mut rig)), OK);
+    }
+    pass(&mut rig, 500);
+    assert_eq!(codes(&ask_as(&mut rig, "ann", KEEP)), OK);
+    pass(&mut rig, 500);
+    assert_eq!(codes(&ask_as(&mut rig, "bob", KEEP)), [Some(ErrorCode::PermissionDenied)]);
+    assert_eq!(remaining_ms(&mut rig), TTL_MS - 500);
+}

@@ -1,0 +1,98 @@
+//! The leader's table of the ends of marked leases. All times are cluster time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use raftkv_base::LeaseId;
+use raftkv_base::guard::{Guard, holds};
+use raftkv_kv::{LeaseHead, View};
+
+/// Most rows that one tick checks for a revoked lease.
+const TICK_SWEPT_MAX: usize = 8192;
+
+#[derive(Clone, Copy, Debug)]
+struct Row {
+    /// The last renewal without a log entry. It may belong to an earlier lease with the same id, so the row can't just keep
+    /// the later of two ends.
+    renewed_ms: u64,
+    end_ms: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct EndTable {
+    rows: BTreeMap<LeaseId, Row>,
+    by_end: BTreeSet<(u64, LeaseId)>,
+    /// The last row that [`EndTable::sweep`] has checked.
+    swept: Option<LeaseId>,
+}
+
+impl EndTable {
+    /// The end of a marked lease.
+    pub fn end_ms(&self, lease: LeaseHead) -> u64 {
+        end_after(lease, self.renewed_ms(lease.id))
+    }
+
+    fn renewed_ms(&self, id: LeaseId) -> u64 {
+        self.rows.get(&id).map_or(0, |row| row.renewed_ms)
+    }
+
+    pub fn renew(&mut self, lease: LeaseHead, now_ms: u64) {
+        if holds(Guard::RenewalRemembered) {
+            self.set(lease, now_ms);
+        }
+    }
+
+    /// A keep-alive in the log has marked `lease`, or has raised its deadline.
+    pub fn on_marked(&mut self, lease: LeaseHead) {
+        self.set(lease, self.renewed_ms(lease.id));
+    }
+
+    fn set(&mut self, lease: LeaseHead, renewed_ms: u64) {
+        let end_ms = end_after(lease, renewed_ms);
+        if let Some(old) = self.rows.insert(lease.id, Row { renewed_ms, end_ms }) {
+            self.by_end.remove(&(old.end_ms, lease.id));
+        }
+        self.by_end.insert((end_ms, lease.id));
+    }
+
+    pub fn remove(&mut self, id: LeaseId) {
+        if let Some(row) = self.rows.remove(&id) {
+            self.by_end.remove(&(row.end_ms, id));
+        }
+    }
+
+    #[inline]
+    pub fn first_end_ms(&self) -> Option<u64> {
+        self.by_end.first().map(|(end_ms, _)| *end_ms)
+    }
+
+    /// The leases that have ended by `now_ms`, the earliest first. Some of them may have been revoked.
+    pub fn ended(&self, now_ms: u64) -> impl Iterator<Item = LeaseId> {
+        self.by_end.iter().take_while(move |(end_ms, _)| *end_ms <= now_ms).map(|(_, id)| *id)
+    }
+
+    /// Removes some rows of revoked leases. With long TTLs, such rows would otherwise pile up. Each marked lease must have its row.
+    pub fn sweep(&mut self, view: View<'_>) {
+        let surplus = self.rows.len().saturating_sub(view.marked_lease_count());
+        for _ in 0..surplus.min(TICK_SWEPT_MAX) {
+            let from = self.swept.map_or(Bound::Unbounded, Bound::Excluded);
+            self.swept = self.rows.range((from, Bound::Unbounded)).next().map(|(id, _)| *id);
+            if let Some(id) = self.swept.filter(|id| !is_marked(view, *id)) {
+                self.remove(id);
+            }
+        }
+    }
+
+    #[cfg(test)]
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+}
+
+fn end_after(lease: LeaseHead, renewed_ms: u64) -> u64 {
+    lease.deadline_ms.max(lease.deadline_from(renewed_ms))
+}
+
+pub fn is_marked(view: View<'_>, id: LeaseId) -> bool {
+    view.live_lease(id).is_ok_and(LeaseHead::is_marked)
+}

@@ -1,0 +1,245 @@
+//! Lets the leader renew leases without a write. Pure; runs on the consensus thread.
+//!
+//! The first keep-alive of a lease goes through the log, and *marks* the lease (`kv/expiry/marks.rs`). A marked lease stays
+//! live until a leader removes the mark. The leader notes further keep-alives only in its memory, so only it knows the end.
+//!
+//! | phase | event | next phase |
+//! |---|---|---|
+//! | following | this node leads | inheriting |
+//! | inheriting | it may write timestamps, and proposes the removal of all marks, or finds none | renewing, once that entry is applied |
+//! | renewing | a marked lease reaches its end: the leader proposes the removal of its mark | renewing |
+//! | any | the lead is lost | following; the table of ends is dropped |
+//!
+//! No lease ends before its TTL has passed since its holder sent an acknowledged keep-alive:
+//!
+//! - This leader removes a mark only a TTL after its last renewal. From that end on, keep-alives go through the log, where they
+//!   follow the removal.
+//! - The caller confirms the lead after a keep-alive has arrived, as for a read. So each later leader is elected after the
+//!   holder has sent it. That leader finds the mark, and gives the lease a full TTL.
+//!
+//! A new leader could keep the marks, and only assume a full TTL. But then each failover would extend a dead holder's lease again.
+
+mod ends;
+
+use std::sync::Arc;
+
+use raftkv_api::{CommandKind, Instruction, Routine};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{EXPIRED_KEYS_MAX, MARKED_LEASES_LEVEL};
+use raftkv_base::{LeaseId, LogIndex, Moment, Role, Term};
+use raftkv_kv::{LeaseEnds, LeaseHead, TransactionError, View};
+
+use self::ends::{EndTable, is_marked};
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::state_machine::StateMachine;
+use crate::time::ClusterTime;
+
+/// Most entries with removals of marks that one tick proposes. Reached: the next tick goes on.
+const TICK_REMOVALS_MAX: usize = 4;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Following,
+    /// The state may have marks of earlier terms.
+    Inheriting,
+    /// The entry at `from` removes those marks, and has the timestamp `inherited_ms`. Both are 0 if there were no marks.
+    Renewing { from: LogIndex, inherited_ms: u64 },
+}
+
+/// How the leader treats a keep-alive.
+#[derive(Debug)]
+pub enum KeepAliveVerdict {
+    /// The leader calls [`KeepAlives::renew`], and answers without a write.
+    Renew(LeaseHead),
+    /// The lease is over or unknown. The refusal needs no write either.
+    Refuse(TransactionError),
+    Propose,
+}
+
+#[derive(Debug, Default)]
+pub struct KeepAlives {
+    /// The term that this node leads.
+    term: Option<Term>,
+    phase: Phase,
+    ends: EndTable,
+    /// `ends` has the marks up to this entry, whose cluster time is `adopted_ms`.
+    adopted: LogIndex,
+    adopted_ms: u64,
+}
+
+impl KeepAlives {
+    /// Starts afresh if this node has gained or lost the lead. A hand-over that fails changes nothing.
+    pub fn follow_role(&mut self, cluster: &ClusterState) {
+        let term = led_term(cluster);
+        if term != self.term {
+            let phase = if term.is_some() { Phase::Inheriting } else { Phase::Following };
+            *self = KeepAlives { term, phase, ..KeepAlives::default() };
+        }
+    }
+
+    #[inline]
+    pub fn is_inheriting(&self) -> bool {
+        matches!(self.phase, Phase::Inheriting)
+    }
+
+    /// The first end of a marked lease, on this leader's own clock. A new mark counts from the next tick on.
+    #[inline]
+    pub fn due_at(&self, time: &ClusterTime) -> Option<Moment> {
+        time.local_time_of(self.ends.first_end_ms()?)
+    }
+
+    /// Proposes the removal of the earlier terms' marks, as soon as this leader can.
+    ///
+    /// The entry must have a timestamp. After an idle time, the nodes' clocks may lag by different amounts. Only a timestamp
+    /// binds the next leader's clock to the moment from which the TTLs count.
+    #[cold]
+    pub fn maybe_inherit(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        time: &mut ClusterTime,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
+        if !state.has_applied_own_entry(cluster) || !time.may_timestamp(cluster, state) || !state.is_settled() {
+            return;
+        }
+        if state.store().view().marked_lease_count() == 0 || !holds(Guard::InheritedMarksRemoved) {
+            self.phase = Phase::Renewing { from: LogIndex::ZERO, inherited_ms: 0 };
+            return;
+        }
+        let removal = as_command(Instruction::RemoveAllMarks);
+        if let Ok(proposed) = time.propose_with_timestamp(cluster, state, now, removal, effects) {
+            self.phase = Phase::Renewing { from: proposed.index, inherited_ms: time.now_ms() };
+        }
+    }
+
+    /// Whether this node leads, and all marks in its state come from its own term.
+    pub fn is_renewing(&self, cluster: &ClusterState, state: &StateMachine) -> bool {
+        let Phase::Renewing { from, .. } = self.phase else { return false };
+        let has_inherited = state.applied() >= from || !holds(Guard::RenewalAfterInheritedMarks);
+        has_inherited && led_term(cluster) == self.term && cluster.level() >= MARKED_LEASES_LEVEL
+    }
+
+    /// The state must be settled. A verdict other than `Propose` holds only after the lead is confirmed.
+    pub fn judge(&self, cluster: &ClusterState, state: &StateMachine, id: LeaseId, now_ms: u64) -> KeepAliveVerdict {
+        if !self.is_renewing(cluster, state) {
+            return KeepAliveVerdict::Propose;
+        }
+        let lease = match state.store().view().live_lease(id) {
+            Ok(lease) => lease,
+            Err(refusal) => return KeepAliveVerdict::Refuse(refusal),
+        };
+        let is_marked = lease.is_marked() || !holds(Guard::RenewalOnlyIfMarked);
+        let is_before_end = now_ms < self.ends.end_ms(lease) || !holds(Guard::RenewalBeforeEnd);
+        if is_marked && is_before_end { KeepAliveVerdict::Renew(lease) } else { KeepAliveVerdict::Propose }
+    }
+
+    /// `now_ms` must have been read after the keep-alive arrived.
+    pub fn renew(&mut self, lease: LeaseHead, now_ms: u64) {
+        self.ends.renew(lease, now_ms);
+    }
+
+    /// The ends of the leases for a read at `now_ms`.
+    pub fn ends_at(&self, now_ms: u64) -> impl LeaseEnds {
+        let renewed_ms_min = match self.phase {
+            Phase::Following => 0,
+            Phase::Inheriting => now_ms,
+            Phase::Renewing { inherited_ms, .. } => inherited_ms,
+        };
+        KnownEnds { table: &self.ends, renewed_ms_min }
+    }
+
+    /// Proposes the removal of the marks whose leases have ended. Returns whether it has proposed any.
+    pub fn tick(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        time: &mut ClusterTime,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> bool {
+        self.follow_role(cluster);
+        if !self.is_renewing(cluster, state) || !state.is_settled() || !time.may_timestamp(cluster, state) {
+            return false;
+        }
+        self.adopt_marks(state);
+        self.ends.sweep(state.store().view());
+        holds(Guard::SilentLeaseUnmarked) && self.propose_removals(cluster, state, time, now, effects)
+    }
+
+    /// Enters the keep-alives that were applied since the last call into the table. Later entries have no earlier timestamps.
+    fn adopt_marks(&mut self, state: &StateMachine) {
+        if self.adopted == state.applied() {
+            return;
+        }
+        for lease in state.store().view().leases_marked_since(self.adopted_ms) {
+            self.ends.on_marked(lease);
+        }
+        self.adopted = state.applied();
+        self.adopted_ms = state.applied_time_ms();
+    }
+
+    fn propose_removals(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        time: &mut ClusterTime,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> bool {
+        let mut has_proposed = false;
+        for _ in 0..TICK_REMOVALS_MAX {
+            let ended = Vec::from_iter(self.ends.ended(time.now_ms()).take(EXPIRED_KEYS_MAX));
+            if ended.is_empty() {
+                break;
+            }
+            let marked = only_marked(state.store().view(), &ended);
+            if !marked.is_empty() {
+                let removal = as_command(Instruction::RemoveMarks(marked));
+                if time.propose_with_timestamp(cluster, state, now, removal, effects).is_err() {
+                    break;
+                }
+                has_proposed = true;
+            }
+            ended.into_iter().for_each(|id| self.ends.remove(id));
+        }
+        has_proposed
+    }
+
+    #[cfg(test)]
+    pub fn row_count(&self) -> usize {
+        self.ends.len()
+    }
+}
+
+struct KnownEnds<'a> {
+    table: &'a EndTable,
+    /// A new leader renews each inherited lease at this time or later.
+    renewed_ms_min: u64,
+}
+
+impl LeaseEnds for KnownEnds<'_> {
+    fn end_ms(&self, lease: LeaseHead) -> u64 {
+        if lease.is_marked() {
+            self.table.end_ms(lease).max(lease.deadline_from(self.renewed_ms_min))
+        } else {
+            lease.deadline_ms
+        }
+    }
+}
+
+/// A leader that hands over still leads its term.
+fn led_term(cluster: &ClusterState) -> Option<Term> {
+    (cluster.raft().role() == Role::Leader).then_some(cluster.raft().term_and_leader().0)
+}
+
+fn only_marked(view: View<'_>, leases: &[LeaseId]) -> Vec<LeaseId> {
+    leases.iter().copied().filter(|id| is_marked(view, *id)).collect()
+}
+
+fn as_command(instruction: Instruction) -> CommandKind {
+    CommandKind::Routine(Arc::new(Routine::new(instruction)))
+}
