@@ -237,7 +237,7 @@ impl World {
     }
 
     /// An operator's request to each node that believes that it leads. The answer goes nowhere.
-    fn transfer(&mut self) {
+    pub fn transfer(&mut self) {
         let caller = if self.plan.has_users { Caller::RESCUE } else { Caller::ANONYMOUS };
         let origin =
             Origin::new(ReplyAddress::Multiplexed(LoopId::FIRST, RequestHandle { slot: u32::MAX, generation: 0 }), 0);

@@ -73,6 +73,8 @@ guards! {
     AppendChecked,
     /// A leader whose disk hangs steps down.
     HungDiskStepsDown,
+    /// A leader whose disk hangs keeps the lead until a majority's disks work.
+    HungLeaderAwaitsDisks,
     /// A node helps to begin no further election while it stores its vote.
     SlowVoteAwaited,
     /// A completion from the wal counts only for the persists that it names.

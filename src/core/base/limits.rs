@@ -360,8 +360,8 @@ pub const WINDOW_MESSAGES_MAX: usize = 256;
 pub const LOG_MEMORY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Most bytes of entries that are appended and not yet committed. Reached: writes get `busy`.
 pub const UNCOMMITTED_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// A leader steps down when its disk has not answered for this long. SAFETY: otherwise its heartbeats would hide the
-/// stall.
+/// A leader steps down when its disk has not answered for this long, if a majority's disks work. SAFETY: otherwise its
+/// heartbeats would hide the stall.
 pub const PERSIST_STALL: Duration = Duration::from_secs(2);
 /// A request without an answer gets `timeout` or `outcome_unknown` after this time. Many clients give up after 5 s, and some
 /// then send a write again, so the answer must come earlier.

@@ -38,6 +38,8 @@ pub(super) struct LeaderState {
     pub lease_rounds: Rounds,
     /// The time since which a majority has had more disk space than this leader.
     pub short_since: Option<Moment>,
+    /// The last entry of the log when this leader noticed that its disk hangs. `None`: the disk works.
+    pub hung_at_index: Option<LogIndex>,
     /// The leader waits for its successor.
     pub transfer: Option<Transfer>,
     /// The leader has told another node to take over in this term.
@@ -159,6 +161,7 @@ impl Raft {
             reads: Reads::new(),
             lease_rounds: Rounds::default(),
             short_since: None,
+            hung_at_index: None,
             transfer: None,
             has_transferred: false,
             silence: Duration::ZERO,

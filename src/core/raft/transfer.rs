@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A leader transfers its leadership at the operator's request, before its process stops, when its own disk hangs or has
-//! less free space than those of a majority, and when a change of the members has taken its vote. The replica also asks for a transfer
+//! less free space while those of a majority are fine, and when a change of the members has taken its vote. The replica also asks for a transfer
 //! when another member is much faster, or has a higher priority.
 //!
 //! If no successor leads after an election timeout, the leader accepts proposals again. `TakeOver` may still arrive later,
@@ -21,10 +21,10 @@
 use std::cmp::Reverse;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{Member, Moment, NodeId, Term};
+use raftkv_base::{LogIndex, Member, Moment, NodeId, Term};
 
 use super::progress::Mode;
-use super::{Body, EntryId, Outputs, Raft, RoleState, quorum};
+use super::{Body, EntryId, LeaderState, Outputs, Raft, RoleState, quorum};
 
 /// A transfer in progress.
 #[derive(Debug)]
@@ -105,11 +105,29 @@ impl Raft {
     }
 
     /// Why this leader must hand over, if its disk hangs. Its heartbeats would keep the others from electing a working leader.
-    pub(super) fn why_hung(&self, now: Moment) -> Option<String> {
+    ///
+    /// An election needs the disks of a majority. Without them, the leader stays, and still serves reads and keep-alives.
+    pub(super) fn why_hung(&mut self, now: Moment) -> Option<String> {
+        let RoleState::Leader(leading) = &mut self.state else { return None };
+        let Some(stall) = self.durability.stall(now, self.config.persist_stall) else {
+            leading.hung_at_index = None;
+            return None;
+        };
+        let hung_at_index = *leading.hung_at_index.get_or_insert(self.log.last_index());
         let RoleState::Leader(leading) = &self.state else { return None };
-        let stall = self.durability.stall(now, self.config.persist_stall)?;
-        (!self.is_cluster_full(now, leading) && holds(Guard::HungDiskStepsDown))
+        let can_elect = self.other_disks_hold(now, leading, hung_at_index) || !holds(Guard::HungLeaderAwaitsDisks);
+        (can_elect && !self.is_cluster_full(now, leading) && holds(Guard::HungDiskStepsDown))
             .then(|| format!("its own disk has not answered for {} ms", stall.as_millis()))
+    }
+
+    /// Whether a majority without this leader answers, and has written the log up to `index`. The entry at which the leader's
+    /// disk hangs would be a weaker proof, because the other disks may have stalled a moment later.
+    fn other_disks_hold(&self, now: Moment, leading: &LeaderState, index: LogIndex) -> bool {
+        let held = |member: &Member| {
+            let progress = leading.peers.get(&member.id)?;
+            (progress.counts(member) && self.hears(now, progress)).then_some(progress.matched)
+        };
+        quorum::reached(self.membership.current(), held).is_some_and(|held| held >= index)
     }
 
     /// Why this leader must step down, if it hears no majority. It could lead for ever beside its successor.

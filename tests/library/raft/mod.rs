@@ -504,6 +504,7 @@ scripts! {
     election_disturbed
     election_five
     election_hung_disk
+    election_hung_disks
     election_slow_disks
     election_slow_rivals
     election_persist

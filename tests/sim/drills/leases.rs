@@ -15,7 +15,7 @@
 //!   a clock that was read before the stall.
 //! - `Fresh`: the leader dies. Its successor can't commit anything in the new term, because no other disk works. Finds
 //!   a successor that reads before that commit.
-//! - `Helped`: the leader's disk hangs until it steps down. Then it votes for a node that was away and has promised
+//! - `Helped`: the leader's disk hangs, and it hands over. Then it votes for a node that was away and has promised
 //!   nothing since. Finds a node that still reads by the old lease, although its own vote was a part of that lease.
 //! - `Late`: a follower stalls, and then answers the heartbeats that have come meanwhile. The other follower campaigns.
 //!   Finds a promise that begins before the leader has asked for it.
@@ -62,8 +62,10 @@ const ROUNDS: [Round; 8] = [
 /// Short enough for two nodes to elect a leader before the promise that the third node asked for has ended.
 const PROMISES_LITTLE: Duration = Duration::from_millis(100);
 
-/// How long the leader's disk hangs. This is long enough for a leader with a slow clock to step down.
+/// How long the leader's disk hangs.
 const HANGS: Time = 1700 * MILLI;
+/// The leader is told to hand over this long before its disk works again. It does not resign by itself while a follower is away.
+const HANDS_OVER_BEFORE: Time = 200 * MILLI;
 /// How long the next candidate stalls before the disk works again. When it wakes up, it has missed the leader's
 /// heartbeats for so long that it campaigns.
 const SLEEPS: Time = 1080 * MILLI;
@@ -145,7 +147,11 @@ impl World {
                 self.stage_in(2, 100 * MILLI);
             }
             (Some(Round::Helped), 2) => self.let_helped_sleep(),
-            (Some(Round::Helped), 3) => self.wake_helped(),
+            (Some(Round::Helped), 3) => {
+                self.transfer();
+                self.stage_in(4, HANDS_OVER_BEFORE - 5 * MILLI);
+            }
+            (Some(Round::Helped), 4) => self.wake_helped(),
             (Some(Round::Late | Round::Asked), 1) => {
                 let [leader, first, second] = self.lease_cast();
                 self.cut(across(&[leader], &[first, second]));
@@ -158,7 +164,7 @@ impl World {
             (Some(Round::Forgotten | Round::Still | Round::Suspect), 1) | (Some(Round::Fresh | Round::Late), 2) => {
                 self.carry_out()
             }
-            (Some(Round::Stale), 4) | (Some(Round::Helped), 5) => self.carry_out(),
+            (Some(Round::Stale), 4) | (Some(Round::Helped), 6) => self.carry_out(),
             _ => self.end_round(),
         }
     }
@@ -174,12 +180,12 @@ impl World {
                 }
                 self.stage_in(2, 700 * MILLI);
             }
-            (Some(Round::Helped), 4) => {
+            (Some(Round::Helped), 5) => {
                 // The node that has helped does not learn what is written from now on.
                 let [leader, first, second] = self.lease_cast();
                 self.course.nobody_writes = false;
                 self.cut(across(&[leader], &[first, second]));
-                self.stage_in(5, 600 * MILLI);
+                self.stage_in(6, 600 * MILLI);
             }
             _ => {}
         }
@@ -243,11 +249,11 @@ impl World {
         let [leader, first, _] = self.lease_cast();
         self.cut(vec![(leader, first)]);
         self.stand_still_in_drill(first, SLEEPS);
-        self.stage_in(3, SLEEPS - 5 * MILLI);
+        self.stage_in(3, SLEEPS - HANDS_OVER_BEFORE);
     }
 
     fn wake_helped(&mut self) {
         self.cut(Vec::new());
-        self.stage_in(4, SECOND / 2);
+        self.stage_in(5, SECOND / 2);
     }
 }
