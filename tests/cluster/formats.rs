@@ -521,6 +521,22 @@ fn directories_of_format_16_open_with_their_rejoined_member() {
     });
 }
 
+/// Both snapshots have two marked leases. One of them is past its deadline there, and a put after each snapshot still uses it. Then
+/// the leader has removed its mark, and it has ended with both keys. The next leader has removed the mark of the other lease.
+#[test]
+fn directories_of_format_17_open_with_their_marked_leases() {
+    let nodes =
+        [(1, include_str!("../golden/format-17/node1.txt")), (3, include_str!("../golden/format-17/node3.txt"))];
+    open_from_either_snapshot(nodes, [59, 62], |cluster| {
+        let mut client = cluster.client();
+        let keys: Vec<Bytes> = client.list_all("", None, None).flat_map(|page| page.unwrap().keys).collect();
+        assert_eq!(keys, ["held", "last"]);
+        assert_eq!(client.get("last").unwrap().expect("the key is there").mod_revision, Revision(27));
+        let left = client.key_time_left("held").unwrap().expect("it expires");
+        assert_eq!(left.time.as_secs().div_ceil(3600), 24);
+    });
+}
+
 /// Starts a cluster from a golden backup. Returns it with its first revision.
 fn restored(backup: &str) -> (Processes, u64) {
     restored_for(None, backup)
