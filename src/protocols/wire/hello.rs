@@ -14,8 +14,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use raftkv_api::protobuf::client::{ClientRequest, decode_request};
-use raftkv_api::protobuf::convert::{counter, node_id};
-use raftkv_api::protobuf::convert::{instance_from_proto, instance_to_proto};
+use raftkv_api::protobuf::convert::{counter, instance_from_proto, instance_to_proto, node_id, sixteen_bytes};
 use raftkv_api::protobuf::frame::{BadFrame, put_frame, take_frame};
 use raftkv_api::protobuf::generated as proto;
 use raftkv_base::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
@@ -211,14 +210,14 @@ fn identity_to_proto(identity: &Identity) -> proto::PeerIdentity {
 
 fn identity_from_proto(identity: Option<proto::PeerIdentity>) -> Result<Identity, BadFrame> {
     let identity = identity.ok_or_else(|| BadFrame::new("a hello without the identity of its sender"))?;
-    let cluster = identity.cluster_id.map(|bytes| sixteen_bytes("cluster id", &bytes)).transpose()?;
+    let cluster = identity.cluster_id.map(|bytes| sixteen_bytes("a cluster id", &bytes)).transpose()?;
     Ok(Identity {
         id: node_id("the id in a hello", identity.id)?,
         level: identity.level,
         level_min: identity.level_min,
         cluster_name: identity.cluster_name,
         cluster: cluster.map(ClusterId),
-        instance: InstanceId(sixteen_bytes("instance id", &identity.instance)?),
+        instance: InstanceId(sixteen_bytes("an instance id", &identity.instance)?),
         address: identity.address.into(),
         http_url: identity.http_url,
         takes_addresses: identity.takes_addresses,
@@ -226,11 +225,6 @@ fn identity_from_proto(identity: Option<proto::PeerIdentity>) -> Result<Identity
         members_index: LogIndex(counter("an index", identity.members_index)?),
         founders: identity.founders.into_iter().filter_map(NodeId::new).collect(),
     })
-}
-
-fn sixteen_bytes(what: &str, bytes: &[u8]) -> Result<u128, BadFrame> {
-    let array = bytes.try_into().map_err(|_| BadFrame::new(format!("a {what} of {} bytes; it has 16", bytes.len())))?;
-    Ok(u128::from_be_bytes(array))
 }
 
 #[cfg(test)]

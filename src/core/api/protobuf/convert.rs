@@ -451,6 +451,11 @@ pub fn instance_from_proto(bytes: &[u8]) -> Result<Option<InstanceId>, BadFrame>
     if bytes.is_empty() {
         return Ok(None);
     }
-    let wrong_length = |_| BadFrame::new(format!("an instance id of {} bytes; it has 16", bytes.len()));
-    Ok(Some(InstanceId(u128::from_be_bytes(bytes.try_into().map_err(wrong_length)?))))
+    Ok(Some(InstanceId(sixteen_bytes("an instance id", bytes)?)))
+}
+
+/// `what` names the value in the error, with its article.
+pub fn sixteen_bytes(what: &str, bytes: &[u8]) -> Result<u128, BadFrame> {
+    let array = bytes.try_into().map_err(|_| BadFrame::new(format!("{what} of {} bytes; it has 16", bytes.len())))?;
+    Ok(u128::from_be_bytes(array))
 }

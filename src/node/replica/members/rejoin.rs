@@ -4,7 +4,8 @@
 //! leader while it has a state on which a majority agrees. The leader then changes the members, if the node keeps up with the log
 //! and the old directory has been silent for [`REJOIN_SILENCE_MIN`].
 //!
-//! These conditions only prevent needless changes. Safety rests on the rules in `raft::changes`, and on no timing.
+//! These conditions only prevent needless changes. The leader also needs a majority without the member, or the change could never be
+//! committed. Safety rests on the rules in `raft::changes`, and on no timing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
