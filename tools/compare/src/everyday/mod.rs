@@ -4,7 +4,7 @@
 //! | file | job |
 //! |---|---|
 //! | `cases` | the list of the cases, and their names |
-//! | `turn` | measures one case on one system |
+//! | `measurement` | measures one case on one system |
 //! | `leases` | grants the leases, and checks that they have survived |
 //! | `busy` | the processes that only compute |
 //! | `results` | the table |
@@ -22,12 +22,12 @@ use crate::{Common, Without, write_file};
 pub mod busy;
 pub mod cases;
 mod leases;
+mod measurement;
 pub mod results;
-mod turn;
 
 use cases::{CASES, Case, is_relay};
+use measurement::Measurement;
 use results::Rounds;
-use turn::Turn;
 
 const SETTINGS: &str = "3 new nodes for each measurement, defaults except etcd's quota of 8 GiB and raftkv's limit of \
                         2,048 HTTP connections; loopback; an open loop on one connection to the leader, in gRPC (relays: \
@@ -104,15 +104,17 @@ fn measure(arguments: &Arguments, programs: &Programs, directory: &Path) -> io::
     for round in 1..=common.rounds {
         for case in CASES {
             let mut systems = arguments.systems_for(case);
-            // The disk may still work for the last turn, so no system always follows the same one.
+            // The disk may still work for the last measurement, so no system always follows the same one.
             if round % 2 == 0 {
                 systems.reverse();
             }
             for system in systems {
                 let name = case.name_on(system);
-                let turn = Turn { work: case.work, system, duration: common.duration(), seed: round.into() };
-                let figures =
-                    turn.take(programs, directory).map_err(|error| io::Error::other(format!("{name}: {error}")))?;
+                let measurement =
+                    Measurement { work: case.work, system, duration: common.duration(), seed: round.into() };
+                let figures = measurement
+                    .take(programs, directory)
+                    .map_err(|error| io::Error::other(format!("{name}: {error}")))?;
                 eprintln!("round {round} of {}: {name}: {}", common.rounds, results::progress(case, &figures));
                 rounds.entry(name).or_default().push(figures);
             }

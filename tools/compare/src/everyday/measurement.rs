@@ -1,4 +1,4 @@
-//! Measures one case on one system, which starts anew and runs alone. A turn has three passes of the same work: the
+//! Measures one case on one system, which starts anew and runs alone. A measurement has three passes of the same work: the
 //! warm-up, the count of system calls, and the measurement of all other figures.
 
 use std::path::Path;
@@ -31,7 +31,7 @@ const VALUE_BYTES: usize = 1024;
 /// The load keeps its highest rate through a stall of 3 s. raftkv allows 16,384 streams on a connection.
 const STREAMS_MAX: usize = 10_000;
 
-pub struct Turn {
+pub struct Measurement {
     pub work: Work,
     pub system: System,
     pub duration: Duration,
@@ -39,7 +39,7 @@ pub struct Turn {
     pub seed: u64,
 }
 
-impl Turn {
+impl Measurement {
     /// The figures have these parts:
     ///
     /// - `load`: the rate, the latencies and the failures
