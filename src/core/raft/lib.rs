@@ -340,7 +340,7 @@ impl Raft {
         match &self.state {
             RoleState::Leader(leading) => leading.transfer.is_none().then_some(leading.heartbeat_due),
             RoleState::Follower if self.leader.is_some() && !self.leader_is_gone => {
-                // The leader sends a heartbeat with its first tick after the interval.
+                // Allow a quarter more, because the leader sends with its first tick after the interval.
                 Some(self.leader_heard_at + self.config.heartbeat + self.config.heartbeat / 4)
             }
             RoleState::Follower | RoleState::PreCandidate { .. } | RoleState::Candidate(_) => None,

@@ -103,7 +103,7 @@ pub const RIVAL_RETURNS_TIME: Duration = Duration::from_secs(5);
 /// link, unless the link stays silent for this long. Links between followers are often silent. With a shorter time, two
 /// live processes would keep taking the link from each other.
 pub const RIVAL_SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The net thread busy-polls (spins) before it sleeps, but only under light load. The load is light with at most this
+/// The net thread busy-polls (spins) before it sleeps, if the load is continuous but light. It is light with at most this
 /// many requests in progress, and at most [`SPIN_PEER_BYTES_MAX`] read from peers in the last turn. Under more load,
 /// the thread sleeps at once: events gather meanwhile, and one turn handles them together. Spinning multiplies the
 /// request rate of a single client by 1.2 to 1.4, but would lower the rate of 64 clients by 10 %.

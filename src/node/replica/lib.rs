@@ -77,7 +77,7 @@ pub use defragmenter::RETURN_DELAY;
 pub use effects::{Effects, Recipient};
 pub use health::problems::describe_silence;
 pub use members::profiles::MemberSettings;
-pub use memory::MemoryLimits;
+pub use memory::{AMPLE_HEADROOM_BYTES, MemoryLimits};
 pub use snapshots::catching_up::LogGrowth;
 pub use time::compaction::{AutoCompaction, RetentionPolicy};
 pub use time::trimming::HistoryBudget;

@@ -340,6 +340,17 @@ mod tests {
     }
 
     #[test]
+    fn waits_without_pauses_turn_the_polling_on() {
+        let (sender, mut inbox) = inbox(Spin::new(Duration::from_micros(100)));
+        let deadline = raftkv_clock::now() + Duration::from_secs(20);
+        while !inbox.spinner.begin_wait() {
+            sender.send(());
+            assert_eq!(inbox.receive(None), Ok(Some(())));
+            assert!(raftkv_clock::now() < deadline, "the policy learns of no wait");
+        }
+    }
+
+    #[test]
     fn a_time_that_has_come_ends_the_wait() {
         let (sender, mut inbox) = inbox::<u64>(Spin::OFF);
         assert_eq!(inbox.receive(Some(raftkv_clock::now())), Ok(None));

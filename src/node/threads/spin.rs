@@ -4,7 +4,10 @@
 //! Waking a thread on a halted core is slow, most of all on virtual machines. It can take as long as the thread's work
 //! on a request. After most events the next one comes soon, so a thread polls for a short time first. Between two
 //! polls, it yields the core. If another thread has used the core meanwhile, no core is free, and the thread stops
-//! polling. [`SpinPolicy`] decides whether polling pays at all.
+//! polling.
+//!
+//! [`SpinPolicy`] allows polling only under continuous load. Within such load, [`SpinBackoff`] spares a parking thread most polls while
+//! they fail, as they do when the node's own threads use all cores.
 
 use std::thread;
 use std::time::Duration;

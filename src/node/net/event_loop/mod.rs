@@ -9,7 +9,7 @@
 //! limits the bytes of peers' messages that wait for consensus.
 //!
 //! ```text
-//! one turn:  spin (busy-wait) for a short time, if the load is light
+//! one turn:  spin (busy-wait) for a short time, if the load is continuous but light
 //!            sleep in mio until an event or the next deadline, unless work is left
 //!            note which sockets have become readable or writable
 //!            take events from the inbox (answers, messages for peers)          bounded

@@ -1,7 +1,7 @@
 //! Makes an event loop wait between two turns. A *turn* is one pass through the loop. The loop blocks nowhere else.
 //!
-//! If the loop has only a few requests and messages, it first busy-polls (spins) for a short time, because waking a
-//! sleeping thread is slow. Then it sleeps in mio until a socket or the inbox has an event, or until the next deadline.
+//! If a few requests at a time follow each other without pauses, the loop first busy-polls (spins) for a short time, because
+//! waking a sleeping thread is slow. Then it sleeps in mio until a socket or the inbox has an event, or until the next deadline.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -41,8 +41,8 @@ impl Net {
         }
     }
 
-    /// Under light load, spins for the next event for a short time instead of sleeping. Returns whether an event came.
-    /// Under heavy load, the thread does not spin, so that events gather and one turn handles them together. The thread
+    /// With few requests in progress, spins for the next event for a short time. Returns whether an event came.
+    /// With many, the thread does not spin, so that events gather and one turn handles them together. The thread
     /// also skips spinning if only a deadline caused the last turn.
     fn spin(&mut self) -> io::Result<bool> {
         let is_light = self.clients.admission().limited_requests() <= SPIN_EVENTS_MAX

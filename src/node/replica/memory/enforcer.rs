@@ -20,14 +20,13 @@ use raftkv_kv::History;
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
 use crate::limits::MEMORY_FULL_PERCENT;
+use crate::memory::AMPLE_HEADROOM_BYTES;
 use crate::memory::{MemoryLimits, allocator_overhead};
 use crate::state_machine::StateMachine;
 use crate::writes::budget::history::capacity::{MEMORY_TARGET_PERCENT, RecentPeak};
 
 /// The versions that one tick evicts. One turn applies fewer.
 const EVICTED_VERSIONS_MAX: usize = 128 * 1024;
-/// After its replay, a node can't use up this much memory between two samples. With such headroom, a tick spares the estimate.
-const AMPLE_HEADROOM_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 /// A smaller rise of the usable memory is worth no refill, in percent.
 const CLEAR_RISE_PERCENT: u64 = 5;
 /// Unlike a snapshot, the log does not tell the final size of the data.

@@ -19,6 +19,9 @@ use crate::time::trimming::RETAINED_BYTES_MIN;
 use crate::writes::budget::history::capacity::MEMORY_TARGET_PERCENT;
 
 const MIB: u64 = 1024 * 1024;
+/// After its replay, a node can't use up this much memory or disk space in a second. With such headroom, samples are rare, and a
+/// tick spares the estimate.
+pub const AMPLE_HEADROOM_BYTES: u64 = 2048 * MIB;
 /// The data don't fit from this share of the usable memory on, in percent. The pages of the program's code count as resident,
 /// and are a further margin, because the kernel drops them before it kills a process.
 const EXHAUSTED_PERCENT: u64 = 98;

@@ -89,6 +89,7 @@ impl Background {
     }
 
     /// Lets a long history give way before the disk is full. After a failure, the last sample stays valid.
+    /// Returns the new sample.
     pub(super) fn report_free_space(&self, exits: &mut impl EventSink) -> Option<u64> {
         let bytes = self.disk.free_bytes().ok()?;
         exits.to_consensus(ConsensusEvent::DiskFree(bytes));

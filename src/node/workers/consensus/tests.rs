@@ -12,6 +12,7 @@ use raftkv_interthread::status::NodeCondition;
 use raftkv_raft::{Check, Fetch, Message};
 use raftkv_replica::testing::{CLIENT, Rig, config, entry, get, instance, node, put, put_entry};
 
+use super::timer::SETTLING_TIME;
 use super::*;
 use crate::background::BackgroundEvent;
 use crate::wal::WalEvent;
@@ -251,7 +252,7 @@ fn a_confirmed_read_does_not_time_out_during_a_pause() {
 const TICK: Duration = Duration::from_millis(10);
 
 /// Runs the turns that the timer causes until `end`. The peers answer each heartbeat, and accept each append. Returns the times
-/// of these turns, and the events for the network.
+/// of these turns, and the heartbeats and appends with their times.
 fn lead_until(consensus: &mut Consensus, end: Moment) -> (Vec<Moment>, Vec<(Moment, Body)>) {
     let mut wakes = Vec::new();
     let mut messages = Vec::new();
@@ -288,8 +289,8 @@ fn an_idle_leader_wakes_only_for_its_heartbeats() {
     rig.lead();
     let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), TICK, rig.now).volatile(true);
     consensus.peer_credit.take(1 << 30);
-    let (settling, _) = lead_until(&mut consensus, rig.now + Duration::from_secs(1));
-    assert_eq!(settling.len(), 99);
+    let (settling, _) = lead_until(&mut consensus, rig.now + SETTLING_TIME);
+    assert!(settling.windows(2).all(|pair| pair[1] == pair[0] + TICK), "{settling:?}");
     lead_until(&mut consensus, rig.now + Duration::from_secs(2));
     let (wakes, messages) = lead_until(&mut consensus, rig.now + Duration::from_secs(3));
     let heartbeats = messages.iter().filter(|(_, body)| matches!(body, Body::Heartbeat { .. }));
@@ -299,11 +300,12 @@ fn an_idle_leader_wakes_only_for_its_heartbeats() {
     assert_eq!(wakes.len(), 20);
 }
 
-/// Sends a follower `count` heartbeats, and asserts from the 30th on that its timer would not wake it in between.
+/// Sends a follower `count` heartbeats. After the time for settling, it asserts that the timer would not wake the follower in between.
 fn follow_heartbeats(consensus: &mut Consensus, mut now: Moment, count: u64) -> Moment {
+    let settled_at = now + SETTLING_TIME + 2 * HEARTBEAT_INTERVAL;
     for round in 0..count {
         now = now + HEARTBEAT_INTERVAL + Duration::from_millis(1);
-        assert!(round < 30 || consensus.sleeps_until() > Some(now), "heartbeat {round}");
+        assert!(now < settled_at || consensus.sleeps_until() > Some(now), "heartbeat {round}");
         let body = Body::Heartbeat { commit: LogIndex(1), round, check: Check::default(), promise_ms: 0 };
         applied_after(consensus, now, Some(from_peer(2, body)));
     }

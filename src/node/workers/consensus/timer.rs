@@ -10,7 +10,7 @@ use raftkv_base::Moment;
 
 /// After a change of the role or the leader, several steps follow that each wait for a tick. The thread wakes for all ticks of
 /// this time.
-const SETTLING_TIME: Duration = Duration::from_secs(1);
+pub(super) const SETTLING_TIME: Duration = Duration::from_secs(1);
 /// Bounds the delay of work that names no deadline, however long the heartbeat interval is.
 const IDLE_SLEEP_MAX: Duration = Duration::from_millis(125);
 
@@ -39,7 +39,7 @@ impl TickTimer {
         self.wake_at
     }
 
-    /// The time by which the thread has slept on purpose beyond the due tick. Only the time after that is a delay.
+    /// How long the thread has slept on purpose after the tick was due. Only later time counts as a delay.
     pub fn postponement(&self, now: Moment) -> Duration {
         now.min(self.wake_at).since(self.due_at)
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_base::{Moment, OptionNames, mebibytes};
-use raftkv_replica::{MemoryLimits, MemoryUse};
+use raftkv_replica::{AMPLE_HEADROOM_BYTES, MemoryLimits, MemoryUse};
 
 use super::load_budget::ProcessBudget;
 use super::memory::resident;
@@ -15,9 +15,8 @@ use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
 use crate::limits::MEMORY_CHECK_INTERVAL;
 
-/// With this much free memory and free disk space, samples come only once in [`AMPLE_CHECK_INTERVAL`]. No load uses it up in that
-/// time, and the samples are a large part of an idle node's work.
-const AMPLE_FREE_BYTES: u64 = 2 * 1024 * 1024 * 1024;
+/// The time between two samples while the memory and the disk both have [`AMPLE_HEADROOM_BYTES`]. The samples are a large part of
+/// an idle node's work.
 const AMPLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -69,7 +68,7 @@ impl MemoryWatch {
         let memory = MemoryUse { resident, limit };
         self.told = Some(memory);
         let usable_bytes = self.told_limits.map_or(limit, |limits| limits.usable_bytes);
-        if disk_free_bytes.unwrap_or(0).min(usable_bytes.saturating_sub(resident)) >= AMPLE_FREE_BYTES {
+        if disk_free_bytes.unwrap_or(0).min(usable_bytes.saturating_sub(resident)) >= AMPLE_HEADROOM_BYTES {
             self.due_at = now + AMPLE_CHECK_INTERVAL;
         }
         exits.to_consensus(ConsensusEvent::Memory(memory));
@@ -105,10 +104,10 @@ mod tests {
             watch.step(Moment::ZERO, disk_free_bytes, &mut DiscardingSink);
             watch.due_at().unwrap().since(Moment::ZERO)
         };
-        let ample = 100 * AMPLE_FREE_BYTES;
+        let ample = 100 * AMPLE_HEADROOM_BYTES;
         assert_eq!(interval(ample, Some(ample)), AMPLE_CHECK_INTERVAL);
-        assert_eq!(interval(AMPLE_FREE_BYTES, Some(ample)), MEMORY_CHECK_INTERVAL);
-        assert_eq!(interval(ample, Some(AMPLE_FREE_BYTES - 1)), MEMORY_CHECK_INTERVAL);
+        assert_eq!(interval(AMPLE_HEADROOM_BYTES, Some(ample)), MEMORY_CHECK_INTERVAL);
+        assert_eq!(interval(ample, Some(AMPLE_HEADROOM_BYTES - 1)), MEMORY_CHECK_INTERVAL);
         assert_eq!(interval(ample, None), MEMORY_CHECK_INTERVAL);
     }
 }

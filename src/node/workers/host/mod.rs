@@ -5,7 +5,7 @@
 //! | `control_groups` | the folders of the process's control groups |
 //! | `memory` | the limit on memory, and the used memory |
 //! | `memory_limits` | the limits in force, from the options and from a detected limit that may change |
-//! | `memory_watch` | reports the limits and the used memory to consensus |
+//! | `memory_watch` | reports the limits and the used memory to consensus; times these samples, and those of the disk |
 //! | `load_budget` | the memory for the load of a snapshot |
 //! | `processor` | the processor quota, and the time for which it has stopped the process |
 //! | `process` | the resources that this process uses, for the metrics |

@@ -1,5 +1,5 @@
-//! The thread `monitor`: measures the scheduling delay and the load of this process, for leader placement. The rate of writes
-//! also decides the time slice of the other threads.
+//! The thread `monitor`: measures the scheduling delay and the load of this process, for leader placement. Its wakes
+//! also drive the [`SliceChooser`].
 //!
 //! The thread sleeps, and notes how late it runs again. The other threads can't measure that, because their own work and
 //! their locks delay them too, and more so on a leader. This thread does the same on every member.
@@ -9,9 +9,9 @@ use std::time::Duration;
 use std::{io, thread};
 
 use raftkv_api::fitness::ProcessLoad;
-use raftkv_base::{Moment, Random, Revision};
+use raftkv_base::{Moment, Random};
 use raftkv_interthread::SharedState;
-use raftkv_threads::time_slice;
+use raftkv_threads::time_slice::SliceChooser;
 
 use super::processor::ProcessorQuota;
 
@@ -35,19 +35,6 @@ struct Totals {
     traffic_bytes: u64,
 }
 
-/// The last sample of the applied revision.
-#[derive(Default)]
-struct WriteRate(Option<(Moment, Revision)>);
-
-impl WriteRate {
-    /// Returns the revisions per second since the last sample. A node without an intact state has no `revision`, and no rate.
-    fn sample(&mut self, now: Moment, revision: Option<Revision>) -> f64 {
-        let earlier = std::mem::replace(&mut self.0, revision.map(|revision| (now, revision)));
-        let Some(((then, from), to)) = earlier.zip(revision) else { return 0.0 };
-        to.0.saturating_sub(from.0) as f64 / now.since(then).as_secs_f64()
-    }
-}
-
 /// The thread ends soon after `shared` is dropped. `traffic_bytes` returns the total of all connections.
 pub fn spawn(shared: &Arc<SharedState>, seed: u64, traffic_bytes: fn() -> u64) -> io::Result<()> {
     let shared = Arc::downgrade(shared);
@@ -64,7 +51,7 @@ fn run(shared: &Weak<SharedState>, seed: u64, traffic_bytes: fn() -> u64) {
     let mut quota = ProcessorQuota::default();
     let mut totals = [read_totals(); BATCHES];
     let mut delays_ns = [[0; BATCH_DELAYS]; BATCHES];
-    let mut write_rate = WriteRate::default();
+    let mut slice_chooser = SliceChooser::default();
     loop {
         let quota_millicores = quota.read_millicores();
         for batch in 0..BATCHES {
@@ -72,7 +59,7 @@ fn run(shared: &Weak<SharedState>, seed: u64, traffic_bytes: fn() -> u64) {
                 let sleep = random.between(SLEEP_MIN, SLEEP_MAX) * sleep_factor(delays_ns.as_flattened());
                 delays_ns[batch][sample] = measure_delay_ns(sleep);
                 let Some(shared) = shared.upgrade() else { return };
-                time_slice::on_write_rate(write_rate.sample(raftkv_clock::now(), shared.served.intact_revision()));
+                slice_chooser.on_sample(raftkv_clock::now(), shared.served.intact_revision());
             }
             let oldest = std::mem::replace(&mut totals[batch], read_totals());
             let Some(shared) = shared.upgrade() else { return };
@@ -116,16 +103,6 @@ fn summarize(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_rate_of_writes_covers_the_time_since_the_last_sample() {
-        let mut rate = WriteRate::default();
-        let mut sample = |ms: u64, revision: Option<u64>| rate.sample(Moment(ms * 1_000_000), revision.map(Revision));
-        assert_eq!(sample(1000, Some(70_000)), 0.0);
-        assert_eq!(sample(1250, Some(72_000)), 8000.0);
-        assert_eq!(sample(1500, None), 0.0);
-        assert_eq!(sample(1750, Some(900_000)), 0.0, "a loaded snapshot is no load");
-    }
 
     #[test]
     fn the_thread_samples_fast_from_the_second_notable_delay_on() {

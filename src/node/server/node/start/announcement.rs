@@ -40,7 +40,7 @@ fn describe_spin(decision: SpinDecision, names: OptionNames) -> String {
     if spin.is_off() {
         format!("{why}: threads sleep as soon as there is nothing to do")
     } else {
-        format!("{why}: threads stay awake for {} us after an event", spin.at_most().as_micros())
+        format!("{why}: under continuous load, threads stay awake for {} us after an event", spin.at_most().as_micros())
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn the_log_gives_the_measured_wake_time_and_the_chosen_spin_time() {
         let said = describe_spin(SpinDecision::Measured { wake: Duration::from_micros(40) }, OptionNames::OF_NODE);
-        assert!(said.contains("40 us here: threads stay awake for 200 us"), "{said}");
+        assert!(said.contains("40 us here: under continuous load, threads stay awake for 200 us"), "{said}");
         let said = describe_spin(SpinDecision::Set(Duration::ZERO), OptionNames::OF_NODE);
         assert!(said.contains("--spin-us says: threads sleep"), "{said}");
     }
