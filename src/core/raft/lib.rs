@@ -24,7 +24,7 @@
 //! | Candidate | Follower | it hears the leader of its term, or a later term |
 //! | PreCandidate, Candidate | Follower | its disk is full or has lost log entries, or a snapshot replaces its state |
 //! | Leader | Follower | it hears a later term or no majority (CheckQuorum), or its state is wrong |
-//! | Leader | Follower | only a majority's disks work, or they have more space, and no successor has taken over (`transfer.rs`) |
+//! | Leader | Follower | its disk hangs or is short of space, a majority's disks are fine, and no successor has taken over (`transfer.rs`) |
 //! | Leader | Follower | it has no intact state, and a majority has its whole log |
 //! | Leader | Follower | a committed change of the members has taken its vote, and no successor has taken over |
 //! | Follower | Uncounted | the log assigns this node's id to another data directory, or a member says that it was removed |

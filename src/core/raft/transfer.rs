@@ -8,9 +8,9 @@
 //!              | Vote with `transfer`: the voters don't protect the old leader, and their promises to it don't count
 //! ```
 //!
-//! A leader transfers its leadership at the operator's request, before its process stops, when its own disk hangs or has
-//! less free space while those of a majority are fine, and when a change of the members has taken its vote. The replica also asks for a transfer
-//! when another member is much faster, or has a higher priority.
+//! A leader transfers its leadership at the operator's request, before its process stops, and when a change of the members has
+//! taken its vote. It also does so when its disk hangs or is short of space, and a majority's disks are fine. The replica asks for a
+//! transfer when another member is much faster, or has a higher priority.
 //!
 //! If no successor leads after an election timeout, the leader accepts proposals again. `TakeOver` may still arrive later,
 //! and then depose the leader at any time. That is safe, because the leader has no lease in this term any more: it confirms
@@ -120,12 +120,16 @@ impl Raft {
             .then(|| format!("its own disk has not answered for {} ms", stall.as_millis()))
     }
 
-    /// Whether a majority without this leader answers, and has written the log up to `index`. The entry at which the leader's
-    /// disk hangs would be a weaker proof, because the other disks may have stalled a moment later.
+    /// Whether a majority without this leader answers, and has written the log up to `index`. That is the log's end when the leader
+    /// noticed the stall. An earlier entry would prove less, because the other disks may have stalled after it.
+    ///
+    /// A peer that waits for data from this leader's disk can prove nothing, and counts too. Another leader could serve it.
     fn other_disks_hold(&self, now: Moment, leading: &LeaderState, index: LogIndex) -> bool {
         let held = |member: &Member| {
             let progress = leading.peers.get(&member.id)?;
-            (progress.counts(member) && self.hears(now, progress)).then_some(progress.matched)
+            let awaits_this_disk = matches!(progress.mode, Mode::Fetching | Mode::Snapshot);
+            let held = if awaits_this_disk { index } else { progress.matched };
+            (progress.counts(member) && self.hears(now, progress)).then_some(held)
         };
         quorum::reached(self.membership.current(), held).is_some_and(|held| held >= index)
     }

@@ -73,6 +73,8 @@ pub struct Node {
     /// Batches that the wal has received, but that are not durable yet.
     pub wal: VecDeque<Persist>,
     pub fetches: VecDeque<Fetch>,
+    /// The segments answer no fetch.
+    pub reads_hang: bool,
     /// Entries that the disk is to write back in place of lost ones.
     pub refills: VecDeque<Entry>,
     /// The log after all batches in `wal`.
@@ -198,6 +200,7 @@ impl Cluster {
             disk: Disk::default(),
             wal: VecDeque::new(),
             fetches: VecDeque::new(),
+            reads_hang: false,
             refills: VecDeque::new(),
             log: Vec::new(),
             applied: Vec::new(),
@@ -487,6 +490,9 @@ impl Cluster {
     /// Answers the oldest fetch of a node with at most `count` entries. With 0, the read fails for now.
     pub fn fetch(&mut self, node: NodeId, count: usize) -> bool {
         let state = self.nodes.get_mut(&node).unwrap();
+        if state.reads_hang {
+            return false;
+        }
         let Some(Fetch { lo, hi }) = state.fetches.pop_front() else { return false };
         let end = (hi.0 as usize).min(state.disk.log.len());
         let entries = state.disk.log.get(lo.0 as usize - 1..end).unwrap_or_default();

@@ -176,6 +176,11 @@ impl Script {
             }
             "hang" => self.hung.extend(nodes(args)?),
             "unhang" => self.hung.clear(),
+            // hangreads NODE: the node's segments never answer again
+            "hangreads" => {
+                let node = node(args.next_pos().ok_or("which node?")?)?;
+                cluster.nodes.get_mut(&node).ok_or("there is no such node")?.reads_hang = true;
+            }
             _ => return Ok(false),
         }
         Ok(true)
@@ -505,6 +510,7 @@ scripts! {
     election_five
     election_hung_disk
     election_hung_disks
+    election_hung_fetch
     election_slow_disks
     election_slow_rivals
     election_persist
