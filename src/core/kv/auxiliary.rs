@@ -102,7 +102,7 @@ pub(super) struct AuxiliaryState {
     pub lease_form: LeaseForm,
     /// The last items, packed.
     pub others: Vec<Bytes>,
-    /// It lacks [`AuxiliaryState::renewals_digest`].
+    /// The digest without [`AuxiliaryState::renewals_digest`].
     pub digest: Digest,
 }
 

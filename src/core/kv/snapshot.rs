@@ -34,26 +34,12 @@ impl SnapshotAbout {
         members: (LogIndex, Arc<Members>),
     ) -> SnapshotAbout {
         SnapshotAbout {
-            digest: state.digest(),
-            ..SnapshotAbout::without_digest(state, last, level, cluster_time_ms, members)
-        }
-    }
-
-    /// Like [`SnapshotAbout::of`], but leaves the digest to the caller, because [`Frozen::digest`] may take long.
-    pub fn without_digest(
-        state: &Frozen,
-        last: EntryId,
-        level: u32,
-        cluster_time_ms: u64,
-        members: (LogIndex, Arc<Members>),
-    ) -> SnapshotAbout {
-        SnapshotAbout {
             last,
             level,
             cluster_time_ms,
             revision: state.revision(),
             readable_from: state.readable_from(),
-            digest: 0,
+            digest: state.digest(),
             records: state.len() as u64,
             members,
         }

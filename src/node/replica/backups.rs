@@ -16,7 +16,7 @@ use crate::access::auditing::Auditor;
 use crate::cluster::ClusterState;
 use crate::cluster::availability::why_no_member;
 use crate::effects::Recipient;
-use crate::jobs::{FrozenState, ImageFormat, ImageStart, NodeRequest};
+use crate::jobs::{ImageFormat, ImageStart, NodeRequest, StateCopy};
 use crate::log_pages::{LogRead, blank_signing_keys, checksum_of_first};
 use crate::reply;
 use crate::snapshots::freeze::why_no_image;
@@ -37,7 +37,7 @@ pub fn begin_image(
     auditor: &mut Auditor,
     recipient: Recipient,
     format: ImageFormat,
-    freeze: fn(&ClusterState, &StateMachine) -> Option<FrozenState>,
+    freeze: fn(&ClusterState, &StateMachine) -> Option<StateCopy>,
 ) -> BackupStep {
     // Even a copy that the background thread refuses at once could make the leader refuse all puts: see `budget`.
     if budget.is_short_of_memory() {

@@ -1,10 +1,13 @@
 //! The work that the replica passes to the background thread, and the results.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use raftkv_api::access::Caller;
 use raftkv_api::{Error, Outcome, SlowCommand, StoredData};
-use raftkv_base::{LogIndex, Revision};
+use raftkv_base::{LogIndex, Members, Revision};
 use raftkv_kv::{Frozen, SnapshotAbout};
+use raftkv_raft::EntryId;
 
 use super::log_pages::LogRead;
 
@@ -30,8 +33,7 @@ pub enum NodeRequest {
 #[derive(Debug)]
 pub struct ImageStart {
     pub format: ImageFormat,
-    /// Its description lacks the digest, which may take too long for the consensus thread.
-    pub state: FrozenState,
+    pub state: StateCopy,
     /// See [`View::bytes`](raftkv_kv::View::bytes).
     pub data_bytes: u64,
 }
@@ -54,7 +56,27 @@ impl ImageFormat {
     }
 }
 
-/// A copy of the state for a snapshot.
+/// A copy of the state, and its place in the log.
+#[derive(Debug)]
+pub struct StateCopy {
+    pub records: Frozen,
+    /// The last entry that the state includes.
+    pub last: EntryId,
+    pub level: u32,
+    pub cluster_time_ms: u64,
+    /// The last Members entry that the state includes, and its index.
+    pub members: (LogIndex, Arc<Members>),
+}
+
+impl StateCopy {
+    /// For a backup, this may take too long for the consensus thread: see [`Frozen::digest`].
+    pub fn describe(self) -> FrozenState {
+        let StateCopy { records, last, level, cluster_time_ms, members } = self;
+        FrozenState { about: SnapshotAbout::of(&records, last, level, cluster_time_ms, members), records }
+    }
+}
+
+/// A copy of the state with its description, for a snapshot or an image.
 #[derive(Debug)]
 pub struct FrozenState {
     pub about: SnapshotAbout,

@@ -552,7 +552,7 @@ impl Replica {
         self.budget.on_memory(memory);
     }
 
-    pub(crate) fn freeze_for_image(&self) -> Option<crate::jobs::FrozenState> {
+    pub(crate) fn freeze_for_image(&self) -> Option<crate::jobs::StateCopy> {
         crate::snapshots::freeze::freeze_for_image(&self.cluster, &self.state)
     }
 

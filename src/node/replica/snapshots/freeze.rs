@@ -2,37 +2,35 @@
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{ETCD_LEVEL, LEASES_MAX, ROUTINES_LEVEL, SNAPSHOTS_LEVEL};
-use raftkv_kv::{Frozen, SnapshotAbout, Store};
+use raftkv_kv::{Frozen, Store};
 use raftkv_raft::EntryId;
 
 use crate::cluster::ClusterState;
 use crate::cluster::availability::without_snapshot;
 use crate::cluster::levels::why_no_level;
-use crate::jobs::FrozenState;
+use crate::jobs::{FrozenState, StateCopy};
 use crate::state_machine::StateMachine;
 
 /// A copy of the applied state. `None`: not all members can read a log that begins with a snapshot, or this node's
 /// state is known to be wrong.
 pub fn freeze_for_snapshot(cluster: &ClusterState, state: &StateMachine) -> Option<FrozenState> {
     let freeze = if holds(Guard::AuxiliaryStateInSnapshot) { Store::freeze } else { Store::freeze_for_backup };
-    let mut frozen = freeze_with(cluster, state, freeze)?;
-    frozen.about.digest = frozen.records.digest();
-    Some(frozen)
+    freeze_with(cluster, state, freeze).map(StateCopy::describe)
 }
 
 /// The state for a client's image. An image has no sessions, so older versions can restore it unless a value is too large,
-/// the cluster has too many leases, or it has had users. The background thread adds the digest.
-pub fn freeze_for_image(cluster: &ClusterState, state: &StateMachine) -> Option<FrozenState> {
+/// the cluster has too many leases, or it has had users.
+pub fn freeze_for_image(cluster: &ClusterState, state: &StateMachine) -> Option<StateCopy> {
     let mut frozen = freeze_with(cluster, state, Store::freeze_for_backup)?;
     if !state.has_had_users() && state.store().view().lease_count() <= LEASES_MAX {
         let needed = if state.store().may_exceed_old_limit() { ETCD_LEVEL } else { ROUTINES_LEVEL };
-        frozen.about.level = frozen.about.level.min(needed);
+        frozen.level = frozen.level.min(needed);
     }
     Some(frozen)
 }
 
-/// The state to which a continuous backup applies later entries. The background thread adds the digest.
-pub fn freeze_for_log(cluster: &ClusterState, state: &StateMachine) -> Option<FrozenState> {
+/// The state to which a continuous backup applies later entries.
+pub fn freeze_for_log(cluster: &ClusterState, state: &StateMachine) -> Option<StateCopy> {
     freeze_with(cluster, state, Store::freeze_for_log)
 }
 
@@ -45,12 +43,11 @@ pub fn last_of_intact_state(cluster: &ClusterState, state: &StateMachine) -> Opt
     Some(EntryId { index, term: cluster.raft().term_at(index)? })
 }
 
-fn freeze_with(cluster: &ClusterState, state: &StateMachine, freeze: fn(&Store) -> Frozen) -> Option<FrozenState> {
+fn freeze_with(cluster: &ClusterState, state: &StateMachine, freeze: fn(&Store) -> Frozen) -> Option<StateCopy> {
     let last = last_of_intact_state(cluster, state).filter(|_| cluster.level() >= SNAPSHOTS_LEVEL)?;
     let records = freeze(&state.store());
     let members = cluster.raft().members_at(last.index)?;
-    let about = SnapshotAbout::without_digest(&records, last, cluster.level(), state.applied_time_ms(), members);
-    Some(FrozenState { about, records })
+    Some(StateCopy { records, last, level: cluster.level(), cluster_time_ms: state.applied_time_ms(), members })
 }
 
 /// Why this node can take no snapshot until somebody changes something.

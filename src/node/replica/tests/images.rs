@@ -22,7 +22,7 @@ fn ask(rig: &mut Rig) -> Effects {
 fn begun(effects: &Effects) -> Option<(u64, LogIndex)> {
     match &effects.node_requests[..] {
         [] => None,
-        [(number, NodeRequest::Image(start))] => Some((*number, start.state.about.last.index)),
+        [(number, NodeRequest::Image(start))] => Some((*number, start.state.last.index)),
         other => panic!("{other:?}"),
     }
 }
@@ -133,7 +133,7 @@ fn requests_about_a_node_itself_are_not_answered_for_another_node() {
 #[test]
 fn an_image_names_no_level_above_that_of_routines() {
     let rig = super::leader_at(raftkv_base::limits::PEER_PROTOCOL_LEVEL);
-    assert_eq!(rig.replica.freeze_for_image().unwrap().about.level, 8);
+    assert_eq!(rig.replica.freeze_for_image().unwrap().level, 8);
 }
 
 fn ask_for_stale(rig: &mut Rig) -> Effects {

@@ -3,10 +3,10 @@
 use raftkv_api::ErrorCode;
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{InstanceId, NodeId};
-use raftkv_disk::{DiskOperation, MemoryDisk, SnapshotAbout, Wal, WalSettings, Wanted};
+use raftkv_disk::{DiskOperation, MemoryDisk, Wal, WalSettings, Wanted};
 use raftkv_interthread::events::ToNet;
 use raftkv_kv::Store;
-use raftkv_replica::jobs::{ImageFormat, ImageStart};
+use raftkv_replica::jobs::{ImageFormat, ImageStart, StateCopy};
 use raftkv_replica::testing::members;
 
 use super::*;
@@ -86,10 +86,9 @@ fn a_write_without_space_is_repeated_and_consensus_knows_the_reason() {
 /// The request for an image of `store`.
 fn image_of(store: &mut Store) -> BackgroundEvent {
     let (records, members) = (store.freeze(), (LogIndex(1), members().into()));
-    let about = SnapshotAbout::of(&records, EntryId::default(), SNAPSHOTS_LEVEL, 0, members);
     let start = ImageStart {
         format: ImageFormat::Chunks { prefix: "".into() },
-        state: FrozenState { about, records },
+        state: StateCopy { records, last: EntryId::default(), level: SNAPSHOTS_LEVEL, cluster_time_ms: 0, members },
         data_bytes: 0,
     };
     BackgroundEvent::Request { number: 1, request: NodeRequest::Image(Box::new(start)) }

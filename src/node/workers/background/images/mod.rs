@@ -132,7 +132,7 @@ impl Images {
 
     /// Begins an image, whose first chunk is the answer to `request`.
     pub fn begin(&mut self, now: Moment, request: u64, start: ImageStart, exits: &mut impl EventSink) {
-        let ImageStart { format, state: FrozenState { mut about, records }, data_bytes } = start;
+        let ImageStart { format, state, data_bytes } = start;
         if self.held.len() >= IMAGES_MAX && !self.memory_is_scarce {
             self.free_slot(now, exits);
         }
@@ -147,10 +147,10 @@ impl Images {
             None
         };
         if let Some(why) = refusal {
-            self.unneeded.push(records);
+            self.unneeded.push(state.records);
             return refuse(request, ErrorCode::Busy, why, exits);
         }
-        about.digest = records.digest();
+        let FrozenState { about, records } = state.describe();
         self.last += 1;
         let has_all_keys = format.prefix().is_empty();
         self.held.push(HeldImage {

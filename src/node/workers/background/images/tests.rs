@@ -9,6 +9,8 @@ use raftkv_replica::jobs::ImageFormat;
 use raftkv_replica::testing::members;
 use smallvec::smallvec;
 
+use raftkv_replica::jobs::StateCopy;
+
 use super::*;
 use crate::background::BackgroundEvent;
 use crate::wal::WalEvent;
@@ -59,8 +61,8 @@ impl Rig {
             store.apply(&Command { operations: smallvec![operation], ..Command::default() });
         }
         let (records, last) = (store.freeze(), EntryId { index: LAST, term: Term(1) });
-        let about = SnapshotAbout::of(&records, last, SNAPSHOTS_LEVEL, 0, (LogIndex(1), members().into()));
-        let state = FrozenState { about, records };
+        let members = (LogIndex(1), members().into());
+        let state = StateCopy { records, last, level: SNAPSHOTS_LEVEL, cluster_time_ms: 0, members };
         let start = ImageStart {
             format: ImageFormat::Chunks { prefix: prefix.into() },
             state,
