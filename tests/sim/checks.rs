@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_api::access::Caller;
 use raftkv_api::{Command, CommandKind};
 use raftkv_base::limits::{MARKED_LEASES_LEVEL, TRANSACTIONS_LEVEL};
 use raftkv_base::{Entry, EntryKind, LogIndex, Members, PersistSeq, Term};
@@ -12,7 +13,7 @@ use raftkv_base::{Entry, EntryKind, LogIndex, Members, PersistSeq, Term};
 use super::checkers::commit::Commit;
 use super::checkers::durable::{self, Shadow};
 use super::checkers::early::Early;
-use super::checkers::keep_alives::KeepAlives;
+use super::checkers::keep_alives::KeepAliveHistory;
 use super::checkers::late::Late;
 use super::checkers::leaders::Leaders;
 use super::checkers::linear::Linear;
@@ -52,7 +53,7 @@ pub struct Checks {
     pub linear: Linear,
     pub early: Early,
     pub late: Late,
-    pub keep_alives: KeepAlives,
+    pub keep_alives: KeepAliveHistory,
     pub locks: Locks,
     /// In a run with users, this checker takes the commands in place of `model`.
     pub rights: Option<Rights>,
@@ -184,6 +185,10 @@ impl Checks {
         })?;
         if let CommandKind::Trim { oldest } = command.kind {
             self.past.on_trim(self.model.revision(), oldest);
+            return Ok(());
+        }
+        // The leader names itself before a removal of marks.
+        if command.kind == CommandKind::Caller(Caller::NODE) {
             return Ok(());
         }
         if command.kind == CommandKind::Expire {

@@ -30,7 +30,7 @@ impl LeasesAt {
 }
 
 #[derive(Default)]
-pub struct KeepAlives {
+pub struct KeepAliveHistory {
     /// It begins with the feature level that has marks.
     history: BTreeMap<LogIndex, LeasesAt>,
     /// The committed entries that remove some marks, and all marks.
@@ -38,7 +38,7 @@ pub struct KeepAlives {
     pub inheritances: u64,
 }
 
-impl KeepAlives {
+impl KeepAliveHistory {
     pub fn on_routine(&mut self, root: &Instruction) {
         self.removals += u64::from(matches!(root, Instruction::RemoveMarks(_)));
         self.inheritances += u64::from(*root == Instruction::RemoveAllMarks);

@@ -36,22 +36,28 @@ impl Replica {
         request: &Request,
         effects: &mut Effects,
     ) -> KeepAliveStep {
-        if !self.keep_alives.is_renewing(&self.cluster, &self.state) {
+        // A partly applied entry allows no verdict, and the lease could end during the wait for it.
+        if !self.keep_alives.is_renewing(&self.cluster, &self.state) || !self.state.is_settled() {
             return KeepAliveStep::Propose;
-        }
-        if !self.state.is_settled() {
-            return KeepAliveStep::Confirm;
         }
         if now < self.state.shared().served.until() || !holds(Guard::KeepAliveConfirmed) {
             return self.try_answer_keep_alive(now, recipient, id, request, effects);
         }
-        match self.keep_alives.judge(&self.cluster, &self.state, id, self.time.advance(now)) {
-            KeepAliveVerdict::Renew(_) | KeepAliveVerdict::Refuse(_) => KeepAliveStep::Confirm,
+        let now_ms = self.time.advance(now);
+        match self.keep_alives.judge(&self.cluster, &self.state, id, now_ms) {
+            KeepAliveVerdict::Renew(lease) => {
+                // The keep-alive has come in time, so the lease must outlast the confirmation.
+                if self.access.enforce(&self.state, recipient, request).is_ok() {
+                    self.keep_alives.renew(lease, now_ms);
+                }
+                KeepAliveStep::Confirm
+            }
+            KeepAliveVerdict::Refuse(_) => KeepAliveStep::Confirm,
             KeepAliveVerdict::Propose => KeepAliveStep::Propose,
         }
     }
 
-    /// Serves a keep-alive after [`KeepAliveStep::Confirm`]. The lease may have reached its end meanwhile.
+    /// Serves a keep-alive after [`KeepAliveStep::Confirm`]. The lease may have been revoked meanwhile, or reached its next end.
     pub(super) fn serve_confirmed_keep_alive(
         &mut self,
         now: Moment,

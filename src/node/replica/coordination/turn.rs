@@ -41,7 +41,7 @@ impl Replica {
         self.defragmenter.tick(&self.state, now);
         self.snapshots.tick(&mut self.cluster, &self.state, &mut self.forwarder, now, effects);
         self.tick_history(now, effects);
-        self.tick_expiry(now, effects);
+        self.propose_expiry(now, effects);
         self.urls.tick(&mut self.cluster, &self.state, &mut self.time, now, effects);
         self.access.tick(&mut self.cluster, &self.state, &mut self.time, &self.proposer, now, effects);
         self.cluster.update_leaderless_since(now);
@@ -60,8 +60,10 @@ impl Replica {
     }
 
     /// Proposes the end of the keys and leases whose time is over.
-    fn tick_expiry(&mut self, now: Moment, effects: &mut Effects) {
-        let has_removed_marks = self.keep_alives.tick(&mut self.cluster, &self.state, &mut self.time, now, effects);
+    #[inline(never)]
+    fn propose_expiry(&mut self, now: Moment, effects: &mut Effects) {
+        let has_removed_marks =
+            self.keep_alives.maybe_remove_marks(&mut self.cluster, &self.state, &mut self.time, now, effects);
         if has_removed_marks {
             // The expiry follows at once, so that both entries share a write.
             self.expiry.propose(&mut self.cluster, &self.state, &mut self.time, now, effects);
@@ -122,8 +124,8 @@ impl Replica {
         self.maybe_release(now, effects);
         // The leader's own entries go before the writes of clients, which could use up the capacity of the log.
         self.time.maybe_extend_leases(&mut self.cluster, &self.state, now, effects);
-        if self.keep_alives.is_inheriting() {
-            self.keep_alives.maybe_inherit(&mut self.cluster, &self.state, &mut self.time, now, effects);
+        if self.keep_alives.owes_removal() {
+            self.propose_expiry(now, effects);
         }
         self.trimmer.retry(&mut self.cluster, &self.state, &mut self.time, &self.budget, now, effects);
         self.expiry.retry(&mut self.cluster, &self.state, &mut self.time, now, effects);

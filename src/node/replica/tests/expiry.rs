@@ -9,7 +9,7 @@ fn put_for(ttl_ms: u64) -> Request {
     Action::put_expiring("k", "v", Lifetime::Ttl(Duration::from_millis(ttl_ms))).into_request(Vec::new())
 }
 
-fn envelopes(effects: Effects) -> Vec<Envelope> {
+pub(super) fn envelopes(effects: Effects) -> Vec<Envelope> {
     let entries = effects.raft.persists.into_iter().flat_map(|persist| persist.entries);
     let commands = entries.filter(|entry| entry.kind == EntryKind::Commands);
     commands.map(|entry| raftkv_api::protobuf::decode_envelope(entry.data).unwrap()).collect()

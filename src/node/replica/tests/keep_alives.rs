@@ -1,13 +1,15 @@
 //! The keep-alives that a leader answers without a write, and when their leases end.
 
-use raftkv_api::access::{AccessChange, AccessMode};
-use raftkv_api::{Action, Instruction, InstructionResult, LeaseCommand, LeaseResult, Lifetime};
+use raftkv_api::access::{AccessChange, AccessMode, Caller};
+use raftkv_api::{Action, CommandKind, Instruction, InstructionResult, KeyRange, LeaseCommand, LeaseResult, Lifetime};
 use raftkv_base::LeaseId;
-use raftkv_base::limits::{HEARTBEAT_INTERVAL, MARKED_LEASES_LEVEL};
+use raftkv_base::limits::{HEARTBEAT_INTERVAL, MARKED_LEASES_LEVEL, WRITES_MAX};
 
 use super::access::{add_user, ask_as, change, codes};
+use super::expiry::envelopes;
 use super::*;
 use crate::AccessSettings;
+use crate::limits::TURN_APPLIED_KEYS_MAX;
 
 const LEASE: LeaseId = LeaseId(7);
 const TTL_MS: u64 = 2000;
@@ -207,15 +209,67 @@ fn a_revocation_during_the_confirmation_refuses_the_keep_alive() {
 }
 
 #[test]
-fn a_keep_alive_whose_lease_ends_during_the_confirmation_goes_through_the_log() {
+fn a_keep_alive_that_comes_in_time_saves_its_lease_during_the_confirmation() {
     let mut rig = leader_with_holder();
     pass(&mut rig, TTL_MS - 200);
     rig.now = rig.now + Duration::from_millis(150);
     let asked = rig.ask(KEEP);
     rig.now = rig.now + Duration::from_millis(100);
+    rig.tick();
+    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), OK);
+    assert_eq!(remaining_ms(&mut rig), TTL_MS);
+}
+
+#[test]
+fn a_keep_alive_whose_confirmation_outlasts_the_ttl_goes_through_the_log() {
+    let mut rig = leader_at(MARKED_LEASES_LEVEL);
+    write(&mut rig, grant(200));
+    write(&mut rig, KEEP);
+    rig.now = rig.now + Duration::from_millis(150);
+    let asked = rig.ask(KEEP);
+    rig.now = rig.now + Duration::from_millis(250);
     assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), NO_ANSWER);
     rig.tick();
     assert_eq!(codes(&commit_all(&mut rig)), EXPIRED);
+}
+
+#[test]
+fn a_keep_alive_beside_a_long_entry_gets_its_time_at_its_arrival() {
+    let mut rig = leader_with_holder();
+    let put = |key| Operation::Put { key: format!("k{key}").into(), value: "v".into() };
+    for list in Vec::from_iter((0..3 * TURN_APPLIED_KEYS_MAX).map(put)).chunks(WRITES_MAX) {
+        rig.ask(Request::Writes(list.to_vec()));
+        commit_all(&mut rig);
+    }
+    pass(&mut rig, TTL_MS);
+    rig.ask(Instruction::Clear(KeyRange::prefix("k")).into());
+    commit_all(&mut rig);
+    assert!(rig.replica.has_more_to_apply());
+    assert_eq!(rig.ask(KEEP).raft.persists.len(), 1);
+    assert_eq!(remaining_ms(&mut rig), TTL_MS);
+}
+
+#[test]
+fn the_removal_of_a_mark_gets_the_first_capacity_of_a_full_log() {
+    let mut rig = leader_with_holder();
+    let large = Request::Write(Operation::Put { key: "k".into(), value: vec![0; 1 << 20].into() });
+    while !rig.ask(large.clone()).raft.persists.is_empty() {}
+    let last = rig.replica.view().last;
+    pass_stalled(&mut rig, TTL_MS + STEP_MS);
+    assert_eq!(rig.replica.view().last, last);
+    commit_all(&mut rig);
+    // The next turn has no tick, and a client's write.
+    rig.ask(large);
+    assert_eq!(rig.replica.view().last.0, last.0 + 3, "the removal and the expiry go with the write");
+}
+
+#[test]
+fn the_removal_of_a_mark_names_its_caller_because_pending_entries_may_turn_authentication_on() {
+    let mut rig = leader_with_holder();
+    pass(&mut rig, TTL_MS);
+    rig.now = rig.now + HEARTBEAT_INTERVAL;
+    let removal = envelopes(rig.tick()).remove(0);
+    assert_eq!(removal.commands[0], CommandKind::Caller(Caller::NODE).into());
 }
 
 #[test]
@@ -315,5 +369,9 @@ fn each_keep_alive_needs_its_permission() {
     assert_eq!(codes(&ask_as(&mut rig, "ann", KEEP)), OK);
     pass(&mut rig, 500);
     assert_eq!(codes(&ask_as(&mut rig, "bob", KEEP)), [Some(ErrorCode::PermissionDenied)]);
-    assert_eq!(remaining_ms(&mut rig), TTL_MS - 500);
+    // Without a leader lease, the refusal waits for the confirmation.
+    rig.now = rig.now + Duration::from_millis(200);
+    let asked = ask_as(&mut rig, "bob", KEEP);
+    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), [Some(ErrorCode::PermissionDenied)]);
+    assert_eq!(remaining_ms(&mut rig), TTL_MS - 700);
 }

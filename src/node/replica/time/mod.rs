@@ -29,7 +29,7 @@ use std::sync::Arc;
 use raftkv_api::access::Caller;
 use raftkv_api::{Command, CommandKind, EntryTimes, Envelope, Instruction, Routine};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::ETCD_LEVEL;
+use raftkv_base::limits::{ETCD_LEVEL, MARKED_LEASES_ENVELOPE_VERSION};
 use raftkv_base::{Moment, Role, Term};
 use raftkv_raft::{ProposeRefused, Proposed};
 
@@ -123,9 +123,12 @@ impl ClusterTime {
         kind: CommandKind,
         effects: &mut Effects,
     ) -> Result<Proposed, ProposeRefused> {
-        let needs_caller = state.has_had_users() && matches!(kind, CommandKind::Routine(_));
-        let caller = needs_caller.then_some(CommandKind::Caller(Caller::NODE));
-        let commands: Vec<Command> = caller.into_iter().chain([kind]).map(Command::from).collect();
+        let command = Command::from(kind);
+        // Entries that are not applied yet may turn authentication on. The leader relies on the success of a removal of marks.
+        let removes_marks = command.version() == MARKED_LEASES_ENVELOPE_VERSION;
+        let needs_caller = removes_marks || (state.has_had_users() && matches!(command.kind, CommandKind::Routine(_)));
+        let caller = needs_caller.then(|| CommandKind::Caller(Caller::NODE).into());
+        let commands: Vec<Command> = caller.into_iter().chain([command]).collect();
         let version = commands.iter().map(Command::version).max().expect("it has a command");
         let EntryTimes { cluster_time_ms, date_ms } = self.entry_times(cluster, state, now);
         let envelope = Envelope { version, cluster_time_ms, commands, date_ms };

@@ -7,11 +7,11 @@ use raftkv_base::LeaseId;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_kv::{LeaseHead, View};
 
-/// Most rows that one tick checks for a revoked lease.
-const TICK_SWEPT_MAX: usize = 8192;
+/// Most rows that one call of [`EndTable::prune`] checks for a revoked lease.
+const PRUNED_AT_ONCE_MAX: usize = 8192;
 
 #[derive(Clone, Copy, Debug)]
-struct Row {
+struct LeaseEnd {
     /// The last renewal without a log entry. It may belong to an earlier lease with the same id, so the row can't just keep
     /// the later of two ends.
     renewed_ms: u64,
@@ -20,10 +20,10 @@ struct Row {
 
 #[derive(Debug, Default)]
 pub struct EndTable {
-    rows: BTreeMap<LeaseId, Row>,
+    rows: BTreeMap<LeaseId, LeaseEnd>,
     by_end: BTreeSet<(u64, LeaseId)>,
-    /// The last row that [`EndTable::sweep`] has checked.
-    swept: Option<LeaseId>,
+    /// The last row that [`EndTable::prune`] has checked.
+    pruned_until: Option<LeaseId>,
 }
 
 impl EndTable {
@@ -49,7 +49,7 @@ impl EndTable {
 
     fn set(&mut self, lease: LeaseHead, renewed_ms: u64) {
         let end_ms = end_after(lease, renewed_ms);
-        if let Some(old) = self.rows.insert(lease.id, Row { renewed_ms, end_ms }) {
+        if let Some(old) = self.rows.insert(lease.id, LeaseEnd { renewed_ms, end_ms }) {
             self.by_end.remove(&(old.end_ms, lease.id));
         }
         self.by_end.insert((end_ms, lease.id));
@@ -72,12 +72,12 @@ impl EndTable {
     }
 
     /// Removes some rows of revoked leases. With long TTLs, such rows would otherwise pile up. Each marked lease must have its row.
-    pub fn sweep(&mut self, view: View<'_>) {
+    pub fn prune(&mut self, view: View<'_>) {
         let surplus = self.rows.len().saturating_sub(view.marked_lease_count());
-        for _ in 0..surplus.min(TICK_SWEPT_MAX) {
-            let from = self.swept.map_or(Bound::Unbounded, Bound::Excluded);
-            self.swept = self.rows.range((from, Bound::Unbounded)).next().map(|(id, _)| *id);
-            if let Some(id) = self.swept.filter(|id| !is_marked(view, *id)) {
+        for _ in 0..surplus.min(PRUNED_AT_ONCE_MAX) {
+            let from = self.pruned_until.map_or(Bound::Unbounded, Bound::Excluded);
+            self.pruned_until = self.rows.range((from, Bound::Unbounded)).next().map(|(id, _)| *id);
+            if let Some(id) = self.pruned_until.filter(|id| !is_marked(view, *id)) {
                 self.remove(id);
             }
         }

@@ -39,7 +39,7 @@ use crate::time::ClusterTime;
 const TICK_REMOVALS_MAX: usize = 4;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Phase {
+enum RenewalPhase {
     #[default]
     Following,
     /// The state may have marks of earlier terms.
@@ -62,11 +62,13 @@ pub enum KeepAliveVerdict {
 pub struct KeepAlives {
     /// The term that this node leads.
     term: Option<Term>,
-    phase: Phase,
+    phase: RenewalPhase,
     ends: EndTable,
-    /// `ends` has the marks up to this entry, whose cluster time is `adopted_ms`.
-    adopted: LogIndex,
-    adopted_ms: u64,
+    /// `ends` has the marks up to this entry, whose cluster time is `noted_ms`.
+    noted: LogIndex,
+    noted_ms: u64,
+    /// A removal of marks could not be proposed yet. The leader tries again in each turn, before the clients' writes.
+    owes_removal: bool,
 }
 
 impl KeepAlives {
@@ -74,14 +76,15 @@ impl KeepAlives {
     pub fn follow_role(&mut self, cluster: &ClusterState) {
         let term = led_term(cluster);
         if term != self.term {
-            let phase = if term.is_some() { Phase::Inheriting } else { Phase::Following };
-            *self = KeepAlives { term, phase, ..KeepAlives::default() };
+            let phase = if term.is_some() { RenewalPhase::Inheriting } else { RenewalPhase::Following };
+            *self = KeepAlives { term, phase, owes_removal: term.is_some(), ..KeepAlives::default() };
         }
     }
 
+    /// Whether [`KeepAlives::maybe_remove_marks`] must not wait for the next tick.
     #[inline]
-    pub fn is_inheriting(&self) -> bool {
-        matches!(self.phase, Phase::Inheriting)
+    pub fn owes_removal(&self) -> bool {
+        self.owes_removal
     }
 
     /// The first end of a marked lease, on this leader's own clock. A new mark counts from the next tick on.
@@ -95,7 +98,7 @@ impl KeepAlives {
     /// The entry must have a timestamp. After an idle time, the nodes' clocks may lag by different amounts. Only a timestamp
     /// binds the next leader's clock to the moment from which the TTLs count.
     #[cold]
-    pub fn maybe_inherit(
+    fn maybe_remove_earlier_marks(
         &mut self,
         cluster: &mut ClusterState,
         state: &StateMachine,
@@ -107,18 +110,18 @@ impl KeepAlives {
             return;
         }
         if state.store().view().marked_lease_count() == 0 || !holds(Guard::InheritedMarksRemoved) {
-            self.phase = Phase::Renewing { from: LogIndex::ZERO, inherited_ms: 0 };
+            self.phase = RenewalPhase::Renewing { from: LogIndex::ZERO, inherited_ms: 0 };
             return;
         }
         let removal = as_command(Instruction::RemoveAllMarks);
         if let Ok(proposed) = time.propose_with_timestamp(cluster, state, now, removal, effects) {
-            self.phase = Phase::Renewing { from: proposed.index, inherited_ms: time.now_ms() };
+            self.phase = RenewalPhase::Renewing { from: proposed.index, inherited_ms: time.now_ms() };
         }
     }
 
     /// Whether this node leads, and all marks in its state come from its own term.
     pub fn is_renewing(&self, cluster: &ClusterState, state: &StateMachine) -> bool {
-        let Phase::Renewing { from, .. } = self.phase else { return false };
+        let RenewalPhase::Renewing { from, .. } = self.phase else { return false };
         let has_inherited = state.applied() >= from || !holds(Guard::RenewalAfterInheritedMarks);
         has_inherited && led_term(cluster) == self.term && cluster.level() >= MARKED_LEASES_LEVEL
     }
@@ -137,7 +140,8 @@ impl KeepAlives {
         if is_marked && is_before_end { KeepAliveVerdict::Renew(lease) } else { KeepAliveVerdict::Propose }
     }
 
-    /// `now_ms` must have been read after the keep-alive arrived.
+    /// `now_ms` must have been read after the keep-alive arrived. A renewal needs no confirmed lead, because it promises nothing
+    /// until the leader answers.
     pub fn renew(&mut self, lease: LeaseHead, now_ms: u64) {
         self.ends.renew(lease, now_ms);
     }
@@ -145,15 +149,16 @@ impl KeepAlives {
     /// The ends of the leases for a read at `now_ms`.
     pub fn ends_at(&self, now_ms: u64) -> impl LeaseEnds {
         let renewed_ms_min = match self.phase {
-            Phase::Following => 0,
-            Phase::Inheriting => now_ms,
-            Phase::Renewing { inherited_ms, .. } => inherited_ms,
+            RenewalPhase::Following => 0,
+            RenewalPhase::Inheriting => now_ms,
+            RenewalPhase::Renewing { inherited_ms, .. } => inherited_ms,
         };
         KnownEnds { table: &self.ends, renewed_ms_min }
     }
 
-    /// Proposes the removal of the marks whose leases have ended. Returns whether it has proposed any.
-    pub fn tick(
+    /// Proposes the removal of the earlier terms' marks, or of the marks whose leases have ended. Runs with each tick. Returns
+    /// whether it has proposed the end of a lease.
+    pub fn maybe_remove_marks(
         &mut self,
         cluster: &mut ClusterState,
         state: &StateMachine,
@@ -162,24 +167,31 @@ impl KeepAlives {
         effects: &mut Effects,
     ) -> bool {
         self.follow_role(cluster);
-        if !self.is_renewing(cluster, state) || !state.is_settled() || !time.may_timestamp(cluster, state) {
+        if self.phase == RenewalPhase::Inheriting {
+            self.maybe_remove_earlier_marks(cluster, state, time, now, effects);
+            self.owes_removal = self.phase == RenewalPhase::Inheriting;
             return false;
         }
-        self.adopt_marks(state);
-        self.ends.sweep(state.store().view());
+        let may_propose = self.is_renewing(cluster, state) && time.may_timestamp(cluster, state);
+        self.owes_removal = may_propose && !state.is_settled();
+        if !may_propose || !state.is_settled() {
+            return false;
+        }
+        self.note_logged_keep_alives(state);
+        self.ends.prune(state.store().view());
         holds(Guard::SilentLeaseUnmarked) && self.propose_removals(cluster, state, time, now, effects)
     }
 
     /// Enters the keep-alives that were applied since the last call into the table. Later entries have no earlier timestamps.
-    fn adopt_marks(&mut self, state: &StateMachine) {
-        if self.adopted == state.applied() {
+    fn note_logged_keep_alives(&mut self, state: &StateMachine) {
+        if self.noted == state.applied() {
             return;
         }
-        for lease in state.store().view().leases_marked_since(self.adopted_ms) {
+        for lease in state.store().view().leases_marked_since(self.noted_ms) {
             self.ends.on_marked(lease);
         }
-        self.adopted = state.applied();
-        self.adopted_ms = state.applied_time_ms();
+        self.noted = state.applied();
+        self.noted_ms = state.applied_time_ms();
     }
 
     fn propose_removals(
@@ -190,9 +202,9 @@ impl KeepAlives {
         now: Moment,
         effects: &mut Effects,
     ) -> bool {
-        let mut has_proposed = false;
+        let (mut has_proposed, now_ms) = (false, time.advance(now));
         for _ in 0..TICK_REMOVALS_MAX {
-            let ended = Vec::from_iter(self.ends.ended(time.now_ms()).take(EXPIRED_KEYS_MAX));
+            let ended = Vec::from_iter(self.ends.ended(now_ms).take(EXPIRED_KEYS_MAX));
             if ended.is_empty() {
                 break;
             }
@@ -200,6 +212,7 @@ impl KeepAlives {
             if !marked.is_empty() {
                 let removal = as_command(Instruction::RemoveMarks(marked));
                 if time.propose_with_timestamp(cluster, state, now, removal, effects).is_err() {
+                    self.owes_removal = true;
                     break;
                 }
                 has_proposed = true;
