@@ -14,6 +14,8 @@ use raftkv_api::protobuf::BorrowedWrite;
 use raftkv_api::{Answer, Error, Operation, Outcome, RUN_WRITES_MAX, Request, SIMPLE_BYTES_MAX, SimpleWrite, WriteRun};
 use raftkv_base::limits::{ETCD_LEVEL, RUNS_LEVEL};
 
+use crate::dispatcher::scheduler::demand::is_keep_alive;
+
 /// Ordered connections make runs only if all members of the cluster support this feature level.
 pub const ORDERED_LEVEL: u32 = RUNS_LEVEL;
 /// Multiplexed connections make runs only if all members support this feature level. An older leader can't decode a run
@@ -46,8 +48,9 @@ pub fn join(open: Option<&mut WriteRun>, mut request: Request) -> Result<Joined,
     if request.revokes_lease() {
         return Err(request);
     }
-    // A run always goes through the log, and most keep-alives need not.
-    if request.is_unnumbered_keep_alive() {
+    // A run always goes through the log, and most keep-alives need not. In a run, a keep-alive would also lose its request class,
+    // and wait behind other writes.
+    if is_keep_alive(&request) {
         return Err(request);
     }
     if let Some(run) = open {

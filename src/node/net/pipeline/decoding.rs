@@ -18,7 +18,6 @@ use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Request, SimpleAct
 use raftkv_wire::protocol::{AnswerLength, Next};
 use raftkv_wire::{CompoundRequest, Hello, input};
 
-use crate::dispatcher::scheduler::demand::is_keep_alive;
 use crate::{Admission, RequestPipeline};
 
 impl RequestPipeline {
@@ -162,8 +161,7 @@ impl RequestPipeline {
         taken_bytes > 0
     }
 
-    /// Adds a small write to a run. If the request needs its own slot, this method returns the request in `Err`. A
-    /// keep-alive always needs its own slot: in a run, it would lose its request class and wait behind other writes.
+    /// Adds a small write to a run. If the request needs its own slot, this method returns the request in `Err`.
     #[inline]
     fn join_if_small(
         &mut self,
@@ -171,7 +169,7 @@ impl RequestPipeline {
         if_not_leading: IfNotLeading,
         admission: &mut Admission,
     ) -> Result<(), Request> {
-        if !self.joins_writes || !admission.has_capacity() || is_keep_alive(&request) {
+        if !self.joins_writes || !admission.has_capacity() {
             return Err(request);
         }
         self.requests.join(request, if_not_leading, admission)

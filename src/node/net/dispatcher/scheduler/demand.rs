@@ -4,7 +4,7 @@
 //! could move some number of bytes. That number is the cost of the work. The event loops run this code. The code does
 //! no I/O and reads no clock.
 
-use raftkv_api::{Handling, LeaseCommand, Request, Subject};
+use raftkv_api::{Handling, Request, Subject};
 use raftkv_base::limits::{SCAN_VISITS_MAX, TURN_SCANS_MAX, UNAPPLIED_COPIES_BYTES_MAX};
 use raftkv_interthread::events::RequestClass;
 
@@ -88,5 +88,5 @@ impl Demand {
 #[inline]
 pub fn is_keep_alive(request: &Request) -> bool {
     let write = if let Request::Once { write, .. } = request { write } else { request };
-    matches!(write, Request::Lease(LeaseCommand::Keep(_)))
+    write.is_unnumbered_keep_alive()
 }

@@ -45,6 +45,14 @@ impl WriteOrder {
             WriteOrder::Ordinary
         }
     }
+
+    #[inline(always)]
+    fn may_follow(self, earlier: WriteOrder) -> bool {
+        match earlier {
+            WriteOrder::Ordinary => self != WriteOrder::KeepAlive,
+            WriteOrder::Revocation | WriteOrder::KeepAlive => self == earlier,
+        }
+    }
 }
 
 impl RequestQueue {
@@ -188,8 +196,7 @@ impl RequestQueue {
             // A script runs on the applied state, so it would miss the earlier writes that are not applied yet.
             Request::Script(_) => false,
             Request::Run(_) => self.last_write == WriteOrder::Ordinary,
-            _ if self.last_write == WriteOrder::Ordinary => WriteOrder::of(write) != WriteOrder::KeepAlive,
-            _ => WriteOrder::of(write) == self.last_write,
+            _ => WriteOrder::of(write).may_follow(self.last_write),
         }
     }
 
