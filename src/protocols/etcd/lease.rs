@@ -24,7 +24,7 @@ use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn
 const TTL_MIN_S: i64 = 2;
 /// As in etcd, a longer TTL is refused.
 const REQUESTED_TTL_MAX_S: i64 = 9_000_000_000;
-/// Most keep-alives that a stream sends to the node together.
+/// Most keep-alives that a stream sends to the node together. The bound keeps one step from holding up the event loop.
 const KEEP_ALIVES_AT_ONCE_MAX: usize = 256;
 
 fn lease_of(id: i64) -> LeaseId {

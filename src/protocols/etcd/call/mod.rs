@@ -217,11 +217,10 @@ impl Call {
         }
         if let CallState::Asking(pending) = &mut self.state {
             pending.on_sweep(now, node);
-            let is_blocked = self.io.options.dialect == Dialect::Grpc && pending.check_for_blockage(now);
-            // Each added keep-alive postpones the time at which the node counts as hung, so the batch needs a limit of its own.
-            if is_blocked && now.since(pending.retries_since()) >= retry_time(node) + node.answers_within() {
-                return self
-                    .fail(node, CallError::of(ErrorCode::OutcomeUnknown, "the node has renewed no lease in time"));
+            if self.io.options.dialect == Dialect::Grpc
+                && let Err(error) = pending.note_blockage(now, node)
+            {
+                return self.fail(node, error);
             }
         }
         let has_lost_leader = self.io.options.requires_leader && node.has_lost_leader();

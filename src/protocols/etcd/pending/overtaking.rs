@@ -21,7 +21,9 @@ use raftkv_base::Moment;
 
 use super::{PendingRequests, Resumption, SentRequest};
 use crate::call::OUTPUT_BYTES_TARGET;
+use crate::host::CallHost;
 use crate::lease::{keep_alive, respond_to_keep_alive, take_keep_alives};
+use crate::retries::retry_time;
 use crate::status::CallError;
 use crate::step::{Context, StepResult, WakeOn, wait};
 
@@ -71,14 +73,18 @@ impl KeepAliveBatch {
 }
 
 impl PendingRequests {
-    /// Runs with each sweep of a gRPC call. Returns whether the requests are a blocked batch of keep-alives.
-    pub fn check_for_blockage(&mut self, now: Moment) -> bool {
-        let Resumption::KeepAlives(batch) = &mut self.then else { return false };
+    /// Runs with each sweep of a gRPC call. Lets a blocked batch of keep-alives take new ones. An error ends the call.
+    pub fn note_blockage(&mut self, now: Moment, node: &dyn CallHost) -> Result<(), CallError> {
+        let Resumption::KeepAlives(batch) = &mut self.then else { return Ok(()) };
         if matches!(batch.state, BatchState::InOrder { since } if now.since(since) < BLOCKED_AFTER) {
-            return false;
+            return Ok(());
+        }
+        // Each added keep-alive postpones the time at which the node counts as hung, so the batch needs a limit of its own.
+        if now.since(self.retries_since) >= retry_time(node) + node.answers_within() {
+            return Err(CallError::of(ErrorCode::OutcomeUnknown, "the node has renewed no lease in time"));
         }
         batch.state = BatchState::Due;
-        true
+        Ok(())
     }
 
     /// Whether [`PendingRequests::overtake`] has work.
