@@ -1,11 +1,13 @@
-//! Disks that are full, fail, or corrupt data.
+//! Disks that are full, fail, stall, or corrupt data.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use raftkv::api::{Operation, Request};
+use raftkv::base::limits::PERSIST_STALL;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::common::secluded::{self, shell};
@@ -192,6 +194,43 @@ fn a_node_whose_write_or_fdatasync_fails_ends_and_has_all_acknowledged_writes_af
         return;
     }
     report_rounds("fdatasync", "failures", || under_load(Load::default(), Processes::start(3), failures));
+}
+
+// ---- stalled ---------------------------------------------------------------------------------------------------
+
+/// No fsync of `node` returns until the returned strace ends.
+fn stall_disk_of(cluster: &Processes, node: usize) -> Child {
+    let pid = cluster.pid(node).as_raw_nonzero().to_string();
+    let delay = "inject=fsync,fdatasync:delay_enter=60000000";
+    let mut tracer = trace(&["-e", "trace=fsync,fdatasync", "-e", delay, "-p", &pid]);
+    assert!(common::attached(&mut tracer), "strace can't attach to node {node}");
+    tracer
+}
+
+#[test]
+fn each_node_answers_keep_alives_beside_a_blocked_write_while_all_disks_stall() {
+    let _alone = crate::alone();
+    if !may_trace("disks::each_node_answers_keep_alives_beside_a_blocked_write_while_all_disks_stall") {
+        return;
+    }
+    // Stalled disks elect nobody, so the leader must outlast the pauses of a busy machine.
+    let long_timeout = ["--election-timeout-min-ms", "1500", "--election-timeout-max-ms", "2000"];
+    let mut cluster = Processes::start_with(3, &long_timeout);
+    let (leader, ttl) = (cluster.leader(), Duration::from_secs(3600));
+    cluster.await_log(leader, "feature level 19", 1);
+    let id = cluster.client().grant_lease(ttl).unwrap();
+    cluster.client().keep_lease(id).unwrap();
+
+    let tracers = [1, 2, 3].map(|node| stall_disk_of(&cluster, node));
+    // The put waits beyond the time after which a leader gives up its disk.
+    let put = Request::Write(Operation::Put { key: "blocked".into(), value: "v".into() });
+    assert!(cluster.client_of(&[leader], 2 * PERSIST_STALL).call(&put).is_err());
+    let renewals = [1, 2, 3].map(|node| cluster.client_of(&[node], 5 * PERSIST_STALL).keep_lease(id));
+    for mut tracer in tracers {
+        kill_process(Pid::from_child(&tracer), Signal::TERM).expect("strace runs");
+        tracer.wait().expect("strace ends");
+    }
+    assert_eq!(renewals, [Ok(ttl), Ok(ttl), Ok(ttl)]);
 }
 
 // ---- rotten ----------------------------------------------------------------------------------------------------

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use raftkv::api::Lifetime;
 use raftkv::base::LogIndex;
+use raftkv_etcd::messages::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 
 use crate::common::commands::succeed;
 use crate::common::site::Site;
 use crate::common::talk::{back_up, netcat, restore};
 use crate::common::{Processes, WAIT_MAX};
+use crate::foreign::grpc::client::GrpcClient;
 
 const TTL: Duration = Duration::from_secs(3600);
 /// An election on a busy machine adds a few entries, but far fewer than this.
@@ -38,11 +40,19 @@ fn a_steady_holder_causes_no_entries_in_any_protocol_at_any_node() {
         let by_script = |site: &Site| {
             succeed(&site.cluster, &["client"], format!("LEASE KEEP {id}\nPING\n").repeat(KEEP_ALIVES));
         };
-        let by_etcd = |site: &Site| {
+        let by_gateway = |site: &Site| {
             let urls = format!(" http://{}/v3/lease/keepalive", site.http(node)).repeat(KEEP_ALIVES);
             site.expect(&format!("curl -d '{{\"ID\": \"{id}\"}}' {urls}"), 0, "\"TTL\":\"3600\"");
         };
-        let holders: [&dyn Fn(&Site); 4] = [&in_frames, &in_lines, &by_script, &by_etcd];
+        let by_grpc = |site: &Site| {
+            let mut client = GrpcClient::to(&site.http(node));
+            let stream = client.open("/etcdserverpb.Lease/LeaseKeepAlive");
+            for _ in 0..KEEP_ALIVES {
+                client.send(stream, &LeaseKeepAliveRequest { id: id.0.cast_signed() });
+                assert_eq!(client.receive::<LeaseKeepAliveResponse>(stream).ttl, 3600);
+            }
+        };
+        let holders: [&dyn Fn(&Site); 5] = [&in_frames, &in_lines, &by_script, &by_gateway, &by_grpc];
         for (protocol, keep_alive) in holders.into_iter().enumerate() {
             let before = last_entry(&mut site.cluster);
             keep_alive(&site);
