@@ -119,7 +119,7 @@ impl Client {
     /// How long the connected node may take to answer `request`. The node may hang, so it usually gets half of the
     /// remaining time. The other half is left for another node. The node gets all of the time in these cases:
     ///
-    /// - The request is a write without a session, and no keep-alive. The client must not send it to another node.
+    /// - The request is a write without a session, other than a keep-alive. The client must not send it to another node.
     /// - The client knows no other node, or has too little time left for a new connection.
     /// - The request is a watcher's poll. The node delays the answer to a poll on purpose.
     pub(super) fn deadline_for_one_node<'a>(&self, request: &Request, deadline: Deadline<'a>) -> Deadline<'a> {

@@ -456,7 +456,7 @@ guards! {
     RenewalAfterInheritedMarks,
     /// A marked lease is live at any cluster time.
     MarkedLeaseStaysLive,
-    /// The leader removes the mark of a lease whose keep-alives stay out.
+    /// The leader removes the mark of a lease that has had no keep-alive for its TTL.
     SilentLeaseUnmarked,
     /// The removal of a mark spares a lease that an earlier keep-alive in the log has renewed.
     LoggedKeepAliveWins,

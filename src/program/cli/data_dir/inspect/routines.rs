@@ -59,7 +59,10 @@ pub fn describe(instruction: &Instruction) -> Vec<String> {
         Compact(revision) => format!("(compact the history before revision {revision})"),
         CompareInSlices => "(compare large ranges in slices)".into(),
         BeginRevisions => "(begin at revision 1)".into(),
-        RemoveMarks(leases) => format!("(end {} without keep-alives)", counted(leases.len() as u64, "lease", "leases")),
+        RemoveMarks(leases) => format!(
+            "(remove the marks of {} whose keep-alives have stopped)",
+            counted(leases.len() as u64, "lease", "leases")
+        ),
         RemoveAllMarks => "(give the marked leases their full TTL after a change of the leader)".into(),
         ExtendLeases { .. } => "(extend the leases after an outage)".into(),
         NoteUrl { node, url } => format!("(node {node} has the HTTP port {})", word(url)),

@@ -274,7 +274,7 @@ pub const GATES: &[Flag] = &[
     flag("AllAlpha", Switch, "false", Ignored("no gate changes raftkv")),
     flag("AllBeta", Switch, "false", Ignored("no gate changes raftkv")),
     flag("CompactHashCheck", Switch, "false", OWN_CHECKS),
-    flag("FastLeaseKeepAlive", Switch, "true", Ignored("raftkv has one way to renew a lease")),
+    flag("FastLeaseKeepAlive", Switch, "true", Ignored("raftkv always renews a lease without a write when it can")),
     flag("InitialCorruptCheck", Switch, "false", OWN_CHECKS),
     flag("LeaseCheckpoint", Switch, "false", DURABLE_LEASES),
     flag("LeaseCheckpointPersist", Switch, "false", DURABLE_LEASES),
