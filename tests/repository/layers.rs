@@ -40,9 +40,11 @@ const PURE_LIBRARIES: &[&str] = &[
 ];
 const PURITY_ATTRIBUTE: &str =
     "#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]";
-/// A hint to the processor, the calls of libnghttp2, and one call of glibc. The workspace denies unsafe code in all other files.
-const UNSAFE_FILES: [&str; 5] = [
+/// A hint to the processor, the request for a time slice, the calls of libnghttp2, and one call of glibc. The workspace denies unsafe
+/// code in all other files.
+const UNSAFE_FILES: [&str; 6] = [
     "src/core/api/prefetch.rs",
+    "src/node/threads/time_slice.rs",
     "src/protocols/http2/allocator.rs",
     "src/protocols/http2/callbacks.rs",
     "src/protocols/http2/lib.rs",
