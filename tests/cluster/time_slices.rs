@@ -1,8 +1,10 @@
 //! The time slices of a real node's threads, also under seccomp filters.
 
 use std::collections::BTreeMap;
+use std::io::{Read, Write};
 use std::{fs, thread};
 
+use crate::common::site::connect;
 use crate::common::{Processes, skip};
 
 const SHORT_SLICE_NS: u64 = 300_000;
@@ -66,11 +68,21 @@ fn serving_node(forbidden: Option<libc::c_long>) -> Processes {
     cluster
 }
 
+/// The consensus thread starts the thread for scripts on first use.
+fn run_script(cluster: &Processes) {
+    let mut stream = connect(&cluster.address(1));
+    stream.write_all(b"*3\r\n$4\r\nEVAL\r\n$8\r\nreturn 1\r\n$1\r\n0\r\n").unwrap();
+    let mut answer = [0; 4];
+    stream.read_exact(&mut answer).unwrap();
+    assert_eq!(&answer, b":1\r\n");
+}
+
 #[test]
 fn the_threads_of_a_request_get_a_short_slice_and_keep_their_priority() {
     // The second filter allows the request, like that of a container runtime.
     for forbidden in [None, Some(libc::SYS_reboot)] {
         let cluster = serving_node(forbidden);
+        run_script(&cluster);
         let Some(slices) = scheduler_figures(&cluster, "se.slice").filter(|_| has_custom_slices()) else {
             return skip("time_slices::the_threads_of_a_request_get_a_short_slice", "it needs Linux 6.12");
         };

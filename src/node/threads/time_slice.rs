@@ -33,6 +33,14 @@ pub fn enable() {
     IS_SHORT_WANTED.store(is_allowed, Ordering::Relaxed);
 }
 
+/// Gives the calling thread the default slice, because a new thread inherits the slice of its parent. A thread that only computes
+/// calls this first, so that the threads of a request can preempt it.
+pub fn use_default() {
+    if IS_ENABLED.load(Ordering::Relaxed) {
+        system::request_slice(DEFAULT_SLICE_NS);
+    }
+}
+
 /// Chooses the slice of all threads by the rate of writes.
 #[derive(Debug, Default)]
 pub struct SliceChooser {
@@ -53,7 +61,7 @@ impl SliceChooser {
     }
 }
 
-/// The time slice of one thread. A thread that this thread starts inherits the slice of that moment.
+/// The time slice of one thread on a request's path.
 #[derive(Debug, Default)]
 pub struct TimeSlice {
     is_short: bool,

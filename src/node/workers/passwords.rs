@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Sender, unbounded};
 use raftkv_auth::logins::{JobResult, PasswordJob};
-use raftkv_threads::InboxSender;
+use raftkv_threads::{InboxSender, time_slice};
 
 use super::consensus::ConsensusEvent;
 use super::end::{End, ShutdownHandle, spawn};
@@ -38,6 +38,7 @@ impl PasswordWorker {
         let jobs = self.jobs.get_or_insert_with(|| {
             let ((sender, jobs), to_consensus) = (unbounded::<PasswordJob>(), to_consensus.clone());
             let run = move || {
+                time_slice::use_default();
                 let mut last_hash = None;
                 for job in jobs {
                     let (result, pause) = work_on(&job, &mut last_hash);

@@ -8,7 +8,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::script_jobs::{JOB_TIME, ScriptJob};
 use raftkv_redis::{Interpreter, ScriptWork, SharedRedis};
-use raftkv_threads::InboxSender;
+use raftkv_threads::{InboxSender, time_slice};
 
 use super::consensus::ConsensusEvent;
 use super::end::{End, ShutdownHandle, spawn_with};
@@ -47,6 +47,7 @@ impl ScriptWorker {
             let redis = Arc::clone(&self.redis);
             let new_interpreter = self.new_interpreter;
             let run = move || {
+                time_slice::use_default();
                 let work = ScriptWork::new(shared, redis, new_interpreter()).with_clock(raftkv_clock::now);
                 work_on(&jobs, work, &to_consensus)
             };
