@@ -31,6 +31,10 @@ fn settled(request: &str, mut answer: Value) -> Value {
     if request.contains("\"revision\"") {
         remove_everywhere(&mut answer, &["lease"]);
     }
+    // A member answers the keep-alive of an expired lease with its own revision, which may lag. A follower of etcd does so too.
+    if request.starts_with("lease/keepalive") && answer["result"].get("TTL").is_none() {
+        remove_everywhere(&mut answer, &["header"]);
+    }
     if answer.get("grantedTTL").is_some() {
         answer["TTL"] = answer["TTL"].as_str().unwrap().parse::<u64>().unwrap().div_ceil(1000).into();
     }

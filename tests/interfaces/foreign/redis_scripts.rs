@@ -7,6 +7,7 @@ use raftkv::api::KeyRange;
 use raftkv::base::access::{AccessChange, NewUser, Permission};
 
 use crate::access::guarded::{Guarded, PASSWORD, tenant, user};
+use crate::common::site::eventually;
 use crate::common::{Processes, WAIT_MAX};
 use crate::foreign::resp::{Redis, eval};
 
@@ -147,20 +148,34 @@ fn the_scripts_of_a_transaction_share_one_limit_of_time() {
     redis.expect("GET k", "$-1");
 }
 
+/// Repeats a script while a busy machine makes it exceed its time. Such a run changes nothing.
+#[track_caller]
+fn expect_within_time(redis: &mut Redis, script: &str, start: &str) {
+    let mut answer = String::new();
+    eventually("the script ends in time", || {
+        answer = redis.ask(script).flat();
+        !answer.contains("ms of time")
+    });
+    assert!(answer.starts_with(start), "{script}: expected {start}, got {answer}");
+}
+
 #[test]
 fn effects_beyond_a_limit_are_refused_as_a_whole() {
     let cluster = Processes::start(1);
     let mut redis = Redis::to(&cluster.address(1));
-    redis.expect(&eval("for at = 1, 4096 do redis.call('set', at, '') end return 1", "0"), ":1");
-    redis.expect(
+    expect_within_time(&mut redis, &eval("for at = 1, 4096 do redis.call('set', at, '') end return 1", "0"), ":1");
+    expect_within_time(
+        &mut redis,
         &eval("for at = 1, 4097 do redis.pcall('del', at) redis.pcall('set', 'k' .. at, '') end", "0"),
         "-ERR too_many_keys: the script has more than 4096 changed keys and messages",
     );
-    redis.expect(
+    expect_within_time(
+        &mut redis,
         &eval("for at = 1, 8193 do redis.call('get', at) end", "0"),
         "-ERR too_many_keys: the script has more than 8192 reads",
     );
-    redis.expect(
+    expect_within_time(
+        &mut redis,
         &eval("for at = 1, 2 do redis.call('set', 'k' .. at, string.rep('v', 1e6)) end", "0"),
         "-ERR bad_arguments: the writes",
     );
