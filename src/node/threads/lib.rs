@@ -7,6 +7,7 @@
 //! | `spin` | polling for a short time before a thread sleeps |
 //! | `spin_policy` | whether polling pays at the present load |
 //! | `time_slice` | a short time slice, with which a thread runs soon after its wake |
+//! | `write_rate` | whether the node applies so many writes that throughput counts most |
 //! | `wake_cost` | measures a wake on this machine, and chooses the time for polling |
 //! | `limits` | the limits of this crate |
 
@@ -18,6 +19,7 @@ mod spin;
 mod spin_policy;
 pub mod time_slice;
 pub mod wake_cost;
+mod write_rate;
 
 // `sleeper` imports `atomic` and `guard` from its parent module, because `tests/library/sleeping_flag.rs` replaces
 // `atomic`.
@@ -30,6 +32,7 @@ pub use raftkv_clock as clock;
 pub use sleeper::Sleeper;
 pub use spin::{Spin, Spinner};
 pub use time_slice::TimeSlice;
+pub use write_rate::WriteRateSampler;
 
 /// Gives the calling thread a low priority. Each busy thread of the usual priority leaves it a tenth of a core, so its work
 /// still ends under load. Only Linux has a priority for each thread. After an error, the thread keeps its priority.

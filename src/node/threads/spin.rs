@@ -15,6 +15,7 @@ use std::time::Duration;
 use raftkv_base::Moment;
 
 use crate::spin_policy::SpinPolicy;
+use crate::write_rate;
 
 /// If a yield takes longer than this, another thread has done real work on the core, so polling ends. With this limit,
 /// polling gives one client 1.3 times the rate. A limit of 10 us gives only 1.1 times.
@@ -66,7 +67,7 @@ impl Spinner {
             return false;
         }
         self.wait_began = raftkv_clock::now();
-        self.policy.pays(self.wait_began)
+        write_rate::is_high() || self.policy.pays(self.wait_began)
     }
 
     /// Calls `check` until it finds something, the time is over, or another thread needs the core.

@@ -7,30 +7,23 @@
 //! A seccomp filter may answer the request by killing the process, as systemd's `SystemCallFilter=~@resources` does. So under a
 //! filter, a child process tries the request first.
 //!
-//! Two flags of the process hold the choice. The monitor thread writes it with a [`SliceChooser`], a few times a second. Each thread
-//! follows it with its own [`TimeSlice`].
+//! At a high rate of writes, the threads return to the default slice: see `write_rate`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use raftkv_base::{Moment, Revision};
+use crate::write_rate;
 
 /// The default slice lasts at least 700 us. This one is shorter, but still covers a usual turn of a thread.
 const SHORT_SLICE_NS: u64 = 300_000;
 /// Linux takes this value for its default.
 const DEFAULT_SLICE_NS: u64 = 0;
-/// Above this rate, the threads keep the default slice. They would otherwise preempt clients on the same cores after each request,
-/// and the smaller batches would cost 64 clients 5 % of their rate.
-const HIGH_REVISIONS_PER_SECOND: f64 = 5000.0;
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
-static IS_SHORT_WANTED: AtomicBool = AtomicBool::new(false);
 
 /// Turns short slices on in this process, if the system allows them. This function may fork, so call it before the process grows.
 /// A program that embeds a node never calls it, and keeps its own scheduling.
 pub fn enable() {
-    let is_allowed = system::is_request_harmless();
-    IS_ENABLED.store(is_allowed, Ordering::Relaxed);
-    IS_SHORT_WANTED.store(is_allowed, Ordering::Relaxed);
+    IS_ENABLED.store(system::is_request_harmless(), Ordering::Relaxed);
 }
 
 /// Gives the calling thread the default slice, because a new thread inherits the slice of its parent. A thread that only computes
@@ -41,26 +34,6 @@ pub fn use_default() {
     }
 }
 
-/// Chooses the slice of all threads by the rate of writes.
-#[derive(Debug, Default)]
-pub struct SliceChooser {
-    last_sample: Option<(Moment, Revision)>,
-}
-
-impl SliceChooser {
-    /// Takes the applied revision. A node without an intact state has no `revision`, and counts as lightly loaded.
-    pub fn on_sample(&mut self, now: Moment, revision: Option<Revision>) {
-        let is_wanted = !self.is_rate_high(now, revision) && IS_ENABLED.load(Ordering::Relaxed);
-        IS_SHORT_WANTED.store(is_wanted, Ordering::Relaxed);
-    }
-
-    fn is_rate_high(&mut self, now: Moment, revision: Option<Revision>) -> bool {
-        let earlier = std::mem::replace(&mut self.last_sample, revision.map(|revision| (now, revision)));
-        let Some(((then, from), to)) = earlier.zip(revision) else { return false };
-        to.0.saturating_sub(from.0) as f64 > HIGH_REVISIONS_PER_SECOND * now.since(then).as_secs_f64()
-    }
-}
-
 /// The time slice of one thread on a request's path.
 #[derive(Debug, Default)]
 pub struct TimeSlice {
@@ -68,11 +41,12 @@ pub struct TimeSlice {
 }
 
 impl TimeSlice {
-    /// Gives the calling thread the chosen slice. Only a change needs system calls. After an error, the thread keeps its slice.
+    /// Gives the calling thread the slice for the present load. Only a change needs system calls. After an error, the thread keeps its slice.
     #[inline]
     pub fn update(&mut self) {
-        if IS_SHORT_WANTED.load(Ordering::Relaxed) != self.is_short {
-            self.is_short = !self.is_short;
+        let should_be_short = IS_ENABLED.load(Ordering::Relaxed) && !write_rate::is_high();
+        if should_be_short != self.is_short {
+            self.is_short = should_be_short;
             system::request_slice(if self.is_short { SHORT_SLICE_NS } else { DEFAULT_SLICE_NS });
         }
     }
@@ -134,22 +108,5 @@ mod system {
 
     pub fn is_request_harmless() -> bool {
         false
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_writes_since_the_last_sample_make_the_rate_high() {
-        let mut chooser = SliceChooser::default();
-        let mut is_high =
-            |ms: u64, revision: Option<u64>| chooser.is_rate_high(Moment(ms * 1_000_000), revision.map(Revision));
-        assert!(!is_high(1000, Some(70_000)));
-        assert!(is_high(1250, Some(71_300)));
-        assert!(!is_high(1500, Some(72_500)));
-        assert!(!is_high(1750, None));
-        assert!(!is_high(2000, Some(900_000)), "a loaded snapshot is no load");
     }
 }

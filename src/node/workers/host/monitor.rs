@@ -1,5 +1,5 @@
 //! The thread `monitor`: measures the scheduling delay and the load of this process, for leader placement. Its wakes
-//! also drive the [`SliceChooser`].
+//! also drive the [`WriteRateSampler`].
 //!
 //! The thread sleeps, and notes how late it runs again. The other threads can't measure that, because their own work and
 //! their locks delay them too, and more so on a leader. This thread does the same on every member.
@@ -11,7 +11,7 @@ use std::{io, thread};
 use raftkv_api::fitness::ProcessLoad;
 use raftkv_base::{Moment, Random};
 use raftkv_interthread::SharedState;
-use raftkv_threads::time_slice::SliceChooser;
+use raftkv_threads::WriteRateSampler;
 
 use super::processor::ProcessorQuota;
 
@@ -51,7 +51,7 @@ fn run(shared: &Weak<SharedState>, seed: u64, traffic_bytes: fn() -> u64) {
     let mut quota = ProcessorQuota::default();
     let mut totals = [read_totals(); BATCHES];
     let mut delays_ns = [[0; BATCH_DELAYS]; BATCHES];
-    let mut slice_chooser = SliceChooser::default();
+    let mut write_rate = WriteRateSampler::default();
     loop {
         let quota_millicores = quota.read_millicores();
         for batch in 0..BATCHES {
@@ -59,7 +59,7 @@ fn run(shared: &Weak<SharedState>, seed: u64, traffic_bytes: fn() -> u64) {
                 let sleep = random.between(SLEEP_MIN, SLEEP_MAX) * sleep_factor(delays_ns.as_flattened());
                 delays_ns[batch][sample] = measure_delay_ns(sleep);
                 let Some(shared) = shared.upgrade() else { return };
-                slice_chooser.on_sample(raftkv_clock::now(), shared.served.intact_revision());
+                write_rate.on_sample(raftkv_clock::now(), shared.served.intact_revision());
             }
             let oldest = std::mem::replace(&mut totals[batch], read_totals());
             let Some(shared) = shared.upgrade() else { return };
