@@ -1,6 +1,7 @@
 //! Measures one case on one system, which starts anew and runs alone. A measurement has three passes of the same work: the
 //! warm-up, the count of system calls, and the measurement of all other figures.
 
+use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -47,6 +48,8 @@ impl Measurement {
     /// - `second`: the cost of a second
     /// - `elections`: the rise of the term
     pub fn take(&self, programs: &Programs, parent: &Path) -> io::Result<Value> {
+        // The file system frees the last measurement's files with its next commit, which can stall the disk for 0.4 s.
+        File::open(parent)?.sync_all()?;
         if is_relay(self.system) {
             let directory = leftovers::directory_in(parent)?;
             let relay = Running::start(self.system, programs, directory.path())?;
