@@ -334,7 +334,8 @@ impl Processes {
         }
     }
 
-    /// Waits until all nodes have applied the same log to its end, and one of them leads.
+    /// Waits until all nodes have applied the same log to its end, and one of them leads. A follower can apply an entry before
+    /// its own disk has it, and a kill would then lose the entry. So this also waits for each follower's acknowledgement.
     pub fn converge(&mut self) {
         let deadline = Instant::now() + WAIT_MAX;
         loop {
@@ -342,8 +343,11 @@ impl Processes {
                 self.client().cluster_status().nodes.into_iter().filter_map(|seen| seen.status.ok()).collect();
             let first = statuses.first().map(|status| status.last);
             let equal = |status: &raftkv::api::Status| Some(status.applied) == first && Some(status.last) == first;
-            let led = statuses.iter().any(|status| status.role == Role::Leader);
-            if statuses.len() == self.len() && led && statuses.iter().all(equal) {
+            let runs = |peer: &&raftkv::api::PeerStatus| statuses.iter().any(|status| status.id == peer.id);
+            let is_acknowledged = statuses.iter().any(|status| {
+                status.role == Role::Leader && status.peers.iter().filter(runs).all(|peer| peer.matched == first)
+            });
+            if statuses.len() == self.len() && is_acknowledged && statuses.iter().all(equal) {
                 return;
             }
             assert!(Instant::now() < deadline, "the nodes don't converge: {statuses:#?}");
