@@ -3,6 +3,7 @@
 pub mod browser;
 mod config;
 mod dismissal;
+mod hosts;
 mod http;
 mod http_limits;
 mod monitoring;

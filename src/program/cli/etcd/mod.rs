@@ -159,7 +159,8 @@ fn run_node(flags: Flags) -> Result<Exit, String> {
     let wanted = Wanted { node: setup.settings.id, cluster_name: setup.settings.cluster_name.clone() };
     directory.prepare_for_node(layout, &wanted).map_err(word)?;
     let audit_log = args.access.open_audit_log(&setup.settings, &mut setup.more)?;
-    let mut node = node::start_node(&setup.settings, &setup.more).map_err(word)?;
+    let mut node = node::start_node(&setup.settings, &setup.more)
+        .map_err(|failure| word(failure.into_node_error(OPTION_NAMES)))?;
     node.access.shared.served.set_token_rules(token_rules);
     ports.serve(&mut node)?;
     stop.started(node.stopper());

@@ -7,6 +7,7 @@ use raftkv_http::{HttpListener, HttpSettings, ListenerRules};
 use raftkv_server::node::listen::BindOptions;
 use raftkv_server::node::settings::{MoreSettings, Settings};
 use raftkv_server::node::start::descriptors::effective_connections;
+use raftkv_server::node::start::failure::StartFailure;
 use raftkv_server::node::start::{Node, NodeError, listen};
 use raftkv_tls::TlsMode;
 
@@ -64,12 +65,11 @@ impl HttpArgs {
     }
 
     /// Binds the port, and takes its share of the open files from `settings`.
-    pub fn bind(&self, settings: &mut Settings, more: &MoreSettings) -> Result<Option<HttpSettings>, NodeError> {
+    pub fn bind(&self, settings: &mut Settings, more: &MoreSettings) -> Result<Option<HttpSettings>, StartFailure> {
         let Some(address) = self.http.as_ref().map(Address::to_string) else { return Ok(None) };
         let descriptors = effective_connections(usize::MAX, more.net_threads, &mut Vec::new())?;
         let connections_max = self.take_connections(settings, descriptors, more.option_names);
-        let socket = listen::bind_http(&address, BindOptions::default())
-            .map_err(|error| error.into_node_error(more.option_names))?;
+        let socket = listen::bind_http(&address, BindOptions::default())?;
         let listeners = vec![HttpListener { socket, tls_mode: None, rules: ListenerRules::default() }];
         let mut names = vec![address, settings.advertise.clone()];
         names.extend(self.advertised(settings));

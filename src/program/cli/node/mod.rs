@@ -6,7 +6,7 @@
 //! | `audit_log` | writes the file of `--audit-log` |
 //! | `log_file` | checks the path of a log, before the node opens it |
 //! | `config` | the options from variables and a file; `raftkv config` |
-//! | `service_manager` | the notifications for systemd |
+//! | `service_manager` | the notifications for systemd, and the exit status that asks it for another start |
 //! | `signals` | how a node reacts to signals |
 //! | `template` | the id from the host's name, and the node's own entry in `--peer` |
 //! | `huge_pages` | huge pages while a large snapshot loads |
@@ -36,6 +36,7 @@ use parking_lot::Mutex;
 use raftkv_base::NodeId;
 use raftkv_disk::{OpenError, OwnerRights};
 use raftkv_server::node::settings::{MoreSettings, Settings};
+use raftkv_server::node::start::failure::StartFailure;
 use raftkv_server::node::start::{Node, NodeError, Stopper};
 use raftkv_workers::background::report::PROGRAM;
 use raftkv_workers::end::End;
@@ -69,9 +70,11 @@ pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
     }
     let node = match start(&args, settings, &more) {
         Ok(started) => started,
-        Err(error) => {
+        Err(failure) => {
+            let retry_status = service_manager::retry_status().filter(|_| failure.is_temporary());
+            let error = failure.into_node_error(more.option_names);
             complain(&error.to_string());
-            return exit_of(&error).into();
+            return retry_status.unwrap_or(exit_of(&error).into());
         }
     };
     stop.started(node.stopper());
@@ -120,7 +123,7 @@ fn prepare(args: &NodeArgs) -> Result<(Settings, MoreSettings, Option<Arc<AuditL
     Ok((settings, more, audit_log))
 }
 
-fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result<Node, NodeError> {
+fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result<Node, StartFailure> {
     let http = args.http.bind(&mut settings, more)?;
     // The node's threads keep these rights.
     let rights = OwnerRights::assume_for_node(&settings.data_dir)?;
@@ -132,11 +135,11 @@ fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result
     Ok(node)
 }
 
-pub(crate) fn start_node(settings: &Settings, more: &MoreSettings) -> Result<Node, NodeError> {
+pub(crate) fn start_node(settings: &Settings, more: &MoreSettings) -> Result<Node, StartFailure> {
     raftkv_threads::time_slice::enable();
     #[cfg(target_os = "linux")]
     let _huge_pages = huge_pages::HugePages::allow_for(&settings.data_dir, more);
-    Node::start_awaiting_space(settings, more)
+    Node::start_for_program(settings, more)
 }
 
 /// Reports why the node ends, even if the log level hides errors.

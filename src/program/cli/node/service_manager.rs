@@ -1,13 +1,28 @@
-//! Sends notifications to the socket in `NOTIFY_SOCKET`. The crate sd-notify takes each name for a path, so it only words them.
+//! Tells systemd about the node: by notifications to the socket in `NOTIFY_SOCKET`, and by the exit status.
+//!
+//! The crate sd-notify takes each name of a socket for a path, so it only words the notifications.
 
 use std::ffi::OsStr;
 use std::io;
 #[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::process::ExitCode;
 
 use raftkv_disk::as_root;
 use sd_notify::NotifyState;
+
+/// `EX_TEMPFAIL` of sysexits.h. systemd shows it by that name.
+const TEMPORARY_FAILURE: u8 = 75;
+
+/// The exit status for a start that lacks only its address, if the unit has asked for one.
+///
+/// The released status 10 also stands for a wrong configuration, which no restart repairs. So a unit that stops at status 10 sets
+/// this variable, and all other callers keep the released status.
+pub(super) fn retry_status() -> Option<ExitCode> {
+    let value = std::env::var("RAFTKV_EXIT_TEMPFAIL").ok()?;
+    value.trim().eq_ignore_ascii_case("on").then_some(ExitCode::from(TEMPORARY_FAILURE))
+}
 
 /// Tells systemd, if it has started the node.
 pub(crate) fn notify(state: NotifyState<'_>) {

@@ -82,6 +82,15 @@ impl ListenError {
         }
     }
 
+    /// After a boot, an address or its name may still be missing. After a restart, the old process may still hold the port.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            ListenError::Unresolved { .. } | ListenError::NoAddress { .. } => true,
+            ListenError::Bind { source, .. } => source.kind() != ErrorKind::PermissionDenied,
+            ListenError::BindUnix { .. } | ListenError::Prepare { .. } => false,
+        }
+    }
+
     /// Programs match on [`NodeError::Configuration`] for an address that the operator must change. That variant has only a
     /// sentence, so the error is worded here.
     pub fn into_node_error(self, names: OptionNames) -> NodeError {

@@ -3,6 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `listen` | binds the listening address |
+//! | `failure` | tells a missing address from the other failures of a start |
 //! | `joining` | the thread `join`, which asks a cluster to take in this new node |
 //! | `certificate_reload` | the thread `certificates`, which follows changes of the files for TLS |
 //! | `peer_check` | the thread `peer check`, which asks the peers in the options of a cluster of one |
@@ -16,6 +17,8 @@
 mod announcement;
 pub(crate) mod certificate_reload;
 pub mod descriptors;
+#[doc(hidden)]
+pub mod failure;
 pub(crate) mod joining;
 #[doc(hidden)]
 pub mod listen;
@@ -33,6 +36,7 @@ use std::time::Instant;
 
 use announcement::{first_line, log_start};
 use certificate_reload::CertificateReloader;
+use failure::StartFailure;
 use joining::{JoinRequest, JoinThread};
 use loops::{Mailboxes, PortLoops};
 use peer_check::{CheckedNode, CheckedPeer, PeerCheck};
@@ -150,11 +154,17 @@ impl Node {
     /// Like [`Node::start`], but if the disk is too full for the small writes of a start, this function waits for free
     /// space without a time limit.
     pub fn start_awaiting_space(settings: &Settings, more: &MoreSettings) -> Result<Node, NodeError> {
+        Node::start_for_program(settings, more).map_err(|failure| failure.into_node_error(more.option_names))
+    }
+
+    /// [`Node::start_awaiting_space`], with the error from which the program chooses its exit status.
+    #[doc(hidden)]
+    pub fn start_for_program(settings: &Settings, more: &MoreSettings) -> Result<Node, StartFailure> {
         let mut has_said = false;
         loop {
             let begun = Instant::now();
-            match Node::start_with(settings, more) {
-                Err(NodeError::Open(OpenError::Io(error)))
+            match Node::start_once(settings, more) {
+                Err(StartFailure::Other(NodeError::Open(OpenError::Io(error))))
                     if may_write_again(&error) && DataDir::has_log(&settings.data_dir) =>
                 {
                     if !std::mem::replace(&mut has_said, true) {
@@ -183,13 +193,16 @@ impl Node {
 
     /// See [`Node::start`].
     pub fn start_with(settings: &Settings, more: &MoreSettings) -> Result<Node, NodeError> {
+        Node::start_once(settings, more).map_err(|failure| failure.into_node_error(more.option_names))
+    }
+
+    fn start_once(settings: &Settings, more: &MoreSettings) -> Result<Node, StartFailure> {
         let checked = checks::settings(settings).and(checks::more(more));
         checked.map_err(|error| NodeError::Configuration(error.with_field_names()))?;
         let (mut limits, mut warnings) = (settings.net.clone(), settings.warnings.clone());
         limits.connections_max = effective_connections(limits.connections_max, more.net_threads, &mut warnings)?;
         let tls = load_tls(settings, more, &mut warnings)?;
-        let listeners =
-            listen::bind_own_port(settings, more).map_err(|error| error.into_node_error(more.option_names))?;
+        let listeners = listen::bind_own_port(settings, more)?;
         let address = listeners[0].local_addr().map_err(|source| io("the listening address can't be read", source))?;
         let tls_of_peers = more.split_tls.as_ref().map_or(&tls, |split| &split.peers);
         warnings.extend(listen::about_reach(settings, address, tls_of_peers.as_ref(), more.option_names));
