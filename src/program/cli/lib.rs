@@ -213,6 +213,9 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str)
     if !matches!(parsed.command, Command::Node(_) | Command::Demo(_)) {
         input::interrupt::end_process_1_on_signals();
     }
+    if matches!(&parsed.command, Command::Backup(args) if args.is_service()) {
+        output::journal::enable();
+    }
     let asks_no_cluster = matches!(&parsed.command, Command::Export(args) if args.reads_backup());
     if !asks_no_cluster && let Err(why) = login::read_credentials(&matches) {
         output::complain(&why);

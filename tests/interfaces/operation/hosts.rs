@@ -29,3 +29,37 @@ fn the_unit_restarts_a_node_that_lacks_its_address_but_none_with_a_typo() {
         assert!(!is_restarted(&format!("{free}{typo}")), "{typo}");
     }
 }
+
+/// Runs `command` with its standard error in a file, which `JOURNAL_STREAM` names. Returns the lines.
+fn in_journal(site: &Site, command: &str) -> Vec<String> {
+    let named = ": > journal; export JOURNAL_STREAM=$(stat -c %d:%i journal 2>/dev/null || stat -f %d:%i journal)";
+    site.succeed(&format!("{named}; {command} 2>> journal || true; cat journal")).lines().map(String::from).collect()
+}
+
+#[test]
+fn the_journal_gets_a_priority_with_each_line_of_a_service() {
+    let site = Site::prepare(1);
+    for failing in [
+        "node --id 1 --config missing.toml",
+        "node --id 1 --nonsense",
+        "etcd --nonsense",
+        "etcd --cert-file missing.pem",
+        "backup --follow missing",
+    ] {
+        let lines = in_journal(&site, &format!("raftkv {failing}"));
+        assert!(!lines.is_empty() && lines.iter().all(|line| line.starts_with("<3>")), "{failing}: {lines:?}");
+    }
+    let node = "raftkv node --id 1 --listen $NODE --segment-mib 4 --http-connections-max 9 --exit-on-stdin-close";
+    let until_ready = "timeout 60 sh -c 'until grep -q \"ready on\" journal; do sleep 0.1; done'";
+    let lines = in_journal(&site, &format!("{until_ready} | {node}"));
+    let line_with = |part| lines.iter().find(|line| line.contains(part)).unwrap_or_else(|| panic!("{lines:?}"));
+    assert!(line_with("ready on").starts_with("<6>") && line_with("no effect").starts_with("<4>"), "{lines:?}");
+}
+
+#[test]
+fn other_readers_and_other_commands_get_no_priorities() {
+    let site = Site::prepare(1);
+    let piped = in_journal(&site, "(raftkv node --id 1 --config missing.toml 2>&1 | cat >&2)");
+    assert!(piped[0].starts_with("raftkv: "), "{piped:?}");
+    assert!(in_journal(&site, "raftkv verify missing")[0].starts_with("raftkv: "));
+}

@@ -6,13 +6,15 @@ use std::ffi::OsString;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command, Error};
+use log::Level;
 use raftkv_args::addresses::without_password;
 use raftkv_wire::Alternative;
 
 use super::variables;
 use crate::Exit;
 use crate::node::config::Sources;
-use crate::output::complain;
+use crate::output::journal::{self, Reader};
+use crate::output::{complain, tell};
 
 const NO_SECRET_ARGUMENTS: &str =
     "no argument takes a password or a token, because every process can read it; --help names the files and variables";
@@ -25,6 +27,9 @@ fn is_positional(argument: &str) -> bool {
 pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sources) {
     let mut rewritten = rewrite_original(arguments.clone());
     let is_short_form = rewritten != arguments;
+    if rewritten.get(1).is_some_and(|command| command == "node") {
+        journal::enable();
+    }
     let sources = Sources::complete(&mut rewritten).unwrap_or_else(|why| {
         complain(&why);
         std::process::exit(Exit::NodeConfiguration as i32)
@@ -49,9 +54,18 @@ pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sou
             }
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![StyledStr::from(tip)]));
         }
-        error.exit()
+        exit_with(&error)
     });
     (matches, sources)
+}
+
+fn exit_with(error: &Error) -> ! {
+    let reader = journal::stderr_reader();
+    if reader == Reader::Journal && error.use_stderr() {
+        tell(reader.prioritised(Level::Error, &error.to_string()).as_bytes());
+        std::process::exit(error.exit_code());
+    }
+    error.exit()
 }
 
 /// Rewrites `raftkv ID PORT [PEER...]`, the form of the original program, to the options of `node`. The first argument

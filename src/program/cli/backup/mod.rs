@@ -126,6 +126,10 @@ enum BackupFormat {
 }
 
 impl BackupArgs {
+    pub fn is_service(&self) -> bool {
+        self.every.is_some() || self.follow.is_some()
+    }
+
     fn if_exists(&self) -> IfExists {
         if self.force { IfExists::Replace } else { IfExists::Refuse }
     }

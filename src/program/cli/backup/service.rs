@@ -22,7 +22,7 @@ use super::report::{backup_json, exit_status, explain};
 use crate::Exit;
 use crate::arguments::login;
 use crate::output::progress::Waiting;
-use crate::output::{complain, emit_json};
+use crate::output::{complain, emit_json, journal};
 
 /// The interval of `--follow` without `--every`.
 const BASE_INTERVAL: Duration = Duration::from_secs(86_400);
@@ -105,6 +105,9 @@ fn logger() -> env_logger::Builder {
     let filters = crate::output::log_filter::for_crates(&std::env::var("RUST_LOG").unwrap_or_default());
     builder.filter_level(LevelFilter::Info).parse_filters(&filters);
     builder.parse_write_style(&std::env::var("RUST_LOG_STYLE").unwrap_or_default());
-    builder.format(|line, record| writeln!(line, "{} {:5} {}", line.timestamp_millis(), record.level(), record.args()));
+    builder.format(|out, record| {
+        let line = format!("{} {:5} {}", out.timestamp_millis(), record.level(), record.args());
+        writeln!(out, "{}", journal::stderr_reader().prioritised(record.level(), &line))
+    });
     builder
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::OnceLock;
 
@@ -17,6 +18,7 @@ use super::flags::Flags;
 use crate::node::filtered_logger;
 use crate::node::log_file::check_writable;
 use crate::output::complain;
+use crate::output::journal::{self, Reader};
 
 #[derive(Clone, Copy)]
 enum LogFormat {
@@ -24,9 +26,14 @@ enum LogFormat {
     Console,
 }
 
+struct LogOutput {
+    stream: Box<dyn Write + Send>,
+    reader: Reader,
+}
+
 struct LogSink {
     format: LogFormat,
-    outputs: Mutex<Vec<Box<dyn Write + Send>>>,
+    outputs: Mutex<Vec<LogOutput>>,
     /// Whether a terminal or a service manager sees the log.
     has_standard_stream: bool,
 }
@@ -39,7 +46,8 @@ pub fn begin(flags: &Flags) -> Result<(), String> {
     let sink = LogSink::open(flags)?;
     let sink = SINK.get_or_init(|| sink);
     builder.format(move |_, record| {
-        let line = sink.write(&record.level().as_str().to_lowercase(), record.target(), &record.args().to_string());
+        let name = record.level().as_str().to_lowercase();
+        let line = sink.write(record.level(), &name, record.target(), &record.args().to_string());
         if record.level() < Level::Trace {
             LATEST_LINES.add(line);
         }
@@ -59,7 +67,7 @@ pub fn check(flags: &Flags) -> Result<(), String> {
 /// Reports why the node does not start, at any log level.
 pub fn fatal(why: &str) {
     if let Some(sink) = SINK.get() {
-        sink.write("fatal", module_path!(), why);
+        sink.write(Level::Error, "fatal", module_path!(), why);
     }
     if !SINK.get().is_some_and(|sink| sink.has_standard_stream) {
         complain(why);
@@ -92,8 +100,8 @@ impl LogSink {
         })
     }
 
-    /// Returns the line.
-    fn write(&self, level: &str, caller: &str, message: &str) -> String {
+    /// Returns the line. `level` is etcd's name of the priority.
+    fn write(&self, priority: Level, level: &str, caller: &str, message: &str) -> String {
         let time = Timestamp::now();
         let line = match self.format {
             LogFormat::Json => {
@@ -104,7 +112,7 @@ impl LogSink {
         let ended = format!("{line}\n");
         for output in self.outputs.lock().iter_mut() {
             // A full disk or a closed pipe must not end the node.
-            let _ = output.write_all(ended.as_bytes());
+            let _ = output.stream.write_all(output.reader.prioritised(priority, &ended).as_bytes());
         }
         line
     }
@@ -121,12 +129,12 @@ fn output_names(flags: &Flags) -> BTreeSet<&str> {
     names
 }
 
-fn open_output(name: &str, data_dir: &Path) -> Result<Box<dyn Write + Send>, String> {
+fn open_output(name: &str, data_dir: &Path) -> Result<LogOutput, String> {
     match name {
-        "stderr" => Ok(Box::new(io::stderr())),
-        "stdout" => Ok(Box::new(io::stdout())),
+        "stderr" => Ok(LogOutput { stream: Box::new(io::stderr()), reader: journal::stderr_reader() }),
+        "stdout" => Ok(LogOutput { stream: Box::new(io::stdout()), reader: Reader::of(io::stdout().as_fd()) }),
         _ => match open_file(output_path(name), data_dir) {
-            Ok(file) => Ok(Box::new(file)),
+            Ok(file) => Ok(LogOutput { stream: Box::new(file), reader: Reader::Other }),
             Err(error) => Err(unusable_output(name, &error)),
         },
     }

@@ -46,7 +46,7 @@ use tls::EtcdTls;
 
 use crate::node::args::NodeArgs;
 use crate::node::http_args::HttpArgs;
-use crate::output::{complain, emit};
+use crate::output::{complain, emit, journal};
 use crate::{COMMIT, Exit, VERSION, node};
 
 /// Runs one node with etcd's flags, variables or YAML file. Under the name etcd, the program does the same
@@ -114,6 +114,7 @@ pub fn flags_in(arguments: &[OsString]) -> Option<&[OsString]> {
 }
 
 pub fn run(words: &[OsString]) -> ExitCode {
+    journal::enable();
     let parsed = RehearsalArgs::take(words).map_err(NoStart::WrongFlag);
     let parsed = parsed.and_then(|(rehearsal, words)| Ok((rehearsal, command_line::parse(&words)?)));
     let ended = match parsed {

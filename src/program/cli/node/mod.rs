@@ -44,6 +44,7 @@ use raftkv_workers::logging::latest_lines::LATEST_LINES;
 use sd_notify::NotifyState;
 pub(crate) use service_manager::notify;
 
+use super::output::journal::{self, Reader};
 use super::output::{complain, log_filter};
 use super::{Exit, VERSION};
 
@@ -195,7 +196,7 @@ fn logger(id: NodeId, level: Option<LevelFilter>, filters: &str) -> env_logger::
     builder.parse_write_style(&std::env::var("RUST_LOG_STYLE").unwrap_or_default());
     builder.format(move |out, record| {
         let line = format!("{} {:5} node {id}: {}", out.timestamp_millis(), record.level(), record.args());
-        let written = writeln!(out, "{line}");
+        let written = writeln!(out, "{}", journal::stderr_reader().prioritised(record.level(), &line));
         if record.level() < Level::Trace {
             LATEST_LINES.add(line);
         }
@@ -209,6 +210,10 @@ fn logger(id: NodeId, level: Option<LevelFilter>, filters: &str) -> env_logger::
 fn end_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
+        // The usual report has no priority, and only it can have a backtrace.
+        if journal::stderr_reader() == Reader::Journal {
+            complain(&info.to_string());
+        }
         report(info);
         std::process::abort();
     }));

@@ -6,9 +6,11 @@
 //! | `table`, `utc` | tables; dates |
 //! | `progress` | shows the progress of long commands |
 //! | `destination` | keeps the messages of a command out of its data |
+//! | `journal` | the priorities of a service's lines in systemd's journal |
 //! | `log_filter` | reads the filters of `RUST_LOG` |
 
 pub(crate) mod destination;
+pub(crate) mod journal;
 pub(crate) mod log_filter;
 pub(crate) mod progress;
 pub(crate) mod results;
@@ -20,6 +22,7 @@ use std::ops::ControlFlow;
 use std::os::fd::AsFd;
 
 use bytes::{Bytes, BytesMut};
+use log::Level;
 use raftkv_api::{ErrorCode, MemberList, Outcome, Reply, ScanContent};
 use raftkv_client::{ClusterStatus, Error, Leading, Seen};
 use raftkv_http::json::{bytes_json, failure_json, outcome_json, status_json};
@@ -125,7 +128,9 @@ pub fn emit_json(value: &Value) -> Exit {
 
 /// Prints a message to standard error, unless that stream has the data of the command.
 pub fn complain(text: &str) {
-    tell(format!("raftkv: {}\n", raftkv_wire::sentence(text)).as_bytes());
+    let level = if text.starts_with("warning: ") { Level::Warn } else { Level::Error };
+    let line = format!("raftkv: {}\n", raftkv_wire::sentence(text));
+    tell(journal::stderr_reader().prioritised(level, &line).as_bytes());
 }
 
 /// Prints whole lines where [`complain`] prints. Ignores failures, because there is no other stream to report them.
