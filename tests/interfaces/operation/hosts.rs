@@ -4,6 +4,7 @@ use std::fs;
 use std::net::TcpListener;
 
 use crate::common::site::Site;
+use crate::swap::Member;
 
 const UNIT: &str = include_str!("../../../tools/packaging/raftkv.service");
 
@@ -62,4 +63,35 @@ fn other_readers_and_other_commands_get_no_priorities() {
     let piped = in_journal(&site, "(raftkv node --id 1 --config missing.toml 2>&1 | cat >&2)");
     assert!(piped[0].starts_with("raftkv: "), "{piped:?}");
     assert!(in_journal(&site, "raftkv verify missing")[0].starts_with("raftkv: "));
+}
+
+#[test]
+fn the_image_finds_data_that_an_earlier_image_has_stored_below_the_root() {
+    let mut member = Member::new("a");
+    member.start();
+    assert!(member.stop().success());
+    let (old, workdir) = (member.data_dir(), member.dir().canonicalize().unwrap());
+    let relative = old.strip_prefix("/").unwrap().to_str().unwrap();
+    member.variable("RAFTKV_IMAGE_WORKDIR", workdir.to_str().unwrap()).flag(format!("--data-dir={relative}"));
+    member.start();
+    assert!(member.log().contains(&format!("the data directory is {}", old.display())));
+    assert!(!workdir.join(relative).exists());
+    assert!(member.stop().success());
+
+    // With another working directory, the operator has chosen the place.
+    member.variable("RAFTKV_IMAGE_WORKDIR", "/var/lib/etcd").start();
+    assert!(member.stop().success() && workdir.join(relative).exists());
+
+    member.variable("RAFTKV_IMAGE_WORKDIR", workdir.to_str().unwrap());
+    assert!(member.refusal().contains("hold data: earlier images used the first"));
+    let site = Site::prepare(1);
+    let in_image = format!("cd '{0}'; export RAFTKV_IMAGE_WORKDIR='{0}'; raftkv", workdir.display());
+    for (command, status) in [
+        ("node --id 1 --listen $NODE --data-dir", 10),
+        ("recover --new-cluster --data-dir", 1),
+        ("restore missing --data-dir", 1),
+        ("inspect", 2),
+    ] {
+        site.expect(&format!("{in_image} {command} '{relative}'"), status, "earlier images used the first");
+    }
 }

@@ -23,6 +23,7 @@ use super::key_args::KeyArgs;
 use super::restore_points::{point_json, point_text};
 use crate::Exit;
 use crate::arguments::client::number_within;
+use crate::data_dir::image_workdir;
 use crate::input::interrupt::Interrupt;
 use crate::node::args::check_cluster_name;
 use crate::output::progress::Progress;
@@ -123,6 +124,7 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
     if args.address.is_unspecified() {
         return Err(refused(format!("nobody can dial {}; name this machine with --address HOST:PORT", args.address)));
     }
+    image_workdir::locate(&args.data_dir).map_err(refused)?;
     let rights = OwnerRights::assume(&args.data_dir).map_err(|error| refused(error.to_string()))?;
     rights.notes().iter().for_each(|note| complain(note));
     // This comes first, because it needs no passphrase.

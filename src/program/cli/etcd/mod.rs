@@ -44,6 +44,7 @@ use raftkv_server::node::settings::{MoreSettings, Settings};
 use rehearsal::RehearsalArgs;
 use tls::EtcdTls;
 
+use crate::data_dir::image_workdir;
 use crate::node::args::NodeArgs;
 use crate::node::http_args::HttpArgs;
 use crate::output::{complain, emit, journal};
@@ -118,8 +119,13 @@ pub fn run(words: &[OsString]) -> ExitCode {
     let parsed = RehearsalArgs::take(words).map_err(NoStart::WrongFlag);
     let parsed = parsed.and_then(|(rehearsal, words)| Ok((rehearsal, command_line::parse(&words)?)));
     let ended = match parsed {
-        Ok((None, flags)) => flags.complete(std::env::vars_os()).and_then(run_node),
-        Ok((Some(args), flags)) => flags.complete(std::env::vars_os()).and_then(|flags| rehearsal::run(&args, &flags)),
+        Ok((rehearsal, flags)) => flags.complete(std::env::vars_os()).and_then(|flags| {
+            image_workdir::locate(&flags.data_dir())?;
+            match rehearsal {
+                Some(args) => rehearsal::run(&args, &flags),
+                None => run_node(flags),
+            }
+        }),
         Err(NoStart::Help) => Ok(emit(flags::help::text().as_bytes())),
         Err(NoStart::Version) => Ok(emit(version().as_bytes())),
         Err(NoStart::StrayWord(why)) => Err(why),

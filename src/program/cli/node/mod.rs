@@ -44,6 +44,7 @@ use raftkv_workers::logging::latest_lines::LATEST_LINES;
 use sd_notify::NotifyState;
 pub(crate) use service_manager::notify;
 
+use super::data_dir::image_workdir;
 use super::output::journal::{self, Reader};
 use super::output::{complain, log_filter};
 use super::{Exit, VERSION};
@@ -119,6 +120,7 @@ pub(crate) fn wait(node: Node, audit_log: Option<Arc<AuditLog>>) -> Exit {
 }
 
 fn prepare(args: &NodeArgs) -> Result<(Settings, MoreSettings, Option<Arc<AuditLog>>), String> {
+    image_workdir::locate(&args.data_dir())?;
     let (settings, mut more) = (args.settings()?, args.more_settings()?);
     let audit_log = args.access.open_audit_log(&settings, &mut more)?;
     Ok((settings, more, audit_log))

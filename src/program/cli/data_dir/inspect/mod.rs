@@ -16,6 +16,7 @@ use raftkv_disk::{
 };
 use serde_json::{Value, json};
 
+use super::image_workdir;
 use crate::Exit;
 use crate::output::progress::Progress;
 use crate::output::table::{aligned, or_dash};
@@ -80,6 +81,7 @@ pub fn run(args: &InspectArgs) -> Exit {
 }
 
 fn look(args: &InspectArgs) -> Result<Exit, OpenError> {
+    image_workdir::locate(&args.directory).map_err(OpenError::Configuration)?;
     let directory = StoppedDir::open(&args.directory)?;
     let scope = if args.entries.is_some() { Scope::Log } else { Scope::All };
     let mut progress = Progress::new("inspect");
