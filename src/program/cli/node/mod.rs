@@ -7,6 +7,7 @@
 //! | `log_file` | checks the path of a log, before the node opens it |
 //! | `config` | the options from variables and a file; `raftkv config` |
 //! | `service_manager` | the notifications for systemd, and the exit status that asks it for another start |
+//! | `etcd_package` | the warning that a purge of etcd's package would delete the data |
 //! | `signals` | how a node reacts to signals |
 //! | `template` | the id from the host's name, and the node's own entry in `--peer` |
 //! | `huge_pages` | huge pages while a large snapshot loads |
@@ -15,6 +16,7 @@ pub(crate) mod access_args;
 pub mod args;
 mod audit_log;
 pub mod config;
+mod etcd_package;
 pub(crate) mod http_args;
 #[cfg(target_os = "linux")]
 mod huge_pages;
@@ -139,6 +141,7 @@ fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result
 }
 
 pub(crate) fn start_node(settings: &Settings, more: &MoreSettings) -> Result<Node, StartFailure> {
+    etcd_package::warn_about_purge(&settings.data_dir);
     raftkv_threads::time_slice::enable();
     #[cfg(target_os = "linux")]
     let _huge_pages = huge_pages::HugePages::allow_for(&settings.data_dir, more);
