@@ -9,6 +9,9 @@
 //! Only blocks that differ are written. An interrupted repair leaves damage of the same kind: the records' checksums
 //! protect the mixture of old and new blocks, and an intact live record never moves.
 //!
+//! Like the wal, a repair writes around the page cache. A page can be larger than a block, as on Arm, and so hold both the
+//! damage and the end of the log. A file system that writes such a page back as a whole could undo a concurrent append.
+//!
 //! A batch that must stay damaged for a while is *labelled*. If its first sector is lost, the node makes a new one,
 //! which describes the batch. Sectors that read as never written or half written get a pattern that no write leaves. So
 //! the batch never passes for a torn write.
@@ -378,7 +381,7 @@ pub(super) fn rewrite_description(disk: &dyn Disk, batch: &DamagedBatch) -> io::
             sector.fill(UNREADABLE);
         }
     }
-    window.segment.file.write_at(batch.location.offset, &blocks)?;
+    window.segment.file.write_blocks(batch.location.offset, &blocks)?;
     window.segment.file.sync_data()
 }
 
@@ -405,7 +408,7 @@ pub(super) fn remake(disk: &dyn Disk, batch: &DamagedBatch, found: &BTreeMap<Log
     let block = BLOCK_BYTES as usize;
     for (i, (old, new)) in before.chunks(block).zip(after.chunks(block)).enumerate() {
         if old != new {
-            file.write_at(location.offset + (i * block) as u64, new)?;
+            file.write_blocks(location.offset + (i * block) as u64, new)?;
         }
     }
     file.sync_data()?;

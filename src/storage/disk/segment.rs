@@ -152,7 +152,7 @@ impl Segment {
 
     /// Writes the header again. It is durable when this returns.
     pub fn remake_header(&self) -> io::Result<()> {
-        self.file.write_at(0, &encode_header(self.sequence, self.bytes, self.previous_use))?;
+        self.file.write_blocks(0, &encode_header(self.sequence, self.bytes, self.previous_use))?;
         self.file.sync_data()
     }
 

@@ -205,3 +205,17 @@ fn a_cut_that_was_settled_makes_no_end_uncertain_any_more() {
         disk.crash();
     }
 }
+
+/// A page of the cache can hold both a damaged block and the end of the log.
+#[test]
+fn a_repair_beside_the_wal_writes_around_the_page_cache() {
+    let disk = disk_with(3, 700);
+    let mut opened = open_intact(&disk);
+    disk.alter(FIRST, 3, b"X");
+    disk.alter(FIRST, 2 * 4096 + 512 + 9, &[0xff, 0, 0xff]);
+    let before = disk.direct_writes();
+    opened.reader.scrub().step(&mut opened.repairer, u64::MAX).unwrap();
+    assert_eq!(disk.direct_writes() - before, 2, "the segment's header, and the label of the batch");
+    assert!(matches!(opened.repairer.offer(&entry(2, 1, 700)).unwrap(), Offered::Repaired(_)));
+    assert_eq!(disk.direct_writes() - before, 3);
+}

@@ -9,7 +9,7 @@ use parking_lot::MutexGuard;
 use super::faults::{DiskFailure, DiskFault};
 use super::file::MemoryFile;
 use super::{DiskOperation, DiskState, Shared};
-use crate::disk::{Disk, DiskFile, SYNC, SYNC_DIR, file_error};
+use crate::disk::{Disk, DiskFile, SYNC, SYNC_DIR, check_blocks, file_error};
 
 #[derive(Clone)]
 pub(super) struct Attached {
@@ -209,6 +209,12 @@ impl DiskFile for AttachedFile {
             file.write(offset, bytes);
         }
         Ok(())
+    }
+
+    fn write_blocks(&self, offset: u64, blocks: &[u8]) -> io::Result<()> {
+        check_blocks(offset, blocks);
+        self.disk.shared.state.lock().direct_writes += 1;
+        self.write_at(offset, blocks)
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -112,6 +112,8 @@ struct DiskState {
     capacity: Option<u64>,
     /// An overwrite takes new space before it frees the old space.
     copies_on_write: bool,
+    /// The writes that a real disk would make around the page cache.
+    direct_writes: u64,
 }
 
 impl MemoryDisk {
@@ -212,6 +214,12 @@ impl MemoryDisk {
     /// How many operations of this kind the process has performed.
     pub fn performed(&self, operation: DiskOperation) -> u64 {
         self.shared.state.lock().faults.performed(operation)
+    }
+
+    /// How many writes of all processes have asked to go around the page cache.
+    #[doc(hidden)]
+    pub fn direct_writes(&self) -> u64 {
+        self.shared.state.lock().direct_writes
     }
 
     /// Makes every sync of a file wait until the returned value is dropped.
