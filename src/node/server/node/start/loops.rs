@@ -140,7 +140,8 @@ impl Node {
         // Both ports have the same number of loops.
         let draining = AtomicUsize::new(self.mailboxes.own.len());
         let after_drain = Arc::new(move || {
-            if draining.fetch_sub(1, Ordering::Relaxed) == 1 {
+            // The stop must follow the last events of all loops, also on a processor with a weak memory order.
+            if draining.fetch_sub(1, Ordering::AcqRel) == 1 {
                 entrance.send(ConsensusEvent::Stop);
             }
         });
