@@ -17,6 +17,18 @@ fn offline(line: &str) -> String {
 }
 
 #[test]
+fn adding_a_user_if_absent_leaves_an_existing_user_alone() {
+    let cluster = Processes::start(1);
+    let root = protect(&cluster);
+    root.fail("user add shop --no-password", 1, "has this name already");
+    root.succeed("user add shop --no-password --if-absent");
+    Shell::of(&cluster, "shop").succeed("put a 1");
+    root.fail("user add ada --no-password --role missing --if-absent", 1, "role");
+    root.add_user("ada --if-absent");
+    Shell::of(&cluster, "ada").succeed("user show");
+}
+
+#[test]
 fn a_restore_keeps_users_roles_quotas_and_the_mode() {
     let mut cluster = Processes::start(1);
     let (root, shop) = (protect(&cluster), Shell::of(&cluster, "shop"));

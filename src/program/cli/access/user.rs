@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use bytes::Bytes;
 use clap::{ArgGroup, Args, Subcommand};
+use raftkv_api::Instruction;
 use raftkv_api::access::{AccessChange, AccessQuery, AccessRefusal, AccessReport, NewUser, UserInfo};
 use raftkv_auth::secrets::{new_token, token_digest};
 use raftkv_client::{Client, Error};
@@ -14,8 +15,8 @@ use super::key_args::bytes_of;
 use super::new_password::NewPasswordArgs;
 use super::role::RoleList;
 use super::{
-    another_answer, change, done, fail, misused, name_of, names_text, own, query, query_by, random, refused, send,
-    show, word_text,
+    another_answer, change, done, fail, misused, name_of, names_text, own, query, query_by, random, refused, report_in,
+    send, show, word_text,
 };
 use crate::Exit;
 use crate::arguments::client::{ServerArgs, number_within};
@@ -105,6 +106,9 @@ struct AddArgs {
     /// The most requests a second that each node takes from the user. 0 sets no limit
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = number_within(0..=RATE_MAX))]
     rate: u64,
+    /// Succeed also if a user has this name already. That user stays as it is
+    #[arg(long)]
+    if_absent: bool,
     #[command(flatten)]
     password: NewPasswordArgs,
 }
@@ -242,7 +246,7 @@ pub(super) fn ends_with_separator(home: &[u8]) -> bool {
     home.last().is_some_and(|last| last.is_ascii() && !last.is_ascii_alphanumeric())
 }
 
-fn add(AddArgs { user, mut roles, home, rate, password }: AddArgs) -> Result<Exit, String> {
+fn add(AddArgs { user, mut roles, home, rate, if_absent, password }: AddArgs) -> Result<Exit, String> {
     let home = home_of(home.as_ref())?.unwrap_or_default();
     if roles.is_empty() && !home.is_empty() {
         roles.push(HOME_ROLE.to_string());
@@ -251,7 +255,17 @@ fn add(AddArgs { user, mut roles, home, rate, password }: AddArgs) -> Result<Exi
     warn_about_name(&user.name);
     let password = password.hash(&user.name)?;
     let new = NewUser { name: user.name, password, home, requests_per_second: rate, roles };
-    Ok(change(&user.server, AccessChange::AddUser(new)))
+    let addition = AccessChange::AddUser(new);
+    if !if_absent {
+        return Ok(change(&user.server, addition));
+    }
+    Ok(match user.server.client().call(&Instruction::from(addition).into()).and_then(report_in) {
+        Ok(Some(AccessReport::Refused(refusal))) if refusal != AccessRefusal::UserExists => {
+            fail(&user.server, &refused(refusal.to_string()))
+        }
+        Ok(_) => done(&user.server),
+        Err(error) => fail(&user.server, &error),
+    })
 }
 
 /// The home comes first, because only it can be refused for a user who exists.
