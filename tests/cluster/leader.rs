@@ -244,6 +244,31 @@ fn a_node_that_the_cluster_needs_is_not_safe_to_stop() {
 }
 
 #[test]
+fn the_wait_while_a_node_is_needed_outlasts_its_timeout_and_ends_with_the_need() {
+    let mut cluster = Processes::start(3);
+    let leader = cluster.leader();
+    let (dead, needed) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let id = needed.to_string();
+    let wait = ["status", "--safe-to-stop", &id, "--while-needed", "--timeout-ms", "3000"];
+    cluster.kill(dead);
+    eventually("the leader misses a node", || raftkv(&cluster, leader, &wait[..3]).1.contains("keep node"));
+    let mut command = Command::new(RAFTKV);
+    let mut waiting = command.args(wait).args(["--server", &cluster.address(leader)]).spawn().unwrap();
+    let limited = ["status", "--safe-to-stop", &id, "--wait", "--timeout-ms", "4000"];
+    assert_eq!(raftkv(&cluster, leader, &limited).0, Some(1));
+    assert_eq!(waiting.try_wait().unwrap(), None);
+    cluster.spawn(dead);
+    eventually("the wait ends", || waiting.try_wait().unwrap().is_some());
+    assert!(waiting.wait().unwrap().success());
+
+    let (status, text) = raftkv(&cluster, leader, &["status", "--safe-to-stop", "7", "--while-needed"]);
+    assert!(status == Some(1) && text.contains("node 7 is no member"), "{text}");
+    cluster.kill(dead);
+    cluster.kill(leader);
+    assert_ne!(raftkv(&cluster, needed, &wait).0, Some(0), "the wait ends without a quorum");
+}
+
+#[test]
 fn a_write_at_the_follower_of_a_frozen_leader_is_answered_without_its_timeout() {
     let mut cluster = Processes::start_with(3, &["--request-timeout-ms", "600000"]);
     cluster.converge();

@@ -24,7 +24,7 @@ pub(crate) mod log_file;
 pub(crate) mod memory_args;
 mod service_manager;
 pub(crate) mod signals;
-mod template;
+pub(crate) mod template;
 
 use std::io::{Read, Write};
 use std::process::ExitCode;

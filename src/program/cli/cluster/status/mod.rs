@@ -13,12 +13,13 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::BytesMut;
 use clap::Args;
 use raftkv_api::{ErrorCode, MemberList, Status};
-use raftkv_args::addresses::parse_id;
 use raftkv_base::{NodeId, Role, counted};
 use raftkv_client::{Client, ClientSettings, ClusterStatus, Deadline, Error, Leading, Seen};
 
+use self::safe_to_stop::Wait;
 use super::member::listing::special_role;
 use crate::arguments::client::ServerArgs;
+use crate::node::template::id_or_hostname;
 use crate::output::table::{aligned, brief_duration};
 use crate::output::{complain, emit};
 use crate::{Exit, output};
@@ -90,20 +91,30 @@ pub struct StatusArgs {
     /// With --latency: ask only the nodes that --server names, not the other nodes of their cluster
     #[arg(long, requires = "latency")]
     only: bool,
-    /// Say whether the cluster can still write while this node is stopped: the others are up, have the data and have room
+    /// Say whether the cluster can still write while this node is stopped: the others are up, have the data and have room.
+    /// The word hostname names the node of this host, as in raftkv node --id
     #[arg(long, value_name = "ID", conflicts_with = "latency")]
-    #[arg(value_parser = |text: &str| parse_id(text.trim()))]
+    #[arg(value_parser = |text: &str| id_or_hostname(text.trim()))]
     safe_to_stop: Option<NodeId>,
+    /// With --safe-to-stop: wait without a time limit while the cluster needs the node. The wait also ends if the node is no
+    /// member, or if no leader answers a new connection within --timeout-ms
+    #[arg(long, requires = "safe_to_stop", conflicts_with_all = ["wait", "latency"])]
+    while_needed: bool,
 }
 
 pub fn run(args: StatusArgs) -> Exit {
-    let mut client = args.server.client();
     for problem in args.server.certificates().iter().flat_map(|own| own.problems()) {
         complain(&format!("this client: {problem}"));
     }
     if let Some(id) = args.safe_to_stop {
-        return safe_to_stop::run(&mut client, id, args.wait, args.server.answers.json);
+        let wait = match (args.while_needed, args.wait) {
+            (true, _) => Wait::WhileNeeded,
+            (false, true) => Wait::UntilTimeout,
+            (false, false) => Wait::No,
+        };
+        return safe_to_stop::run(&args.server, id, wait);
     }
+    let mut client = args.server.client();
     if args.latency {
         let cluster_status = if args.only { only_named(&client) } else { client.cluster_status() };
         return latency::run(&client, cluster_status, args.server.answers.json);

@@ -1,18 +1,21 @@
 //! `raftkv status --safe-to-stop`: whether the cluster goes on without a node.
 
+use std::thread;
 use std::time::{Duration, Instant};
 
 use raftkv_api::{MemberList, MemberRole, MemberStatus};
 use raftkv_base::{LogIndex, NodeId, counted};
-use raftkv_client::{Client, Deadline};
+use raftkv_client::{Client, Deadline, Error};
 use serde_json::json;
 
+use crate::arguments::client::ServerArgs;
 use crate::output::{complain, emit, emit_json};
 use crate::{Exit, output};
 
 /// Members that only lack the last entries get this time for them.
 const CATCH_UP: Duration = Duration::from_secs(2);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const CONNECT_AGAIN: Duration = Duration::from_secs(1);
 
 /// The answer, and its reason.
 #[derive(Debug, PartialEq, Eq)]
@@ -21,28 +24,34 @@ enum StopSafety {
     Unsafe(String),
     /// Members work, but lack entries that they may get soon.
     NotYet(String),
+    NoMember(String),
 }
 
-/// `waits`: until the node can be stopped, or the command's time is over.
-pub fn run(client: &mut Client, id: NodeId, waits: bool, json: bool) -> Exit {
-    let timeout = client.settings().timeout;
-    let until = Instant::now() + if waits { timeout } else { CATCH_UP.min(timeout / 2) };
-    let mut goal = None;
+/// How long the command waits while the cluster needs the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wait {
+    No,
+    UntilTimeout,
+    /// Without a limit. The command's timeout holds for each question to the leader.
+    WhileNeeded,
+}
+
+pub fn run(server: &ServerArgs, id: NodeId, wait: Wait) -> Exit {
+    let json = server.answers.json;
     let (is_safe, why) = loop {
-        let list = match client.members() {
-            Ok(list) => list,
+        // Each round connects anew. An open connection would hide that the nodes' names are gone with their Service.
+        match ask(&mut server.client(), id, wait) {
+            Ok(StopSafety::Safe(why)) => break (true, why),
+            Ok(StopSafety::Unsafe(_) | StopSafety::NotYet(_)) if wait == Wait::WhileNeeded => {
+                thread::sleep(CONNECT_AGAIN);
+            }
+            Ok(StopSafety::Unsafe(why) | StopSafety::NotYet(why) | StopSafety::NoMember(why)) => break (false, why),
             Err(error) if output::is_from_older_node(&error) => {
                 let said = "the leader runs an older version of raftkv, which can't tell; raftkv status shows whether all nodes \
                             are up and have applied the same entries";
                 return output::fail(&error, said, json);
             }
             Err(error) => return output::fail(&error, &output::sentence(&error), json),
-        };
-        match assess(&list, id, *goal.get_or_insert(list.commit)) {
-            StopSafety::Safe(why) => break (true, why),
-            StopSafety::NotYet(_) if Instant::now() < until => Deadline::until(until).pause(LOOK_AGAIN),
-            StopSafety::Unsafe(_) if waits && Instant::now() < until => Deadline::until(until).pause(LOOK_AGAIN),
-            StopSafety::NotYet(why) | StopSafety::Unsafe(why) => break (false, why),
         }
     };
     let said = match (json, is_safe) {
@@ -56,11 +65,31 @@ pub fn run(client: &mut Client, id: NodeId, waits: bool, json: bool) -> Exit {
     said.max(if is_safe { Exit::Done } else { Exit::Refused })
 }
 
+/// Asks the leader, and repeats the question for as long as `wait` and the client's timeout allow.
+fn ask(client: &mut Client, id: NodeId, wait: Wait) -> Result<StopSafety, Error> {
+    let (timeout, waits) = (client.settings().timeout, wait == Wait::UntilTimeout);
+    let until = Instant::now() + if waits { timeout } else { CATCH_UP.min(timeout / 2) };
+    let mut goal = None;
+    loop {
+        let list = client.members()?;
+        let safety = assess(&list, id, *goal.get_or_insert(list.commit));
+        let asks_again = match safety {
+            StopSafety::Safe(_) => false,
+            StopSafety::NotYet(_) => true,
+            StopSafety::Unsafe(_) | StopSafety::NoMember(_) => waits,
+        };
+        if !asks_again || Instant::now() >= until {
+            return Ok(safety);
+        }
+        Deadline::until(until).pause(LOOK_AGAIN);
+    }
+}
+
 /// Whether a majority of the voters is intact without node `id`, and has the log up to `goal`.
 fn assess(list: &MemberList, id: NodeId, goal: LogIndex) -> StopSafety {
     let Some(member) = list.members.iter().find(|member| member.id == id) else {
         let ids: Vec<String> = list.members.iter().map(|member| member.id.to_string()).collect();
-        return StopSafety::Unsafe(format!("node {id} is no member; the members are nodes {}", ids.join(", ")));
+        return StopSafety::NoMember(format!("node {id} is no member; the members are nodes {}", ids.join(", ")));
     };
     let votes = |member: &MemberStatus| matches!(member.role, MemberRole::Voter | MemberRole::Leaving);
     if !votes(member) {
@@ -141,7 +170,7 @@ mod tests {
         with_learner.members[1].role = MemberRole::Learner;
         assert_eq!(judged(&with_learner, 2), StopSafety::Safe("node 2 can be stopped: it has no vote".to_string()));
         let no_member = "node 7 is no member; the members are nodes 1, 2";
-        assert_eq!(judged(&list(&[9, 9]), 7), StopSafety::Unsafe(no_member.to_string()));
+        assert_eq!(judged(&list(&[9, 9]), 7), StopSafety::NoMember(no_member.to_string()));
         let mut changing = list(&[9, 9, 9]);
         changing.is_changing = true;
         assert!(matches!(judged(&changing, 1), StopSafety::NotYet(_)));
