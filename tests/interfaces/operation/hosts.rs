@@ -32,6 +32,21 @@ fn the_unit_restarts_a_node_that_lacks_its_address_but_none_with_a_typo() {
     }
 }
 
+#[test]
+fn as_etcd_only_a_missing_address_asks_for_a_restart() {
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", taken.local_addr().unwrap());
+    for (flag, value, status) in
+        [("listen-client-urls", url.as_str(), 75), ("listen-peer-urls", &url, 75), ("log-level", "typo", 1)]
+    {
+        let mut member = Member::new("a");
+        member.flag(format!("--{flag}={value}")).spawn();
+        assert_eq!(member.wait().code(), Some(1), "{flag}");
+        member.variable("RAFTKV_EXIT_TEMPFAIL", "on").spawn();
+        assert_eq!(member.wait().code(), Some(status), "{flag}");
+    }
+}
+
 /// Runs `command` with its standard error in a file, which `JOURNAL_STREAM` names. Returns the lines.
 fn in_journal(site: &Site, command: &str) -> Vec<String> {
     let named = ": > journal; export JOURNAL_STREAM=$(stat -c %d:%i journal 2>/dev/null || stat -f %d:%i journal)";

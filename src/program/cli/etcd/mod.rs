@@ -13,10 +13,12 @@
 //! | `takeover` | takes over etcd's data in the data directory |
 //! | `rehearsal` | runs the checks of a start on a snapshot of etcd |
 //! | `cluster` | this member's id, and the other members |
+//! | `failure` | the exit status after a failure |
 //! | `readiness` | tells the log and systemd when the node can serve |
 
 mod ciphers;
 mod cluster;
+mod failure;
 mod flags;
 mod logging;
 mod logins;
@@ -33,6 +35,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Args;
+use failure::Failure;
 use flags::Flags;
 use flags::command_line::{self, NoStart};
 use node_options::{OPTION_NAMES, word};
@@ -119,24 +122,31 @@ pub fn run(words: &[OsString]) -> ExitCode {
     let parsed = RehearsalArgs::take(words).map_err(NoStart::WrongFlag);
     let parsed = parsed.and_then(|(rehearsal, words)| Ok((rehearsal, command_line::parse(&words)?)));
     let ended = match parsed {
-        Ok((rehearsal, flags)) => flags.complete(std::env::vars_os()).and_then(|flags| {
-            image_workdir::locate(&flags.data_dir())?;
-            match rehearsal {
-                Some(args) => rehearsal::run(&args, &flags),
-                None => run_node(flags),
-            }
-        }),
+        Ok((rehearsal, flags)) => start_or_rehearse(flags, rehearsal),
         Err(NoStart::Help) => Ok(emit(flags::help::text().as_bytes())),
         Err(NoStart::Version) => Ok(emit(version().as_bytes())),
-        Err(NoStart::StrayWord(why)) => Err(why),
+        Err(NoStart::StrayWord(why)) => Err(why.into()),
         Err(NoStart::WrongFlag(why)) => {
             complain(&why);
             return Exit::Usage.into();
         }
     };
-    match ended.inspect_err(|why| logging::fatal(why)) {
+    match ended {
         Ok(Exit::Done) => ExitCode::SUCCESS,
-        _ => ExitCode::FAILURE,
+        Ok(_) => ExitCode::FAILURE,
+        Err(failure) => {
+            logging::fatal(&failure.why);
+            failure.exit_status()
+        }
+    }
+}
+
+fn start_or_rehearse(flags: Flags, rehearsal: Option<RehearsalArgs>) -> Result<Exit, Failure> {
+    let flags = flags.complete(std::env::vars_os())?;
+    image_workdir::locate(&flags.data_dir())?;
+    match rehearsal {
+        Some(args) => Ok(rehearsal::run(&args, &flags)?),
+        None => run_node(flags),
     }
 }
 
@@ -152,7 +162,7 @@ fn version() -> String {
 }
 
 /// The takeover changes the data directory, so each check that needs no data comes before it.
-fn run_node(flags: Flags) -> Result<Exit, String> {
+fn run_node(flags: Flags) -> Result<Exit, Failure> {
     logging::begin(&flags)?;
     let stop = node::prepare_process()?;
     let Configuration { mut setup, tls, args, token_rules } = Configuration::read(&flags, tls::load)?;
@@ -166,8 +176,7 @@ fn run_node(flags: Flags) -> Result<Exit, String> {
     let wanted = Wanted { node: setup.settings.id, cluster_name: setup.settings.cluster_name.clone() };
     directory.prepare_for_node(layout, &wanted).map_err(word)?;
     let audit_log = args.access.open_audit_log(&setup.settings, &mut setup.more)?;
-    let mut node = node::start_node(&setup.settings, &setup.more)
-        .map_err(|failure| word(failure.into_node_error(OPTION_NAMES)))?;
+    let mut node = node::start_node(&setup.settings, &setup.more)?;
     node.access.shared.served.set_token_rules(token_rules);
     ports.serve(&mut node)?;
     stop.started(node.stopper());

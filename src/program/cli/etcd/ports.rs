@@ -14,6 +14,7 @@ use raftkv_server::node::start::{Node, NodeError};
 use raftkv_tls::TlsMode;
 
 use super::Setup;
+use super::failure::Failure;
 use super::flags::Flags;
 use super::node_options::{OPTION_NAMES, word};
 use super::tls::EtcdTls;
@@ -59,7 +60,7 @@ fn plan(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<(Vec<Endpoint
     Ok((endpoints, connections_max))
 }
 
-pub fn bind(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Ports, String> {
+pub fn bind(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Ports, Failure> {
     let (endpoints, connections_max) = plan(flags, tls, setup)?;
     let listeners = endpoints.iter().map(|endpoint| endpoint.bind(flags, setup.more.bind_options));
     let listeners = listeners.collect::<Result<_, _>>()?;
@@ -188,11 +189,14 @@ impl Endpoint {
         self.is_unix() == url.scheme.is_unix() && bind_address(&self.urls[0]) == bind_address(url) && !is_any_port
     }
 
-    fn bind(&self, flags: &Flags, options: BindOptions) -> Result<HttpListener, String> {
+    fn bind(&self, flags: &Flags, options: BindOptions) -> Result<HttpListener, Failure> {
         let address = bind_address(&self.urls[0]);
         let socket =
             if self.is_unix() { listen::bind_unix(Path::new(&address)) } else { listen::bind_http(&address, options) };
-        let socket = socket.map_err(|error| error.with_flag(&format!("--{}", self.flag)))?;
+        let socket = socket.map_err(|error| Failure {
+            why: error.with_flag(&format!("--{}", self.flag)),
+            is_temporary: error.is_temporary(),
+        })?;
         let bound = socket.address().map_or(address, |bound| bound.to_string());
         for url in &self.urls {
             log::info!("--{}: listening on {}://{bound}", self.flag, url.scheme.as_str());

@@ -44,7 +44,7 @@ use raftkv_workers::background::report::PROGRAM;
 use raftkv_workers::end::End;
 use raftkv_workers::logging::latest_lines::LATEST_LINES;
 use sd_notify::NotifyState;
-pub(crate) use service_manager::notify;
+pub(crate) use service_manager::{notify, retry_status};
 
 use super::data_dir::image_workdir;
 use super::output::journal::{self, Reader};
@@ -75,10 +75,10 @@ pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
     let node = match start(&args, settings, &more) {
         Ok(started) => started,
         Err(failure) => {
-            let retry_status = service_manager::retry_status().filter(|_| failure.is_temporary());
+            let retry = retry_status().filter(|_| failure.is_temporary());
             let error = failure.into_node_error(more.option_names);
             complain(&error.to_string());
-            return retry_status.unwrap_or(exit_of(&error).into());
+            return retry.unwrap_or(exit_of(&error).into());
         }
     };
     stop.started(node.stopper());

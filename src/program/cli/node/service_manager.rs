@@ -19,7 +19,7 @@ const TEMPORARY_FAILURE: u8 = 75;
 ///
 /// The released status 10 also stands for a wrong configuration, which no restart repairs. So a unit that stops at status 10 sets
 /// this variable, and all other callers keep the released status.
-pub(super) fn retry_status() -> Option<ExitCode> {
+pub(crate) fn retry_status() -> Option<ExitCode> {
     let value = std::env::var("RAFTKV_EXIT_TEMPFAIL").ok()?;
     value.trim().eq_ignore_ascii_case("on").then_some(ExitCode::from(TEMPORARY_FAILURE))
 }
