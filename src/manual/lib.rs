@@ -64,8 +64,8 @@ groups! {
     "Start": installing cluster production swap takeover runbooks kubernetes;
     "Program": programs lines http redis etcd transactions expiry watches locks history retries scripts channels embedding;
     "Secure": tls users audit;
-    "Operate": backups monitoring live_page = "live-page" members upgrades configuration service containers leader slow
-        overload sizing tuning;
+    "Operate": backups monitoring live_page = "live-page" members upgrades configuration service containers helm leader
+        slow overload sizing tuning;
     "Rescue": troubleshooting undo recovery export;
     "Reference": commands limits durability data etcd_flags = "etcd-flags" glossary;
 }

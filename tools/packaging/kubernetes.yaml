@@ -1,43 +1,46 @@
-# Three nodes from one template. Set the image and the sizes first. See raftkv manual containers.
+# Three nodes without Helm. Set the image and the sizes first. See raftkv manual helm.
+# In raftkv's repository, tools/packaging/render writes this file from the chart.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: "raftkv"
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: "raftkv"
+---
 apiVersion: v1
 kind: Service
 metadata:
   name: raftkv-peers
 spec:
   clusterIP: None
-  # A node is ready only after it has reached its peers.
+  # A member is ready only after it has reached its peers. A deleted pod also keeps its name while its member runs.
   publishNotReadyAddresses: true
   selector:
-    app.kubernetes.io/name: raftkv
+    app.kubernetes.io/name: "raftkv"
   ports:
     - { name: raftkv, port: 5001 }
 ---
-# Clients use this Service. It leads only to ready nodes.
+# Clients use this Service. It leads only to ready members.
 apiVersion: v1
 kind: Service
 metadata:
-  name: raftkv
+  name: "raftkv"
 spec:
   selector:
-    app.kubernetes.io/name: raftkv
+    app.kubernetes.io/name: "raftkv"
   ports:
     - { name: raftkv, port: 5001 }
     - { name: http, port: 8001 }
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: raftkv
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: raftkv
+    - { name: etcd, port: 2379, targetPort: 8001 }
+    - { name: redis, port: 6379, targetPort: 5001 }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: raftkv
+  name: "raftkv"
 spec:
   serviceName: raftkv-peers
   replicas: 3
@@ -45,11 +48,11 @@ spec:
   podManagementPolicy: Parallel
   selector:
     matchLabels:
-      app.kubernetes.io/name: raftkv
+      app.kubernetes.io/name: "raftkv"
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: raftkv
+        app.kubernetes.io/name: "raftkv"
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
@@ -60,6 +63,8 @@ spec:
         fsGroup: 5001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
+      # The longest wait of the preStop hook.
+      terminationGracePeriodSeconds: 86400
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -68,17 +73,30 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels:
-                    app.kubernetes.io/name: raftkv
+                    app.kubernetes.io/name: "raftkv"
       containers:
         - name: raftkv
-          image: raftkv
+          args: [node]
+          image: "raftkv"
           imagePullPolicy: IfNotPresent
           command: [raftkv]
-          args: [node]
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
           env:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: { fieldPath: metadata.namespace }
+            - name: RAFTKV_SERVERS
+              value: >-
+                raftkv-0.raftkv-peers.$(NAMESPACE).svc:5001,
+                raftkv-1.raftkv-peers.$(NAMESPACE).svc:5001,
+                raftkv-2.raftkv-peers.$(NAMESPACE).svc:5001
+            - name: POD
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
             # The pod raftkv-0 is node 1.
             - name: RAFTKV_NODE_ID
               value: hostname
@@ -87,7 +105,11 @@ spec:
             - name: RAFTKV_NODE_HTTP
               value: 0.0.0.0:8001
             - name: RAFTKV_NODE_HTTP_HOST
-              value: raftkv,raftkv.$(NAMESPACE),raftkv.$(NAMESPACE).svc,raftkv.$(NAMESPACE).svc.cluster.local
+              value: >-
+                raftkv,raftkv.$(NAMESPACE),raftkv.$(NAMESPACE).svc,
+                raftkv.$(NAMESPACE).svc.cluster.local,
+                $(POD).raftkv-peers,$(POD).raftkv-peers.$(NAMESPACE),$(POD).raftkv-peers.$(NAMESPACE).svc,
+                $(POD).raftkv-peers.$(NAMESPACE).svc.cluster.local
             # Every node names all members. A node without peers would form a new cluster after the loss of its volume.
             - name: RAFTKV_NODE_PEER
               value: >-
@@ -106,29 +128,34 @@ spec:
           ports:
             - { name: raftkv, containerPort: 5001 }
             - { name: http, containerPort: 8001 }
+          # A rolling update ignores the disruption budget, and deletes the highest pod even while a lower one is down. So a deleted
+          # pod keeps running while the cluster needs its member. The wait ends after 30 s without a leader, or without the members'
+          # names in DNS. So it holds neither a pod without a quorum nor the pods of a deleted Service.
+          lifecycle:
+            preStop:
+              exec:
+                command: [raftkv, status, --safe-to-stop, hostname, --while-needed, --timeout-ms, "30000"]
           # The port answers only after the node has loaded its data. This probe allows half an hour for that.
           startupProbe:
             httpGet: { path: /health, port: http }
             periodSeconds: 2
             failureThreshold: 900
+            terminationGracePeriodSeconds: 10
+          # This probe needs no quorum. Its own grace period keeps a preStop hook from holding a member that hangs.
           livenessProbe:
             httpGet: { path: /health, port: http }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: 10
           readinessProbe:
             httpGet: { path: /ready, port: http }
             periodSeconds: 2
             timeoutSeconds: 2
           # The data may take 60 % of the memory.
           resources:
-            requests: { cpu: 500m, memory: 1Gi }
+            requests: { cpu: "500m", memory: 1Gi }
             limits: { memory: 1Gi }
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
           volumeMounts:
             - { name: data, mountPath: /var/lib/raftkv }
   volumeClaimTemplates:

@@ -73,18 +73,21 @@ fn of_kubernetes(join: &str) -> Vec<Container> {
         user: format!("{}:{}", text(&user["runAsUser"]), text(&user["runAsGroup"])),
         volume: (format!("{}-raftkv-{ordinal}", text(&mount["name"])), text(&mount["mountPath"])),
         arguments: words(&container["args"]),
-        variables: variables_of_pod(list(&container["env"]), join),
+        variables: variables_of_pod(list(&container["env"]), &format!("raftkv-{ordinal}"), join),
         probes: ["startupProbe", "livenessProbe", "readinessProbe"].map(probe).to_vec(),
     };
     (0..set["replicas"].as_i64().unwrap()).map(pod).collect()
 }
 
 /// Kubernetes replaces `$(NAME)` with the value of an earlier variable.
-fn variables_of_pod(entries: &[Yaml], join: &str) -> BTreeMap<String, String> {
+fn variables_of_pod(entries: &[Yaml], pod: &str, join: &str) -> BTreeMap<String, String> {
     let mut variables = BTreeMap::<String, String>::new();
     for entry in entries {
-        let value = if entry["valueFrom"]["fieldRef"]["fieldPath"].as_str() == Some("metadata.namespace") {
+        let field = entry["valueFrom"]["fieldRef"]["fieldPath"].as_str();
+        let value = if field == Some("metadata.namespace") {
             NAMESPACE.to_string()
+        } else if field == Some("metadata.name") {
+            pod.to_string()
         } else if entry["valueFrom"]["configMapKeyRef"]["optional"].as_bool() == Some(true) {
             join.to_string()
         } else {

@@ -1,0 +1,100 @@
+{{/* The name of the StatefulSet and of the clients' Service. The names of all other objects begin with it. */}}
+{{- define "raftkv.name" -}}
+{{ .Values.fullnameOverride | default (ternary .Release.Name (print .Release.Name "-raftkv") (contains "raftkv" .Release.Name)) }}
+{{- end }}
+
+{{/*
+The only label that selects the members. A selector can't change, and the released kubernetes.yaml has this one. So its value tells
+the releases of a namespace apart.
+*/}}
+{{- define "raftkv.selector" -}}
+app.kubernetes.io/name: {{ include "raftkv.name" . | quote }}
+{{- end }}
+
+{{- define "raftkv.secretPrefix" -}}
+{{ .Values.tls.secretPrefix | default (include "raftkv.name" .) }}
+{{- end }}
+
+{{/* The StatefulSet that runs now, as JSON. It is empty before the installation, and under helm template. */}}
+{{- define "raftkv.running" -}}
+{{ lookup "apps/v1" "StatefulSet" .Release.Namespace (include "raftkv.name" .) | toJson }}
+{{- end }}
+
+{{/* The fields of each pod. */}}
+{{- define "raftkv.pod" -}}
+enableServiceLinks: false
+automountServiceAccountToken: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 5001
+  runAsGroup: 5001
+  fsGroup: 5001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+{{- with .Values.imagePullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{ toJson . }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The fields of each container. The last one is the list env, with the variables of raftkv's client commands. */}}
+{{- define "raftkv.container" -}}
+{{- $name := include "raftkv.name" . -}}
+image: {{ quote .Values.image }}
+imagePullPolicy: IfNotPresent
+command: [raftkv]
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+env:
+  - name: NAMESPACE
+    valueFrom:
+      fieldRef: { fieldPath: metadata.namespace }
+  - name: RAFTKV_SERVERS
+    value: >-
+      {{- range $ordinal := until (int .Values.replicas) }}{{ if $ordinal }},{{ end }}
+      {{ $name }}-{{ $ordinal }}.{{ $name }}-peers.$(NAMESPACE).svc:5001
+      {{- end }}
+  {{- if .Values.tls.enabled }}
+  - name: RAFTKV_CERTS
+    value: /etc/raftkv/root
+  {{- end }}
+{{- end }}
+
+{{/* The fields of a container that runs a client command. The last one is the list volumeMounts. */}}
+{{- define "raftkv.client" -}}
+{{ include "raftkv.container" . }}
+resources:
+  requests: { cpu: 10m, memory: 64Mi }
+  limits: { memory: 256Mi }
+volumeMounts:
+  {{- if .Values.tls.enabled }}
+  - { name: root, mountPath: /etc/raftkv/root, readOnly: true }
+  {{- end }}
+{{- end }}
+
+{{/* The certificate that logs the client commands in as root. Unlike a password, it stays valid when root gets a new password. */}}
+{{- define "raftkv.rootVolume" -}}
+- name: root
+  secret: { secretName: {{ include "raftkv.secretPrefix" . }}-root, defaultMode: 0440 }
+{{- end }}
+
+{{/* The specification of a claim. It takes the values of a storage. */}}
+{{- define "raftkv.claim" -}}
+accessModes: [ReadWriteOnce]
+{{- with .className }}
+storageClassName: {{ quote . }}
+{{- end }}
+resources:
+  requests: { storage: {{ .size }} }
+{{- end }}

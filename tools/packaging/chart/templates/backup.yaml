@@ -1,0 +1,41 @@
+{{- if .Values.backup.enabled }}
+{{- $name := include "raftkv.name" . -}}
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ $name }}-backup
+  annotations:
+    helm.sh/resource-policy: keep
+spec:
+  {{- include "raftkv.claim" .Values.backup.storage | nindent 2 }}
+---
+# raftkv's backup service keeps the schedule, and deletes an old backup only after it has verified a new one. A CronJob could not
+# delete files, because the image has no shell.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}-backup
+spec:
+  replicas: 1
+  # The service locks its directory.
+  strategy: { type: Recreate }
+  selector:
+    # No name of a StatefulSet has a dot, so no release takes this pod for a member.
+    matchLabels: { app.kubernetes.io/name: {{ $name }}.backup }
+  template:
+    metadata:
+      labels: { app.kubernetes.io/name: {{ $name }}.backup }
+    spec:
+      {{- include "raftkv.pod" . | nindent 6 }}
+      containers:
+        - name: backup
+          args: [backup, --every, {{ quote .Values.backup.every }}, --keep, {{ quote .Values.backup.keep }}, --directory, /backups]
+          {{- include "raftkv.client" . | nindent 10 }}
+            - { name: backups, mountPath: /backups }
+      volumes:
+        - name: backups
+          persistentVolumeClaim: { claimName: {{ $name }}-backup }
+        {{- if .Values.tls.enabled }}
+        {{- include "raftkv.rootVolume" . | nindent 8 }}
+        {{- end }}
+{{- end }}

@@ -1,0 +1,136 @@
+{{- $name := include "raftkv.name" . }}
+{{- $replicas := int .Values.replicas }}
+{{- $domain := .Values.clusterDomain -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ quote $name }}
+spec:
+  serviceName: {{ $name }}-peers
+  replicas: {{ $replicas }}
+  # The first pod can't become ready alone.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels:
+      {{ include "raftkv.selector" . }}
+  template:
+    metadata:
+      labels:
+        {{ include "raftkv.selector" . }}
+    spec:
+      {{- include "raftkv.pod" . | nindent 6 }}
+      {{- if gt $replicas 1 }}
+      # The longest wait of the preStop hook.
+      terminationGracePeriodSeconds: {{ int64 .Values.terminationGracePeriodSeconds }}
+      {{- end }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    {{ include "raftkv.selector" . }}
+      containers:
+        - name: raftkv
+          args: [node]
+          {{- include "raftkv.container" . | nindent 10 }}
+            - name: POD
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            # The pod {{ $name }}-0 is node 1.
+            - name: RAFTKV_NODE_ID
+              value: hostname
+            - name: RAFTKV_NODE_LISTEN
+              value: 0.0.0.0:5001
+            - name: RAFTKV_NODE_HTTP
+              value: 0.0.0.0:8001
+            - name: RAFTKV_NODE_HTTP_HOST
+              value: >-
+                {{- range $position, $host := list $name (printf "$(POD).%s-peers" $name) }}{{ if $position }},{{ end }}
+                {{ $host }},{{ $host }}.$(NAMESPACE),{{ $host }}.$(NAMESPACE).svc,
+                {{ $host }}.$(NAMESPACE).svc.{{ $domain }}
+                {{- end }}
+            # Every node names all members. A node without peers would form a new cluster after the loss of its volume.
+            - name: RAFTKV_NODE_PEER
+              value: >-
+                {{- range $ordinal := until $replicas }}{{ if $ordinal }},{{ end }}
+                {{ add1 $ordinal }}={{ $name }}-{{ $ordinal }}.{{ $name }}-peers.$(NAMESPACE).svc:5001
+                {{- end }}
+            # A node that has lost its volume gets its vote back from the other nodes.
+            - name: RAFTKV_NODE_AUTO_REJOIN
+              value: "on"
+            # The ConfigMap exists only while a pod joins. Unlike a change of this template, it restarts no other pod.
+            - name: RAFTKV_NODE_JOIN
+              valueFrom:
+                configMapKeyRef: { name: {{ $name }}-join, key: join, optional: true }
+            - name: RAFTKV_NODE_DATA_DIR
+              value: /var/lib/raftkv/data
+            {{- if .Values.tls.enabled }}
+            - name: RAFTKV_NODE_CERTS
+              value: /etc/raftkv/$(POD)
+            - name: RAFTKV_NODE_TLS_MODE
+              value: {{ .Values.tls.mode }}
+            {{- end }}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
+          ports:
+            - { name: raftkv, containerPort: 5001 }
+            - { name: http, containerPort: 8001 }
+          {{- if gt $replicas 1 }}
+          # A rolling update ignores the disruption budget, and deletes the highest pod even while a lower one is down. So a deleted
+          # pod keeps running while the cluster needs its member. The wait ends after 30 s without a leader, or without the members'
+          # names in DNS. So it holds neither a pod without a quorum nor the pods of a deleted Service.
+          lifecycle:
+            preStop:
+              exec:
+                command: [raftkv, status, --safe-to-stop, hostname, --while-needed, --timeout-ms, "30000"]
+          {{- end }}
+          # The port answers only after the node has loaded its data. This probe allows half an hour for that.
+          startupProbe:
+            httpGet: { path: /health, port: http }
+            periodSeconds: 2
+            failureThreshold: 900
+            terminationGracePeriodSeconds: 10
+          # This probe needs no quorum. Its own grace period keeps a preStop hook from holding a member that hangs.
+          livenessProbe:
+            httpGet: { path: /health, port: http }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+            terminationGracePeriodSeconds: 10
+          readinessProbe:
+            httpGet: { path: /ready, port: http }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          # The data may take 60 % of the memory.
+          resources:
+            requests: { cpu: {{ quote .Values.cpu }}, memory: {{ .Values.memory }} }
+            limits: { memory: {{ .Values.memory }} }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/raftkv }
+      {{- if .Values.tls.enabled }}
+            - { name: root, mountPath: /etc/raftkv/root, readOnly: true }
+            {{- range until $replicas }}
+            - { name: node{{ add1 . }}, mountPath: /etc/raftkv/{{ $name }}-{{ . }}, readOnly: true }
+            {{- end }}
+      # The pods share this template, so each has the Secrets of all members. A subPath would miss each renewal.
+      volumes:
+        {{- include "raftkv.rootVolume" . | nindent 8 }}
+        {{- range until $replicas }}
+        - name: node{{ add1 . }}
+          secret: { secretName: {{ include "raftkv.secretPrefix" $ }}-node{{ add1 . }}, defaultMode: 0440 }
+        {{- end }}
+      {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+        {{- /* Three members have no annotation, because the released kubernetes.yaml has none. */}}
+        {{- if ne $replicas 3 }}
+        # Kubernetes refuses each change here. So no tool changes the number of pods without the steps in raftkv manual helm.
+        annotations: { raftkv-members: {{ quote $replicas }} }
+        {{- end }}
+      spec:
+        {{- include "raftkv.claim" .Values.storage | nindent 8 }}

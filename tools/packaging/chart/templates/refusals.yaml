@@ -1,0 +1,47 @@
+{{- /* Makes no object. It refuses the values that the schema can't judge, or can't explain. */}}
+{{- $name := include "raftkv.name" . }}
+{{- $tls := .Values.tls }}
+{{- $password := .Values.auth.rootPassword | default "" }}
+{{- $hasAuth := or $password .Values.auth.rootPasswordSecret }}
+
+{{- /* A Service allows no other characters. A pod's label holds the name and a hash, in 63 characters. */}}
+{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$" $name) }}
+  {{- fail (printf "the name %q must begin with a letter, and have at most 52 of a-z, 0-9 and '-'; set fullnameOverride" $name) }}
+{{- end }}
+{{- if and (not $tls.enabled) (or $tls.certManager.enabled $tls.secretPrefix (ne $tls.mode "required")) }}
+  {{- fail "the other values of tls have no effect without tls.enabled" }}
+{{- end }}
+{{- if and $password .Values.auth.rootPasswordSecret }}
+  {{- fail "set only one of auth.rootPassword and auth.rootPasswordSecret" }}
+{{- end }}
+{{- if or (gt (len $password) 72) (regexMatch "[\r\n]" $password) }}
+  {{- fail "auth.rootPassword must be one line of at most 72 bytes" }}
+{{- end }}
+{{- if and $hasAuth (or (not $tls.enabled) (eq $tls.mode "optional")) }}
+  {{- fail "a root password needs tls.enabled with tls.mode required or login, because any pod could otherwise pose as a member" }}
+{{- end }}
+{{- if and (eq $tls.mode "login") (not $hasAuth) }}
+  {{- fail "tls.mode login admits every client unless you set a root password" }}
+{{- end }}
+
+{{- $steps := "See \"Change the number of members\" in raftkv manual helm" }}
+{{- with include "raftkv.running" . | fromJson }}
+  {{- $members := first .spec.volumeClaimTemplates | dig "metadata" "annotations" "raftkv-members" "3" | int }}
+  {{- if ne $members (int $.Values.replicas) }}
+    {{- fail (join "\n" (list
+      (printf "the cluster has %d members, and a change of replicas alone adds or removes none. The steps are:" $members)
+      "1. To shrink: run raftkv member remove ID for each member above the new number."
+      (printf "2. Run kubectl delete statefulset %s --cascade=orphan. The pods keep running." $name)
+      "3. To shrink: delete the pods and the claims of the removed members."
+      "4. Repeat this upgrade."
+      "5. To grow: run raftkv member add ID=HOST:PORT for each new member."
+      $steps)) }}
+  {{- end }}
+  {{- if and $tls.enabled (ne $tls.mode "optional") (not .spec.template.spec.volumes) }}
+    {{- fail "the running members have no TLS, and could not reach a member that demands it; first upgrade with tls.mode optional" }}
+  {{- end }}
+{{- end }}
+{{- $surplus := printf "data-%s-%d" $name (int .Values.replicas) }}
+{{- if lookup "v1" "PersistentVolumeClaim" .Release.Namespace $surplus }}
+  {{- fail (printf "the claim %s belongs to a cluster with more members; raise replicas. %s" $surplus $steps) }}
+{{- end }}

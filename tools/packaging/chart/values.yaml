@@ -1,0 +1,74 @@
+# See raftkv manual helm.
+
+# Required: the image in your registry, with its tag.
+image: ""
+# Names of Secrets.
+imagePullSecrets: []
+
+# 1, 3, 5 or 7. A later change needs the steps in the manual.
+replicas: 3
+# Each member's request of processor time.
+cpu: 500m
+# Each member's request and limit. The data may take 60 % of it.
+memory: 1Gi
+# Each member's volume. Kubernetes refuses a later change.
+storage:
+  size: 8Gi
+  # Empty: the default class.
+  className: ""
+# A deleted pod keeps running for at most this long while the cluster needs its member.
+terminationGracePeriodSeconds: 86400
+# Further options of the members, such as { name: RAFTKV_NODE_LOG_LEVEL, value: debug }.
+extraEnv: []
+
+# Only the pods of the release's namespace may connect, and those that these lists admit.
+networkPolicy:
+  enabled: true
+  # Names of further namespaces, such as that of Prometheus.
+  namespaces: []
+  # Further sources in the form of a NetworkPolicy, such as { ipBlock: { cidr: 10.0.0.0/24 } }.
+  from: []
+
+tls:
+  enabled: false
+  # required: each client needs a certificate.
+  # login: a client may have a password instead.
+  # optional: also accepts plaintext, while a running cluster changes to TLS.
+  mode: required
+  # The Secrets are PREFIX-node1, PREFIX-node2 and so on, PREFIX-root, and PREFIX-prometheus for the monitor.
+  # Empty: the name of the StatefulSet.
+  secretPrefix: ""
+  # Lets cert-manager fill these Secrets.
+  certManager:
+    enabled: false
+    # Such as { kind: ClusterIssuer, name: internal }. Empty: the release gets its own authority.
+    issuerRef: {}
+
+# Either value adds the user root, and turns authentication on. Both need TLS.
+auth:
+  rootPassword: ""
+  # A Secret with the key "password".
+  rootPasswordSecret: ""
+
+backup:
+  enabled: false
+  every: 6h
+  # The number of backups that stay.
+  keep: 14
+  storage:
+    size: 16Gi
+    className: ""
+
+# A PodMonitor and a PrometheusRule for the Prometheus operator.
+monitoring:
+  enabled: false
+  # The labels by which your Prometheus selects both.
+  labels: {}
+
+# These two apply to all pods of the chart.
+nodeSelector: {}
+tolerations: []
+
+# The name of the StatefulSet and the Service. Empty: RELEASE-raftkv, or RELEASE if that contains "raftkv".
+fullnameOverride: ""
+clusterDomain: cluster.local
