@@ -11,7 +11,7 @@ make_folder() {
   # The link lies outside of the search path, so it never hides an installed etcd.
   install -d "$folder/lib/raftkv"
   ln -s ../../bin/raftkv "$folder/lib/raftkv/etcd"
-  install -D -m 644 -t "$folder" tools/packaging/{Containerfile*,compose.yaml,kubernetes.yaml}
+  install -D -m 644 -t "$folder" tools/packaging/{Containerfile*,*compose.yaml,kubernetes.yaml}
   # A link in the chart would lead out of the archive.
   cp --recursive --dereference --no-preserve=mode tools/packaging/chart "$folder"
   install -D -m 644 -t "$folder/lib/systemd/system" tools/packaging/raftkv*.service
