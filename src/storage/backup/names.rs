@@ -5,6 +5,9 @@
 //! The id tells clusters of the same name apart. Without it, the backups of a new and empty cluster would replace those of
 //! the cluster that was lost.
 
+use std::io;
+use std::path::{Path, PathBuf};
+
 use raftkv_base::ClusterId;
 
 use crate::download::Download;
@@ -38,6 +41,19 @@ pub fn parts(name: &str) -> Option<(&str, &str, u64)> {
     let (series, taken) = rest.rsplit_once('-')?;
     let is_time = taken.len() == time(0).len() && taken.ends_with('Z') && taken.as_bytes()[8] == b'T';
     is_time.then_some((series, taken, revision.parse().ok()?))
+}
+
+/// The service's files in `directory`, the oldest first.
+pub fn periodic_backups(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in directory.read_dir()? {
+        let entry = entry?;
+        if let Some((_, time, _)) = entry.file_name().to_str().and_then(parts) {
+            found.push((time.to_string(), entry.path()));
+        }
+    }
+    found.sort();
+    Ok(found.into_iter().map(|(_, path)| path).collect())
 }
 
 /// The backups of the series that are no longer wanted. Never returns `new`.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use raftkv_backup::continuous::{GapCause, RestoreWindow, Verification};
-use raftkv_backup::{BackupFile, FromEtcd, ReadError, continuous};
+use raftkv_backup::{BackupFile, FromEtcd, ReadError, continuous, periodic_backups};
 use raftkv_base::{counted, mebibytes};
 use raftkv_disk::SnapshotAbout;
 use serde_json::{Value, json};
@@ -28,7 +28,8 @@ Examples:
 
 Exit status: 0 all files are intact, 1 a file is damaged, can't be read, or is no backup.")]
 pub struct VerifyArgs {
-    /// Files that raftkv backup has written, directories of backup --follow, or snapshots of etcd; - reads standard input
+    /// Files that raftkv backup has written, directories of backup --every or --follow, or snapshots of etcd; - reads
+    /// standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
 
@@ -121,7 +122,10 @@ fn fail(path: &Path, Refusal { code, message }: &Refusal, json: bool) -> Exit {
 
 /// Gaps don't make the command fail, because nothing can repair them.
 fn verify_directory(path: &Path, args: &VerifyArgs) -> Result<Exit, Refusal> {
-    let verification = continuous::verify(path, args.keys.keyring(), &TerminalObserver)?;
+    let verification = match continuous::verify(path, args.keys.keyring(), &TerminalObserver) {
+        Err(no_base @ ReadError::NoBase { .. }) => return verify_periodic(path, args)?.ok_or_else(|| no_base.into()),
+        result => result?,
+    };
     let name = path.display().to_string();
     let printed = if args.json {
         emit_json(&directory_json(&name, &verification))
@@ -129,6 +133,13 @@ fn verify_directory(path: &Path, args: &VerifyArgs) -> Result<Exit, Refusal> {
         emit(directory_text(&name, &verification).as_bytes())
     };
     Ok(printed.max(if verification.damage.is_empty() { Exit::Done } else { Exit::Refused }))
+}
+
+/// Checks each file of `backup --every`. `None`: the directory has no such file.
+fn verify_periodic(directory: &Path, args: &VerifyArgs) -> Result<Option<Exit>, Refusal> {
+    let files = periodic_backups(directory).map_err(ReadError::Listing)?;
+    let report = |file: &PathBuf| verify_file(file, args).unwrap_or_else(|refusal| fail(file, &refusal, args.json));
+    Ok(files.iter().map(report).max())
 }
 
 fn directory_text(name: &str, verification: &Verification) -> String {
