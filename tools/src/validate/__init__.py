@@ -1,0 +1,31 @@
+"""Checks the chart and kubernetes.yaml with a real control plane. tools/packaging/validate starts this package.
+
+| file | job |
+|---|---|
+| __main__.py | reads the arguments, runs the checks, and reports |
+| servers.py | runs etcd, kube-apiserver and kube-controller-manager on loopback |
+| namespace.py | runs helm and kubectl in one namespace |
+| kubelet.py | reports the states of pods, in place of a kubelet |
+| values.py | lists the variants of the chart, and wrong values |
+| checks.py | the checks |
+"""
+
+from pathlib import Path
+from typing import Any
+
+REPOSITORY = Path(__file__).resolve().parents[3]
+PACKAGING = REPOSITORY / "tools" / "packaging"
+# The limit for each wait. It only ends a hang, so it suits a heavily loaded machine.
+DEADLINE_S = 240
+POLL_INTERVAL_S = 0.2
+
+Object = dict[str, Any]
+
+
+class Failure(Exception):
+    """A check has failed, or a step that it needs."""
+
+
+def expect(what: str, found: object, expected: object) -> None:
+    if found != expected:
+        raise Failure(f"{what}: expected {expected!r}, but found {found!r}")
