@@ -1,0 +1,28 @@
+"""Finds the packages for this machine's architecture in a folder of `tools/package`."""
+
+import platform
+import subprocess
+import tomllib
+from pathlib import Path
+
+from . import REPOSITORY, Failure
+
+
+def build() -> Path:
+    folder = REPOSITORY / "target" / "package-files"
+    if subprocess.run([REPOSITORY / "tools" / "package", folder]).returncode != 0:
+        raise Failure("tools/package has failed")
+    return folder
+
+
+def find(folder: Path) -> list[Path]:
+    """Returns the .deb, the archive and the image of the checkout's version, which the manual's commands name."""
+    with (REPOSITORY / "Cargo.toml").open("rb") as manifest:
+        version = tomllib.load(manifest)["workspace"]["package"]["version"]
+    architecture = subprocess.check_output(["dpkg", "--print-architecture"], text=True).strip()
+    name = f"raftkv-{version}-{platform.machine()}"
+    files = [folder / f"raftkv_{version}_{architecture}.deb", folder / f"{name}.tar.gz", folder / f"{name}.oci.tar"]
+    for file in files:
+        if not file.is_file():
+            raise Failure(f"{file} is missing; tools/package makes it")
+    return files

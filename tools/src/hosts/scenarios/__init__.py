@@ -1,0 +1,1 @@
+"""The scenarios. `scenario.py` loads each file of this folder."""

@@ -1,0 +1,64 @@
+"""production.md: three nodes with TLS and users, and an admin machine with the backup and Prometheus."""
+
+from ..host import Host
+from ..lab import HOSTS, Lab
+from ..manual import Block
+from ..scenario import scenario
+
+CERTIFICATES = Block("production", "1. Create the certificates")
+START = Block("production", "2. Start the nodes")
+USERS = Block("production", "3. Add the users")
+BACKUP = Block("production", "4. Run a continuous backup", "backup.key")
+CHECK_BACKUP = Block("production", "4. Run a continuous backup", "canary")
+PROMETHEUS = Block("production", "5. Set up Prometheus alerts")
+DRILL = Block("production", "6. Run a restore drill")
+
+SETUP = (CERTIFICATES, START, USERS, BACKUP, CHECK_BACKUP)
+QUERY = "promtool query instant http://127.0.0.1:9090"
+
+
+def deploy(lab: Lab) -> tuple[list[Host], Host]:
+    """Follows the page up to the running backup. Returns the nodes and the admin machine."""
+    *nodes, admin = lab.boot(*HOSTS)
+    for host in [*nodes, admin]:
+        host.run("apt install ./raftkv_*.deb")
+    admin.run(lab.read(CERTIFICATES))
+    for number, node in enumerate(nodes, 1):
+        node.run(lab.read(START, {"\nid=1\n": f"\nid={number}\n"}))
+
+    # The reader stays in one terminal, so the exported variables carry over.
+    admin.run(lab.read(USERS) + "env | grep ^RAFTKV_ >exported")
+    for line in admin.run("cat exported").splitlines():
+        name, value = line.split("=", 1)
+        admin.variables[name] = value
+
+    admin.run(lab.read(BACKUP))
+    admin.eventually("raftkv status", prints="continuous backup: running")
+    admin.replay(lab.read(CHECK_BACKUP))
+    return nodes, admin
+
+
+@scenario(*SETUP, PROMETHEUS, DRILL)
+def production(lab: Lab) -> None:
+    """the example deployment, with Prometheus, an alert, the restore drill and a reboot of the admin machine"""
+    nodes, admin = deploy(lab)
+    admin.fails("env -u RAFTKV_CERTS raftkv get shop/canary", prints="tls_required")
+    admin.fails("raftkv get shop/canary --certs certs/prometheus", prints="permission_denied")
+
+    admin.run("apt install /opt/debian/prometheus/*.deb")
+    admin.run(lab.read(PROMETHEUS))
+    admin.eventually(f"{QUERY} 'sum(up{{job=\"raftkv\"}})'", prints="=> 3 ")
+
+    admin.eventually("raftkv export --from /var/backups/raftkv --key-file /etc/raftkv/backup.key", prints="alive")
+    admin.run(f"exec >drill.out\n{lab.read(DRILL)}")
+    admin.expect("tail -n 1 drill.out", "alive")
+    admin.fails("ls drill", prints="No such file")
+
+    admin.reboot()
+    admin.eventually("systemctl is-active raftkv-backup")
+    admin.run("raftkv put after reboot")
+    admin.eventually("raftkv export --from /var/backups/raftkv --key-file /etc/raftkv/backup.key", prints="reboot")
+
+    # The alert is pending at first. It fires only after a further minute.
+    nodes[2].run("systemctl stop raftkv")
+    admin.eventually(f"{QUERY} 'ALERTS{{alertname=\"RaftkvNodeDown\"}}'", prints="10.0.0.3:8001")
