@@ -27,7 +27,7 @@ make_folder() {
 
 # make_deb FOLDER VERSION ARCHITECTURE SCRATCH FILE
 make_deb() {
-  local folder=$1 version=$2 architecture=$3 root=$4 file=$5
+  local folder=$1 version=$2 architecture=$3 root=$4 file=$5 control
   install -d "$root/usr"
   cp -a "$folder"/{bin,lib,share} "$root/usr"
   sed -i 's|/usr/local/|/usr/|' "$root"/usr/{lib/systemd/system/raftkv*.service,share/raftkv/etcd.conf}
@@ -38,8 +38,11 @@ make_deb() {
   install -D -m 755 -t "$root/DEBIAN" tools/packaging/debian/{postinst,prerm,postrm}
   echo /etc/raftkv/raftkv.toml >"$root/DEBIAN/conffiles"
   (cd "$root" && find usr -type f -exec md5sum {} + >DEBIAN/md5sums)
-  sed -e "s/@VERSION@/$version/" -e "s/@ARCHITECTURE@/$architecture/" -e "s/@KIB@/$(du -sk "$root" | cut -f1)/" \
-    tools/packaging/debian/control >"$root/DEBIAN/control"
+  control=$(sed -e "s/@VERSION@/$version/" -e "s/@ARCHITECTURE@/$architecture/" -e "s/@KIB@/$(du -sk "$root" | cut -f1)/" \
+    tools/packaging/debian/control)
+  # Debian requires a name and an address, but the project has neither. The reserved domain .invalid belongs to nobody.
+  local maintainer="${DEBFULLNAME:-raftkv maintainers} <${DEBEMAIL:-maintainers@raftkv.invalid}>"
+  echo "${control/@MAINTAINER@/"$maintainer"}" >"$root/DEBIAN/control"
   dpkg-deb --root-owner-group -Zgzip -z6 --build "$root" "$file" >/dev/null
 }
 
