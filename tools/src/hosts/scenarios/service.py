@@ -129,6 +129,7 @@ def failed_start(lab: Lab) -> None:
     check_priorities(node, "raftkv")
 
     settings = "/etc/raftkv/etcd.env"
+    node.fails("systemctl start raftkv-etcd", prints="Assertion failed")
     mistakes = {"DAEMON_ARGS=--lisen=1": "lisen", "ETCD_HEARTBEAT_INTERVAL=often": "often"}
     for mistake, cause in mistakes.items():
         configure(node, settings, mistake)

@@ -41,6 +41,33 @@ mount --mkdir /var/lib/raftkv/etcd
 """
 MOVE_FOLDER = "mv -T /var/lib/etcd /var/lib/raftkv/etcd"
 
+# A member with its own drop-in, a YAML file, data beside /var/lib/etcd, and a key that it reads through a group.
+CUSTOMIZE = """
+systemctl stop etcd
+install -d -o etcd -g etcd -m 700 /var/lib/etcd-data
+groupadd --system keys
+usermod --append --groups keys etcd
+mkdir /etc/etcd
+openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=one -keyout /etc/etcd/key.pem -out /etc/etcd/cert.pem \\
+  -addext basicConstraints=CA:false -addext subjectAltName=IP:127.0.0.1
+chgrp keys /etc/etcd/key.pem
+chmod 640 /etc/etcd/key.pem
+cat >/etc/etcd/etcd.yaml <<END
+data-dir: /var/lib/etcd-data
+listen-client-urls: https://127.0.0.1:2379
+advertise-client-urls: https://127.0.0.1:2379
+client-transport-security: { cert-file: /etc/etcd/cert.pem, key-file: /etc/etcd/key.pem }
+END
+printf '[Service]\\nEnvironment=DAEMON_ARGS=--config-file=/etc/etcd/etcd.yaml\\n' | systemctl edit --stdin etcd
+systemctl start etcd
+"""
+# The steps that the page's table names for such a member.
+PREPARE_CUSTOM_MOVE = """
+echo DAEMON_ARGS=--config-file=/etc/etcd/etcd.yaml >>/etc/raftkv/etcd.env
+printf '[Service]\\nReadWritePaths=/var/lib/etcd-data\\n' | systemctl edit --stdin raftkv-etcd
+usermod --append --groups keys raftkv
+"""
+
 
 @scenario(REHEARSE, DROP_IN)
 def swap_single(lab: Lab) -> None:
@@ -100,6 +127,8 @@ def swap_move(lab: Lab) -> None:
     cluster.start()
     migrate(lab, cluster, [DROP_IN, DIVERT, DROP_IN])
 
+    one.fails(lab.read(MOVE), prints="etcd.env")
+    one.run(lab.read(COPY_SETTINGS))
     three.run("systemctl stop etcd")
     one.fails(f"ETCDCTL_COMMAND_TIMEOUT=3s ETCDCTL_DIAL_TIMEOUT=3s {lab.read(MOVE)}", prints="unhealthy")
     one.expect_program("etcd", RAFTKV)
@@ -117,6 +146,26 @@ def swap_move(lab: Lab) -> None:
     cluster.expect_served_by("raftkv-etcd", RAFTKV)
 
     roll_back_move(lab, cluster)
+
+
+@scenario(DROP_IN, COPY_SETTINGS, MOVE, PURGE)
+def swap_move_custom(lab: Lab) -> None:
+    """the move of a member that needs the further steps of the page's table"""
+    (host,) = lab.boot("one")
+    host.variables["ETCDCTL_CACERT"] = "/etc/etcd/cert.pem"
+    host.run(f"{INSTALL_ETCD} ./raftkv_*.deb")
+    host.run(CUSTOMIZE)
+    host.eventually("etcdctl put greeting hello")
+    host.run(lab.read(DROP_IN))
+    host.eventually("etcdctl endpoint health")
+
+    host.run(lab.read(COPY_SETTINGS))
+    host.run(PREPARE_CUSTOM_MOVE)
+    host.run(lab.read(MOVE, {"find /etc": "find /var/lib/etcd-data /etc"}))
+    host.run(lab.read(PURGE))
+    host.reboot()
+    host.eventually("etcdctl get greeting", prints="hello")
+    host.expect_program("raftkv-etcd", RAFTKV)
 
 
 def warnings_of(unit: str) -> str:
