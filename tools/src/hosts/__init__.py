@@ -13,6 +13,7 @@
 | scenario.py | registers the scenarios, and checks that they cover the pages |
 | engines.py | starts Docker or Podman on a host |
 | debian_etcd.py | sets up a cluster of Debian's etcd |
+| chart/ | runs the containers of the Helm chart under Docker |
 | scenarios/ | the scenarios; scenario.py shows how to add one |
 """
 

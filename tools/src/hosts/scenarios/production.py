@@ -15,6 +15,8 @@ DRILL = Block("production", "6. Run a restore drill")
 
 SETUP = (CERTIFICATES, START, USERS, BACKUP, CHECK_BACKUP)
 QUERY = "promtool query instant http://127.0.0.1:9090"
+# After a start, Prometheus needs up to three minutes for the series ALERTS. This list has an alert at its first evaluation.
+LIST_ALERTS = "curl --silent 127.0.0.1:9090/api/v1/alerts | jq '.data.alerts[].labels | .alertname + \" \" + .instance'"
 
 
 def deploy(lab: Lab) -> tuple[list[Host], Host]:
@@ -61,4 +63,4 @@ def production(lab: Lab) -> None:
 
     # The alert is pending at first. It fires only after a further minute.
     nodes[2].run("systemctl stop raftkv")
-    admin.eventually(f"{QUERY} 'ALERTS{{alertname=\"RaftkvNodeDown\"}}'", prints="10.0.0.3:8001")
+    admin.eventually(LIST_ALERTS, prints="RaftkvNodeDown 10.0.0.3:8001")
