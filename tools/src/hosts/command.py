@@ -2,6 +2,7 @@
 
 import argparse
 import os
+import shutil
 import signal
 import sys
 import textwrap
@@ -21,8 +22,11 @@ Boots hosts with Debian 13, a real systemd, Docker and Podman. Runs the commands
 production, swap and containers there, with the packages, and checks their results. It also runs the
 containers of the Helm chart under Docker; micromamba fetches Helm and kubectl for that.
 
-The hosts have their own namespaces, and no route to any other network. They need root on Debian. The first run
-installs debootstrap, and builds their root in target/hosts/root (1 GB); delete that folder to get newer packages.
+The hosts have their own namespaces, and no route to any other network. They need root on Debian, and run as
+the machine's real root. Their bridges, overlays and firewall rules can make its kernel load modules.
+
+The first run installs debootstrap on the machine, which updates apt's lists, and builds the hosts' root in
+target/hosts/root (1 GB). Delete that folder to get newer packages.
 target/hosts/logs gets each command and its output."""
 
 STATUSES = f"""\
@@ -43,7 +47,8 @@ def parse(arguments: list[str], scenarios: dict[str, Scenario]) -> argparse.Name
     )
     parser.add_argument("names", nargs="*", metavar="SCENARIO", help="default: all")
     parser.add_argument("--packages", type=Path, metavar="FOLDER", help="default: runs tools/package")
-    parser.add_argument("--check", action="store_true", help="only check the pages' coverage and the machine")
+    parser.add_argument("--check-pages", action="store_true", help="only check that each shell block has a scenario")
+    parser.add_argument("--check", action="store_true", help="only check the pages and the machine")
     options = parser.parse_intermixed_args(arguments)
     for name in options.names:
         if name not in scenarios:
@@ -75,14 +80,25 @@ def passes(scenario: Scenario, root: Path, files: list[Path]) -> bool:
     return True
 
 
+def check_programs(chosen: list[Scenario]) -> None:
+    for program in {program for each in chosen for program in each.programs}:
+        if shutil.which(program) is None:
+            names = " ".join(each.name for each in chosen if program in each.programs)
+            raise UnfitMachine(f"these scenarios need {program} on the PATH, and the others run without it: {names}")
+
+
 def run(options: argparse.Namespace, scenarios: dict[str, Scenario]) -> None:
     check_coverage()
+    if options.check_pages:
+        return
+    chosen = [scenarios[name] for name in options.names or scenarios]
     machine.check()
+    check_programs(chosen)
     if options.check:
         return
     files = packages.find(options.packages or packages.build())
     with debian_root() as root:
-        failed = [name for name in options.names or scenarios if not passes(scenarios[name], root, files)]
+        failed = [each.name for each in chosen if not passes(each, root, files)]
     if failed:
         raise Failure(f"these scenarios have failed: {' '.join(failed)}")
 

@@ -21,10 +21,10 @@ from . import SCRIPTS, Failure
 from .lab import Lab
 from .manual import Block, blocks_of
 
-# Each shell block of these pages needs a scenario, or an excuse.
+# Each shell block of these pages needs a scenario, unless it is exempt.
 COVERED_PAGES = ("service", "production", "swap", "containers")
 # The blocks that no scenario can run, each with the reason.
-EXCUSED: dict[Block, str] = {}
+EXEMPT: dict[Block, str] = {}
 
 Steps = Callable[[Lab], None]
 
@@ -34,6 +34,8 @@ class Scenario:
     name: str
     summary: str
     blocks: frozenset[Block]
+    # The programs that the scenario needs on the machine itself.
+    programs: tuple[str, ...]
     steps: Steps
 
     def run(self, lab: Lab) -> None:
@@ -46,14 +48,14 @@ class Scenario:
 REGISTERED: dict[str, Scenario] = {}
 
 
-def scenario(*blocks: Block) -> Callable[[Steps], Steps]:
+def scenario(*blocks: Block, programs: tuple[str, ...] = ()) -> Callable[[Steps], Steps]:
     """Registers a function as a scenario that runs these blocks."""
 
     def register(steps: Steps) -> Steps:
         name = steps.__name__.replace("_", "-")
         assert name not in REGISTERED, f"two scenarios have the name {name}"
         assert steps.__doc__, f"the scenario {name} lacks a summary"
-        REGISTERED[name] = Scenario(name, steps.__doc__.splitlines()[0], frozenset(blocks), steps)
+        REGISTERED[name] = Scenario(name, steps.__doc__.splitlines()[0], frozenset(blocks), programs, steps)
         return steps
 
     return register
@@ -67,8 +69,10 @@ def load_all() -> dict[str, Scenario]:
 
 def check_coverage() -> None:
     claimed = [block for each in REGISTERED.values() for block in each.blocks]
-    covered = {block.find() for block in [*claimed, *EXCUSED]}
+    covered = {block.find() for block in [*claimed, *EXEMPT]}
     missed = [str(code) for page in COVERED_PAGES for code in blocks_of(page) if code not in covered]
     if missed:
-        advice = "no scenario runs these shell blocks; add one, or an excuse in tools/src/hosts/scenario.py:"
+        advice = (
+            "no scenario runs these shell blocks; add one, or name a reason in EXEMPT in tools/src/hosts/scenario.py:"
+        )
         raise Failure("\n  ".join([advice, *missed]))
