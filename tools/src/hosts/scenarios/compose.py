@@ -35,7 +35,12 @@ def compose(lab: Lab) -> None:
     check_cluster(host, "docker compose")
 
     host.run("docker compose rm --stop --force raftkv-0 raftkv-1; docker volume rm raftkv_data-0 raftkv_data-1")
-    host.run(lab.read(RECOVER, {" recover ": " recover --yes "}))
+    # The nodes have started on empty volumes before the operator notices. A wrong survivor must cost no data.
+    host.run("docker compose up -d")
+    host.eventually("docker compose exec -T raftkv-0 raftkv status || true", prints="raftkv-2:5001")
+    confirmed = {" recover ": " recover --yes "}
+    host.fails(lab.read(RECOVER, {**confirmed, "survivor=2": "survivor=0"}), prints="no data to recover")
+    host.run(lab.read(RECOVER, confirmed))
     check_cluster(host, "docker compose")
     host.run("docker compose up -d --wait")
     check_cluster(host, "docker compose")
