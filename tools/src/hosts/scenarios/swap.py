@@ -18,8 +18,8 @@ ROLLBACK = Block("swap", "Rollback: go back to etcd", "snapshot restore")
 ROLLBACK_LOG = Block("swap", "Rollback: go back to etcd", "wal_dir=")
 UNDO_MOVE = Block("swap", "Rollback after a move")
 
-ETCD = "/usr/bin/etcd"
-RAFTKV = "/usr/bin/raftkv"
+ETCD_PATH = "/usr/bin/etcd"
+RAFTKV_PATH = "/usr/bin/raftkv"
 PURGE_WARNING = "apt purge etcd-server"
 # A reinstallation runs the same scripts of the package as an upgrade.
 UPGRADE_ETCD = f"{INSTALL_ETCD} --reinstall"
@@ -29,17 +29,22 @@ install -d -o etcd -g etcd -m 700 /mnt/etcd-wal
 echo ETCD_WAL_DIR=/mnt/etcd-wal/log >>/etc/default/etcd
 """
 
+MOVE_FOLDER = "mv -T /var/lib/etcd /var/lib/raftkv/etcd"
 MOUNT_VOLUME = """
 install -d -o etcd -g etcd -m 700 /var/volume
 echo '/var/volume /var/lib/etcd none bind' >>/etc/fstab
 mount /var/lib/etcd
 """
-MOVE_VOLUME = """
+# The changes that the page's table names for a volume.
+WITH_VOLUME = {
+    "if findmnt": "# if findmnt",
+    MOVE_FOLDER: f"""
 umount /var/lib/etcd
+{MOVE_FOLDER}
 sed -i 's#/var/lib/etcd#/var/lib/raftkv/etcd#' /etc/fstab
-mount --mkdir /var/lib/raftkv/etcd
-"""
-MOVE_FOLDER = "mv -T /var/lib/etcd /var/lib/raftkv/etcd"
+mount /var/lib/raftkv/etcd
+""",
+}
 
 # A member with its own drop-in, a YAML file, data beside /var/lib/etcd, and a key that it reads through a group.
 CUSTOMIZE = """
@@ -63,7 +68,6 @@ systemctl start etcd
 """
 # The steps that the page's table names for such a member.
 PREPARE_CUSTOM_MOVE = """
-echo DAEMON_ARGS=--config-file=/etc/etcd/etcd.yaml >>/etc/raftkv/etcd.env
 printf '[Service]\\nReadWritePaths=/var/lib/etcd-data\\n' | systemctl edit --stdin raftkv-etcd
 usermod --append --groups keys raftkv
 """
@@ -82,7 +86,7 @@ def swap_single(lab: Lab) -> None:
     host.run(lab.read(DROP_IN))
     host.eventually(warnings_of("etcd"), prints=PURGE_WARNING)
     host.run("apt-mark auto etcd-server; apt-mark manual etcd-server; apt autoremove --purge")
-    host.expect_program("etcd", RAFTKV)
+    host.expect_program("etcd", RAFTKV_PATH)
     # If a later Debian keeps the data, the warnings of the manual and the log need another look.
     host.run("apt purge etcd-server")
     host.fails("ls /var/lib/etcd", prints="No such file")
@@ -95,7 +99,7 @@ def swap_drop_in(lab: Lab) -> None:
     cluster.start()
     migrate(lab, cluster, [DROP_IN] * 3)
     cluster.members[1].reboot()
-    cluster.expect_served_by("etcd", RAFTKV)
+    cluster.expect_served_by("etcd", RAFTKV_PATH)
 
     _, restore = split_after(stop_with_snapshot(cluster, lab.read(ROLLBACK)), "or remove the drop-in")
     cluster.run_on_all("rm /etc/systemd/system/etcd.service.d/raftkv.conf; systemctl daemon-reload")
@@ -110,7 +114,7 @@ def swap_divert(lab: Lab) -> None:
     cluster.start()
     migrate(lab, cluster, [DIVERT] * 3)
     cluster.members[1].run(UPGRADE_ETCD)
-    cluster.expect_served_by("etcd", RAFTKV)
+    cluster.expect_served_by("etcd", RAFTKV_PATH)
 
     restore, start = split_after(stop_with_snapshot(cluster, lab.read(ROLLBACK)), "chown -R")
     restore_on_all(cluster, restore + lab.read(ROLLBACK_LOG, {"/mnt/etcd-wal": "/mnt/etcd-wal/log"}) + start)
@@ -121,29 +125,24 @@ def swap_move(lab: Lab) -> None:
     """the move to raftkv-etcd.service survives the purge of etcd-server and a reboot, and can be rolled back"""
     cluster = EtcdCluster(lab)
     one, two, three = cluster.members
-    one.run("echo 'ETCD_DATA_DIR=\"/var/lib/etcd/default\"' >>/etc/default/etcd")
+    one.run("echo \"ETCD_DATA_DIR='/var/lib/etcd/default'\" >>/etc/default/etcd")
     two.run(USE_WAL_DIR)
     three.run(MOUNT_VOLUME)
     cluster.start()
     migrate(lab, cluster, [DROP_IN, DIVERT, DROP_IN])
 
-    one.fails(lab.read(MOVE), prints="etcd.env")
-    one.run(lab.read(COPY_SETTINGS))
-    three.run("systemctl stop etcd")
-    one.fails(f"ETCDCTL_COMMAND_TIMEOUT=3s ETCDCTL_DIAL_TIMEOUT=3s {lab.read(MOVE)}", prints="unhealthy")
-    one.expect_program("etcd", RAFTKV)
-    three.run("systemctl start etcd")
-    cluster.await_health()
-
-    move(lab, cluster, one, MOVE_FOLDER)
-    move(lab, cluster, two, MOVE_FOLDER)
-    move(lab, cluster, three, MOVE_VOLUME)
+    one.fails(lab.read(MOVE), prints="cannot access '/etc/raftkv/etcd.env'")
+    cluster.run_on_all(lab.read(COPY_SETTINGS))
+    check_refusals(lab, cluster)
+    move(cluster, one, lab.read(MOVE))
+    move(cluster, two, lab.read(MOVE))
+    move(cluster, three, lab.read(MOVE, WITH_VOLUME))
     remove_etcd(lab, cluster)
 
     three.run("apt purge raftkv")
     three.fails("systemctl is-active raftkv-etcd", prints="inactive")
     three.run("apt install ./raftkv_*.deb; systemctl enable --now raftkv-etcd")
-    cluster.expect_served_by("raftkv-etcd", RAFTKV)
+    cluster.expect_served_by("raftkv-etcd", RAFTKV_PATH)
 
     roll_back_move(lab, cluster)
 
@@ -161,11 +160,17 @@ def swap_move_custom(lab: Lab) -> None:
 
     host.run(lab.read(COPY_SETTINGS))
     host.run(PREPARE_CUSTOM_MOVE)
-    host.run(lab.read(MOVE, {"find /etc": "find /var/lib/etcd-data /etc"}))
+    # A wrong data directory must not end as a healthy, empty member.
+    host.run("sed -i s#/var/lib/etcd-data#/var/lib/raftkv/wrong# /etc/etcd/etcd.yaml")
+    host.fails(lab.read(MOVE, {"find /etc": "find /var/lib/etcd-data /etc"}), prints="disable --now raftkv-etcd")
+    host.fails("systemctl is-active raftkv-etcd", prints="inactive")
+    host.run("sed -i s#/var/lib/raftkv/wrong#/var/lib/etcd-data# /etc/etcd/etcd.yaml")
+    host.run("systemctl enable --now raftkv-etcd")
+
     host.run(lab.read(PURGE))
     host.reboot()
     host.eventually("etcdctl get greeting", prints="hello")
-    host.expect_program("raftkv-etcd", RAFTKV)
+    host.expect_program("raftkv-etcd", RAFTKV_PATH)
 
 
 def warnings_of(unit: str) -> str:
@@ -181,19 +186,35 @@ def migrate(lab: Lab, cluster: EtcdCluster, blocks: list[Block]) -> None:
         member.run(stop)
     for member, (_, swap) in zip(cluster.members, steps):
         member.run(swap)
-    cluster.expect_served_by("etcd", RAFTKV)
+    cluster.expect_served_by("etcd", RAFTKV_PATH)
     for member in cluster.members:
         member.replay(lab.read(HEALTH))
         member.eventually(warnings_of("etcd"), prints=PURGE_WARNING)
     cluster.write("by-raftkv")
 
 
-def move(lab: Lab, cluster: EtcdCluster, member: Host, move_data: str) -> None:
-    other = next(each for each in cluster.members if each is not member)
-    member.run(lab.read(COPY_SETTINGS))
+def check_refusals(lab: Lab, cluster: EtcdCluster) -> None:
+    """The move changes nothing at a member that is not prepared, or while another member is down."""
+    one, two, three = cluster.members
+    one.fails(lab.read(COPY_SETTINGS), prints="File exists")
+    three.fails(lab.read(MOVE), prints="+ exit 1")
+    two.run("systemctl stop etcd")
+    one.fails(f"ETCDCTL_COMMAND_TIMEOUT=3s ETCDCTL_DIAL_TIMEOUT=3s {lab.read(MOVE)}", prints="unhealthy")
+    two.run("systemctl start etcd")
+    cluster.expect_served_by("etcd", RAFTKV_PATH)
+
+
+def write_at(host: Host, key: str, value: str) -> str:
+    """The command by which another host writes a key at this host's member."""
+    variables = [f"{name}={setting}" for name, setting in host.variables.items()]
+    return " ".join(["ssh", "-n", host.name, *variables, "etcdctl", "put", key, value])
+
+
+def move(cluster: EtcdCluster, member: Host, script: str) -> None:
     # The other members must take a write while this member is stopped.
-    write = f"ssh -n {other.name} {' '.join(f'{name}={value}' for name, value in other.variables.items())} etcdctl put"
-    member.run(lab.read(MOVE, {MOVE_FOLDER: f"{move_data}\n{write} during-move {member.name}"}))
+    other = next(each for each in cluster.members if each is not member)
+    stop, start = split_after(script, "systemctl mask")
+    member.run(f"{stop}{write_at(other, 'during-move', member.name)}\n{start}")
     member.expect("etcdctl get during-move --print-value-only", member.name)
     cluster.write(f"after-move-of-{member.name}", member)
 
@@ -218,7 +239,7 @@ def remove_etcd(lab: Lab, cluster: EtcdCluster) -> None:
         member.fails("ls /var/lib/etcd", prints="No such file")
     for member in cluster.members:
         member.reboot()
-    cluster.expect_served_by("raftkv-etcd", RAFTKV)
+    cluster.expect_served_by("raftkv-etcd", RAFTKV_PATH)
     one.fails("systemctl is-active etcd", prints="inactive")
 
 
@@ -233,7 +254,7 @@ def roll_back_move(lab: Lab, cluster: EtcdCluster) -> None:
     three.run(undo_move.replace("mv -T /var/lib/raftkv/etcd /var/lib/etcd", return_volume))
     restore_on_all(cluster, split_after(lab.read(ROLLBACK), "or remove the drop-in")[1])
     two.reboot()
-    cluster.expect_served_by("etcd", ETCD)
+    cluster.expect_served_by("etcd", ETCD_PATH)
 
 
 def stop_with_snapshot(cluster: EtcdCluster, rollback: str) -> str:
@@ -249,5 +270,5 @@ def restore_on_all(cluster: EtcdCluster, restore: str) -> None:
     for member in cluster.members:
         own = restore.replace("--name one", f"--name {member.name}")
         member.run(own.replace("urls https://one:", f"urls https://{member.name}:"))
-    cluster.expect_served_by("etcd", ETCD)
+    cluster.expect_served_by("etcd", ETCD_PATH)
     cluster.write("after-rollback")
