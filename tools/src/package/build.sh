@@ -4,9 +4,17 @@
 
 # build_program MACHINE FILE
 build_program() {
-  local machine=$1 file=$2 folder=$ARM64_TOOLS/static libraries static=(-Ctarget-feature=+crt-static)
-  ! is_native "$machine" || folder=$(realpath -m "${CARGO_TARGET_DIR:-target}/static")
-  [[ $machine != aarch64 ]] || static+=("-Clink-arg=-Wl,-z,max-page-size=65536")
+  local machine=$1 file=$2
+  local folder libraries
+  if is_native "$machine"; then
+    folder=$(realpath -m "${CARGO_TARGET_DIR:-target}/static")
+  else
+    folder=$ARM64_TOOLS/static
+  fi
+  local static=(-Ctarget-feature=+crt-static)
+  if [[ $machine == aarch64 ]]; then
+    static+=("-Clink-arg=-Wl,-z,max-page-size=65536")
+  fi
 
   # Cargo does not notice an update of glibc, and would keep the program with the old version.
   libraries=$(describe_libraries "$machine" libc6-dev "$(libgcc_package "$machine")")

@@ -23,15 +23,10 @@ use_arm64_rust() {
   export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
   [[ -d $(rustc --print target-libdir --target $ARM64_TARGET) ]] && return
   local rust=$ARM64_TOOLS/rust-$ARM64_CONDA_RUST
-  if [[ ! -d $rust/lib/rustlib/$ARM64_TARGET ]]; then
-    if ! command -v micromamba >/dev/null; then
-      echo "Rust's library for arm64 is missing; run: rustup target add $ARM64_TARGET" >&2
-      return 1
-    fi
-    echo "rustup lacks the target $ARM64_TARGET, so conda-forge's Rust $ARM64_CONDA_RUST goes into $rust" >&2
-    # The only dependency that these packages lack on Debian is conda's own C compiler.
-    micromamba create --quiet --yes --prefix "$rust" --override-channels --channel conda-forge --no-deps \
-      {rust,rust-std-x86_64-unknown-linux-gnu,rust-std-$ARM64_TARGET}"==$ARM64_CONDA_RUST" >&2
+  # The only dependency that these packages lack on Debian is conda's own C compiler.
+  if ! fetch_conda "$rust" --no-deps {rust,rust-std-x86_64-unknown-linux-gnu,rust-std-$ARM64_TARGET}"==$ARM64_CONDA_RUST"; then
+    echo "Rust's library for arm64 is missing; run: rustup target add $ARM64_TARGET" >&2
+    return 1
   fi
   export PATH=$rust/bin:$PATH CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER=cc
 }

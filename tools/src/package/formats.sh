@@ -53,7 +53,7 @@ make_image() {
   local root=$scratch/root layer=$scratch/layer.tar layout=$scratch/layout library
   install -D -m 755 -t "$root/usr/local/bin" "$folder/bin/raftkv"
   ln -s raftkv "$root/usr/local/bin/etcd"
-  # Only a program from RAFTKV can need shared libraries.
+  # Only a program from --program or RAFTKV can need shared libraries.
   for library in $(ldd "$folder/bin/raftkv" 2>/dev/null | grep -o '/[^ ]*'); do
     install -D -m 755 "$library" "$root$library"
   done

@@ -54,11 +54,18 @@ libraries_in() {
 
 # install_notices PROGRAM FOLDER
 install_notices() {
-  local program=$1 folder=$2 machine linking=static documents=/usr/share/doc libgcc=libgcc-s1 version rust facts
+  local program=$1 folder=$2
+  local machine linking documents libgcc version rust facts
   machine=$(machine_of "$program")
-  ! is_dynamic "$program" || linking=dynamic
-  if ! is_native "$machine"; then
-    documents=$ARM64_TOOLS/debian/root$documents
+  linking=static
+  if is_dynamic "$program"; then
+    linking=dynamic
+  fi
+  if is_native "$machine"; then
+    documents=/usr/share/doc
+    libgcc="libgcc-s1"
+  else
+    documents=$ARM64_TOOLS/debian/root/usr/share/doc
     libgcc=$(libgcc_package "$machine")
   fi
   version=$(run_program "$program" --version)

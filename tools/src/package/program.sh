@@ -1,12 +1,19 @@
 # shellcheck shell=bash
 # Inspects and runs a program of either architecture. MACHINE is x86_64 or aarch64, as uname prints it.
 
+# fail MESSAGE [EXIT_STATUS]
+fail() {
+  echo "$1" >&2
+  exit "${2:-1}"
+}
+
 is_native() { [[ $1 == "$(uname -m)" ]]; }
 
 is_dynamic() { [[ $(readelf --program-headers "$1") == *INTERP* ]]; }
 
 # machine_of PROGRAM
 machine_of() {
+  command -v readelf >/dev/null || fail "readelf is missing; it is part of binutils"
   case $(LC_ALL=C readelf --file-header "$1") in
     *Machine:*X86-64*) echo x86_64 ;;
     *Machine:*AArch64*) echo aarch64 ;;
