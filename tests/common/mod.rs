@@ -403,6 +403,12 @@ fn note(list: &str, line: &str) {
     writeln!(file, "{line}").expect("the list can be written");
 }
 
+/// `tools/licenses` reads TOML, which Python can from version 3.11 on.
+pub fn has_python_with_toml() -> bool {
+    let output = Command::new("python3").args(["-c", "import tomllib"]).output();
+    output.is_ok_and(|output| output.status.success())
+}
+
 /// Whether a program can be started.
 pub fn has(program: &str, argument: &str) -> bool {
     Command::new(program).arg(argument).stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()

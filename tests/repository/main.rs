@@ -7,6 +7,7 @@ mod crates;
 mod features;
 mod generated_code;
 mod layers;
+mod licenses;
 mod limits;
 mod manual;
 mod mutants;

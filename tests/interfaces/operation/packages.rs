@@ -1,15 +1,19 @@
 //! The files of `tools/package`, made of the program under test. Each package runs outside of the checkout.
 
 use std::fs::File;
+use std::path::Path;
 use std::process::{Child, Command};
 
 use crate::common::site::Site;
-use crate::common::{free_ports, has, skip};
+use crate::common::{free_ports, has, has_python_with_toml, skip};
 
 #[test]
 fn the_archive_the_deb_and_the_image_each_run_a_cluster() {
     if !has("umoci", "--version") || !has("dpkg-deb", "--version") || !rustix::process::geteuid().is_root() {
         return skip("packages", "it needs umoci, dpkg-deb, and root for chroot");
+    }
+    if !has_python_with_toml() || !has_notices_of_rust() {
+        return skip("packages", "the licence notices need Python 3.11, and a Rust from rustup");
     }
     let site = Site::prepare(1);
     site.succeed(&format!("tar -xzf \"$('{}/tools/package' out)\"; mv raftkv-* archive", env!("CARGO_MANIFEST_DIR")));
@@ -19,11 +23,31 @@ fn the_archive_the_deb_and_the_image_each_run_a_cluster() {
     check_image(&site);
 }
 
+fn has_notices_of_rust() -> bool {
+    let output = Command::new("rustc").arg("--print=sysroot").output().unwrap();
+    Path::new(String::from_utf8_lossy(&output.stdout).trim()).join("share/doc/rust/COPYRIGHT-library.html").exists()
+}
+
 fn check_archive(site: &Site) {
     site.succeed("cd archive; ls Containerfile compose.yaml kubernetes.yaml lib/systemd/system/raftkv.service");
+    site.succeed("cd archive; ls Containerfile.etcd lib/systemd/system/raftkv-etcd.service chart/Chart.yaml");
+    // In the repository, this file is a link.
+    site.succeed("cd archive; test -f chart/alerts.yml; test ! -L chart/alerts.yml");
+    check_notices(site, "archive/share/raftkv/licenses");
     site.succeed("cd archive/share; ls man/man1/raftkv-node.1 raftkv/alerts.yml bash-completion/completions/raftkv");
     site.succeed("cd archive; bin/raftkv config check --id 1 --config share/raftkv/raftkv.toml");
     site.expect("printf 'PUT a stored\\nGET a\\n' | archive/bin/raftkv demo --timeout-ms 60000", 0, "stored");
+}
+
+fn check_notices(site: &Site, folder: &str) {
+    site.succeed(&format!("cd {folder}; ls raftkv.txt glibc/LGPL-2.1 libgcc/copyright rust/COPYRIGHT-library.html"));
+    site.succeed(&format!("cd {folder}; grep 'apt-get source glibc=2' README; grep 'Lua.org, PUC-Rio' libraries.txt"));
+    let bill: serde_json::Value = serde_json::from_str(&site.succeed(&format!("cat {folder}/sbom.cdx.json"))).unwrap();
+    for name in ["glibc", "libgcc", "Rust's standard library", "AWS-LC", "Lua", "mimalloc", "nghttp2", "rustls"] {
+        let component = bill["components"].as_array().unwrap().iter().find(|component| component["name"] == name);
+        let version = component.and_then(|component| component["version"].as_str());
+        assert!(version.is_some_and(|version| version.starts_with(char::is_numeric)), "{name}: {version:?}");
+    }
 }
 
 fn check_deb(site: &Site) {
@@ -31,6 +55,8 @@ fn check_deb(site: &Site) {
     site.succeed("cd deb/usr/share; ls man/man1/raftkv.1.gz zsh/vendor-completions/_raftkv");
     site.expect("cat deb/usr/lib/systemd/system/raftkv.service", 0, "\nExecStart=/usr/bin/raftkv node");
     site.expect("cat deb/usr/share/raftkv/etcd.conf", 0, "\nExecStart=/usr/lib/raftkv/etcd ");
+    assert_eq!(site.succeed("grep -r /usr/local deb/usr/lib/systemd || true"), "");
+    site.succeed("diff -r archive/share/raftkv/licenses deb/usr/share/raftkv/licenses");
     // The package takes neither a file nor the name of an installed etcd.
     assert_eq!(site.succeed("cd deb; find etc usr ! -type d ! -path '*raftkv*'"), "");
     assert_eq!(site.succeed("dpkg-deb --field out/*.deb Conflicts Replaces Provides Breaks"), "");
@@ -42,6 +68,9 @@ fn check_image(site: &Site) {
     site.succeed(concat!("umoci unpack --image layout:", env!("CARGO_PKG_VERSION"), " image"));
     let config: serde_json::Value = serde_json::from_str(&site.succeed("cat image/config.json")).unwrap();
     assert_eq!(config["process"]["user"]["uid"], 0);
+    assert_eq!(config["process"]["cwd"], "/var/lib/etcd");
+    assert!(config["process"]["env"].as_array().unwrap().contains(&"RAFTKV_IMAGE_WORKDIR=/var/lib/etcd".into()));
+    site.succeed("diff -r archive/share/raftkv/licenses image/rootfs/usr/local/share/raftkv/licenses");
     assert_eq!(site.succeed("stat -c %u image/rootfs/var/lib/raftkv"), "5001\n");
     // A container engine provides the devices.
     site.succeed("mkdir image/rootfs/dev; mknod image/rootfs/dev/urandom c 1 9");
