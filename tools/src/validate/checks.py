@@ -83,10 +83,14 @@ def refusals(servers: Servers) -> None:
 def services(servers: Servers) -> None:
     namespace = Namespace(servers, "services")
     namespace.helm("install", {"backup": {"enabled": True}})
-    namespace.helm("install", {}, release="other")
+    namespace.helm("install", {"fullnameOverride": "etcd"}, release="other")
     namespace.await_rollout(7)
     for service in ("raftkv", "raftkv-peers"):
         namespace.wait(f"{service} leads to its members", lambda: namespace.ready_endpoints(service) == MEMBERS)
+    for kind, field in [("statefulsets", "selector"), ("networkpolicies", "podSelector")]:
+        # Other charts label their pods with app.kubernetes.io/name=etcd.
+        selector = namespace.objects(kind)["etcd"]["spec"][field]
+        expect(f"the selector in {kind}", selector, {"matchLabels": {"raftkv-cluster": "etcd"}})
     targets = {port["name"]: port["port"] for port in namespace.slices("raftkv")[0]["ports"]}
     ports = {port["port"]: targets[port["name"]] for port in namespace.objects("services")["raftkv"]["spec"]["ports"]}
     expect("the ports and their targets", ports, {2379: 8001, 5001: 5001, 6379: 5001, 8001: 8001})

@@ -4,11 +4,12 @@
 {{- end }}
 
 {{/*
-The only label that selects the members. A selector can't change, and the released kubernetes.yaml has this one. So its value tells
-the releases of a namespace apart.
+The only label that selects the members. A selector can't change, so the name raftkv keeps that of the released kubernetes.yaml.
+With another name, such as etcd, that label could also select the pods of another chart.
 */}}
 {{- define "raftkv.selector" -}}
-app.kubernetes.io/name: {{ include "raftkv.name" . | quote }}
+{{- $name := include "raftkv.name" . -}}
+{{ ternary "app.kubernetes.io/name" "raftkv-cluster" (eq $name "raftkv") }}: {{ quote $name }}
 {{- end }}
 
 {{- define "raftkv.secretPrefix" -}}

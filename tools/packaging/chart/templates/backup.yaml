@@ -20,11 +20,10 @@ spec:
   # The service locks its directory.
   strategy: { type: Recreate }
   selector:
-    # No name of a StatefulSet has a dot, so no release takes this pod for a member.
-    matchLabels: { app.kubernetes.io/name: {{ $name }}.backup }
+    matchLabels: { raftkv-backup: {{ quote $name }} }
   template:
     metadata:
-      labels: { app.kubernetes.io/name: {{ $name }}.backup }
+      labels: { raftkv-backup: {{ quote $name }} }
     spec:
       {{- include "raftkv.pod" . | nindent 6 }}
       containers:
