@@ -133,6 +133,10 @@ def change_to_tls(namespace: Namespace) -> None:
         namespace.helm("upgrade", {"tls": TLS | {"mode": mode}})
         check = namespace.kubelet.job_pods["raftkv-check"]
         expect(f"the check's certificate before the mode {mode}", variables_of(check).get("RAFTKV_CERTS"), certificate)
+    with refused("an upgrade that forgets the values of TLS", "--reset-then-reuse-values"):
+        namespace.helm("upgrade", NEW_IMAGE)
+    namespace.helm("upgrade", {"tls": TLS | {"mode": "optional"}})
+    namespace.helm("upgrade", NEW_IMAGE)
 
 
 def replicas(servers: Servers) -> None:

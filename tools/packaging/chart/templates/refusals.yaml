@@ -40,6 +40,11 @@
   {{- if and $tls.enabled (ne $tls.mode "optional") (not .spec.template.spec.volumes) }}
     {{- fail "the running members have no TLS, and could not reach a member that demands it; first upgrade with tls.mode optional" }}
   {{- end }}
+  {{- range (first .spec.template.spec.containers).env }}
+    {{- if and (not $tls.enabled) (eq .name "RAFTKV_NODE_TLS_MODE") (ne .value "optional") }}
+      {{- fail "the running members demand TLS; keep your values with --reset-then-reuse-values, or first set tls.mode optional" }}
+    {{- end }}
+  {{- end }}
 {{- end }}
 {{- $surplus := printf "data-%s-%d" $name (int .Values.replicas) }}
 {{- if lookup "v1" "PersistentVolumeClaim" .Release.Namespace $surplus }}
