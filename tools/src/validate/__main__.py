@@ -2,17 +2,22 @@
 
 import argparse
 import signal
+import subprocess
 import sys
 import tempfile
 import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from . import Failure
+from . import REPOSITORY, Failure
 from .checks import CHECKS
 from .namespace import Namespace
 from .servers import Servers
 
+FETCH = """
+source tools/src/conda.sh
+fetch_conda "$PWD/target/validate" "$HELM_PACKAGE" kubernetes-{server,client}=1.34 etcd docker-compose
+"""
 FOREIGN_KINDS = {
     "cert-manager.io": ["Certificate", "Issuer"],
     "monitoring.coreos.com": ["PodMonitor", "PrometheusRule"],
@@ -55,6 +60,8 @@ def define_foreign_kinds(servers: Servers, folder: Path | None) -> None:
 
 
 def run(options: argparse.Namespace) -> None:
+    if subprocess.run(["bash", "-c", FETCH], cwd=REPOSITORY).returncode != 0:
+        raise Failure("the programs from conda-forge are missing")
     with ExitStack() as cleanup:
         folder = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="raftkv-validate-")))
         servers = Servers(folder, cleanup)

@@ -31,6 +31,10 @@ def compose(_: Servers) -> None:
     output_of("docker-compose", "--file", str(PACKAGING / "compose.yaml"), "config", "--quiet")
 
 
+def current(_: Servers) -> None:
+    output_of(str(PACKAGING / "render"), "--check")
+
+
 def variants(servers: Servers) -> None:
     # A server that accepts these faults would prove nothing.
     faults = Namespace(servers, "faults")
@@ -200,5 +204,6 @@ def restore(servers: Servers) -> None:
 
 
 CHECKS: dict[str, Callable[[Servers], None]] = {
-    check.__name__: check for check in (compose, variants, refusals, services, upgrade, replicas, released, restore)
+    check.__name__: check
+    for check in (compose, current, variants, refusals, services, upgrade, replicas, released, restore)
 }
