@@ -13,6 +13,7 @@ from contextlib import ExitStack
 from http.client import HTTPException
 from pathlib import Path
 
+from ..apiserver import ServerError
 from . import RecordingError
 from .kubelet import Kubelet
 from .servers import Servers
@@ -110,7 +111,7 @@ def main(arguments: list[str]) -> int:
         with tempfile.TemporaryDirectory(prefix="record-pods-") as folder, ExitStack() as cleanup:
             pods = record(Servers(options.raftkv, options.kube_apiserver, Path(folder), cleanup), options.count)
         options.file.write_bytes(MAGIC + b"".join(pod.encode() for pod in pods))
-    except (RecordingError, OSError, HTTPException, subprocess.CalledProcessError) as error:
+    except (RecordingError, ServerError, OSError, HTTPException, subprocess.CalledProcessError) as error:
         print(f"record-pods: {error}", file=sys.stderr)
         return 1
     sizes = [len(version) for pod in pods for version in pod.versions]

@@ -15,9 +15,6 @@ from typing import Any
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 PACKAGING = REPOSITORY / "tools" / "packaging"
-# The limit for each wait. It only ends a hang, so it suits a heavily loaded machine.
-DEADLINE_S = 240
-POLL_INTERVAL_S = 0.2
 
 Object = dict[str, Any]
 

@@ -9,6 +9,7 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
+from ..apiserver import ServerError
 from . import REPOSITORY, Failure
 from .checks import CHECKS
 from .namespace import Namespace
@@ -43,7 +44,7 @@ def define_with_any_fields(servers: Servers, group: str, kind: str) -> None:
     version = {"name": "v1", "served": True, "storage": True, "schema": schema}
     spec = {"group": group, "scope": "Namespaced", "names": {"kind": kind, "plural": plural}, "versions": [version]}
     definition = {"metadata": {"name": f"{plural}.{group}"}, "spec": spec}
-    servers.request("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
+    servers.api.request("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
 
 
 def define_foreign_kinds(servers: Servers, folder: Path | None) -> None:
@@ -71,7 +72,7 @@ def run(options: argparse.Namespace) -> None:
             print(f"{name:<12}", end="", flush=True)
             CHECKS[name](servers)
             print(f"passed in {time.monotonic() - started:.0f} s")
-        print(f"valid for Kubernetes {servers.request('GET', '/version')['gitVersion']}")
+        print(f"valid for Kubernetes {servers.api.request('GET', '/version')['gitVersion']}")
 
 
 def main() -> int:
@@ -79,7 +80,7 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         run(options)
-    except Failure as failure:
+    except (Failure, ServerError) as failure:
         print(f"FAILED: {failure}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:

@@ -3,8 +3,9 @@
 from contextlib import suppress
 from itertools import count
 
+from ..apiserver import Outdated
 from . import Object
-from .servers import NODE, Outdated, Servers
+from .servers import NODE, Servers
 
 
 def is_ready(pod: Object) -> bool:
@@ -12,7 +13,7 @@ def is_ready(pod: Object) -> bool:
     return any(each["type"] == "Ready" and each["status"] == "True" for each in conditions)
 
 
-class Kubelet:
+class FakeKubelet:
     def __init__(self, servers: Servers, namespace: str) -> None:
         self.servers = servers
         self.path = f"/api/v1/namespaces/{namespace}/pods"
@@ -27,7 +28,7 @@ class Kubelet:
         self.addresses = count()
 
     def report(self) -> None:
-        for pod in self.servers.request("GET", self.path)["items"]:
+        for pod in self.servers.api.request("GET", self.path)["items"]:
             with suppress(Outdated):
                 self.advance(pod)
 
@@ -35,20 +36,21 @@ class Kubelet:
         metadata = pod["metadata"]
         path = f"{self.path}/{metadata['name']}"
         job = metadata["labels"].get("batch.kubernetes.io/job-name")
+        should_be_ready = metadata["name"] not in self.down
         if "deletionTimestamp" in metadata:
             if metadata["name"] not in self.held:
-                self.servers.request(
+                self.servers.api.request(
                     "DELETE", path, {"gracePeriodSeconds": 0, "preconditions": {"uid": metadata["uid"]}}
                 )
         elif job:
             if pod["status"]["phase"] == "Pending":
                 self.job_pods[job] = pod
-                self.servers.request("PATCH", f"{path}/status", {"status": {"phase": self.job_phase}})
+                self.servers.api.request("PATCH", f"{path}/status", {"status": {"phase": self.job_phase}})
         elif "nodeName" not in pod["spec"]:
             # The server deletes a pod without a node at once, without its grace period.
             binding = {"metadata": {"name": metadata["name"]}, "target": {"name": NODE}}
-            self.servers.request("POST", f"{path}/binding", binding)
-        elif is_ready(pod) == (metadata["name"] in self.down):
+            self.servers.api.request("POST", f"{path}/binding", binding)
+        elif is_ready(pod) != should_be_ready:
             self.set_readiness(pod, path)
 
     def set_readiness(self, pod: Object, path: str) -> None:
@@ -57,4 +59,4 @@ class Kubelet:
         ready = {"type": "Ready", "status": str(pod["metadata"]["name"] not in self.down)}
         status = {"phase": "Running", "podIP": address, "podIPs": [{"ip": address}], "conditions": [ready]}
         version = {"resourceVersion": pod["metadata"]["resourceVersion"]}
-        self.servers.request("PATCH", f"{path}/status", {"metadata": version, "status": status})
+        self.servers.api.request("PATCH", f"{path}/status", {"metadata": version, "status": status})

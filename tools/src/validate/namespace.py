@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from . import PACKAGING, Failure, Object
-from .kubelet import Kubelet, is_ready
+from .kubelet import FakeKubelet, is_ready
 from .servers import Servers
 
 CHART = str(PACKAGING / "chart")
@@ -43,9 +43,9 @@ class Namespace:
     def __init__(self, servers: Servers, name: str) -> None:
         self.servers = servers
         self.name = name
-        self.kubelet = Kubelet(servers, name)
+        self.kubelet = FakeKubelet(servers, name)
         labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
-        servers.request("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
+        servers.api.request("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
         self.wait("the service account exists", lambda: "default" in self.objects("serviceaccounts"))
 
     def wait(self, what: str, condition: Callable[[], bool]) -> None:
@@ -53,7 +53,7 @@ class Namespace:
             self.kubelet.report()
             return condition()
 
-        self.servers.wait(f"in the namespace {self.name}, {what}", report_and_test)
+        self.servers.processes.wait(f"in the namespace {self.name}, {what}", report_and_test)
 
     def run(self, program: str, *arguments: str, given: str = "") -> str:
         """Returns the program's output. The pods advance meanwhile, because Helm waits for its hooks."""
@@ -62,7 +62,12 @@ class Namespace:
             source.write(given)
             source.seek(0)
             with subprocess.Popen(
-                command, stdin=source, stdout=output, stderr=subprocess.PIPE, text=True, env=self.servers.environment
+                command,
+                stdin=source,
+                stdout=output,
+                stderr=subprocess.PIPE,
+                text=True,
+                env=self.servers.processes.environment,
             ) as process:
                 try:
                     self.wait(f"{' '.join(command)} ends", lambda: process.poll() is not None)
@@ -89,7 +94,7 @@ class Namespace:
 
     def objects(self, kind: str) -> dict[str, Object]:
         path = f"{API_PATHS.get(kind, '/api/v1')}/namespaces/{self.name}/{kind}"
-        return {each["metadata"]["name"]: each for each in self.servers.request("GET", path)["items"]}
+        return {each["metadata"]["name"]: each for each in self.servers.api.request("GET", path)["items"]}
 
     def uids(self, kind: str) -> dict[str, str]:
         """The identities of the objects that nobody has deleted."""
