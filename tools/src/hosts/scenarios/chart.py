@@ -16,6 +16,8 @@ CERTIFICATES = Block("helm", "TLS")
 PASSWORD = Block("helm", "A root password")
 GROW = Block("helm", "Change the number of members", "replicas=5")
 SHRINK = Block("helm", "Change the number of members", "replicas=3")
+# It fetches Helm and kubectl.
+PROGRAMS = ("micromamba",)
 CHANGE = {"extraEnv": [{"name": "RAFTKV_NODE_SEGMENT_MIB", "value": "4"}]}
 BACKUP = {"backup": {"enabled": True, "every": "2s", "keep": 2}}
 
@@ -51,7 +53,7 @@ def uninstall(release: Release) -> None:
     release.stop_all()
 
 
-@scenario()
+@scenario(programs=PROGRAMS)
 def chart(lab: Lab) -> None:
     """the chart's defaults: the clients, an upgrade while pod 0 is down, an uninstall, and a recovery"""
     release = Release(lab)
@@ -78,7 +80,7 @@ def chart(lab: Lab) -> None:
     recover_from_pod_1(release)
 
 
-@scenario(CERTIFICATES, PASSWORD, BACKUPS, RESTORE)
+@scenario(CERTIFICATES, PASSWORD, BACKUPS, RESTORE, programs=PROGRAMS)
 def chart_secrets(lab: Lab) -> None:
     """the chart with TLS, a root password, backups and alerts: an upgrade while pod 0 is down, and a restore"""
     release = Release(lab)
@@ -117,7 +119,7 @@ def resize(release: Release, values: Object, additions: str = "") -> None:
     expect_voters(release, values["replicas"])
 
 
-@scenario(GROW, SHRINK)
+@scenario(GROW, SHRINK, programs=PROGRAMS)
 def chart_members(lab: Lab) -> None:
     """the chart from one member to three, to cert-manager's certificates and a password, to five members, and back"""
     release = Release(lab)
