@@ -11,7 +11,7 @@
 //! | 6 | a condition did not hold, a lock was not free in time, `auth check` says no, or `revert` has left keys alone | |
 //! | 7 | `raftkv lock` has lost its lock | |
 //! | 10, 11, 12 | | configuration, damaged data, input or output |
-//! | 75 | | with `RAFTKV_EXIT_TEMPFAIL=on`: the address is missing or in use |
+//! | 75 | | with `RAFTKV_EXIT_TEMPFAIL=on`: the address is missing or in use, or the clock may be wrong |
 //!
 //! | module | content |
 //! |---|---|

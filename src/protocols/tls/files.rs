@@ -20,11 +20,22 @@ pub struct CertificateError {
     sentence: String,
     /// The wrappers keep this released type `Clone` and unwind safe, which `io::Error` is not.
     source: Option<Arc<AssertUnwindSafe<io::Error>>>,
+    depends_on_clock: bool,
 }
 
 impl CertificateError {
     pub(super) fn new(location: impl Display, why: impl Display) -> CertificateError {
-        CertificateError { sentence: format!("{location}: {why}"), source: None }
+        CertificateError { sentence: format!("{location}: {why}"), source: None, depends_on_clock: false }
+    }
+
+    pub(super) fn caused_by_clock(self) -> CertificateError {
+        CertificateError { depends_on_clock: true, ..self }
+    }
+
+    /// Whether a certificate is only outside of its lifetime. The machine's clock may be wrong instead.
+    #[doc(hidden)]
+    pub fn depends_on_clock(&self) -> bool {
+        self.depends_on_clock
     }
 
     fn unreadable(path: &Path, source: io::Error) -> CertificateError {
@@ -185,7 +196,7 @@ pub fn check_file_name(name: &Path) -> Result<(), CertificateError> {
     };
     if (is_content || name.split('=').any(is_body)) && holds(Guard::SecretHidden) {
         let sentence = "the content of a PEM file stands in place of its name; name the file".to_string();
-        return Err(CertificateError { sentence, source: None });
+        return Err(CertificateError { sentence, source: None, depends_on_clock: false });
     }
     Ok(())
 }

@@ -171,7 +171,10 @@ impl Trust {
             Ok(()) => {}
             Err(Error::InvalidCertificate(Fault::Revoked)) => self.is_revoked = true,
             Err(error @ Error::InvalidCertificate(Fault::Expired | Fault::ExpiredContext { .. })) => {
-                self.expired = Some(unusable(error))
+                self.expired = Some(unusable(error).caused_by_clock())
+            }
+            Err(error @ Error::InvalidCertificate(Fault::NotValidYet | Fault::NotValidYetContext { .. })) => {
+                return Err(unusable(error).caused_by_clock());
             }
             Err(error) => return Err(unusable(error)),
         }

@@ -15,7 +15,7 @@ use sd_notify::NotifyState;
 /// `EX_TEMPFAIL` of sysexits.h. systemd shows it by that name.
 const TEMPORARY_FAILURE: u8 = 75;
 
-/// The exit status for a start that lacks only its address, if the unit has asked for one.
+/// The exit status for a temporary failure of a start, if the unit has asked for one.
 ///
 /// The released status 10 also stands for a wrong configuration, which no restart repairs. So a unit that stops at status 10 sets
 /// this variable, and all other callers keep the released status.

@@ -3,7 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `listen` | binds the listening address |
-//! | `failure` | tells a missing address from the other failures of a start |
+//! | `failure` | tells the temporary failures of a start from the others |
 //! | `joining` | the thread `join`, which asks a cluster to take in this new node |
 //! | `certificate_reload` | the thread `certificates`, which follows changes of the files for TLS |
 //! | `peer_check` | the thread `peer check`, which asks the peers in the options of a cluster of one |
@@ -52,7 +52,7 @@ use raftkv_net::{LocalAccess, LoopMessage, Me, Net, NetConfig, NodeTls};
 use raftkv_redis::SharedRedis;
 use raftkv_replica::PEERS_AWAITED;
 use raftkv_threads::InboxSender;
-use raftkv_tls::Certificates;
+use raftkv_tls::{CertificateError, Certificates};
 use raftkv_workers::background::FULL_RETRY;
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::end::End;
@@ -375,7 +375,7 @@ pub fn load_tls(
     settings: &Settings,
     more: &MoreSettings,
     warnings: &mut Vec<String>,
-) -> Result<Option<NodeTls>, NodeError> {
+) -> Result<Option<NodeTls>, CertificateError> {
     if let Some(split) = &more.split_tls {
         return Ok(split.clients.clone());
     }
@@ -384,11 +384,8 @@ pub fn load_tls(
         warnings
             .push(format!("all users of this machine can read the key {}; run chmod o-r on it", files.key.display()));
     }
-    let certificates = raftkv_disk::as_root(|| Certificates::load_as(files, Some(settings.id)));
-    let tls = NodeTls {
-        certificates: certificates.map_err(|error| NodeError::Configuration(error.to_string()))?,
-        mode: more.tls_mode,
-    };
+    let certificates = raftkv_disk::as_root(|| Certificates::load_as(files, Some(settings.id)))?;
+    let tls = NodeTls { certificates, mode: more.tls_mode };
     warnings.extend(listen::about_certificate(&settings.advertise, &tls, more.option_names));
     Ok(Some(tls))
 }
