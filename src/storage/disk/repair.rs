@@ -36,7 +36,7 @@ use super::mark::{Mark, MarkedRange};
 use super::record::{BATCH_HEADER_BYTES, BatchEncoder, BatchHeader, RECORD_HEADER_BYTES, RecordKind, sectors_of};
 use super::salvage::{LogRecord, Lost, Salvaged};
 use super::scan::{Head, read_head, read_payload};
-use super::sector::{BLOCK_BYTES, Part, SECTOR_BYTES, Sector, SectorLocation, SectorTag, inspect, seal};
+use super::sector::{AlignedBuffer, BLOCK_BYTES, Part, SECTOR_BYTES, Sector, SectorLocation, SectorTag, inspect, seal};
 use super::segment::{Segment, segment_name};
 use super::window::{UNREADABLE, Window};
 
@@ -381,7 +381,7 @@ pub(super) fn rewrite_description(disk: &dyn Disk, batch: &DamagedBatch) -> io::
             sector.fill(UNREADABLE);
         }
     }
-    window.segment.file.write_blocks(batch.location.offset, &blocks)?;
+    window.segment.file.write_blocks(batch.location.offset, AlignedBuffer::default().of(&blocks))?;
     window.segment.file.sync_data()
 }
 
@@ -406,9 +406,10 @@ pub(super) fn remake(disk: &dyn Disk, batch: &DamagedBatch, found: &BTreeMap<Log
     let after = encoder.encode(&header_of(batch), records, location, tag_of(batch), window.segment.mark());
     let file = &window.segment.file;
     let block = BLOCK_BYTES as usize;
+    let mut aligned = AlignedBuffer::default();
     for (i, (old, new)) in before.chunks(block).zip(after.chunks(block)).enumerate() {
         if old != new {
-            file.write_blocks(location.offset + (i * block) as u64, new)?;
+            file.write_blocks(location.offset + (i * block) as u64, aligned.of(new))?;
         }
     }
     file.sync_data()?;

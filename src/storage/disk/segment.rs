@@ -22,7 +22,7 @@ use raftkv_base::limits::LOG_FORMAT_VERSION;
 use super::disk::{Disk, DiskFile};
 use super::error::{Damage, OpenError};
 use super::reuse::{PreviousUse, infer_previous_use};
-use super::sector::{BLOCK_BYTES, SectorMark, be_u32, be_u64};
+use super::sector::{AlignedBuffer, BLOCK_BYTES, SectorMark, be_u32, be_u64};
 use super::window::read_around_damage;
 use crate::limits::SEGMENT_BYTES_MAX;
 
@@ -152,7 +152,8 @@ impl Segment {
 
     /// Writes the header again. It is durable when this returns.
     pub fn remake_header(&self) -> io::Result<()> {
-        self.file.write_blocks(0, &encode_header(self.sequence, self.bytes, self.previous_use))?;
+        let header = encode_header(self.sequence, self.bytes, self.previous_use);
+        self.file.write_blocks(0, AlignedBuffer::default().of(&header))?;
         self.file.sync_data()
     }
 
