@@ -124,7 +124,7 @@ fn restore(args: &RestoreArgs, interrupt: &Interrupt) -> Result<NewCluster, Refu
     if args.address.is_unspecified() {
         return Err(refused(format!("nobody can dial {}; name this machine with --address HOST:PORT", args.address)));
     }
-    image_workdir::locate(&args.data_dir).map_err(refused)?;
+    image_workdir::choose_working_directory(&args.data_dir).map_err(refused)?;
     let rights = OwnerRights::assume(&args.data_dir).map_err(|error| refused(error.to_string()))?;
     rights.notes().iter().for_each(|note| complain(note));
     // This comes first, because it needs no passphrase.

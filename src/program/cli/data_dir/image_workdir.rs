@@ -3,12 +3,12 @@
 //! The image has etcd's working directory, but the image of version 0.3.1 had `/`. Without this search, a new image would serve
 //! an empty store beside the old data, and perhaps outside of the volume.
 //!
-//! | below `/` | below the working directory | the program works in |
+//! | below `/` | below the image's working directory | the chosen working directory |
 //! |---|---|---|
-//! | data | data | neither: it stops |
+//! | data | data | none: the program stops |
 //! | data | no data | `/` |
 //! | a volume without data | neither data nor a volume | `/` |
-//! | anything else | anything else | the working directory |
+//! | anything else | anything else | that of the image |
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -36,7 +36,7 @@ enum Choice {
 }
 
 /// Changes the working directory to `/` if `data_dir` belongs there. All other relative paths then also keep their old meaning.
-pub fn locate(data_dir: &Path) -> Result<(), String> {
+pub fn choose_working_directory(data_dir: &Path) -> Result<(), String> {
     let Some(workdir) = image_workdir().filter(|_| data_dir.is_relative()) else { return Ok(()) };
     let old: PathBuf = Path::new("/").join(data_dir).components().collect();
     let new: PathBuf = workdir.join(data_dir).components().collect();
@@ -46,7 +46,8 @@ pub fn locate(data_dir: &Path) -> Result<(), String> {
     match choose(content_of(&old), content_of(&new)) {
         Choice::Workdir => Ok(()),
         Choice::Root => {
-            std::env::set_current_dir("/").map_err(|error| format!("can't work in /: {error}"))?;
+            std::env::set_current_dir("/")
+                .map_err(|error| format!("can't change the working directory to /: {error}"))?;
             complain(&format!(
                 "warning: the data directory is {}, as in earlier images, so relative paths start at / instead of {}; name it \
                  with an absolute --data-dir",

@@ -84,7 +84,7 @@ pub fn run(args: &RecoverArgs) -> Exit {
 /// An error is a sentence for the user.
 fn recover(args: &RecoverArgs) -> Result<Exit, String> {
     assert!(args.new_cluster, "the option is required");
-    image_workdir::locate(&args.data_dir)?;
+    image_workdir::choose_working_directory(&args.data_dir)?;
     let rights = OwnerRights::assume(&args.data_dir).map_err(explain)?;
     rights.notes().iter().for_each(|note| complain(note));
     let directory = ReplacedDirectory::open(&args.data_dir).map_err(explain)?;

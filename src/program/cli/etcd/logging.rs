@@ -100,19 +100,23 @@ impl LogSink {
         })
     }
 
-    /// Returns the line. `level` is etcd's name of the priority.
-    fn write(&self, priority: Level, level: &str, caller: &str, message: &str) -> String {
+    /// Returns the line. `level_name` is etcd's word for the level.
+    fn write(&self, level: Level, level_name: &str, caller: &str, message: &str) -> String {
         let time = Timestamp::now();
         let line = match self.format {
             LogFormat::Json => {
-                format!(r#"{{"level":"{level}","ts":"{time:.6}","caller":{},"msg":{}}}"#, json!(caller), json!(message))
+                format!(
+                    r#"{{"level":"{level_name}","ts":"{time:.6}","caller":{},"msg":{}}}"#,
+                    json!(caller),
+                    json!(message)
+                )
             }
-            LogFormat::Console => format!("{time:.6}\t{level}\t{caller}\t{message}"),
+            LogFormat::Console => format!("{time:.6}\t{level_name}\t{caller}\t{message}"),
         };
         let ended = format!("{line}\n");
         for output in self.outputs.lock().iter_mut() {
             // A full disk or a closed pipe must not end the node.
-            let _ = output.stream.write_all(output.reader.prioritised(priority, &ended).as_bytes());
+            let _ = output.stream.write_all(output.reader.prioritised(level, &ended).as_bytes());
         }
         line
     }

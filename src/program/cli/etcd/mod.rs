@@ -143,7 +143,7 @@ pub fn run(words: &[OsString]) -> ExitCode {
 
 fn start_or_rehearse(flags: Flags, rehearsal: Option<RehearsalArgs>) -> Result<Exit, Failure> {
     let flags = flags.complete(std::env::vars_os())?;
-    image_workdir::locate(&flags.data_dir())?;
+    image_workdir::choose_working_directory(&flags.data_dir())?;
     match rehearsal {
         Some(args) => Ok(rehearsal::run(&args, &flags)?),
         None => run_node(flags),

@@ -122,7 +122,7 @@ pub(crate) fn wait(node: Node, audit_log: Option<Arc<AuditLog>>) -> Exit {
 }
 
 fn prepare(args: &NodeArgs) -> Result<(Settings, MoreSettings, Option<Arc<AuditLog>>), String> {
-    image_workdir::locate(&args.data_dir())?;
+    image_workdir::choose_working_directory(&args.data_dir())?;
     let (settings, mut more) = (args.settings()?, args.more_settings()?);
     let audit_log = args.access.open_audit_log(&settings, &mut more)?;
     Ok((settings, more, audit_log))

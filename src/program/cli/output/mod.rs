@@ -126,7 +126,8 @@ pub fn emit_json(value: &Value) -> Exit {
     emit(&out)
 }
 
-/// Prints a message to standard error, unless that stream has the data of the command.
+/// Prints a message to standard error, unless that stream has the data of the command. In a service's journal, the
+/// message counts as an error unless it begins with `warning: `.
 pub fn complain(text: &str) {
     let level = if text.starts_with("warning: ") { Level::Warn } else { Level::Error };
     let line = format!("raftkv: {}\n", raftkv_wire::sentence(text));

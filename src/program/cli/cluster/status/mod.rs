@@ -107,10 +107,12 @@ pub fn run(args: StatusArgs) -> Exit {
         complain(&format!("this client: {problem}"));
     }
     if let Some(id) = args.safe_to_stop {
-        let wait = match (args.while_needed, args.wait) {
-            (true, _) => Wait::WhileNeeded,
-            (false, true) => Wait::UntilTimeout,
-            (false, false) => Wait::No,
+        let wait = if args.while_needed {
+            Wait::WhileNeeded
+        } else if args.wait {
+            Wait::UntilTimeout
+        } else {
+            Wait::No
         };
         return safe_to_stop::run(&args.server, id, wait);
     }

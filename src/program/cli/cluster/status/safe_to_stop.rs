@@ -67,7 +67,8 @@ pub fn run(server: &ServerArgs, id: NodeId, wait: Wait) -> Exit {
 
 /// Asks the leader, and repeats the question for as long as `wait` and the client's timeout allow.
 fn ask(client: &mut Client, id: NodeId, wait: Wait) -> Result<StopSafety, Error> {
-    let (timeout, waits) = (client.settings().timeout, wait == Wait::UntilTimeout);
+    let timeout = client.settings().timeout;
+    let waits = wait == Wait::UntilTimeout;
     let until = Instant::now() + if waits { timeout } else { CATCH_UP.min(timeout / 2) };
     let mut goal = None;
     loop {

@@ -81,7 +81,7 @@ pub fn run(args: &InspectArgs) -> Exit {
 }
 
 fn look(args: &InspectArgs) -> Result<Exit, OpenError> {
-    image_workdir::locate(&args.directory).map_err(OpenError::Configuration)?;
+    image_workdir::choose_working_directory(&args.directory).map_err(OpenError::Configuration)?;
     let directory = StoppedDir::open(&args.directory)?;
     let scope = if args.entries.is_some() { Scope::Log } else { Scope::All };
     let mut progress = Progress::new("inspect");
