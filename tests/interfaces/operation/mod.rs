@@ -3,7 +3,6 @@
 pub mod browser;
 mod config;
 mod dismissal;
-mod hosts;
 mod http;
 mod http_limits;
 mod monitoring;
@@ -16,6 +15,7 @@ mod production;
 mod resumption;
 mod revocation;
 mod slow;
+mod systemd;
 mod tls;
 mod tls_clients;
 mod unauthenticated;

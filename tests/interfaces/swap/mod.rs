@@ -2,6 +2,7 @@
 
 mod access;
 mod calls;
+mod data_place;
 pub mod flags;
 mod grammar;
 mod layout;
