@@ -197,3 +197,18 @@ fn certs_reads_files_that_an_editor_has_saved_and_drops_no_list() {
     await_admitted(&site, "kept fired certs/node2 certs/node3", &["kept", "certs/node3"]);
     expect(&site, "sed 1d foreign >> certs/node3/crl.pem; raftkv certs renew certs", 1, "certs/node3/crl.pem");
 }
+
+/// A machine without a battery clock gets the right time only some time after its boot.
+#[test]
+fn a_start_outside_of_the_lifetime_of_its_certificates_asks_systemd_for_a_restart() {
+    let site = prepare();
+    let node =
+        "raftkv node --id 1 --listen $NODE --tls-cert kept/cert.pem --tls-key kept/key.pem --tls-ca root/cert.pem";
+    for (lifetime, cause) in
+        [(EXPIRED, "has expired"), ("-startdate 20900101000000Z -enddate 20910101000000Z", "not valid yet")]
+    {
+        run(&site, &format!("issue authority root root 02 {lifetime}"));
+        site.expect(node, 10, cause);
+        site.expect(&format!("export RAFTKV_EXIT_TEMPFAIL=on; {node}"), 75, cause);
+    }
+}
