@@ -9,7 +9,7 @@ imagePullSecrets: []
 replicas: 3
 # Each member's request of processor time.
 cpu: 500m
-# Each member's request and limit. The data may take 60 % of it.
+# Each member's request and limit. The data may take 60 % of it. Each size is at least 100Mi, as in 512Mi or 1.5Gi.
 memory: 1Gi
 # Each member's volume. Kubernetes refuses a later change.
 storage:
@@ -52,6 +52,7 @@ auth:
 
 backup:
   enabled: false
+  # A whole number with s, m, h or d.
   every: 6h
   # The number of backups that stay.
   keep: 14

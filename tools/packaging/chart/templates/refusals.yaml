@@ -4,12 +4,24 @@
 {{- $password := .Values.auth.rootPassword | default "" }}
 {{- $hasAuth := or $password .Values.auth.rootPasswordSecret }}
 
+{{- if not .Values.image }}
+  {{- fail "name the image in your registry, as in --set image=REGISTRY/raftkv:VERSION" }}
+{{- end }}
 {{- /* A Service allows no other characters. A pod's label holds the name and a hash, in 63 characters. */}}
 {{- if not (regexMatch "^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$" $name) }}
   {{- fail (printf "the name %q must begin with a letter, and have at most 52 of a-z, 0-9 and '-'; set fullnameOverride" $name) }}
 {{- end }}
 {{- if and (not $tls.enabled) (or $tls.certManager.enabled $tls.secretPrefix (ne $tls.mode "required")) }}
   {{- fail "the other values of tls have no effect without tls.enabled" }}
+{{- end }}
+{{- if and $tls.certManager.issuerRef (not $tls.certManager.enabled) }}
+  {{- fail "tls.certManager.issuerRef has no effect without tls.certManager.enabled" }}
+{{- end }}
+{{- $ownVariables := "^(NAMESPACE|POD|RAFTKV_(SERVERS|CERTS|NODE_(ID|LISTEN|HTTP|HTTP_HOST|PEER|AUTO_REJOIN|JOIN|DATA_DIR|CERTS|TLS_MODE)))$" }}
+{{- range .Values.extraEnv }}
+  {{- if regexMatch $ownVariables .name }}
+    {{- fail (printf "extraEnv can't set %s, because the chart sets it" .name) }}
+  {{- end }}
 {{- end }}
 {{- if and $password .Values.auth.rootPasswordSecret }}
   {{- fail "set only one of auth.rootPassword and auth.rootPasswordSecret" }}
