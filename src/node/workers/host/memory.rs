@@ -42,8 +42,6 @@ impl LimitDetector {
         let has_failed = Cell::new(false);
         let read = |path: &Path| {
             let text = read(path);
-            let is_lasting =
-                |error: &io::Error| matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied);
             if text.as_ref().is_err_and(|error| !is_lasting(error)) {
                 has_failed.set(true);
             }
@@ -58,6 +56,12 @@ impl LimitDetector {
         self.last = limits.into_iter().chain(machine).min();
         self.last
     }
+}
+
+/// Whether each later attempt to read the file would fail too. systemd mounts the single file `memory.pressure` of a group into
+/// a hardened unit. That mount looks like a hierarchy, but is no directory.
+fn is_lasting(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory | io::ErrorKind::PermissionDenied)
 }
 
 /// Our resident memory.
@@ -139,6 +143,24 @@ mod tests {
                 ("/g/own/memory.limit_in_bytes", text.as_str()),
             ];
             assert_eq!(detector.detect_with(|path| read_from(&files, path)), Some(limit));
+        }
+    }
+
+    #[test]
+    fn a_limit_can_rise_although_systemd_has_mounted_a_single_file_of_the_group() {
+        let mounts =
+            format!("{}31 30 0:26 /own/memory.pressure /g/own/memory.pressure rw - cgroup2 cgroup2 rw\n", MOUNTS.1);
+        let mut detector = LimitDetector::default();
+        for limit in [500, 2000] {
+            let text = limit.to_string();
+            let files = [("/proc/self/cgroup", "0::/own\n"), (MOUNTS.0, &mounts), ("/g/own/memory.max", &text)];
+            let read = |path: &Path| {
+                if path.starts_with("/g/own/memory.pressure") {
+                    return Err(io::ErrorKind::NotADirectory.into());
+                }
+                read_from(&files, path)
+            };
+            assert_eq!(detector.detect_with(read), Some(limit));
         }
     }
 
