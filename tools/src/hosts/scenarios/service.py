@@ -9,6 +9,7 @@ INSTALL = Block("service", "Install", "apt install")
 FIRST_WRITE = Block("service", "Install", "raftkv put")
 INSTALL_ARCHIVE = Block("service", "Install", "systemd-sysusers")
 SHOW_ERRORS = Block("service", "systemd")
+OTHER_DISK = Block("service", "Data on another disk")
 RESTORE_AS_ROOT = Block("service", "Root and the data directory")
 ROLLING_RESTART = Block("leader", "Rolling restart")
 
@@ -26,7 +27,7 @@ dpkg-deb -Znone --build unpacked earlier
 
 
 def append_to(file: str, *lines: str) -> str:
-    return "\n".join([f"cat >>{file} <<'END'", *lines, "END"])
+    return "\n".join([f"cat >>{file} <<'END'", *lines, "END", ""])
 
 
 @scenario(INSTALL, FIRST_WRITE, ROLLING_RESTART)
@@ -107,7 +108,7 @@ def archive(lab: Lab) -> None:
     node.run("etcdctl member list", prints=", started, one, ")
 
 
-@scenario(SHOW_ERRORS)
+@scenario(SHOW_ERRORS, OTHER_DISK)
 def failed_start(lab: Lab) -> None:
     """both units fail after a mistake, wait for a late address, and give the journal their priorities"""
     (node,) = lab.boot("one")
@@ -124,8 +125,10 @@ def failed_start(lab: Lab) -> None:
     for mistake, cause in mistakes.items():
         configure(node, CONFIG, "id = 1", 'data-dir = "/var/lib/raftkv/data"', mistake)
         check_stays_failed(node, "raftkv", show_errors, cause)
-    configure(node, CONFIG, "id = 1", 'data-dir = "/var/lib/raftkv/data"', 'listen = "10.0.0.51:5001"')
+    configure(node, CONFIG, "id = 1", 'data-dir = "/srv/raftkv/data"', 'listen = "10.0.0.51:5001"')
+    node.run(lab.read(OTHER_DISK))
     check_awaits_address(node, "raftkv", "10.0.0.51")
+    node.run("ls /srv/raftkv/data/identity")
     check_priorities(node, "raftkv")
 
     settings = "/etc/raftkv/etcd.env"
