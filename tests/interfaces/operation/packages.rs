@@ -30,7 +30,7 @@ fn has_notices_of_rust() -> bool {
 
 fn check_archive(site: &Site) {
     site.succeed("cd archive; ls Containerfile compose.yaml kubernetes.yaml lib/systemd/system/raftkv.service");
-    site.succeed("cd archive; ls Containerfile.etcd lib/systemd/system/raftkv-etcd.service chart/Chart.yaml");
+    site.succeed("cd archive; ls README Containerfile.etcd lib/systemd/system/raftkv-etcd.service chart/Chart.yaml");
     // In the repository, this file is a link.
     site.succeed("cd archive; test -f chart/alerts.yml; test ! -L chart/alerts.yml");
     check_notices(site, "archive/share/raftkv/licenses");

@@ -12,6 +12,7 @@ make_folder() {
   install -d "$folder/lib/raftkv"
   ln -s ../../bin/raftkv "$folder/lib/raftkv/etcd"
   install -D -m 644 -t "$folder" tools/packaging/{Containerfile*,*compose.yaml,kubernetes.yaml}
+  install -m 644 tools/packaging/archive-readme.txt "$folder/README"
   # A link in the chart would lead out of the archive.
   cp --recursive --dereference --no-preserve=mode tools/packaging/chart "$folder"
   install -D -m 644 -t "$folder/lib/systemd/system" tools/packaging/raftkv*.service

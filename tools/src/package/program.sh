@@ -14,12 +14,12 @@ is_dynamic() { [[ $(readelf --program-headers "$1") == *INTERP* ]]; }
 # machine_of PROGRAM
 machine_of() {
   command -v readelf >/dev/null || fail "readelf is missing; it is part of binutils"
-  case $(LC_ALL=C readelf --file-header "$1") in
+  case $(LC_ALL=C readelf --file-header "$1" 2>/dev/null) in
     *Machine:*X86-64*) echo x86_64 ;;
     *Machine:*AArch64*) echo aarch64 ;;
     # Other architectures have no cross build, so the program can only be a native one.
     *Machine:*) uname -m ;;
-    *) fail "$1 is no program in the format ELF" ;;
+    *) fail "$1 is no program in the format ELF" 2 ;;
   esac
 }
 
