@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 
+use crate::common::secluded;
 use crate::common::site::Site;
 use crate::swap::Member;
 
@@ -29,6 +30,19 @@ fn the_unit_restarts_a_node_that_lacks_its_address_but_none_with_a_typo() {
     for typo in ["nonsense = 1", "heartbeat-ms = 'soon'", "cluster = \"open", "certs = 'missing'"] {
         assert!(!is_restarted(&format!("{free}{typo}")), "{typo}");
     }
+}
+
+#[test]
+fn the_unit_fails_for_a_data_directory_that_it_may_not_write() {
+    let name = "operation::systemd::the_unit_fails_for_a_data_directory_that_it_may_not_write";
+    secluded::run(name, secluded::MOUNTS, || {
+        let site = Site::prepare(1);
+        site.succeed("mkdir srv; mount -t tmpfs -o ro tmpfs srv");
+        let node = "raftkv node --id 1 --listen $NODE --data-dir srv/data";
+        site.expect(node, 12, "Read-only file system");
+        site.expect(&format!("export {}; {node}", unit_setting("Environment")), 10, "ReadWritePaths=");
+        site.succeed("umount srv");
+    });
 }
 
 #[test]

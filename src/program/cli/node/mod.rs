@@ -26,7 +26,7 @@ mod service_manager;
 pub(crate) mod signals;
 pub(crate) mod template;
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -74,12 +74,7 @@ pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
     }
     let node = match start(&args, settings, &more) {
         Ok(started) => started,
-        Err(failure) => {
-            let retry = retry_status().filter(|_| failure.is_temporary());
-            let error = failure.into_node_error(more.option_names);
-            complain(&error.to_string());
-            return retry.unwrap_or(exit_of(&error).into());
-        }
+        Err(failure) => return report_failed_start(failure, &more),
     };
     stop.started(node.stopper());
     // Readiness needs no leader, or the first node of a cluster would block the others.
@@ -175,6 +170,23 @@ impl Stop {
                 std::process::exit(Exit::Done as i32);
             }
         }
+    }
+}
+
+fn report_failed_start(failure: StartFailure, more: &MoreSettings) -> ExitCode {
+    let is_temporary = failure.is_temporary();
+    let error = failure.into_node_error(more.option_names);
+    complain(&error.to_string());
+    let is_read_only =
+        matches!(&error, NodeError::Open(OpenError::Io(error)) if error.kind() == ErrorKind::ReadOnlyFilesystem);
+    match retry_status() {
+        Some(retry) if is_temporary => retry,
+        // The hardened unit makes a mistyped --data-dir read-only. The released status for that would cause endless restarts.
+        Some(_) if is_read_only => {
+            complain("the unit may write only below /var/lib/raftkv, and in the folders of its ReadWritePaths=");
+            Exit::NodeConfiguration.into()
+        }
+        _ => exit_of(&error).into(),
     }
 }
 
