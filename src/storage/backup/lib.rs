@@ -42,5 +42,5 @@ pub use etcd::{EtcdImage, EtcdOutput, ImageContent, Workspace, check_etcd_snapsh
 pub use file::{BackupFile, BackupInput, FromEtcd};
 pub use host::{Cancellation, ProgressReporter, ReadObserver, ServiceHost, ServiceSetup};
 pub use image::{ImageReader, ImageSource, RestoreError, Restored, Restoring};
-pub use names::periodic_backups;
+pub use names::backups_in;
 pub use service::PeriodicService;

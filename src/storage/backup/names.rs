@@ -43,17 +43,17 @@ pub fn parts(name: &str) -> Option<(&str, &str, u64)> {
     is_time.then_some((series, taken, revision.parse().ok()?))
 }
 
-/// The service's files in `directory`, the oldest first.
-pub fn periodic_backups(directory: &Path) -> io::Result<Vec<PathBuf>> {
+/// The files in `directory` that have the ending of a backup, also under a name that a person has chosen. They are sorted by name.
+pub fn backups_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in directory.read_dir()? {
         let entry = entry?;
-        if let Some((_, time, _)) = entry.file_name().to_str().and_then(parts) {
-            found.push((time.to_string(), entry.path()));
+        if [ENDING, ENCRYPTED_ENDING].iter().any(|ending| entry.file_name().to_string_lossy().ends_with(ending)) {
+            found.push(entry.path());
         }
     }
     found.sort();
-    Ok(found.into_iter().map(|(_, path)| path).collect())
+    Ok(found)
 }
 
 /// The backups of the series that are no longer wanted. Never returns `new`.

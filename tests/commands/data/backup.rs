@@ -502,10 +502,11 @@ fn the_service_keeps_the_newest_backups_and_survives_a_restart_of_the_cluster() 
     assert!((3..=4).contains(&left.len()), "{left:?}");
     assert_eq!(records(File::open(&last).unwrap()).1.len(), 1);
 
+    std::fs::write(folder.path().join("monday.backup"), "cut").unwrap();
     let verified = Command::new(RAFTKV).args(["verify", &directory]).output().unwrap();
     let (status, text) = said(&verified);
     assert!(status == Some(1) && text.contains(other), "a damaged file fails the whole directory: {text}");
-    assert!(text.contains(&format!("{last}: intact")), "{text}");
+    assert!(text.contains(&format!("{last}: intact")) && text.contains("monday.backup"), "{text}");
 }
 
 // ---- the restore drill of the manual -----------------------------------------------------------------------

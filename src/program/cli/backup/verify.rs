@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use raftkv_backup::continuous::{GapCause, RestoreWindow, Verification};
-use raftkv_backup::{BackupFile, FromEtcd, ReadError, continuous, periodic_backups};
+use raftkv_backup::{BackupFile, FromEtcd, ReadError, backups_in, continuous};
 use raftkv_base::{counted, mebibytes};
 use raftkv_disk::SnapshotAbout;
 use serde_json::{Value, json};
@@ -123,7 +123,11 @@ fn fail(path: &Path, Refusal { code, message }: &Refusal, json: bool) -> Exit {
 /// Gaps don't make the command fail, because nothing can repair them.
 fn verify_directory(path: &Path, args: &VerifyArgs) -> Result<Exit, Refusal> {
     let verification = match continuous::verify(path, args.keys.keyring(), &TerminalObserver) {
-        Err(no_base @ ReadError::NoBase { .. }) => return verify_periodic(path, args)?.ok_or_else(|| no_base.into()),
+        Err(ReadError::NoBase { name }) => {
+            let message =
+                format!("{name} is a directory without a base of raftkv backup --follow, and without a file *.backup");
+            return verify_files_in(path, args)?.ok_or(Refusal { code: "input", message });
+        }
         result => result?,
     };
     let name = path.display().to_string();
@@ -135,9 +139,9 @@ fn verify_directory(path: &Path, args: &VerifyArgs) -> Result<Exit, Refusal> {
     Ok(printed.max(if verification.damage.is_empty() { Exit::Done } else { Exit::Refused }))
 }
 
-/// Checks each file of `backup --every`. `None`: the directory has no such file.
-fn verify_periodic(directory: &Path, args: &VerifyArgs) -> Result<Option<Exit>, Refusal> {
-    let files = periodic_backups(directory).map_err(ReadError::Listing)?;
+/// Checks each backup, such as those of `backup --every`. `None`: the directory has no such file.
+fn verify_files_in(directory: &Path, args: &VerifyArgs) -> Result<Option<Exit>, Refusal> {
+    let files = backups_in(directory).map_err(ReadError::Listing)?;
     let report = |file: &PathBuf| verify_file(file, args).unwrap_or_else(|refusal| fail(file, &refusal, args.json));
     Ok(files.iter().map(report).max())
 }
