@@ -253,13 +253,22 @@ fn the_wait_while_a_node_is_needed_outlasts_its_timeout_and_ends_with_the_need()
     cluster.kill(dead);
     eventually("the leader misses a node", || raftkv(&cluster, leader, &wait[..3]).1.contains("keep node"));
     let mut command = Command::new(RAFTKV);
-    let mut waiting = command.args(wait).args(["--server", &cluster.address(leader)]).spawn().unwrap();
+    let mut waiting = command
+        .args(wait)
+        .args(["--server", &cluster.address(leader)])
+        .stderr(std::process::Stdio::piped())
+        .spawn()
+        .unwrap();
     let limited = ["status", "--safe-to-stop", &id, "--wait", "--timeout-ms", "4000"];
     assert_eq!(raftkv(&cluster, leader, &limited).0, Some(1));
     assert_eq!(waiting.try_wait().unwrap(), None);
     cluster.spawn(dead);
     eventually("the wait ends", || waiting.try_wait().unwrap().is_some());
-    assert!(waiting.wait().unwrap().success());
+    let ended = waiting.wait_with_output().unwrap();
+    assert!(
+        ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains("waiting: keep node"),
+        "{ended:?}"
+    );
 
     let (status, text) = raftkv(&cluster, leader, &["status", "--safe-to-stop", "7", "--while-needed"]);
     assert!(status == Some(1) && text.contains("node 7 is no member"), "{text}");

@@ -38,11 +38,15 @@ pub enum Wait {
 
 pub fn run(server: &ServerArgs, id: NodeId, wait: Wait) -> Exit {
     let json = server.answers.json;
+    let mut has_explained = false;
     let (is_safe, why) = loop {
         // Each round connects anew. An open connection would hide that the nodes' names are gone with their Service.
         match ask(&mut server.client(), id, wait) {
             Ok(StopSafety::Safe(why)) => break (true, why),
-            Ok(StopSafety::Unsafe(_) | StopSafety::NotYet(_)) if wait == Wait::WhileNeeded => {
+            Ok(StopSafety::Unsafe(why) | StopSafety::NotYet(why)) if wait == Wait::WhileNeeded => {
+                if !std::mem::replace(&mut has_explained, true) {
+                    complain(&format!("waiting: {why}"));
+                }
                 thread::sleep(CONNECT_AGAIN);
             }
             Ok(StopSafety::Unsafe(why) | StopSafety::NotYet(why) | StopSafety::NoMember(why)) => break (false, why),
