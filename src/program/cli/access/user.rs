@@ -260,9 +260,11 @@ fn add(AddArgs { user, mut roles, home, rate, if_absent, password }: AddArgs) ->
         return Ok(change(&user.server, addition));
     }
     Ok(match user.server.client().call(&Instruction::from(addition).into()).and_then(report_in) {
-        Ok(Some(AccessReport::Refused(refusal))) if refusal != AccessRefusal::UserExists => {
-            fail(&user.server, &refused(refusal.to_string()))
+        Ok(Some(AccessReport::Refused(AccessRefusal::UserExists))) => {
+            complain("this user exists already, and stays as it is");
+            done(&user.server)
         }
+        Ok(Some(AccessReport::Refused(refusal))) => fail(&user.server, &refused(refusal.to_string())),
         Ok(_) => done(&user.server),
         Err(error) => fail(&user.server, &error),
     })
