@@ -32,7 +32,7 @@ use_arm64_rust() {
 }
 
 # unpack_arm64_tools FOLDER
-# FOLDER/root gets the files; the compiler and qemu also find arm64's C library there.
+# FOLDER/root gets the files; the compiler also finds arm64's C library there.
 # FOLDER/packages gets the control fields of each package. FOLDER/bin comes last, and so marks the folder as complete.
 unpack_arm64_tools() {
   local folder=$1 archive link
@@ -81,7 +81,8 @@ write_arm64_launchers() {
   local launchers=$1/bin.partial tool
   mkdir "$launchers"
   write_arm64_launcher "$launchers/aarch64-linux-gnu-gcc" aarch64-linux-gnu-gcc --sysroot
-  write_arm64_launcher "$launchers/qemu-aarch64" qemu-aarch64-static -L
+  # All emulated programs are static. With the option -L, qemu would give them the unpacked root when they open "/".
+  write_arm64_launcher "$launchers/qemu-aarch64" qemu-aarch64-static
   for tool in ar objcopy ranlib strip; do
     write_arm64_launcher "$launchers/aarch64-linux-gnu-$tool" "aarch64-linux-gnu-$tool"
   done
