@@ -255,7 +255,7 @@ impl Processes {
     }
 
     pub fn signal(&self, node: usize, signal: Signal) {
-        kill_process(self.pid(node), signal).expect("the node can be signalled");
+        signal_process(self.pid(node), signal);
     }
 
     /// Kills the node with SIGKILL and waits until it has ended.
@@ -422,7 +422,27 @@ pub fn memory_bytes(process: Pid, name: &str) -> Option<u64> {
 }
 
 pub fn signal(child: &Child, signal: Signal) {
-    kill_process(Pid::from_child(child), signal).expect("the process runs");
+    signal_process(Pid::from_child(child), signal);
+}
+
+/// After SIGSTOP, this waits until the stop has begun. The kernel gives the signal to one thread, and the other threads go on
+/// answering until that thread gets a core.
+pub fn signal_process(pid: Pid, signal: Signal) {
+    kill_process(pid, signal).expect("the process runs");
+    let deadline = Instant::now() + WAIT_MAX;
+    while signal == Signal::STOP && has_yet_to_stop(pid) {
+        assert!(Instant::now() < deadline, "process {pid} does not stop");
+        pause();
+    }
+}
+
+/// The first thread that stops interrupts all others. Returns false for a process that has ended, and without Linux's `/proc`.
+fn has_yet_to_stop(pid: Pid) -> bool {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let state_of =
+        |thread: fs::DirEntry| fs::read_to_string(thread.path().join("stat")).ok()?.rsplit_once(") ")?.1.chars().next();
+    let states: Vec<char> = threads.filter_map(state_of).collect();
+    !states.is_empty() && !states.iter().any(|state| "TtZ".contains(*state))
 }
 
 /// Waits until strace reports that it is attached. Returns false if strace lacks the permission.

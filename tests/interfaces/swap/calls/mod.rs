@@ -5,7 +5,7 @@ mod snapshots;
 
 use std::io::{Write, read_to_string};
 
-use rustix::process::{Signal, kill_process};
+use rustix::process::Signal;
 
 use super::{Member, members, start_all};
 use crate::common::site::{connect, eventually};
@@ -23,7 +23,7 @@ fn running(count: usize, flags: &[&str]) -> Vec<Member> {
 }
 
 fn signal(member: &Member, signal: Signal) {
-    kill_process(member.pid(), signal).unwrap();
+    crate::common::signal_process(member.pid(), signal);
 }
 
 fn gateway(member: &Member) -> Gateway {
