@@ -48,6 +48,7 @@ impl Request {
             | Request::LeaseTimeLeft(_)
             | Request::Scrub
             | Request::Latency
+            | Request::Load { .. }
             | Request::Slow(_)
             | Request::Trace(_)
             | Request::Snapshot { .. }

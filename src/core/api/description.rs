@@ -147,6 +147,7 @@ impl Request {
             Request::Status
             | Request::Scrub
             | Request::Latency
+            | Request::Load { .. }
             | Request::Slow(_)
             | Request::Trace(_)
             | Request::Snapshot { .. }

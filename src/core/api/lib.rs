@@ -14,7 +14,7 @@
 // | `access`, `members`, `fitness` | users and rights; the cluster's members, and their fitness to lead |
 // | `image`, `log`, `restored_revision` | backups and restores |
 // | `reports`, `capacity`, `survey`, `close_reason` | reports about a node, its data and its connections |
-// | `latency`, `slow`, `incident`, `timeline` | the timing of requests |
+// | `latency`, `load`, `slow`, `incident`, `timeline` | the timing of requests |
 // | `redis` | calls of scripts, and the cursors of scans |
 // | `protobuf`, `packing` | the encodings |
 // | `quoting` | keys and values as text that people can read and type back |
@@ -45,6 +45,7 @@ mod into_bytes;
 mod latency;
 #[doc(hidden)]
 pub mod limits;
+mod load;
 mod log;
 mod members;
 #[doc(hidden)]
@@ -107,6 +108,8 @@ pub use error::{Applied, Error, ErrorCode};
 pub use image::ImageChunk;
 pub use into_bytes::IntoBytes;
 pub use latency::{Latency, Percentiles, StageLatency};
+#[doc(hidden)]
+pub use load::{LOAD_SAMPLES_MAX, LatencyBucket, LoadSample, NodeLoad};
 #[doc(hidden)]
 pub use log::{LogPage, LogPoll};
 #[doc(hidden)]

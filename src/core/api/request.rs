@@ -9,8 +9,8 @@ use raftkv_base::{LeaseId, LogIndex, NodeId, Revision, Role, SessionId, Term};
 
 use super::{
     ActionResult, ChangePage, Error, ErrorCode, Found, Handling, ImageChunk, Latency, LeaseCommand, LeaseResult,
-    LogPage, LogPoll, MemberChange, MemberList, Report, Scan, ScanPage, SlowCommand, SlowList, StoredData, TimeLeft,
-    Timeline, TraceCommand, Transaction, TransactionResult, WatchPoll,
+    LogPage, LogPoll, MemberChange, MemberList, NodeLoad, Report, Scan, ScanPage, SlowCommand, SlowList, StoredData,
+    TimeLeft, Timeline, TraceCommand, Transaction, TransactionResult, WatchPoll,
 };
 use crate::access::{Credentials, Identity, Secret};
 use crate::redis::ScriptCall;
@@ -126,6 +126,10 @@ pub enum Request {
     /// may reach only one node.
     #[doc(hidden)]
     OfMember { node: NodeId, question: MemberRequest },
+    /// The samples of the load of the node that gets this request, after the sample that ends at `after_ms`. If the node has
+    /// no such sample, the answer begins with its oldest one. An older version answers with its status instead.
+    #[doc(hidden)]
+    Load { after_ms: u64 },
 }
 
 impl From<Instruction> for Request {
@@ -171,23 +175,23 @@ impl Request {
     }
 }
 
-/// The requests of [`Request::OfMember`]. The numbers are part of the wire format.
+/// The requests of [`Request::OfMember`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum MemberRequest {
-    Status = 1,
-    Storage = 2,
-    Slow = 3,
+    Status,
+    Storage,
+    Slow,
+    Load { after_ms: u64 },
 }
 
 impl MemberRequest {
-    pub const ALL: [MemberRequest; 3] = [MemberRequest::Status, MemberRequest::Storage, MemberRequest::Slow];
-
     pub fn request(self) -> Request {
         match self {
             MemberRequest::Status => Request::Status,
             MemberRequest::Storage => Request::Storage,
             MemberRequest::Slow => Request::Slow(SlowCommand::List),
+            MemberRequest::Load { after_ms } => Request::Load { after_ms },
         }
     }
 }
@@ -386,6 +390,8 @@ pub enum Outcome {
     Script(Bytes),
     #[doc(hidden)]
     Log(Box<LogPage>),
+    #[doc(hidden)]
+    Load(Box<NodeLoad>),
 }
 
 impl Outcome {

@@ -16,10 +16,10 @@ use crate::access::{Credentials, Identity, Secret};
 use crate::redis::ScriptCall;
 use crate::{
     Action, ActionResult, ChangePage, Comparison, Error, Expected, Found, IfNotLeading, ImageChunk, KeyRange, Latency,
-    LeaseCommand, LeaseResult, Lifetime, LogPage, LogPoll, MemberChange, MemberList, MemberRequest, Operation, Outcome,
-    Report, Request, Routine, RoutineResult, Scan, ScanContent, ScanPage, SlowCommand, SlowList, Status, StoredData,
-    TimeLeft, Timeline, TraceCommand, Transaction, TransactionResult, WatchPoll, WatchSetCall, WriteId, WriteRun,
-    Written,
+    LeaseCommand, LeaseResult, Lifetime, LogPage, LogPoll, MemberChange, MemberList, MemberRequest, NodeLoad,
+    Operation, Outcome, Report, Request, Routine, RoutineResult, Scan, ScanContent, ScanPage, SlowCommand, SlowList,
+    Status, StoredData, TimeLeft, Timeline, TraceCommand, Transaction, TransactionResult, WatchPoll, WatchSetCall,
+    WriteId, WriteRun, Written,
 };
 
 /// Defines a view with the listed variants, and the method `view`. The first form borrows the fields, and the second
@@ -96,6 +96,7 @@ view! {
         EtcdImage { taken_ms: u64, cluster_name: String, may_be_stale: bool },
         Log(poll: LogPoll),
         OfMember { node: NodeId, question: MemberRequest },
+        Load { after_ms: u64 },
     }
 }
 
@@ -169,6 +170,7 @@ view! {
         Hashed(it: Secret),
         Script(it: Bytes),
         Log(it: Box<LogPage>),
+        Load(it: Box<NodeLoad>),
     }
 }
 

@@ -442,6 +442,10 @@ pub fn result_cost_bytes(result: &Result<Outcome, Error>) -> usize {
         Ok(Outcome::Routine(result)) => result.returned.read_bytes(),
         Ok(Outcome::Script(answer)) => answer.len(),
         Ok(Outcome::Latency(latency)) => size_of_val(&latency.stages[..]),
+        Ok(Outcome::Load(load)) => {
+            let histograms = load.samples.iter().flat_map(|sample| [&sample.read_latency, &sample.write_latency]);
+            size_of_val(&load.samples[..]) + histograms.map(|buckets| size_of_val(&buckets[..])).sum::<usize>()
+        }
         Ok(Outcome::Writes { written, .. }) => size_of_val(&written[..]),
         Ok(Outcome::ImageChunk(chunk)) => chunk.data.len(),
         Ok(Outcome::Log(page)) => page.cost_bytes(),

@@ -12,6 +12,7 @@
 //! | [`defragment_calls`] | the calls of etcd's Defragment that wait for consensus |
 //! | [`fair_queue`] | the order in which the waiting work of clients is served |
 //! | [`client_shares`] | the recent cost of each client, for operators |
+//! | [`load_samples`] | the rates and latencies of the last hour, for the live page |
 //! | [`cluster_events`] | the recent elections, outages and changes of members, for operators |
 //! | [`counters`] | the counts of refusals, logins, health checks and watches |
 //! | [`audit`] | the events of the audit log |
@@ -26,6 +27,7 @@ pub mod defragment_calls;
 pub mod events;
 pub mod fair_queue;
 pub mod light_writers;
+pub mod load_samples;
 pub mod quota;
 pub mod range_index;
 pub mod reads;
@@ -48,6 +50,7 @@ pub struct SharedState {
     pub subscribers: subscribers::SubscriberInterest,
     pub read_samples: reads::ReadSamples,
     pub client_shares: client_shares::ClientShares,
+    pub load_samples: load_samples::LoadSamples,
     pub cluster_events: cluster_events::ClusterEvents,
     pub refusals: counters::RefusalCounts,
     pub health_counters: counters::HealthCounters,

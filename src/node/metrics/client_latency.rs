@@ -3,14 +3,14 @@
 //! A busy loop measures only a random sample of its turns, so a request pays nothing. Each measured request counts for the
 //! skipped turns too. A loop with little work measures every turn.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use raftkv_api::Percentiles;
+use raftkv_api::{LatencyBucket, Percentiles};
 use raftkv_base::{Moment, Random};
 
-use super::histogram::Histogram;
+use super::histogram::{Histogram, Summed};
 
 /// The mean gap between measured turns doubles if this many samples take less than [`WINDOW_MIN`].
 const WINDOW_SAMPLES: u32 = 64;
@@ -23,12 +23,26 @@ const MEAN_GAP_TURNS_MAX: u64 = 128;
 #[derive(Debug, Default)]
 pub struct ClientLatency(OnceLock<Box<Mutex<LatencyCounts>>>);
 
-#[derive(Debug, Default)]
-pub struct LatencyCounts {
-    reads: Histogram,
-    writes: Histogram,
+/// The sender of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LatencySource {
+    Client,
+    LivePage,
 }
 
+#[derive(Debug, Default)]
+pub struct LatencyCounts {
+    reads: BySource,
+    writes: BySource,
+}
+
+#[derive(Debug, Default)]
+struct BySource {
+    clients: Histogram,
+    pages: Arc<Histogram>,
+}
+
+/// Covers the clients and the live pages together.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LatencySummary {
     pub reads: Percentiles,
@@ -48,20 +62,45 @@ impl ClientLatency {
         self.0.get().map(|counts| counts.lock())
     }
 
-    /// Summarizes the requests since the last call.
-    pub fn take(&self) -> LatencySummary {
-        let counts = self.lock().map(|mut counts| std::mem::take(&mut *counts)).unwrap_or_default();
-        LatencySummary { reads: counts.reads.alone().total(), writes: counts.writes.alone().total() }
+    /// Takes the requests since the last call.
+    pub fn take(&self) -> LatencyCounts {
+        self.lock().map(|mut counts| std::mem::take(&mut *counts)).unwrap_or_default()
     }
 }
 
 impl LatencyCounts {
-    pub fn add_reads(&mut self, took: Duration, requests: u64) {
-        self.reads.record(Moment::ZERO, took, requests);
+    pub fn add_reads(&mut self, source: LatencySource, took: Duration, requests: u64) {
+        self.reads.record(source, took, requests);
     }
 
-    pub fn add_writes(&mut self, took: Duration, requests: u64) {
-        self.writes.record(Moment::ZERO, took, requests);
+    pub fn add_writes(&mut self, source: LatencySource, took: Duration, requests: u64) {
+        self.writes.record(source, took, requests);
+    }
+
+    pub fn summary(&self) -> LatencySummary {
+        LatencySummary { reads: self.reads.total(), writes: self.writes.total() }
+    }
+
+    pub fn client_reads(&self) -> Vec<LatencyBucket> {
+        self.reads.clients.filled_buckets()
+    }
+
+    pub fn client_writes(&self) -> Vec<LatencyBucket> {
+        self.writes.clients.filled_buckets()
+    }
+}
+
+impl BySource {
+    fn record(&self, source: LatencySource, took: Duration, requests: u64) {
+        let histogram = match source {
+            LatencySource::Client => &self.clients,
+            LatencySource::LivePage => &*self.pages,
+        };
+        histogram.record(Moment::ZERO, took, requests);
+    }
+
+    fn total(&self) -> Percentiles {
+        Summed(&self.clients, std::slice::from_ref(&self.pages)).total()
     }
 }
 
@@ -131,9 +170,21 @@ mod tests {
     fn a_summary_has_only_the_requests_since_the_last_summary() {
         let latency = ClientLatency::default();
         latency.enable();
-        latency.lock().unwrap().add_writes(Duration::from_millis(3), 7);
-        let LatencySummary { reads, writes } = latency.take();
+        latency.lock().unwrap().add_writes(LatencySource::Client, Duration::from_millis(3), 7);
+        let LatencySummary { reads, writes } = latency.take().summary();
         assert_eq!((reads.count, writes.count, writes.p99), (0, 7, Duration::from_millis(3)));
-        assert_eq!(latency.take().writes.count, 0);
+        assert_eq!(latency.take().summary().writes.count, 0);
+    }
+
+    #[test]
+    fn the_reads_of_a_page_count_in_the_summary_but_not_in_the_buckets_of_the_clients() {
+        let mut counts = LatencyCounts::default();
+        for (took_us, requests) in [(990, 1), (1040, 2), (5000, 4)] {
+            counts.add_reads(LatencySource::Client, Duration::from_micros(took_us), requests);
+        }
+        counts.add_reads(LatencySource::LivePage, Duration::from_micros(20), 10);
+        assert_eq!(counts.summary().reads.count, 17);
+        let buckets = Vec::from_iter(counts.client_reads().iter().map(|bucket| (bucket.end_us, bucket.requests)));
+        assert_eq!(buckets, [(1049, 3), (5243, 4)]);
     }
 }

@@ -28,6 +28,8 @@ pub struct NetCounters {
     /// Requests of this node's own clients that read keys, and those that write.
     pub reads: AtomicU64,
     pub writes: AtomicU64,
+    /// The part of the requests that live pages have sent.
+    pub of_pages: PageCounters,
     /// Number of polls that wait for a change.
     pub watchers: AtomicUsize,
     /// Number of requests that wait for admission.
@@ -42,6 +44,40 @@ pub struct NetCounters {
     pub further: OnceLock<Vec<Arc<NetCounters>>>,
 }
 
+/// The requests of live pages. The other counters of [`NetCounters`] include them.
+#[derive(Debug, Default)]
+pub struct PageCounters {
+    /// Each HTTP request, also one that reads no key.
+    pub http_requests: AtomicU64,
+    pub reads: AtomicU64,
+    pub writes: AtomicU64,
+    pub errors: AtomicU64,
+}
+
+impl PageCounters {
+    pub fn count_http_request(&self) {
+        add(&self.http_requests, 1);
+    }
+
+    pub fn count_request(&self, request: &Request) {
+        count_by_kind(&self.reads, &self.writes, request);
+    }
+
+    pub fn count_error(&self) {
+        add(&self.errors, 1);
+    }
+}
+
+#[inline(always)]
+fn count_by_kind(reads: &AtomicU64, writes: &AtomicU64, request: &Request) {
+    let description = request.describe();
+    if description.is_write() {
+        add(writes, if let Request::Run(run) = request { run.len() as u64 } else { 1 });
+    } else if description.handling == Handling::Read || description.demands().is_some() {
+        add(reads, 1);
+    }
+}
+
 impl NetCounters {
     /// The sum of a counter over all loops of the port. Call it on the counters of the first loop.
     pub fn total(&self, count: impl Fn(&NetCounters) -> u64) -> u64 {
@@ -54,13 +90,7 @@ impl NetCounters {
     }
 
     pub fn count_request(&self, request: &Request) {
-        let description = request.describe();
-        if description.is_write() {
-            let writes = if let Request::Run(run) = request { run.len() as u64 } else { 1 };
-            add(&self.writes, writes);
-        } else if description.handling == Handling::Read || description.demands().is_some() {
-            add(&self.reads, 1);
-        }
+        count_by_kind(&self.reads, &self.writes, request);
     }
 
     pub fn count_reads(&self, reads: usize) {

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use raftkv_api::Percentiles;
+use raftkv_api::{LatencyBucket, Percentiles};
 use raftkv_base::Moment;
 use raftkv_base::limits::LATENCY_PERIOD;
 
@@ -113,6 +113,27 @@ impl Histogram {
         let counts = [&self.before, &even.counts, &odd.counts];
         let fine = counts.into_iter().flat_map(|counts| counts.ranges.iter().chain([&counts.max_ns]));
         fine.chain(&self.buckets).chain([&self.sum_ns]).for_each(|counter| counter.store(0, Ordering::Relaxed));
+    }
+
+    /// The durations since the start, in buckets of two ranges. So a bucket ends at most 1/8 or 1 µs after its durations.
+    pub fn filled_buckets(&self) -> Vec<LatencyBucket> {
+        let sets = [&self.before, &self.periods[0].counts, &self.periods[1].counts];
+        let mut buckets: Vec<LatencyBucket> = Vec::new();
+        for range in 0..RANGES {
+            let count: u64 = sets.iter().map(|counts| counts.ranges[range].load(Ordering::Relaxed)).sum();
+            if count == 0 {
+                continue;
+            }
+            let requests = u32::try_from(count).unwrap_or(u32::MAX);
+            let end_us = end_of(range | 1).div_ceil(1000) as u32;
+            match buckets.last_mut().filter(|last| last.end_us == end_us) {
+                Some(last) => last.requests = last.requests.saturating_add(requests),
+                None => buckets.push(LatencyBucket { end_us, requests }),
+            }
+        }
+        // A node keeps the buckets for an hour.
+        buckets.shrink_to_fit();
+        buckets
     }
 
     pub fn alone(&self) -> Summed<'_> {

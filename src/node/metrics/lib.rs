@@ -27,9 +27,9 @@ mod stages;
 
 pub use bucket_histogram::BucketHistogram;
 pub use calls::{CallCounters, MethodCounters, STATUS_CODES};
-pub use client_latency::{ClientLatency, LatencyCounts, LatencySummary, TurnGaps};
+pub use client_latency::{ClientLatency, LatencyCounts, LatencySource, LatencySummary, TurnGaps};
 pub use consensus::ConsensusMeter;
-pub use counters::NetCounters;
+pub use counters::{NetCounters, PageCounters};
 pub use histogram::{BUCKET_BOUNDS_US, Buckets};
 pub use net::{NetMeter, Unwritten};
 pub use peer::PeerCounters;

@@ -71,6 +71,9 @@ pub enum MembersRoute<'a> {
 pub enum StatusRoute {
     Status,
     Scrub,
+    Load {
+        after_ms: u64,
+    },
     /// Only the net thread knows the latencies and the traces.
     Measurements,
 }
@@ -127,6 +130,7 @@ impl<'a> Route<'a> {
 
             RequestView::Status => Route::Status(StatusRoute::Status),
             RequestView::Scrub => Route::Status(StatusRoute::Scrub),
+            RequestView::Load { after_ms } => Route::Status(StatusRoute::Load { after_ms: *after_ms }),
             RequestView::Latency | RequestView::Trace(_) => Route::Status(StatusRoute::Measurements),
 
             RequestView::Snapshot { at_least } => Route::Node(NodeRoute::Snapshot { at_least: *at_least }),

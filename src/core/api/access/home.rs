@@ -113,6 +113,7 @@ impl Home {
             Request::Status
             | Request::Scrub
             | Request::Latency
+            | Request::Load { .. }
             | Request::Slow(_)
             | Request::Trace(_)
             | Request::Snapshot { .. }
@@ -230,6 +231,7 @@ impl Home {
             | Outcome::Value { .. }
             | Outcome::Status(_)
             | Outcome::Latency(_)
+            | Outcome::Load(_)
             // The node has taken the home off these keys, because it also withholds the keys outside it.
             | Outcome::Slow(_)
             | Outcome::Trace(_)

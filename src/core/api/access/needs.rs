@@ -122,6 +122,7 @@ impl Needs for Request {
             // before any other, so its refusal must not name the status.
             Request::Status => meet(need("use this cluster", Right::Login)),
             Request::Members => meet(need("list the members", Right::Login)),
+            Request::Load { .. } => meet(power("read the load", Privilege::Monitor)),
             Request::Latency => meet(power("read the latencies", Privilege::Monitor)),
             // The node leaves out the keys and users that need more.
             Request::Slow(SlowCommand::List) => meet(power("read the slow requests", Privilege::Monitor)),

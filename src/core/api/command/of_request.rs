@@ -44,6 +44,7 @@ impl Command {
             | Request::Status
             | Request::Scrub
             | Request::Latency
+            | Request::Load { .. }
             | Request::Slow(_)
             | Request::Trace(_)
             | Request::Snapshot { .. }

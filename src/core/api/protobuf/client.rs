@@ -201,6 +201,7 @@ pub fn check_response_counts(frame: &[u8], parents: &[u32]) -> Result<(), BadFra
         Bound { path: &[39, 1, 33, 2, 6, 2], elements: "pairs", max: 0 },
         Bound { path: &[70, 3], elements: "slow requests", max: SLOW_REQUESTS_MAX },
         Bound { path: &[70, 3, 9, 2], elements: "spans", max: SLOW_REQUESTS_MAX * TIMELINE_SPANS_MAX },
+        Bound { path: &[80, 3], elements: "samples", max: crate::LOAD_SAMPLES_MAX },
         Bound { path: &[71, 1], elements: "timelines", max: TRACE_TIMELINES_MAX },
         Bound { path: &[71, 1, 2], elements: "spans", max: TRACE_TIMELINES_MAX * TIMELINE_SPANS_MAX },
     ];

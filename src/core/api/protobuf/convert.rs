@@ -6,6 +6,7 @@ use raftkv_base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX, WRITES_MAX};
 use raftkv_base::{InstanceId, LeaseId, LogIndex, NodeId, Revision, SessionId};
 
 use super::frame::BadFrame;
+use super::load::{load_from_proto, load_to_proto};
 use super::reports::{
     latency_from_proto, latency_to_proto, report_from_proto, report_to_proto, status_from_proto, status_to_proto,
     storage_from_proto, storage_to_proto,
@@ -18,8 +19,8 @@ use super::{generated as proto, leases, members, routines, runs, slow, watches};
 use crate::access::{Credentials, Identity, Secret};
 use crate::redis::ScriptCall;
 use crate::{
-    Error, ErrorCode, IfNotLeading, ImageChunk, Leader, Operation, Outcome, Reply, Request, SlowCommand, TraceCommand,
-    WriteId, Written,
+    Error, ErrorCode, IfNotLeading, ImageChunk, Leader, MemberRequest, Operation, Outcome, Reply, Request, SlowCommand,
+    TraceCommand, WriteId, Written,
 };
 
 /// Refuses numbers in the upper half of their range, so that later additions can't overflow.
@@ -79,14 +80,21 @@ pub fn request_to_proto(id: u64, request: &Request, if_not_leading: IfNotLeading
         }),
         Request::HashPassword(password) => Op::HashPassword(Bytes::copy_from_slice(password.expose())),
         Request::Script(call) => Op::Script(call.encode()),
-        Request::Status => Op::Status(proto::AskStatus {}),
+        Request::Status => Op::Status(proto::AskStatus { load_after_ms: None }),
+        Request::Load { after_ms } => Op::Status(proto::AskStatus { load_after_ms: Some(*after_ms) }),
         Request::Scrub => Op::Scrub(proto::AskScrub {}),
         Request::Latency => Op::Latency(proto::AskLatency {}),
         Request::Snapshot { at_least } => Op::Snapshot(proto::AskSnapshot { at_least: at_least.0 }),
         Request::Image { prefix } => Op::Image(proto::AskImage { prefix: prefix.clone() }),
         Request::ImageChunk { image, chunk } => Op::ImageChunk(proto::AskImageChunk { image: *image, chunk: *chunk }),
         Request::OfMember { node, question } => {
-            Op::OfMember(proto::AskMember { node: node.get(), question: *question as u32 })
+            let (question, load_after_ms) = match *question {
+                MemberRequest::Status => (1, None),
+                MemberRequest::Load { after_ms } => (1, Some(after_ms)),
+                MemberRequest::Storage => (2, None),
+                MemberRequest::Slow => (3, None),
+            };
+            Op::OfMember(proto::AskMember { node: node.get(), question, load_after_ms })
         }
         Request::EtcdImage { taken_ms, cluster_name, may_be_stale: _ } => {
             Op::EtcdImage(proto::AskEtcdImage { taken_ms: *taken_ms, cluster_name: cluster_name.clone() })
@@ -208,15 +216,22 @@ pub fn request_from_proto(operation: proto::client_request::Operation) -> Option
         Op::Login(proto::Login { user, secret }) => Request::Login(Box::new(Credentials::password(user, secret))),
         Op::HashPassword(password) => Request::HashPassword(Secret::new(password)),
         Op::Script(code) => Request::Script(ScriptCall::decode(&code)?.into()),
-        Op::Status(proto::AskStatus {}) => Request::Status,
+        Op::Status(proto::AskStatus { load_after_ms: None }) => Request::Status,
+        Op::Status(proto::AskStatus { load_after_ms: Some(after_ms) }) => Request::Load { after_ms },
         Op::Scrub(proto::AskScrub {}) => Request::Scrub,
         Op::Latency(proto::AskLatency {}) => Request::Latency,
         Op::Snapshot(proto::AskSnapshot { at_least }) => Request::Snapshot { at_least: LogIndex(at_least) },
         Op::Image(proto::AskImage { prefix }) => Request::Image { prefix },
         Op::ImageChunk(proto::AskImageChunk { image, chunk }) => Request::ImageChunk { image, chunk },
-        Op::OfMember(proto::AskMember { node, question }) => Request::OfMember {
+        Op::OfMember(proto::AskMember { node, question, load_after_ms }) => Request::OfMember {
             node: NodeId::new(node)?,
-            question: crate::MemberRequest::ALL.into_iter().find(|known| *known as u32 == question)?,
+            question: match (question, load_after_ms) {
+                (1, None) => MemberRequest::Status,
+                (1, Some(after_ms)) => MemberRequest::Load { after_ms },
+                (2, None) => MemberRequest::Storage,
+                (3, None) => MemberRequest::Slow,
+                _ => return None,
+            },
         },
         Op::EtcdImage(proto::AskEtcdImage { taken_ms, cluster_name }) => {
             Request::EtcdImage { taken_ms, cluster_name, may_be_stale: false }
@@ -297,6 +312,7 @@ fn revision_of(outcome: &Outcome) -> Revision {
         Outcome::Run(_) => Revision(0),
         // These belong to no revision.
         Outcome::Latency(_)
+        | Outcome::Load(_)
         | Outcome::Slow(_)
         | Outcome::Trace(_)
         | Outcome::Storage(_)
@@ -329,6 +345,7 @@ fn outcome_to_proto(outcome: &Outcome) -> proto::client_response::Outcome {
         Outcome::Keys { keys, more, .. } => Out::Listed(proto::ListDone { keys: keys.clone(), more: *more }),
         Outcome::Status(status) => Out::Status(Box::new(status_to_proto(status))),
         Outcome::Latency(said) => Out::Latency(latency_to_proto(said)),
+        Outcome::Load(load) => Out::Load(load_to_proto(load)),
         Outcome::Snapshot { index, bytes, keys, .. } => {
             Out::Snapshot(proto::SnapshotDone { index: index.0, bytes: *bytes, keys: *keys })
         }
@@ -426,6 +443,7 @@ fn outcome_from_proto(revision: Revision, outcome: proto::client_response::Outco
         Out::Listed(proto::ListDone { keys, more }) => Outcome::Keys { revision, keys, more },
         Out::Status(status) => Outcome::Status(Box::new(status_from_proto(*status)?)),
         Out::Latency(said) => Outcome::Latency(Box::new(latency_from_proto(said)?)),
+        Out::Load(load) => Outcome::Load(Box::new(load_from_proto(&load))),
         Out::Snapshot(proto::SnapshotDone { index, bytes, keys }) => {
             Outcome::Snapshot { revision, index: LogIndex(index), bytes, keys }
         }

@@ -548,7 +548,12 @@ pub mod once {
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AskStatus {}
+pub struct AskStatus {
+    /// Present: the node answers with Load, after the sample that ends at this time. An older version skips this field,
+    /// and answers with Status. A new kind of request would make it close the link to the peer that asks.
+    #[prost(uint64, optional, tag = "1")]
+    pub load_after_ms: ::core::option::Option<u64>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskScrub {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -583,6 +588,9 @@ pub struct AskMember {
     /// 1: AskStatus. 2: AskStorage. 3: AskSlow.
     #[prost(uint32, tag = "2")]
     pub question: u32,
+    /// The field of AskStatus.
+    #[prost(uint64, optional, tag = "3")]
+    pub load_after_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskWholeImage {}
@@ -751,7 +759,7 @@ pub struct ClientResponse {
     pub leader_address: ::prost::alloc::string::String,
     #[prost(
         oneof = "client_response::Outcome",
-        tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 60, 70, 71, 72"
+        tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 60, 70, 71, 72, 80"
     )]
     pub outcome: ::core::option::Option<client_response::Outcome>,
 }
@@ -818,6 +826,8 @@ pub mod client_response {
         Trace(super::Trace),
         #[prost(message, tag = "72")]
         WatchSet(super::WatchSetPage),
+        #[prost(message, tag = "80")]
+        Load(super::Load),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1382,6 +1392,45 @@ pub struct Percentiles {
     pub p999_ns: u64,
     #[prost(uint64, tag = "6")]
     pub max_ns: u64,
+}
+/// The recent load of the node that answers. Its times are on that node's monotonic clock.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Load {
+    /// Only a node that serves the live page takes samples.
+    #[prost(bool, tag = "1")]
+    pub is_sampling: bool,
+    #[prost(uint64, tag = "2")]
+    pub now_ms: u64,
+    /// The oldest comes first.
+    #[prost(message, repeated, tag = "3")]
+    pub samples: ::prost::alloc::vec::Vec<LoadSample>,
+    /// The node has later samples.
+    #[prost(bool, tag = "4")]
+    pub has_more: bool,
+}
+/// The requests of one interval. Those of live pages count only in `page_requests`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoadSample {
+    #[prost(uint64, tag = "1")]
+    pub end_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub duration_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub reads: u64,
+    #[prost(uint64, tag = "4")]
+    pub writes: u64,
+    #[prost(uint64, tag = "5")]
+    pub errors: u64,
+    #[prost(uint64, tag = "6")]
+    pub page_requests: u64,
+    /// The new revisions of the cluster. Absent: the node catches up.
+    #[prost(uint64, optional, tag = "7")]
+    pub revisions: ::core::option::Option<u64>,
+    /// Histograms, with two numbers for each bucket: its end in microseconds, and its requests.
+    #[prost(fixed32, repeated, tag = "8")]
+    pub read_latency: ::prost::alloc::vec::Vec<u32>,
+    #[prost(fixed32, repeated, tag = "9")]
+    pub write_latency: ::prost::alloc::vec::Vec<u32>,
 }
 /// Asks for the slow requests of this node's clients.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

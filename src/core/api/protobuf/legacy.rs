@@ -111,6 +111,7 @@ fn text(outcome: &Outcome) -> Option<Bytes> {
         Outcome::Status(status) => status.role.as_str().into(),
         Outcome::Writes { .. }
         | Outcome::Latency(_)
+        | Outcome::Load(_)
         | Outcome::Slow(_)
         | Outcome::Trace(_)
         | Outcome::Snapshot { .. }

@@ -68,6 +68,7 @@ pub mod generated;
 mod fitness;
 mod leases;
 mod legacy;
+mod load;
 pub mod log;
 mod members;
 mod reports;

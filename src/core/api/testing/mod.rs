@@ -2,6 +2,7 @@
 
 mod access;
 mod data;
+mod load;
 mod past;
 pub mod slow;
 
@@ -176,7 +177,9 @@ pub fn request(random: &mut Random) -> Request {
         9 => Request::Image { prefix: bytes(random, 0) },
         10 => Request::ImageChunk { image: random.next(), chunk: random.next() as u32 },
         11 if flag(random) => {
-            Request::OfMember { node: any_node(random), question: one_of(crate::MemberRequest::ALL, random) }
+            use crate::MemberRequest::{Load, Slow, Status, Storage};
+            let questions = [Status, Storage, Slow, Load { after_ms: number(random) }];
+            Request::OfMember { node: any_node(random), question: one_of(questions, random) }
         }
         11 => Request::Storage,
         12 => Request::Report,
@@ -192,6 +195,7 @@ pub fn request(random: &mut Random) -> Request {
             revision: maybe(random, revision),
         },
         4 => Request::Scrub,
+        5 if flag(random) => Request::Load { after_ms: number(random) },
         5 => Request::Latency,
         8 => Request::Snapshot { at_least: LogIndex(number(random)) },
         _ => Request::Status,
@@ -269,6 +273,7 @@ fn outcome(random: &mut Random) -> Outcome {
         13 => Outcome::Transaction(Box::new(transaction_result(random))),
         14 => Outcome::Session { revision: at, id: SessionId(number(random)) },
         3 => Outcome::Keys { revision: at, keys: several(random, |random| bytes(random, 1)), more: flag(random) },
+        4 if flag(random) => Outcome::Load(Box::new(load::node_load(random))),
         4 => Outcome::Latency(Box::new(latency(random))),
         7 => Outcome::Snapshot {
             revision: at,

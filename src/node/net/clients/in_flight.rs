@@ -18,8 +18,8 @@ use raftkv_api::{Reply, Request, Span, SpanKind, Subject, TRACE_TIMELINES_MAX, T
 use raftkv_base::limits::COUNTED_AT_ONCE_BYTES;
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::events::{InFlightId, LoopId, Origin, reply_cost_bytes};
-use raftkv_metrics::Stages;
 use raftkv_metrics::slow::{RequestSummary, RequestTiming};
+use raftkv_metrics::{LatencySource, Stages};
 
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 
@@ -51,6 +51,7 @@ struct InFlightRequest {
     /// Whether the log of slow requests may report this request. It is false for a request that waits on purpose, such
     /// as a watch. Such a request is in the table only because it is traced.
     may_be_slow: bool,
+    source: LatencySource,
     /// The cost that the request takes from the admission window.
     cost: u32,
 }
@@ -60,6 +61,7 @@ pub struct Handoff<'a> {
     pub request: &'a Request,
     pub origin: &'a Origin,
     pub client: SocketAddr,
+    pub source: LatencySource,
     /// The start of this turn.
     pub began: Moment,
     /// The time at which the request began to wait for admission. It is zero if the request has not waited.
@@ -98,7 +100,7 @@ impl InFlightRequests {
     /// Begins to time a request. Returns [`InFlightId::NONE`] if the request is not timed.
     #[inline]
     pub fn add(&mut self, handoff: &Handoff<'_>) -> InFlightId {
-        let &Handoff { request, origin, client, began, queued_at, handed_on, is_traced } = handoff;
+        let &Handoff { request, origin, client, source, began, queued_at, handed_on, is_traced } = handoff;
         let summary = RequestSummary::of(request);
         let Some(stages) = self.stages.as_ref().filter(|_| summary.is_some() || is_traced) else {
             return InFlightId::NONE;
@@ -120,6 +122,7 @@ impl InFlightRequests {
         let entry = InFlightRequest {
             timing: RequestTiming { was_queued, handed_on, requests, ..arrived },
             may_be_slow: summary.is_some(),
+            source,
             cost,
         };
         if let Some(slot) = self.free.pop() {
@@ -151,9 +154,9 @@ impl InFlightRequests {
     }
 
     /// The reads and writes whose answers have arrived in this turn.
-    pub fn answered(&self) -> impl Iterator<Item = &RequestTiming> {
+    pub fn answered(&self) -> impl Iterator<Item = (LatencySource, &RequestTiming)> {
         let requests = self.answered.iter().map(|slot| &self.table[*slot as usize % REQUESTS_MAX]);
-        requests.filter(|request| request.may_be_slow).map(|request| &request.timing)
+        requests.filter(|request| request.may_be_slow).map(|request| (request.source, &request.timing))
     }
 
     /// Reports the requests that this turn has answered, and frees their slots. `written` is the loop's last reading of
@@ -161,7 +164,7 @@ impl InFlightRequests {
     #[inline]
     pub fn end_turn(&mut self, written: Moment) {
         while let Some(slot) = self.answered.pop() {
-            let InFlightRequest { timing, may_be_slow, cost } = &mut self.table[slot as usize % REQUESTS_MAX];
+            let InFlightRequest { timing, may_be_slow, cost, .. } = &mut self.table[slot as usize % REQUESTS_MAX];
             self.cost -= u64::from(*cost);
             timing.ended = written.max(timing.ready);
             if *may_be_slow && let Some(stages) = &self.stages {
@@ -264,6 +267,7 @@ mod tests {
                     request,
                     origin: &origin,
                     client: ([127, 0, 0, 1], 9).into(),
+                    source: LatencySource::Client,
                     began: now,
                     queued_at: Moment::ZERO,
                     handed_on: now,

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use raftkv_interthread::SharedState;
-use raftkv_metrics::{NetCounters, Stages, TurnGaps};
+use raftkv_metrics::{LatencySource, NetCounters, Stages, TurnGaps};
 
 use crate::clients::in_flight::InFlightRequests;
 
@@ -35,11 +35,14 @@ pub struct LatencySampler {
     turns_until_due: u64,
     /// The counter of reads at the start of this turn. It is `None` if the turn is not measured.
     reads_before: Option<u64>,
+    /// The part of `reads_before` that live pages have sent.
+    page_reads_before: u64,
 }
 
 impl LatencySampler {
     pub fn new(seed: u64, stages: Option<Arc<Stages>>, counters: Arc<NetCounters>) -> LatencySampler {
-        LatencySampler { stages, counters, gaps: TurnGaps::new(seed), turns_until_due: 1, reads_before: None }
+        let gaps = TurnGaps::new(seed);
+        LatencySampler { stages, counters, gaps, turns_until_due: 1, reads_before: None, page_reads_before: 0 }
     }
 
     /// Counts a turn. Returns whether the turn must end with [`LatencySampler::sample`].
@@ -58,6 +61,7 @@ impl LatencySampler {
             return;
         };
         let reads = self.counters.reads.load(Relaxed);
+        let page_reads = self.counters.of_pages.reads.load(Relaxed);
         let mut skipped = 0;
         if let Some(before) = self.reads_before {
             if reads == before && in_flight.answered().next().is_none() {
@@ -67,21 +71,29 @@ impl LatencySampler {
                 let weight = self.gaps.on_sample(now);
                 // The counted reads were reads by lease only if the node holds a lease.
                 if reads > before && now < shared.served.until() {
-                    counts.add_reads(turn_began.elapsed(), weight * (reads - before));
+                    let took = turn_began.elapsed();
+                    let of_pages = (page_reads - self.page_reads_before).min(reads - before);
+                    if of_pages > 0 {
+                        counts.add_reads(LatencySource::LivePage, took, weight * of_pages);
+                    }
+                    if of_pages < reads - before {
+                        counts.add_reads(LatencySource::Client, took, weight * (reads - before - of_pages));
+                    }
                 }
-                for timing in in_flight.answered() {
+                for (source, timing) in in_flight.answered() {
                     let delay = now.since(timing.began);
                     let requests = weight * u64::from(timing.requests);
                     if timing.summary.is_write {
-                        counts.add_writes(delay, requests);
+                        counts.add_writes(source, delay, requests);
                     } else {
-                        counts.add_reads(delay, requests);
+                        counts.add_reads(source, delay, requests);
                     }
                 }
             }
             skipped = self.gaps.draw_skipped();
         }
         self.reads_before = (skipped == 0).then_some(reads);
+        self.page_reads_before = page_reads;
         self.turns_until_due = skipped.max(1);
     }
 }

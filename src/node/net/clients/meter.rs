@@ -17,7 +17,7 @@ use raftkv_api::{Outcome, Reply, Request, TraceCommand};
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{LoopId, Origin};
-use raftkv_metrics::{NetCounters, NetMeter};
+use raftkv_metrics::{LatencySource, NetCounters, NetMeter};
 
 use crate::clients::in_flight::{Handoff, InFlightRequests, add_timeline};
 use crate::clients::latency_sampler::LatencySampler;
@@ -95,11 +95,13 @@ impl RequestMeter {
         let handed_on = self.stages.hand_on(now, origin.requests);
         if let Some(connection) = connection {
             let is_traced = connection.ordered().is_some_and(|client| client.trace.is_some());
+            let is_from_page = connection.multiplexed().is_some_and(|client| client.is_from_page);
             let began = self.stages.began();
             origin.in_flight = self.in_flight.add(&Handoff {
                 request,
                 origin,
                 client: connection.remote,
+                source: if is_from_page { LatencySource::LivePage } else { LatencySource::Client },
                 began,
                 queued_at,
                 handed_on,

@@ -18,7 +18,7 @@ use raftkv_base::{Moment, Revision};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, Requester};
 use raftkv_interthread::users::UnmatchedCertificate;
-use raftkv_metrics::CallCounters;
+use raftkv_metrics::{CallCounters, PageCounters};
 
 use crate::clients::in_flight::is_large;
 use crate::dispatcher::local_reads;
@@ -127,6 +127,17 @@ impl<'a> RequestContext<'a> {
     #[inline]
     pub fn call_counters(&self) -> &CallCounters {
         &self.dispatcher.counters.calls
+    }
+
+    /// The counters of this loop for the requests of live pages.
+    pub fn page_counters(&self) -> &PageCounters {
+        &self.dispatcher.counters.of_pages
+    }
+
+    /// Notes whether the connection's requests come from a live page, from now on.
+    #[inline]
+    pub fn set_from_page(&mut self, is_from_page: bool) {
+        self.dispatcher.serves_page = is_from_page;
     }
 
     /// Looks up the user that the connection's certificate names. Returns `None` if the cluster has no such user.

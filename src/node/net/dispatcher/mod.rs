@@ -145,6 +145,8 @@ pub struct Dispatcher {
     outgoing: OutgoingQueue,
     /// Consensus has ended, so all further calls of multiplexed connections are refused.
     has_stopped: bool,
+    /// The multiplexed connection of the present step belongs to a live page.
+    pub(crate) serves_page: bool,
 }
 
 impl Dispatcher {
@@ -170,6 +172,7 @@ impl Dispatcher {
             certificate_users: BTreeMap::new(),
             outgoing: OutgoingQueue::default(),
             has_stopped: false,
+            serves_page: false,
         }
     }
 
@@ -208,7 +211,10 @@ impl Dispatcher {
     #[inline]
     fn count_request(&self, request: &Request) {
         self.counters.count_request(request);
-        self.shared.read_samples.on_request(request);
+        // A page that lists a folder would otherwise show that folder as the busiest.
+        if self.shared.read_samples.are_wanted() && !self.serves_page {
+            self.shared.read_samples.on_request(request);
+        }
     }
 
     /// Counts an answer in the metrics, and frees its part of the limit on requests. The answer completes `requests`

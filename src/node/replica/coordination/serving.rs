@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use raftkv_api::access::Credentials;
-use raftkv_api::{ErrorCode, Reply, Request};
+use raftkv_api::{ErrorCode, Outcome, Reply, Request};
 use raftkv_base::{Moment, NodeId};
 
 use crate::backups::{BackupStep, begin_image, read_log_page, warn_of_stale_image, why_no_stale_image};
@@ -23,6 +23,10 @@ impl Replica {
             StatusRoute::Scrub => {
                 effects.scrub |= recipient.origin().is_some();
                 self.answer_with_status(now, recipient, effects);
+            }
+            StatusRoute::Load { after_ms } => {
+                let load = self.state.shared().load_samples.after(after_ms, now);
+                effects.reply(recipient, self.cluster.reply(Ok(Outcome::Load(Box::new(load)))));
             }
             StatusRoute::Measurements => effects.reply(recipient, reply::not_measured_here(self.cluster.leader())),
         }

@@ -103,7 +103,7 @@ pub fn spawn_sampler(site: &Arc<Site>) -> io::Result<()> {
         thread::sleep(SAMPLE_INTERVAL);
         let Some(site) = site.upgrade() else { return };
         let totals = RequestTotals::read(&site);
-        let latency = site.stages.as_ref().map(|stages| stages.client_latency.take());
+        let latency = site.stages.as_ref().map(|stages| stages.client_latency.take().summary());
         site.activity.add(totals.since(&earlier, latency.unwrap_or_default()));
         earlier = totals;
     };

@@ -76,6 +76,7 @@ pub fn outcome_json(outcome: &Outcome) -> Value {
         | OutcomeView::WatchSet { .. }
         | OutcomeView::ImageChunk(_)
         | OutcomeView::Log(_)
+        | OutcomeView::Load(_)
         | OutcomeView::Storage(_)
         | OutcomeView::Report(_)
         | OutcomeView::LoggedIn(_)

@@ -92,6 +92,7 @@ fn write_outcome(outcome: &Outcome, out: &mut BytesMut) {
         // No line asks for these.
         OutcomeView::ImageChunk(_)
         | OutcomeView::Log(_)
+        | OutcomeView::Load(_)
         | OutcomeView::WatchSet { .. }
         | OutcomeView::Storage(_)
         | OutcomeView::Report(_)

@@ -58,6 +58,7 @@ fn requests(Known { lease, session, revision, leader }: Known) -> Rows {
         ("login", Request::Members),
         ("login", Request::OpenSession),
         ("monitor", Request::Latency),
+        ("monitor", Request::Load { after_ms: 0 }),
         ("monitor", Request::Storage),
         ("monitor", Request::Slow(SlowCommand::List)),
         ("root", Request::Slow(SlowCommand::Reset)),

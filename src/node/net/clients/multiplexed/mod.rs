@@ -98,6 +98,8 @@ pub struct MultiplexedClient {
     wake: Option<(Moment, Instant)>,
     /// The login of the last request. The loop charges its work for this connection to that user.
     pub caller: Caller,
+    /// A live page has sent the last HTTP request. This only labels measurements: no limit depends on it.
+    pub is_from_page: bool,
     /// Whether too many calls of this connection wait for admission. If so, the loop does not read from the socket.
     is_input_paused: bool,
     /// The number of answers from consensus since the protocol's last step.
@@ -217,6 +219,7 @@ impl MultiplexedPort {
             written_bytes: 0,
             wake: None,
             caller: Caller::ANONYMOUS,
+            is_from_page: false,
             is_input_paused: false,
             new_answers: 0,
             write_pattern: WritePattern::default(),
@@ -310,6 +313,7 @@ impl MultiplexedPort {
         };
         let certificate_name = || connection.transport.certificate_name();
         let remote = Remote { address: connection.remote.ip(), certificate_name: &certificate_name };
+        dispatcher.serves_page = client.is_from_page;
         let mut context = RequestContext::new(dispatcher, id, state, &self.clock, remote);
         work(client, &mut context);
         client.caller = context.caller.unwrap_or(client.caller);
@@ -320,6 +324,7 @@ impl MultiplexedPort {
             connection.unread.get_or_insert(*unread);
         }
         let writes = context.writes;
+        client.is_from_page = std::mem::take(&mut dispatcher.serves_page);
         dispatcher.note_step_writes(id, &mut client.write_pattern, writes);
         self.update_long_lived_count(client);
         let wakes_at = client.protocol.wakes_at();
