@@ -25,11 +25,12 @@ pub struct NodeTlsArgs {
     #[arg(long, value_name = "FILE")]
     tls_key: Option<PathBuf>,
 
-    /// The authorities of the nodes [default: ca.pem or ca.crt in --certs]
+    /// The certificate authorities that sign the nodes' certificates [default: ca.pem or ca.crt in --certs]
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
 
-    /// Further authorities, which can vouch only for clients [default: client-ca.pem in --certs, if it exists]
+    /// Further certificate authorities. The node trusts them only for the certificates of clients [default:
+    /// client-ca.pem in --certs, if it exists]
     #[arg(long, value_name = "FILE")]
     tls_client_ca: Option<PathBuf>,
 

@@ -42,7 +42,7 @@ enum AuthCommand {
     Disable(ServerArgs),
     /// Shows whether authentication is off, on trial or on
     Status(ServerArgs),
-    /// Says whether a user has a right, and why. The keys are those that the user would name
+    /// Says whether a user has a right, and why. For a user with a home, name the keys without the home
     #[command(after_help = "Exit status: 0 the user has the right, 6 the user lacks it, 1 the question was refused.")]
     Check {
         /// The name of the user

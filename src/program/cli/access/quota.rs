@@ -49,7 +49,7 @@ enum QuotaCommand {
 
 #[derive(Args, Debug)]
 struct OneQuotaArgs {
-    /// The prefix of whole keys, such as a user's home
+    /// The prefix of the stored keys, such as a user's home
     prefix: OsString,
     #[command(flatten)]
     server: ServerArgs,

@@ -22,8 +22,8 @@ Examples:
   raftkv redis prefix redis/
   raftkv redis prefix
 
-These clients then see only the keys below the prefix, and see them without it. So their FLUSHALL can't reach other keys. The
-command moves no keys. A user with a home keeps that home. See raftkv manual redis.")]
+With the prefix redis/, the key k of a Redis client is stored as redis/k. So FLUSHALL can't reach the keys of other \
+clients. The command moves no keys. A user with a home keeps that home. See raftkv manual redis.")]
 pub struct RedisArgs {
     #[command(subcommand)]
     command: RedisCommand,
@@ -33,7 +33,7 @@ pub struct RedisArgs {
 enum RedisCommand {
     /// Sets the prefix, or shows it
     Prefix {
-        /// The new prefix. End it with a separator
+        /// The new prefix. End it with a separator, such as /
         prefix: Option<OsString>,
         /// Let the clients see all keys again
         #[arg(long, conflicts_with = "prefix")]

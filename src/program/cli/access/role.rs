@@ -22,7 +22,7 @@ Examples:
   raftkv role grant billing read --from prices/a --before prices/n
   raftkv role revoke billing --prefix invoices/
 
-A rule names whole keys, also for a user with a home. See raftkv manual users.")]
+For a user with a home, a rule must name the stored key, which begins with the home. See raftkv manual users.")]
 pub struct RoleArgs {
     #[command(subcommand)]
     command: RoleCommand,
@@ -34,7 +34,7 @@ enum RoleCommand {
     Add(OneRoleArgs),
     /// Shows all roles and their rules in a table
     List(ServerArgs),
-    /// Removes a role, also from its users
+    /// Removes a role, and takes it from all its users
     Remove(OneRoleArgs),
     /// Grants a right on a key, a prefix or a range. It replaces the role's rule for exactly these keys
     Grant {

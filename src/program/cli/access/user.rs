@@ -32,7 +32,7 @@ const RATE_MAX: u64 = 1_000_000_000;
 #[command(after_help = "\
 Examples:
   raftkv user add root --role root            asks for the new password
-  raftkv user add shop --home shop/           sees only the keys below shop/, without this prefix
+  raftkv user add shop --home shop/           this user's key a is stored as shop/a
   raftkv user add prometheus --role monitor --no-password
   raftkv user token add prometheus scraper > prometheus.token
 
@@ -48,7 +48,7 @@ enum UserCommand {
     Add(AddArgs),
     /// Shows all users in a table
     List(ServerArgs),
-    /// Shows one user and its rights. Each user may see itself
+    /// Shows one user and its rights. Each user may look up its own entry
     Show {
         /// The name of the user [default: the user of this command]
         #[arg(value_name = "USER", value_parser = name_of("user"))]
@@ -58,7 +58,7 @@ enum UserCommand {
     },
     /// Removes a user. Its logins, tokens and watches end, and its keys stay
     Remove(OneUserArgs),
-    /// Sets a user's password. The logins with the old one end
+    /// Sets a user's password, and ends the logins that used the old password
     Password {
         #[command(flatten)]
         user: OneUserArgs,
@@ -78,7 +78,7 @@ enum UserCommand {
 
 #[derive(Subcommand, Debug)]
 enum TokenCommand {
-    /// Makes a token, and prints it. Nobody can show it again
+    /// Makes a token, and prints it. No command can show the token again
     Add(TokenArgs),
     /// Removes a token. Its logins end
     Remove(TokenArgs),
@@ -97,10 +97,11 @@ struct OneUserArgs {
 struct AddArgs {
     #[command(flatten)]
     user: OneUserArgs,
-    /// Give the user this role. Repeat the option for further roles [default: home with --home, or else none]
+    /// Give the user this role. Repeat the option for further roles [default: the role home if you give --home, or else
+    /// no role]
     #[arg(long = "role", value_name = "ROLE", value_parser = name_of("role"))]
     roles: Vec<String>,
-    /// The user sees only the keys below this prefix, and sees them without it [default: no home]
+    /// Confine the user to this prefix. The cluster adds the prefix to each key that the user names [default: no home]
     #[arg(long, value_name = "PREFIX")]
     home: Option<OsString>,
     /// The most requests a second that each node takes from the user. 0 sets no limit
@@ -142,7 +143,7 @@ struct UserRoleArgs {
 struct TokenArgs {
     #[command(flatten)]
     user: OneUserArgs,
-    /// Tells this token from the user's other tokens
+    /// A name that distinguishes this token from the user's other tokens
     #[arg(value_parser = name_of("token"))]
     label: String,
 }

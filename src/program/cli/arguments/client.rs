@@ -75,14 +75,15 @@ pub struct AnswerArgs {
     #[arg(allow_negative_numbers = true)]
     pub timeout_ms: u64,
 
-    /// Print each answer as one JSON object a line. Bytes that are not UTF-8 appear as {"hex": "..."}
+    /// Print each answer as a JSON object on its own line. Bytes that are not UTF-8 appear as {"hex": "..."}
     #[arg(long)]
     pub json: bool,
 }
 
 #[derive(Args, Clone, Copy, Debug)]
 pub struct ReadArgs {
-    /// The node that answers reads: the leader, or any node (the first that the command reaches). Both are linearizable
+    /// The node that answers reads. With any, it is the first node that the command reaches. Reads are linearizable in
+    /// both cases
     #[arg(long = "read", value_name = "leader|any", default_value = "leader")]
     pub read_by: ReadBy,
 }
@@ -94,12 +95,13 @@ pub struct AllNodesArgs {
     #[command(flatten)]
     list: ServerList,
 
-    /// Time limit for the whole command, in milliseconds. The nodes finish their work even after it [default: none]
+    /// Time limit for the whole command, in milliseconds. The nodes finish their work even if the command gives up
+    /// [default: none]
     #[arg(long, value_name = "MS", value_parser = Unit::MS.within(1..=1_000_000_000))]
     #[arg(allow_negative_numbers = true)]
     timeout_ms: Option<u64>,
 
-    /// Print one JSON object a line for each node
+    /// Print one line of JSON for each node
     #[arg(long)]
     pub json: bool,
 }

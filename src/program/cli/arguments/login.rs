@@ -36,7 +36,8 @@ pub struct LoginArgs {
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 
-    /// Log in with the token in this file. RAFTKV_TOKEN_FILE may name the file, or RAFTKV_TOKEN hold the token
+    /// Log in with the token in this file. Instead of this option, you can set RAFTKV_TOKEN_FILE to the file, or
+    /// RAFTKV_TOKEN to the token
     #[arg(long, value_name = "FILE", conflicts_with = "password_file")]
     token_file: Option<PathBuf>,
 }

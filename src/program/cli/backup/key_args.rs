@@ -36,16 +36,16 @@ const KEY_BYTES: usize = 32;
 #[derive(Args, Clone, Debug, Default)]
 #[group(multiple = false)]
 pub struct KeyArgs {
-    /// The passphrase of the encrypted file: ask for it on the terminal
+    /// Ask on the terminal for the passphrase of an encrypted backup
     #[arg(long)]
     passphrase: bool,
 
-    /// The passphrase of the encrypted file: the first line of this file [env: RAFTKV_PASSPHRASE_FILE]
+    /// Read the passphrase of an encrypted backup from the first line of this file [env: RAFTKV_PASSPHRASE_FILE]
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
 
-    /// The key of the encrypted file: 64 random hexadecimal digits in this file, as `openssl rand -hex 32` prints them
-    /// [env: RAFTKV_KEY_FILE]
+    /// Read the key of an encrypted backup from this file. A key is 64 random hexadecimal digits, as `openssl rand -hex
+    /// 32` prints them [env: RAFTKV_KEY_FILE]
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
 }

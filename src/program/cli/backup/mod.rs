@@ -49,8 +49,8 @@ const INTERVAL_SECONDS_MAX: u64 = 366 * 86_400;
 #[command(group = ArgGroup::new("service").args(["every", "follow"]).multiple(true))]
 #[command(group = ArgGroup::new("target_directory").args(["directory", "follow"]))]
 #[command(after_help = "\
-The backup shows the data at one moment. It includes every write that was acknowledged before the command began. Any node \
-can give it, and the leader is asked last.
+The backup shows the data at one moment. It includes every write that was acknowledged before the command began. Any \
+node can provide the backup. The command asks the followers before the leader.
 
 Examples:
   raftkv backup monday.backup
@@ -65,8 +65,8 @@ Examples:
 
 raftkv manual backups explains the service, encryption, and how to restore.
 
-Exit status: 0 the backup is complete and durable, 1 it can't be written, 3 no node can give it. With --every or --follow: 0 \
-the service was stopped by a signal, 1 it can't start or log in.")]
+Exit status: 0 the backup is complete and durable, 1 it can't be written, 3 no node can provide it. With --every or \
+--follow: 0 the service was stopped by a signal, 1 it can't start or log in.")]
 pub struct BackupArgs {
     /// The new file. `-` writes to standard output
     #[arg(required_unless_present = "service", conflicts_with = "service")]
@@ -76,7 +76,7 @@ pub struct BackupArgs {
     #[arg(long, conflicts_with = "service")]
     force: bool,
 
-    /// The format of the file. The tools of etcd and raftkv both restore the format etcd, which has no encryption
+    /// The format of the file. Both etcdutl and raftkv can restore the format etcd. That format can't be encrypted
     #[arg(long, value_enum, default_value_t = BackupFormat::Raftkv, conflicts_with = "service")]
     format: BackupFormat,
 
@@ -88,7 +88,8 @@ pub struct BackupArgs {
     #[arg(long, value_name = "WHEN", requires = "from", conflicts_with = "service")]
     to: Option<When>,
 
-    /// Run as a service, and keep a base and every later change in this directory. It must exist
+    /// Run as a continuous backup: write a full backup and every later change to this directory. The directory must
+    /// exist
     #[arg(long, value_name = "DIR")]
     follow: Option<PathBuf>,
 
@@ -96,7 +97,7 @@ pub struct BackupArgs {
     #[arg(long, hide = true, default_value_t = CHANGES_BYTES_MIN)]
     changes_bytes_min: u64,
 
-    /// Run as a service, and make a backup after each such interval: 30m, 6h, 1d [default with --follow: 1d]
+    /// Run as a service, and make a full backup at this interval, such as 30m, 6h or 1d [default with --follow: 1d]
     #[arg(long, value_name = "TIME", value_parser = interval, requires = "target_directory")]
     every: Option<Duration>,
 

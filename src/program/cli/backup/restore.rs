@@ -36,8 +36,8 @@ const REVISION_ABOVE_MAX: u64 = 1 << 62;
 // The option that `restore` shares with `recover`. This is no doc comment, because clap would show it as their description.
 #[derive(Args, Debug)]
 pub struct RevisionArgs {
-    /// Begin above this revision, the highest that clients may have seen. Needed if version 0.3.0 or older has restored the cluster
-    /// since these data were written
+    /// Begin the new cluster's revisions above N. Give the highest revision that clients may have seen. Only a cluster
+    /// that was restored before can need this; see raftkv manual backups
     #[arg(long, value_name = "N", value_parser = number_within(0..=REVISION_ABOVE_MAX), allow_negative_numbers = true)]
     revision_above: Option<u64>,
 }
@@ -51,8 +51,8 @@ impl RevisionArgs {
 /// Makes the data directory of a new cluster of one node from a backup
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The new node leads its cluster alone, and begins to serve as soon as it starts. Its revisions begin far above those of the \
-backup, and nothing can be read as of an earlier one: see raftkv manual restore.
+The new node leads its cluster alone, and begins to serve as soon as it starts. Its revisions begin far above the \
+backup's revision, and clients can't read at earlier revisions. See raftkv manual backups.
 
 Examples:
   raftkv restore monday.backup --data-dir d1

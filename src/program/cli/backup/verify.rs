@@ -36,7 +36,7 @@ pub struct VerifyArgs {
     #[command(flatten)]
     keys: KeyArgs,
 
-    /// Print one JSON object a line for each file
+    /// Print one line of JSON for each file
     #[arg(long)]
     json: bool,
 }

@@ -23,7 +23,7 @@ use super::output::{complain, emit};
 #[command(after_help = "\
 Examples:
   raftkv certs new-cluster certs --nodes 1=db1,2=db2,3=db3
-  raftkv node --id 1 --certs certs/node1 ...
+  raftkv node --id 1 --certs certs/node1 --listen db1:5001 --peer 2=db2:5001 --peer 3=db3:5001
   raftkv status --server db1 --certs certs/client
   raftkv certs add certs 4=db4 billing        a further node, and a further client
   raftkv certs add-user certs root            logs in as the user root; see raftkv manual users")]
@@ -34,7 +34,7 @@ pub struct CertsArgs {
 
 #[derive(Subcommand, Debug)]
 enum CertsVerb {
-    /// Makes an authority, a folder for each node, and one for clients
+    /// Makes a certificate authority, a folder for each node, and a folder for clients
     NewCluster {
         #[command(flatten)]
         issuing: IssuingArgs,
@@ -58,7 +58,7 @@ enum CertsVerb {
         #[arg(value_name = "USER", value_parser = user)]
         user: CertificateSubject,
     },
-    /// Replaces each cert.pem with one that lasts from now on. A folder without its key.pem gets a new key
+    /// Replaces each cert.pem with a certificate whose validity begins now. A folder without its key.pem gets a new key
     Renew(IssuingArgs),
     /// Revokes all certificates of a node or client, in the crl.pem of each folder
     Revoke {
@@ -73,7 +73,7 @@ enum CertsVerb {
 struct IssuingArgs {
     /// The folder for the authority and all certificates
     dir: PathBuf,
-    /// How long the certificates last, in days
+    /// The validity of the certificates, in days
     #[arg(long, default_value_t = 730, value_parser = Unit::DAYS.within(1..=3650))]
     days: u64,
 }

@@ -13,12 +13,12 @@ use crate::arguments::client::AllNodesArgs;
 use crate::output::{Format, complain, emit, emit_json};
 use crate::{Exit, output};
 
-/// Makes all nodes take a snapshot of their data, and waits until the snapshots are durable
+/// Makes all nodes take a snapshot on their own disks, and waits until the snapshots are durable
 #[derive(Args, Debug)]
 #[command(after_help = "\
-A node also takes snapshots by itself. It keeps the last two, and the log after the older one. So the disk gets space \
-back only after the second snapshot. Write any key between two runs. If nothing has changed since a node's last \
-snapshot, the node checks that one, and the command prints it. A node whose disk is full frees it without this command.
+A node also takes snapshots by itself. It keeps its last two snapshots, and the log after the older snapshot. So to \
+free disk space, run this command twice, and write any key in between. Without a write, the node takes no new \
+snapshot, and only checks its last snapshot. A node with a full disk frees space without this command.
 
 A snapshot is no backup, because it is on the same disk: see raftkv manual backups.
 

@@ -48,8 +48,8 @@ Examples:
   raftkv support support.tar.gz
   raftkv support --server 10.0.0.1:5001 - | ssh elsewhere 'cat > support.tar.gz'
 
-Exit status: 0 the archive is written, and says why a node is missing in it; 1 it can't be written; 3 it is written, but no \
-node could be reached.")]
+Exit status: 0 the archive is written, 1 it can't be written, 3 it is written but no node could be reached. If a \
+node is missing, the archive gives the reason.")]
 pub struct SupportArgs {
     /// The archive to write, such as support.tar.gz. `-` writes it to standard output
     #[arg(value_name = "FILE")]
@@ -58,7 +58,7 @@ pub struct SupportArgs {
     #[command(flatten)]
     list: ServerList,
 
-    /// Time limit for the whole command, in milliseconds. The archive then lacks what has not arrived
+    /// Time limit for the whole command, in milliseconds. The archive omits the answers that arrive later
     #[arg(long, value_name = "MS", default_value_t = 20_000, value_parser = Unit::MS.within(1..=3_600_000))]
     #[arg(allow_negative_numbers = true)]
     timeout_ms: u64,

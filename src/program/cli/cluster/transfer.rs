@@ -17,11 +17,11 @@ use crate::{Exit, VERSION, output};
 /// The time for each answer about priorities. The hand-over is complete by then, so a silent node must not hold up the command.
 const PRIORITIES_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Lets another node take over the lead, without a pause for clients
+/// Makes another node the leader, without a pause for clients
 #[derive(Args, Debug)]
 #[command(after_help = "\
-A node that is stopped with SIGTERM or Ctrl-C hands over by itself. This command is for a machine that is about to become \
-slow, or if a certain node is to lead.
+A leader that you stop with SIGTERM or Ctrl-C hands over by itself. Use this command before the leader's machine \
+becomes slow, or to choose a certain leader.
 
 The command suspends leader priorities (--leader-priority) until the next election, even if it names the present leader. To end \
 the suspension, restart the leader.
@@ -31,10 +31,11 @@ Examples:
   raftkv transfer 2                node 2 takes over
   raftkv transfer 2 --json | jq .leader
 
-Exit status: 0 another node leads, or the named one led already. The output names the leader, because another node than the \
-named one may have won the election. 1 no node has taken over, 3 no node can be reached, 4 nobody knows who leads now.")]
+Exit status: 0 the leader has changed or the named node led already, 1 no node has taken over, 3 no node can be \
+reached, 4 the leader is unknown. Even with status 0, a different node may have won the election, so the output \
+names the leader.")]
 pub struct HandoverArgs {
-    /// The id of the node that is to lead [default: the one that can lead soonest]
+    /// The id of the new leader [default: the node that can lead soonest]
     #[arg(value_parser = |text: &str| parse_id(text.trim()))]
     id: Option<NodeId>,
     #[command(flatten)]

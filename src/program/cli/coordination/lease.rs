@@ -37,7 +37,7 @@ enum LeaseVerb {
         #[arg(value_name = "TIME", value_parser = time_within(TTL_MIN..=TTL_MAX))]
         ttl: Duration,
     },
-    /// Begins the lease's time again
+    /// Renews the lease for one full TTL
     Keep(NamedLease),
     /// Ends the lease, and deletes its keys
     #[command(alias = "revoke")]
@@ -62,7 +62,7 @@ struct NamedLease {
 
 #[derive(Args, Debug)]
 struct NoTimeArgs {
-    /// In place of (nil), print nothing (also with --json) and exit with status 5
+    /// If the key is absent or permanent, print nothing (also with --json) and exit with status 5
     #[arg(short = 'e', long)]
     exit_status: bool,
 }

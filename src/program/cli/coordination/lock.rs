@@ -35,12 +35,14 @@ Examples:
   raftkv lock disk -- sh -c 'echo $RAFTKV_FENCING'  each holder gets a higher number than all before it
 
 If the lock can't be kept, the command gets SIGTERM and then SIGKILL before another process can have the lock.
-Processes that the command leaves get 3s under the lock, and then SIGTERM and SIGKILL.
-Exit status: that of the command, 6 not acquired in time, 7 lock lost, 126 and 127 the command can't start.")]
+If the command leaves processes behind, they may run for 3s more under the lock. Then they get SIGTERM and SIGKILL.
+Exit status: the command's own status, or 6 lock not acquired in time, 7 lock lost, 126 command not executable, 127 \
+command not found.")]
 pub struct LockArgs {
     #[command(flatten)]
     server: TransferArgs,
-    /// If this process dies, the lock is free after this time; at least 1s. The command survives an outage of half of it
+    /// The lock's TTL, at least 1s. If this process dies, the lock becomes free after the TTL. The command keeps
+    /// running during an outage of up to half the TTL
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time_within(LOCK_TTL_MIN..=TTL_MAX))]
     #[arg(allow_hyphen_values = true)]
     ttl: Duration,

@@ -37,8 +37,9 @@ Examples:
 
 The command runs once for each change, in order. It gets the value on its standard input, and RAFTKV_REVISION, \
 RAFTKV_EVENT (PUT or DELETE) and RAFTKV_KEY in its environment. If it fails, the watch ends with its exit status.
-SIGTERM, SIGINT and SIGHUP go to a running command, which gets SIGKILL after 5s. Then the watch ends.
---timeout-ms limits only the start. Afterwards, the watch waits for the end of an outage.")]
+The watch passes SIGTERM, SIGINT and SIGHUP on to a running command, and then ends. If the command is still running \
+after 5s, it gets SIGKILL.
+--timeout-ms limits only the start of the watch. During a later outage, the watch waits until the cluster is back.")]
 pub struct WatchArgs {
     #[command(flatten)]
     server: ServerArgs,
@@ -47,7 +48,7 @@ pub struct WatchArgs {
     /// Only keys that start with this prefix [default: all]
     #[arg(default_value = "", hide_default_value = true, allow_negative_numbers = true)]
     prefix: OsString,
-    /// PREFIX is a whole key
+    /// Watch only the one key that equals PREFIX
     #[arg(long, conflicts_with = "before")]
     key: bool,
     /// Has no effect. Accepted because raftkv delete has the same option
@@ -65,7 +66,8 @@ pub struct WatchArgs {
     /// End after this many revisions with changes [default: never]
     #[arg(long, value_name = "COUNT", value_parser = number_within(1..=u64::MAX), allow_negative_numbers = true)]
     limit: Option<u64>,
-    /// A program and its arguments. With --json, it gets the object of the change in place of the value
+    /// A program and its arguments. With --json, the program reads the change as a JSON object instead of the bare
+    /// value
     #[arg(last = true)]
     command: Vec<OsString>,
 }

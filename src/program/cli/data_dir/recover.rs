@@ -52,9 +52,10 @@ Examples:
   raftkv recover --new-cluster --data-dir d1
   raftkv recover --new-cluster --data-dir d1 < /dev/null     only shows what the node has
 
-Exit status: 0 the directory is that of the new cluster, 1 refused, and nothing has changed unless the message says so.")]
+Exit status: 0 the directory now holds the new cluster, 1 refused. After a refusal, nothing has changed unless the \
+message says so.")]
 pub struct RecoverArgs {
-    /// Confirms that the old cluster is given up
+    /// Confirm that you give up the old cluster
     #[arg(long, required = true)]
     new_cluster: bool,
 
@@ -66,7 +67,7 @@ pub struct RecoverArgs {
     #[arg(long)]
     yes: bool,
 
-    /// Go on although the log is damaged, and give up the first lost entry and all after it
+    /// Recover even if the log is damaged. This discards the first lost entry and all later entries
     #[arg(long)]
     accept_loss: bool,
 

@@ -39,8 +39,8 @@ use crate::{Exit, output};
 /// Writes all keys and values as text, as of one moment
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Each line is a command: PUT key value. raftkv import, raftkv client and netcat read these lines. Writes that come during \
-the export are not in it.
+Each line is a command: PUT key value. raftkv import, raftkv client and netcat read these lines. The export omits \
+the writes that arrive while it runs.
 
 Examples:
   raftkv export > data.txt
@@ -58,7 +58,8 @@ pub struct ExportArgs {
     #[arg(default_value = "", hide_default_value = true)]
     prefix: OsString,
 
-    /// Write one JSON object a line: {"key": "...", "value": "..."}. Bytes that are not UTF-8 appear as {"hex": "..."}
+    /// Write each key as a line of JSON: {"key": "...", "value": "..."}. Bytes that are not UTF-8 appear as {"hex":
+    /// "..."}
     #[arg(long)]
     json: bool,
 

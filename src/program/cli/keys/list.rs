@@ -15,7 +15,7 @@ use crate::arguments::client::{ReadArgs, ServerArgs};
 use crate::output::{Format, complain, emit_part, results};
 use crate::{Exit, output};
 
-/// Prints keys in order, one a line, or (empty)
+/// Prints keys in order, each on its own line, or (empty)
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -33,7 +33,8 @@ pub struct ListArgs {
     /// Print the bytes of the keys without quotes, and nothing if there are no keys
     #[arg(long, conflicts_with = "json")]
     raw: bool,
-    /// Like --raw, but with a zero byte after each key in place of a line end, because keys may contain line ends
+    /// Like --raw, but end each key with a zero byte instead of a newline. Use this in scripts, because keys may
+    /// contain newlines
     #[arg(short = '0', long, conflicts_with = "json")]
     null: bool,
     /// If there are no keys, print nothing (also with --json) and exit with status 5

@@ -28,7 +28,7 @@ Examples:
   raftkv put --if-absent owner me             exits with status 6 if the key exists
   raftkv put --ttl 30s code 4711              the key disappears after 30 seconds
   raftkv put picture - < picture.png          reads the value from standard input
-  raftkv put --server a:5001,b:5001 -- -k -v  the key is -k and the value is -v: there are no options after --")]
+  raftkv put --server a:5001,b:5001 -- -k -v  stores the value -v under the key -k, because no word after -- is an option")]
 pub struct PutArgs {
     #[command(flatten)]
     server: ServerArgs,

@@ -18,16 +18,15 @@ use crate::output::{complain, emit, emit_json};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
-  raftkv txn <<'EOF'
-  IF VALUE \"open\" order/17
-  PUT order/17 paid
-  ADD revenue 250
-  ELSE
-  GET order/17
-  EOF
+  echo 'IF VALUE \"open\" order/17
+        PUT order/17 paid
+        ADD revenue 250
+        ELSE
+        GET order/17' | raftkv txn
 
-Prints committed or unmet, a line for each operation, and END. The text may begin with TXN. It must then end with COMMIT, \
-so that a truncated file changes nothing. raftkv manual transactions has all conditions and operations.
+The command prints the word committed or unmet, then one line for each operation, and then END. If the input begins \
+with TXN, it must end with COMMIT. Use this form in files, so that a truncated file changes nothing. raftkv manual \
+transactions has all conditions and operations.
 
 Exit status: 0 committed or ended by ABORT, 6 unmet, 1 refused, 3 unreachable, 4 outcome unknown.")]
 pub struct TransactionArgs {

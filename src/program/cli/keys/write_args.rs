@@ -41,7 +41,8 @@ impl ConditionArgs {
 
 #[derive(Args, Clone, Copy, Debug)]
 pub struct OnceArgs {
-    /// Apply the write once, however often this command runs. raftkv session prints an id; each write has its own number
+    /// Apply the write once, however often this command runs. Get the ID from raftkv session, and give each write of
+    /// that session its own NUMBER
     #[arg(long, value_name = "ID:NUMBER")]
     once: Option<WriteId>,
 }

@@ -19,7 +19,8 @@ pub const PARTS_OF_DESCRIPTORS: usize = 6;
 
 #[derive(Args, Clone, Debug)]
 pub struct HttpArgs {
-    /// Serve the page, the metrics, the keys and etcd's gRPC and JSON interfaces at this address, such as 127.0.0.1:8001 [default: no port]
+    /// Serve the live page, the metrics, the keys and etcd's gRPC and JSON interfaces at this address, such as
+    /// 127.0.0.1:8001 [default: no port]
     #[arg(long, value_name = "HOST:PORT")]
     pub http: Option<Address>,
 
@@ -31,7 +32,7 @@ pub struct HttpArgs {
     #[arg(long, value_name = "HOST:PORT")]
     http_advertise: Option<Address>,
 
-    /// Most connections to the HTTP port. A low limit on open files reduces this number
+    /// The maximum number of connections to the HTTP port. A low limit on open files reduces this number
     #[arg(long, value_name = "COUNT", value_parser = number::<usize>(CONNECTIONS))]
     #[arg(default_value_t = HTTP_CONNECTIONS_MAX)]
     pub http_connections_max: usize,

@@ -25,8 +25,8 @@ pub(super) const PART_BYTES: usize = 64 * 1024;
 /// Shows what has changed below a prefix since a moment
 #[derive(Args, Debug)]
 #[command(after_help = "\
-A line with - has a key and its old value, and a line with + has a key and its new value. A line with ~ has a key of which only \
-the lifetime or the lease differs.
+A line that begins with - shows a key's old value, and a line with + shows its new value. A line with ~ means that \
+only the key's TTL or lease has changed.
 
 WHEN is a revision, a duration before now, or a date. A date without a zone is local time.
 
@@ -61,7 +61,7 @@ pub struct DiffArgs {
     #[command(flatten)]
     keys: KeyArgs,
 
-    /// Print one JSON object a line for each key. Bytes that are not UTF-8 appear as {"hex": "..."}
+    /// Print one line of JSON for each key. Bytes that are not UTF-8 appear as {"hex": "..."}
     #[arg(long)]
     json: bool,
 }

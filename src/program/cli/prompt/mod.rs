@@ -39,7 +39,7 @@ use super::output::{Format, complain};
 const PROMPT: &str = "raftkv> ";
 const TRANSACTION_PROMPT: &str = "   txn> ";
 
-/// Opens a prompt. If standard input is a file or a pipe, runs the commands in it, one a line
+/// Opens a prompt. If standard input is a file or a pipe, runs the command on each of its lines
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -48,11 +48,11 @@ Examples:
   printf 'PUT a 1\\nGET a\\n' | raftkv client 127.0.0.1:5001
   raftkv client --stop-on-error < commands.txt
 
-History is kept in $XDG_STATE_HOME/raftkv/history, else ~/.local/state/raftkv/history.
-Exit status: 0 done, 1 refused, 3 unreachable, 4 outcome unknown. The highest status of all commands counts. \
-A prompt exits with 0 whatever its commands did.")]
+The prompt saves the typed lines in $XDG_STATE_HOME/raftkv/history, or else in ~/.local/state/raftkv/history.
+Exit status: 0 done, 1 refused, 3 unreachable, 4 outcome unknown. A file of commands exits with the highest status \
+of its commands. The prompt exits with 0, even after errors.")]
 pub struct ClientArgs {
-    /// Nodes to ask, before those of --server. They replace RAFTKV_SERVERS
+    /// Nodes to ask first, before the nodes of --server. With these addresses, the command ignores RAFTKV_SERVERS
     #[arg(value_name = "HOST:PORT", value_parser = servers_or_advice)]
     addresses: Vec<Servers>,
 
@@ -71,8 +71,8 @@ pub struct ClientArgs {
     #[arg(long, conflicts_with = "json")]
     raw: bool,
 
-    /// Stop after the first error, before a later line takes effect. Each line then waits for the answer to the line
-    /// before, so 10,000 writes take many seconds instead of less than one. Has no effect at a terminal
+    /// Stop at the first error, so that no later line takes effect. Each line then waits for the previous answer, so
+    /// 10,000 writes take many seconds instead of less than one. Has no effect at a terminal
     #[arg(long)]
     stop_on_error: bool,
 }

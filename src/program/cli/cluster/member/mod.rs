@@ -31,8 +31,8 @@ use promotion::{Ended, await_vote};
 /// Shows or changes the members of the cluster
 #[derive(Args, Debug)]
 #[command(after_help = "\
-A new node needs no command: raftkv node --id 4 --listen HOST:PORT --join HOST:PORT joins the cluster by itself.
-A node that has lost its volume needs none either: start it with an empty directory and --auto-rejoin.
+You need none of these commands to add a node: a node that starts with --join adds itself to the cluster.
+If a node has lost its volume, start it with an empty directory and --auto-rejoin.
 
 Examples:
   raftkv member list
@@ -50,10 +50,11 @@ enum MemberCommand {
     #[command(alias = "ls")]
     List(ListArgs),
     Add(AddArgs),
-    /// Removes a member, also one that is dead or leads
+    /// Removes a member, even if it is dead or is the leader
     #[command(aliases = ["rm", "delete"])]
     #[command(after_help = "\
-The node stops serving clients, and its data directory never counts again. Its id may return with an empty directory.
+The removed node stops serving clients, and the cluster never accepts its data directory again. A node with an empty \
+directory may reuse the id.
 
 Example:
   raftkv member remove 4")]
@@ -91,11 +92,12 @@ struct ListArgs {
     server: ServerArgs,
 }
 
-/// Takes in a new node, and waits until it votes
+/// Adds a new node, and waits until it is a voter
 #[derive(Args, Debug)]
 #[command(override_usage = "raftkv member add [OPTIONS] <ID=HOST:PORT>")]
 #[command(after_help = "\
-Start the node with an empty directory and --join, before or after this command. A node with --join also joins without it.
+Start the node with an empty directory and --join, before or after this command. The command is optional, because a \
+node with --join adds itself.
 
 Examples:
   raftkv member add 4=four:5001
@@ -111,7 +113,7 @@ struct AddArgs {
     joining: JoiningArgs,
 }
 
-/// Lets a new node take the place of another one, in one step, and waits until the new one votes
+/// Replaces a member with a new node in one step, and waits until the new node is a voter
 #[derive(Args, Debug)]
 #[command(override_usage = "raftkv member replace [OPTIONS] <OLD> <NEW[=HOST:PORT]>")]
 #[command(after_help = "\
@@ -138,7 +140,8 @@ struct ReplaceArgs {
 #[derive(Args, Debug)]
 #[command(override_usage = "raftkv member move [OPTIONS] <ID> <HOST:PORT>")]
 #[command(after_help = "\
-A node that starts at another address announces it, and needs this command only if it reaches no other node.
+A node that starts at a new address tells the cluster by itself. Use this command only if that node can't reach any \
+other node.
 
 Example:
   raftkv member move 2 two.example.org:5001")]
@@ -167,7 +170,7 @@ struct OneArgs {
 struct ChangeArgs {
     #[command(flatten)]
     server: ServerArgs,
-    /// Make the change even if the leader expects that the cluster can write nothing afterwards
+    /// Make the change even if the leader expects that the cluster will have no quorum afterwards
     #[arg(long)]
     force: bool,
 }
@@ -176,7 +179,8 @@ struct ChangeArgs {
 struct JoiningArgs {
     #[command(flatten)]
     list: ServerList,
-    /// Time limit for the whole command, in milliseconds. The new node goes on joining after it [default: none]
+    /// Time limit for the whole command, in milliseconds. The new node keeps joining even if the command gives up
+    /// [default: none]
     #[arg(long, value_name = "MS", value_parser = Unit::MS.within(1..=1_000_000_000))]
     #[arg(allow_negative_numbers = true)]
     timeout_ms: Option<u64>,
@@ -186,7 +190,7 @@ struct JoiningArgs {
     /// Don't wait until the new node votes
     #[arg(long)]
     no_wait: bool,
-    /// Make the change even if the leader expects that the cluster can write nothing afterwards
+    /// Make the change even if the leader expects that the cluster will have no quorum afterwards
     #[arg(long)]
     force: bool,
 }

@@ -72,17 +72,20 @@ Stages that --latency shows:
   send to ack         the leader sends entries to a follower, and gets its acknowledgement; includes the follower's disk
   commit to apply     a committed entry is applied
   apply to reply      the answer goes to the client's socket
-COUNT is the number of requests, but of batches for append to durable and fsync, of appends for send to ack, and of \
-entries for commit to apply. Percentiles may be up to 1/16 too high, and are never too low; MAX is exact.
+COUNT is usually a number of requests. It counts batches for \"append to durable\" and \"fsync\", messages for \
+\"send to ack\", and entries for \"commit to apply\". Percentiles may be up to 1/16 too high, and are never too low; \
+MAX is exact.
 
-Exit status: 0 the cluster has a leader, 1 no leader or a refused login, 3 no node can be reached. A leader that only the other nodes can \
-reach counts, because they forward requests to it.
+Exit status: 0 the cluster has a leader, 1 no leader or a refused login, 3 no node can be reached. The status is 0 \
+even if only the other nodes can reach the leader, because they forward requests to it.
 With --latency: 0 all nodes answered, 1 a node does not measure, 3 a node can't be reached.
-With --safe-to-stop: 0 the cluster goes on without the node, 1 it would not, or has no leader, 3 no node can be reached.")]
+With --safe-to-stop: 0 the node can be stopped, 1 the cluster needs the node or has no leader, 3 no node can be \
+reached.")]
 pub struct StatusArgs {
     #[command(flatten)]
     server: ServerArgs,
-    /// Wait until the cluster has a leader, or until the node can be stopped, for at most --timeout-ms
+    /// Wait until the cluster has a leader. With --safe-to-stop, wait until that node can be stopped. --timeout-ms
+    /// limits the wait
     #[arg(long)]
     wait: bool,
     /// Show how long each stage of a request takes in each node: in the last minute, and since the node's start
@@ -91,8 +94,8 @@ pub struct StatusArgs {
     /// With --latency: ask only the nodes that --server names, not the other nodes of their cluster
     #[arg(long, requires = "latency")]
     only: bool,
-    /// Say whether the cluster can still write while this node is stopped: the others are up, have the data and have room.
-    /// The word hostname names the node of this host, as in raftkv node --id
+    /// Say whether the cluster can still write while this node is stopped. For that, the other nodes must be up, have
+    /// the data, and have room for more. The word hostname names the node of this host, as in raftkv node --id
     #[arg(long, value_name = "ID", conflicts_with = "latency")]
     #[arg(value_parser = |text: &str| id_or_hostname(text.trim()))]
     safe_to_stop: Option<NodeId>,

@@ -25,8 +25,8 @@ use crate::output::{complain, emit, emit_json};
 /// Shows what the data directory of a stopped node holds, and where it is damaged
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The command reads the whole directory and checks every byte, as a start does. It changes nothing, also not what a start \
-would repair.
+The command reads the whole directory and checks every byte, as a start does. It changes nothing, and repairs \
+nothing.
 
 Examples:
   raftkv inspect data/node1
@@ -40,7 +40,7 @@ pub struct InspectArgs {
     #[arg(value_name = "DIR", value_hint = ValueHint::DirPath)]
     directory: PathBuf,
 
-    /// List the entries in the log instead, all or only those with an index from FROM to TO
+    /// List the log's entries instead of the summary. With FROM..TO, list only the entries with these indexes
     #[arg(long, value_name = "FROM..TO")]
     entries: Option<Option<Indexes>>,
 

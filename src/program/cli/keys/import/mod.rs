@@ -54,8 +54,9 @@ const INTERRUPT_CHECK: Duration = Duration::from_millis(50);
 /// Stores the keys and values of a text: PUT commands, JSON objects, or an export of Consul or etcd
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Reads what raftkv export writes, and JSON Lines of other systems: {\"key\": \"a\", \"value\": \"1\"}. Bytes can be written as \
-{\"hex\": \"00ff\"} or {\"base64\": \"AP8=\"}. A file is checked before the first write, so a wrong line changes nothing.
+The command reads the output of raftkv export, and JSON Lines of other systems: {\"key\": \"a\", \"value\": \"1\"}. \
+Bytes can be written as {\"hex\": \"00ff\"} or {\"base64\": \"AP8=\"}. A file is checked before the first write, so \
+a wrong line changes nothing.
 
 Examples:
   raftkv import data.txt
@@ -72,7 +73,7 @@ pub struct ImportArgs {
     /// The text [default: standard input]
     file: Option<PathBuf>,
 
-    /// Leave out this many lines at the beginning, to go on after an error
+    /// Skip this many lines at the beginning, to resume after an error
     #[arg(long, value_name = "LINES", default_value_t = 0, allow_negative_numbers = true)]
     skip: u64,
 

@@ -60,12 +60,13 @@ Examples:
 SIGTERM and SIGINT stop the node cleanly; a second signal stops it at once. SIGHUP stops it cleanly, except under nohup.
 Exit status: 0 after a clean stop, 10 configuration, 11 damaged data, 12 input or output failed.")]
 pub struct NodeArgs {
-    /// A file in TOML with these options. The command line counts first, then RAFTKV_NODE_* variables, then the file [default: none]
+    /// A TOML file with these options. The command line overrides RAFTKV_NODE_* variables, and both override the file
+    /// [default: none]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// This node's id, unique in the cluster: 1 to 4294967295. With the word hostname, the id is the ordinal at the end of
-    /// the host's name plus 1: raftkv-0 is node 1
+    /// This node's id, unique in the cluster: 1 to 4294967295. With the word hostname, the node adds 1 to the number at
+    /// the end of its host name: raftkv-0 is node 1
     #[arg(long, value_parser = id_or_hostname)]
     pub id: NodeId,
 
@@ -73,23 +74,24 @@ pub struct NodeArgs {
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5001")]
     pub listen: Address,
 
-    /// A member of a new cluster; repeat this option for each, and name the same members on all of them. This node's own
-    /// entry is optional. Once the cluster has formed, the members in its log count, and this is only an address to try
+    /// A member of a new cluster. Repeat the option for each member, and give all nodes the same list. This node's own
+    /// entry is optional. Once the cluster has formed, its log defines the members, and the node uses this list only as
+    /// further addresses to try
     #[arg(long = "peer", value_name = "ID=HOST:PORT")]
     pub peers: Vec<Peer>,
 
-    /// Nodes of a running cluster that this new node asks to take it in, separated by commas. The node gets the data, and
-    /// votes when it keeps up. Has no effect once the node belongs to a cluster
+    /// Join the running cluster of these nodes, separated by commas. This node copies the data, and becomes a voter
+    /// when it has caught up. Has no effect once the node belongs to a cluster
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     pub join: Vec<Address>,
 
-    /// If this member has lost its data directory and starts with an empty one, the cluster gives it its vote back under the
-    /// same id. The node needs --peer or --join for that. Without a value, the option means on
+    /// Let this member rejoin under its old id if it has lost its data and starts with an empty directory. The node
+    /// needs --peer or --join to find the cluster. Without a value, the option means on
     #[arg(long, value_name = "on|off", value_parser = on_or_off, default_value = "off", action = clap::ArgAction::Set)]
     #[arg(num_args = 0..=1, default_missing_value = "on")]
     pub auto_rejoin: bool,
 
-    /// The directory for the log, the term and the vote [default: ./data/nodeID]
+    /// The directory for the node's log, snapshots, term and vote [default: ./data/nodeID]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 
@@ -111,8 +113,8 @@ pub struct NodeArgs {
     #[command(flatten)]
     pub access: AccessArgs,
 
-    /// The lead moves to the healthy voter with the highest priority. raftkv transfer suspends priorities until the next
-    /// election
+    /// The healthy voter with the highest priority becomes the leader. raftkv transfer suspends priorities until the
+    /// next election
     #[arg(long, value_name = "N", value_parser = number::<u32>(LEADER_PRIORITY), default_value_t = 0)]
     #[arg(allow_negative_numbers = true)]
     pub leader_priority: u32,
@@ -137,12 +139,12 @@ pub struct NodeArgs {
     #[arg(long, value_name = "on|off", value_parser = on_or_off, default_value = "on", action = clap::ArgAction::Set)]
     pub lease_reads: bool,
 
-    /// Duration of a node's promise to elect no other leader, in milliseconds. It must be less than the shortest
-    /// election timeout [default: 80 % of the shortest election timeout, at most 500]
+    /// For --lease-reads: how long a node promises to elect no other leader, in milliseconds. It must be less than the
+    /// shortest election timeout [default: 80 % of the shortest election timeout, at most 500]
     #[arg(long, value_name = "MS", value_parser = Unit::MS.advising(LEASE_PROMISE_MS))]
     pub lease_promise_ms: Option<u64>,
 
-    /// The largest difference between the clock rates of any two nodes, in percent
+    /// For --lease-reads: the largest difference between the clock rates of any two nodes, in percent
     #[arg(long, value_name = "PERCENT", value_parser = number::<u32>(LEASE_DRIFT_PERCENT))]
     #[arg(default_value_t = limits::LEASE_DRIFT_PERCENT)]
     pub lease_drift_percent: u32,
@@ -152,23 +154,24 @@ pub struct NodeArgs {
     #[arg(default_value_t = milliseconds(limits::REQUEST_TIMEOUT))]
     pub request_timeout_ms: u64,
 
-    /// raftkv slow lists a request that takes this long, in milliseconds. 0: each request that passes consensus [default: 5
-    /// times the usual write, from 10 to 1000]
+    /// The latency from which raftkv slow lists a request, in milliseconds. With 0, it lists each request that passes
+    /// consensus [default: 5 times the usual latency of a write, within 10 to 1000]
     #[arg(long, value_name = "MS", value_parser = Unit::MS.advising(SLOW_MS))]
     pub slow_ms: Option<u64>,
 
-    /// Time in which the node checks its log and snapshots for damage once, in hours. 0: only when raftkv scrub asks
+    /// How often the node checks its log and snapshots for damage, in hours. With 0, it checks them only for raftkv
+    /// scrub
     #[arg(long, value_name = "HOURS", value_parser = Unit::HOURS.advising(SCRUB_HOURS))]
     #[arg(default_value_t = limits::SCRUB_INTERVAL.as_secs() / 3600)]
     pub scrub_hours: u64,
 
-    /// Time for which a thread polls for its next event under continuous load, in microseconds. 0: it sleeps at once
-    /// [default: measured at start. 0 if waking a thread is fast, else a few times as long as that takes, at most 200]
+    /// How long a thread polls for its next event before it sleeps, in microseconds. Threads poll only under continuous
+    /// load, and never with 0 [default: 0 to 200, from the time to wake a thread, which the node measures at its start]
     #[arg(long, value_name = "US", value_parser = Unit::US.advising(SPIN_US))]
     pub spin_us: Option<u64>,
 
-    /// Number of threads that serve the clients of each port: 1 to 64. auto: two fewer than the cores. With several, one more
-    /// thread accepts the connections and talks to the other nodes
+    /// Number of threads that serve the clients of each port: 1 to 64. The word auto means the number of cores minus 2.
+    /// Above 1, an additional thread accepts the connections and talks to the other nodes
     #[arg(long, value_name = "N|auto", value_parser = net_threads, default_value = "1")]
     pub net_threads: usize,
 
@@ -177,29 +180,30 @@ pub struct NodeArgs {
     #[arg(default_value_t = limits::SEGMENT_BYTES / MIB)]
     pub segment_mib: u64,
 
-    /// When the log after a snapshot is larger than this, in MiB, and about twice the snapshot, the node takes another
-    /// one, and removes the log before the last one. 0: the node does this only when raftkv snapshot asks. Until then,
-    /// the log grows with every write
+    /// The least growth of the log between two snapshots, in MiB. With much data, the node waits until the log has
+    /// grown by about twice the snapshot's size. Snapshots allow log truncation. With 0, the log grows until you run
+    /// raftkv snapshot
     #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(SNAPSHOT_LOG_MIB))]
     #[arg(default_value_t = limits::SNAPSHOT_LOG_BYTES / MIB)]
     pub snapshot_log_mib: u64,
 
-    /// Most memory for the keys and values, in MiB. The smallest number of all members limits the data of the cluster. At
-    /// the limit, writes that add data get `no_space` [default: 60 % of the memory; down to 40 % below 640 MiB]
+    /// The data limit: the memory that the keys and values may take, in MiB. The smallest limit of all members applies
+    /// to the whole cluster. At the limit, writes that add data get `no_space` [default: 60 % of the memory; down to 40
+    /// % below 640 MiB]
     #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(DATA_MIB))]
     pub data_mib: Option<u64>,
 
-    /// Most past versions of keys, in MiB before compression. They get only the room that the data leave. The leader's
-    /// setting counts
+    /// The history limit: the size of the past versions of keys, in MiB before compression. The history stays smaller
+    /// if the data leave less memory. The leader's setting applies
     #[arg(long, value_name = "MIB", default_value_t = limits::HISTORY_BYTES / MIB, value_parser = Unit::MIB.advising(HISTORY_MIB))]
     pub history_mib: u64,
 
-    /// How long a replaced or deleted version stays readable, in seconds. The leader's setting counts
+    /// How long a replaced or deleted version stays readable, in seconds. The leader's setting applies
     #[arg(long, value_name = "SECONDS", default_value_t = limits::HISTORY_AGE.as_secs(), value_parser = Unit::SECONDS.advising(HISTORY_SECONDS))]
     pub history_seconds: u64,
 
-    /// Memory that the node may use, in MiB; at least 64. Name a part of the machine's memory if several nodes share the machine
-    /// [default: the memory of the machine, or the limit of the control group]
+    /// Memory that the node may use, in MiB; at least 64. Set this if several nodes share one machine [default: the
+    /// memory of the machine, or the limit of the control group]
     #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(MEMORY_MIB))]
     pub memory_mib: Option<u64>,
 
@@ -208,22 +212,25 @@ pub struct NodeArgs {
     #[arg(default_value_t = limits::LOG_MEMORY_BYTES_MAX as u64 / MIB)]
     pub log_memory_mib: u64,
 
-    /// Most client connections. Further clients get `busy` and are disconnected, or wait to be accepted
+    /// The maximum number of client connections. Further clients get `busy` and are disconnected, or wait to be
+    /// accepted
     #[arg(long, value_name = "COUNT", value_parser = number::<usize>(CONNECTIONS))]
     #[arg(default_value_t = limits::CONNECTIONS_MAX)]
     pub connections_max: usize,
 
-    /// Most unanswered requests of all connections together. Further requests get `busy`
+    /// The maximum number of unanswered requests of all connections together. Further requests get `busy`
     #[arg(long, value_name = "COUNT", value_parser = number::<usize>(REQUESTS))]
     #[arg(default_value_t = limits::REQUESTS_MAX)]
     pub requests_max: usize,
 
-    /// Most unanswered requests of one connection. At the limit, the node stops reading from it
+    /// The maximum number of unanswered requests of one connection. At the limit, the node stops reading from that
+    /// connection
     #[arg(long, value_name = "COUNT", value_parser = number::<usize>(REQUESTS))]
     #[arg(default_value_t = limits::CONNECTION_REQUESTS_MAX)]
     pub connection_requests_max: usize,
 
-    /// Most conditions, or operations, in one list of a transaction of etcd's clients: 1 to 4096
+    /// For etcd's clients: the maximum number of conditions in a transaction, and of operations in each of its
+    /// branches: 1 to 4096
     #[arg(long, value_name = "COUNT", value_parser = number::<usize>(TXN_OPERATIONS))]
     #[arg(default_value_t = limits::GATEWAY_OPERATIONS_MAX)]
     pub max_txn_ops: usize,

@@ -46,7 +46,8 @@ pub struct ConfigArgs {
 
 #[derive(Subcommand, Debug)]
 enum ConfigVerb {
-    /// Prints the options that are set, and their sources. Exits with status 10 if they or the certificates are faulty
+    /// Prints the options that are set, and their sources. Exits with status 10 if an option or a certificate is
+    /// invalid
     #[command(after_help = None::<&str>)]
     Check(ShownArgs),
     /// Prints all options, and the source of each value

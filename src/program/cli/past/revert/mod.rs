@@ -29,8 +29,8 @@ use crate::when::When;
 /// Puts the keys below a prefix back as they were at a moment
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The command shows its plan, and asks. It puts old values back, and deletes the keys that did not exist then. A key that changes \
-meanwhile stays as it is. See raftkv manual undo.
+The command shows its plan, and asks for confirmation. It writes the old values back, and deletes the keys that did \
+not exist at that moment. It skips a key that a client changes during the revert. See raftkv manual undo.
 
 WHEN is a revision, a duration before now, or a date. A date without a zone is local time.
 
@@ -42,7 +42,8 @@ Examples:
   raftkv revert config/ --from-backup monday.backup
   raftkv revert --resume revert-4800.plan            goes on after an interruption
 
-Exit status: 0 done, 1 refused, 3 unreachable, 4 stopped with an unknown outcome, 6 done except for the keys that it has named.")]
+Exit status: 0 done, 1 refused, 3 unreachable, 4 stopped with an unknown outcome, 6 done, but the listed keys were \
+skipped.")]
 pub struct RevertArgs {
     #[command(flatten)]
     servers: TransferArgs,
@@ -55,7 +56,7 @@ pub struct RevertArgs {
     #[arg(long)]
     exact: bool,
 
-    /// The moment whose keys come back
+    /// The moment to go back to
     #[arg(long, value_name = "WHEN", required_unless_present_any = ["from_backup", "resume"], allow_hyphen_values = true)]
     to: Option<When>,
 
@@ -78,11 +79,11 @@ pub struct RevertArgs {
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
 
-    /// Go on with the plan of an interrupted revert
+    /// Resume an interrupted revert from its saved plan
     #[arg(long, value_name = "FILE", conflicts_with_all = ["prefix", "exact", "to", "from_backup", "dry_run", "plan"])]
     resume: Option<PathBuf>,
 
-    /// Print one JSON object a line: for each step, for each key that is left alone, and for the result
+    /// Print one line of JSON for each step, for each skipped key, and for the result
     #[arg(long)]
     json: bool,
 }
