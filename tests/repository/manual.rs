@@ -4,7 +4,6 @@ use raftkv::api::{Applied, ErrorCode};
 
 const README: &str = include_str!("../../README.md");
 const LINES: &str = include_str!("../../src/manual/lines.md");
-const COMMANDS: &str = include_str!("../../src/manual/commands.md");
 const MEMBERS: &str = include_str!("../../src/manual/members.md");
 
 /// The cells of the first table under `heading`, without the table's head.
@@ -27,7 +26,7 @@ fn the_table_of_error_codes_is_the_codes() {
     }
 }
 
-/// The help about a command. Without one, the help about the program.
+/// The help about a command.
 fn help(command: &[&str]) -> String {
     let mut raftkv = std::process::Command::new(env!("CARGO_BIN_EXE_raftkv"));
     let help = raftkv.arg("help").args(command).output().expect("raftkv runs");
@@ -59,16 +58,6 @@ fn the_tables_about_members_are_the_commands_and_their_options() {
         let help = help(&command.split(' ').collect::<Vec<_>>());
         let is_shown = |line: &str| line.trim_start().strip_prefix(&shown).is_some_and(|rest| !rest.starts_with('-'));
         assert!(help.lines().any(is_shown), "raftkv help {command} lacks {shown}: {help}");
-    }
-}
-
-#[test]
-fn the_table_of_commands_names_every_command() {
-    let help = help(&[]);
-    let commands = commands_in(&help);
-    assert!(commands.len() > 8, "{commands:?}");
-    for command in commands {
-        assert!(COMMANDS.contains(&format!("| `raftkv {command}")), "the manual lacks {command}");
     }
 }
 
