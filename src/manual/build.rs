@@ -1,7 +1,8 @@
 //! Copies the manual's pages for the crate's documentation.
 //!
 //! The pages link to each other as files (`limits.md`), for people who read them in the repository. In the crate's
-//! documentation each page is a module, and the same links lead to `../limits/index.html`.
+//! documentation each page is a module, and the same links lead to `../limits/index.html`. That documentation lacks the other
+//! files of the repository, so a link to one of them keeps only its text.
 
 use std::path::Path;
 use std::{env, fs, io};
@@ -22,12 +23,19 @@ fn write(pages: &Path, output: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Replaces each `](NAME.md` by `](../NAME/index.html`.
+/// Replaces each `](NAME.md` by `](../NAME/index.html`, and each `[TEXT](../PATH)` by `TEXT`.
 fn link_modules(page: &str) -> String {
     let mut parts = page.split("](");
     let mut linked = parts.next().unwrap_or_default().to_string();
     for part in parts {
         let (target, text) = part.split_once(')').unwrap_or((part, ""));
+        if target.starts_with("../")
+            && let Some(opening_bracket) = linked.rfind('[')
+        {
+            linked.remove(opening_bracket);
+            linked.push_str(text);
+            continue;
+        }
         let target = match target.split_once(".md") {
             Some((name, anchor)) if !name.contains(['/', ':']) => {
                 format!("../{}/index.html{anchor}", name.replace('-', "_"))
