@@ -61,7 +61,7 @@ macro_rules! groups {
 }
 
 groups! {
-    "Start": installing cluster production swap takeover runbooks kubernetes;
+    "Start": how_it_works = "how-it-works" installing cluster production swap takeover runbooks kubernetes;
     "Program": programs lines http redis etcd transactions expiry watches locks history retries scripts channels embedding;
     "Secure": tls users audit;
     "Operate": backups monitoring live_page = "live-page" members upgrades configuration service containers helm leader
