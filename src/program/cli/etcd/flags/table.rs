@@ -70,11 +70,11 @@ impl Flag {
 }
 
 const NO_BBOLT: Effect = Ignored("raftkv keeps the data in memory, and has no bbolt database");
-const OWN_SNAPSHOTS: Effect = Ignored("a node takes snapshots and trims its log by size");
+const OWN_SNAPSHOTS: Effect = Ignored("a node takes snapshots and truncates its log by size");
 const OWN_CHECKS: Effect = Ignored("the members always check their files and compare their states");
 const OWN_COMPACTION: Effect = Ignored("a compaction paces itself");
 const OWN_DEADLINES: Effect = Ignored("a node has its own deadlines for connections");
-const DURABLE_LEASES: Effect = Ignored("a lease always keeps its remaining time through elections and restarts");
+const DURABLE_LEASES: Effect = Ignored("elections and restarts never keep an abandoned lease alive");
 const NO_DOWNGRADE: Effect = Ignored("raftkv does not take part in etcd's downgrades");
 const NO_TRACING: Effect = Ignored("raftkv exports no traces");
 const SLOW_LIST: Effect = Ignored("`raftkv slow` lists the slow requests");
@@ -271,8 +271,8 @@ const OLD: &[Flag] = &[
 /// The names in `--feature-gates`.
 #[rustfmt::skip]
 pub const GATES: &[Flag] = &[
-    flag("AllAlpha", Switch, "false", Ignored("no gate changes raftkv")),
-    flag("AllBeta", Switch, "false", Ignored("no gate changes raftkv")),
+    flag("AllAlpha", Switch, "false", Ignored("no feature gate has an effect in raftkv")),
+    flag("AllBeta", Switch, "false", Ignored("no feature gate has an effect in raftkv")),
     flag("CompactHashCheck", Switch, "false", OWN_CHECKS),
     flag("FastLeaseKeepAlive", Switch, "true", Ignored("raftkv always renews a lease without a write when it can")),
     flag("InitialCorruptCheck", Switch, "false", OWN_CHECKS),
