@@ -405,6 +405,20 @@ fn a_node_dials_the_address_that_a_peer_passes_on() {
     assert_eq!(node.link_up(), node_id(3));
 }
 
+#[test]
+fn a_link_stays_when_the_log_notes_the_address_that_it_leads_to() {
+    let (node, moved) = (alone_with_peers(quick()), listener());
+    let address = moved.local_addr().unwrap().to_string();
+    let (mut peer, _) = node.greet(&node.hello_from(2));
+    peer.says(&PeerFrame::Reached(vec![(node_id(3), address.as_str().into())]));
+    let nowhere = listener().local_addr().unwrap();
+    let three = Node::start(config(3, moved, &[(1, nowhere), (2, nowhere)], quick()));
+    assert_eq!(node.link_up(), node_id(3));
+    node.send(ToNet::SetMembers { members: known(vec![member(3, address)]) });
+    node.send(ToNet::Send { message: heartbeat(1, 3, 7) });
+    assert_eq!(three.message(), heartbeat(1, 3, 7));
+}
+
 /// The copy would otherwise stand in for the node during each restart, with old data.
 #[test]
 fn a_copy_that_was_refused_is_not_dialed_when_the_link_to_its_original_breaks() {

@@ -46,8 +46,14 @@ impl Peers {
                 link.addresses.rewrite(member.address);
                 return;
             }
+            new.addresses = link.addresses.relisted(member.address.clone(), &link.dialed_address);
+            if link.is_up() && is_same_address(&link.dialed_address, &member.address) {
+                // The log notes a move that this link has followed already. A new connection would only lose the
+                // messages in flight.
+                link.addresses = new.addresses;
+                return;
+            }
             let why = format!("its address has changed; until now it was {}", link.addresses.listed());
-            new.addresses = link.addresses.relisted(member.address, &link.dialed_address);
             self.lose_link(table, consensus, peer, CloseReason::NotAPeer, &why);
         }
         self.links.insert(peer, new);
