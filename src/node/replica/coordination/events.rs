@@ -73,7 +73,12 @@ impl Replica {
                 self.membership.rejoin_requests().on_duplicate_id(&self.cluster, now, node);
                 self.health.on_duplicate_id(now, node, text);
             }
-            FromNet::InboundUp { peer } => self.cluster.peers_mut().set_connects_back(peer, true),
+            FromNet::InboundUp { peer } => {
+                self.cluster.peers_mut().set_connects_back(peer, true);
+                // Answers may have been lost with the peer's previous connection, even if the link to the peer is intact.
+                self.follow_new_leader(now, effects);
+                self.forwarder.on_link_down(&self.cluster, now, peer, effects);
+            }
             FromNet::InboundDown { peer } => self.cluster.on_inbound_down(now, peer, effects),
         }
     }

@@ -1,4 +1,4 @@
-//! Writes that a follower has forwarded to a leader that leads no more.
+//! Writes that a follower has forwarded to a leader that leads no more, or whose answers are lost.
 
 use std::time::Duration;
 
@@ -57,4 +57,11 @@ fn a_write_with_a_leader_that_freezes_after_its_hand_over_waits_only_for_a_secon
     hear_leader_3(&mut rig);
     rig.now = rig.now + LEADER_AWAITED_MAX;
     assert_eq!(answers(&rig.tick()), [Some(ErrorCode::OutcomeUnknown)]);
+}
+
+#[test]
+fn a_write_is_answered_at_once_when_the_leader_has_replaced_the_link_for_its_answers() {
+    let (mut rig, _) = with_forwarded_write(Duration::from_millis(20));
+    assert_eq!(answers(&rig.on_net(FromNet::InboundUp { peer: node(3) })), []);
+    assert_eq!(answers(&rig.on_net(FromNet::InboundUp { peer: node(2) })), [Some(ErrorCode::OutcomeUnknown)]);
 }
