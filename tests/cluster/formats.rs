@@ -5,7 +5,8 @@
 //!
 //! A new format needs directories that its first release has made: with two snapshots, one of them from another node, and a
 //! log that no longer goes back to the first entry. Stop the nodes, remove the prepared segments, and run
-//! `RAFTKV_GOLDEN=DIR cargo test --test cluster formats:: -- --ignored --nocapture`.
+//! `RAFTKV_GOLDEN=DIR cargo test --test cluster formats:: -- --ignored --nocapture`. Give the nodes ports from 26000 to 26999,
+//! which `free_ports` leaves to golden directories.
 //!
 //! | file | content |
 //! |---|---|

@@ -371,13 +371,16 @@ impl Drop for Processes {
 /// that nobody answers there. So the ports are below those that the system gives to outgoing connections.
 pub fn free_ports(count: usize) -> Vec<u16> {
     const PORTS: Range<u16> = 12_000..32_000;
+    /// The golden directories name members at these ports. A node that starts on such a directory connects to them.
+    const GOLDEN_PORTS: [Range<u16>; 3] = [15_400..15_500, 23_300..24_800, 26_000..27_000];
     let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("last-port");
     let lock = File::create(path.with_extension("lock")).expect("the folder of the tests is writable");
     lock.lock().expect("the file can be locked");
     // The tests of another checkout begin elsewhere.
     let somewhere = PORTS.start + (std::process::id() % 200) as u16 * 100;
     let last = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok()).unwrap_or(somewhere);
-    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    let is_golden = |port: &u16| GOLDEN_PORTS.iter().any(|ports| ports.contains(port));
+    let is_free = |port: &u16| !is_golden(port) && TcpListener::bind(("127.0.0.1", *port)).is_ok();
     let ports: Vec<u16> = (last + 1..PORTS.end).chain(PORTS.start..last).filter(is_free).take(count).collect();
     assert_eq!(ports.len(), count, "too few ports are free");
     fs::write(&path, ports.last().unwrap_or(&last).to_string()).expect("the folder of the tests is writable");
