@@ -1,4 +1,4 @@
-//! Reads the moments that people type, and shows dates in local time.
+//! Reads the moments that people type.
 
 use std::str::FromStr;
 
@@ -8,6 +8,8 @@ use jiff::fmt::{rfc2822, strtime};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{SignedDuration, Span, Timestamp, Zoned};
 use raftkv_base::{Revision, parse_duration};
+
+use crate::output::readable::precise_date_in;
 
 /// The clock of a leader may be ahead of this machine's clock.
 const FUTURE_MAX: SignedDuration = SignedDuration::from_mins(1);
@@ -47,7 +49,7 @@ impl When {
             None => date_of_words(&words, now)?,
         };
         if date.duration_since(now.timestamp()) > FUTURE_MAX {
-            let [date, now] = [date, now.timestamp()].map(|date| shown(date, now.time_zone()));
+            let [date, now] = [date, now.timestamp()].map(|date| precise_date_in(date, now.time_zone()));
             return Err(format!("{date} is in the future; it is {now} now, and a date without a zone is local time"));
         }
         let unix_ms =
@@ -168,19 +170,10 @@ fn in_zone(date: DateTime, zone: &TimeZone) -> Result<Timestamp, String> {
     }
 }
 
-/// `2026-12-24 18:30:05.123+01:00`, which [`When`] reads again.
-pub fn local_date(unix_ms: u64) -> String {
-    let date = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    shown(date.unwrap_or(Timestamp::MAX), &TimeZone::system())
-}
-
-fn shown(date: Timestamp, zone: &TimeZone) -> String {
-    date.to_zoned(zone.clone()).strftime("%Y-%m-%d %H:%M:%S%.3f%:z").to_string()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::readable;
 
     /// It is 2026-12-24 18:30:00 in Berlin.
     fn parse(text: &str) -> Result<When, String> {
@@ -246,6 +239,7 @@ mod tests {
 
     #[test]
     fn a_shown_date_can_be_typed_again() {
-        assert_eq!(parse(&local_date(1_798_128_000_007)), Ok(When::Date { unix_ms: 1_798_128_000_007 }));
+        assert_eq!(parse(&readable::precise_date(1_798_128_000_007)), Ok(When::Date { unix_ms: 1_798_128_000_007 }));
+        assert_eq!(parse(&readable::date(1_798_128_000_007)), Ok(When::Date { unix_ms: 1_798_128_000_000 }));
     }
 }

@@ -2,9 +2,11 @@
 
 use bytes::BytesMut;
 use raftkv_backup::{Backup, BackupError};
+use raftkv_base::counted;
 use serde_json::{Value, json};
 
 use super::file::{Refusal, code_of};
+use crate::output::readable::Style;
 use crate::output::{complain, emit, emit_json, error_json, local_error_json, sentence};
 use crate::{Exit, output};
 
@@ -20,11 +22,12 @@ pub fn print(result: &Result<Backup, BackupError>, as_json: bool, to_stdout: boo
             return exit;
         }
         (Ok(stored), false) if to_stdout => {
-            complain(&stored.to_string());
+            complain(&summary(stored, Style::of_stderr()));
             return exit;
         }
         (Ok(stored), false) => {
-            return output::confirm(emit(format!("{stored}\n").as_bytes()), &stored.to_string());
+            let line = summary(stored, Style::of_stdout()) + "\n";
+            return output::confirm(emit(line.as_bytes()), &stored.to_string());
         }
         (Ok(stored), true) => backup_json(stored),
         (Err(failure), true) => failure_json(failure),
@@ -38,6 +41,12 @@ pub fn print(result: &Result<Backup, BackupError>, as_json: bool, to_stdout: boo
         Ok(stored) => output::confirm(printed, &stored.to_string()),
         Err(_) => exit.max(printed),
     }
+}
+
+fn summary(backup: &Backup, style: Style) -> String {
+    let Backup { file, index, revision, .. } = backup;
+    let keys = counted(backup.keys, "key", "keys");
+    format!("{file}: backup after entry {index}, revision {revision}, {keys}, {}", style.exact_size(backup.bytes))
 }
 
 /// Like [`print()`], for a backup of `--from` that can't be opened.

@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 use super::file::{Refusal, TerminalObserver};
 use super::key_args::KeyArgs;
 use crate::output::complain;
-use crate::when::{When, local_date};
+use crate::output::readable::precise_date;
+use crate::when::When;
 
 /// Most users that a warning names.
 const NAMED_USERS_MAX: usize = 10;
@@ -41,7 +42,7 @@ pub fn find(
 }
 
 pub fn point_text(point: RestorePoint) -> String {
-    format!("revision {} ({})", point.revision, local_date(point.date_ms))
+    format!("revision {} ({})", point.revision, precise_date(point.date_ms))
 }
 
 pub fn point_json(point: RestorePoint) -> Value {
@@ -56,7 +57,7 @@ fn exact_date(date_ms: u64) -> String {
 fn wanted_text(when: Option<When>) -> String {
     match when {
         Some(When::Revision(revision)) => format!("revision {revision}"),
-        Some(When::Date { unix_ms }) => local_date(unix_ms),
+        Some(When::Date { unix_ms }) => precise_date(unix_ms),
         None => "its end, because damage hides the latest changes".to_string(),
     }
 }

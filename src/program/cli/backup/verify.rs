@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use raftkv_backup::continuous::{GapCause, RestoreWindow, Verification};
 use raftkv_backup::{BackupFile, FromEtcd, ReadError, backups_in, continuous};
-use raftkv_base::{counted, mebibytes};
+use raftkv_base::counted;
 use raftkv_disk::SnapshotAbout;
 use serde_json::{Value, json};
 
@@ -14,7 +14,7 @@ use super::key_args::KeyArgs;
 use super::restore_points::{point_json, point_text};
 use crate::Exit;
 use crate::output::progress::Progress;
-use crate::output::utc::Utc;
+use crate::output::readable::Style;
 use crate::output::{complain, emit, emit_json, local_error_json};
 
 /// Checks every byte of backups, without a cluster
@@ -79,12 +79,13 @@ fn say(BackupFile { name, image, etcd, .. }: &BackupFile, json: bool) -> Exit {
             "bytes": bytes,
         }));
     }
-    let (taken, keys) = (Utc::of_unix_ms(head.taken_ms), counted(*records, "key", "keys"));
+    let style = Style::of_stdout();
+    let (taken, keys) = (style.date(head.taken_ms), counted(*records, "key", "keys"));
     let line = format!(
         "{name}: intact; cluster {}, {taken}, index {}, revision {revision}, {keys}, {}",
         head.cluster_name,
         last.index,
-        mebibytes(bytes)
+        style.size(bytes)
     );
     emit(format!("{}\n", raftkv_wire::sentence(&line)).as_bytes())
 }

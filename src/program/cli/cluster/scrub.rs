@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use raftkv_api::{CapacityLimit, ErrorCode, Status};
-use raftkv_base::{counted, mebibytes};
+use raftkv_base::counted;
 use raftkv_client::{Client, Error, Seen};
 use serde_json::json;
 
 use crate::arguments::client::AllNodesArgs;
+use crate::output::readable::Style;
 use crate::output::{complain, emit, emit_json};
 use crate::{Exit, output};
 
@@ -62,7 +63,8 @@ pub fn pass(client: &mut Client, until: Option<Instant>, json: bool) -> Exit {
     };
     let asked: Vec<NodeScrub> = cluster_status.nodes.into_iter().map(ask).collect();
     let client = &*client;
-    let report = |asked: &NodeScrub| match finish(client, asked, until) {
+    let of_failures = if json { Style::Pipe } else { Style::of_stderr() };
+    let report = |asked: &NodeScrub| match finish(client, asked, until, of_failures) {
         Ok((status, damaged)) => say(json, asked, &status, damaged),
         Err(failure) => fail(json, asked, failure),
     };
@@ -70,7 +72,12 @@ pub fn pass(client: &mut Client, until: Option<Instant>, json: bool) -> Exit {
 }
 
 /// Waits until the node has finished its check. Returns its status, and the number of damaged locations that it found.
-fn finish(client: &Client, asked: &NodeScrub, until: Option<Instant>) -> Result<(Status, u64), ScrubFailure> {
+fn finish(
+    client: &Client,
+    asked: &NodeScrub,
+    until: Option<Instant>,
+    style: Style,
+) -> Result<(Status, u64), ScrubFailure> {
     let before = asked.answer.clone().map_err(ScrubFailure::Request)?;
     let unfinished = |why| Err(ScrubFailure::Unfinished(why));
     loop {
@@ -87,7 +94,7 @@ fn finish(client: &Client, asked: &NodeScrub, until: Option<Instant>) -> Result<
             return Ok((status, damaged));
         }
         if until.is_some_and(|until| Instant::now() >= until) {
-            let (done, total) = (mebibytes(status.scrub.bytes_done), mebibytes(status.scrub.bytes_total));
+            let [done, total] = [status.scrub.bytes_done, status.scrub.bytes_total].map(|bytes| style.size(bytes));
             return unfinished(format!("node {} has checked {done} of {total}, and continues by itself", status.id));
         }
         let interrupt = client.settings().interrupt.as_ref();
@@ -109,19 +116,19 @@ fn say(json: bool, asked: &NodeScrub, status: &Status, damaged: u64) -> Exit {
         })),
         false => {
             status.problems.iter().for_each(|problem| complain(&format!("node {}: {problem}", status.id)));
-            emit(line(status, damaged).as_bytes())
+            emit(line(status, damaged, Style::of_stdout()).as_bytes())
         }
     };
     said.max(verdict(status, damaged))
 }
 
-fn line(status: &Status, damaged: u64) -> String {
+fn line(status: &Status, damaged: u64, style: Style) -> String {
     let damage = match (damaged, status.problems.len()) {
         (0, 0) => "no damage".to_string(),
         (0, problems) => format!("no new damage, but {}", counted(problems as u64, "problem", "problems")),
         (damaged, _) => format!("damage in {}", counted(damaged, "place", "places")),
     };
-    format!("node {}: {} bytes read, {damage}\n", status.id, status.scrub.bytes_total)
+    format!("node {}: {} read, {damage}\n", status.id, style.exact_size(status.scrub.bytes_total))
 }
 
 /// The problems in the status count, too. A check does not report known damage again, such as an entry without any
@@ -161,13 +168,13 @@ mod tests {
         let mut status = status(1);
         status.scrub.bytes_total = 4096;
         assert_eq!(
-            (line(&status, 0).as_str(), verdict(&status, 0)),
+            (line(&status, 0, Style::Pipe).as_str(), verdict(&status, 0)),
             ("node 1: 4096 bytes read, no damage\n", Exit::Done)
         );
         assert_eq!(verdict(&status, 1), Exit::Refused);
-        assert!(line(&status, 1).ends_with("damage in 1 place\n"));
+        assert!(line(&status, 1, Style::Pipe).ends_with("damage in 1 place\n"));
         status.problems.push("every copy of log entry 7 is bad".to_string());
         assert_eq!(verdict(&status, 0), Exit::Refused);
-        assert!(line(&status, 0).ends_with("no new damage, but 1 problem\n"));
+        assert!(line(&status, 0, Style::Pipe).ends_with("no new damage, but 1 problem\n"));
     }
 }

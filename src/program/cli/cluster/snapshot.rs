@@ -4,13 +4,14 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use raftkv_api::Outcome;
-use raftkv_base::LogIndex;
+use raftkv_base::{LogIndex, counted};
 use raftkv_client::{Client, ClusterStatus, Error, Seen, TakenSnapshot};
 use raftkv_http::json::outcome_json;
 use serde_json::json;
 
 use crate::arguments::client::AllNodesArgs;
-use crate::output::{Format, complain, emit, emit_json};
+use crate::output::readable::Style;
+use crate::output::{complain, emit, emit_json};
 use crate::{Exit, output};
 
 /// Makes all nodes take a snapshot on their own disks, and waits until the snapshots are durable
@@ -90,16 +91,18 @@ fn say(json: bool, seen: &Seen, answer: &Result<TakenSnapshot, Error>) -> Exit {
             object["address"] = json!(seen.address);
             emit_json(&object)
         }
-        (false, Ok(taken)) => {
-            let answer = output::outcome(outcome(taken), Format::Text);
-            emit(&[format!("{}: ", name(seen)).as_bytes(), &answer].concat())
-        }
+        (false, Ok(taken)) => emit(line(&name(seen), taken, Style::of_stdout()).as_bytes()),
         (false, Err(error)) => {
             complain(&why(&name(seen), error));
             Exit::Done
         }
     };
     said.max(exit)
+}
+
+fn line(name: &str, TakenSnapshot { index, revision, keys, bytes, .. }: &TakenSnapshot, style: Style) -> String {
+    let keys = counted(*keys, "key", "keys");
+    format!("{name}: snapshot after entry {index}, revision {revision}, {keys}, {}\n", style.exact_size(*bytes))
 }
 
 /// The answer that the node has sent.

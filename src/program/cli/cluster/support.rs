@@ -27,7 +27,7 @@ use crate::arguments::client::ServerList;
 use crate::arguments::units::Unit;
 use crate::input::interrupt::Interrupt;
 use crate::output::destination::{self, Destination};
-use crate::output::utc::Utc;
+use crate::output::readable::Style;
 use crate::output::{complain, emit};
 use crate::{Exit, output};
 
@@ -241,7 +241,7 @@ fn entries(nodes: &[NodeFacts], now: SystemTime) -> Vec<Entry> {
     let mut client = vec![("program".to_string(), crate::VERSION.to_string())];
     client.extend(machine::facts(folder.as_deref()));
     let mut entries = vec![
-        ("README.txt".to_string(), format!("Made at {}\n{README}", Utc::of_unix_ms(unix_ms(now)))),
+        ("README.txt".to_string(), format!("Made at {}\n{README}", Style::Pipe.date(unix_ms(now)))),
         ("cluster.txt".to_string(), status::table(&cluster_status, None) + &stored.lines(now)),
         ("client.txt".to_string(), facts_text(&client)),
     ];

@@ -22,11 +22,10 @@ use super::image_workdir;
 use super::inspect::members_text;
 use crate::Exit;
 use crate::backup::restore::{RevisionArgs, finish, start_command};
-use crate::cluster::status::storage::ago;
 use crate::input::confirmation;
 use crate::input::interrupt::Interrupt;
 use crate::output::progress::Progress;
-use crate::output::utc::Utc;
+use crate::output::readable::Style;
 use crate::output::{complain, emit};
 
 /// How long the other members of the old cluster may take to answer.
@@ -205,8 +204,9 @@ fn check_others_are_gone(survivor: &RecoveredState, old: &Identity) -> Result<()
 /// Prints what the survivor has, and what may be missing.
 fn show(survivor: &RecoveredState, old: &Identity) {
     let about = &survivor.about;
+    let style = Style::of_stderr();
     let written = survivor.written_ms.map_or("unknown".to_string(), |ms| {
-        format!("{} ({}); a start of the node counts, too", Utc::of_unix_ms(ms), ago(ms, SystemTime::now()))
+        format!("{} ({}); a start of the node counts, too", style.date(ms), style.ago(ms, SystemTime::now()))
     });
     let facts = [
         ("node", old.node.to_string()),

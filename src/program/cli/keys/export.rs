@@ -18,7 +18,7 @@ use raftkv_api as api;
 use raftkv_api::{ErrorCode, KeyRange, RecordParts, Scan};
 use raftkv_backup::BackupFile;
 use raftkv_backup::new_file::{IfExists, NewFile};
-use raftkv_base::{Revision, counted, mebibytes};
+use raftkv_base::{Revision, counted};
 use raftkv_client::{Client, Error};
 use raftkv_disk::records_of_chunk;
 use raftkv_wire::Quotes;
@@ -32,6 +32,7 @@ use crate::backup::key_args::KeyArgs;
 use crate::input::interrupt::Interrupt;
 use crate::output::destination::{self, Destination};
 use crate::output::progress::{Progress, Waiting};
+use crate::output::readable::Style;
 use crate::output::{Format, complain, emit};
 use crate::when::When;
 use crate::{Exit, output};
@@ -203,7 +204,8 @@ fn unwritten(error: &io::Error, destination: &Destination) -> Exit {
 }
 
 fn report(args: &ExportArgs, destination: &Destination, keys: u64, bytes: u64, revision: Revision) -> Exit {
-    let (file, count, size) = (destination.name(), counted(keys, "key", "keys"), mebibytes(bytes));
+    let style = if destination.shares_stdout() { Style::of_stderr() } else { Style::of_stdout() };
+    let (file, count, size) = (destination.name(), counted(keys, "key", "keys"), style.size(bytes));
     let sentence = raftkv_wire::sentence(&format!("{file}: {count} as of revision {revision}, {size}"));
     let mut line = BytesMut::new();
     if args.json {

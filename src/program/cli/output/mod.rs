@@ -3,6 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `results` | prints the results of transactions, scans, leases and watches |
+//! | `readable` | sizes, durations and dates, for a terminal and for a pipe |
 //! | `table`, `utc` | tables; dates |
 //! | `progress` | shows the progress of long commands |
 //! | `destination` | keeps the messages of a command out of its data |
@@ -13,6 +14,7 @@ pub(crate) mod destination;
 pub(crate) mod journal;
 pub(crate) mod log_filter;
 pub(crate) mod progress;
+pub(crate) mod readable;
 pub(crate) mod results;
 pub(crate) mod table;
 pub(crate) mod utc;

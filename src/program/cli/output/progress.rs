@@ -5,11 +5,11 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
-use raftkv_base::mebibytes;
 use raftkv_client::Client;
 use rustix::event::Timespec;
 use rustix::termios::tcgetwinsize;
 
+use super::readable::{self, Style};
 use super::{complain, is_writable};
 
 /// Pause between two updates of the bar.
@@ -56,7 +56,7 @@ impl Progress {
         if now < self.due {
             return;
         }
-        let text = sentence(done, total, done.saturating_sub(before), now - begun);
+        let text = sentence(done, total, done.saturating_sub(before), now - begun, Style::of_stderr());
         self.show(now, &text, done, total);
     }
 
@@ -119,13 +119,14 @@ impl Waiting {
         if !can_overwrite() {
             return Waiting { _until_dropped: None };
         }
-        let (nodes, seconds) = (client.addresses().join(", "), client.settings().timeout.as_secs());
+        let nodes = client.addresses().join(", ");
+        let timeout = readable::duration(client.settings().timeout);
         let (until_dropped, dropped) = channel();
         let say = move || {
             let is_late = dropped.recv_timeout(WAITING_AFTER) == Err(RecvTimeoutError::Timeout);
             if is_late && is_writable(&io::stderr(), NO_TIME) {
                 let _ = io::stderr().lock().write_all(CLEAR_LINE);
-                complain(&format!("no answer yet from {nodes}; the command gives up after {seconds} s (--timeout-ms)"));
+                complain(&format!("no answer yet from {nodes}; the command gives up after {timeout} (--timeout-ms)"));
             }
         };
         // Without this thread, the command is only silent.
@@ -135,19 +136,22 @@ impl Waiting {
 }
 
 /// `42 %, 63 MiB of 150 MiB, 12 s left`. `recent` bytes were done in the time `elapsed`.
-fn sentence(done: u64, total: u64, recent: u64, elapsed: Duration) -> String {
+fn sentence(done: u64, total: u64, recent: u64, elapsed: Duration, style: Style) -> String {
     if total == 0 {
-        return mebibytes(done);
+        return style.size(done);
     }
     // The total may be an estimate, and too low.
     let total = total.max(done);
     let percent = u128::from(done) * 100 / u128::from(total);
-    let sizes = format!("{percent} %, {} of {}", mebibytes(done), mebibytes(total));
+    let sizes = format!("{percent} %, {} of {}", style.size(done), style.size(total));
     if elapsed < ESTIMATE_AFTER || recent == 0 {
         return sizes;
     }
     let left = elapsed.as_secs_f64() * (total - done) as f64 / recent as f64;
     match left.round() as u64 {
+        seconds if style == Style::Terminal => {
+            format!("{sizes}, {} left", readable::duration(Duration::from_secs(seconds)))
+        }
         seconds @ 0..120 => format!("{sizes}, {seconds} s left"),
         seconds => format!("{sizes}, {} min left", seconds / 60),
     }
@@ -171,15 +175,19 @@ mod tests {
 
     #[test]
     fn a_sentence_states_the_share_the_sizes_and_the_time_left() {
-        let at = |done, total, seconds| sentence(done * MIB, total * MIB, done * MIB, Duration::from_secs(seconds));
+        let at = |done, total, seconds| {
+            sentence(done * MIB, total * MIB, done * MIB, Duration::from_secs(seconds), Style::Pipe)
+        };
         assert_eq!(at(50, 200, 1), "25 %, 50 MiB of 200 MiB");
         assert_eq!(at(50, 200, 10), "25 %, 50 MiB of 200 MiB, 30 s left");
         assert_eq!(at(50, 200, 100), "25 %, 50 MiB of 200 MiB, 5 min left");
         assert_eq!(at(0, 200, 10), "0 %, 0 MiB of 200 MiB");
         assert_eq!(at(7, 0, 10), "7 MiB");
         assert_eq!(at(300, 200, 10), "100 %, 300 MiB of 300 MiB, 0 s left", "the total was too low");
-        let late = sentence(50 * MIB, 200 * MIB, 25 * MIB, Duration::from_secs(10));
+        let late = sentence(50 * MIB, 200 * MIB, 25 * MIB, Duration::from_secs(10), Style::Pipe);
         assert_eq!(late, "25 %, 50 MiB of 200 MiB, 60 s left", "only the recent speed counts");
+        let on_terminal = sentence(512 * MIB, 2048 * MIB, 512 * MIB, Duration::from_secs(30), Style::Terminal);
+        assert_eq!(on_terminal, "25 %, 512 MiB of 2 GiB, 1 min 30 s left");
     }
 
     #[test]

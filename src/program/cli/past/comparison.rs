@@ -23,7 +23,8 @@ use crate::backup::file::{Refusal, open_backup};
 use crate::backup::key_args::KeyArgs;
 use crate::output::complain;
 use crate::output::progress::Progress;
-use crate::when::{When, local_date};
+use crate::output::readable::precise_date;
+use crate::when::When;
 
 /// The keys of a client: those of one cluster, within the home of its user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +63,7 @@ impl LoadedBackup {
             Ok(())
         };
         let store = image.load(on_progress).map_err(|error| Refusal::new(&name, error))?;
-        let (revision, date) = (store.view().revision(), local_date(image.head().taken_ms));
+        let (revision, date) = (store.view().revision(), precise_date(image.head().taken_ms));
         let name = format!("revision {revision} of the backup {name}, from {date} (local time)");
         let cluster = image.about().members.1.cluster.to_string();
         Ok(LoadedBackup { store, cluster, name, is_latest_moment: position.is_some() && when.is_none() })
@@ -119,7 +120,7 @@ impl NamedRevision {
             Some(When::Revision(revision)) => revision,
             Some(When::Date { unix_ms }) => {
                 let revision = revision_at(client, unix_ms)?;
-                let name = format!("revision {revision}, the state at {} (local time)", local_date(unix_ms));
+                let name = format!("revision {revision}, the state at {} (local time)", precise_date(unix_ms));
                 return Ok(NamedRevision { revision, name });
             }
         };
@@ -130,7 +131,7 @@ impl NamedRevision {
 fn revision_at(client: &mut Client, date_ms: u64) -> Result<Revision, Failure> {
     let result = run(client, PastQuery::RevisionAt { date_ms }.into())?;
     let InstructionResult::Past(answer) = result.returned else { return Err(unexpected().into()) };
-    let date = local_date(date_ms);
+    let date = precise_date(date_ms);
     match *answer {
         PastAnswer::Revision(DatedRevision::Found(revision)) => Ok(revision),
         PastAnswer::Revision(DatedRevision::Ambiguous { first, last }) => Err(Failure::new(
@@ -141,7 +142,7 @@ fn revision_at(client: &mut Client, date_ms: u64) -> Result<Revision, Failure> {
             ),
         )),
         PastAnswer::Revision(DatedRevision::TooOld { oldest_date_ms }) => {
-            let first_date = oldest_date_ms.map(|ms| format!(", and its first date is {}", local_date(ms)));
+            let first_date = oldest_date_ms.map(|ms| format!(", and its first date is {}", precise_date(ms)));
             let message = format!(
                 "the history has no date as early as {date} (local time): it begins at revision {}{}; name a revision, or take \
                  an older state from a backup with --from-backup",

@@ -15,9 +15,9 @@ use super::{Failure, unexpected};
 use crate::arguments::client::ServerArgs;
 use crate::keys::list::count_from_one;
 use crate::keys::single::{bytes, format};
+use crate::output::readable::precise_date;
 use crate::output::table::or_dash;
 use crate::output::{Format, complain, emit_part};
-use crate::when::local_date;
 use crate::{Exit, output};
 
 const HEADER: [&str; 3] = ["REVISION", "DATE (LOCAL TIME)", "USER"];
@@ -118,7 +118,11 @@ impl VersionListing {
 }
 
 fn cells(version: &KeyVersion) -> [String; 3] {
-    [version.revision.to_string(), or_dash(version.date_ms.map(local_date)), raftkv_wire::author_text(&version.author)]
+    [
+        version.revision.to_string(),
+        or_dash(version.date_ms.map(precise_date)),
+        raftkv_wire::author_text(&version.author),
+    ]
 }
 
 fn objects(versions: &[KeyVersion]) -> BytesMut {

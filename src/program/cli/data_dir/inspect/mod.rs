@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::{Args, ValueHint};
-use raftkv_base::{EntryId, LogIndex, Members, NodeId, mebibytes};
+use raftkv_base::{EntryId, LogIndex, Members, NodeId};
 use raftkv_disk::{
     Damage, ExaminedHistory, ExaminedSnapshot, InspectedLog, InspectedSegment, Inspection, Mark, OBSOLETE_ENDING,
     OpenError, Scope, SegmentState, StoppedDir, inspect,
@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use super::image_workdir;
 use crate::Exit;
 use crate::output::progress::Progress;
+use crate::output::readable::Style;
 use crate::output::table::{aligned, or_dash};
 use crate::output::{complain, emit, emit_json};
 
@@ -99,25 +100,28 @@ fn look(args: &InspectArgs) -> Result<Exit, OpenError> {
             listed
         }
         None if args.json => emit_json(&json(&found)),
-        None => emit(text(&found).as_bytes()),
+        None => emit(text(&found, Style::of_stdout()).as_bytes()),
     };
     Ok(printed.max(if found.is_intact() { Exit::Done } else { Exit::Refused }))
 }
 
 // ---- the directory as a whole --------------------------------------------------------------------------------
 
-fn text(found: &Inspection) -> String {
+fn text(found: &Inspection, style: Style) -> String {
     let facts = facts(found).into_iter().map(|(name, value)| format!("{name:<14} {value}"));
     let snapshots = table(
         ["SNAPSHOT", "LAST", "TERM", "REVISION", "KEYS", "SIZE", "STATE"],
-        found.snapshots.iter().map(snapshot_row),
+        found.snapshots.iter().map(|snapshot| snapshot_row(snapshot, style)),
     );
     let segments = table(
         ["SEGMENT", "FIRST", "LAST", "TERMS", "BATCHES", "USED", "STATE"],
-        found.segments.iter().map(segment_row),
+        found.segments.iter().map(|segment| segment_row(segment, style)),
     );
-    let history = table(["HISTORY", "AFTER", "UNTIL", "SIZE", "STATE"], found.history.iter().map(history_row));
-    format!("{}{snapshots}{history}{segments}\n{}", lines(facts), lines(remarks(found)))
+    let history = table(
+        ["HISTORY", "AFTER", "UNTIL", "SIZE", "STATE"],
+        found.history.iter().map(|file| history_row(file, style)),
+    );
+    format!("{}{snapshots}{history}{segments}\n{}", lines(facts), lines(remarks(found, style)))
 }
 
 fn lines(texts: impl IntoIterator<Item = String>) -> String {
@@ -131,11 +135,11 @@ fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [String
 }
 
 /// The lines at the end: what is unfinished or damaged, and whether a node starts on the directory.
-fn remarks(found: &Inspection) -> Vec<String> {
+fn remarks(found: &Inspection, style: Style) -> Vec<String> {
     let mut remarks = Vec::new();
     for (name, bytes) in &found.unfinished {
         let state = if name.ends_with(OBSOLETE_ENDING) { "is no longer needed" } else { "was never finished" };
-        remarks.push(format!("{name} ({}) {state}; the next start removes it", mebibytes(*bytes)));
+        remarks.push(format!("{name} ({}) {state}; the next start removes it", style.size(*bytes)));
     }
     remarks.extend(found.notes.iter().cloned());
     remarks.extend(found.damage.iter().map(|damage| format!("damaged: {}", damage.location_and_cause())));
@@ -208,7 +212,7 @@ fn role(members: &Members, id: NodeId) -> &'static str {
     if members.voters.iter().any(|voter| voter.id == id) { "" } else { " (no vote)" }
 }
 
-fn snapshot_row(snapshot: &ExaminedSnapshot) -> [String; 7] {
+fn snapshot_row(snapshot: &ExaminedSnapshot, style: Style) -> [String; 7] {
     let about = snapshot.about.as_ref();
     let state = match (&snapshot.damage, snapshot.heads.is_empty()) {
         (Some(_), _) => "damaged",
@@ -222,17 +226,17 @@ fn snapshot_row(snapshot: &ExaminedSnapshot) -> [String; 7] {
         or_dash(snapshot.last.map(|last| last.term)),
         or_dash(about.map(|about| about.revision)),
         or_dash(about.map(|about| about.records)),
-        mebibytes(snapshot.bytes),
+        style.size(snapshot.bytes),
         state.to_string(),
     ]
 }
 
-fn history_row(ExaminedHistory { file, damage }: &ExaminedHistory) -> [String; 5] {
+fn history_row(ExaminedHistory { file, damage }: &ExaminedHistory, style: Style) -> [String; 5] {
     let state = if damage.is_some() { "damaged" } else { "sound" };
-    [file.name(), file.after.to_string(), file.until.to_string(), mebibytes(file.bytes), state.to_string()]
+    [file.name(), file.after.to_string(), file.until.to_string(), style.size(file.bytes), state.to_string()]
 }
 
-fn segment_row(segment: &InspectedSegment) -> [String; 7] {
+fn segment_row(segment: &InspectedSegment, style: Style) -> [String; 7] {
     let terms = segment.entries.map(|(first, last)| match first.term == last.term {
         true => first.term.to_string(),
         false => format!("{}-{}", first.term, last.term),
@@ -250,7 +254,7 @@ fn segment_row(segment: &InspectedSegment) -> [String; 7] {
         or_dash(segment.entries.map(|(_, last)| last.index)),
         or_dash(terms),
         segment.batches.to_string(),
-        format!("{} of {}", mebibytes(segment.used_bytes), mebibytes(segment.bytes)),
+        format!("{} of {}", style.size(segment.used_bytes), style.size(segment.bytes)),
         state.to_string(),
     ]
 }

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 pub use arguments::{RehearsalArgs, refuse_other_source};
 use log::LevelFilter;
 use parking_lot::Mutex;
-use raftkv_base::{counted, mebibytes};
+use raftkv_base::counted;
 use raftkv_server::node::settings::memory;
 use raftkv_takeover::{DirectoryContent, Rehearsal, RehearsalSettings, TakeoverError, rehearse, rehearse_directory};
 use raftkv_tls::ClientVerdict;
@@ -26,6 +26,7 @@ use super::tls::{self, EtcdTls};
 use super::{Configuration, Setup, logging, ports, takeover};
 use crate::Exit;
 use crate::output::emit;
+use crate::output::readable::{self, Style};
 
 /// The warnings that the checks would write into the log of a real start.
 static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
@@ -42,7 +43,7 @@ pub fn run(args: &RehearsalArgs, flags: &Flags) -> Result<Exit, String> {
     lines.extend(section("warnings", warnings));
     lines.extend(section("differences from etcd", differences::list(flags, &setup, &data)));
     lines.extend([String::new(), conclusion(content, &clients)]);
-    lines.extend(expectations(&setup, &data));
+    lines.extend(expectations(&setup, &data, Style::of_stdout()));
     Ok(emit((lines.join("\n") + "\n").as_bytes()))
 }
 
@@ -153,16 +154,20 @@ fn section(title: &str, items: Vec<String>) -> Vec<String> {
     [String::new(), format!("{title}:")].into_iter().chain(items.iter().map(|item| format!("- {item}"))).collect()
 }
 
-fn expectations(setup: &Setup, data: &Rehearsal) -> [String; 2] {
+fn expectations(setup: &Setup, data: &Rehearsal, style: Style) -> [String; 2] {
     let limit = memory::with_limits(&setup.more).memory_bytes_max;
-    let available = limit.map_or(String::new(), |bytes| format!(" of {}", mebibytes(bytes)));
+    let available = limit.map_or(String::new(), |bytes| format!(" of {}", style.size(bytes)));
     let election = setup.settings.tuning.election_timeout_max;
     let pause = if data.requirements.dialed_urls.is_empty() { data.pause } else { data.pause + election };
+    let pause = match style {
+        Style::Terminal => readable::duration(pause),
+        Style::Pipe => format!("{:.1} s", pause.as_secs_f64()),
+    };
     [
         format!(
             "memory: about {}{available} after the takeover, plus the history and the clients",
-            mebibytes(data.memory_bytes)
+            style.size(data.memory_bytes)
         ),
-        format!("pause: about {:.1} s from the start of the last member to the first write", pause.as_secs_f64()),
+        format!("pause: about {pause} from the start of the last member to the first write"),
     ]
 }
