@@ -120,8 +120,8 @@ pub use paged_scan::{ListingRestarts, PagedScan};
 #[doc(inline)]
 pub use record::Value;
 pub use reports::{
-    ContinuousBackup, HandOver, HistorySize, OperationProgress, PlacementStatus, QuorumFacts, Rejoin, Report,
-    StoredData, StoredSnapshot, TakenBackup,
+    ContinuousBackup, HandOver, HistoryLimitKind, HistoryRetention, HistorySize, OperationProgress, PlacementStatus,
+    QuorumFacts, Rejoin, Report, StoredData, StoredSnapshot, TakenBackup,
 };
 /// The released name of `MemberRequest`.
 #[doc(hidden)]
@@ -129,7 +129,9 @@ pub use request::MemberRequest as MemberQuestion;
 #[doc(hidden)]
 pub use request::{Answer, MemberRequest};
 pub use request::{IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, ScrubStatus, Status, WriteId};
-pub use slow::{Cause, ClientShare, SLOW_KEY_BYTES_MAX, SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest};
+pub use slow::{
+    Cause, ClientShare, PeakShare, SLOW_KEY_BYTES_MAX, SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest,
+};
 pub use timeline::{Batch, Span, SpanKind, TIMELINE_SPANS_MAX, TRACE_TIMELINES_MAX, Timeline, TraceCommand};
 #[doc(hidden)]
 pub use watch_cursor::WatchCursor;
@@ -142,6 +144,7 @@ pub use self::{
     command::{Command, CommandKind, EntryTimes, Envelope},
     page_encodings::{PageEncodings, PageForm},
     record::{Record, RecordMaker, RecordParts},
+    reports::QuotaSummary,
     routine::{
         Attribute, Expiry, Instruction, InstructionFault, InstructionResult, Routine, RoutineCondition, RoutineResult,
     },

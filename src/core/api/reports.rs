@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use raftkv_base::{InstanceId, LogIndex, NodeId, Revision, Term};
 
+use crate::access::QuotaInfo;
+
 /// The data that a node stores, and the space that they take.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -38,6 +40,11 @@ pub struct StoredData {
     pub rejoins: Vec<Rejoin>,
     /// `None` from an older version.
     pub quorum: Option<QuorumFacts>,
+    /// `None` from an older version, or if the cluster keeps no history.
+    pub history_retention: Option<HistoryRetention>,
+    /// `None` from an older version.
+    #[doc(hidden)]
+    pub quotas: Option<QuotaSummary>,
 }
 
 /// A member has got a new data directory under its old id.
@@ -82,7 +89,7 @@ pub struct HistorySize {
     pub plain_bytes: u64,
     /// The memory that the history takes.
     pub stored_bytes: u64,
-    /// The memory that it may take beside the present data.
+    /// The memory that it may take beside the present data. [`HistoryRetention`] has the limit that applies, which is mostly lower.
     pub stored_bytes_max: u64,
 }
 
@@ -90,6 +97,70 @@ impl HistorySize {
     pub fn new(plain_bytes: u64, stored_bytes: u64, stored_bytes_max: u64) -> HistorySize {
         HistorySize { plain_bytes, stored_bytes, stored_bytes_max }
     }
+}
+
+/// How far back a node's history reaches, and the limits that apply while this node leads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HistoryRetention {
+    /// The first revision that the node can read.
+    pub oldest_revision: Revision,
+    /// The date from which the history is complete, in ms since 1970. `None`: the history has no dated change.
+    pub oldest_date_ms: Option<u64>,
+    /// The lowest limit on [`HistorySize::plain_bytes`]. `None`: the size has no limit.
+    pub plain_bytes_max: Option<u64>,
+    /// The origin of `plain_bytes_max`.
+    pub limited_by: HistoryLimitKind,
+    /// Older versions are compacted. `None`: the age has no limit.
+    pub age_max: Option<Duration>,
+    /// An automatic compaction keeps this many revisions. `None`: their number has no limit.
+    pub revisions_max: Option<u64>,
+}
+
+/// The origin of the limit on the history's size. The numbers are part of the wire format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HistoryLimitKind {
+    /// The memory or the disk space that the data leave on the fullest member.
+    #[default]
+    Room = 0,
+    /// The option `--history-mib`.
+    HistoryMib,
+    /// The node runs as etcd. At the limit it refuses puts, and compacts nothing.
+    Quota,
+}
+
+impl HistoryLimitKind {
+    /// In the order of their numbers.
+    #[doc(hidden)]
+    pub const ALL: [HistoryLimitKind; 3] =
+        [HistoryLimitKind::Room, HistoryLimitKind::HistoryMib, HistoryLimitKind::Quota];
+
+    /// The name in JSON.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            HistoryLimitKind::Room => "room",
+            HistoryLimitKind::HistoryMib => "history_mib",
+            HistoryLimitKind::Quota => "quota",
+        }
+    }
+}
+
+/// The use of the prefixes' quotas. Its size does not grow with their number.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QuotaSummary {
+    pub count: u64,
+    /// The number of quotas that are nearly full, also of those that `fullest` leaves out.
+    pub nearly_full: u64,
+    /// At most [`QuotaSummary::LISTED_MAX`] quotas. The fullest comes first.
+    pub fullest: Vec<QuotaInfo>,
+}
+
+impl QuotaSummary {
+    /// It also bounds the series of a metric.
+    pub const LISTED_MAX: usize = 20;
 }
 
 /// A node's part in the choice of the leader.

@@ -32,12 +32,14 @@ pub struct SlowList {
     pub requests: Vec<SlowRequest>,
     /// The clients that have caused the most work in the last 20 to 30 seconds. The largest share comes first.
     pub shares: Vec<ClientShare>,
+    /// The clients with the highest cost per second in the last hour. The highest comes first. Empty from an older version.
+    pub peak_shares: Vec<PeakShare>,
 }
 
 impl SlowList {
     #[doc(hidden)]
     pub fn new(id: NodeId, threshold: Option<Duration>, requests: Vec<SlowRequest>) -> SlowList {
-        SlowList { id, threshold, requests, shares: Vec::new() }
+        SlowList { id, threshold, requests, shares: Vec::new(), peak_shares: Vec::new() }
     }
 }
 
@@ -53,6 +55,27 @@ pub struct ClientShare {
     pub permille: u32,
     /// The bytes received and sent. Other work counts as the bytes that take as long.
     pub cost_bytes_per_second: u64,
+    /// The protocol of most of the work: `lines`, `frames`, `redis`, `http`, `grpc`, or `page` for the live page.
+    /// `None`: the node has too few samples.
+    pub protocol: Option<String>,
+    /// The request behind most of the work: a [`SlowRequest::command`], or a method of gRPC. `None`: the samples name none.
+    pub usual_request: Option<String>,
+}
+
+/// A client's share at the time of its highest cost.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PeakShare {
+    pub share: ClientShare,
+    /// In ms since 1970.
+    pub peak_ms: u64,
+}
+
+impl PeakShare {
+    #[doc(hidden)]
+    pub fn new(share: ClientShare, peak_ms: u64) -> PeakShare {
+        PeakShare { share, peak_ms }
+    }
 }
 
 impl ClientShare {
@@ -109,14 +132,28 @@ pub enum Cause {
     SlowClient,
     /// The request waited for its turn, because the node's admission window was full. Or bulk work in that window delayed it.
     Admission,
+    /// No other cause applies, and the scheduling delay of a node's threads can explain half of the time.
+    ProcessorWait,
 }
 
 impl Cause {
     /// In the order of their numbers.
     #[doc(hidden)]
-    pub const ALL: [Cause; 10] = {
+    pub const ALL: [Cause; 11] = {
         use Cause::*;
-        [Unknown, Fsync, Link, Election, Snapshot, LargeRequest, Pause, ProcessorQuota, SlowClient, Admission]
+        [
+            Unknown,
+            Fsync,
+            Link,
+            Election,
+            Snapshot,
+            LargeRequest,
+            Pause,
+            ProcessorQuota,
+            SlowClient,
+            Admission,
+            ProcessorWait,
+        ]
     };
 
     /// The name in JSON and in metrics.
@@ -132,6 +169,7 @@ impl Cause {
             Cause::ProcessorQuota => "processor_quota",
             Cause::SlowClient => "slow_client",
             Cause::Admission => "admission",
+            Cause::ProcessorWait => "processor_wait",
         }
     }
 }

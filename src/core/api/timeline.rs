@@ -32,6 +32,16 @@ pub struct Timeline {
     pub batch: Option<Batch>,
 }
 
+impl Timeline {
+    /// The stage in which most of the time went. Stages lie within each other, so this is the shortest stage that covers half of
+    /// the request. If no stage covers half, it is the longest stage.
+    pub fn largest_stage(&self) -> Option<&Span> {
+        // An inner stage follows its outer stage, and wins if both are equally long.
+        let covering = self.spans.iter().rev().filter(|span| span.took >= self.took / 2);
+        covering.min_by_key(|span| span.took).or_else(|| self.spans.iter().max_by_key(|span| span.took))
+    }
+}
+
 /// The writes that share one log entry, and so one fsync.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]

@@ -23,6 +23,30 @@ pub struct Quota {
     pub keys: u64,
 }
 
+impl Quota {
+    /// A quota is nearly full from this use of either bound on. `tools/monitoring/alerts.yml` has the same figure.
+    pub const NEARLY_FULL_RATIO: f64 = 0.9;
+
+    /// The used part of the bound on the bytes. `None`: there is no such bound.
+    pub fn bytes_ratio(self, used: Quota) -> Option<f64> {
+        (self.bytes > 0).then(|| used.bytes as f64 / self.bytes as f64)
+    }
+
+    /// The used part of the bound on the keys. `None`: there is no such bound.
+    pub fn keys_ratio(self, used: Quota) -> Option<f64> {
+        (self.keys > 0).then(|| used.keys as f64 / self.keys as f64)
+    }
+
+    /// The used part of the fuller bound. It exceeds 1 if the quota was set below its use.
+    pub fn used_ratio(self, used: Quota) -> f64 {
+        self.bytes_ratio(used).unwrap_or(0.0).max(self.keys_ratio(used).unwrap_or(0.0))
+    }
+
+    pub fn is_nearly_full(self, used: Quota) -> bool {
+        self.used_ratio(used) >= Quota::NEARLY_FULL_RATIO
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewUser {
     pub name: String,

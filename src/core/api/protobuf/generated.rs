@@ -1005,6 +1005,54 @@ pub struct Storage {
     pub quorum: ::core::option::Option<QuorumFacts>,
     #[prost(message, repeated, tag = "20")]
     pub rejoins: ::prost::alloc::vec::Vec<Rejoin>,
+    #[prost(message, optional, tag = "21")]
+    pub history_retention: ::core::option::Option<HistoryRetention>,
+    #[prost(message, optional, tag = "22")]
+    pub quotas: ::core::option::Option<QuotaSummary>,
+}
+/// How far back the node's history reaches, and the limits that apply while this node leads.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryRetention {
+    #[prost(uint64, tag = "1")]
+    pub oldest_revision: u64,
+    /// The history is complete from this date on, in ms since 1970.
+    #[prost(uint64, optional, tag = "2")]
+    pub oldest_date_ms: ::core::option::Option<u64>,
+    /// The lowest limit on the size without compression.
+    #[prost(uint64, optional, tag = "3")]
+    pub plain_bytes_max: ::core::option::Option<u64>,
+    /// The origin of that limit: 0 memory or disk, 1 --history-mib, 2 etcd's quota.
+    #[prost(uint32, tag = "4")]
+    pub limited_by: u32,
+    #[prost(uint64, optional, tag = "5")]
+    pub age_max_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "6")]
+    pub revisions_max: ::core::option::Option<u64>,
+}
+/// The use of the prefixes' quotas.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QuotaSummary {
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    #[prost(uint64, tag = "2")]
+    pub nearly_full: u64,
+    /// Only the fullest quotas. The fullest comes first.
+    #[prost(message, repeated, tag = "3")]
+    pub fullest: ::prost::alloc::vec::Vec<QuotaUsage>,
+}
+/// A maximum of 0 sets no bound.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuotaUsage {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes_max: u64,
+    #[prost(uint64, tag = "4")]
+    pub keys: u64,
+    #[prost(uint64, tag = "5")]
+    pub keys_max: u64,
 }
 /// What a client needs to advise an operator while the cluster has no leader.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1452,6 +1500,18 @@ pub struct SlowList {
     /// The largest comes first.
     #[prost(message, repeated, tag = "4")]
     pub shares: ::prost::alloc::vec::Vec<ClientShare>,
+    /// The clients with the highest cost per second in the last hour. The highest comes first.
+    #[prost(message, repeated, tag = "5")]
+    pub peak_shares: ::prost::alloc::vec::Vec<PeakShare>,
+}
+/// A client's share at the time of its highest cost.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PeakShare {
+    #[prost(message, optional, tag = "1")]
+    pub share: ::core::option::Option<ClientShare>,
+    /// In ms since 1970.
+    #[prost(uint64, tag = "2")]
+    pub peak_ms: u64,
 }
 /// A client's part of the node's recent work. The user and the address are absent if the asker may not see them.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1464,6 +1524,11 @@ pub struct ClientShare {
     pub permille: u32,
     #[prost(uint64, tag = "4")]
     pub cost_bytes_per_second: u64,
+    /// Both are absent if the node has too few samples.
+    #[prost(string, optional, tag = "5")]
+    pub protocol: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "6")]
+    pub usual_request: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The client, the user and the key are absent if the asker may not see them.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1488,7 +1553,8 @@ pub struct SlowRequest {
     pub requests: u32,
     #[prost(message, optional, tag = "9")]
     pub timeline: ::core::option::Option<Timeline>,
-    /// 0 unknown, 1 fsync, 2 link, 3 election, 4 snapshot, 5 large request, 6 pause, 7 processor quota, 8 slow client, 9 admission.
+    /// 0 unknown, 1 fsync, 2 link, 3 election, 4 snapshot, 5 large request, 6 pause, 7 processor quota, 8 slow client, 9 admission,
+    /// 10 processor wait.
     #[prost(uint32, tag = "10")]
     pub cause: u32,
     #[prost(uint32, tag = "11")]

@@ -7,10 +7,11 @@ use raftkv_base::{InstanceId, LogIndex, NodeId, Revision, Role, Stage, Term, who
 use super::convert::{instance_from_proto, instance_to_proto, node_id};
 use super::frame::BadFrame;
 use super::generated as proto;
+use crate::access::{Quota, QuotaInfo};
 use crate::{
-    ContinuousBackup, HandOver, HistorySize, Latency, Leader, OperationProgress, PeerStatus, Percentiles,
-    PlacementStatus, QuorumFacts, Rejoin, Report, ScrubStatus, StageLatency, Status, StoredData, StoredSnapshot,
-    TakenBackup,
+    ContinuousBackup, HandOver, HistoryLimitKind, HistoryRetention, HistorySize, Latency, Leader, OperationProgress,
+    PeerStatus, Percentiles, PlacementStatus, QuorumFacts, QuotaSummary, Rejoin, Report, ScrubStatus, StageLatency,
+    Status, StoredData, StoredSnapshot, TakenBackup,
 };
 
 pub fn status_to_proto(status: &Status) -> proto::Status {
@@ -184,6 +185,8 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         history,
         memory_bytes_max,
         ref quorum,
+        history_retention,
+        ref quotas,
     } = *storage;
     let progress = Some(proto::Progress { snapshot: writing, backup: reading, install, defragmentation });
     let snapshot = snapshot.map(|StoredSnapshot { index, revision, keys, bytes, taken_ms }| proto::StoredSnapshot {
@@ -216,6 +219,8 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         memory_bytes_max,
         rejoins: rejoins.iter().map(rejoin_to_proto).collect(),
         quorum: quorum.as_ref().map(quorum_to_proto),
+        history_retention: history_retention.map(retention_to_proto),
+        quotas: quotas.as_ref().map(quotas_to_proto),
         history: history.map(|HistorySize { plain_bytes, stored_bytes, stored_bytes_max }| proto::HistorySize {
             plain_bytes,
             stored_bytes,
@@ -241,6 +246,8 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         history,
         memory_bytes_max,
         ref quorum,
+        history_retention,
+        ref quotas,
     } = *said;
     let progress = progress.map_or_else(
         OperationProgress::default,
@@ -280,8 +287,53 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         memory_bytes_max,
         rejoins: rejoins.iter().filter_map(rejoin_from_proto).collect(),
         quorum: quorum.as_ref().map(quorum_from_proto),
+        history_retention: history_retention.map(retention_from_proto),
+        quotas: quotas.as_ref().map(quotas_from_proto),
         history: history.map(|size| HistorySize::new(size.plain_bytes, size.stored_bytes, size.stored_bytes_max)),
     }
+}
+
+fn retention_to_proto(retention: HistoryRetention) -> proto::HistoryRetention {
+    proto::HistoryRetention {
+        oldest_revision: retention.oldest_revision.0,
+        oldest_date_ms: retention.oldest_date_ms,
+        plain_bytes_max: retention.plain_bytes_max,
+        limited_by: retention.limited_by as u32,
+        age_max_ms: retention.age_max.map(whole_ms),
+        revisions_max: retention.revisions_max,
+    }
+}
+
+fn retention_from_proto(said: proto::HistoryRetention) -> HistoryRetention {
+    HistoryRetention {
+        oldest_revision: Revision(said.oldest_revision),
+        oldest_date_ms: said.oldest_date_ms,
+        plain_bytes_max: said.plain_bytes_max,
+        limited_by: HistoryLimitKind::ALL.get(said.limited_by as usize).copied().unwrap_or_default(),
+        age_max: said.age_max_ms.map(Duration::from_millis),
+        revisions_max: said.revisions_max,
+    }
+}
+
+fn quotas_to_proto(summary: &QuotaSummary) -> proto::QuotaSummary {
+    let usage = |QuotaInfo { prefix, quota, used }: &QuotaInfo| proto::QuotaUsage {
+        prefix: prefix.clone(),
+        bytes: used.bytes,
+        bytes_max: quota.bytes,
+        keys: used.keys,
+        keys_max: quota.keys,
+    };
+    let fullest = summary.fullest.iter().map(usage).collect();
+    proto::QuotaSummary { count: summary.count, nearly_full: summary.nearly_full, fullest }
+}
+
+fn quotas_from_proto(said: &proto::QuotaSummary) -> QuotaSummary {
+    let usage = |said: &proto::QuotaUsage| QuotaInfo {
+        prefix: said.prefix.clone(),
+        quota: Quota { bytes: said.bytes_max, keys: said.keys_max },
+        used: Quota { bytes: said.bytes, keys: said.keys },
+    };
+    QuotaSummary { count: said.count, nearly_full: said.nearly_full, fullest: said.fullest.iter().map(usage).collect() }
 }
 
 fn rejoin_to_proto(rejoin: &Rejoin) -> proto::Rejoin {

@@ -12,7 +12,7 @@ use super::generated as proto;
 use super::generated::peer_note::Note;
 use super::members::{profile_from_proto, profile_to_proto};
 use crate::incident::{HistoryCursor, HistoryReport, Incident, IncidentKind, PeerNote, SnapshotPhase, StorageCapacity};
-use crate::{Batch, Cause, ClientShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
+use crate::{Batch, Cause, ClientShare, PeakShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
 pub(super) fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
@@ -73,14 +73,32 @@ pub fn list_to_proto(list: &SlowList) -> proto::SlowList {
         is_settled: slow.is_settled,
     };
     let requests = list.requests.iter().map(request).collect();
-    let share = |share: &ClientShare| proto::ClientShare {
+    let shares = list.shares.iter().map(share_to_proto).collect();
+    let peak = |peak: &PeakShare| proto::PeakShare { share: Some(share_to_proto(&peak.share)), peak_ms: peak.peak_ms };
+    let peak_shares = list.peak_shares.iter().map(peak).collect();
+    proto::SlowList { id: list.id.get(), threshold_ns: list.threshold.map(nanos), requests, shares, peak_shares }
+}
+
+fn share_to_proto(share: &ClientShare) -> proto::ClientShare {
+    proto::ClientShare {
         user: share.user.clone(),
         address: share.address.clone(),
         permille: share.permille,
         cost_bytes_per_second: share.cost_bytes_per_second,
-    };
-    let shares = list.shares.iter().map(share).collect();
-    proto::SlowList { id: list.id.get(), threshold_ns: list.threshold.map(nanos), requests, shares }
+        protocol: share.protocol.clone(),
+        usual_request: share.usual_request.clone(),
+    }
+}
+
+fn share_from_proto(share: proto::ClientShare) -> ClientShare {
+    ClientShare {
+        user: share.user,
+        address: share.address,
+        permille: share.permille,
+        cost_bytes_per_second: share.cost_bytes_per_second,
+        protocol: share.protocol,
+        usual_request: share.usual_request,
+    }
 }
 
 pub fn list_from_proto(list: proto::SlowList) -> Result<SlowList, BadFrame> {
@@ -99,17 +117,13 @@ pub fn list_from_proto(list: proto::SlowList) -> Result<SlowList, BadFrame> {
         sentence: slow.sentence,
         is_settled: slow.is_settled,
     };
-    let share = |share: proto::ClientShare| ClientShare {
-        user: share.user,
-        address: share.address,
-        permille: share.permille,
-        cost_bytes_per_second: share.cost_bytes_per_second,
-    };
+    let peak = |peak: proto::PeakShare| Some(PeakShare::new(share_from_proto(peak.share?), peak.peak_ms));
     Ok(SlowList {
         id: node_id("the id in a list of slow requests", list.id)?,
         threshold: list.threshold_ns.map(Duration::from_nanos),
         requests: list.requests.into_iter().map(request).collect(),
-        shares: list.shares.into_iter().map(share).collect(),
+        shares: list.shares.into_iter().map(share_from_proto).collect(),
+        peak_shares: list.peak_shares.into_iter().filter_map(peak).collect(),
     })
 }
 

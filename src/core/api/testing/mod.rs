@@ -338,6 +338,8 @@ fn storage(random: &mut Random) -> StoredData {
     made.certificate_expires_ms = maybe(random, number);
     made.memory_bytes_max = maybe(random, number);
     made.history = maybe(random, |random| crate::HistorySize::new(number(random), number(random), number(random)));
+    made.history_retention = maybe(random, history_retention);
+    made.quotas = maybe(random, quota_summary);
     made.rejoins =
         several(random, |random| crate::Rejoin::new(any_node(random), Duration::from_millis(number(random))));
     made.leadership = maybe(random, |random| crate::PlacementStatus {
@@ -365,6 +367,27 @@ fn storage(random: &mut Random) -> StoredData {
         *percent = maybe(random, |random| random.below(101) as u32);
     }
     made
+}
+
+fn history_retention(random: &mut Random) -> crate::HistoryRetention {
+    crate::HistoryRetention {
+        oldest_revision: revision(random),
+        oldest_date_ms: maybe(random, number),
+        plain_bytes_max: maybe(random, number),
+        limited_by: crate::HistoryLimitKind::ALL[random.below(3) as usize],
+        age_max: maybe(random, number).map(Duration::from_millis),
+        revisions_max: maybe(random, number),
+    }
+}
+
+fn quota_summary(random: &mut Random) -> crate::QuotaSummary {
+    let quota = |random: &mut Random| crate::access::Quota { bytes: number(random), keys: number(random) };
+    let usage = |random: &mut Random| crate::access::QuotaInfo {
+        prefix: bytes(random, 0),
+        quota: quota(random),
+        used: quota(random),
+    };
+    crate::QuotaSummary { count: number(random), nearly_full: number(random), fullest: several(random, usage) }
 }
 
 fn stored_snapshot(random: &mut Random) -> StoredSnapshot {

@@ -7,7 +7,7 @@ use raftkv_base::{LogIndex, Moment, Random, Revision, Term};
 use super::{any_node, bytes, flag, maybe, number, several, text};
 use crate::fitness::{Fitness, FitnessReport, ProcessLoad};
 use crate::incident::{HistoryCursor, HistoryReport, Incident, IncidentKind, PeerNote, SnapshotPhase, StorageCapacity};
-use crate::{Batch, Cause, ClientShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
+use crate::{Batch, Cause, ClientShare, PeakShare, SlowList, SlowRequest, Span, SpanKind, Timeline};
 
 fn time(random: &mut Random) -> Duration {
     Duration::from_nanos(number(random))
@@ -54,12 +54,15 @@ pub fn slow_list(random: &mut Random) -> SlowList {
         address: maybe(random, text),
         permille: random.next() as u32,
         cost_bytes_per_second: number(random),
+        protocol: maybe(random, text),
+        usual_request: maybe(random, text),
     };
     SlowList {
         id: any_node(random),
         threshold: maybe(random, time),
         requests: several(random, request),
         shares: several(random, share),
+        peak_shares: several(random, |random| PeakShare::new(share(random), number(random))),
     }
 }
 
