@@ -84,8 +84,8 @@ pub fn advice(cluster: &ClusterState, names: OptionNames) -> String {
     }
     if let Some(why) = why_below_level(cluster, REJOIN_LEVEL).filter(|_| cluster.level() < REJOIN_LEVEL) {
         return format!(
-            "it can't rejoin yet, because {why}. Without an upgrade, run raftkv member remove {id}, and start the node with an \
-             empty directory and {}; with TLS, it then needs a new id and certificate",
+            "it can't rejoin yet, because {why}. Without an upgrade, stop the node, run raftkv member replace {id} \
+             NEW_ID=HOST:PORT --no-wait, and start the node under the new id, with an empty directory and {}",
             names.of(NodeOption::Join)
         );
     }

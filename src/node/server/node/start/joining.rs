@@ -10,12 +10,15 @@ use std::time::{Duration, Instant};
 use raftkv_api::{ChangeRefusal, ErrorCode, MemberChange, Request};
 use raftkv_base::NodeId;
 use raftkv_client::{Client, ClientSettings, Deadline, Error};
+use raftkv_interthread::SharedState;
 use raftkv_tls::Certificates;
 
 /// Time limit for one attempt. After it, the log says why the node still waits.
 const ATTEMPT: Duration = Duration::from_secs(3);
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
+/// A leader has dialed a node that root has added within this many pauses.
+const LEADER_PAUSES_MAX: u32 = 10;
 
 pub struct JoinRequest {
     pub id: NodeId,
@@ -25,6 +28,8 @@ pub struct JoinRequest {
     pub cluster_name: String,
     /// The option `--auto-rejoin`.
     pub may_rejoin: bool,
+    /// Shows whether a leader has reached this node.
+    pub shared: Arc<SharedState>,
 }
 
 /// The thread that asks a cluster to add this node.
@@ -71,7 +76,24 @@ fn another_name(client: &mut Client, name: &str) -> Option<String> {
         .then(|| format!("{address} is a node of cluster {theirs}, and this one was started with --cluster {name}"))
 }
 
-fn ask(mut client: Client, JoinRequest { id, change, cluster_name, may_rejoin }: JoinRequest, ends: &AtomicBool) {
+/// A node without a login can't ask whether root has added it. So it warns only if no leader reaches it.
+fn await_leader(id: NodeId, address: &str, shared: &SharedState, ends: &AtomicBool) {
+    let commands = format!("raftkv member add {id}={address}, or raftkv member replace OLD_ID {id}={address}");
+    log::info!("authentication is on, so this node waits for the leader, which dials it once root has run {commands}");
+    for _ in 0..LEADER_PAUSES_MAX {
+        Deadline { until: Instant::now() + PAUSE, interrupt: Some(ends) }.pause(PAUSE);
+        if shared.status.leader_changes() > 0 || ends.load(Ordering::Relaxed) {
+            return;
+        }
+    }
+    log::warn!(
+        "no leader has reached this node yet, and only root can add it; as root, run {commands}. If root has done so, check \
+         that the cluster has a leader, and that the leader can reach {address}"
+    );
+}
+
+fn ask(mut client: Client, request: JoinRequest, ends: &AtomicBool) {
+    let JoinRequest { id, change, cluster_name, may_rejoin, shared } = request;
     let address = change.address().map_or("HOST:PORT".to_string(), ToString::to_string);
     let request = Request::ChangeMembers { change, force: false };
     let mut said = String::new();
@@ -81,10 +103,7 @@ fn ask(mut client: Client, JoinRequest { id, change, cluster_name, may_rejoin }:
             None => match client.call(&request) {
                 // Further attempts would only fill the cluster's audit log. The leader dials a node that root has added.
                 Err(error) if error.is(ErrorCode::LoginRequired) || error.is(ErrorCode::PermissionDenied) => {
-                    return log::warn!(
-                        "authentication is on, so only root can add this node; unless that is done, run raftkv member add \
-                         ID={address} --user root with the id of this node, which waits"
-                    );
+                    return await_leader(id, &address, &shared, ends);
                 }
                 Err(Error::Refused(refusal))
                     if may_rejoin && ChangeRefusal::of(&refusal) == Some(ChangeRefusal::OtherDirectory) =>

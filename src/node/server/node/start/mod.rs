@@ -271,7 +271,8 @@ impl Node {
         log::info!("this node has no data yet, and asks the cluster at {} to take it in", more.join.join(", "));
         let Me { id, instance, cluster_name, advertise, .. } = self.me.clone();
         let change = MemberChange::Join { id, address: advertise, instance };
-        let request = JoinRequest { id, change, cluster_name, may_rejoin: more.auto_rejoin };
+        let request =
+            JoinRequest { id, change, cluster_name, may_rejoin: more.auto_rejoin, shared: Arc::clone(&self.shared) };
         let certificates = self.access.tls.as_ref().map(|tls| tls.certificates.clone());
         let joining = JoinThread::begin(more.join.clone(), request, seed, certificates);
         self.joining = Some(joining.map_err(|source| io("the thread that asks to join can't be started", source))?);
