@@ -72,6 +72,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses over 80 % of the memory for data"
           description: Delete keys, or raise --data-mib on all nodes.
+      - alert: RaftkvQuotaNearlyFull
+        # All nodes report the same quotas. A node that runs as etcd names no prefix, and only counts these quotas.
+        expr: >-
+          max by (job, prefix) (raftkv_quota_used_ratio) >= 0.9
+          or (max by (job) (raftkv_quotas_nearly_full) > 0 unless on (job) raftkv_quota_used_ratio)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has a nearly full quota{{ with $labels.prefix }} for {{ . }}{{ end }}"
+          description: Delete keys, or run raftkv quota change. raftkv status names the prefix and the bound.
       - alert: RaftkvDiskDamaged
         expr: raftkv_damage_found_total > 0
         for: 1m

@@ -47,3 +47,24 @@ tests:
             exp_annotations:
               summary: the continuous backup of raftkv-forgotten lags, or has stopped
               description: Read the log of raftkv backup --follow.
+  - interval: 5m
+    input_series:
+      # Two nodes and both bounds give one alert.
+      - { series: 'raftkv_quota_used_ratio{job="raftkv", instance="one", prefix="shop/", bound="keys"}', values: 0.9x6 }
+      - { series: 'raftkv_quota_used_ratio{job="raftkv", instance="two", prefix="shop/", bound="bytes"}', values: 1x6 }
+      - { series: 'raftkv_quota_used_ratio{job="raftkv", instance="one", prefix="mail/", bound="keys"}', values: 0.89x6 }
+      - { series: 'raftkv_quotas_nearly_full{job="raftkv", instance="one"}', values: 1x6 }
+      - { series: 'raftkv_quotas_nearly_full{job="raftkv-as-etcd", instance="one"}', values: 2x6 }
+      - { series: 'raftkv_quotas_nearly_full{job="raftkv-roomy", instance="one"}', values: 0x6 }
+    alert_rule_test:
+      - alertname: RaftkvQuotaNearlyFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: raftkv, prefix: shop/ }
+            exp_annotations:
+              summary: raftkv has a nearly full quota for shop/
+              description: Delete keys, or run raftkv quota change. raftkv status names the prefix and the bound.
+          - exp_labels: { severity: warning, job: raftkv-as-etcd }
+            exp_annotations:
+              summary: raftkv-as-etcd has a nearly full quota
+              description: Delete keys, or run raftkv quota change. raftkv status names the prefix and the bound.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use raftkv_api::QuotaSummary;
 use raftkv_api::access::limits::QUOTAS_MAX;
 use raftkv_api::access::{AccessRefusal, Quota, QuotaInfo};
 
@@ -83,6 +84,22 @@ impl Quotas {
         })
     }
 
+    /// Takes time in proportion to the number of quotas.
+    pub fn summary(&self) -> QuotaSummary {
+        let mut summary = QuotaSummary::default();
+        for (prefix, &QuotaUsage { quota, used }) in &self.0 {
+            summary.count += 1;
+            summary.nearly_full += u64::from(quota.is_nearly_full(used));
+            let ratio = quota.used_ratio(used);
+            let rank = summary.fullest.partition_point(|listed| listed.quota.used_ratio(listed.used) >= ratio);
+            if rank < QuotaSummary::LISTED_MAX {
+                summary.fullest.truncate(QuotaSummary::LISTED_MAX - 1);
+                summary.fullest.insert(rank, QuotaInfo { prefix: prefix.clone(), quota, used });
+            }
+        }
+        summary
+    }
+
     pub(crate) fn check_new(&self, prefix: &[u8]) -> Result<(), AccessRefusal> {
         if self.0.contains_key(prefix) {
             return Ok(());
@@ -108,5 +125,30 @@ impl Quotas {
             .iter()
             .map(|(prefix, &QuotaUsage { quota, used })| QuotaInfo { prefix: prefix.clone(), quota, used })
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_summary_lists_the_fullest_quotas_and_counts_all_that_have_reached_90_percent() {
+        let mut quotas = Quotas::default();
+        for percent in (0..130).map(|number| number * 7 % 130) {
+            let prefix = format!("{:03}/", percent * 11 % 130);
+            let (quota, delta) = if percent % 2 == 0 {
+                (Quota { bytes: 100, keys: 1000 }, QuotaDelta { bytes: percent, keys: 1 })
+            } else {
+                (Quota { bytes: 0, keys: 100 }, QuotaDelta { bytes: 5000, keys: percent })
+            };
+            quotas.set(prefix.as_bytes(), quota);
+            quotas.count(prefix.as_bytes(), delta);
+        }
+        let summary = quotas.summary();
+        assert_eq!((summary.count, summary.nearly_full), (130, 40));
+        let percents =
+            summary.fullest.iter().map(|listed| (100.0 * listed.quota.used_ratio(listed.used)).round() as u64);
+        assert_eq!(Vec::from_iter(percents), Vec::from_iter((110..130).rev()));
     }
 }

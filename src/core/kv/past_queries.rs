@@ -90,6 +90,12 @@ impl<'a> View<'a> {
         }
     }
 
+    /// The date from which the history is complete: that of the oldest revision, or else of the first change after it.
+    pub fn oldest_date_ms(self) -> Option<u64> {
+        let (queue, oldest) = (self.history()?.metadata(), self.oldest_revision());
+        queue.of_revision(oldest).or_else(|| queue.after_revision(oldest)).and_then(date_of)
+    }
+
     /// The state at a date is the state before the first change with a later date.
     fn revision_at(self, date_ms: u64) -> DatedRevision {
         let Some(history) = self.history() else { return DatedRevision::TooOld { oldest_date_ms: None } };

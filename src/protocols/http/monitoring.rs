@@ -19,7 +19,7 @@ use super::query::Query;
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, run_routine, unexpected};
-use crate::json::{bytes_json, slow_json, status_json, storage_json};
+use crate::json::{bytes_json, quota_summary_json, slow_json, status_json, storage_json};
 use crate::next_step::{NextStep, NodeAnswer};
 
 /// A scrape that has taken this long leaves out the shares of the clients.
@@ -65,6 +65,7 @@ pub fn status() -> Handled {
     with_facts(|status, stored, site| {
         let mut object = status_json(status);
         (object["storage"], object["counts"]) = (json!(stored.map(storage_json)), counts_json(site));
+        object["quotas"] = json!(stored.and_then(|stored| stored.quotas.as_ref()).map(quota_summary_json));
         object["authentication"] = json!(site.shared.served.access_mode().as_str());
         ask(Request::Members, |members, _| {
             match members {

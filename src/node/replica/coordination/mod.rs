@@ -530,6 +530,9 @@ impl Replica {
         stored.data_bytes_max = self.budget.data_bytes_max();
         stored.memory_bytes_max = self.budget.memory_bytes_max();
         stored.history = self.trimmer.history_size(&self.state, &self.budget);
+        let auto_compaction = self.compactor.as_ref().map(AutoCompactor::mode);
+        stored.history_retention = self.trimmer.retention(&self.state, &self.budget, auto_compaction);
+        stored.quotas = Some(self.state.store().view().access().quotas().summary());
         stored.progress.install =
             self.snapshots.install_progress(&self.cluster).map(|(_, percent)| OperationProgress::percent(percent, 100));
         stored.progress.defragmentation = self.defragmenter.percent_done(&self.state);

@@ -61,6 +61,10 @@ impl AutoCompactor {
         AutoCompactor { mode, samples: VecDeque::new(), waits_since: None }
     }
 
+    pub fn mode(&self) -> AutoCompaction {
+        self.mode
+    }
+
     /// Runs with every tick, in every role. The leader proposes only the mark of the compaction. The trims follow that mark.
     pub fn tick(
         &mut self,

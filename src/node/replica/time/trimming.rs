@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use raftkv_api::{CommandKind, HistorySize};
+use raftkv_api::{CommandKind, HistoryLimitKind, HistoryRetention, HistorySize};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{DATA_REPORT_INTERVAL, HISTORY_AGE, HISTORY_BYTES};
 use raftkv_base::{Moment, Revision, Term, mebibytes};
@@ -27,6 +27,7 @@ use crate::effects::Effects;
 use crate::limits::{DATA_WARNING_PERCENT, TICK_TRIMS_MAX};
 use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;
+use crate::time::compaction::AutoCompaction;
 use crate::time::lost_history::{HistoryGap, is_alone};
 use crate::writes::budget::DataBudget;
 
@@ -239,6 +240,41 @@ impl HistoryTrimmer {
             size.stored_bytes_max = size.stored_bytes.saturating_add(available_bytes);
         }
         Some(size)
+    }
+
+    /// For operators: the limits at which [`HistoryTrimmer::next_trim`] or `auto_compaction` would act, and the oldest revision.
+    pub fn retention(
+        &self,
+        state: &StateMachine,
+        budget: &DataBudget,
+        auto_compaction: Option<AutoCompaction>,
+    ) -> Option<HistoryRetention> {
+        let quota_bytes_max = budget.quota_history_bytes_max(state);
+        let store = state.store();
+        let view = store.view();
+        let room_bytes = budget.history().plain_room_bytes(view.history()?, self.share_bytes(budget));
+        let mut retention = HistoryRetention::default();
+        retention.oldest_revision = view.oldest_revision();
+        retention.oldest_date_ms = view.oldest_date_ms();
+        if budget.has_quota() {
+            retention.limited_by = HistoryLimitKind::Quota;
+            retention.plain_bytes_max = quota_bytes_max;
+        } else if view.compacted().is_some() {
+            // A client compacts, so the options don't apply to the revisions since its last compaction.
+            retention.plain_bytes_max = Some(room_bytes);
+        } else {
+            retention.age_max = Some(self.limits.age_max);
+            retention.plain_bytes_max = Some(self.wanted_bytes(budget).min(room_bytes));
+            if retention.plain_bytes_max == Some(self.limits.bytes_max) {
+                retention.limited_by = HistoryLimitKind::HistoryMib;
+            }
+        }
+        match auto_compaction {
+            Some(AutoCompaction::Periodic(age)) => retention.age_max = Some(age),
+            Some(AutoCompaction::Revisions(count)) => retention.revisions_max = Some(count),
+            None => {}
+        }
+        Some(retention)
     }
 
     /// Warns while the leader must soon drop revisions that a client has not compacted yet.

@@ -1,5 +1,6 @@
 //! Users and quotas as JSON.
 
+use raftkv_api::QuotaSummary;
 use raftkv_api::access::{QuotaInfo, UserInfo};
 use serde_json::{Value, json};
 
@@ -27,5 +28,13 @@ pub fn quota_json(QuotaInfo { prefix, quota, used }: &QuotaInfo) -> Value {
         "bytes_max": limit_json(quota.bytes),
         "keys": used.keys,
         "keys_max": limit_json(quota.keys),
+        "used_ratio": quota.used_ratio(*used),
+        "nearly_full": quota.is_nearly_full(*used),
     })
+}
+
+/// It names prefixes, so it is no part of the storage's JSON, which goes into support archives.
+pub fn quota_summary_json(summary: &QuotaSummary) -> Value {
+    let fullest: Value = summary.fullest.iter().map(quota_json).collect();
+    json!({ "count": summary.count, "nearly_full": summary.nearly_full, "fullest": fullest })
 }

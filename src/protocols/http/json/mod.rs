@@ -5,7 +5,7 @@ pub mod hex;
 mod reports;
 mod slow;
 
-pub use access::{quota_json, user_json};
+pub use access::{quota_json, quota_summary_json, user_json};
 use raftkv_api::past::{Author, KeyVersion};
 use raftkv_api::views::{ActionResultView, LeaseResultView, OutcomeView, ScanContentView};
 use raftkv_api::{

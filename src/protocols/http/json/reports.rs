@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use raftkv_api::{
-    ContinuousBackup, Latency, Percentiles, StageLatency, Status, StoredData, StoredSnapshot, TakenBackup,
+    ContinuousBackup, HistoryRetention, Latency, Percentiles, StageLatency, Status, StoredData, StoredSnapshot,
+    TakenBackup,
 };
 use raftkv_base::{NodeId, whole_ms};
 use serde_json::{Value, json};
@@ -96,7 +97,19 @@ pub fn storage_json(storage: &StoredData) -> Value {
         "history_plain_bytes": storage.history.map(|history| history.plain_bytes),
         "history_bytes": storage.history.map(|history| history.stored_bytes),
         "history_bytes_max": storage.history.map(|history| history.stored_bytes_max),
+        "history_retention": storage.history_retention.as_ref().map(retention_json),
         "progress": Value::from_iter(storage.progress.by_name()),
+    })
+}
+
+fn retention_json(retention: &HistoryRetention) -> Value {
+    json!({
+        "oldest_revision": retention.oldest_revision.0,
+        "oldest_date_ms": retention.oldest_date_ms,
+        "plain_bytes_max": retention.plain_bytes_max,
+        "limited_by": retention.limited_by.as_str(),
+        "age_max_ms": retention.age_max.map(whole_ms),
+        "revisions_max": retention.revisions_max,
     })
 }
 

@@ -3,6 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | this one | the metrics `raftkv_*` |
+//! | `quotas` | the metrics about the prefixes' quotas |
 //! | `etcd`, `calls` | the metrics under etcd's names: `etcd_*`; `grpc_server_*` |
 //! | `process` | the standard metrics `process_*` |
 //! | `exposition` | the text format |
@@ -11,6 +12,7 @@ mod calls;
 mod etcd;
 mod exposition;
 mod process;
+mod quotas;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -34,6 +36,8 @@ pub fn text(status: &Status, stored: Option<&StoredData>, site: &Site) -> String
     users(&mut out, site);
     if let Some(stored) = stored {
         storage(&mut out, stored);
+        history(&mut out, stored);
+        quotas::write(&mut out, stored.quotas.as_ref(), &site.rules);
     }
     continuous_backup(&mut out, site);
     if let Some(stages) = &site.stages {
@@ -172,18 +176,6 @@ fn storage(out: &mut Exposition, stored: &StoredData) {
         Some(stored.data_bytes_max).filter(|bytes| *bytes > 0),
     );
     out.one("memory_limit_bytes", "Memory that the process may use.", stored.memory_bytes_max);
-    let history = stored.history;
-    out.one("history_bytes", "Memory of the past versions.", history.map(|size| size.stored_bytes));
-    out.one(
-        "history_limit_bytes",
-        "Memory that the past versions may take.",
-        history.map(|size| size.stored_bytes_max),
-    );
-    out.one(
-        "history_plain_bytes",
-        "Size of the past versions without compression.",
-        history.map(|size| size.plain_bytes),
-    );
     out.one("log_bytes", "Size of the log, with its prepared and spare segments.", stored.log_bytes);
     out.one("disk_free_bytes", "Free space on the disk of the data.", stored.disk_free);
     out.one("disk_size_bytes", "Size of that disk.", stored.disk_total);
@@ -206,6 +198,32 @@ fn storage(out: &mut Exposition, stored: &StoredData) {
         "certificate_expiry_timestamp_seconds",
         "Date at which this node's certificate expires.",
         seconds(stored.certificate_expires_ms),
+    );
+}
+
+fn history(out: &mut Exposition, stored: &StoredData) {
+    let (size, retention) = (stored.history, stored.history_retention);
+    out.one("history_bytes", "Memory of the past versions.", size.map(|size| size.stored_bytes));
+    out.one(
+        "history_limit_bytes",
+        "Memory that the data leave for the past versions. Their limit is mostly lower.",
+        size.map(|size| size.stored_bytes_max),
+    );
+    out.one("history_plain_bytes", "Size of the past versions without compression.", size.map(|size| size.plain_bytes));
+    out.one(
+        "history_plain_limit_bytes",
+        "The limit on that size that applies while this node leads.",
+        retention.and_then(|retention| retention.plain_bytes_max),
+    );
+    out.one(
+        "history_oldest_revision",
+        "The oldest revision that this node can read.",
+        retention.map(|retention| retention.oldest_revision.0),
+    );
+    out.one(
+        "history_oldest_timestamp_seconds",
+        "Date from which this node's history is complete.",
+        retention.and_then(|retention| retention.oldest_date_ms).map(|date_ms| date_ms / 1000),
     );
 }
 

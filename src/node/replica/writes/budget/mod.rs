@@ -171,6 +171,11 @@ impl DataBudget {
         self.quota_balance(state).map(|balance| balance.available_bytes())
     }
 
+    /// The plain size of the history at which puts fail. `None`: neither a quota nor the memory limits it.
+    pub fn quota_history_bytes_max(&self, state: &StateMachine) -> Option<u64> {
+        self.quota_balance(state)?.history_bytes_max(state.data_bytes())
+    }
+
     pub fn publish_quota_usage(&self, state: &StateMachine) {
         if let Some(balance) = self.quota_balance(state) {
             state.shared().status.quota.publish(balance.usage());

@@ -53,6 +53,13 @@ impl QuotaBalance {
             .map_or(self.quota_available_bytes(), |memory| memory.bytes.saturating_sub(self.stored_bytes))
     }
 
+    /// The plain size of the history at which puts fail, beside `data_bytes` of data. `None`: nothing limits it.
+    pub fn history_bytes_max(&self, data_bytes: u64) -> Option<u64> {
+        let is_limited = self.quota_bytes < u64::MAX || self.memory.is_some();
+        let limit_bytes = self.quota_bytes.min(self.plain_bytes.saturating_add(self.available_bytes()));
+        is_limited.then(|| limit_bytes.saturating_sub(data_bytes))
+    }
+
     fn is_memory_nearly_full(&self) -> bool {
         self.memory.is_some_and(|memory| is_most_of(self.stored_bytes, memory.bytes))
     }

@@ -122,6 +122,12 @@ impl HistorySpace {
         HistorySize::new(plain_bytes, stored_bytes, available_bytes.max(scale(share_bytes, stored_bytes, plain_bytes)))
     }
 
+    /// The same limit as a plain size, if further versions compress like the present ones.
+    pub fn plain_room_bytes(&self, history: &History, share_bytes: u64) -> u64 {
+        let available_bytes = self.least.map_or(0, |least| least.bytes);
+        scale(available_bytes, history.bytes(), history.stored_bytes()).max(share_bytes)
+    }
+
     /// How the operator can make more space.
     pub fn way_out(&self) -> String {
         match self.least {
