@@ -15,6 +15,25 @@ pub const CLIENTS_MAX: usize = 64;
 const PERIOD_NS: u64 = 10_000_000_000;
 /// The present period is one of them.
 const PERIODS: u64 = 3;
+/// Most activities of one client in one period. Further ones are left out.
+const ACTIVITIES_MAX: usize = 8;
+
+/// The kind of a client's work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientActivity {
+    pub protocol: &'static str,
+    /// `None`: the sample has found no request.
+    pub request: Option<&'static str>,
+}
+
+pub const SCRIPT_ACTIVITY: ClientActivity = ClientActivity { protocol: "redis", request: Some("run scripts") };
+
+/// An activity, and the cost for which it stands. Only some samples look for the activity.
+#[derive(Clone, Copy, Debug)]
+pub struct SeenActivity {
+    pub activity: ClientActivity,
+    pub weight_bytes: u64,
+}
 
 #[derive(Debug, Default)]
 pub struct ClientShares(Mutex<[CostPeriod; PERIODS as usize]>);
@@ -32,6 +51,7 @@ struct ClientCost {
     bytes: u64,
     /// Includes the costs of the replaced clients. So the sum over a table is the cost of all clients.
     bytes_max: u64,
+    activities: Vec<SeenActivity>,
 }
 
 /// The costs of the last 20 to 30 seconds.
@@ -39,6 +59,8 @@ struct ClientCost {
 pub struct RecentCosts {
     /// A client appears once for each period.
     pub clients: Vec<(Requester, u64)>,
+    /// An activity of a client appears once for each period.
+    pub activities: Vec<(Requester, SeenActivity)>,
     /// Includes the clients that the tables have dropped.
     pub total_bytes: u64,
     /// The time since the first of these costs.
@@ -51,7 +73,7 @@ fn period_of(time: Moment) -> u64 {
 
 impl ClientShares {
     /// Takes a lock, so callers add sums or samples instead of single requests.
-    pub fn add(&self, now: Moment, requester: Requester, cost_bytes: u64) {
+    pub fn add(&self, now: Moment, requester: Requester, cost_bytes: u64, seen: Option<SeenActivity>) {
         let mut periods = self.0.lock();
         let period = &mut periods[(period_of(now) % PERIODS) as usize];
         if period.clients.is_empty() || period_of(period.began) < period_of(now) {
@@ -61,6 +83,9 @@ impl ClientShares {
         let client = period.entry(requester);
         client.bytes += cost_bytes;
         client.bytes_max += cost_bytes;
+        if let Some(seen) = seen {
+            client.add_activity(seen);
+        }
     }
 
     pub fn recent(&self, now: Moment) -> RecentCosts {
@@ -68,11 +93,22 @@ impl ClientShares {
         for period in self.0.lock().iter().filter(|period| period_of(period.began) + PERIODS > period_of(now)) {
             for client in &period.clients {
                 recent.clients.push((client.requester, client.bytes));
+                recent.activities.extend(client.activities.iter().map(|seen| (client.requester, *seen)));
                 recent.total_bytes += client.bytes_max;
                 recent.time = recent.time.max(now.since(period.began));
             }
         }
         recent
+    }
+}
+
+impl ClientCost {
+    fn add_activity(&mut self, seen: SeenActivity) {
+        if let Some(known) = self.activities.iter_mut().find(|known| known.activity == seen.activity) {
+            known.weight_bytes += seen.weight_bytes;
+        } else if self.activities.len() < ACTIVITIES_MAX {
+            self.activities.push(seen);
+        }
     }
 }
 
@@ -82,12 +118,13 @@ impl CostPeriod {
             return &mut self.clients[position];
         }
         if self.clients.len() < CLIENTS_MAX {
-            self.clients.push(ClientCost { requester, bytes: 0, bytes_max: 0 });
+            self.clients.push(ClientCost { requester, bytes: 0, bytes_max: 0, activities: Vec::new() });
             return self.clients.last_mut().expect("it was just added");
         }
         let least = self.clients.iter_mut().min_by_key(|client| client.bytes_max).expect("the table is full");
         least.requester = requester;
         least.bytes = 0;
+        least.activities.clear();
         least
     }
 }
@@ -110,9 +147,14 @@ mod tests {
     fn a_large_client_stays_among_thousands_and_no_client_inherits_a_cost() {
         let shares = ClientShares::default();
         for number in 1..=2000 {
-            shares.add(second(1), client(number), 100);
+            shares.add(
+                second(1),
+                client(number),
+                100,
+                Some(SeenActivity { activity: SCRIPT_ACTIVITY, weight_bytes: 100 }),
+            );
             if number > 1000 {
-                shares.add(second(1), client(0), 10);
+                shares.add(second(1), client(0), 10, None);
             }
         }
         let recent = shares.recent(second(1));
@@ -120,17 +162,18 @@ mod tests {
         let large: Vec<_> = recent.clients.iter().filter(|(_, bytes)| *bytes > 100).collect();
         let [&(requester, bytes)] = large[..] else { panic!("{large:?}") };
         assert_eq!(requester, client(0));
+        assert!(recent.activities.iter().all(|(of, seen)| *of != client(0) && seen.weight_bytes == 100));
         assert!((10_000 - 210_000 / CLIENTS_MAX as u64..=10_000).contains(&bytes), "{bytes}");
     }
 
     #[test]
     fn a_cost_counts_for_three_periods() {
         let shares = ClientShares::default();
-        shares.add(second(105), client(1), 1);
-        shares.add(second(115), client(1), 2);
+        shares.add(second(105), client(1), 1, None);
+        shares.add(second(115), client(1), 2, None);
         let at = |now| (shares.recent(second(now)).total_bytes, shares.recent(second(now)).time.as_secs());
         assert_eq!([at(129), at(130), at(140)], [(3, 24), (2, 15), (0, 0)]);
-        shares.add(second(131), client(1), 4);
+        shares.add(second(131), client(1), 4, None);
         assert_eq!(at(131), (6, 16));
     }
 }

@@ -225,7 +225,7 @@ impl Method {
     }
 
     /// The name without the service, such as `Range`.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         self.path().rsplit_once('/').map_or("", |(_, name)| name)
     }
 

@@ -24,6 +24,7 @@ use bytes::BytesMut;
 use raftkv_api::{Answer, CloseReason};
 use raftkv_base::Moment;
 use raftkv_http2::PREFACE;
+use raftkv_interthread::client_shares::ClientActivity;
 use raftkv_interthread::status::NodeCondition;
 use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, PortState, RequestContext};
 use raftkv_wire::input::take_with;
@@ -265,6 +266,14 @@ impl MultiplexedProtocol for HttpConnection {
 
     fn held_bytes(&self) -> usize {
         self.input.capacity() + self.parser.held_bytes() + self.exchange.held_bytes()
+    }
+
+    fn activity(&self, last_input: Option<&[u8]>) -> ClientActivity {
+        // The leader answers a get at once, so only the input still shows it.
+        let target = last_input.and_then(|input| input.strip_prefix(b"GET "));
+        let is_get = target.is_some_and(|target| target.starts_with(crate::keys::PATH.as_bytes()));
+        let request = if self.exchange.has_watch() { Some("watch") } else { is_get.then_some("get") };
+        ClientActivity { protocol: "http", request }
     }
 
     fn phase(&self) -> ConnectionPhase {

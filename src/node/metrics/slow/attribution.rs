@@ -19,17 +19,20 @@
 //! then replaces it, because both cause pauses and long fsyncs.
 //!
 //! Bulk work spreads its delay over many short waits, none of which is a main cause. So it is the cause of a request that has no other.
+//!
+//! The wait for a core comes last, because it is only an estimate. Each wait of a thread is too short for an incident, so the
+//! estimate multiplies the scheduling delay of each node on the request's path by the wakes that a request needs there.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raftkv_api::incident::{Incident, IncidentKind};
 use raftkv_api::{Cause, Span, SpanKind, Timeline};
 use raftkv_base::{Moment, NodeId};
 
-use super::sentences::sentence;
+use super::sentences::{about_largest_stage, sentence};
 use super::{LARGE_BYTES, RequestTiming};
 
 /// The evidence of all nodes has arrived this long after a request.
@@ -38,6 +41,10 @@ pub const SETTLING_TIME: Duration = Duration::from_secs(1);
 const LINK_DELAY_MIN: Duration = Duration::from_millis(25);
 /// Even a slow machine handles 10 MB a second. A large entry explains no longer time.
 const LARGE_BYTE_NS_MAX: u64 = 100;
+/// On each node, a request wakes net, consensus and wal, and then consensus or net again.
+const WAKES_PER_NODE: u32 = 4;
+/// The timers of an idle machine cause shorter scheduling delays.
+const SCHEDULING_DELAY_MIN: Duration = Duration::from_millis(1);
 
 /// One node's evidence about the time of a request.
 #[derive(Clone, Debug)]
@@ -47,6 +54,8 @@ pub struct Evidence {
     pub incidents: Vec<(NodeId, Incident)>,
     /// The peers that report incidents, each with the first report of its present process. The silence of another peer proves nothing.
     pub reporting_peers: BTreeMap<NodeId, Moment>,
+    /// How long a thread of each node has waited for a core after a wake, as a high percentile of the last seconds.
+    pub scheduling_delays: BTreeMap<NodeId, Duration>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,6 +83,7 @@ pub(super) enum Candidate {
     BulkWork,
     Backlog,
     Link { from: NodeId },
+    ProcessorWait { delay: Duration },
 }
 
 /// The time that one candidate on one node explains.
@@ -99,16 +109,16 @@ pub fn attribute(timing: &RequestTiming, evidence: &Evidence, now: Moment) -> At
     }
     let mut main = analysis.main_share();
     if main.is_none_or(|share| share.candidate == Candidate::Backlog) {
-        main = analysis.bulk_work().or(main);
+        main = analysis.bulk_work().or_else(|| analysis.processor_wait()).or(main);
     }
     let cause = main.map_or(Cause::Unknown, |share| cause_of(share.candidate));
     let has_node = !matches!(cause, Cause::Unknown | Cause::Election | Cause::SlowClient);
-    Attribution {
-        cause,
-        node: main.filter(|_| has_node).map(|share| share.node),
-        sentence: sentence(main),
-        timeline: analysis.timeline(),
+    let timeline = analysis.timeline();
+    let mut sentence = sentence(main);
+    if cause == Cause::Unknown {
+        sentence.extend(timeline.largest_stage().map(about_largest_stage));
     }
+    Attribution { cause, node: main.filter(|_| has_node).map(|share| share.node), sentence, timeline }
 }
 
 fn cause_of(candidate: Candidate) -> Cause {
@@ -123,6 +133,7 @@ fn cause_of(candidate: Candidate) -> Cause {
         Candidate::Admission | Candidate::BulkWork => Cause::Admission,
         Candidate::Backlog => Cause::Unknown,
         Candidate::Link { .. } => Cause::Link,
+        Candidate::ProcessorWait { .. } => Cause::ProcessorWait,
     }
 }
 
@@ -303,6 +314,28 @@ impl<'a> Analysis<'a> {
         let time = self.timing.time_under_load();
         let share = ExplainedTime { candidate: Candidate::BulkWork, node: self.evidence.id, time };
         (time * 2 > self.timing.took()).then_some(share)
+    }
+
+    /// Names the node with the longest scheduling delay, if the waits for a core on all nodes can explain half of the time.
+    fn processor_wait(&self) -> Option<ExplainedTime> {
+        let path: BTreeSet<NodeId> =
+            self.commits.iter().map(|(node, _)| *node).chain([self.evidence.id, self.leader]).collect();
+        let is_notable = |(node, delay): &(NodeId, Duration)| path.contains(node) && *delay >= SCHEDULING_DELAY_MIN;
+        let delays: BTreeMap<NodeId, Duration> =
+            self.evidence.scheduling_delays.clone().into_iter().filter(is_notable).collect();
+        let (&node, &delay) = delays.iter().max_by_key(|(_, delay)| **delay)?;
+        let (mut paused, mut open) = (Duration::ZERO, self.timing.took());
+        for share in self.shares.iter().filter(|share| share.candidate != Candidate::Backlog) {
+            open = open.saturating_sub(share.time);
+            // On a node that lacks cores, a pause is a wait that was long enough for an incident.
+            if share.candidate == Candidate::Pause && delays.contains_key(&share.node) {
+                paused += share.time;
+            }
+        }
+        let estimated = delays.values().fold(Duration::ZERO, |sum, delay| sum.saturating_add(*delay));
+        let time = paused + estimated.saturating_mul(WAKES_PER_NODE).min(open);
+        let share = ExplainedTime { candidate: Candidate::ProcessorWait { delay }, node, time };
+        (time * 2 >= self.timing.took()).then_some(share)
     }
 
     fn timeline(&self) -> Timeline {

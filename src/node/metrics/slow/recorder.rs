@@ -53,6 +53,8 @@ struct Recorded {
     /// The incidents of this node that its peers don't know yet.
     unreported: Vec<Incident>,
     reporting_peers: BTreeMap<NodeId, Moment>,
+    /// The last scheduling delay that each peer has reported.
+    scheduling_delays: BTreeMap<NodeId, Duration>,
     unsettled: Vec<Unsettled>,
     /// The unsettled sightings of requests that have waited for admission.
     queued: Vec<Unsettled>,
@@ -162,9 +164,15 @@ impl Recorder {
         }
     }
 
+    pub fn on_scheduling_delay(&self, peer: NodeId, delay: Duration) {
+        self.recorded.lock().scheduling_delays.insert(peer, delay);
+    }
+
     /// The next process of `peer` may be of an older version.
     pub fn forget_peer(&self, peer: NodeId) {
-        self.recorded.lock().reporting_peers.remove(&peer);
+        let mut recorded = self.recorded.lock();
+        recorded.reporting_peers.remove(&peer);
+        recorded.scheduling_delays.remove(&peer);
     }
 
     /// The incidents that have ended after `since`. `id`: this node.
@@ -175,6 +183,7 @@ impl Recorder {
             id,
             incidents: recent.map(|(peer, incident)| (peer.unwrap_or(id), *incident)).collect(),
             reporting_peers: recorded.reporting_peers.clone(),
+            scheduling_delays: recorded.scheduling_delays.clone(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
+use raftkv_api::Span;
 use raftkv_base::{brief, mebibytes};
 
 use super::attribution::{Candidate, ExplainedTime};
@@ -39,5 +40,14 @@ pub(super) fn sentence(main: Option<ExplainedTime>) -> String {
         Candidate::BulkWork => format!("The request took {time} beside bulk work that node {node} had admitted."),
         Candidate::Backlog => format!("The cause is unknown: node {node} was busy for {time}."),
         Candidate::Link { from } => format!("The link from node {from} to node {node} delayed the request by {time}."),
+        Candidate::ProcessorWait { delay } => format!(
+            "The request waited an estimated {time} for a core. The threads of node {node} ran up to {} late.",
+            brief(delay)
+        ),
     }
+}
+
+/// Follows the sentence about an unknown cause.
+pub(super) fn about_largest_stage(span: &Span) -> String {
+    format!(" The largest stage was \"{}\" on node {}, with {}.", span.label(), span.node, brief(span.took))
 }

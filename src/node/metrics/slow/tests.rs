@@ -37,6 +37,7 @@ fn evidence(noted: &[Noted]) -> Evidence {
         id: node(1),
         incidents: noted.iter().map(incident).collect(),
         reporting_peers: [(node(2), Moment(0)), (node(3), Moment(0))].into(),
+        scheduling_delays: [].into(),
     }
 }
 
@@ -262,4 +263,39 @@ fn a_large_batch_is_described_by_the_number_of_its_writes() {
         let verdict = attribute(&timing, &evidence(&[(1, LargeEntry, 1001, 1098, 1 << 20)]), SETTLED);
         assert!(verdict.sentence.contains(expected), "{}", verdict.sentence);
     }
+}
+
+/// `delays_ms`: nodes with their scheduling delays.
+fn blamed_with_delays(noted: &[Noted], delays_ms: &[(u32, u64)]) -> (Cause, Option<u32>) {
+    let scheduling_delays = delays_ms.iter().map(|(id, ms)| (node(*id), Duration::from_millis(*ms))).collect();
+    let verdict = attribute(&write(), &Evidence { scheduling_delays, ..evidence(noted) }, SETTLED);
+    (verdict.cause, verdict.node.map(|node| node.get()))
+}
+
+#[test]
+fn the_wait_for_a_core_is_the_cause_if_the_delays_on_the_path_can_explain_half_of_the_time() {
+    assert_eq!(blamed_with_delays(&[], &[(1, 13)]), (Cause::ProcessorWait, Some(1)));
+    assert_eq!(blamed_with_delays(&[], &[(1, 12), (3, 90)]), UNKNOWN, "the request has not passed node 3");
+    let busy = [WAITS_FOR_2, (2, Backlog, 1002, 1096, 0)];
+    assert_eq!(blamed_with_delays(&busy, &[(1, 5), (2, 8)]), (Cause::ProcessorWait, Some(2)));
+    assert_eq!(blamed_with_delays(&[(1, Pause, 1000, 1040, 0)], &[(1, 3)]), (Cause::ProcessorWait, Some(1)));
+}
+
+#[test]
+fn the_wait_for_a_core_takes_no_time_that_has_other_evidence() {
+    assert_eq!(blamed_with_delays(&[WAITS_FOR_2, (2, Fsync, 1002, 1097, 0)], &[(2, 50)]), (Cause::Fsync, Some(2)));
+    assert_eq!(blamed_with_delays(&[(1, Pause, 1000, 1060, 0)], &[(1, 50)]), (Cause::Pause, Some(1)));
+    assert_eq!(
+        blamed_with_delays(&[(1, Election, 1000, 1040, 0), (1, LongCommand, 1040, 1080, 0)], &[(1, 50)]),
+        UNKNOWN
+    );
+}
+
+#[test]
+fn an_unknown_cause_names_the_innermost_stage_with_half_of_the_time() {
+    let said = |timing, noted: &[Noted]| attribute(&timing, &evidence(noted), SETTLED).sentence;
+    let inner = said(write(), &[(1, Commit, 1030, 1090, 1), (1, Fsync, 1030, 1040, 0)]);
+    assert!(inner.ends_with("The largest stage was \"append to commit\" on node 1, with 60.0 ms."), "{inner}");
+    let longest = said(RequestTiming { handed_on: Moment(1030 * MS), ready: Moment(1060 * MS), ..write() }, &[]);
+    assert!(longest.ends_with("\"apply to reply\" on node 1, with 40.0 ms."), "{longest}");
 }

@@ -85,6 +85,10 @@ impl UnreadAnswer {
     pub fn of(request: &Request, caller: Caller) -> Option<UnreadAnswer> {
         RequestSummary::of(request).map(|summary| UnreadAnswer { summary, caller, blocked: None })
     }
+
+    pub(super) fn command(&self) -> &'static str {
+        self.summary.command
+    }
 }
 
 /// Whether this answer alone may fill a socket's buffer.
@@ -157,6 +161,14 @@ impl InFlightRequests {
     pub fn answered(&self) -> impl Iterator<Item = (LatencySource, &RequestTiming)> {
         let requests = self.answered.iter().map(|slot| &self.table[*slot as usize % REQUESTS_MAX]);
         requests.filter(|request| request.may_be_slow).map(|request| (request.source, &request.timing))
+    }
+
+    /// The command of a request of `client` that is in flight, or that this turn has answered. Searches the whole table.
+    pub fn command_of(&self, client: SocketAddr) -> Option<&'static str> {
+        // A free slot still holds its last request, which has ended.
+        let mut open = self.table.iter().filter(|request| request.timing.ended == request.timing.began);
+        let found = open.find(|request| request.may_be_slow && request.timing.client == client)?;
+        Some(found.timing.summary.command)
     }
 
     /// Reports the requests that this turn has answered, and frees their slots. `written` is the loop's last reading of

@@ -24,7 +24,7 @@ use crate::clients::latency_sampler::LatencySampler;
 use crate::connections::ConnectionTable;
 use crate::connections::connection::OpenConnection;
 use crate::port::PortHandles;
-use crate::{Dispatcher, SharedRoster};
+use crate::{Dispatcher, SharedRoster, UnreadAnswer};
 
 pub struct RequestMeter {
     node: NodeId,
@@ -143,6 +143,11 @@ impl RequestMeter {
         if !connection.has_output() {
             self.stages.on_written(&mut connection.unwritten);
         }
+    }
+
+    /// The command of a request that the loop is timing for this connection.
+    pub fn timed_command(&self, connection: &OpenConnection) -> Option<&'static str> {
+        connection.unread.as_ref().map(UnreadAnswer::command).or_else(|| self.in_flight.command_of(connection.remote))
     }
 
     pub fn on_close(&self, connection: &mut OpenConnection) {

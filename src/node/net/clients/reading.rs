@@ -10,6 +10,7 @@ use raftkv_api::CloseReason;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_interthread::events::{ConnectionId, Deliver};
 
+use crate::clients::cost_sampler::SampledWork;
 use crate::clients::ordered::Interruption;
 use crate::clients::{ClientPort, Clients, LOG_TARGET, lingering};
 use crate::connections::ConnectionTable;
@@ -20,7 +21,7 @@ impl Clients {
     pub fn read_requests(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let spent_before = self.budget.spent_bytes();
         self.read(table, consensus, id);
-        self.count_cost(table, id, spent_before);
+        self.count_cost(table, id, spent_before, SampledWork::Reading);
     }
 
     /// Reads until the socket is empty, backpressure pauses the client, or the turn reaches a limit on its work.
@@ -66,7 +67,7 @@ impl Clients {
     pub fn serve_arriving(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> bool {
         let spent_before = self.budget.spent_bytes();
         let is_complete = self.continue_handshake(table, id);
-        self.count_cost(table, id, spent_before);
+        self.count_cost(table, id, spent_before, SampledWork::Other);
         is_complete
     }
 

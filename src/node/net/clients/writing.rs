@@ -9,6 +9,7 @@ use raftkv_api::{CloseReason, ErrorCode, Reply};
 use raftkv_base::Moment;
 use raftkv_interthread::events::{ConnectionId, Deliver};
 
+use crate::clients::cost_sampler::SampledWork;
 use crate::clients::multiplexed::MultiplexedPort;
 use crate::clients::{ClientPort, Clients, LOG_TARGET, LoopPhase, NextStep, lingering};
 use crate::connections::ConnectionTable;
@@ -20,7 +21,7 @@ impl Clients {
         let spent_before = self.budget.spent_bytes();
         self.encode_answers(table, consensus, id);
         let next = self.write(table, id);
-        self.count_cost(table, id, spent_before);
+        self.count_cost(table, id, spent_before, SampledWork::Other);
         match next {
             NextStep::Wait => {}
             NextStep::Continue => table.make_ready(id),

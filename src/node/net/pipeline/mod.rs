@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_api::access::Caller;
-use raftkv_api::{CloseReason, ErrorCode, Reply};
+use raftkv_api::{CloseReason, ErrorCode, Reply, Request, SimpleAction};
 use raftkv_base::NodeId;
 use raftkv_interthread::SharedState;
 use raftkv_redis::{Delivery, RespHost};
@@ -270,6 +270,21 @@ impl RequestPipeline {
             InputState::Paused => !self.phase.is_closing() && reads_ahead(),
             InputState::Ended => false,
         }
+    }
+
+    /// See [`Protocol::name`].
+    pub(crate) fn protocol_name(&self) -> Option<&'static str> {
+        self.protocol.name()
+    }
+
+    /// Whether `bytes` begin with a simple get in this connection's protocol.
+    pub(crate) fn is_simple_get(&self, bytes: &[u8]) -> bool {
+        self.protocol.simple_get(bytes).is_some_and(|simple| matches!(simple.action, SimpleAction::Get(_)))
+    }
+
+    /// See [`RequestQueue::oldest_undispatched`].
+    pub(crate) fn oldest_undispatched(&self) -> Option<&Request> {
+        self.requests.oldest_undispatched()
     }
 
     /// Whether a further request has begun to arrive.

@@ -29,6 +29,7 @@ use raftkv_api::{Answer, CapacityLimit, ErrorCode, Outcome, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{LogIndex, Moment, Term};
 use raftkv_interthread::SharedState;
+use raftkv_interthread::client_shares::{SCRIPT_ACTIVITY, SeenActivity};
 
 use self::queue::{OpenScript, ScriptQueue};
 use crate::cluster::ClusterState;
@@ -193,7 +194,8 @@ impl Scripts {
                 self.queue.charge(script, cost_bytes, shared);
                 total_bytes += cost_bytes;
             }
-            shared.client_shares.add(now, scripts[0].1.requester(), total_bytes);
+            let seen = SeenActivity { activity: SCRIPT_ACTIVITY, weight_bytes: total_bytes };
+            shared.client_shares.add(now, scripts[0].1.requester(), total_bytes, Some(seen));
         }
     }
 

@@ -75,6 +75,9 @@ impl IncidentDetector {
             FromNet::Told { from, note: PeerNote::Incidents { sent, incidents } } => {
                 self.stages.recorder.on_told(*from, now, *sent, incidents);
             }
+            FromNet::Told { from, note: PeerNote::FitnessReport(report) } => {
+                self.stages.recorder.on_scheduling_delay(*from, report.fitness.load.high_delay);
+            }
             FromNet::InboundUp { peer } => self.stages.recorder.forget_peer(*peer),
             FromNet::LinkUp { peer, .. } => {
                 let note = PeerNote::Incidents { sent: now, incidents: Vec::new() };

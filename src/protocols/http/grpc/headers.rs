@@ -65,6 +65,11 @@ impl GrpcHead {
         self.is_grpc || matches!(self.method, Some(Ok(_)))
     }
 
+    /// It stays after [`GrpcHead::open`], until the next stream begins.
+    pub fn method(&self) -> Option<Method> {
+        self.method.as_ref()?.as_ref().ok().copied()
+    }
+
     pub fn is_post(&self) -> bool {
         self.is_post
     }

@@ -10,6 +10,7 @@
 
 use std::mem::take;
 
+use raftkv_etcd::Method;
 use raftkv_http2::StreamId;
 
 use super::plain::PlainStream;
@@ -68,6 +69,11 @@ impl RequestHead {
         self.grpc = GrpcHead::default();
         self.authority.clear();
         self.plain = None;
+    }
+
+    /// The method of the newest stream, even if that stream has closed. `None`: the stream is no call of gRPC.
+    pub fn last_method(&self) -> Option<Method> {
+        self.grpc.method()
     }
 
     /// Creates the responder after the last header.

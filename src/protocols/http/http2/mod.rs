@@ -38,6 +38,7 @@ use bytes::BytesMut;
 use raftkv_api::{Answer, CloseReason};
 use raftkv_base::Moment;
 use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
+use raftkv_interthread::client_shares::ClientActivity;
 use raftkv_interthread::status::NodeCondition;
 use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext};
 use responder::Responder;
@@ -339,6 +340,18 @@ impl MultiplexedProtocol for Http2Connection {
             None if self.streams.has_long_lived() => ConnectionPhase::LongLived,
             None => ConnectionPhase::Working,
         }
+    }
+
+    fn activity(&self, last_input: Option<&[u8]>) -> ClientActivity {
+        let Some(method) = self.streams.last_method() else {
+            return ClientActivity { protocol: "http", request: None };
+        };
+        // Output while only watches are open may belong to them, and not to a later call that has ended.
+        let is_doubtful = last_input.is_none()
+            && self.streams.has_long_lived()
+            && !self.streams.has_short_lived()
+            && !method.shape().has_output_stream();
+        ClientActivity { protocol: "grpc", request: (!is_doubtful).then(|| method.name()) }
     }
 
     fn delays_drain(&self) -> bool {

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
+use raftkv_etcd::Method;
 use raftkv_http2::{Connection, HeaderBlock, StreamId, Streams};
 use raftkv_net::{PortState, RequestContext};
 
@@ -118,6 +119,11 @@ impl Stream {
 impl OpenStreams {
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
+    }
+
+    /// See [`RequestHead::last_method`].
+    pub fn last_method(&self) -> Option<Method> {
+        self.head.last_method()
     }
 
     pub fn has_long_lived(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_api::{ClientShare, SlowList, SlowRequest, Span, Timeline};
+use raftkv_api::{ClientShare, PeakShare, SlowList, SlowRequest, Span, Timeline};
 use raftkv_base::NodeId;
 use serde_json::{Value, json};
 
@@ -15,7 +15,19 @@ fn nanos(time: Duration) -> u64 {
 pub fn slow_json(list: &SlowList) -> Value {
     let requests: Value = list.requests.iter().map(request_json).collect();
     let shares: Value = list.shares.iter().map(share_json).collect();
-    json!({ "id": list.id.get(), "threshold_ns": list.threshold.map(nanos), "requests": requests, "shares": shares })
+    json!({
+        "id": list.id.get(),
+        "threshold_ns": list.threshold.map(nanos),
+        "requests": requests,
+        "shares": shares,
+        "peak_shares": list.peak_shares.iter().map(peak_json).collect::<Value>(),
+    })
+}
+
+fn peak_json(peak: &PeakShare) -> Value {
+    let mut object = share_json(&peak.share);
+    object["peak_ms"] = json!(peak.peak_ms);
+    object
 }
 
 fn share_json(share: &ClientShare) -> Value {
@@ -24,6 +36,8 @@ fn share_json(share: &ClientShare) -> Value {
         "address": share.address,
         "ratio": share.ratio(),
         "cost_bytes_per_second": share.cost_bytes_per_second,
+        "protocol": share.protocol,
+        "usual_request": share.usual_request,
     })
 }
 
@@ -39,6 +53,7 @@ fn request_json(slow: &SlowRequest) -> Value {
         "key_is_cut": slow.is_key_cut,
         "requests": slow.requests,
         "stages": spans_json(&slow.timeline),
+        "largest_stage": slow.timeline.largest_stage().map(span_json),
         "majority_by": slow.timeline.majority_by.map(NodeId::get),
         "cause": slow.cause.as_str(),
         "cause_node": slow.cause_node.map(NodeId::get),
@@ -60,14 +75,15 @@ pub fn trace_json(timelines: &[Timeline]) -> Value {
 }
 
 fn spans_json(timeline: &Timeline) -> Value {
-    let span = |span: &Span| {
-        json!({
-            "node": span.node.get(),
-            "stage": span.kind.name().replace(' ', "_"),
-            "peer": span.peer.map(NodeId::get),
-            "start_ns": nanos(span.start),
-            "took_ns": nanos(span.took),
-        })
-    };
-    timeline.spans.iter().map(span).collect()
+    timeline.spans.iter().map(span_json).collect()
+}
+
+fn span_json(span: &Span) -> Value {
+    json!({
+        "node": span.node.get(),
+        "stage": span.kind.name().replace(' ', "_"),
+        "peer": span.peer.map(NodeId::get),
+        "start_ns": nanos(span.start),
+        "took_ns": nanos(span.took),
+    })
 }

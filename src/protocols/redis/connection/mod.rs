@@ -338,6 +338,10 @@ impl PendingCommand {
 }
 
 impl Protocol for Resp {
+    fn name(&self) -> Option<&'static str> {
+        Some("redis")
+    }
+
     fn next(&mut self, input: &mut BytesMut, _: bool) -> Next {
         self.handle_next(input).unwrap_or_else(|error| self.answer_now(&error))
     }

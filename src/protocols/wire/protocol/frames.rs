@@ -70,6 +70,10 @@ impl Frames {
 }
 
 impl Protocol for Frames {
+    fn name(&self) -> Option<&'static str> {
+        Some("frames")
+    }
+
     fn next(&mut self, input: &mut BytesMut, _: bool) -> Next {
         if input.is_empty() {
             return Next::Incomplete;

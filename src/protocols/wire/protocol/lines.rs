@@ -154,6 +154,10 @@ impl Lines {
 }
 
 impl Protocol for Lines {
+    fn name(&self) -> Option<&'static str> {
+        Some("lines")
+    }
+
     fn next(&mut self, input: &mut BytesMut, is_input_ended: bool) -> Next {
         if let Some(traced) = self.traced.take() {
             return self.continue_trace(*traced);

@@ -64,6 +64,11 @@ use super::{CompoundRequest, Hello, input};
 /// - It must limit the size of each part of an answer.
 /// - It must include all memory of its open answers in [`Protocol::held_bytes`].
 pub trait Protocol: fmt::Debug + Send {
+    /// The name that operators see. `None`: the protocol is not known yet.
+    fn name(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Takes the next request from the front of `input`, after [`Protocol::simple`] has declined it. With
     /// `is_input_ended`, the client has closed its side, and no more bytes follow. If this function then returns
     /// [`Next::Incomplete`], the rest of `input` gets no answer.

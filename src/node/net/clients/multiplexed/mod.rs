@@ -17,6 +17,7 @@ use bytes::BytesMut;
 use raftkv_api::access::Caller;
 use raftkv_api::{Answer, CloseReason};
 use raftkv_base::Moment;
+use raftkv_interthread::client_shares::ClientActivity;
 use raftkv_interthread::events::ConnectionId;
 use raftkv_metrics::NetCounters;
 
@@ -169,6 +170,14 @@ impl MultiplexedClient {
     pub fn on_answer(&mut self, tag: CallTag, answer: Answer) {
         self.new_answers += 1;
         self.protocol.on_answer(tag, answer);
+    }
+
+    /// See [`MultiplexedProtocol::activity`].
+    pub(super) fn activity(&self, last_input: Option<&[u8]>) -> ClientActivity {
+        if self.is_from_page {
+            return ClientActivity { protocol: "page", request: None };
+        }
+        self.protocol.activity(last_input)
     }
 
     pub fn announce_close(&mut self) {

@@ -8,6 +8,7 @@
 use bytes::BytesMut;
 use raftkv_api::{Answer, CloseReason};
 use raftkv_base::Moment;
+use raftkv_interthread::client_shares::ClientActivity;
 
 use crate::RequestContext;
 
@@ -50,6 +51,9 @@ pub trait MultiplexedProtocol: Send {
     /// The memory of the protocol that counts against the buffer budget.
     fn held_bytes(&self) -> usize;
     fn phase(&self) -> ConnectionPhase;
+    /// Names the protocol, and the request for which the loop has just worked. The loop asks rarely, so the protocol must not keep
+    /// any state for the answer. If the work was a read from the socket, `last_input` begins with the bytes of that read.
+    fn activity(&self, last_input: Option<&[u8]>) -> ClientActivity;
     /// Whether the node should wait a little before it stops. The wait is for open requests that the client can't
     /// safely repeat.
     fn delays_drain(&self) -> bool {

@@ -206,6 +206,14 @@ impl RequestQueue {
         self.slots.is_empty()
     }
 
+    /// The oldest open request, if the queue still holds it.
+    pub(super) fn oldest_undispatched(&self) -> Option<&Request> {
+        match &self.slots.front()?.state {
+            RequestState::Waiting { request, .. } | RequestState::NextPart { request, .. } => Some(request),
+            _ => None,
+        }
+    }
+
     /// Whether the request with this `sequence` is the newest request in the queue.
     pub fn is_last(&self, sequence: u64) -> bool {
         sequence + 1 == self.first_sequence + self.slots.len() as u64

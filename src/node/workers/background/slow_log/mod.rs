@@ -4,8 +4,10 @@
 //! | file | content |
 //! |---|---|
 //! | `shares` | the clients with the largest shares |
+//! | `peaks` | the clients with the highest cost of the last hour |
 //! | `visibility` | the keys, users and addresses that the asker may see |
 
+mod peaks;
 mod shares;
 mod visibility;
 
@@ -15,19 +17,22 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use raftkv_api::access::Caller;
 use raftkv_api::incident::{Incident, IncidentKind};
-use raftkv_api::{Cause, SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest, SpanKind};
+use raftkv_api::{Cause, ClientShare, SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest, SpanKind};
 use raftkv_base::{Moment, NodeId};
 use raftkv_clock::unix_ms;
 use raftkv_interthread::SharedState;
 use raftkv_metrics::Stages;
 use raftkv_metrics::slow::{AdaptiveThreshold, SETTLING_TIME, Unsettled, attribute};
 
+use self::peaks::PeakShares;
 use crate::host::processor::QuotaFiles;
 
 /// The time between two steps. A peer's report of its first stop by a quota must arrive within [`SETTLING_TIME`].
 const STEP_INTERVAL: Duration = Duration::from_millis(500);
 /// The same under a quota. It is the usual period of a quota.
 const QUOTA_STEP_INTERVAL: Duration = Duration::from_millis(100);
+/// The time between two looks for new peaks among the clients' shares.
+const PEAK_INTERVAL: Duration = Duration::from_secs(2);
 /// This many of the newest requests stay, even if all others are slower.
 const NEWEST_KEPT: usize = SLOW_REQUESTS_MAX / 2;
 /// After this time, a request gives way before all faster ones.
@@ -49,6 +54,8 @@ pub struct SlowLog {
     settled: Vec<SlowRequest>,
     /// A reset hides the requests that have ended by this time.
     reset_at: Moment,
+    peaks: PeakShares,
+    peaks_noted_at: Moment,
 }
 
 impl SlowLog {
@@ -62,6 +69,8 @@ impl SlowLog {
             quota,
             settled: Vec::new(),
             reset_at: Moment::ZERO,
+            peaks: PeakShares::default(),
+            peaks_noted_at: Moment::ZERO,
             stages,
             shared,
         }
@@ -74,6 +83,9 @@ impl SlowLog {
 
     pub fn step(&mut self) {
         let now = self.sample_quota();
+        if now.since(self.peaks_noted_at) >= PEAK_INTERVAL {
+            self.sample_shares(now);
+        }
         let recorder = &self.stages.recorder;
         if let Some((adaptive, took)) = self.adaptive.as_mut().zip(recorder.take_last_write()) {
             adaptive.on_write(now, took);
@@ -106,9 +118,18 @@ impl SlowLog {
         self.explain(&unsettled, now).into_iter().for_each(|slow| keep(&mut requests, slow));
         requests.sort_by_key(|slow| std::cmp::Reverse(slow.number));
         let mut list = SlowList::new(self.id, Some(recorder.threshold()), requests);
-        list.shares = shares::largest(&self.shared.client_shares.recent(now), |caller| self.user_of(caller));
+        list.shares = self.sample_shares(now);
+        list.peak_shares = self.peaks.highest();
         visibility::withhold(&mut list, &self.shared, caller);
         list
+    }
+
+    /// Returns the present shares, and notes the peaks among them.
+    fn sample_shares(&mut self, now: Moment) -> Vec<ClientShare> {
+        let shares = shares::largest(&self.shared.client_shares.recent(now), |caller| self.user_of(caller));
+        self.peaks.note(now, unix_ms(SystemTime::now()), &shares);
+        self.peaks_noted_at = now;
+        shares
     }
 
     fn user_of(&self, caller: Caller) -> Option<String> {
@@ -130,7 +151,8 @@ impl SlowLog {
 
     fn explain(&self, timings: &[Unsettled], now: Moment) -> Vec<SlowRequest> {
         let Some(since) = timings.iter().map(|open| open.timing.began).min() else { return Vec::new() };
-        let (evidence, date) = (self.stages.recorder.evidence(self.id, since), SystemTime::now());
+        let (mut evidence, date) = (self.stages.recorder.evidence(self.id, since), SystemTime::now());
+        evidence.scheduling_delays.insert(self.id, self.shared.status.process_load().high_delay);
         let explain = |Unsettled { number, timing, .. }: &Unsettled| {
             let (verdict, mut slow) = (attribute(timing, &evidence, now), SlowRequest::default());
             slow.number = *number;

@@ -23,7 +23,7 @@ pub(super) fn withhold(list: &mut SlowList, shared: &SharedState, caller: Caller
         let is_own = authorizer.rights().is_some_and(|rights| user == Some(&rights.user));
         is_intact && (sees_all_users || is_own)
     };
-    for share in &mut list.shares {
+    for share in list.shares.iter_mut().chain(list.peak_shares.iter_mut().map(|peak| &mut peak.share)) {
         if !may_see(share.user.as_ref()) {
             share.user = None;
             share.address = None;
