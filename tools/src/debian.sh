@@ -60,32 +60,63 @@ END
   done
 }
 
+# prepare_debian_13 FOLDER
+# Sets the caller's array `debian_13` to the options with which apt-get sees Debian 13 on this machine's own mirror.
+# apt gets private lists in FOLDER, so the system's packages stay as they are.
+prepare_debian_13() {
+  local apt=$1 mirror
+  # shellcheck disable=SC2016 # apt expands this variable.
+  mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
+  if [[ -z $mirror ]]; then
+    echo "apt knows no mirror of Debian: run apt-get update" >&2
+    return 1
+  fi
+  rm -rf "$apt"
+  mkdir -p "$apt/lists/partial" "$apt/cache" || return 1
+  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >"$apt/sources.list"
+  debian_13=(-qq -o "Dir::Etc::SourceList=$apt/sources.list" -o Dir::Etc::SourceParts=-
+    -o "Dir::State::Lists=$apt/lists" -o Dir::State::status=/dev/null -o "Dir::Cache=$apt/cache")
+  apt-get "${debian_13[@]}" update
+}
+
+# unpack_from_debian_13 FOLDER PACKAGE...
+# Extracts the packages into FOLDER, after prepare_debian_13 FOLDER/apt.
+unpack_from_debian_13() {
+  local folder=$1 archive
+  shift
+  echo "unpacking into $folder, without installing: $*"
+  (cd "$folder/apt" && apt-get "${debian_13[@]}" download "$@") || return 1
+  for archive in "$folder"/apt/*.deb; do
+    dpkg --extract "$archive" "$folder" || return 1
+  done
+  rm -r "$folder/apt"
+  hash -r
+}
+
 # unpack_etcd FOLDER
 # Does nothing if etcd 3.5 is on the PATH. Otherwise FOLDER/usr/bin gets etcd, etcdctl and etcdutl.
-# Debian 12 has etcd 3.4, whose progress notifications Kubernetes ignores. Debian 13's packages come from this machine's own mirror.
-# apt gets private lists for them, so the system's packages stay as they are.
+# Debian 12 has etcd 3.4, whose progress notifications Kubernetes ignores.
 unpack_etcd() {
   if [[ $(etcd --version 2>/dev/null) == 'etcd Version: 3.5.'* ]] && type etcdctl etcdutl >/dev/null 2>&1; then
     return
   fi
-  local folder=$1 apt=$1/apt mirror package
-  # shellcheck disable=SC2016 # apt expands this variable.
-  mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
-  if [[ -z $mirror ]]; then
-    echo "apt knows no mirror of Debian: run apt-get update, or put etcd, etcdctl and etcdutl 3.5 on the PATH" >&2
+  local debian_13
+  if ! prepare_debian_13 "$1/apt"; then
+    echo "without Debian's packages, put etcd, etcdctl and etcdutl 3.5 on the PATH" >&2
     return 1
   fi
-  echo "unpacking into $folder, without installing: etcd-client etcd-server"
-  rm -rf "$apt"
-  mkdir -p "$apt/lists/partial" "$apt/cache" || return 1
-  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >"$apt/sources.list"
-  local options=(-qq -o "Dir::Etc::SourceList=$apt/sources.list" -o Dir::Etc::SourceParts=-
-    -o "Dir::State::Lists=$apt/lists" -o Dir::State::status=/dev/null -o "Dir::Cache=$apt/cache")
-  apt-get "${options[@]}" update || return 1
-  (cd "$apt" && apt-get "${options[@]}" download etcd-client etcd-server) || return 1
-  for package in "$apt"/*.deb; do
-    dpkg --extract "$package" "$folder" || return 1
-  done
-  rm -r "$apt"
-  hash -r
+  unpack_from_debian_13 "$1" etcd-client etcd-server
+}
+
+# unpack_go FOLDER
+# FOLDER/usr/bin gets go and gofmt, and FOLDER/usr/share/gocode gets etcd's client with the libraries that it imports.
+# Debian 12 has the client of etcd 3.4, whose import paths today's programs no longer use.
+unpack_go() {
+  local folder=$1 debian_13 plan packages
+  # The folder apt remains after an interrupted run.
+  [[ ! -x $folder/usr/bin/go || -d $folder/apt ]] || return 0
+  prepare_debian_13 "$folder/apt" || return 1
+  plan=$(apt-get "${debian_13[@]}" install --simulate --no-install-recommends golang-go golang-etcd-server-dev) || return 1
+  mapfile -t packages < <(awk '$1 == "Inst" && $2 ~ /^golang-/ { print $2 }' <<<"$plan")
+  unpack_from_debian_13 "$folder" "${packages[@]}"
 }
