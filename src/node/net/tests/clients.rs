@@ -74,7 +74,7 @@ fn a_refusal_by_the_net_thread_names_no_leader() {
         assert_eq!(reply.leader, done.leader.clone().filter(|_| code.is_none()));
     }
     let page = include_str!("../../../manual/programs.md").replace("\n  ", " ");
-    assert!(page.contains("(malformed, too large, `busy` because connections or buffers are full) names neither"));
+    assert!(page.contains("neither a revision nor the leader. These are the refusals of malformed or oversized"));
 }
 
 #[test]
