@@ -1,10 +1,11 @@
 """Boots one host, runs commands on it through SSH, and checks their results."""
 
+import itertools
 import shlex
 import subprocess
 import time
 from dataclasses import dataclass
-from typing import TextIO
+from typing import Literal, TextIO
 
 from . import Failure, manual
 from .namespaces import Namespaces
@@ -12,6 +13,8 @@ from .namespaces import Namespaces
 # The limit for each command and each wait. It only ends a hang, so it suits a heavily loaded machine.
 DEADLINE_S = 300
 POLL_INTERVAL_S = 0.5
+# Counts the boots of all hosts, so that no host gets the SSH connection of an earlier one with its name.
+BOOT_NUMBERS = itertools.count(1)
 
 
 @dataclass(frozen=True)
@@ -31,24 +34,27 @@ class Host:
         # Each script gets these variables.
         self.variables: dict[str, str] = {}
         self.nspawn: subprocess.Popen[str] | None = None
-        self.boots = 0
+        self.boot_number = 0
 
     def power_on(self) -> None:
-        self.boots += 1
+        self.boot_number = next(BOOT_NUMBERS)
         self.nspawn = self.namespaces.start(["/lab/scripts/boot.sh", self.name], self.log)
 
     def await_boot(self) -> None:
         # A unit that keeps restarting holds the state "starting" for ever, so the boot counts as done with SSH.
         self.eventually("systemctl is-active ssh")
 
-    def reboot(self) -> None:
-        assert self.nspawn is not None, "only a running host reboots"
+    def shut_down(self, verb: Literal["reboot", "poweroff"]) -> None:
+        assert self.nspawn is not None, "only a running host shuts down"
         # The shutdown may cut the connection before the command has ended.
-        self.attempt("systemctl reboot")
+        self.attempt(f"systemctl {verb}")
         try:
             self.nspawn.wait(DEADLINE_S)
         except subprocess.TimeoutExpired:
             raise Failure(f"{self.name} did not shut down within {DEADLINE_S} s") from None
+
+    def reboot(self) -> None:
+        self.shut_down("reboot")
         self.power_on()
         self.await_boot()
 
@@ -59,7 +65,7 @@ class Host:
         traced = f"trap 'echo \"failed: $BASH_COMMAND\" >&2' ERR\n{script}" if "\n" in script.strip() else script
         remote = shlex.join(["env", *variables, "bash", "-eu", "-c", traced])
         # All commands of one boot share a connection, which saves most of their processor time.
-        sharing = ["-oControlMaster=auto", "-oControlPersist=yes", f"-oControlPath=/run/ssh-%h-{self.boots}"]
+        sharing = ["-oControlMaster=auto", "-oControlPersist=yes", f"-oControlPath=/run/ssh-{self.boot_number}"]
         print(f"{time.strftime('%T')} {self.name}# {script.strip()}", file=self.log, flush=True)
         ssh = self.namespaces.start(["ssh", "-oConnectTimeout=10", *sharing, self.name, remote], subprocess.PIPE)
         try:
@@ -75,6 +81,14 @@ class Host:
         if result.status != 0 or prints not in result.output:
             raise self.failure(script, result, f"success with {prints!r}" if prints else "success")
         return result.output
+
+    def run_and_keep_variables(self, script: str) -> str:
+        """Like `run`. Later scripts get the `RAFTKV_` variables that this one exports, as in one terminal."""
+        output = self.run(f"{script}\nenv | grep ^RAFTKV_ >exported")
+        for line in self.run("cat exported").splitlines():
+            name, value = line.split("=", 1)
+            self.variables[name] = value
+        return output
 
     def expect(self, script: str, output: str) -> None:
         """Runs a script that must succeed with exactly this output."""

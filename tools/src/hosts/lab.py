@@ -12,11 +12,11 @@ from .host import Host
 from .manual import Block
 from .namespaces import Namespaces
 
-HOSTS = ("one", "two", "three", "admin")
+HOSTS = ("one", "two", "three", "four", "admin")
 
 
 class Lab:
-    """The hosts of one scenario. They have the addresses 10.0.0.1 to 10.0.0.4, in the order of `HOSTS`."""
+    """The hosts of one scenario. `one` to `four` have the addresses 10.0.0.1 to 10.0.0.4; `admin` has 10.0.0.10."""
 
     def __init__(self, namespaces: Namespaces, shared: Path, log: TextIO) -> None:
         self.namespaces = namespaces
@@ -38,6 +38,14 @@ class Lab:
             host.await_boot()
             host.run("ln -s /shared/raftkv[-_]* .")
         return hosts
+
+    def destroy(self, host: Host) -> None:
+        """Ends a host, and deletes its disk. `boot` then makes a new host with the same name and address."""
+        host.shut_down("poweroff")
+        self.hosts.remove(host)
+        disk = f"/lab/disks/{host.name}"
+        if self.namespaces.start(["sh", "-c", f"umount {disk}/root && rm -r {disk}"], self.log).wait() != 0:
+            raise Failure(f"the disk of {host.name} can't be deleted")
 
     def read(self, block: Block, replacements: dict[str, str] | None = None) -> str:
         """Returns a block's text, in order to run it. Each replacement must match."""

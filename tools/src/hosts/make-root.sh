@@ -33,6 +33,7 @@ remove_downloads
 choose_units
 allow_ssh
 echo 'nameserver 10.0.0.254' >"$root/etc/resolv.conf"
-printf '%s\n' '127.0.0.1 localhost' '10.0.0.1 one' '10.0.0.2 two' '10.0.0.3 three' '10.0.0.4 admin' >"$root/etc/hosts"
+printf '%s\n' '127.0.0.1 localhost' '10.0.0.1 one' '10.0.0.2 two' '10.0.0.3 three' '10.0.0.4 four' '10.0.0.10 admin' \
+  >"$root/etc/hosts"
 # The mount points of lab.sh and boot.sh.
 mkdir -p "$root"/lab/{root,scripts,disks,shared,old}

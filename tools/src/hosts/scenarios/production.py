@@ -1,7 +1,7 @@
 """production.md: three nodes with TLS and users, and an admin machine with the backup and Prometheus."""
 
 from ..host import Host
-from ..lab import HOSTS, Lab
+from ..lab import Lab
 from ..manual import Block
 from ..scenario import scenario
 
@@ -14,30 +14,35 @@ PROMETHEUS = Block("production", "5. Set up Prometheus alerts")
 DRILL = Block("production", "6. Run a restore drill")
 
 SETUP = (CERTIFICATES, START, USERS, BACKUP, CHECK_BACKUP)
-QUERY = "promtool query instant http://127.0.0.1:9090"
 # After a start, Prometheus needs up to three minutes for the series ALERTS. This list has an alert at its first evaluation.
 LIST_ALERTS = "curl --silent 127.0.0.1:9090/api/v1/alerts | jq '.data.alerts[].labels | .alertname + \" \" + .instance'"
 
 
 def deploy(lab: Lab) -> tuple[list[Host], Host]:
     """Follows the page up to the running backup. Returns the nodes and the admin machine."""
-    *nodes, admin = lab.boot(*HOSTS)
+    *nodes, admin = lab.boot("one", "two", "three", "admin")
     for host in [*nodes, admin]:
         host.run("apt install ./raftkv_*.deb")
     admin.run(lab.read(CERTIFICATES))
     for number, node in enumerate(nodes, 1):
         node.run(lab.read(START, {"\nid=1\n": f"\nid={number}\n"}))
 
-    # The reader stays in one terminal, so the exported variables carry over.
-    admin.run(lab.read(USERS) + "env | grep ^RAFTKV_ >exported")
-    for line in admin.run("cat exported").splitlines():
-        name, value = line.split("=", 1)
-        admin.variables[name] = value
-
+    admin.run_and_keep_variables(lab.read(USERS))
     admin.run(lab.read(BACKUP))
     admin.eventually("raftkv status", prints="continuous backup: running")
     admin.replay(lab.read(CHECK_BACKUP))
     return nodes, admin
+
+
+def start_prometheus(lab: Lab, admin: Host) -> None:
+    admin.run("apt install /opt/debian/prometheus/*.deb")
+    admin.run(lab.read(PROMETHEUS))
+
+
+def await_scrapes(admin: Host, count: int = 3) -> None:
+    """Waits until the last scrape has succeeded at exactly `count` nodes."""
+    targets = "curl --silent 127.0.0.1:9090/api/v1/targets"
+    admin.eventually(f"""{targets} | jq -e '[.data.activeTargets[] | select(.health == "up")] | length == {count}'""")
 
 
 @scenario(*SETUP, PROMETHEUS, DRILL)
@@ -47,9 +52,8 @@ def production(lab: Lab) -> None:
     admin.fails("env -u RAFTKV_CERTS raftkv get shop/canary", prints="tls_required")
     admin.fails("raftkv get shop/canary --certs certs/prometheus", prints="permission_denied")
 
-    admin.run("apt install /opt/debian/prometheus/*.deb")
-    admin.run(lab.read(PROMETHEUS))
-    admin.eventually(f"{QUERY} 'sum(up{{job=\"raftkv\"}})'", prints="=> 3 ")
+    start_prometheus(lab, admin)
+    await_scrapes(admin)
 
     admin.eventually("raftkv export --from /var/backups/raftkv --key-file /etc/raftkv/backup.key", prints="alive")
     admin.run(f"exec >drill.out\n{lab.read(DRILL)}")
