@@ -67,6 +67,6 @@ groups! {
     "Secure": tls users audit;
     "Operate": backups monitoring live_page = "live-page" members upgrades configuration service containers helm leader
         slow overload sizing tuning;
-    "Rescue": troubleshooting undo recovery export;
+    "Rescue": on_call = "on-call" troubleshooting undo recovery export;
     "Reference": commands limits durability data etcd_flags = "etcd-flags" glossary;
 }

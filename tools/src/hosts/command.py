@@ -19,7 +19,7 @@ STATUS_UNFIT_MACHINE = 77
 
 DESCRIPTION = """\
 Boots hosts with Debian 13, a real systemd, Docker and Podman. Runs the commands of the manual's pages service,
-production, swap and containers there, with the packages, and checks their results. It also runs the
+production, on-call, swap and containers there, with the packages, and checks their results. It also runs the
 containers of the Helm chart under Docker; micromamba fetches Helm and kubectl for that.
 
 The hosts have their own namespaces, and no route to any other network. They need root on Debian, and run as

@@ -22,7 +22,7 @@ from .lab import Lab
 from .manual import Block, blocks_of
 
 # Each shell block of these pages needs a scenario, unless it is exempt.
-COVERED_PAGES = ("service", "production", "swap", "containers")
+COVERED_PAGES = ("service", "production", "on-call", "swap", "containers")
 # The blocks that no scenario can run, each with the reason.
 EXEMPT: dict[Block, str] = {}
 
