@@ -12,16 +12,18 @@ UP = Block("containers", "Docker and Compose", "compose up")
 FIRST_WRITE = Block("containers", "Docker and Compose", "raftkv put")
 SINGLE = Block("containers", "Docker and Compose", "docker run")
 REPLACE = Block("containers", "Replace a node that has lost its volume")
-RECOVER = Block("containers", "After the loss of several volumes")
+INSPECT = Block("containers", "After the loss of several volumes", " inspect ")
+RECOVER = Block("containers", "After the loss of several volumes", " recover ")
+RESTORE = Block("containers", "After the loss of several volumes", " restore ")
 PODMAN_UP = Block("containers", "Podman", "podman.socket")
 PODMAN_COMPOSE_UP = Block("containers", "Podman", "podman-compose")
 
 ARCHITECTURE = {"x86_64": platform.machine()}
 
 
-@scenario(UP, FIRST_WRITE, REPLACE, RECOVER)
+@scenario(UP, FIRST_WRITE, REPLACE, INSPECT, RECOVER, RESTORE)
 def compose(lab: Lab) -> None:
-    """Docker's Compose: the start, a reboot, the loss of one volume, and the loss of two"""
+    """Docker's Compose: the start, a reboot, the loss of one volume, of two, and of all"""
     (host,) = lab.boot("one")
     start_docker(host)
     host.run(lab.read(UP, ARCHITECTURE))
@@ -38,11 +40,17 @@ def compose(lab: Lab) -> None:
     # The nodes have started on empty volumes before the operator notices. A wrong survivor must cost no data.
     host.run("docker compose up -d")
     host.eventually("docker compose exec -T raftkv-0 raftkv status || true", prints="raftkv-2:5001")
+    host.run(lab.read(INSPECT), prints="the last one of term")
     confirmed = {" recover ": " recover --yes "}
     host.fails(lab.read(RECOVER, {**confirmed, "survivor=2": "survivor=0"}), prints="no data to recover")
     host.run(lab.read(RECOVER, confirmed))
     check_cluster(host, "docker compose")
     host.run("docker compose up -d --wait")
+    check_cluster(host, "docker compose")
+
+    host.eventually("docker compose exec -T raftkv-0 raftkv backup - >monday.backup")
+    host.eventually("bin/raftkv put greeting overwritten")
+    host.run(lab.read(RESTORE))
     check_cluster(host, "docker compose")
 
 
