@@ -121,6 +121,7 @@ fn no_request_fails_while_all_nodes_restart_one_after_the_other() {
 #[test]
 fn the_named_node_takes_over_and_no_request_fails() {
     let mut cluster = Processes::start(3);
+    cluster.converge();
     let ends = AtomicBool::new(false);
     let addresses = cluster.addresses();
     let results = thread::scope(|scope| {
@@ -161,7 +162,7 @@ fn the_lead_returns_to_the_preferred_node_and_no_request_fails() {
             break;
         }
     }
-    assert_eq!(raftkv(&cluster, old, &["transfer", &old.to_string()]).0, Some(0));
+    eventually("the old leader takes over", || raftkv(&cluster, old, &["transfer", &old.to_string()]).0 == Some(0));
     eventually("the new leader learns of the suspension", || {
         let stored = cluster.client().storage(&cluster.address(old)).expect("the node answers");
         stored.leadership.is_some_and(|leadership| leadership.are_priorities_suspended)

@@ -173,7 +173,8 @@ fn a_recovered_node_with_its_old_peers_outlasts_their_return_and_clients_refuse_
 fn an_empty_node_at_the_address_of_a_removed_member_does_not_stop_the_last_one() {
     let mut site = Site::prepare(2).start(&[]);
     site.cluster.await_log(1, "feature level", 1);
-    site.succeed("raftkv transfer 1; raftkv put k v; raftkv member remove 2 --force");
+    site.transfer_to(1);
+    site.succeed("raftkv put k v; raftkv member remove 2 --force");
     site.cluster.kill(1);
     lose_volume(&mut site.cluster, 2);
     site.cluster.without_peers = Some(2);

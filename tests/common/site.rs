@@ -74,6 +74,12 @@ impl Site {
         self.expect(script, 0, "")
     }
 
+    /// A leader refuses to hand over to a node that it has not heard lately, or that has not caught up yet.
+    #[track_caller]
+    pub fn transfer_to(&self, node: usize) {
+        eventually(&format!("node {node} leads"), || self.shell(&format!("raftkv transfer {node}")).0 == 0);
+    }
+
     #[track_caller]
     pub fn expect(&self, script: &str, status: i32, part: &str) -> String {
         let (code, output) = self.shell(script);

@@ -11,7 +11,7 @@ pub fn installed() -> PathBuf {
 /// Each program asserts its answers, and leaves the key `done`. Node 1 is a follower.
 fn run(command: &str) {
     let site = Site::prepare(3).start(&[]);
-    site.succeed("raftkv transfer 2");
+    site.transfer_to(2);
     site.succeed(&format!("cd '{}'; timeout 120 {command}", installed().display()));
     assert_eq!(site.succeed("raftkv get done"), "yes\n");
 }

@@ -49,7 +49,7 @@ fn each_node_shows_a_full_store_until_a_delete_makes_space() {
     eventually("the store is full", || site.succeed(fill).contains("no_space"));
     let successor = 3 - site.cluster.leader();
     await_answers(&site, successor, &[("/health", "200", "ALARM NOSPACE")]);
-    site.succeed(&format!("raftkv transfer {successor}"));
+    site.transfer_to(successor);
     let alarms = |node| site.succeed(&format!("curl {}/v3/maintenance/alarm -d '{{}}'", site.http(node)));
     let full = [
         ("/ready?write", "503", "no_space"),

@@ -87,7 +87,7 @@ fn a_gap_is_recorded_only_if_no_node_has_the_changes() {
     count(&mut site.cluster.client(), 4..=6);
     drop_log(&mut site, &[1]);
     // The service asks the follower first.
-    site.succeed("raftkv transfer 2 --timeout-ms 60000");
+    site.transfer_to(2);
     let service = Service::start(&site, "");
     await_stored(&site, "", Revision(6));
     service.stop();
