@@ -73,12 +73,12 @@ impl ScriptWriter {
 
 impl Client {
     /// Builds a run from the writes at the front of `writes`. Each write gets a number in the client's session. The run
-    /// ends before an invalid write, a keep-alive, or a write that already has a number. Returns `None` if no session is
-    /// open, or if the run would have fewer than two writes.
+    /// ends before an invalid write, a keep-alive, a range delete, or a write that already has a number. Returns `None`
+    /// if no session is open, or if the run would have fewer than two writes.
     fn numbered_run(&mut self, writes: &[Request]) -> Option<WriteRun> {
         let mut run = WriteRun::new(RunAdmission::AllOrNone);
         for (write, id) in writes.iter().zip(self.session.next_ids()?) {
-            let fits = takes_number(write) && write.check().is_ok();
+            let fits = takes_number(write) && write.check().is_ok() && !write.describe().is_lone_range_delete();
             // The cluster may delete the keys of a revoked lease at any time before it answers the revocation. A later
             // write must not overtake these deletions, so that write waits for the next run.
             let must_wait = run.revokes_lease() && !write.revokes_lease();

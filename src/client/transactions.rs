@@ -28,7 +28,8 @@ impl Client {
         }
     }
 
-    /// Deletes all keys of a range at one revision, and returns their number. A range with more than
+    /// Deletes all keys of a range at one revision, and returns their number. The range may have any size once all
+    /// members run version 0.3.2 or later. Before that, a range with more than
     /// [`TRANSACTION_KEYS_MAX`](raftkv_base::limits::TRANSACTION_KEYS_MAX) keys is refused, and no key is deleted.
     pub fn delete_range(&mut self, range: KeyRange) -> Result<u64, Error> {
         let request = Action::DeleteRange(range).into_request(Vec::new());

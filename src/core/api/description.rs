@@ -252,6 +252,12 @@ impl<'a> Description<'a> {
         if let Subject::Transaction(transaction) = self.subject { Some(transaction) } else { None }
     }
 
+    /// Whether the request only deletes one range. It may take long and needs its own log entry, so it must join no run.
+    #[inline]
+    pub fn is_lone_range_delete(self) -> bool {
+        self.transaction().and_then(Transaction::lone_range_delete).is_some()
+    }
+
     #[inline]
     pub fn demands(self) -> Option<&'a RoutineBounds> {
         if let Subject::Routine(routine) = self.subject { Some(routine.demands()) } else { None }

@@ -191,6 +191,13 @@ impl Sessions {
         Some(if write == fingerprint { result } else { barred(SessionRefusal::NumberTaken) })
     }
 
+    /// Whether the session keeps a result under this number, for a write with this `fingerprint`.
+    pub fn has_result(&self, session: u64, number: u64, fingerprint: u64) -> bool {
+        let kept = self.get(session).and_then(|session| session.results.get(session.position_of(number).ok()?));
+        let item = kept.and_then(|kept| AuxiliaryItem::unpack(&kept.item));
+        matches!(item, Some(AuxiliaryItem::Result { write, .. }) if write == fingerprint)
+    }
+
     /// Keeps the result of a write that has just run.
     pub fn keep(&mut self, id: WriteId, fingerprint: u64, result: &CommandResult) {
         let mut item = std::mem::take(&mut self.item);

@@ -9,6 +9,7 @@ use raftkv_interthread::reads::{of_refusal, routine_error};
 use raftkv_kv::{CommandResult, SessionRefusal};
 
 use crate::reads::ConfirmedBy;
+use crate::writes::range_deletes;
 
 /// Joins the results of a list's writes into one answer.
 ///
@@ -47,7 +48,7 @@ pub fn of_command(result: CommandResult) -> Result<Outcome, Error> {
         CommandResult::Session { revision, id } => Ok(Outcome::Session { revision, id }),
         CommandResult::Lease { revision, result } => Ok(Outcome::Lease { revision, result }),
         CommandResult::Routine(result) => result.map(Outcome::Routine).map_err(|error| routine_error(*error)),
-        CommandResult::Refused(refusal) => Err(of_refusal(&refusal)),
+        CommandResult::Refused(refusal) => Err(range_deletes::with_advice(of_refusal(&refusal))),
         CommandResult::Denied(denial) => Err(*denial),
         CommandResult::SessionRefusal { session, number, why } => Err(of_session_refusal(session, number, why)),
     }

@@ -1,6 +1,6 @@
 //! `revert`.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::time::{Duration, Instant};
 
 use raftkv::api::{KeyRange, Lifetime, Request, Watch};
@@ -10,7 +10,8 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::{assert_has, expect, objects, raftkv, said, write};
-use crate::common::site::eventually;
+use crate::common::commands::{succeed, text};
+use crate::common::site::{connect, eventually};
 use crate::common::terminal::Terminal;
 use crate::common::{Processes, RAFTKV, WAIT_MAX, signal};
 
@@ -49,6 +50,30 @@ fn a_revert_shows_its_plan_and_then_makes_ordinary_changes() {
     write(&cluster, "PUT q2 new\n");
     assert_has(&expect(&cluster, "revert q --exact --to 4 --yes", 0), &["Reverted 1 key"]);
     assert_eq!(expect(&cluster, "list q --values", 0), "q old\nq2 new\n");
+}
+
+#[test]
+fn a_range_of_any_size_is_deleted_once_at_one_revision_and_can_be_reverted() {
+    const KEYS: u64 = 5000;
+    let cluster = Processes::start(1);
+    write(&cluster, &(0..KEYS).map(|key| format!("PUT p/{key} v\n")).collect::<String>());
+    expect(&cluster, "quota set p/ --keys 5000", 0);
+    let revert = || assert_has(&expect(&cluster, &format!("revert p/ --to {KEYS} --yes"), 0), &["Reverted 5000 keys"]);
+
+    let once = format!("delete --prefix p/ --json --once {}:1", expect(&cluster, "session", 0).trim());
+    let answer = [json!({ "ok": true, "deleted": KEYS, "revision": KEYS + 1 })];
+    assert_eq!(objects(&expect(&cluster, &once, 0)), answer);
+    revert();
+    assert_eq!(objects(&expect(&cluster, &once, 0)), answer);
+    assert_eq!(expect(&cluster, "list p/ --count", 0), "5000\n");
+
+    // Both the client and the node join consecutive writes.
+    let lines = "PUT a 1\nPUT a 2\nRANGE DELETE p/ p0\nPUT a 3\nQUIT\n";
+    assert_eq!(text(&succeed(&cluster, &["client"], lines)), "OK\nOK\n5000\nOK\n");
+    revert();
+    let mut stream = connect(&cluster.address(1));
+    stream.write_all(lines.as_bytes()).unwrap();
+    assert_eq!(std::io::read_to_string(stream).unwrap(), "OK\nOK\n5000\nOK\n");
 }
 
 #[test]

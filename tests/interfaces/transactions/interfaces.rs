@@ -131,7 +131,10 @@ fn all_pages_of_a_scan_show_one_revision() {
     succeed(&cluster, &["import"], pairs.replace('k', "PUT k"));
     assert!(netcat(&cluster, 1, "SCAN k\nCOUNT k\n") == format!("{pairs}END\n10000\n"));
     let (mut reader, mut writer, mut keys) = (cluster.client(), cluster.client(), 0);
-    assert_eq!(writer.delete_range(KeyRange::prefix("k")).unwrap_err().code(), "too_many_keys");
+    let with_condition =
+        Transaction::new().when(Condition::absent("a")).then(Action::DeleteRange(KeyRange::prefix("k")));
+    let refusal = writer.transact(with_condition).unwrap_err();
+    assert!(refusal.code() == "too_many_keys" && refusal.message().contains("without conditions"), "{refusal}");
     for (digit, page) in (0..10).rev().zip(reader.scan(Scan::pairs(KeyRange::default()), None)) {
         keys += page.unwrap().1.count;
         assert_eq!(writer.delete_range(KeyRange::prefix(format!("k{digit}"))), Ok(1000));

@@ -189,6 +189,16 @@ impl Transaction {
         self.actions().any(|action| matches!(action, Action::PutExpiring { .. }))
     }
 
+    /// The range, if the transaction only deletes this range. The leader logs such a delete in a form without a limit.
+    #[doc(hidden)]
+    #[inline]
+    pub fn lone_range_delete(&self) -> Option<&KeyRange> {
+        match &self.then[..] {
+            [Action::DeleteRange(range)] if self.conditions.is_empty() && self.otherwise.is_empty() => Some(range),
+            _ => None,
+        }
+    }
+
     /// Whether the answer can be much larger than the transaction.
     #[doc(hidden)]
     pub fn reads(&self) -> bool {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_api::access::Caller;
-use raftkv_api::{Found, KeyRange, Order, Record, Scan, ScanPage};
+use raftkv_api::{Command, Found, KeyRange, Order, Record, Scan, ScanPage};
 use raftkv_auth::{Access, Authorizer};
 use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
 use raftkv_base::{LeaseId, NodeId, Revision};
@@ -13,6 +13,7 @@ use raftkv_base::{LeaseId, NodeId, Revision};
 use super::Store;
 use crate::digest::Digest;
 use crate::expiry::tables::{Expiries, KeyExpiry};
+use crate::fingerprint::fingerprint;
 use crate::history::History;
 use crate::keys::KeySearch;
 use crate::ranges::{PageFiller, in_order, merged};
@@ -106,6 +107,11 @@ impl<'a> View<'a> {
 }
 
 impl<'a> View<'a> {
+    /// Whether the session of `command` has run exactly this command, and still keeps its result.
+    pub fn has_kept_result(self, command: &Command) -> bool {
+        self.store.sessions.has_result(command.session, command.sequence, fingerprint(command))
+    }
+
     #[inline]
     pub fn revision(self) -> Revision {
         self.store.revisions.current()

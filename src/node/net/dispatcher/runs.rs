@@ -36,7 +36,7 @@ pub enum Joined {
 #[inline(always)]
 pub fn join(open: Option<&mut WriteRun>, mut request: Request) -> Result<Joined, Request> {
     let description = request.describe();
-    if !description.is_write() || description.memory_bytes() > SIMPLE_BYTES_MAX {
+    if !description.is_write() || description.memory_bytes() > SIMPLE_BYTES_MAX || description.is_lone_range_delete() {
         return Err(request);
     }
     // For a put, `join_simple` produces the same bytes as the code below, with half of the CPU instructions.

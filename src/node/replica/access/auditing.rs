@@ -123,7 +123,10 @@ impl Auditor {
                 user = view.access().rights_of(caller).map(|rights| audited_name(caller, &rights.user));
             } else {
                 let new = |event| self.event_of_entry(state, event, user.as_deref(), entry.index, envelope.date_ms);
-                audited.push(events_of(&command, &new));
+                audited.push(AuditedCommand {
+                    events: events_of(&command, &new),
+                    is_range_delete: is_range_delete(&command),
+                });
             }
         }
         Some(AuditedCommands(audited))
@@ -220,17 +223,33 @@ pub fn audited_name(caller: Caller, name: &str) -> Cow<'_, str> {
     if is_user && name.starts_with(['(', '"']) { format!("\"{name}\"").into() } else { name.into() }
 }
 
-/// For each command of an entry that has a result: the events that it causes if it succeeds.
-pub struct AuditedCommands(Vec<Vec<AuditEvent>>);
+/// The commands of an entry that have a result.
+pub struct AuditedCommands(Vec<AuditedCommand>);
+
+struct AuditedCommand {
+    /// The events that the command causes if it succeeds.
+    events: Vec<AuditEvent>,
+    /// Like the delete of an absent key, the delete of an empty range is a successful write.
+    is_range_delete: bool,
+}
 
 impl AuditedCommands {
     pub fn report(self, results: &[CommandResult], events: &mut Vec<AuditEvent>) {
-        for (caused, result) in self.0.into_iter().zip(results) {
-            if let Some(revision) = revision_after_success(result) {
-                events.extend(caused.into_iter().map(|event| event.with("revision", revision.0)));
+        for (command, result) in self.0.into_iter().zip(results) {
+            let revision = match result {
+                CommandResult::Routine(Ok(result)) if command.is_range_delete => Some(result.revision),
+                _ => revision_after_success(result),
+            };
+            if let Some(revision) = revision {
+                events.extend(command.events.into_iter().map(|event| event.with("revision", revision.0)));
             }
         }
     }
+}
+
+fn is_range_delete(command: &LoggedCommand<'_>) -> bool {
+    let LoggedCommand::Other(command) = command else { return false };
+    command.routine().is_some_and(|routine| matches!(routine.root(), Instruction::Clear(_)))
 }
 
 /// `None`: the command has failed, or its conditions have kept it from doing anything.

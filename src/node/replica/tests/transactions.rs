@@ -1,9 +1,10 @@
 //! Transactions, sessions and trims on their way through a leader's log.
 
-use raftkv_api::{Action, Expected, KeyRange};
+use raftkv_api::{Action, ActionResult, Expected, KeyRange, WriteId};
 use raftkv_base::limits::{TRANSACTION_KEYS_MAX, TRANSACTIONS_LEVEL, WRITES_MAX};
 
 use super::*;
+use crate::writes::range_deletes::LARGE_RANGE_DELETES_LEVEL;
 use crate::{HistoryBudget, MemoryUse};
 
 fn create() -> Request {
@@ -82,6 +83,46 @@ fn many_committed_ranges_are_applied_in_several_turns() {
     assert!(rig.replica.has_more_to_apply());
     assert_eq!([(); 3].map(|()| are_committed(&rig.tick()).len()), [2, 1, 0]);
     assert!(rig.replica.store().view().is_empty());
+}
+
+/// Commits and applies `request`, and returns its answer.
+fn answer_to(rig: &mut Rig, request: Request) -> Result<Outcome, ErrorCode> {
+    rig.ask(request);
+    let mut effects = commit(rig);
+    for _ in 0..10 {
+        if let Some((_, reply)) = replies(&effects).first() {
+            return reply.result.clone().map_err(|error| error.code);
+        }
+        effects = rig.tick();
+    }
+    panic!("the request has no answer")
+}
+
+#[test]
+fn a_lone_range_delete_loses_its_limit_with_the_upgrade_and_each_copy_gets_the_first_answer() {
+    let mut rig = leader_at(LARGE_RANGE_DELETES_LEVEL - 1);
+    let put = |at| Operation::Put { key: format!("k{at}").into(), value: "".into() };
+    for list in (0..5000).map(put).collect::<Vec<_>>().chunks(WRITES_MAX) {
+        answer_to(&mut rig, Request::Writes(list.to_vec())).unwrap();
+    }
+    let Ok(Outcome::Session { id: session, .. }) = answer_to(&mut rig, Request::OpenSession) else { panic!() };
+    let delete = |rig: &mut Rig, prefix: &str, number| {
+        let request = Action::DeleteRange(KeyRange::prefix(prefix)).into_request(Vec::new());
+        let outcome = answer_to(rig, request.numbered(Some(WriteId { session, number, confirmed: 0 })));
+        outcome.map(|outcome| outcome.only_result().cloned())
+    };
+    let deleted = |count| Ok(Some(ActionResult::DeletedRange { count }));
+    assert_eq!(delete(&mut rig, "k4999", 1), deleted(1));
+    assert_eq!(delete(&mut rig, "k", 2), Err(ErrorCode::TooManyKeys));
+
+    rig.on_net(link_up_with(5, limits::PEER_PROTOCOL_LEVEL, 0));
+    rig.tick();
+    commit(&mut rig);
+    assert_eq!(delete(&mut rig, "k4999", 1), deleted(1));
+    for _copy in 0..2 {
+        assert_eq!(delete(&mut rig, "k", 3), deleted(4999));
+    }
+    assert_eq!(rig.replica.store().view().revision(), Revision(5002));
 }
 
 #[test]

@@ -7,6 +7,7 @@
 //! | `budget` | how far the data and the history may grow |
 //! | `lease_budget` | how many leases the leader grants |
 //! | `copies` | how much the routines in the log may copy |
+//! | `range_deletes` | lets a range delete that stands alone remove any number of keys |
 //! | `pending` | answers the writes in the log when their entries are applied |
 //! | `revocations` | holds the answer to the revocation of a lease until its keys are gone |
 
@@ -16,4 +17,5 @@ pub(crate) mod lease_budget;
 pub(crate) mod pending;
 pub(crate) mod proposal;
 pub(crate) mod proposer;
+pub(crate) mod range_deletes;
 mod revocations;

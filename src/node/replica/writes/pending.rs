@@ -17,6 +17,7 @@ use crate::cluster::ClusterState;
 use crate::effects::{Effects, Recipient};
 use crate::reply;
 use crate::writes::proposal::{Proposal, WriteKind};
+use crate::writes::range_deletes;
 use crate::writes::revocations::PendingRevocations;
 
 /// The writes of one request in a log entry.
@@ -51,6 +52,7 @@ impl PendingWrite {
     pub(super) fn answer(self, mut results: impl Iterator<Item = CommandResult>) -> Answer {
         match self.kind {
             WriteKind::Single => reply::of_command(results.next().expect("a request has a command")),
+            WriteKind::RangeDelete => range_deletes::answer(results.next().expect("a request has a command")),
             WriteKind::List => reply::of_list(results.take(self.length)),
             WriteKind::Run if self.refusals.is_empty() => {
                 Ok(Outcome::Run(results.take(self.length).map(reply::of_command).collect()))

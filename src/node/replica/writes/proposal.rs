@@ -18,7 +18,9 @@ use raftkv_raft::Proposed;
 use smallvec::SmallVec;
 
 use crate::effects::Recipient;
+use crate::state_machine::StateMachine;
 use crate::writes::pending::PendingWrite;
+use crate::writes::range_deletes;
 
 /// The form of a write request, and so of its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub enum WriteKind {
     List,
     /// Each command gets its own answer.
     Run,
+    /// A single transaction, which `range_deletes` has turned into a routine.
+    RangeDelete,
 }
 
 #[derive(Debug)]
@@ -98,6 +102,14 @@ impl Proposal {
 
     pub fn commands_mut(&mut self) -> &mut [Command] {
         &mut self.commands
+    }
+
+    /// See [`range_deletes::lift_limit`]. A run keeps the limit, because its writes share one entry.
+    #[inline]
+    pub fn lift_limit_of_range_delete(&mut self, state: &StateMachine) {
+        if self.kind == WriteKind::Single && range_deletes::lift_limit(&mut self.commands[0], state) {
+            self.kind = WriteKind::RangeDelete;
+        }
     }
 
     /// The lowest version of an envelope with these writes.
@@ -197,6 +209,11 @@ impl Proposal {
     pub fn into_request(mut self) -> Request {
         match self.kind {
             WriteKind::Single => self.commands.pop().expect("a write has a command").into_request(),
+            WriteKind::RangeDelete => {
+                let mut command = self.commands.pop().expect("a write has a command");
+                range_deletes::restore(&mut command);
+                command.into_request()
+            }
             WriteKind::List => {
                 Request::Writes(self.commands.into_iter().flat_map(|command| command.operations).collect())
             }

@@ -39,6 +39,7 @@ use crate::time::ClusterTime;
 use crate::writes::copies::UnappliedCopies;
 use crate::writes::pending::PendingWrites;
 use crate::writes::proposal::{Proposal, encode_entry, fitting_into_entry};
+use crate::writes::range_deletes::LARGE_RANGE_DELETES_LEVEL;
 
 #[derive(Debug, Default)]
 pub struct Proposer {
@@ -171,6 +172,9 @@ impl Proposer {
             level_in_log(cluster).min(EXPIRY_LEVEL - 1)
         };
         self.complete_commands(cluster);
+        if level_in_log(cluster) >= LARGE_RANGE_DELETES_LEVEL {
+            self.queue.iter_mut().for_each(|proposal| proposal.lift_limit_of_range_delete(state));
+        }
         #[cfg(feature = "mutants")]
         crate::mutants::decide_conditions_early(state, &mut self.queue);
         if usable >= needed || !holds(Guard::CommandsAfterLevel) {

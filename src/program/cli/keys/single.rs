@@ -162,6 +162,17 @@ pub fn delete(args: DeleteArgs) -> Exit {
     })
 }
 
+/// Only a cluster with an older member refuses a lone range delete for its size. An older leader names no command.
+fn advise_on_large_range(request: &Request, error: &Error) {
+    let is_too_large = error.is(ErrorCode::TooManyKeys) || error.is(ErrorCode::TransactionTooLarge);
+    if is_too_large && request.describe().is_lone_range_delete() {
+        complain(
+            "a member runs an older version; upgrade all members, or delete the keys one by one, which is not atomic: \
+             raftkv list -e PREFIX | sed 's/^/DELETE /' | raftkv client. For a range, list with --from and --before",
+        );
+    }
+}
+
 fn has_deleted_nothing(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Deleted { existed: false, .. })
         || matches!(
@@ -195,7 +206,11 @@ pub fn write(
     trace.run(server.client(), format, |client| match client.call(&request) {
         Ok(outcome) if is_absent(&outcome) => Exit::Absent,
         Ok(outcome) => print_written(&request, outcome, form, format),
-        Err(error) => failed(&error, format),
+        Err(error) => {
+            let exit = failed(&error, format);
+            advise_on_large_range(&request, &error);
+            exit
+        }
     })
 }
 

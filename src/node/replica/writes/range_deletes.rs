@@ -1,0 +1,61 @@
+//! Lets a range delete that stands alone remove any number of keys. Pure; runs on the consensus thread.
+//!
+//! Clients send such a delete as a transaction, whose limit on keys is part of the log's format. The leader logs the
+//! instruction [`Instruction::Clear`] instead, like etcd's DeleteRange. The client gets the answer of a transaction.
+//!
+//! A session recognizes a repeated write by its logged form. So the form must not depend on the number of keys, which
+//! the first copy changes, nor on which member leads.
+
+use std::sync::Arc;
+
+use raftkv_api::{
+    Action, ActionResult, Answer, Command, CommandKind, Error, ErrorCode, Instruction, InstructionResult, Outcome,
+    Routine, Transaction, TransactionResult,
+};
+use raftkv_base::limits::MARKED_LEASES_LEVEL;
+use raftkv_kv::CommandResult;
+
+use crate::reply;
+use crate::state_machine::StateMachine;
+
+/// From this level on, every member makes the same choice. The log has `Clear` at lower levels too, but an older leader
+/// would log a retry as a transaction, and the session would take it for another write.
+pub const LARGE_RANGE_DELETES_LEVEL: u32 = MARKED_LEASES_LEVEL;
+
+/// Gives a lone range delete the form without a limit. Returns whether it has changed `command`.
+#[inline]
+pub fn lift_limit(command: &mut Command, state: &StateMachine) -> bool {
+    let Some(range) = command.transaction().and_then(Transaction::lone_range_delete) else { return false };
+    // A copy from before the upgrade has run as a transaction.
+    if state.store().view().has_kept_result(command) {
+        return false;
+    }
+    command.kind = CommandKind::Routine(Arc::new(Routine::new(Instruction::Clear(range.clone()))));
+    true
+}
+
+/// The reverse of [`lift_limit`].
+pub fn restore(command: &mut Command) {
+    if let Some(Instruction::Clear(range)) = command.routine().map(Routine::root) {
+        command.kind = CommandKind::Transaction(Arc::new(Transaction::new().then(Action::DeleteRange(range.clone()))));
+    }
+}
+
+/// The answer to a command that [`lift_limit`] has changed.
+#[cold]
+pub fn answer(result: CommandResult) -> Answer {
+    let Outcome::Routine(routine) = reply::of_command(result)? else { return Err(Error::unexpected_answer()) };
+    let InstructionResult::Number(count) = routine.returned else { return Err(Error::unexpected_answer()) };
+    let results = vec![ActionResult::DeletedRange { count: count.unsigned_abs() }];
+    Ok(Outcome::Transaction(Box::new(TransactionResult { revision: routine.revision, unmet: None, results })))
+}
+
+/// Adds the way out to the refusal of a transaction whose ranges have too many keys.
+#[cold]
+pub fn with_advice(mut refusal: Error) -> Error {
+    if refusal.code == ErrorCode::TooManyKeys {
+        refusal.message += "; a range delete without conditions and other operations has no limit, once all members \
+                            run raftkv 0.3.2 or later";
+    }
+    refusal
+}
