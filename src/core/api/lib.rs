@@ -10,6 +10,7 @@
 // | `command`, `transaction`, `routine`, `routine_bounds` | the writes in the log, and the cost of a routine |
 // | `simple`, `run` | small requests for one key; joined writes |
 // | `record`, `range`, `paged_scan`, `expiry` | stored keys, ranges, scans and lifetimes |
+// | `lease_list` | the pages of the list of leases |
 // | `watch`, `watch_cursor`, `page_encodings`, `past` | watches, their pages, and queries of the history |
 // | `access`, `members`, `fitness` | users and rights; the cluster's members, and their fitness to lead |
 // | `image`, `log`, `restored_revision` | backups and restores |
@@ -43,6 +44,8 @@ mod image;
 pub mod incident;
 mod into_bytes;
 mod latency;
+#[doc(hidden)]
+pub mod lease_list;
 #[doc(hidden)]
 pub mod limits;
 mod load;

@@ -13,6 +13,7 @@ use raftkv_base::{LeaseId, NodeId, Revision};
 
 use super::access::{AccessChange, AccessQuery, AccessReport, PackAccess};
 use super::decimal::Decimal;
+use super::lease_list::LeasePage;
 use super::past::{PastAnswer, PastQuery};
 use super::redis::Resume;
 pub use super::routine_bounds::RoutineBounds;
@@ -157,11 +158,16 @@ pub enum Instruction {
     /// Lets the [`RoutineCondition::Each`] of all branches visit `COMPARED_KEYS_MAX` keys together. The node decides them before
     /// it runs the routine, and may need several turns for that. It needs `COMPARISONS_LEVEL`.
     CompareInSlices,
-    // All later instructions need `MARKED_LEASES_LEVEL`. Only the leader proposes them, and only with a timestamp.
+    // The next two instructions need `MARKED_LEASES_LEVEL`. Only the leader proposes them, and only with a timestamp.
     /// Removes the marks of these leases, which are then over. It spares a lease whose deadline has not passed.
     RemoveMarks(Vec<LeaseId>),
     /// Removes the marks of all leases, and gives each of these leases its full TTL.
     RemoveAllMarks,
+    /// Returns a page of the live leases whose ids follow `after`. It must be the whole routine, so it never enters the
+    /// log. Any client may send it to a leader that knows `MARKED_LEASES_LEVEL`.
+    ListLeases {
+        after: LeaseId,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -263,6 +269,7 @@ pub enum InstructionResult {
     Access(Box<AccessReport>),
     Past(Box<PastAnswer>),
     Survey(Box<Survey>),
+    LeasePage(Box<LeasePage>),
 }
 
 /// The numbers are part of the wire format.
@@ -307,6 +314,7 @@ impl InstructionResult {
             InstructionResult::Access(report) => Vec::new().report(report).len(),
             InstructionResult::Past(answer) => answer.cost_bytes(),
             InstructionResult::Survey(survey) => survey.cost_bytes(),
+            InstructionResult::LeasePage(page) => page.cost_bytes(),
         }
     }
 }
@@ -395,7 +403,7 @@ impl Instruction {
             CountKeys | Grant { .. } | Lease { .. } | Leases | Trim(_) => {}
             HoldHistory | RequireRevision(_) | Compact(_) | BeginRevisions | ExtendLeases { .. } => {}
             ChangeAccess(_) | DescribeAccess(_) | BeginScript | CompareInSlices => {}
-            RemoveMarks(_) | RemoveAllMarks => {}
+            RemoveMarks(_) | RemoveAllMarks | ListLeases { .. } => {}
         }
     }
 }

@@ -3,14 +3,15 @@
 
 use raftkv_base::limits::{
     ACCESS_ENVELOPE_VERSION, CALLERS_ENVELOPE_VERSION, COMMAND_OVERHEAD_BYTES, COMPARISONS_ENVELOPE_VERSION,
-    ENVELOPE_OPERATIONS_MAX, ETCD_ENVELOPE_VERSION, KEY_LISTS_ENVELOPE_VERSION, KEY_WORK_BYTES,
+    ENVELOPE_OPERATIONS_MAX, ETCD_ENVELOPE_VERSION, FOUND_OVERHEAD_BYTES, KEY_LISTS_ENVELOPE_VERSION, KEY_WORK_BYTES,
     MARKED_LEASES_ENVELOPE_VERSION, OLD_TRANSACTION_BYTES_MAX, OLD_VALUE_BYTES_MAX, PAST_QUERIES_ENVELOPE_VERSION,
     REDIS_ENVELOPE_VERSION, REDIS_PREFIX_ENVELOPE_VERSION, ROUTINE_ANSWER_BYTES_MAX, ROUTINE_STORED_BYTES_MAX,
     TRANSACTION_KEYS_MAX, VALUE_BYTES_MAX,
 };
 
-use super::access::limits::ACCESS_BYTES_MAX;
+use super::access::limits::{ACCESS_BYTES_MAX, NAME_BYTES_MAX};
 use super::access::{AccessChange, AccessQuery, PackAccess};
+use super::lease_list::LeasePage;
 use super::routine::{Expiry, Instruction, Operand, RoutineCondition};
 
 /// Upper bounds for the needs of a routine, whichever branches run.
@@ -139,6 +140,13 @@ impl RoutineBounds {
             RemoveAllMarks => {
                 self.writes = true;
                 self.is_long = true;
+                self.require(MARKED_LEASES_ENVELOPE_VERSION);
+            }
+            ListLeases { .. } => {
+                self.reads_time = true;
+                self.scans = true;
+                self.answer_bytes += LeasePage::VISITS_MAX * (NAME_BYTES_MAX + FOUND_OVERHEAD_BYTES);
+                // A follower must not forward it to an older leader, which would drop the link.
                 self.require(MARKED_LEASES_ENVELOPE_VERSION);
             }
             Refuse(_) | Length(_) | CountKeys => {}

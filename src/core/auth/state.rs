@@ -157,6 +157,12 @@ impl Access {
         self.users.iter().find(|(_, user)| user.id == id).map(|(name, _)| name.as_str())
     }
 
+    /// Like [`Access::name_of`], with one search for all `ids`.
+    pub fn names_of(&self, ids: &BTreeSet<UserId>) -> BTreeMap<UserId, &str> {
+        let wanted = self.users.iter().filter(|(_, user)| ids.contains(&user.id));
+        wanted.map(|(name, user)| (user.id, name.as_str())).collect()
+    }
+
     pub fn has_user(&self, user: &str) -> bool {
         self.users.contains_key(user)
     }

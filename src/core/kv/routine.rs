@@ -247,6 +247,12 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
                 self.lease(*id, if *with_keys { usize::MAX } else { 0 }).unwrap_or(InstructionResult::Nothing)
             }
             Leases => self.leases(),
+            ListLeases { after } => InstructionResult::LeasePage(Box::new(draft.stored.lease_page(
+                self.listed_owner,
+                *after,
+                self.ends,
+                self.now_ms,
+            ))),
             Trim(oldest) => {
                 self.effects.trim = Some(*oldest);
                 InstructionResult::Done

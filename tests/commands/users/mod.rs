@@ -1,5 +1,6 @@
 //! Users, roles and logins on the command line.
 
+mod leases;
 mod operating;
 mod own_rights;
 mod past;

@@ -197,6 +197,7 @@ impl Home {
             Refuse(_) | Grant { .. } | Lease { .. } | Leases | Trim(_) | HoldHistory | RequireRevision(_) => {}
             Compact(_) | BeginRevisions | CompareInSlices | ExtendLeases { .. } | NoteUrl { .. } => {}
             ChangeAccess(_) | DescribeAccess(_) | BeginScript | RemoveMarks(_) | RemoveAllMarks => {}
+            ListLeases { .. } => {}
         }
     }
 
@@ -279,7 +280,7 @@ impl Home {
                 PastAnswer::Versions(_) | PastAnswer::Revision(_) => {}
             },
             Survey(survey) => survey.groups.iter_mut().for_each(|group| self.leave_key(&mut group.prefix)),
-            Done | Nothing | Number(_) | Value(_) | Fault(_) | Leases(_) | Access(_) => {}
+            Done | Nothing | Number(_) | Value(_) | Fault(_) | Leases(_) | LeasePage(_) | Access(_) => {}
         }
     }
 }

@@ -319,7 +319,7 @@ impl Needs for Instruction {
             Lease { id, with_keys: false } => meet(need("read", Right::Lease(LeaseUse::ReadTime, *id))),
             Lease { id, with_keys: true } => meet(need("list the keys of", Right::Lease(LeaseUse::ReadKeys, *id))),
             // The list has only the caller's own leases.
-            Leases => meet(need("list leases", Right::Login)),
+            Leases | ListLeases { .. } => meet(need("list leases", Right::Login)),
 
             Refuse(_) | HoldHistory | RequireRevision(_) | BeginRevisions | CompareInSlices => {
                 meet(need("run a transaction", Right::Login))

@@ -16,7 +16,8 @@
 //!              | 32 begin script |      | 33 publish | channel | message |      | 34 scan on | scan | key |
 //!              | 35 scan on | scan | cursor |      | 36 past | query |        | 37 survey | prefix |
 //!              | 38 delete list | id of the list | number of the part | is the last one, one byte | list of keys |
-//!              | 39 compare in slices |
+//!              | 39 compare in slices |      | 40 remove marks | list of leases |      | 41 remove all marks |
+//!              | 42 list leases | id |
 //! expiry       | 0 never, 1 kept |      | 2 after, 4 at | ms |      | 3 | lease |
 //! condition        | 0 exists, 1 absent | key |      | 2 ttl | key | comparison, one byte | option: ms |
 //!              | 3 unchanged | key | revision |      | 4 each | range | comparison | attribute |
@@ -28,6 +29,7 @@
 //!              | 5 branch | held, one byte | list of instruction results |      | 6 | page | list of: option: lease |
 //!              | 7 lease | ms left | time to live in ms | list of keys |      | 8 | list of leases |      | 9 | report |
 //!              | 10 | answer about the past |      | 11 | survey |          see `past` and `survey`
+//!              | 12 | page of leases |                                    see `lease_list`
 //! ```
 
 use std::cell::Cell;
@@ -39,6 +41,7 @@ use raftkv_base::{LeaseId, NodeId, Revision};
 use super::fields::{Fields, Message};
 use crate::access::{PackAccess, UnpackAccess};
 use crate::decimal::Decimal;
+use crate::lease_list::LeasePage;
 use crate::packing::{Pack, Unpacker};
 use crate::past::{PastAnswer, PastQuery};
 use crate::redis::{Cursor, Resume};
@@ -171,6 +174,7 @@ fn pack_instruction<'o>(out: &'o mut Vec<u8>, instruction: &Instruction) -> &'o 
         CompareInSlices => out.tag(39),
         RemoveMarks(leases) => out.tag(40).list(leases, |out, id| out.number(id.0)),
         RemoveAllMarks => out.tag(41),
+        ListLeases { after } => out.tag(42).number(after.0),
     }
 }
 
@@ -225,6 +229,7 @@ fn pack_result<'o>(out: &'o mut Vec<u8>, returned: &InstructionResult) -> &'o mu
         InstructionResult::Access(report) => out.tag(9).report(report),
         InstructionResult::Past(answer) => answer.pack(out.tag(10)),
         InstructionResult::Survey(survey) => survey.pack(out.tag(11)),
+        InstructionResult::LeasePage(page) => page.pack(out.tag(12)),
     }
 }
 
@@ -294,6 +299,7 @@ impl ElementBudget {
             39 => CompareInSlices,
             40 => RemoveMarks(self.list(from, unpack_lease)?),
             41 => RemoveAllMarks,
+            42 if depth == 0 => ListLeases { after: unpack_lease(from)? },
             _ => return None,
         })
     }
@@ -328,6 +334,7 @@ impl ElementBudget {
             9 if depth == 0 => InstructionResult::Access(from.report()?.into()),
             10 if depth == 0 => InstructionResult::Past(PastAnswer::unpack(from)?.into()),
             11 if depth == 0 => InstructionResult::Survey(crate::survey::Survey::unpack(from)?.into()),
+            12 if depth == 0 => InstructionResult::LeasePage(LeasePage::unpack(from)?.into()),
             _ => return None,
         })
     }

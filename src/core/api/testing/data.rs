@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::decimal::Decimal;
+use crate::lease_list::{LeasePage, ListedLease};
 use crate::redis::{Cursor, DATABASES, Resume, ScriptCall};
 use crate::survey::{KeyGroup, Survey};
 use crate::{
@@ -265,6 +266,8 @@ pub fn routine_result(random: &mut Random) -> RoutineResult {
         } else if random.below(9) == 0 {
             InstructionResult::Survey(survey(random).into())
         } else if random.below(9) == 0 {
+            InstructionResult::LeasePage(lease_page(random).into())
+        } else if random.below(9) == 0 {
             InstructionResult::Past(super::past_answer(random).into())
         } else {
             returned(random)
@@ -278,4 +281,13 @@ fn survey(random: &mut Random) -> Survey {
         KeyGroup { prefix: bytes(random, 0), keys, bytes: size, writes, reads }
     };
     Survey { groups: several(random, group) }
+}
+
+fn lease_page(random: &mut Random) -> LeasePage {
+    let lease = |random: &mut Random| {
+        let [id, ttl_ms, left_ms, keys] = [0; 4].map(|_| number(random));
+        let owner = flag(random).then(|| format!("user {keys}"));
+        ListedLease { id: LeaseId(id), ttl_ms, left_ms, keys, owner }
+    };
+    LeasePage { leases: several(random, lease), next_after: flag(random).then(|| LeaseId(number(random))) }
 }

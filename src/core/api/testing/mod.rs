@@ -154,6 +154,9 @@ pub fn request(random: &mut Random) -> Request {
         29 => Request::HashPassword(secret(random)),
         28 => Request::Login(Box::new(credentials(random))),
         27 if random.below(4) == 0 => crate::Instruction::Survey(bytes(random, 0)).into(),
+        27 if random.below(4) == 0 => {
+            crate::Instruction::ListLeases { after: raftkv_base::LeaseId(number(random)) }.into()
+        }
         27 if flag(random) => crate::Instruction::from(past_query(random)).into(),
         27 => access_instruction(random).into(),
         26 => Request::Run(Box::new(run(random))),

@@ -13,9 +13,10 @@
 //!
 //! A *piece* is a bounded number of keys that one revision deletes. A lease that fits into one piece is never split.
 //!
-//! `marks` has the further rules for leases that are being kept alive.
+//! `marks` has the further rules for leases that are being kept alive. `listing` makes the list of leases.
 
 mod by_expiry;
+mod listing;
 pub(crate) mod marks;
 pub(crate) mod tables;
 

@@ -1,21 +1,23 @@
-//! `raftkv lease` and `raftkv expiry`: one request each, for scripts.
+//! `raftkv lease` and `raftkv expiry`: one request each, for scripts. `lease_list` has `raftkv lease list`.
 
 use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use raftkv_api::{LeaseCommand, Outcome, Request};
+use raftkv_api::{LeaseCommand, Outcome, Request, TimeLeft};
 use raftkv_base::LeaseId;
 use raftkv_base::limits::{TTL_MAX, TTL_MIN};
 use raftkv_wire::LineForm;
 
+use super::lease_list;
 use crate::arguments::client::{ServerArgs, lease_id, time_within};
 use crate::keys::single::{bytes, failed, format, write};
 use crate::keys::trace::TraceArgs;
 use crate::output::emit;
+use crate::output::readable::Style;
 use crate::{Exit, output};
 
-/// Grants, keeps, ends and shows leases. The keys of a lease disappear when it ends
+/// Grants, keeps, ends, shows and lists leases. The keys of a lease disappear when it ends
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
@@ -49,6 +51,15 @@ enum LeaseVerb {
         #[command(flatten)]
         absent: NoTimeArgs,
     },
+    /// Lists the leases, with their TTL, remaining time, number of keys and owner
+    #[command(alias = "ls")]
+    #[command(after_help = "\
+With authentication on, root sees all leases, and each other user sees only its own. --json prints one object a line.
+
+Examples:
+  raftkv lease list
+  raftkv lease list --json | jq -r 'select(.keys == 0).lease'    the leases without keys")]
+    List(ServerArgs),
 }
 
 #[derive(Args, Debug)]
@@ -86,6 +97,7 @@ pub fn run(args: LeaseArgs) -> Exit {
         LeaseVerb::Keep(NamedLease { server, id }) => (server, LeaseCommand::Keep(id)),
         LeaseVerb::End(NamedLease { server, id }) => (server, LeaseCommand::End(id)),
         LeaseVerb::Show { lease, absent } => return show(&lease.server, &Request::LeaseTimeLeft(lease.id), &absent),
+        LeaseVerb::List(server) => return lease_list::run(&server),
     };
     write(&server, TraceArgs::default(), Ok(Request::Lease(command)), LineForm::Plain, |_| false)
 }
@@ -97,7 +109,15 @@ pub fn expiry(args: ExpiryArgs) -> Exit {
 fn show(server: &ServerArgs, request: &Request, absent: &NoTimeArgs) -> Exit {
     match server.client().call(request) {
         Ok(Outcome::TimeLeft { left: None, .. }) if absent.exit_status => Exit::Absent,
+        Ok(Outcome::TimeLeft { left: Some(left), .. }) if !server.answers.json => {
+            emit(time_left_line(left, Style::of_stdout()).as_bytes())
+        }
         Ok(outcome) => emit(&output::outcome(outcome, format(server))),
         Err(error) => failed(&error, format(server)),
     }
+}
+
+fn time_left_line(TimeLeft { time, lease, keys, .. }: TimeLeft, style: Style) -> String {
+    let lease = lease.map_or(String::new(), |id| format!(" lease {id} keys {keys}"));
+    format!("{}{lease}\n", style.exact_duration(time))
 }

@@ -9,6 +9,7 @@
 //! | `large_size` | the same | like `size`, but `12 GiB` from 10 GiB on |
 //! | `exact_size` | the same | `1536 bytes` |
 //! | `duration`, `ago` | `34.5 ms`, `7 s`, `5 min 12 s` | `0s`, `7s`, `5m12s` |
+//! | `exact_duration` | the same | `34ms`, `7000ms` |
 //! | `date` | `2026-12-24 18:30:05+01:00` | `2026-12-24 17:30:05 UTC` |
 //!
 //! New output has no released form, and calls the functions [`size`], [`duration`] and [`date`]. The options accept
@@ -77,6 +78,13 @@ impl Style {
                 }
                 None => format!("{}s", length.as_secs()),
             },
+        }
+    }
+
+    pub fn exact_duration(self, length: Duration) -> String {
+        match self {
+            Style::Terminal => duration(length),
+            Style::Pipe => format!("{}ms", length.as_millis()),
         }
     }
 

@@ -208,6 +208,7 @@ fn plain(returned: &InstructionResult) -> RespValue {
         InstructionResult::Page { .. }
         | InstructionResult::Lease { .. }
         | InstructionResult::Leases(_)
+        | InstructionResult::LeasePage(_)
         | InstructionResult::Past(_)
         | InstructionResult::Survey(_)
         | InstructionResult::Access(_) => RespValue::unexpected(),

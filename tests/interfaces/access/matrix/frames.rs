@@ -76,6 +76,7 @@ fn requests(Known { lease, session, revision, leader }: Known) -> Rows {
             Instruction::from(PastQuery::Differences { range: range(), from: None, to: Some(revision) }).into(),
         ),
         ("login", Instruction::from(PastQuery::RevisionAt { date_ms: 1 }).into()),
+        ("login", Instruction::ListLeases { after: raftkv::base::LeaseId(0) }.into()),
         ("scripts", Request::Script(script.into())),
         ("root", Request::Report),
         ("root", Request::Scrub),

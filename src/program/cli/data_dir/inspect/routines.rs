@@ -52,7 +52,7 @@ pub fn describe(instruction: &Instruction) -> Vec<String> {
         DeleteRange(range) | Clear(range) => format!("RANGE DELETE {}", bounds(range)),
         Grant { id, ttl_ms } => format!("LEASE GRANT {ttl_ms}ms (as {id})"),
         Lease { id, .. } => format!("LEASE SHOW {id}"),
-        Leases => "LEASE LIST".into(),
+        Leases | ListLeases { .. } => "LEASE LIST".into(),
         Trim(oldest) => format!("(trim the history before revision {oldest})"),
         HoldHistory => "(hold the history for some seconds)".into(),
         RequireRevision(revision) => format!("(require the history of revision {revision})"),
