@@ -4,6 +4,7 @@ mod leases;
 mod operating;
 mod own_rights;
 mod past;
+mod replaced_settings;
 mod secrets;
 mod walk;
 

@@ -29,7 +29,11 @@ use crate::output::{self, complain, emit, emit_json};
 
 /// Returns the routine's report, if it has one. A refused change or query is an error.
 fn send(server: &ServerArgs, instruction: Instruction) -> Result<Option<AccessReport>, Error> {
-    match report_in(server.client().call(&Request::from(instruction))?)? {
+    send_by(&mut server.client(), instruction)
+}
+
+fn send_by(client: &mut Client, instruction: Instruction) -> Result<Option<AccessReport>, Error> {
+    match report_in(client.call(&Request::from(instruction))?)? {
         Some(AccessReport::Refused(refusal)) => Err(refused(refusal.to_string())),
         report => Ok(report),
     }
@@ -47,6 +51,17 @@ fn report_in(outcome: Outcome) -> Result<Option<AccessReport>, Error> {
 /// The report may be a refusal.
 fn query_by(client: &mut Client, query: AccessQuery) -> Result<AccessReport, Error> {
     report_in(client.call(&Instruction::from(query).into())?)?.ok_or_else(another_answer)
+}
+
+/// For a read that only serves a warning about the following write. If the cluster refuses the read, the write's own
+/// answer says more. Any other error ends the command, so that it does not wait a second time.
+pub(crate) fn unless_refused<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
+    use ErrorCode::{BadArguments, BadFrame, KeyTooLarge, LoginRequired, PermissionDenied, UpgradeNeeded};
+    let refusals = [BadArguments, BadFrame, KeyTooLarge, LoginRequired, PermissionDenied, UpgradeNeeded];
+    match read {
+        Err(error) if refusals.into_iter().any(|code| error.is(code)) => Ok(None),
+        read => read.map(Some),
+    }
 }
 
 fn refused(message: String) -> Error {

@@ -1,7 +1,7 @@
 //! Asks who the command's own user is. Every client may ask this, so the cluster counts no refusal.
 
-use raftkv_api::access::{AccessMode, AccessQuery, AccessReport, Credentials, UserInfo};
-use raftkv_api::{Outcome, Request};
+use raftkv_api::access::{AccessMode, AccessQuery, AccessReport, Credentials, Permission, Rule, UserInfo};
+use raftkv_api::{KeyRange, Outcome, Request};
 use raftkv_auth::{BACKUP, ROOT};
 use raftkv_client::{Client, Error};
 
@@ -38,4 +38,16 @@ pub fn lacks_right_to_images(client: &mut Client) -> Result<bool, Error> {
     }
     let AccessReport::Status(status) = query_by(client, AccessQuery::Status)? else { return Err(another_answer()) };
     Ok(status.mode != AccessMode::Off)
+}
+
+/// Whether this client can read `key` without a refusal, also without one that a trial would count.
+pub fn may_read(client: &mut Client, key: &[u8]) -> Result<bool, Error> {
+    let AccessReport::Status(status) = query_by(client, AccessQuery::Status)? else { return Err(another_answer()) };
+    if status.mode == AccessMode::Off {
+        return Ok(true);
+    }
+    let Some(UserInfo { name, .. }) = user(client)? else { return Ok(false) };
+    let rule = Rule { permission: Permission::Read, range: KeyRange::key(key) };
+    let report = query_by(client, AccessQuery::Explain { user: name, rule })?;
+    Ok(matches!(report, AccessReport::Explanation { is_allowed: true, .. }))
 }

@@ -2,16 +2,22 @@
 
 use std::ffi::OsString;
 
+use bytes::Bytes;
 use clap::{ArgGroup, Args, Subcommand};
 use raftkv_api::access::{AccessChange, AccessQuery, AccessReport, Quota, QuotaInfo};
+use raftkv_base::counted;
+use raftkv_base::words::shell_word;
+use raftkv_client::{Client, Error};
 use raftkv_http::json::quota_json;
 use serde_json::json;
 
 use super::key_args::bytes_of;
-use super::{another_answer, change, fail, query, show, word_text};
+use super::{another_answer, change, done, fail, query_by, refused, send_by, show, unless_refused, word_text};
 use crate::Exit;
 use crate::arguments::client::{ServerArgs, number_within};
 use crate::arguments::units::Unit;
+use crate::output::complain;
+use crate::output::readable::{self, Style};
 use crate::output::table::{aligned, or_dash};
 
 /// Limits the bytes and the keys below a prefix
@@ -19,6 +25,7 @@ use crate::output::table::{aligned, or_dash};
 #[command(after_help = "\
 Examples:
   raftkv quota set shop/ --bytes 100MiB --keys 50000
+  raftkv quota change shop/ --bytes 2GiB    keeps the bound on keys
   raftkv quota list
 
 A quota holds for all users, also while authentication is off. Deletes always work. See raftkv manual users.")]
@@ -29,7 +36,7 @@ pub struct QuotaArgs {
 
 #[derive(Subcommand, Debug)]
 enum QuotaCommand {
-    /// Sets the quota of a prefix. It replaces both bounds of an earlier one
+    /// Sets the quota of a prefix. It replaces both bounds of an earlier quota; quota change keeps the other bound
     #[command(group = ArgGroup::new("bounds").required(true).multiple(true).args(["bytes", "keys"]))]
     Set {
         #[command(flatten)]
@@ -41,6 +48,8 @@ enum QuotaCommand {
         #[arg(long, value_name = "COUNT", value_parser = number_within(1..=u64::MAX))]
         keys: Option<u64>,
     },
+    /// Changes or removes one bound of a quota, and keeps the other bound
+    Change(ChangeArgs),
     /// Removes the quota of a prefix
     Remove(OneQuotaArgs),
     /// Shows all quotas and their use in a table
@@ -55,22 +64,122 @@ struct OneQuotaArgs {
     server: ServerArgs,
 }
 
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("bounds").required(true).multiple(true).args(["bytes", "no_bytes", "keys", "no_keys"]))]
+struct ChangeArgs {
+    #[command(flatten)]
+    quota: OneQuotaArgs,
+    /// The new bound on the bytes of keys and values, as in 4096, 64KiB, 100MiB or 2GiB [default: unchanged]
+    #[arg(long, value_name = "SIZE", value_parser = Unit::BYTES.within(1..=u64::MAX))]
+    bytes: Option<u64>,
+    /// Remove the bound on bytes
+    #[arg(long, conflicts_with = "bytes")]
+    no_bytes: bool,
+    /// The new bound on the number of keys [default: unchanged]
+    #[arg(long, value_name = "COUNT", value_parser = number_within(1..=u64::MAX))]
+    keys: Option<u64>,
+    /// Remove the bound on keys
+    #[arg(long, conflicts_with = "keys")]
+    no_keys: bool,
+}
+
 pub fn run(args: QuotaArgs) -> Exit {
     match args.command {
-        QuotaCommand::Set { quota: OneQuotaArgs { prefix, server }, bytes, keys } => {
+        QuotaCommand::Set { quota: target, bytes, keys } => {
             let quota = Quota { bytes: bytes.unwrap_or(0), keys: keys.unwrap_or(0) };
-            change(&server, AccessChange::SetQuota { prefix: bytes_of(&prefix), quota })
+            set(&target, quota).unwrap_or_else(|error| fail(&target.server, &error))
         }
+        QuotaCommand::Change(args) => change_bounds(&args).unwrap_or_else(|error| fail(&args.quota.server, &error)),
         QuotaCommand::Remove(OneQuotaArgs { prefix, server }) => {
             change(&server, AccessChange::RemoveQuota { prefix: bytes_of(&prefix) })
         }
-        QuotaCommand::List(server) => match query(&server, AccessQuery::Quotas) {
-            Ok(AccessReport::Quotas(quotas)) => {
-                show(&server, &json!({ "quotas": Vec::from_iter(quotas.iter().map(quota_json)) }), &table(&quotas))
+        QuotaCommand::List(server) => match quotas(&mut server.client()) {
+            Ok(quotas) => {
+                let object = json!({ "quotas": Vec::from_iter(quotas.iter().map(quota_json)) });
+                show(&server, &object, &table(&quotas, Style::of_stdout()))
             }
-            Ok(_) => fail(&server, &another_answer()),
             Err(error) => fail(&server, &error),
         },
+    }
+}
+
+fn quotas(client: &mut Client) -> Result<Vec<QuotaInfo>, Error> {
+    match query_by(client, AccessQuery::Quotas)? {
+        AccessReport::Quotas(quotas) => Ok(quotas),
+        _ => Err(another_answer()),
+    }
+}
+
+fn find(client: &mut Client, prefix: &Bytes) -> Result<Option<Quota>, Error> {
+    Ok(quotas(client)?.into_iter().find(|info| info.prefix == *prefix).map(|info| info.quota))
+}
+
+fn set(target: &OneQuotaArgs, quota: Quota) -> Result<Exit, Error> {
+    let (mut client, prefix) = (target.server.client(), bytes_of(&target.prefix));
+    let old = unless_refused(find(&mut client, &prefix))?.flatten().unwrap_or_default();
+    send_by(&mut client, AccessChange::SetQuota { prefix, quota }.into())?;
+    let warn = |bound: String, option: String| {
+        complain(&format!(
+            "warning: quota set replaces both bounds, so it has removed the bound of {bound}; to get it back, run raftkv \
+             quota change {} {option}",
+            target.prefix_word()
+        ))
+    };
+    if old.bytes > 0 && quota.bytes == 0 {
+        warn(readable::size(old.bytes), format!("--bytes {}", old.bytes));
+    }
+    if old.keys > 0 && quota.keys == 0 {
+        warn(counted(old.keys, "key", "keys"), format!("--keys {}", old.keys));
+    }
+    Ok(done(&target.server))
+}
+
+/// The log can only replace both bounds, and has no condition for that. So another change can come between the read and
+/// the write. The cluster counts all changes of users, roles and quotas, and this count reveals the other change.
+fn change_bounds(args: &ChangeArgs) -> Result<Exit, Error> {
+    let (server, prefix) = (&args.quota.server, bytes_of(&args.quota.prefix));
+    let mut client = server.client();
+    let changes_before = count_changes(&mut client)?;
+    let quota = args.apply(find(&mut client, &prefix)?).map_err(refused)?;
+    send_by(&mut client, AccessChange::SetQuota { prefix, quota }.into())?;
+    let was_alone = count_changes(&mut client).is_ok_and(|changes| changes == changes_before + 1);
+    if !was_alone {
+        complain(
+            "warning: the quota is changed, but somebody may have changed users, roles or quotas at the same moment. If \
+             that was this quota, one of the two changes may be lost; check raftkv quota list",
+        );
+    }
+    Ok(show(server, &json!({ "ok": true, "concurrent_change": !was_alone }), "OK\n"))
+}
+
+fn count_changes(client: &mut Client) -> Result<u64, Error> {
+    match query_by(client, AccessQuery::Status)? {
+        AccessReport::Status(status) => Ok(status.changes),
+        _ => Err(another_answer()),
+    }
+}
+
+impl OneQuotaArgs {
+    fn prefix_word(&self) -> String {
+        shell_word(&self.prefix.to_string_lossy())
+    }
+}
+
+impl ChangeArgs {
+    /// The quota after this change.
+    fn apply(&self, old: Option<Quota>) -> Result<Quota, String> {
+        let prefix = self.quota.prefix_word();
+        let old = old.ok_or_else(|| {
+            format!("{prefix} has no quota; raftkv quota list shows the quotas, and raftkv quota set adds one")
+        })?;
+        let quota = Quota {
+            bytes: if self.no_bytes { 0 } else { self.bytes.unwrap_or(old.bytes) },
+            keys: if self.no_keys { 0 } else { self.keys.unwrap_or(old.keys) },
+        };
+        if quota == Quota::default() {
+            return Err(format!("the quota would have no bound left; to remove it, run raftkv quota remove {prefix}"));
+        }
+        Ok(quota)
     }
 }
 
@@ -78,11 +187,12 @@ fn bound(limit: u64) -> Option<u64> {
     (limit > 0).then_some(limit)
 }
 
-fn table(quotas: &[QuotaInfo]) -> String {
+fn table(quotas: &[QuotaInfo], style: Style) -> String {
+    let size = |bytes: u64| if style == Style::Terminal { readable::size(bytes) } else { bytes.to_string() };
     let mut rows = vec![["PREFIX", "BYTES", "BYTES MAX", "KEYS", "KEYS MAX"].map(String::from)];
     rows.extend(quotas.iter().map(|QuotaInfo { prefix, quota, used }| {
-        let [bytes_max, keys_max] = [quota.bytes, quota.keys].map(|limit| or_dash(bound(limit)));
-        [word_text(prefix), used.bytes.to_string(), bytes_max, used.keys.to_string(), keys_max]
+        let (bytes_max, keys_max) = (or_dash(bound(quota.bytes).map(size)), or_dash(bound(quota.keys)));
+        [word_text(prefix), size(used.bytes), bytes_max, used.keys.to_string(), keys_max]
     }));
     aligned(&rows)
 }

@@ -8,9 +8,13 @@ use raftkv_http::json::bytes_json;
 use serde_json::{Value, json};
 
 use super::key_args::{RuleKeyArgs, permission};
-use super::{another_answer, change, fail, misused, name_of, query, query_by, refused, show, word_text};
+use super::{
+    another_answer, change, done, fail, misused, name_of, query, query_by, refused, send_by, show, unless_refused,
+    word_text,
+};
 use crate::Exit;
 use crate::arguments::client::ServerArgs;
+use crate::output::complain;
 use crate::output::table::aligned;
 
 /// Adds, shows, changes and removes roles, which grant rights on keys
@@ -79,7 +83,7 @@ pub fn run(args: RoleArgs) -> Exit {
         RoleCommand::Grant { role, permission, keys } => match keys.range() {
             Ok(range) => {
                 keys.warn_about_wildcard();
-                change(&role.server, AccessChange::AddRule { role: role.name, rule: Rule { permission, range } })
+                grant(&role, Rule { permission, range }).unwrap_or_else(|error| fail(&role.server, &error))
             }
             Err(why) => misused(&why),
         },
@@ -88,6 +92,30 @@ pub fn run(args: RoleArgs) -> Exit {
             Err(why) => misused(&why),
         },
     }
+}
+
+/// The new rule replaces the role's rule for the same keys, so a grant can take a right away.
+fn grant(OneRoleArgs { name, server }: &OneRoleArgs, rule: Rule) -> Result<Exit, Error> {
+    let mut client = server.client();
+    let old_rules = match unless_refused(query_by(&mut client, AccessQuery::Role(name.clone())))? {
+        Some(AccessReport::Roles(roles)) => roles.into_iter().flat_map(|role| role.rules).collect(),
+        _ => Vec::new(),
+    };
+    send_by(&mut client, AccessChange::AddRule { role: name.clone(), rule: rule.clone() }.into())?;
+    if let Some(old) = old_rules.iter().find(|old| old.range == rule.range)
+        && rule.permission != Permission::ReadWrite
+        && rule.permission != old.permission
+    {
+        let lost = if rule.permission.reads() { Permission::Write } else { Permission::Read };
+        complain(&format!(
+            "warning: the new rule replaces the rule {} on {}, so the role has lost its right {}; for both rights, grant \
+             readwrite",
+            old.permission.as_str(),
+            keys_text(&old.range, &Home::default()),
+            lost.as_str()
+        ));
+    }
+    Ok(done(server))
 }
 
 /// The cluster would take a built-in name for the sake of etcd's users, and the role would lose its meaning.

@@ -6,12 +6,14 @@
 //! | `list`, `transaction` | `raftkv list` and `raftkv txn` |
 //! | `export`, `import` | keys and values as text |
 //! | `batched_writes` | sends consecutive writes together, for scripts and imports |
+//! | `lost_expiry` | warns that a put has made an expiring key permanent |
 //! | `trace` | the timelines of `--trace` |
 
 pub(crate) mod batched_writes;
 pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod list;
+mod lost_expiry;
 pub(crate) mod single;
 pub(crate) mod trace;
 pub(crate) mod transaction;

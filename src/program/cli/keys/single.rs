@@ -14,6 +14,7 @@ use raftkv_base::{LeaseId, Revision};
 use raftkv_client::{Client, Error};
 use raftkv_wire::LineForm;
 
+use super::lost_expiry;
 use super::trace::TraceArgs;
 use super::write_args::{ConditionArgs, OnceArgs};
 use crate::arguments::client::{ReadArgs, ServerArgs, lease_id, time_within};
@@ -143,9 +144,21 @@ pub struct SessionArgs {
 
 pub fn put(args: PutArgs) -> Exit {
     let lifetime = args.ttl.map(Lifetime::Ttl).or(args.lease.map(Lifetime::Lease));
-    let request = read_value(args.value).map(|value| Action::put_for(bytes(args.key), value, lifetime));
-    let request = request.map(|put| args.once.number(put.into_request(args.conditions.expected())));
-    write(&args.server, args.trace, request, LineForm::Plain, |_| false)
+    let (key, format) = (bytes(args.key), format(&args.server));
+    let value = match read_value(args.value) {
+        Ok(value) => value,
+        Err(error) => return failed(&error, format),
+    };
+    let warning = match lost_expiry::warning_for_put(&args.server, &key, lifetime) {
+        Ok(warning) => warning,
+        Err(error) => return failed(&error, format),
+    };
+    let request = args.once.number(Action::put_for(key, value, lifetime).into_request(args.conditions.expected()));
+    let exit = write(&args.server, args.trace, Ok(request), LineForm::Plain, |_| false);
+    if let Some(warning) = warning.filter(|_| exit == Exit::Done) {
+        complain(&warning);
+    }
+    exit
 }
 
 pub fn delete(args: DeleteArgs) -> Exit {

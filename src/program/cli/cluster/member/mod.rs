@@ -4,6 +4,7 @@
 //! |---|---|
 //! | this one | the arguments, and the changes |
 //! | `promotion` | the wait until a new node votes |
+//! | `losses` | warns about the settings that a change drops |
 //! | `listing` | the table and the JSON |
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use crate::output::{complain, emit, emit_json};
 use crate::{Exit, VERSION, output};
 
 pub mod listing;
+mod losses;
 mod promotion;
 
 use listing::Listing;
@@ -289,7 +291,11 @@ fn change(client: &mut Client, wanted: MemberChange, force: bool) -> Result<Memb
     if !force && let Some((id, address)) = new_address(&wanted) {
         check_reach(&list, id, address)?;
     }
-    client.change_members(wanted, force)
+    let changed = client.change_members(wanted.clone(), force)?;
+    if let Some(warning) = losses::warning(&wanted, &list, &changed) {
+        complain(&warning);
+    }
+    Ok(changed)
 }
 
 /// The node that gets an address, and the address.
