@@ -35,15 +35,18 @@ pub struct RoleGrant {
     pub text: String,
     /// The prefix that the rule lets the user list, as the user names it.
     pub readable_prefix: Option<Bytes>,
+    /// The single key that the rule lets the user read, as the user names it.
+    pub readable_key: Option<Bytes>,
 }
 
 pub fn rule_text(rule: &Rule) -> String {
     format!("{} on {}", rule.permission.as_str(), denial::keys_text(&rule.range, &Home::default()))
 }
 
-fn readable_prefix(Rule { permission, range }: &Rule, home: &Home) -> Option<Bytes> {
-    let is_listable = permission.reads() && *range == KeyRange::prefix(&range.start);
-    (is_listable && range.start.starts_with(&home.0)).then(|| range.start.slice(home.0.len()..))
+/// The start of the rule's range without the home, if the rule lets the user read exactly the keys of `wanted`.
+fn readable_start(Rule { permission, range }: &Rule, wanted: &KeyRange, home: &Home) -> Option<Bytes> {
+    let is_readable = permission.reads() && range == wanted;
+    (is_readable && range.start.starts_with(&home.0)).then(|| range.start.slice(home.0.len()..))
 }
 
 impl Access {
@@ -57,13 +60,22 @@ impl Access {
         let mut grants = Vec::new();
         for role in &rights.roles {
             if let Some(stored) = self.roles.get(role).filter(|_| role != ROOT) {
-                grants.extend(stored.rules.iter().map(|rule| RoleGrant {
-                    role: role.clone(),
-                    text: rule_text(rule),
-                    readable_prefix: readable_prefix(rule, &rights.home),
+                grants.extend(stored.rules.iter().map(|rule| {
+                    RoleGrant {
+                        role: role.clone(),
+                        text: rule_text(rule),
+                        readable_prefix: readable_start(rule, &KeyRange::prefix(&rule.range.start), &rights.home),
+                        readable_key: readable_start(rule, &KeyRange::key(&rule.range.start), &rights.home)
+                            .filter(|key| !key.is_empty()),
+                    }
                 }));
             } else if let Some((_, meaning)) = BUILT_IN_ROLES.iter().find(|(name, _)| name == role) {
-                grants.push(RoleGrant { role: role.clone(), text: meaning.to_string(), readable_prefix: None });
+                grants.push(RoleGrant {
+                    role: role.clone(),
+                    text: meaning.to_string(),
+                    readable_prefix: None,
+                    readable_key: None,
+                });
             }
         }
         grants

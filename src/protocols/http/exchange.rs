@@ -28,6 +28,7 @@ use raftkv_base::limits::COUNTED_AT_ONCE_BYTES;
 use raftkv_interthread::events::result_cost_bytes;
 use raftkv_net::CallTag;
 
+use super::activity::is_failure;
 use super::etcd_node::EtcdNode;
 use super::gateway::GatewayCall;
 use super::login::{HttpUser, after_login, challenge, check_certificate};
@@ -70,7 +71,7 @@ pub struct HttpExchange {
     /// have thousands of open requests.
     head_bytes: usize,
     user: HttpUser,
-    /// The live page has sent the request.
+    /// The live page has sent the request. Any client can claim that, so no right and no limit may depend on it.
     is_from_page: bool,
     /// The foreign origin that may read the answer, by the rules of CORS.
     allowed_origin: Option<Arc<str>>,
@@ -137,6 +138,10 @@ impl HttpExchange {
                 + request.header("authorization").map_or(0, str::len);
             self.has_watch = is_watch(&request);
             self.is_from_page = request.header("x-raftkv") == Some("page");
+            context.set_from_page(self.is_from_page);
+            if self.is_from_page {
+                context.page_counters().count_http_request();
+            }
             self.allowed_origin = allowed_origin(&request, node.site).cloned();
             check_certificate(&request, &node.site.rules, context)?;
             let credentials = self.user.begin(&request, &node.site.rules, context);
@@ -287,6 +292,9 @@ impl HttpExchange {
         self.until = now + site.node_timeout + request.describe().wait().unwrap_or_default();
         let if_lost = if request.is_write() { ErrorCode::OutcomeUnknown } else { ErrorCode::Timeout };
         self.request_number = self.request_number.wrapping_add(1);
+        if self.is_from_page {
+            context.page_counters().count_request(&request);
+        }
         match context.ask(CallTag { call: *call, part: self.request_number }, self.user.caller(), request) {
             Some(answer) => self.take_answer(answer, then),
             None => self.await_answer(ExchangeState::Asking { then, if_lost }, node),
@@ -311,6 +319,9 @@ impl HttpExchange {
             }
         }
         self.release_reservation(node.site);
+        if self.is_from_page && matches!(&*answer, Err(error) if is_failure(error.code)) {
+            node.context.page_counters().count_error();
+        }
         self.user.on_answer(&mut answer);
         let handled = then(*answer, node.site);
         self.perform(handled, out, node)

@@ -4,13 +4,15 @@
 //!
 //! 1. A read checks the right to the range, and makes this node catch up.
 //! 2. The handler finds the names in this node's state, with one search in the tree for each name.
-//! 3. One routine reads the counts, sizes and lifetimes. The leader runs it, because lifetimes need the cluster time.
+//! 3. One routine reads the counts, sizes and TTLs. The leader runs it, because TTLs need the cluster time.
+//!
+//! With `previews`, a further routine reads the small values. A transaction could read them too, but it would enter the log.
 
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use raftkv_api::access::{Home, Identity, Permission, Right};
 use raftkv_api::redis::DATABASES;
-use raftkv_api::{Error, ErrorCode, Instruction, InstructionResult, KeyRange, Order, Scan, check_key};
+use raftkv_api::{Error, ErrorCode, Instruction, InstructionResult, KeyRange, Order, Outcome, Scan, check_key};
 use raftkv_base::Revision;
 use raftkv_kv::View;
 use raftkv_redis::{RESERVED, Scope, database_of};
@@ -20,7 +22,7 @@ use super::port::Site;
 use super::query::Query;
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
-use super::routes::{Handled, respond, run_routine, unexpected};
+use super::routes::{Handled, ask, respond, run_routine, unexpected};
 use super::user::{has_right, with_identity};
 use crate::json::bytes_json;
 
@@ -29,6 +31,11 @@ const PAGE_ENTRIES: u64 = 100;
 const PAGE_ENTRIES_MAX: u64 = 200;
 /// The routine has each name four times, and must fit the limit of a transaction.
 const PAGE_NAME_BYTES_MAX: usize = 128 * 1024;
+/// A routine reads only whole values, so larger values get no preview.
+const PREVIEWED_VALUE_BYTES_MAX: u64 = 32 * 1024;
+/// Only this many keys of a page get a preview, so that their values fit the answer to one routine.
+const PREVIEWS_MAX: usize = 20;
+const PREVIEW_BYTES_MAX: usize = 1024;
 
 #[derive(Debug, PartialEq, Eq)]
 enum FolderEntry {
@@ -40,6 +47,14 @@ struct FolderQuery {
     prefix: Bytes,
     range: KeyRange,
     limit: u64,
+    detail: Detail,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    Metadata,
+    /// Also the start of each small value.
+    Previews,
 }
 
 #[derive(Default)]
@@ -50,11 +65,11 @@ struct FolderPage {
 }
 
 pub fn list(request: &HttpRequest) -> Handled {
-    let query = Query::parse(&request.query, &["prefix", "from", "limit", "key"])?;
+    let query = Query::parse(&request.query, &["prefix", "from", "limit", "key", "previews"])?;
     if let Some(key) = query.bytes("key") {
         Query::parse(&request.query, &["key"])?;
         check_key(&key)?;
-        return describe(FolderPage { entries: vec![FolderEntry::Key(key)], next: None });
+        return describe(FolderPage { entries: vec![FolderEntry::Key(key)], next: None }, Detail::Metadata);
     }
     let limit = query.number("limit")?.unwrap_or(PAGE_ENTRIES);
     if !(1..=PAGE_ENTRIES_MAX).contains(&limit) {
@@ -62,9 +77,10 @@ pub fn list(request: &HttpRequest) -> Handled {
     }
     let prefix = query.bytes("prefix").unwrap_or_default();
     let range = KeyRange::prefix(&prefix).starting_at(&query.bytes("from").unwrap_or_default(), Order::Ascending);
-    let folder = FolderQuery { prefix, range, limit };
+    let detail = if query.flag("previews")? { Detail::Previews } else { Detail::Metadata };
+    let folder = FolderQuery { prefix, range, limit, detail };
     run_routine(Instruction::RequireRead(folder.range.clone()), |confirmed, _| {
-        with_identity(move |identity, site| describe(folder.read(&identity, confirmed.revision, site)?))
+        with_identity(move |identity, site| describe(folder.read(&identity, confirmed.revision, site)?, folder.detail))
     })
 }
 
@@ -90,7 +106,8 @@ impl FolderQuery {
             name_bytes += whole_key.len();
             if names > self.limit || name_bytes > PAGE_NAME_BYTES_MAX {
                 let [prefix, from] = [&self.prefix, &key].map(|bytes| percent_encode(bytes, NON_ALPHANUMERIC));
-                page.next = Some(format!("/v1/folder?prefix={prefix}&limit={}&from={from}", self.limit));
+                let previews = if self.detail == Detail::Previews { "&previews" } else { "" };
+                page.next = Some(format!("/v1/folder?prefix={prefix}&limit={}&from={from}{previews}", self.limit));
                 break;
             }
             let entry = FolderEntry::of(&key, self.prefix.len());
@@ -165,12 +182,55 @@ impl FolderEntry {
     }
 }
 
-fn describe(FolderPage { entries, next }: FolderPage) -> Handled {
+fn describe(FolderPage { entries, next }: FolderPage, detail: Detail) -> Handled {
     run_routine(Instruction::all(entries.iter().map(FolderEntry::instruction).collect()), move |result, _| {
         let InstructionResult::Branch { results, .. } = result.returned else { return unexpected() };
-        let entries: Value = entries.iter().zip(&results).filter_map(|(entry, result)| entry.json(result)).collect();
-        respond(HttpResponse::json(200, &json!({ "entries": entries, "next": next, "revision": result.revision.0 })))
+        let mut objects = Vec::new();
+        let mut small_keys = Vec::new();
+        for (entry, result) in entries.iter().zip(&results) {
+            let Some(object) = entry.json(result) else { continue };
+            let is_small = object["value_bytes"].as_u64().is_some_and(|bytes| bytes <= PREVIEWED_VALUE_BYTES_MAX);
+            if let FolderEntry::Key(key) = entry
+                && is_small
+                && small_keys.len() < PREVIEWS_MAX
+            {
+                small_keys.push((objects.len(), key.clone()));
+            }
+            objects.push(object);
+        }
+        let listing = json!({ "entries": objects, "next": next, "revision": result.revision.0 });
+        if detail == Detail::Metadata || small_keys.is_empty() {
+            return respond(HttpResponse::json(200, &listing));
+        }
+        add_previews(listing, small_keys)
     })
+}
+
+/// Each of the `keys` has the position of its entry. The read fails if the values have grown much meanwhile. The listing is
+/// still right then, so it only lacks its previews.
+fn add_previews(mut listing: Value, keys: Vec<(usize, Bytes)>) -> Handled {
+    let gets = Instruction::all(keys.iter().map(|(_, key)| Instruction::Get(key.clone())).collect());
+    ask(gets.into(), move |answer, _| {
+        if let Ok(Outcome::Routine(result)) = answer
+            && let InstructionResult::Branch { results, .. } = &result.returned
+        {
+            for ((position, _), result) in keys.iter().zip(results) {
+                if let InstructionResult::Value(value) = result {
+                    listing["entries"][*position]["preview"] = bytes_json(preview_of(value));
+                }
+            }
+        }
+        respond(HttpResponse::json(200, &listing))
+    })
+}
+
+/// Cuts no character in two, because the text would then appear in hexadecimal.
+fn preview_of(value: &[u8]) -> &[u8] {
+    let start = &value[..value.len().min(PREVIEW_BYTES_MAX)];
+    match str::from_utf8(start) {
+        Err(error) if error.error_len().is_none() && start.len() < value.len() => &start[..error.valid_up_to()],
+        _ => start,
+    }
 }
 
 pub fn databases(request: &HttpRequest) -> Handled {
@@ -201,4 +261,16 @@ fn readable_databases(Identity { caller, home, .. }: &Identity, site: &Site) -> 
         has_right(&access, *caller, Right::Range(Permission::Read, &whole)).then_some((database, range))
     });
     readable.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_preview_of_a_text_ends_after_a_whole_character() {
+        assert_eq!(str::from_utf8(preview_of("€".repeat(1000).as_bytes())), Ok(&*"€".repeat(PREVIEW_BYTES_MAX / 3)));
+        assert_eq!(preview_of(b"a\xe2\x82"), b"a\xe2\x82");
+        assert_eq!(preview_of(&[0xff; 2000]).len(), PREVIEW_BYTES_MAX);
+    }
 }

@@ -24,7 +24,7 @@
 //! | `json` | answers as JSON |
 //! | `history` | the versions of one key |
 //! | `folders` | listings by folder, and Redis's databases |
-//! | `activity` | the load of the last hour, and the recent events |
+//! | `activity` | the load of each member in the last hour, and the recent events |
 
 mod access;
 mod activity;

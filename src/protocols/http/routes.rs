@@ -110,6 +110,7 @@ pub fn route(request: HttpRequest, caller: ClientTrust, port: &PortState, site: 
         _ if gateway::method_of(path).is_some() => ("POST", &|request| Ok(gateway::serve(&request, port, site))),
         _ if path.starts_with(keys::PATH) => ("GET, HEAD, PUT, DELETE", &keys::one),
         "/v1/activity" => ("GET, HEAD", &|request| activity::recent(&request)),
+        "/v1/load" => ("GET, HEAD", &|request| activity::load::of_member(&request, site)),
         "/v1/folder" => ("GET, HEAD", &|request| folders::list(&request)),
         "/v1/databases" => ("GET, HEAD", &|request| folders::databases(&request)),
         "/v1/access" => ("GET, HEAD", &|request| access::describe(&request)),
@@ -119,7 +120,7 @@ pub fn route(request: HttpRequest, caller: ClientTrust, port: &PortState, site: 
         _ => {
             let known = "/, /health, /ready, /livez, /readyz, /metrics, /v1/status, /v1/slow, /v1/kv/KEY, /v1/keys, \
                          /v1/history, /v1/prefixes, /v1/node, /v1/user, /v1/watch, /v1/txn, /v1/activity, /v1/folder, \
-                         /v1/databases, /v1/access, /v1/login, /v1/next-step, /version, /v3/";
+                         /v1/databases, /v1/access, /v1/login, /v1/next-step, /v1/load, /version, /v3/";
             return Err(HttpError::new(404, "unknown_command", format!("this path is unknown; the paths are {known}")));
         }
     };

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use raftkv_api::access::{AccessMode, Caller, Identity, Need, Permission, Privilege, Right};
-use raftkv_api::{Credentials, KeyRange, Outcome, Request};
+use raftkv_api::{Credentials, KeyRange, Outcome, Request, check_key};
 use raftkv_auth::Access;
 use raftkv_interthread::SharedState;
 use serde_json::{Value, json};
@@ -13,15 +13,18 @@ use serde_json::{Value, json};
 use super::port::Site;
 use super::query::Query;
 use super::request::HttpRequest;
-use super::response::HttpResponse;
+use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, unexpected};
 use crate::json::bytes_json;
 
 pub fn own(request: &HttpRequest) -> Handled {
-    let prefix = Query::parse(&request.query, &["prefix"])?.bytes("prefix").unwrap_or_default();
-    with_identity(move |identity, site| {
-        respond(HttpResponse::json(200, &describe(&identity, KeyRange::prefix(prefix), &site.shared)))
-    })
+    let query = Query::parse(&request.query, &["prefix", "key"])?;
+    let asked = match (query.bytes("key"), query.bytes("prefix")) {
+        (Some(key), None) => check_key(&key).map(|()| KeyRange::key(key))?,
+        (None, prefix) => KeyRange::prefix(prefix.unwrap_or_default()),
+        (Some(_), Some(_)) => return Err(HttpError::bad("name either a key or a prefix")),
+    };
+    with_identity(move |identity, site| respond(HttpResponse::json(200, &describe(&identity, asked, &site.shared))))
 }
 
 /// Goes on with the user of the request, who may be anonymous. The answer to an empty login names this user.
@@ -44,7 +47,12 @@ fn describe(Identity { caller, user, home }: &Identity, mut asked: KeyRange, sha
     let access = shared.served.access();
     let has = |right| has_right(&access, *caller, right);
     let rights = access.grants_of(*caller).into_iter().map(|grant| {
-        json!({ "role": grant.role, "grants": grant.text, "readable_prefix": grant.readable_prefix.as_deref().map(bytes_json) })
+        json!({
+            "role": grant.role,
+            "grants": grant.text,
+            "readable_prefix": grant.readable_prefix.as_deref().map(bytes_json),
+            "readable_key": grant.readable_key.as_deref().map(bytes_json),
+        })
     });
     json!({
         "user": (!caller.is_anonymous()).then_some(user),
@@ -54,5 +62,6 @@ fn describe(Identity { caller, user, home }: &Identity, mut asked: KeyRange, sha
         "takes_logins": !access.ignores_logins(),
         "may_monitor": has(Right::Privilege(Privilege::Monitor)),
         "may_read": has(Right::Range(Permission::Read, &asked)),
+        "may_write": has(Right::Range(Permission::Write, &asked)),
     })
 }

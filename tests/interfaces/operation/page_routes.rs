@@ -1,4 +1,4 @@
-//! The routes behind the live page: folders, lifetimes, the activity and the events.
+//! The routes behind the live page: folders, TTLs, the activity and the events.
 
 use raftkv::api::Request;
 use raftkv::base::Operation;
@@ -70,6 +70,8 @@ fn a_follower_lists_folders_keys_and_databases_in_pages() {
     assert_eq!(column(&first, "entries", "folder"), json!([null, "a//"]));
     assert_eq!(column(&second, "entries", "folder"), json!(["a/b/", null]));
     assert!(second["next"].is_null());
+    let previewed = get(get("/v1/folder?prefix=a/&limit=2&previews")["next"].as_str().unwrap());
+    assert_eq!(column(&previewed, "entries", "preview"), json!([null, "v"]));
     let long = get("/v1/folder?prefix=a/b/");
     let lengths = [&long, &get(long["next"].as_str().unwrap())].map(|page| page["entries"].as_array().unwrap().len());
     assert_eq!(lengths, [32, 18]);
@@ -85,6 +87,9 @@ fn a_follower_lists_folders_keys_and_databases_in_pages() {
         "databases?x",
         "access?x",
         "activity?after=-1",
+        "load",
+        "load?id=9",
+        "user?key=a&prefix=a",
     ] {
         assert_eq!(get(&format!("/v1/{target}"))["error"]["code"], "bad_arguments", "{target}");
     }
@@ -142,6 +147,26 @@ fn a_node_keeps_the_rates_and_latencies_of_both_ports() {
     });
     let later = fetch(&site, 1, &format!("/v1/activity?after={}", activity["cursor"]), "");
     assert_eq!(later["samples"] == json!([]), later["cursor"] == activity["cursor"]);
+}
+
+#[test]
+fn a_node_reports_the_load_of_another_member_with_the_requests_of_pages_apart() {
+    let site = start(2);
+    let total = |field: &str| {
+        let load = fetch(&site, 1, "/v1/load?id=2", "");
+        let samples = load["samples"].as_array().cloned().unwrap_or_default();
+        // The listings of `start` come before the first request of a page.
+        let later = samples.iter().skip_while(|sample| sample["page_requests"] == 0).skip(1);
+        later.map(|sample| sample[field].as_u64().unwrap()).sum::<u64>()
+    };
+    let mut lines = netcat(&site.cluster, 2);
+    eventually("samples with a page's reads and a client's writes", || {
+        site.succeed(&format!("curl -H 'X-Raftkv: page' {}/v1/kv/k", site.http(2)));
+        lines.say("PUT k v").line();
+        total("page_requests") >= 10 && total("writes") > 0
+    });
+    // A sample can end between the two counts of one request.
+    assert!(total("reads") < total("page_requests") / 2);
 }
 
 #[test]

@@ -3,7 +3,9 @@
 //! | file | content |
 //! |---|---|
 //! | `samples` | the samples, and the thread that takes them |
+//! | `load` | `/v1/load`: the samples of any member, in a form that the page can add up |
 
+pub mod load;
 mod samples;
 
 use std::time::{Duration, SystemTime};
@@ -13,7 +15,7 @@ use raftkv_base::{Moment, NodeId, whole_ms};
 use raftkv_interthread::cluster_events::{ClusterEvent, ClusterEventKind, RecentEvents};
 use raftkv_metrics::LatencySummary;
 use samples::{ActivitySample, SAMPLE_INTERVAL};
-pub use samples::{ActivitySamples, spawn_sampler};
+pub use samples::{ActivitySamples, is_failure, spawn_sampler};
 use serde_json::{Value, json};
 
 use super::port::Site;
