@@ -20,10 +20,13 @@ fn the_page_asks_for_a_login_and_shows_only_the_keys_that_its_user_may_read() {
     let mut cluster = audited(1, &[]);
     cluster.root.add_role("reader", [(Permission::Read, KeyRange::prefix("pub"))]);
     cluster.root.add_user(user("ada", &["reader"]));
+    let single_keys = [(Permission::ReadWrite, KeyRange::key("app/mode")), (Permission::Read, KeyRange::key("public"))];
+    cluster.root.add_role("switch", single_keys);
+    cluster.root.add_user(user("operator", &["switch"]));
     cluster.root.add_user(user("watchman", &["monitor"]));
     cluster.root.add_user(tenant("jürgen"));
     let token = cluster.root.add_token("watchman", "page");
-    for key in ["jürgen/diary", "public"] {
+    for key in ["jürgen/diary", "public", "app/mode"] {
         cluster.root.ask(&put(key, "v")).unwrap();
     }
     cluster.site.succeed(&format!(
@@ -37,6 +40,7 @@ fn the_page_asks_for_a_login_and_shows_only_the_keys_that_its_user_may_read() {
         monitor_by_a_token(&browser, &token);
         read_the_access_rules(&browser);
     });
+    open_single_keys(&browser, &mut cluster);
     assert_eq!(json!(lines_like(&cluster, 1, &json!({ "code": "permission_denied" }))), json!([]));
 }
 
@@ -67,18 +71,37 @@ fn work_in_a_home(browser: &Browser, cluster: &mut Guarded) {
     assert!(!browser.contains("public"));
     assert_only_a_session_token_is_stored(browser);
 
-    // The end of the login hides the user's data, and the next login brings an unsaved edit back.
-    browser.press("#entries button");
+    // The end of the login hides the user's data, and only that user's next login brings an unsaved edit back.
+    browser.press("#entries a.key");
     browser.replace_text("#value", "unsaved");
     cluster.root.change(AccessChange::RemoveUser { user: "jürgen".into() });
     browser.shows("#denial", "Your login has ended");
     assert!(!browser.contains("diary"));
     cluster.root.add_user(tenant("jürgen"));
+    log_in(browser, "ada", PASSWORD);
+    browser.shows("#expiry", "You may not read this key");
+    assert_eq!(browser.evaluate("document.querySelector('#value').value"), "");
+    browser.click("#cancel");
+    log_out(browser);
     log_in(browser, "jürgen", PASSWORD);
     browser.shows("#editor", "diary");
     assert_eq!(browser.evaluate("document.querySelector('#value').value"), "unsaved");
-    browser.click("#cancel");
+    browser.click_and_confirm("#cancel");
     log_out(browser);
+}
+
+fn open_single_keys(browser: &Browser, cluster: &mut Guarded) {
+    log_in(browser, "operator", PASSWORD);
+    browser.shows("#note", "may not list");
+    browser.press("#shortcuts a[href='#key/public']");
+    browser.shows("#expiry", "You may read it, but not change it");
+    browser.click("#cancel");
+    browser.type_in("#prefix", "app/mode");
+    browser.click("#open");
+    browser.replace_text("#value", "on");
+    browser.click_and_confirm("#save");
+    browser.awaits("!document.querySelector('dialog[open]')");
+    assert_eq!(cluster.value("app/mode").as_deref(), Some("on"));
 }
 
 fn monitor_by_a_token(browser: &Browser, token: &str) {

@@ -16,6 +16,7 @@ const PHONE: u32 = 360;
 /// WebDriver's keys Ctrl-A and Backspace.
 const CLEAR: &str = "\u{e009}a\u{e000}\u{e003}";
 const ENTER: &str = "\u{e007}";
+pub const ESCAPE: &str = "\u{e00c}";
 
 pub struct Browser {
     driver: Child,

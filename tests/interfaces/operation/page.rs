@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use crate::common::site::{Site, eventually};
 use crate::common::talk::netcat;
 use crate::common::{RAFTKV, has, skip};
-use crate::operation::browser::Browser;
+use crate::operation::browser::{Browser, ESCAPE};
+use crate::operation::page_routes::fetch;
 
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
@@ -24,15 +25,21 @@ fn the_overview_shows_backups_charts_clients_and_failures() {
     let follower = leader % 3 + 1;
     let browser = Browser::open(&format!("http://{}/", site.http(follower)), &site.path("profile"));
     see_the_backups(&browser, &site);
-    see_earlier_load_in_the_charts(&browser, &site, follower);
+    see_earlier_load_in_the_charts(&browser, &site, leader, follower);
+    add_up_samples(&browser);
+    group_slow_requests(&browser);
     browser.at_both_widths(|| see_the_other_nodes(&browser, &site, leader));
     browser.at_both_widths(|| browser.shows("#state", "Running, backup stopped"));
+    site.succeed("raftkv quota set listed --keys 1 --timeout-ms 60000");
+    browser.shows("#problems", "The quota of listed is full: 1 of 1 keys");
+    browser.shows("#facts", "of 64.0 MiB");
 
     site.cluster.kill(leader);
     let successor = site.cluster.leader();
     browser.at_both_widths(|| {
         browser.shows("#problems", "Start it, or check the network");
         browser.shows(&format!("#nodes > :nth-child({leader})"), "Down since");
+        browser.shows("#missing", &format!("Node {leader} is missing: it is down"));
         browser.shows("#events", &format!("Node {successor} is the leader in term"));
         browser.shows("#events", &format!("Node {leader} became unreachable"));
     });
@@ -67,11 +74,11 @@ fn see_the_backups(browser: &Browser, site: &Site) {
     browser.at_both_widths(|| browser.shows("#facts > :nth-child(2)", "lag "));
 }
 
-/// No client writes after the reload, so the latency of writes must come from the node's samples.
-fn see_earlier_load_in_the_charts(browser: &Browser, site: &Site, node: usize) {
+/// No client writes after the reload, so the latency of writes must come from the samples of the `other` node.
+fn see_earlier_load_in_the_charts(browser: &Browser, site: &Site, other: usize, own: usize) {
     let has_write_latency = "document.querySelector('#latency path.blue')?.getAttribute('d').length > 0";
     eventually("the chart shows the writes", || {
-        netcat(&site.cluster, node).say("PUT charted 1").line();
+        netcat(&site.cluster, other).say("PUT charted 1").line();
         browser.evaluate(has_write_latency) == true
     });
     browser.at_both_widths(|| {
@@ -79,11 +86,42 @@ fn see_earlier_load_in_the_charts(browser: &Browser, site: &Site, node: usize) {
         browser.shows("#latency", "write p99");
         browser.awaits(has_write_latency);
     });
+    browser.press(&format!("#scope a[href='#overview/{own}']"));
+    browser.shows("#scope [aria-current]", &format!("Node {own}"));
+    browser.awaits(&format!("!({has_write_latency})"));
+    browser.press("#scope a");
+    browser.awaits(has_write_latency);
+}
+
+/// Node 2 has few and slow writes, and its sample lies across two slots.
+fn add_up_samples(browser: &Browser) {
+    let sums = browser.evaluate(
+        "import('./page/sums.mjs').then(({ sumSamples, percentile }) => {
+           const sample = (at_ms, writes, us) => ({ at_ms, duration_ms: 5000, reads: 0, writes, errors: 0, page_requests: 0,
+             revisions: 1000, read_latency_us: [], write_latency_us: [[us, writes]] });
+           const slot = sumSamples(new Map([[1, [sample(10000, 500, 100)]], [2, [sample(12500, 20, 9000)]]])).get(1);
+           return [slot.rates.writes, slot.revisions, ...[0.5, 0.98, 0.99].map((share) => percentile(slot.writeLatency, share))];
+         })",
+    );
+    assert_eq!(sums, json!([104, 200, 100, 100, 9000]));
+}
+
+fn group_slow_requests(browser: &Browser) {
+    let groups = browser.evaluate(
+        "import('./page/slow.mjs').then(({ showClientsAndSlowRequests }) => {
+           const slow = (cause, arrived_ms) => ({ cause, cause_node: 1, arrived_ms, took_ns: 1e9, key: null, stages: [], sentence: '' });
+           const stall = Array.from({ length: 40 }, (_, at) => slow('fsync', 1 + at));
+           const report = (id, requests) => [id, { slow: { id, requests, shares: [] } }];
+           showClientsAndSlowRequests({ reports: new Map([report(1, stall), report(2, [slow('pause', 0), ...stall])]) });
+           return Array.from(document.querySelectorAll('#causes summary'), (it) => it.textContent.split(' · ', 2).join(': '));
+         })",
+    );
+    assert_eq!(groups, json!(["Fsync, node 1: 80 requests, up to 1 s", "Pause, node 1: 1 request, 1 s"]));
 }
 
 /// Only the leader gets the key `listed`, so the page's node must have asked the leader.
 fn see_the_other_nodes(browser: &Browser, site: &Site, leader: usize) {
-    browser.shows("#slow p", "on node 1, 2, 3");
+    browser.shows("#slow > p", "on node 1, 2, 3");
     browser.shows(&format!("#nodes > :nth-child({leader})"), "disk free");
     let keys = format!(
         "fetch('v1/node?id={leader}').then((it) => it.json()).then((it) => (it.slow?.requests ?? []).map((slow) => slow.key))"
@@ -105,10 +143,12 @@ fn the_page_browses_edits_and_restores_keys() {
     let browser = Browser::open(&format!("http://{}/", site.http(1)), &site.path("profile"));
     browser.press("#to-keys");
     browser.shows("#note", "No keys yet");
+    open_a_key_by_its_address(&browser, &site, &mut client);
+    keep_typed_text(&browser, &mut client);
     browser.at_both_widths(|| {
         edit_a_key(&browser, &mut client);
         restore_a_deleted_key(&browser, &mut client);
-        keep_the_bytes_and_the_lifetime(&browser, &site, &mut client);
+        keep_the_bytes_and_the_ttl(&browser, &site, &mut client);
     });
     let put = |at| Operation::Put { key: format!("k/{at:03}").into(), value: "v".into() };
     client.call(&Request::Writes((0..1000).map(put).collect())).unwrap();
@@ -118,6 +158,7 @@ fn the_page_browses_edits_and_restores_keys() {
         open_a_database_of_redis(&browser, &site);
     });
     look_into_prefixes(&browser, &mut client);
+    create_a_key_with_a_ttl(&browser, &site);
     refuse_a_rounded_revision(&browser);
     see_that_the_status_is_not_current(&browser);
 }
@@ -152,7 +193,89 @@ fn see_that_the_status_is_not_current(browser: &Browser) {
 
 fn write_by(browser: &Browser, button: &str) {
     browser.click_and_confirm(button);
-    browser.awaits("!document.querySelector('dialog[open]')");
+    browser.awaits(IS_CLOSED);
+}
+
+const IS_CLOSED: &str = "!document.querySelector('dialog[open]')";
+
+fn typed_text(browser: &Browser) -> Value {
+    browser.evaluate("document.querySelector('#editor').open && document.querySelector('#value').value")
+}
+
+fn open_a_key_by_its_address(browser: &Browser, site: &Site, client: &mut Client) {
+    let key = b"a/../?#%\xff\0 k".to_vec();
+    client.put(key.clone(), "addressed").unwrap();
+    let commit = || fetch(site, 1, "/v1/status", "")["commit"].take();
+    // A new cluster also writes by itself.
+    eventually("browsing writes nothing to the log", || {
+        let before = commit();
+        browser.evaluate("void (location.hash = '#keys/a/../')");
+        browser.reload();
+        browser.shows("#entries code", "addressed");
+        browser.press("#entries a.key");
+        browser.click("#earlier");
+        browser.shows("#versions", "addressed");
+        commit() == before
+    });
+    assert_eq!(browser.evaluate("location.hash"), "#key/a/../%3f%23%25%ff%00%20k");
+    browser.reload();
+    browser.shows("#expiry", "permanent");
+    assert_eq!(typed_text(browser), "addressed");
+    browser.post("back", json!({}));
+    browser.awaits(IS_CLOSED);
+
+    client.delete(key).unwrap();
+    browser.post("forward", json!({}));
+    browser.shows("#expiry", "does not exist");
+    browser.click("#cancel");
+    browser.press("#path a");
+}
+
+fn keep_typed_text(browser: &Browser, client: &mut Client) {
+    let asks_before_a_reload = "!dispatchEvent(new Event('beforeunload', { cancelable: true }))";
+    client.put("draft", "old").unwrap();
+    browser.press("#entries a[href='#key/draft']");
+    browser.shows("#expiry", "permanent");
+    assert_eq!(browser.evaluate(asks_before_a_reload), false);
+    browser.replace_text("#value", "typed");
+    assert_eq!(browser.evaluate(asks_before_a_reload), true);
+    let later = |script: &str| drop(browser.evaluate(&format!("void setTimeout(() => {script})")));
+    let ways_out: [&dyn Fn(); 4] = [
+        &|| browser.type_in("#value", ESCAPE),
+        &|| browser.click("#cancel"),
+        &|| later("history.back()"),
+        // A browser closes the dialog like this after a second Escape.
+        &|| later("document.querySelector('#editor').close()"),
+    ];
+    for leave in ways_out {
+        leave();
+        browser.answer_alert("dismiss");
+        browser.awaits("location.hash === '#key/draft'");
+        assert_eq!(typed_text(browser), "typed");
+    }
+
+    client.put("draft", "of another user").unwrap();
+    browser.click_and_confirm("#save");
+    browser.shows("#refusal", "has changed meanwhile");
+    assert_eq!(browser.evaluate("document.querySelector('#stored').value"), "of another user");
+    client.delete("draft").unwrap();
+    browser.click_and_confirm("#save");
+    browser.shows("#refusal", "is gone");
+    write_by(browser, "#save");
+    assert_eq!(client.get("draft").unwrap().unwrap().value, "typed");
+    client.delete("draft").unwrap();
+}
+
+fn create_a_key_with_a_ttl(browser: &Browser, site: &Site) {
+    browser.click("#new");
+    browser.type_in("#key", "passing");
+    browser.type_in("#ttl", "2");
+    browser.click_and_confirm("#save");
+    browser.shows("#refusal", "needs a number with a unit");
+    browser.type_in("#ttl", " days");
+    write_by(browser, "#save");
+    let listing = fetch(site, 1, "/v1/folder?key=read/passing", "");
+    assert!(listing["entries"][0]["ttl_ms"].as_u64() > Some(86_400_000), "{listing}");
 }
 
 fn edit_a_key(browser: &Browser, client: &mut Client) {
@@ -163,7 +286,7 @@ fn edit_a_key(browser: &Browser, client: &mut Client) {
     browser.shows("#entries", MARKUP);
     assert_eq!(browser.evaluate("document.querySelectorAll('img, i').length"), 0);
 
-    browser.press("#entries button");
+    browser.press("#entries a.key");
     browser.click("#delete");
     browser.answer_alert("dismiss");
     assert_eq!(client.get(MARKUP).unwrap().unwrap().value, "<i>é");
@@ -171,8 +294,6 @@ fn edit_a_key(browser: &Browser, client: &mut Client) {
     browser.shows("#entries", "hex ff");
     browser.click_and_confirm("#save");
     browser.shows("#refusal", "has changed meanwhile");
-    browser.click("#cancel");
-    browser.press("#entries button");
     write_by(browser, "#delete");
     assert!(client.get(MARKUP).unwrap().is_none());
 }
@@ -197,7 +318,7 @@ fn restore_a_deleted_key(browser: &Browser, client: &mut Client) {
     browser.replace_text("#prefix", "");
 }
 
-fn keep_the_bytes_and_the_lifetime(browser: &Browser, site: &Site, client: &mut Client) {
+fn keep_the_bytes_and_the_ttl(browser: &Browser, site: &Site, client: &mut Client) {
     let cases: [(&[u8], &str, &str, &[u8]); 3] = [
         (b"\xef\xbb\xbfa\r\nb", "a\nb", "\nc", b"\xef\xbb\xbfa\r\nb\r\nc"),
         (b"a\r\nb\n\r", "a␍\nb\n␍", "c", b"a\r\nb\n\rc"),
@@ -207,8 +328,8 @@ fn keep_the_bytes_and_the_lifetime(browser: &Browser, site: &Site, client: &mut 
         std::fs::write(site.path("value"), stored).unwrap();
         site.succeed("curl -f -H X-Raftkv:1 -T value \"$HTTP/v1/kv/timed?ttl=10h\"");
         browser.shows("#entries", "10 h left");
-        browser.press("#entries button[value=timed]");
-        browser.shows("#lifetime", "expires in 10 h");
+        browser.press("#entries a[href='#key/timed']");
+        browser.shows("#expiry", "expires in 10 h");
         assert_eq!(browser.evaluate("document.querySelector('#value').value"), text);
         browser.type_in("#value", typed);
         write_by(browser, "#save");
@@ -223,12 +344,12 @@ fn browse_a_folder(browser: &Browser) {
     browser.press("#entries a[href='#keys/k/']");
     browser.shows("#entries", "large value");
     browser.press("#next");
-    browser.shows("#entries button", "020");
+    browser.shows("#entries a.key", "020");
     browser.type_in("#prefix", "77");
-    browser.shows("#entries button", "770");
+    browser.shows("#entries a.key", "770");
     browser.reload();
     browser.shows("#path", "k/");
-    browser.shows("#entries button", "770");
+    browser.shows("#entries a.key", "770");
     browser.press("#path a");
 }
 
@@ -239,8 +360,8 @@ fn open_a_database_of_redis(browser: &Browser, site: &Site) {
     browser.shows("#entries", "Redis database 3");
     browser.press("#entries a[href$='redis/3/']");
     browser.shows("#path", "Redis database 3");
-    browser.shows("#entries button", "cart");
-    browser.press("#entries button");
+    browser.shows("#entries a.key", "cart");
+    browser.press("#entries a.key");
     browser.shows("#editor-title", "Redis database 3: cart");
     browser.click("#cancel");
     browser.press("#path a");

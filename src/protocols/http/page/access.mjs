@@ -7,7 +7,7 @@ import { element, fill, fillTable, find, tableRow } from "./dom.mjs";
 import { count, keyName, printable, size } from "./format.mjs";
 import { own } from "./login.mjs";
 import { poll } from "./poll.mjs";
-import { prefixLink, route } from "./route.mjs";
+import { keyLink, prefixLink, route } from "./route.mjs";
 
 const MODES = {
   off: "Every client may do everything. raftkv manual users explains how to protect the cluster.",
@@ -18,15 +18,18 @@ const MODES = {
 /** @param {string[]} names */
 const list = (names) => names.map((name) => printable(name)).join(", ");
 
+/** @param {OwnUser["rights"][number]} right */
+function linkedGrant({ grants, readable_prefix, readable_key }) {
+  if (readable_prefix !== null) return element("a", { href: prefixLink(bytesOf(readable_prefix)) }, grants);
+  return readable_key ? element("a", { href: keyLink(bytesOf(readable_key)) }, grants) : grants;
+}
+
 /** @param {OwnUser} own */
 function showRights({ user, home, rights }) {
   find("#rights").hidden = user === null;
   if (user === null) return;
   fill("#rights h2", `Rights of ${printable(user)}${home === null ? "" : `, within the home ${printable(home)}`}`);
-  const rows = rights.map(({ role, grants, readable_prefix }) => {
-    const right = readable_prefix === null ? grants : element("a", { href: prefixLink(bytesOf(readable_prefix)) }, grants);
-    return tableRow([printable(role), right]);
-  });
+  const rows = rights.map((right) => tableRow([printable(right.role), linkedGrant(right)]));
   fillTable("#rights", rows);
   fill("#rights .note", rows.length ? "" : "Your roles grant nothing.");
 }
@@ -74,8 +77,9 @@ function usage(used, limit, format) {
 
 /** @param {Access} access */
 function showQuotas({ quotas }) {
-  const rows = (quotas ?? []).map(({ prefix, bytes, bytes_max, keys, keys_max }) => {
-    const name = element("code", {}, keyName(bytesOf(prefix)) || "(all keys)");
+  const rows = (quotas ?? []).map(({ prefix, bytes, bytes_max, keys, keys_max, used_ratio, nearly_full }) => {
+    const warning = nearly_full ? element("b", { class: "badge warning" }, used_ratio >= 1 ? "full" : "nearly full") : "";
+    const name = element("span", { class: "row" }, element("code", {}, keyName(bytesOf(prefix)) || "(all keys)"), warning);
     return tableRow([name, usage(bytes, bytes_max, size), usage(keys, keys_max, count)]);
   });
   fillTable("#quotas", rows);

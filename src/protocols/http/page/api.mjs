@@ -1,7 +1,7 @@
 // Sends requests to the node. All addresses are relative, so the page also works below a proxy's path prefix.
 
 /** @import { Binary } from "./bytes.mjs" */
-import { toArray, toUrl } from "./bytes.mjs";
+import { bytesOf, toArray, toUrl } from "./bytes.mjs";
 import { capitalized } from "./format.mjs";
 import { announce } from "./poll.mjs";
 
@@ -72,8 +72,9 @@ export const get = async (address, signal) => (await send(address, { signal })).
  * @param {Binary} key
  * @param {number} revision 0 if the key must be absent
  * @param {Binary | null} value null deletes the key
+ * @param {string} ttl for a new key, such as `30s`; empty makes it permanent
  */
-export async function write(key, revision, value) {
+export async function write(key, revision, value, ttl = "") {
   // A rounded revision could match that of a concurrent write.
   if (!Number.isSafeInteger(revision)) {
     const message = "this key's revision is too large for the page to compare; use the command line";
@@ -84,10 +85,14 @@ export async function write(key, revision, value) {
   if (value === null) {
     await send(address, { method: "DELETE", headers });
   } else {
-    await send(revision ? `${address}&ttl=keep` : address, { method: "PUT", headers, body: toArray(value) });
+    const expiry = revision ? "keep" : toUrl(bytesOf(ttl));
+    await send(expiry ? `${address}&ttl=${expiry}` : address, { method: "PUT", headers, body: toArray(value) });
   }
   announce("keys");
 }
+
+/** @param {unknown} error */
+export const isConflict = (error) => error instanceof ApiError && error.code === "unmet";
 
 /**
  * @param {unknown} error
@@ -95,7 +100,7 @@ export async function write(key, revision, value) {
  */
 export function describeFailedWrite(error, revision) {
   if (!(error instanceof ApiError) || error.applied !== "no") return `The write may have taken effect. ${describe(error)}`;
-  if (error.code !== "unmet") return `Nothing was written. ${describe(error)}`;
+  if (!isConflict(error)) return `Nothing was written. ${describe(error)}`;
   return `Nothing was written: ${revision ? "the key has changed meanwhile. Open it again." : "this key exists."}`;
 }
 

@@ -1,16 +1,17 @@
 // Polls the state of the cluster, for the headline of all views and for the overview.
 
-/** @import { Activity, Cluster } from "./types.mjs" */
+/** @import { Cluster } from "./types.mjs" */
 /** @import { Health } from "./health.mjs" */
 import { authorization, describe, get } from "./api.mjs";
 import { element, fill, find } from "./dom.mjs";
 import { healthOf } from "./health.mjs";
+import { forgetLoads, refreshLoad } from "./load.mjs";
 import { own, refreshRights } from "./login.mjs";
 import { showOverview } from "./overview.mjs";
 import { announce, isRateLimited, on, poll } from "./poll.mjs";
+import { route } from "./route.mjs";
 import { showStages } from "./stages.mjs";
 
-const HOUR_MS = 3_600_000;
 const STATUS_AGE_MAX_MS = 4000;
 
 /** @type {Cluster | undefined} */
@@ -57,6 +58,7 @@ function show() {
 
 function forget() {
   cluster = undefined;
+  forgetLoads();
   showCurrent();
 }
 
@@ -68,28 +70,13 @@ function showError(error) {
   showHealth({ headline: "Not connected", tone: "bad", problems: [`${describe(error)} ${advice}`] });
 }
 
-/**
- * Fetches only the samples that `known` lacks.
- * @param {Activity | undefined} known
- * @param {AbortSignal} signal
- * @returns {Promise<Activity>}
- */
-async function fetchActivity(known, signal) {
-  if (!known) return get("v1/activity", signal);
-  /** @type {Activity} */
-  const latest = await get(`v1/activity?after=${known.cursor}`, signal);
-  // A load balancer may have chosen another node.
-  if (latest.id !== known.id) return get("v1/activity", signal);
-  const samples = [...known.samples, ...latest.samples].filter(({ at_ms }) => at_ms > latest.now_ms - HOUR_MS);
-  return { ...latest, samples };
-}
-
 /** @param {AbortSignal} signal */
 async function refreshStatus(signal) {
   await refreshRights(signal);
   if (!own?.may_monitor) return forget();
   const status = await get("v1/status", signal);
-  const activity = await fetchActivity(cluster?.activity, signal);
+  // The charts have their own samples. The cursor keeps the node from sending these ones again.
+  const activity = await get(`v1/activity?after=${cluster?.activity.cursor ?? 0}`, signal);
   const isFirst = !cluster;
   cluster = { status, activity, reports: cluster?.reports ?? new Map(), nextStep: status.leader ? undefined : cluster?.nextStep };
   showCurrent();
@@ -104,7 +91,7 @@ async function refreshStatus(signal) {
 async function refreshReports(signal) {
   if (!cluster) return;
   const { status, reports } = cluster;
-  // A request for a member that is down would appear as an error in the chart.
+  // A request for a member that is down would count as an error in the node's metrics.
   const ids = [status, ...status.peers.filter((peer) => !peer.down_because)].map(({ id }) => id);
   for (const id of reports.keys()) {
     if (!ids.includes(id)) reports.delete(id);
@@ -128,11 +115,18 @@ async function refreshNextStep(signal) {
   if (!isStale()) show();
 }
 
+/** @param {AbortSignal} signal */
+async function refreshCharts(signal) {
+  if (cluster && route.view === "overview") await refreshLoad(cluster, signal);
+}
+
 export function startCluster() {
   on("login", forget);
+  on("route", () => cluster && showOverview(cluster));
   // A hidden tab does not poll, but its title stays visible.
   on("visibilitychange", () => document.hidden && showStale());
   poll(1000, [], refreshStatus, showError);
   poll(2000, ["members"], refreshReports, showError);
   poll(2000, ["members"], refreshNextStep, showError);
+  poll(2500, ["members", "route"], refreshCharts, showError);
 }

@@ -76,7 +76,8 @@ function update(node, wanted) {
     return;
   }
   for (const name of node.getAttributeNames()) {
-    if (!wanted.hasAttribute(name)) node.removeAttribute(name);
+    // The user opens and closes a <details>.
+    if (!wanted.hasAttribute(name) && name !== "open") node.removeAttribute(name);
   }
   for (const { name, value } of wanted.attributes) node.setAttribute(name, value);
   updateChildren(node, wanted);
@@ -92,15 +93,30 @@ export function tableRow(cells, attributes = {}) {
 
 /**
  * Each cell gets its column's heading, which a phone shows in place of the table's head.
+ * @param {string[]} headings
+ * @param {Element[]} rows
+ */
+function labelCells(headings, rows) {
+  for (const row of rows) headings.forEach((heading, column) => row.children[column].setAttribute("data-label", heading));
+}
+
+/**
+ * @param {string[]} headings
+ * @param {Element[]} rows
+ */
+export function table(headings, rows) {
+  labelCells(headings, rows);
+  const head = element("thead", {}, element("tr", {}, ...headings.map((heading) => element("th", {}, heading))));
+  return element("table", { class: "records" }, head, element("tbody", {}, ...rows));
+}
+
+/**
  * @param {string} selector
  * @param {Element[]} rows
  */
 export function fillTable(selector, rows) {
-  find(selector)
-    .querySelectorAll("th")
-    .forEach((heading, column) => {
-      for (const row of rows) row.children[column].setAttribute("data-label", heading.textContent ?? "");
-    });
+  const headings = Array.from(find(selector).querySelectorAll("th"), (heading) => heading.textContent ?? "");
+  labelCells(headings, rows);
   fill(`${selector} tbody`, ...rows);
 }
 

@@ -1,54 +1,117 @@
 // The dialog that creates, changes or deletes one key.
+//
+// Typed text ends only with a successful write, or after the user has agreed to discard it.
+//
+// | event with unsaved text | result |
+// |---|---|
+// | Cancel, Escape, or another address of this page | the page asks |
+// | a reload, another site, or closing the tab | the browser asks |
+// | a click beside the dialog, or a failed write | the text stays |
+// | a write that finds the key changed, or a restore from the history | the text stays, and the stored value appears below it |
+// | the login ends | the text is hidden until the same user logs in again |
 
 /** @import { Binary } from "./bytes.mjs" */
-/** @import { KeyEntry } from "./types.mjs" */
-/** @import { EditableValue } from "./value.mjs" */
-import { describe, describeFailedWrite, get, isAborted, send, write } from "./api.mjs";
-import { bytesOf, fromArray, toUrl } from "./bytes.mjs";
+/** @import { Draft } from "./draft.mjs" */
+import { describe, describeFailedWrite, isAborted, isConflict, write } from "./api.mjs";
+import { bytesOf } from "./bytes.mjs";
 import { fill, find, findAs } from "./dom.mjs";
-import { duration, keyName } from "./format.mjs";
-import { openHistory } from "./history.mjs";
+import { loadDraft, newDraft, unreadableDraft } from "./draft.mjs";
+import { keyName } from "./format.mjs";
+import { closeHistory, openHistory } from "./history.mjs";
 import { own } from "./login.mjs";
 import { on } from "./poll.mjs";
-import { editable } from "./value.mjs";
+import { folderLink, keyLink, pushRoute, replaceRoute, route } from "./route.mjs";
 
-/**
- * @typedef {object} Draft
- * @property {Binary} base The key, or the folder of a new key.
- * @property {string} name The rest of a new key.
- * @property {number} revision The revision that the user saw, or 0 for a new key.
- * @property {EditableValue} value
- * @property {string} lifetime
- * @property {string | null | undefined} user
- */
+/** @typedef {{name: string, text: string, ttl: string}} Typed */
 
 const dialog = findAs(HTMLDialogElement, "#editor");
 const nameField = findAs(HTMLInputElement, "#key");
 const valueField = findAs(HTMLTextAreaElement, "#value");
+const ttlField = findAs(HTMLInputElement, "#ttl");
+const storedField = findAs(HTMLTextAreaElement, "#stored");
 
-/** @type {Draft | undefined} */
-let draft;
 /**
- * The draft that was open when the login expired. Only the same user gets it back.
+ * It is set exactly while the dialog is open.
  * @type {Draft | undefined}
  */
-let suspended;
-let isWriting = false;
+let draft;
+/**
+ * The user who has opened the draft. Null is anonymous.
+ * @type {string | null}
+ */
+let author = null;
+/**
+ * The unsaved edits of the users whose logins have ended. They stay in memory only, because values may be secrets.
+ * @type {Map<string | null, {draft: Draft, typed: Typed}>}
+ */
+const suspended = new Map();
+/** @type {Draft | undefined} */
+let writing;
 
-/** @param {Draft} opened */
-function open(opened) {
-  draft = opened;
-  const { base, name, revision, value, lifetime } = opened;
-  fill("#editor-title", revision ? keyName(base) : `New key${base && ` in ${keyName(base)}`}`);
-  fill("#format", value.label);
-  fill("#lifetime", lifetime);
-  fill("#refusal");
+const hasUnsavedText = () =>
+  draft !== undefined && (valueField.value !== draft.value.text || nameField.value !== draft.name || ttlField.value !== "");
+
+/** @param {Typed} typed */
+function setFields({ name, text, ttl }) {
   nameField.value = name;
-  valueField.value = value.text;
-  find("#naming").hidden = revision > 0;
-  find("#delete").hidden = !revision;
-  find("#earlier").hidden = !revision;
+  valueField.value = text;
+  ttlField.value = ttl;
+  storedField.value = "";
+}
+
+/** Shows the controls that fit the draft. During a write the fields are locked, because its success closes the dialog. */
+function showControls() {
+  if (!draft) return;
+  const { key, revision, access, note } = draft;
+  for (const field of [nameField, valueField, ttlField]) field.readOnly = access !== "write" || writing === draft;
+  fill("#expiry", note);
+  find("#naming").hidden = key !== null;
+  find("#editing").hidden = access === "none" || (access === "read" && !revision);
+  find("#timing").hidden = revision > 0 || access !== "write";
+  find("#delete").hidden = !revision || access !== "write";
+  find("#earlier").hidden = key === null || access === "none";
+  find("#save").hidden = access !== "write";
+  fill("#save", revision ? "Save" : "Create");
+  fill("#cancel", access === "write" ? "Cancel" : "Close");
+}
+
+/**
+ * @param {Draft} opened
+ * @param {Typed} typed
+ */
+function open(opened, typed = { name: opened.name, text: opened.value.text, ttl: "" }) {
+  draft = opened;
+  author = own?.user ?? null;
+  const { key, folder, value } = opened;
+  fill("#editor-title", key === null ? `New key${folder && ` in ${keyName(folder)}`}` : keyName(key));
+  fill("#format", value.label);
+  fill("#refusal");
+  find("#conflict").hidden = true;
+  setFields(typed);
+  showControls();
   dialog.showModal();
+}
+
+function close() {
+  draft = undefined;
+  setFields({ name: "", text: "", ttl: "" });
+  closeHistory();
+  dialog.close();
+}
+
+/** Closes the editor, unless the user wants to keep unsaved text. Returns whether the editor is closed. */
+export function closeUnlessKept() {
+  if (hasUnsavedText() && !confirm("Discard the text that you have not saved?")) return false;
+  close();
+  return true;
+}
+
+function returnToList() {
+  if (route.key !== null) pushRoute(folderLink(route.folder, route.filter));
+}
+
+function cancel() {
+  if (closeUnlessKept()) returnToList();
 }
 
 /**
@@ -56,81 +119,132 @@ function open(opened) {
  * @param {string} name
  */
 export function createKey(folder, name) {
-  open({ base: folder, name, revision: 0, value: editable(""), lifetime: "", user: own?.user });
+  if (!draft) open(newDraft(folder, name));
 }
 
-/** @param {KeyEntry} entry */
-function describeLifetime({ ttl_ms, lease }) {
-  if (ttl_ms === null) return "This key is permanent.";
-  if (lease) return `This key expires with the lease ${lease}, which has ${duration(ttl_ms)} left. Saving keeps the lease.`;
-  return `This key expires in ${duration(ttl_ms)}. Saving keeps that deadline.`;
-}
-
-/** @param {Binary} key */
-export async function editKey(key) {
-  try {
-    /** @type {{entries: KeyEntry[]}} */
-    const {
-      entries: [entry],
-    } = await get(`v1/folder?key=${toUrl(key)}`);
-    const response = await send(`v1/kv/?key=${toUrl(key)}`);
-    const value = editable(fromArray(new Uint8Array(await response.arrayBuffer())));
-    // A proxy may weaken or drop the tag. The entry is no newer than the value, so its revision is a safe substitute.
-    const revision = Number(response.headers.get("ETag")?.match(/\d+/)?.[0] ?? entry.mod_revision);
-    const lifetime = entry ? describeLifetime(entry) : "";
-    if (!dialog.open) open({ base: key, name: "", revision, value, lifetime, user: own?.user });
-  } catch (error) {
-    if (!isAborted(error)) alert(`${keyName(key)} can't be opened. ${describe(error)}`);
-  }
+async function openAddressedKey() {
+  const { key } = route;
+  if (key === null || draft || !own) return;
+  const loaded = await loadDraft(key).catch((error) =>
+    isAborted(error) ? undefined : unreadableDraft(key, `This key can't be opened. ${describe(error)}`),
+  );
+  if (loaded && own && route.key === key && !draft) open(loaded);
 }
 
 /**
- * @param {string} verb
+ * Shows the value that the key has now, below the typed text. The next write replaces that value.
+ * @param {Draft} edited
+ * @param {Binary} key
+ */
+async function showConflict(edited, key) {
+  const current = await loadDraft(key).catch(() => undefined);
+  if (draft !== edited) return;
+  if (!current || current.access === "none") return fill("#refusal", "The key has changed meanwhile, and can't be read now.");
+  edited.revision = current.revision;
+  edited.note = current.note;
+  storedField.value = current.value.text;
+  fill("#stored-format", `Stored ${current.value.label.replace("Value", "value")} (revision ${current.revision})`);
+  find("#conflict").hidden = !current.revision;
+  const change = current.revision
+    ? "has changed meanwhile. Save replaces the stored value with your text"
+    : "is gone. Create writes it again, with your text";
+  fill("#refusal", `Your text is not saved: the key ${change}.`);
+  showControls();
+}
+
+/**
+ * @param {(name: string) => string} question
  * @param {Binary | null} value
  */
-async function commit(verb, value) {
-  if (!draft || isWriting) return;
-  const written = draft;
-  const key = written.base + bytesOf(nameField.value);
-  if (!confirm(`${verb} ${keyName(key)}?`)) return;
-  isWriting = true;
+async function commit(question, value) {
+  const edited = draft;
+  if (!edited || writing === edited) return;
+  const key = edited.key ?? edited.folder + bytesOf(nameField.value);
+  if (!confirm(question(keyName(key)))) return;
+  writing = edited;
+  showControls();
   try {
-    await write(key, written.revision, value);
-    if (draft === written) dialog.close();
+    await write(key, edited.revision, value, ttlField.value.trim());
+    if (draft !== edited) return;
+    close();
+    returnToList();
   } catch (error) {
-    if (draft === written) fill("#refusal", describeFailedWrite(error, written.revision));
+    if (draft !== edited) return;
+    if (isConflict(error) && edited.key !== null) {
+      await showConflict(edited, key);
+    } else {
+      fill("#refusal", describeFailedWrite(error, edited.revision));
+    }
   } finally {
-    isWriting = false;
+    if (writing === edited) writing = undefined;
+    showControls();
   }
 }
 
 /** @param {Event} event */
 function save(event) {
   event.preventDefault();
-  if (!draft) return;
+  if (draft?.access !== "write") return;
   const value = draft.value.encode(valueField.value);
   if (value === null) return fill("#refusal", "Write each byte as two hexadecimal digits, such as 00 ff.");
-  commit(draft.revision ? "Replace the value of" : "Create", value);
+  const verb = draft.revision ? "Replace the value of" : "Create";
+  commit((name) => `${verb} ${name}?`, value);
+}
+
+function remove() {
+  commit((name) => `Delete ${name}${hasUnsavedText() ? ", and discard the text that you have not saved" : ""}?`, null);
+}
+
+function showHistory() {
+  const edited = draft;
+  if (!edited || edited.key === null) return;
+  const { key } = edited;
+  const onRestored = () => (hasUnsavedText() ? showConflict(edited, key) : cancel());
+  openHistory(key, edited.access === "write" ? onRestored : null);
 }
 
 function suspend() {
-  if (draft && dialog.open) suspended = { ...draft, name: nameField.value, value: { ...draft.value, text: valueField.value } };
-  draft = undefined;
-  nameField.value = "";
-  valueField.value = "";
-  dialog.close();
+  if (draft && hasUnsavedText()) {
+    suspended.set(author, { draft, typed: { name: nameField.value, text: valueField.value, ttl: ttlField.value } });
+  }
+  close();
+  find("#waiting").hidden = !suspended.size;
 }
 
+/** An anonymous edit goes to the next user, because its author may have to log in now. */
 function resume() {
-  if (suspended && suspended.user === own?.user) open(suspended);
-  suspended = undefined;
+  const user = own && suspended.has(own.user) ? own.user : null;
+  const edit = suspended.get(user);
+  if (!edit || draft) return openAddressedKey();
+  suspended.delete(user);
+  find("#waiting").hidden = !suspended.size;
+  open(edit.draft, edit.typed);
+  replaceRoute(edit.draft.key === null ? folderLink(edit.draft.folder) : keyLink(edit.draft.key));
+}
+
+/** A browser lets a page refuse only the first Escape in a row. After the second one, the dialog must open again. */
+function guardEscape() {
+  dialog.addEventListener("cancel", (event) => {
+    event.preventDefault();
+    if (event.cancelable) cancel();
+  });
+  dialog.addEventListener("close", () => {
+    if (!draft || dialog.open) return;
+    dialog.showModal();
+    cancel();
+  });
 }
 
 export function startEditor() {
   on("login", suspend);
   on("rights", resume);
+  on("key", openAddressedKey);
+  guardEscape();
+  window.addEventListener("beforeunload", (event) => {
+    if (hasUnsavedText() || suspended.size) event.preventDefault();
+  });
   dialog.addEventListener("submit", save);
-  find("#delete").addEventListener("click", () => commit("Delete", null));
-  find("#earlier").addEventListener("click", () => draft && openHistory(draft.base, () => dialog.close()));
-  find("#cancel").addEventListener("click", () => dialog.close());
+  find("#delete").addEventListener("click", remove);
+  find("#earlier").addEventListener("click", showHistory);
+  find("#cancel").addEventListener("click", cancel);
 }

@@ -1,13 +1,15 @@
 // Judges the health of the cluster from the reports of its members. It does not touch the document.
 
-/** @import { Cluster, Member } from "./types.mjs" */
-import { capitalized, duration } from "./format.mjs";
+/** @import { Cluster, Member, Quota } from "./types.mjs" */
+import { bytesOf } from "./bytes.mjs";
+import { capitalized, count, duration, keyName, size } from "./format.mjs";
 
 /** @typedef {{headline: string, tone: "good" | "warning" | "bad" | "dim", problems: string[]}} Health */
 
 // The alerts in tools/monitoring/alerts.yml have the same thresholds.
 const BACKUP_LAG_MAX_MS = 60_000;
 const BACKUP_AGE_MAX_MS = 48 * 3_600_000;
+const NAMED_QUOTAS_MAX = 3;
 
 /**
  * Without a leader, the members are the peers that this node knows.
@@ -67,11 +69,43 @@ function backupWarning(summary, problem) {
   return { headline: `Running, ${summary}`, tone: "warning", problems: [`${problem} See raftkv manual backups.`] };
 }
 
+/** @param {Quota} quota */
+function describeQuota({ prefix, keys, keys_max, bytes, bytes_max, used_ratio }) {
+  const isByKeys = keys_max !== null && (bytes_max === null || keys / keys_max >= bytes / bytes_max);
+  const used = isByKeys ? `${count(keys)} of ${count(keys_max)} keys` : `${size(bytes)} of ${size(bytes_max)}`;
+  const advice = `Delete keys under this prefix, or run raftkv quota change PREFIX ${isByKeys ? "--keys N" : "--bytes SIZE"}.`;
+  return `The quota of ${keyName(bytesOf(prefix)) || "all keys"} is ${used_ratio >= 1 ? "full" : "nearly full"}: ${used}. ${advice}`;
+}
+
+/** @param {Cluster} cluster */
+function quotaWarnings({ status: { quotas } }) {
+  if (!quotas) return [];
+  const named = quotas.fullest.filter((quota) => quota.nearly_full).slice(0, NAMED_QUOTAS_MAX);
+  const warnings = named.map(describeQuota);
+  if (quotas.nearly_full > named.length) warnings.push(`${quotas.nearly_full} quotas are nearly full. The view Access lists them.`);
+  return warnings;
+}
+
 /**
  * @param {Cluster} cluster
  * @returns {Health}
  */
 export function healthOf(cluster) {
+  const health = healthOfNodes(cluster);
+  const warnings = quotaWarnings(cluster);
+  if (!warnings.length) return health;
+  if (health.tone === "bad") return { ...health, problems: [...health.problems, ...warnings] };
+  const isFull = cluster.status.quotas?.fullest.some((quota) => quota.used_ratio >= 1);
+  const headline = isFull ? "Running, quota full" : "Running, quota nearly full";
+  return { headline, tone: "warning", problems: [...warnings, ...health.problems] };
+}
+
+/**
+ * Judges the members and their backups.
+ * @param {Cluster} cluster
+ * @returns {Health}
+ */
+function healthOfNodes(cluster) {
   const { status, activity, reports } = cluster;
   const problems = problemsOf(cluster);
   if (problems.length) return { headline: status.members ? "Needs attention" : "No leader", tone: "bad", problems };

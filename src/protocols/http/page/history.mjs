@@ -14,13 +14,13 @@ const dialog = findAs(HTMLDialogElement, "#history");
 
 /**
  * The newest version comes first. `next` is the address of the older versions.
- * @type {{key: Binary, versions: Version[], next?: string, onRestored: () => void} | undefined}
+ * @type {{key: Binary, versions: Version[], next?: string, onRestored: (() => void) | null} | undefined}
  */
 let shown;
 
 /**
  * @param {Binary} key
- * @param {() => void} onRestored
+ * @param {(() => void) | null} onRestored Null if the user may not restore a version.
  */
 export function openHistory(key, onRestored = () => {}) {
   shown = { key, versions: [], next: `v1/history?key=${toUrl(key)}&limit=${PAGE_VERSIONS}`, onRestored };
@@ -38,9 +38,9 @@ export function openHistory(key, onRestored = () => {}) {
 function versionRow({ revision, date, author, user, change, value }, position) {
   const details = [`${revision}`, date ? moment(Date.parse(date)) : "unknown", user === null ? `(${author})` : printable(user)];
   if (value === null) return tableRow([element("span", { class: "dim" }, `(${change})`), ...details, ""]);
-  const action = position
-    ? element("button", { type: "button", value: `${position}`, "aria-label": `Restore revision ${revision}` }, "Restore")
-    : element("span", { class: "badge dim" }, "current");
+  const attributes = { type: "button", value: `${position}`, "aria-label": `Restore revision ${revision}` };
+  const button = shown?.onRestored ? element("button", attributes, "Restore") : "";
+  const action = position ? button : element("span", { class: "badge dim" }, "current");
   return tableRow([element("code", { title: printable(value, TOOLTIP_LENGTH_MAX) }, printable(value)), ...details, action]);
 }
 
@@ -72,23 +72,25 @@ async function restore(position) {
   const { revision, value } = history.versions[position];
   const [newest] = history.versions;
   const expected = newest.value === null ? 0 : newest.revision;
-  const lifetime = expected ? "The key keeps its current lifetime." : "The key will be permanent.";
-  if (value === null || !confirm(`Restore ${keyName(history.key)} to its value at revision ${revision}? ${lifetime}`)) return;
+  const expiry = expected ? "The key keeps its current TTL or lease." : "The key will be permanent.";
+  if (value === null || !confirm(`Restore ${keyName(history.key)} to its value at revision ${revision}? ${expiry}`)) return;
   try {
     await write(history.key, expected, bytesOf(value));
     if (history !== shown || !dialog.open) return;
     dialog.close();
-    history.onRestored();
+    history.onRestored?.();
   } catch (error) {
     if (history === shown) fill("#history-error", describeFailedWrite(error, expected));
   }
 }
 
+export function closeHistory() {
+  shown = undefined;
+  dialog.close();
+}
+
 export function startHistory() {
-  on("login", () => {
-    shown = undefined;
-    dialog.close();
-  });
+  on("login", closeHistory);
   find("#older").addEventListener("click", loadOlder);
   onButton("#versions", (position) => restore(Number(position)));
 }

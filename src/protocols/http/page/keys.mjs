@@ -2,15 +2,14 @@
 
 /** @import { Database, FolderEntry, KeyEntry, Listing } from "./types.mjs" */
 import { awaitChange, describe, get } from "./api.mjs";
-import { bytesOf, fromUrl, toUrl } from "./bytes.mjs";
-import { element, fill, fillTable, find, findAs, onButton, tableRow } from "./dom.mjs";
-import { createKey, editKey } from "./editor.mjs";
+import { bytesOf, toUrl } from "./bytes.mjs";
+import { element, fill, fillTable, find, findAs, tableRow } from "./dom.mjs";
+import { createKey } from "./editor.mjs";
 import { duration, foldersOf, keyCount, keyName, printable, size } from "./format.mjs";
 import { openHistory } from "./history.mjs";
 import { mayRead, own } from "./login.mjs";
 import { announce, on, poll } from "./poll.mjs";
-import { forgetPreviews, loadPreviews, previewOf } from "./previews.mjs";
-import { folderLink, prefixLink, replaceRoute, route } from "./route.mjs";
+import { folderLink, keyLink, prefixLink, pushRoute, replaceRoute, route } from "./route.mjs";
 
 const ROWS = 20;
 const filterField = findAs(HTMLInputElement, "#prefix");
@@ -22,9 +21,13 @@ let nextStart = "";
 /** Keys that have changed after this revision are highlighted. */
 let listedRevision = Infinity;
 
-function readablePrefixes() {
-  const prefixes = own && !own.may_read ? own.rights.flatMap((right) => right.readable_prefix ?? []) : [];
-  return [...new Set(prefixes.map(bytesOf))];
+/**
+ * The prefixes or the single keys that the rights name, for a user who may not read all keys.
+ * @param {"readable_prefix" | "readable_key"} kind
+ */
+function readable(kind) {
+  const names = own && !own.may_read ? own.rights.flatMap((right) => right[kind] ?? []) : [];
+  return [...new Set(names.map(bytesOf))];
 }
 
 /** @param {string[]} pages */
@@ -42,8 +45,8 @@ function showPager() {
 
 function enterFolder() {
   if (route.view !== "keys") return;
-  const readable = readablePrefixes().at(0);
-  if (!route.prefix && readable) return replaceRoute(prefixLink(readable));
+  const first = readable("readable_prefix").at(0);
+  if (!route.prefix && route.key === null && first) return replaceRoute(prefixLink(first));
   const links = [element("a", { href: folderLink("") }, "All keys")];
   let path = "";
   for (const name of foldersOf(route.folder)) {
@@ -54,7 +57,7 @@ function enterFolder() {
   // The link that has the focus is about to disappear.
   if (document.activeElement?.closest("table")) find("#path").focus();
   if (filterField.value !== route.filter) filterField.value = route.filter;
-  find("#past").toggleAttribute("disabled", !route.prefix);
+  for (const button of ["#open", "#past"]) find(button).toggleAttribute("disabled", !route.prefix);
   fillTable("#entries", []);
   fill("#note", "Loading");
   turnTo([""]);
@@ -72,13 +75,11 @@ function folderRow({ folder, keys }) {
 }
 
 /** @param {KeyEntry} entry */
-function keyRow(entry) {
-  const { key, value_bytes, mod_revision, ttl_ms, lease } = entry;
-  const preview = previewOf(entry);
-  const id = toUrl(bytesOf(key));
+function keyRow({ key, preview, value_bytes, mod_revision, ttl_ms, lease }) {
+  const id = keyLink(bytesOf(key));
   const cells = [
-    element("button", { class: "name", value: id }, relativeName(bytesOf(key))),
-    preview === undefined ? element("span", { class: "dim" }, "large value") : element("code", {}, preview),
+    element("a", { class: "name key", href: id }, relativeName(bytesOf(key))),
+    preview === undefined ? element("span", { class: "dim" }, "large value") : element("code", {}, printable(preview)),
     size(value_bytes),
     ttl_ms === null ? element("span", { class: "dim" }, "permanent") : `${lease ? "lease, " : ""}${duration(ttl_ms)} left`,
     `${mod_revision}`,
@@ -110,25 +111,26 @@ async function refreshListing(signal) {
   if (!own || route.view !== "keys") return;
   if (!(await mayRead(route.prefix, signal))) {
     fillTable("#entries", []);
-    fill("#note", "You may not list these keys. The view Access shows your rights.");
+    fill("#note", "You may not list these keys. To open one key, enter its name. The view Access shows your rights.");
     return;
   }
   const prefix = toUrl(route.prefix);
   const start = starts.at(-1);
   /** @type {Listing} */
-  const listing = await get(`v1/folder?prefix=${prefix}&from=${start}&limit=${ROWS}`, signal);
-  const keys = listing.entries.filter((entry) => "key" in entry);
-  await loadPreviews(keys, signal);
+  const listing = await get(`v1/folder?prefix=${prefix}&from=${start}&limit=${ROWS}&previews`, signal);
   showListing(listing);
-  // Lifetimes run down and are renewed without an event.
-  if (keys.some(({ ttl_ms }) => ttl_ms !== null)) return;
+  // TTLs run down and are renewed without an event.
+  if (listing.entries.some((entry) => "key" in entry && entry.ttl_ms !== null)) return;
   const end = nextStart && `&before=${nextStart}`;
   await awaitChange(`v1/watch?prefix=${prefix}&start=${start}${end}&from=${listing.revision + 1}`, signal);
 }
 
 /** @param {Database[]} databases */
 function showShortcuts(databases) {
-  const links = readablePrefixes().map((prefix) => element("a", { class: "badge", href: prefixLink(prefix) }, keyName(prefix)));
+  const links = [
+    ...readable("readable_prefix").map((prefix) => element("a", { class: "badge", href: prefixLink(prefix) }, keyName(prefix))),
+    ...readable("readable_key").map((key) => element("a", { class: "badge", href: keyLink(key) }, `Key ${keyName(key)}`)),
+  ];
   for (const { database, prefix, keys } of databases) {
     // Without a prefix, database 0 is the top folder.
     if (prefix === "") continue;
@@ -144,8 +146,11 @@ async function refreshShortcuts(signal) {
   if (own && route.view === "keys") showShortcuts((await get("v1/databases", signal)).databases);
 }
 
+function openNamedKey() {
+  if (route.prefix) pushRoute(keyLink(route.prefix));
+}
+
 export function startKeys() {
-  on("login", forgetPreviews);
   on("route", enterFolder);
   on("rights", enterFolder);
   filterField.addEventListener("input", () => replaceRoute(folderLink(route.folder, filterField.value)));
@@ -153,7 +158,8 @@ export function startKeys() {
   find("#back").addEventListener("click", () => starts.length > 1 && turnTo(starts.slice(0, -1)));
   find("#new").addEventListener("click", () => createKey(route.folder, route.filter));
   find("#past").addEventListener("click", () => openHistory(route.prefix));
-  onButton("#entries", (key) => editKey(fromUrl(key)));
+  find("#open").addEventListener("click", openNamedKey);
+  filterField.addEventListener("keydown", (event) => event.key === "Enter" && !event.isComposing && openNamedKey());
   poll(1000, ["route", "keys"], refreshListing, (error) => fill("#note", `The list is not current. ${describe(error)}`));
   poll(5000, ["keys"], refreshShortcuts, () => showShortcuts([]));
 }

@@ -2,13 +2,13 @@
 
 import { startAccess } from "./access.mjs";
 import { startCluster } from "./cluster.mjs";
-import { startEditor } from "./editor.mjs";
+import { closeUnlessKept, startEditor } from "./editor.mjs";
 import { startHistory } from "./history.mjs";
 import { startKeys } from "./keys.mjs";
 import { own, startLogin } from "./login.mjs";
 import { on } from "./poll.mjs";
 import { startPrefixes } from "./prefixes.mjs";
-import { folderLink, replaceRoute, showRoute } from "./route.mjs";
+import { folderLink, replaceRoute, startRoute } from "./route.mjs";
 
 startLogin();
 startCluster();
@@ -21,5 +21,4 @@ startAccess();
 on("rights", () => {
   if (!location.hash && !own?.may_monitor) replaceRoute(folderLink(""));
 });
-window.addEventListener("hashchange", showRoute);
-showRoute();
+startRoute(closeUnlessKept);

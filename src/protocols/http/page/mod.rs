@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `index.html`, `style.css`, `main.mjs` | the structure; the appearance; starts the modules below |
 //! | `api`, `poll`, `types.d.mts` | sends requests; repeats them; the types of the responses, which `.ci/lint` checks |
-//! | `login`, `route` | the token and the user's rights; the view and the folder in the address |
+//! | `login`, `route` | the token and the user's rights; the view, the node, the folder and the key in the address |
 //! | `dom`, `bytes`, `format` | elements; keys and values as bytes; text for people |
 //! | `cluster`, `health` | polls the members; chooses the headline |
-//! | `overview`, `chart`, `stages` | the view Overview |
-//! | `keys`, `previews`, `prefixes` | the view Keys |
-//! | `editor`, `value`, `history` | edits a key; converts its value to text and back; restores a version |
+//! | `overview`, `slow`, `chart`, `stages` | the view Overview |
+//! | `load`, `sums` | polls and charts the members' load; adds up their samples |
+//! | `keys`, `prefixes` | the view Keys |
+//! | `editor`, `draft`, `value` | edits a key; reads the key for that; converts its value to text and back |
+//! | `history` | restores a version |
 //! | `access` | the view Access |
 
 use super::response::HttpResponse;
@@ -31,19 +33,22 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/page/chart.mjs", SCRIPT, include_str!("chart.mjs")),
     ("/page/cluster.mjs", SCRIPT, include_str!("cluster.mjs")),
     ("/page/dom.mjs", SCRIPT, include_str!("dom.mjs")),
+    ("/page/draft.mjs", SCRIPT, include_str!("draft.mjs")),
     ("/page/editor.mjs", SCRIPT, include_str!("editor.mjs")),
     ("/page/format.mjs", SCRIPT, include_str!("format.mjs")),
     ("/page/health.mjs", SCRIPT, include_str!("health.mjs")),
     ("/page/history.mjs", SCRIPT, include_str!("history.mjs")),
     ("/page/keys.mjs", SCRIPT, include_str!("keys.mjs")),
+    ("/page/load.mjs", SCRIPT, include_str!("load.mjs")),
     ("/page/login.mjs", SCRIPT, include_str!("login.mjs")),
     ("/page/main.mjs", SCRIPT, include_str!("main.mjs")),
     ("/page/overview.mjs", SCRIPT, include_str!("overview.mjs")),
     ("/page/poll.mjs", SCRIPT, include_str!("poll.mjs")),
     ("/page/prefixes.mjs", SCRIPT, include_str!("prefixes.mjs")),
-    ("/page/previews.mjs", SCRIPT, include_str!("previews.mjs")),
     ("/page/route.mjs", SCRIPT, include_str!("route.mjs")),
+    ("/page/slow.mjs", SCRIPT, include_str!("slow.mjs")),
     ("/page/stages.mjs", SCRIPT, include_str!("stages.mjs")),
+    ("/page/sums.mjs", SCRIPT, include_str!("sums.mjs")),
     ("/page/value.mjs", SCRIPT, include_str!("value.mjs")),
 ];
 

@@ -1,26 +1,21 @@
-// Shows the overview: backups and sizes, nodes, charts, events, clients and slow requests.
+// Shows the overview's backups and sizes, nodes and events.
 
-/** @import { Activity, Cluster, NodeStatus, Report, Sample, SlowList, SlowRequest } from "./types.mjs" */
-import { bytesOf } from "./bytes.mjs";
-import { drawChart, latencyScale, rateScale } from "./chart.mjs";
-import { element, fill, fillTable, tableRow } from "./dom.mjs";
-import { capitalized, count, day, duration, keyName, latency, moment, printable, size, stageName } from "./format.mjs";
+/** @import { Activity, Cluster, NodeStatus, Report, Storage } from "./types.mjs" */
+import { element, fill } from "./dom.mjs";
+import { capitalized, count, day, duration, moment, size } from "./format.mjs";
 import { backupsOf, membersOf } from "./health.mjs";
+import { showClientsAndSlowRequests } from "./slow.mjs";
 
-const SLOW_ROWS = 10;
 // An outage that a node notices this soon after its own start may be older.
 const FIRST_CONTACT_MS = 5000;
 
 /** @param {Cluster} cluster */
 export function showOverview(cluster) {
-  const { status, activity, reports } = cluster;
-  const lists = [...reports.values()].flatMap((report) => report?.slow ?? []).sort((a, b) => a.id - b.id);
+  const { status, activity } = cluster;
   fill("#facts", ...backupFacts(cluster), ...storageFacts(cluster));
   fill("#nodes", ...membersOf(cluster).map((member) => nodeCard(member, cluster)));
-  showCharts(activity);
   showEvents(activity);
-  showClients(lists);
-  showSlowRequests(lists);
+  showClientsAndSlowRequests(cluster);
   fill("#about", `cluster ${status.cluster.split(" ")[0]} · node ${status.id} · term ${status.term}`);
 }
 
@@ -46,18 +41,39 @@ function backupFacts(cluster) {
   return [taken, fact(name, "stopped", `${duration(continuous.since_poll_ms)} ago`, "warning")];
 }
 
+/**
+ * Only the leader's limits apply.
+ * @param {Storage | null | undefined} ofLeader
+ * @param {Storage} own
+ * @param {number} nowMs
+ */
+function historyFact(ofLeader, own, nowMs) {
+  if (!ofLeader?.history_retention) return fact("History", size(own.history_plain_bytes), "limit unknown");
+  const { plain_bytes_max, age_max_ms, revisions_max, oldest_date_ms } = ofLeader.history_retention;
+  const limits = [
+    plain_bytes_max && size(plain_bytes_max),
+    age_max_ms && duration(age_max_ms),
+    revisions_max && `${count(revisions_max)} revisions`,
+  ].filter(Boolean);
+  const lines = [limits.length ? `of ${limits.join(" or ")}` : "no limit"];
+  if (oldest_date_ms) lines.push(`reaches back ${duration(nowMs - oldest_date_ms)}`);
+  return fact("History", size(ofLeader.history_plain_bytes), lines.join("\n"));
+}
+
 /** @param {Cluster} cluster */
-function storageFacts({ status: { keys, revision, storage, leader, applied, last }, activity }) {
+function storageFacts({ status, activity, reports }) {
+  const { id, keys, revision, storage, leader, applied, last } = status;
   // After a restart, a node applies its log only once a leader names the commit. Its few keys would look like a loss.
   const isBehind = !leader && applied < last;
   if (isBehind) return [fact("Keys", "unknown", `has data up to log entry ${count(last)}, not fully applied`)];
   const stored = fact("Keys", count(keys), `revision ${count(revision)}`);
   if (!storage) return [stored];
-  const { data_bytes, data_bytes_max, history_bytes, snapshot, certificate_expires_ms } = storage;
+  const { data_bytes, data_bytes_max, snapshot, certificate_expires_ms } = storage;
+  const ofLeader = leader?.id === id ? storage : leader && reports.get(leader.id)?.storage;
   return [
     stored,
     fact("Data", size(data_bytes), data_bytes_max ? `of ${size(data_bytes_max)}` : ""),
-    fact("History", size(history_bytes), "in memory"),
+    historyFact(ofLeader, storage, activity.now_ms),
     fact("Snapshot", snapshot?.taken_ms ? `${duration(activity.now_ms - snapshot.taken_ms)} ago` : "none"),
     certificate_expires_ms ? fact("TLS", "on", `certificate until ${day(certificate_expires_ms)}`) : fact("TLS", "off"),
   ];
@@ -122,61 +138,9 @@ function reportLines({ status, storage }) {
 }
 
 /** @param {Activity} activity */
-function showCharts({ samples, interval_ms }) {
-  const timeline = { timesMs: samples.map(({ at_ms }) => at_ms), intervalMs: interval_ms };
-  /** @param {keyof Sample} field */
-  const valuesOf = (field) => samples.map((sample) => sample[field]);
-  drawChart("#rates", timeline, rateScale, [
-    { name: "reads", style: "teal", values: valuesOf("reads_per_second") },
-    { name: "writes", style: "blue", values: valuesOf("writes_per_second") },
-    { name: "new revisions", style: "dim faint", values: valuesOf("revisions_per_second") },
-    { name: "errors", style: "bad faint", values: valuesOf("errors_per_second") },
-  ]);
-  drawChart("#latency", timeline, latencyScale, [
-    { name: "read p50", style: "teal", values: valuesOf("read_p50_us") },
-    { name: "read p99", style: "teal faint", values: valuesOf("read_p99_us") },
-    { name: "write p50", style: "blue", values: valuesOf("write_p50_us") },
-    { name: "write p99", style: "blue faint", values: valuesOf("write_p99_us") },
-  ]);
-}
-
-/** @param {Activity} activity */
 function showEvents({ events }) {
   const items = events.map(({ at_ms, text }) =>
     element("li", {}, element("time", { class: "dim" }, moment(at_ms)), capitalized(text)),
   );
   fill("#events ol", ...items.reverse());
-}
-
-/** @param {SlowList[]} lists */
-function showClients(lists) {
-  const clients = lists.flatMap(({ id, shares }) => shares.map((share) => ({ ...share, id })));
-  clients.sort((a, b) => b.cost_bytes_per_second - a.cost_bytes_per_second);
-  const rows = clients.map(({ id, user, address, ratio, cost_bytes_per_second }) => {
-    const client = [user && printable(user), address].filter(Boolean).join(" at ") || "(not shown)";
-    return tableRow([client, `${id}`, `${(100 * ratio).toFixed(1)} %`, `${size(cost_bytes_per_second)}/s`]);
-  });
-  fillTable("#clients", rows);
-  const method = "Estimated shares of each node's work. Scans, scripts and TLS handshakes count as bytes too.";
-  fill("#clients p", rows.length ? method : "No client causes measurable load.");
-}
-
-/** @param {SlowRequest & {id: number}} slow */
-function slowRow({ id, arrived_ms, took_ns, command, key, key_is_cut, client, user, stages, sentence }) {
-  const request = key === null ? command : `${command} ${keyName(bytesOf(key))}${key_is_cut ? "…" : ""}`;
-  const spans = stages.map((span) => `node ${span.node}: ${stageName(span)} ${latency(span.took_ns / 1000)}`);
-  const title = [client && `client ${client}`, user && `user ${printable(user)}`, ...spans].filter(Boolean).join("\n");
-  return tableRow([element("code", {}, request), moment(arrived_ms), `${id}`, latency(took_ns / 1000), sentence], { title });
-}
-
-/** @param {SlowList[]} lists */
-function showSlowRequests(lists) {
-  const all = lists.flatMap(({ id, requests }) => requests.map((request) => ({ ...request, id })));
-  const newest = all.sort((a, b) => b.arrived_ms - a.arrived_ms).slice(0, SLOW_ROWS);
-  fillTable("#slow", newest.map(slowRow));
-  const nodes = `on node ${lists.map(({ id }) => id).join(", ")}`;
-  const summary = all.length
-    ? `The newest ${newest.length} of ${all.length} ${nodes}. raftkv slow shows all, with their stages.`
-    : `None ${nodes}.`;
-  fill("#slow p", lists.length ? summary : "No node has reported yet.");
 }

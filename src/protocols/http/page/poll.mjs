@@ -5,9 +5,10 @@
  * - `rejected`: the node has answered with status 401.
  * - `rights`: the user's rights have arrived or changed.
  * - `members`: the first status has arrived.
- * - `route`: the view, the folder or the filter has changed.
+ * - `route`: the view, the chosen node, the folder or the filter has changed.
+ * - `key`: the address has changed, and may name another key.
  * - `keys`: the list of keys must be fetched again.
- * @typedef {"login" | "rejected" | "rights" | "members" | "route" | "keys" | "visibilitychange"} Change
+ * @typedef {"login" | "rejected" | "rights" | "members" | "route" | "key" | "keys" | "visibilitychange"} Change
  */
 
 const RATE_LIMITED_PAUSE_MS = 5000;

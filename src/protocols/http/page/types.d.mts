@@ -6,11 +6,12 @@ import type { JsonBytes } from "./bytes.mjs";
 export interface OwnUser {
   user: string | null;
   home: JsonBytes | null;
-  rights: { role: string; grants: string; readable_prefix: JsonBytes | null }[];
+  rights: { role: string; grants: string; readable_prefix: JsonBytes | null; readable_key: JsonBytes | null }[];
   authentication: "off" | "trial" | "on";
   takes_logins: boolean;
   may_monitor: boolean;
   may_read: boolean;
+  may_write: boolean;
 }
 
 export interface NodeStatus {
@@ -41,7 +42,13 @@ export interface Member {
 export interface Storage {
   data_bytes: number;
   data_bytes_max: number | null;
-  history_bytes: number | null;
+  history_plain_bytes: number | null;
+  history_retention: {
+    oldest_date_ms: number | null;
+    plain_bytes_max: number | null;
+    age_max_ms: number | null;
+    revisions_max: number | null;
+  } | null;
   disk_free: number | null;
   certificate_expires_ms: number | null;
   snapshot: { taken_ms: number | null } | null;
@@ -50,12 +57,30 @@ export interface Storage {
   progress: Record<string, number | null>;
 }
 
+export interface Quota {
+  prefix: JsonBytes;
+  bytes: number;
+  bytes_max: number | null;
+  keys: number;
+  keys_max: number | null;
+  used_ratio: number;
+  nearly_full: boolean;
+}
+
 /** `/v1/status` */
 export interface Status extends NodeStatus {
   storage: Storage | null;
   counts: { bounds_us: number[]; stages: { stage: string; peer: number | null; cumulative: number[] }[] };
+  quotas: { nearly_full: number; fullest: Quota[] } | null;
   members?: Member[];
   no_members_because?: string | null;
+}
+
+export interface Span {
+  node: number;
+  stage: string;
+  peer: number | null;
+  took_ns: number;
 }
 
 export interface SlowRequest {
@@ -66,14 +91,27 @@ export interface SlowRequest {
   key_is_cut: boolean;
   client: string | null;
   user: string | null;
-  stages: { node: number; stage: string; peer: number | null; took_ns: number }[];
+  stages: Span[];
+  largest_stage: Span | null;
+  cause: string;
+  cause_node: number | null;
   sentence: string;
+}
+
+export interface Share {
+  user: string | null;
+  address: string | null;
+  protocol: string | null;
+  usual_request: string | null;
+  ratio: number;
+  cost_bytes_per_second: number;
 }
 
 export interface SlowList {
   id: number;
   requests: SlowRequest[];
-  shares: { user: string | null; address: string | null; ratio: number; cost_bytes_per_second: number }[];
+  shares: Share[];
+  peak_shares: (Share & { peak_ms: number })[] | null;
 }
 
 /** `/v1/node` */
@@ -83,16 +121,25 @@ export interface Report {
   slow: SlowList | null;
 }
 
-export interface Sample {
+export interface LoadSample {
   at_ms: number;
-  reads_per_second: number;
-  writes_per_second: number;
-  errors_per_second: number;
-  revisions_per_second: number | null;
-  read_p50_us: number | null;
-  read_p99_us: number | null;
-  write_p50_us: number | null;
-  write_p99_us: number | null;
+  duration_ms: number;
+  reads: number;
+  writes: number;
+  errors: number;
+  page_requests: number;
+  revisions: number | null;
+  /** The end of each bucket, and its number of requests. */
+  read_latency_us: [number, number][];
+  write_latency_us: [number, number][];
+}
+
+/** `/v1/load` */
+export interface Load {
+  samples: LoadSample[];
+  cursor: number;
+  more: boolean;
+  missing: "older_version" | "no_live_page" | null;
 }
 
 /** `/v1/activity` */
@@ -100,9 +147,7 @@ export interface Activity {
   id: number;
   now_ms: number;
   started_ms: number;
-  interval_ms: number;
   cursor: number;
-  samples: Sample[];
   events: { at_ms: number; text: string }[];
   down: { id: number; since_ms: number }[];
 }
@@ -119,6 +164,8 @@ export interface Cluster {
 export interface KeyEntry {
   key: JsonBytes;
   value_bytes: number;
+  /** The start of the value. A large value has none. */
+  preview?: JsonBytes;
   mod_revision: number;
   ttl_ms: number | null;
   lease: string | null;
@@ -175,5 +222,5 @@ export interface Access {
     tokens: string[];
   }[];
   roles: { name: string; built_in: boolean; grants: string[] }[];
-  quotas: { prefix: JsonBytes; bytes: number; bytes_max: number | null; keys: number; keys_max: number | null }[] | null;
+  quotas: Quota[] | null;
 }
