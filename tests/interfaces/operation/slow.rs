@@ -1,10 +1,10 @@
 //! The slow requests of each protocol, in `SLOWLOG` and at `/v1/slow`, and the largest shares.
 
-use raftkv_etcd::messages::etcdserverpb::{PutRequest, PutResponse};
+use raftkv_etcd::messages::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 use serde_json::Value;
 
 use crate::common::commands::{succeed, text};
-use crate::common::site::Site;
+use crate::common::site::{Site, eventually};
 use crate::common::talk::netcat;
 use crate::foreign::grpc::client::GrpcClient;
 use crate::foreign::resp::Redis;
@@ -61,4 +61,33 @@ fn each_view_names_a_client_with_many_short_connections() {
     );
     let shown = succeed(&site.cluster, &["slow"], "");
     assert!(text(&shown).contains("node 1:\n  100.0 %  client 127.0.0.1  (cost: "), "{}", text(&shown));
+}
+
+#[test]
+fn a_greedy_client_is_named_with_its_protocol_and_its_usual_request() {
+    let site = Site::prepare(1).start(&[]);
+    let value = "v".repeat(100_000);
+    let is_named = |protocol: &str, request: &str| {
+        let list: Value = serde_json::from_str(&site.succeed("curl -f $HTTP/v1/slow")).unwrap();
+        list["shares"][0]["protocol"] == protocol && list["shares"][0]["usual_request"] == request
+    };
+    let mut talk = netcat(&site.cluster, 1);
+    eventually("the writer of lines is named", || {
+        for _ in 0..10 {
+            talk.say(&format!("PUT a {value}")).line();
+        }
+        is_named("lines", "put")
+    });
+    let shown = succeed(&site.cluster, &["slow"], "");
+    let lines: Vec<&str> = text(&shown).lines().collect();
+    assert!(lines[0] == "largest clients of the last hour:" && lines[2].starts_with("127.0.0.1 "), "{lines:?}");
+
+    let mut grpc = GrpcClient::to(&site.http(1));
+    eventually("the heavier reader of gRPC is named", || {
+        for _ in 0..20 {
+            let range = RangeRequest { key: "a".into(), serializable: true, ..Default::default() };
+            let _: RangeResponse = grpc.call("/etcdserverpb.KV/Range", &range);
+        }
+        is_named("grpc", "Range")
+    });
 }

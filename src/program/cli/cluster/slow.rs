@@ -3,23 +3,27 @@
 use std::fmt::Write as _;
 
 use clap::Args;
-use raftkv_api::{SlowList, SlowRequest};
-use raftkv_base::{NodeId, brief, counted, mebibytes};
+use raftkv_api::{ClientShare, PeakShare, SlowList, SlowRequest};
+use raftkv_base::{NodeId, brief, counted};
 use raftkv_client::{Client, Error, Seen};
 use raftkv_http::json::slow_json;
 use raftkv_wire::{Quotes, key_text, sentence};
 use serde_json::{Value, json};
 
 use crate::arguments::client::{ServerArgs, number_within};
-use crate::output::utc::Utc;
+use crate::output::readable::{self, Style};
+use crate::output::table::{aligned, or_dash};
 use crate::output::{complain, emit, emit_json};
 use crate::{Exit, output};
+
+const PEAKS_SHOWN_MAX: usize = 5;
 
 /// Shows the slowest recent requests of all nodes, and why each was slow
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Each node lists the requests of its own clients, in all protocols. The node's option --slow-ms sets the threshold. \
-Each node also names the clients with the largest shares of its recent work. raftkv manual slow explains the causes.
+The output begins with the clients that have caused the most work in the last hour, and ends with the present ones. \
+raftkv manual slow explains the causes.
 
 Examples:
   raftkv slow
@@ -49,7 +53,7 @@ pub fn run(args: &SlowArgs) -> Exit {
     let printed = if args.server.answers.json {
         emit_json(&json!({ "nodes": lists.iter().map(node_json).collect::<Value>() }))
     } else {
-        emit(text(&lists, args.limit as usize).as_bytes())
+        emit(text(&lists, args.limit as usize, Style::of_stdout()).as_bytes())
     };
     let silent: Vec<(Exit, String)> = lists.iter().filter_map(why_silent).collect();
     if !args.server.answers.json {
@@ -89,16 +93,18 @@ fn node_json(list: &NodeList) -> Value {
     node
 }
 
-/// The slowest requests in the order of their arrival, the largest shares, and then a line for each node.
-fn text(lists: &[NodeList], limit: usize) -> String {
+/// The largest clients of the last hour, the slowest requests in the order of their arrival, the present shares, and then a line for
+/// each node.
+fn text(lists: &[NodeList], limit: usize, style: Style) -> String {
     let lists = || lists.iter().filter_map(|list| list.answer.as_ref().ok());
     let mut all: Vec<_> = lists().flat_map(|list| list.requests.iter().map(|slow| (list.id, slow))).collect();
     all.sort_by_key(|(_, slow)| std::cmp::Reverse(slow.timeline.took));
     let left_out = all.len().saturating_sub(limit);
     all.truncate(limit);
     all.sort_by_key(|(_, slow)| slow.arrived_ms);
-    let mut out: String = all.into_iter().map(|(node, slow)| request_text(node, slow)).collect();
-    out.extend(lists().filter(|list| !list.shares.is_empty()).map(shares_text));
+    let mut out = peaks_text(lists(), style);
+    out.extend(all.into_iter().map(|(node, slow)| request_text(node, slow, style)));
+    out.extend(lists().filter(|list| !list.shares.is_empty()).map(|list| shares_text(list, style)));
     for (list, threshold) in lists().filter_map(|list| Some((list, list.threshold?))) {
         let count = counted(list.requests.len() as u64, "request", "requests");
         writeln!(out, "node {}: {count} of {} or more", list.id, brief(threshold)).expect("a string grows");
@@ -109,23 +115,50 @@ fn text(lists: &[NodeList], limit: usize) -> String {
     out
 }
 
-fn shares_text(list: &SlowList) -> String {
+/// Empty if no node reports a peak.
+fn peaks_text<'a>(lists: impl Iterator<Item = &'a SlowList>, style: Style) -> String {
+    let mut peaks = Vec::from_iter(lists.flat_map(|list| list.peak_shares.iter().map(|peak| (list.id, peak))));
+    if peaks.is_empty() {
+        return String::new();
+    }
+    peaks.sort_by_key(|(_, peak)| std::cmp::Reverse(peak.share.cost_bytes_per_second));
+    let mut rows = vec![["CLIENT", "PROTOCOL", "USUAL REQUEST", "COST", "SHARE", "NODE", "PEAK AT"].map(String::from)];
+    for (node, PeakShare { share, peak_ms, .. }) in peaks.into_iter().take(PEAKS_SHOWN_MAX) {
+        rows.push([
+            client_text(share),
+            or_dash(share.protocol.as_ref()),
+            or_dash(share.usual_request.as_ref()),
+            format!("{}/s", readable::size(share.cost_bytes_per_second)),
+            format!("{:.1} %", 100.0 * share.ratio()),
+            node.to_string(),
+            style.date(*peak_ms),
+        ]);
+    }
+    format!("largest clients of the last hour:\n{}\n", aligned(&rows))
+}
+
+fn shares_text(list: &SlowList, style: Style) -> String {
     let mut out = format!("largest shares of the recent work of node {}:\n", list.id);
     for share in &list.shares {
-        let mut who = format!("client {}", share.address.as_deref().unwrap_or("not shown"));
-        who.extend(share.user.as_deref().map(user_text));
-        let cost = mebibytes(share.cost_bytes_per_second);
-        writeln!(out, "  {:5.1} %  {}  (cost: {cost}/s)", 100.0 * share.ratio(), sentence(&who))
-            .expect("a string grows");
+        let mut line = format!("client {}  (cost: {}/s)", client_text(share), style.size(share.cost_bytes_per_second));
+        line.extend(share.protocol.as_ref().map(|protocol| format!("  {protocol}")));
+        line.extend(share.usual_request.as_ref().map(|request| format!(", mostly {request}")));
+        writeln!(out, "  {:5.1} %  {}", 100.0 * share.ratio(), sentence(&line)).expect("a string grows");
     }
     out + "\n"
+}
+
+fn client_text(share: &ClientShare) -> String {
+    let mut text = share.address.as_deref().unwrap_or("not shown").to_string();
+    text.extend(share.user.as_deref().map(user_text));
+    text
 }
 
 fn user_text(user: &str) -> String {
     format!(", user {}", key_text(user.as_bytes(), Quotes::IfNeeded))
 }
 
-fn request_text(node: NodeId, slow: &SlowRequest) -> String {
+fn request_text(node: NodeId, slow: &SlowRequest, style: Style) -> String {
     let mut what = slow.command.clone();
     what.extend(slow.key.as_ref().map(|key| format!(" {}", key_text(key, Quotes::Always))));
     what.extend(slow.is_key_cut.then_some("..."));
@@ -138,7 +171,7 @@ fn request_text(node: NodeId, slow: &SlowRequest) -> String {
         format!("{}{on_node} {}", span.label(), brief(span.took))
     });
     let lines = [
-        format!("{}  {}  {what}  ({who})", Utc::of_unix_ms(slow.arrived_ms), brief(slow.timeline.took)),
+        format!("{}  {}  {what}  ({who})", style.date(slow.arrived_ms), brief(slow.timeline.took)),
         format!("  {}", slow.sentence),
         format!("  {}", stages.collect::<Vec<_>>().join(", ")),
     ];

@@ -194,7 +194,7 @@ fn without_keys(mut list: SlowList) -> SlowList {
         slow.is_key_cut = false;
         slow.user = None;
     }
-    for share in &mut list.shares {
+    for share in list.shares.iter_mut().chain(list.peak_shares.iter_mut().map(|peak| &mut peak.share)) {
         share.user = None;
     }
     list
