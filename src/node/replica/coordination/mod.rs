@@ -522,7 +522,7 @@ impl Replica {
         effects.reply(recipient, self.cluster.reply(Ok(Outcome::Status(Box::new(status)))));
     }
 
-    fn data_in_memory(&self, now: Moment) -> StoredData {
+    pub(crate) fn data_in_memory(&self, now: Moment) -> StoredData {
         // The client may read the published use of the quota next, which must then include its last write.
         self.budget.publish_quota_usage(&self.state);
         let mut stored = StoredData::default();

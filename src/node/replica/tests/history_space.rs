@@ -207,3 +207,17 @@ fn short_memory_costs_a_long_history_before_it_costs_a_put() {
     assert_trims_to(&mut rig, 0);
     assert!(!is_added(&mut rig, 1));
 }
+
+#[test]
+fn the_reported_limit_is_the_one_at_which_the_leader_trims() {
+    use raftkv_api::HistoryLimitKind::{HistoryMib, Room};
+    for (bytes_max, limit_bytes, limited_by) in [(50_000, 50_000, HistoryMib), (u64::MAX, BUDGET, Room)] {
+        let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
+        rig.replica = rig.replica.keeping_history(HistoryBudget { bytes_max, ..HistoryBudget::default() });
+        assert_trims_to(&mut rig, limit_bytes);
+        let retention = rig.replica.data_in_memory(rig.now).history_retention.unwrap();
+        assert!((limit_bytes * 99 / 100..=limit_bytes).contains(&retention.plain_bytes_max.unwrap()), "{retention:?}");
+        assert_eq!(retention.limited_by, limited_by);
+        assert_eq!(retention.oldest_revision, rig.replica.store().view().oldest_revision());
+    }
+}
