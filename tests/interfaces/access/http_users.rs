@@ -61,7 +61,7 @@ fn only_root_sees_other_users_and_nobody_sees_a_secret() {
     assert_eq!(column(&watchman, "roles", "name"), json!(["monitor"]));
     assert_eq!(
         watchman["quotas"],
-        json!([{ "prefix": "a/", "bytes": 4, "bytes_max": null, "keys": 1, "keys_max": 5 }])
+        json!([{ "prefix": "a/", "bytes": 4, "bytes_max": null, "keys": 1, "keys_max": 5, "used_ratio": 0.2, "nearly_full": false }])
     );
     assert_eq!(get("ada", "/v1/databases")["databases"], json!([]));
 }
