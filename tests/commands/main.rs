@@ -9,6 +9,7 @@ mod output;
 mod past;
 mod prompt;
 mod slow;
+mod status;
 mod support;
 mod usage;
 mod users;

@@ -60,6 +60,8 @@ fn a_missing_right_or_login_exits_as_a_refusal() {
         Shell::of(&cluster, "shop").fail(line, 1, "shop");
         Shell::anonymous(&cluster).fail(line, 1, "log");
     }
+    Shell::of(&cluster, "shop").fail("status --check --wait", 1, "needs the role monitor");
+    Shell::anonymous(&cluster).fail("status --check", 1, "log");
 }
 
 #[test]

@@ -242,7 +242,10 @@ fn entries(nodes: &[NodeFacts], now: SystemTime) -> Vec<Entry> {
     client.extend(machine::facts(folder.as_deref()));
     let mut entries = vec![
         ("README.txt".to_string(), format!("Made at {}\n{README}", Style::Pipe.date(unix_ms(now)))),
-        ("cluster.txt".to_string(), status::table(&cluster_status, None) + &stored.lines(now)),
+        (
+            "cluster.txt".to_string(),
+            status::table(&cluster_status, None, Style::Pipe) + &stored.lines(now, Style::Pipe),
+        ),
         ("client.txt".to_string(), facts_text(&client)),
     ];
     let mut nameless = 1..;

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `results` | prints the results of transactions, scans, leases and watches |
 //! | `readable` | sizes, durations and dates, for a terminal and for a pipe |
-//! | `table`, `utc` | tables; dates |
+//! | `table` | aligns the columns of tables |
 //! | `progress` | shows the progress of long commands |
 //! | `destination` | keeps the messages of a command out of its data |
 //! | `journal` | the priorities of a service's lines in systemd's journal |
@@ -17,7 +17,6 @@ pub(crate) mod progress;
 pub(crate) mod readable;
 pub(crate) mod results;
 pub(crate) mod table;
-pub(crate) mod utc;
 
 use std::io::{self, ErrorKind, Write};
 use std::ops::ControlFlow;

@@ -19,6 +19,7 @@ use crate::cluster::status::{quorum, storage};
 use crate::cluster::{scrub, snapshot, status};
 use crate::coordination::watch;
 use crate::keys::trace;
+use crate::output::readable::Style;
 use crate::output::{Format, complain, results};
 use crate::past::history::VersionListing;
 use crate::{Exit, VERSION, output};
@@ -344,7 +345,9 @@ impl PromptInterpreter {
         }
         match self.printer.format {
             Format::Json => writeln!(out, "{object}"),
-            Format::Text | Format::Raw => out.write_all(status::table(&cluster_status, members.as_ref()).as_bytes()),
+            Format::Text | Format::Raw => {
+                out.write_all(status::table(&cluster_status, members.as_ref(), Style::of_stdout()).as_bytes())
+            }
         }
     }
 

@@ -4,10 +4,10 @@ use raftkv_api::{HandOver, PlacementStatus};
 use raftkv_base::{NodeId, whole_ms};
 use serde_json::{Value, json};
 
-use crate::output::table::brief_duration;
+use crate::output::readable::Style;
 
 /// Empty for a node without a priority that has never given way.
-pub fn lines(node: NodeId, leadership: &PlacementStatus) -> String {
+pub fn lines(node: NodeId, leadership: &PlacementStatus, style: Style) -> String {
     let mut lines = String::new();
     if leadership.priority > 0 {
         let suspension =
@@ -15,10 +15,10 @@ pub fn lines(node: NodeId, leadership: &PlacementStatus) -> String {
         lines += &format!("leader priority of node {node}: {}{suspension}\n", leadership.priority);
     }
     if let Some(HandOver { to, age, reason, .. }) = &leadership.last_hand_over {
-        lines += &format!("node {node} offered the lead to node {to} {} ago: {reason}\n", brief_duration(*age));
+        lines += &format!("node {node} offered the lead to node {to} {} ago: {reason}\n", style.duration(*age));
     }
     if !leadership.back_off.is_zero() {
-        lines += &format!("back-off of node {node}: {} left\n", brief_duration(leadership.back_off));
+        lines += &format!("back-off of node {node}: {} left\n", style.duration(leadership.back_off));
     }
     lines
 }

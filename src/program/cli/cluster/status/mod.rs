@@ -1,8 +1,11 @@
 //! `raftkv status`: a table of all nodes, what they store, and whether there is a leader.
 
+mod check;
+mod history;
 pub(crate) mod latency;
 mod leadership;
 pub(crate) mod quorum;
+mod quotas;
 mod rejoins;
 pub(crate) mod safe_to_stop;
 pub(crate) mod storage;
@@ -16,15 +19,19 @@ use raftkv_api::{ErrorCode, MemberList, Status};
 use raftkv_base::{NodeId, Role, counted};
 use raftkv_client::{Client, ClientSettings, ClusterStatus, Deadline, Error, Leading, Seen};
 
+use self::check::Patience;
 use self::safe_to_stop::Wait;
 use super::member::listing::special_role;
 use crate::arguments::client::ServerArgs;
 use crate::node::template::id_or_hostname;
-use crate::output::table::{aligned, brief_duration};
+use crate::output::readable::Style;
+use crate::output::table::aligned;
 use crate::output::{complain, emit};
 use crate::{Exit, output};
 
-/// Pause between two attempts to find a leader.
+/// Members that only lack the last entries get this time for them.
+const CATCH_UP: Duration = Duration::from_secs(2);
+/// Pause between two rounds of questions.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// The roles are left out if the leader takes longer to name them.
 const MEMBERS_WITHIN: Duration = Duration::from_secs(1);
@@ -36,6 +43,7 @@ Examples:
   raftkv status
   raftkv status --server 10.0.0.1:5001 --json | jq .leader
   raftkv status --wait --timeout-ms 30000     returns as soon as there is a leader
+  raftkv status --check                       the exit status is 0 only if all nodes are well
   raftkv status --latency                     how long each stage of a request takes, in each node
   raftkv status --latency --only --server 10.0.0.2:5001
   raftkv status --safe-to-stop 2 --wait && ssh two systemctl restart raftkv
@@ -61,8 +69,10 @@ Columns of the second table, which nodes of older versions lack:
   DATA        the memory that the keys and values take
   DATA MAX    the memory that they may take; the node with the least memory decides
   DISK FREE   the free space on its disk
-  HISTORY     the memory that the past versions take, and the room for them
+  HISTORY     the uncompressed size of the past versions, and the limit at which the oldest ones are compacted
   MEMORY MAX  the memory that the process may use; it follows the limit of the control group
+
+Further lines say how far back an undo reaches, and name each quota that is nearly full.
 
 Stages that --latency shows:
   decode              the network thread receives a request, and passes it on
@@ -78,16 +88,21 @@ MAX is exact.
 
 Exit status: 0 the cluster has a leader, 1 no leader or a refused login, 3 no node can be reached. The status is 0 \
 even if only the other nodes can reach the leader, because they forward requests to it.
+With --check: 0 all nodes are well, 1 a node is not well or the login can't check that, 3 no node can be reached.
 With --latency: 0 all nodes answered, 1 a node does not measure, 3 a node can't be reached.
 With --safe-to-stop: 0 the node can be stopped, 1 the cluster needs the node or has no leader, 3 no node can be \
 reached.")]
 pub struct StatusArgs {
     #[command(flatten)]
     server: ServerArgs,
-    /// Wait until the cluster has a leader. With --safe-to-stop, wait until that node can be stopped. --timeout-ms
-    /// limits the wait
+    /// Wait until the cluster has a leader. With --check, wait until all nodes are well. With --safe-to-stop, wait
+    /// until that node can be stopped. --timeout-ms limits the wait
     #[arg(long)]
     wait: bool,
+    /// Check that each member answers, follows the leader, has applied the committed log, and reports no problem.
+    /// Prints the reasons instead of the tables. With authentication, it needs the role monitor
+    #[arg(long, conflicts_with_all = ["latency", "only", "safe_to_stop", "while_needed"])]
+    check: bool,
     /// Show how long each stage of a request takes in each node: in the last minute, and since the node's start
     #[arg(long, conflicts_with = "wait")]
     latency: bool,
@@ -119,6 +134,9 @@ pub fn run(args: StatusArgs) -> Exit {
         };
         return safe_to_stop::run(&args.server, id, wait);
     }
+    if args.check {
+        return check::run(&args.server, if args.wait { Patience::UntilTimeout } else { Patience::CatchUp });
+    }
     let mut client = args.server.client();
     if args.latency {
         let cluster_status = if args.only { only_named(&client) } else { client.cluster_status() };
@@ -138,8 +156,10 @@ pub fn run(args: StatusArgs) -> Exit {
             output::line(&mut out, &object);
         }
         false => {
-            out.extend_from_slice(table(&cluster_status, members.as_ref()).as_bytes());
-            out.extend_from_slice(stored.lines(SystemTime::now()).as_bytes());
+            let style = Style::of_stdout();
+            out.extend_from_slice(table(&cluster_status, members.as_ref(), style).as_bytes());
+            out.extend_from_slice(stored.lines(SystemTime::now(), style).as_bytes());
+            out.extend_from_slice(stored.quotas().map(quotas::lines).unwrap_or_default().as_bytes());
         }
     }
     stored.tell_denial();
@@ -197,8 +217,14 @@ pub fn login_refusal(cluster_status: &ClusterStatus) -> Option<&Error> {
     errors?.into_iter().find(|error| error.is_login_refusal())
 }
 
-/// After a recovery, an old node may run beside the new cluster, and take a part of its clients.
 fn one_cluster(cluster_status: &ClusterStatus) -> Exit {
+    let Some(why) = mixed_clusters(cluster_status) else { return Exit::Done };
+    complain(&why);
+    Exit::Refused
+}
+
+/// After a recovery, an old node may run beside the new cluster, and take a part of its clients.
+fn mixed_clusters(cluster_status: &ClusterStatus) -> Option<String> {
     let mut clusters: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for status in cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().ok()) {
         // A node that belongs to no cluster yet may join this one.
@@ -207,15 +233,11 @@ fn one_cluster(cluster_status: &ClusterStatus) -> Exit {
         }
     }
     if clusters.len() <= 1 {
-        return Exit::Done;
+        return None;
     }
     let named: Vec<String> =
         clusters.iter().map(|(cluster, nodes)| format!("nodes {} in {cluster}", nodes.join(", "))).collect();
-    complain(&format!(
-        "these nodes belong to different clusters: {}; stop those that were left behind",
-        named.join("; ")
-    ));
-    Exit::Refused
+    Some(format!("these nodes belong to different clusters: {}; stop those that were left behind", named.join("; ")))
 }
 
 /// The exit status for the state of the cluster. If there is no leader, or this program can't reach it, a message on
@@ -274,13 +296,13 @@ const HEADINGS: [&str; 10] =
     ["ID", "ADDRESS", "ROLE", "TERM", "LEADER", "COMMIT", "APPLIED", "REVISION", "UPTIME", "NOTE"];
 
 /// A row for each node. `members` adds the roles of those that are no voters.
-pub fn table(cluster_status: &ClusterStatus, members: Option<&MemberList>) -> String {
+pub fn table(cluster_status: &ClusterStatus, members: Option<&MemberList>, style: Style) -> String {
     let mut rows = vec![HEADINGS.map(String::from)];
-    rows.extend(cluster_status.nodes.iter().map(|seen| row(seen, cluster_status, members)));
+    rows.extend(cluster_status.nodes.iter().map(|seen| row(seen, cluster_status, members, style)));
     aligned(&rows)
 }
 
-fn row(seen: &Seen, cluster_status: &ClusterStatus, members: Option<&MemberList>) -> [String; 10] {
+fn row(seen: &Seen, cluster_status: &ClusterStatus, members: Option<&MemberList>, style: Style) -> [String; 10] {
     let id = seen.id.map_or("?".to_string(), |id| id.to_string());
     let address = seen.address.clone();
     match &seen.status {
@@ -293,7 +315,7 @@ fn row(seen: &Seen, cluster_status: &ClusterStatus, members: Option<&MemberList>
             status.commit.to_string(),
             status.applied.to_string(),
             quorum::revision(status),
-            brief_duration(status.uptime),
+            style.duration(Duration::from_secs(status.uptime.as_secs())),
             note(status, cluster_status),
         ],
         Err(error) => {
@@ -322,12 +344,15 @@ fn note(status: &Status, cluster_status: &ClusterStatus) -> String {
     if behind > 0 {
         notes.push(format!("{} not applied yet", counted(behind, "entry", "entries")));
     }
-    let reached = |id: NodeId| cluster_status.nodes.iter().any(|seen| seen.id == Some(id) && seen.status.is_ok());
-    // The row of an unreachable node shows the fault already, so the other rows don't repeat it.
-    for peer in status.peers.iter().filter(|peer| !peer.down_because.is_empty() && reached(peer.id)) {
-        notes.push(format!("no connection to node {}: {}", peer.id, peer.down_because));
-    }
+    notes.extend(broken_links(status, cluster_status));
     notes.join("; ")
+}
+
+/// The node's missing links to nodes that run. The row of an unreachable node shows its fault already.
+fn broken_links(status: &Status, cluster_status: &ClusterStatus) -> Vec<String> {
+    let reached = |id: NodeId| cluster_status.nodes.iter().any(|seen| seen.id == Some(id) && seen.status.is_ok());
+    let broken = status.peers.iter().filter(|peer| !peer.down_because.is_empty() && reached(peer.id));
+    broken.map(|peer| format!("no connection to node {}: {}", peer.id, peer.down_because)).collect()
 }
 
 #[cfg(test)]
@@ -338,7 +363,7 @@ pub mod tests {
 
     use super::*;
 
-    fn id(id: u32) -> NodeId {
+    pub fn id(id: u32) -> NodeId {
         NodeId::new(id).unwrap()
     }
 
@@ -387,7 +412,7 @@ pub mod tests {
         let cluster_status =
             ClusterStatus { nodes: vec![node(1, Role::Leader, 4), node(2, Role::Follower, 4), silent(3)] };
         assert_eq!(
-            table(&cluster_status, None),
+            table(&cluster_status, None, Style::Pipe),
             "\
 ID  ADDRESS         ROLE         TERM  LEADER  COMMIT  APPLIED  REVISION  UPTIME  NOTE
 1   127.0.0.1:5001  leader       4     1       12      11       9         1h1m    1 entry not applied yet
@@ -407,7 +432,7 @@ ID  ADDRESS         ROLE         TERM  LEADER  COMMIT  APPLIED  REVISION  UPTIME
             list.members = listed;
             list
         };
-        let shown = table(&cluster_status, Some(&members));
+        let shown = table(&cluster_status, Some(&members), Style::Pipe);
         for (row, role) in shown.lines().skip(1).zip(["follower", "learner", "joining", "no member"]) {
             assert!(row.contains(role), "{role}: {row}");
         }

@@ -7,7 +7,7 @@ use raftkv_api::StoredData;
 use raftkv_base::{NodeId, whole_ms};
 use serde_json::{Value, json};
 
-use crate::output::table::brief_duration;
+use crate::output::readable::Style;
 
 /// The age of each member's last rejoin. A node forgets the rejoins at its restart, so the reports of all nodes count.
 pub struct Rejoins(BTreeMap<NodeId, Duration>);
@@ -22,9 +22,9 @@ impl Rejoins {
         Rejoins(ages)
     }
 
-    pub fn lines(&self) -> String {
+    pub fn lines(&self, style: Style) -> String {
         let line = |(node, age): (&NodeId, &Duration)| {
-            format!("node {node} rejoined with a new data directory {} ago\n", brief_duration(*age))
+            format!("node {node} rejoined with a new data directory {} ago\n", style.duration(*age))
         };
         self.0.iter().map(line).collect()
     }

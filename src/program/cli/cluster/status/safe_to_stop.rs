@@ -8,13 +8,11 @@ use raftkv_base::{LogIndex, NodeId, counted};
 use raftkv_client::{Client, Deadline, Error};
 use serde_json::json;
 
+use super::{CATCH_UP, LOOK_AGAIN};
 use crate::arguments::client::ServerArgs;
 use crate::output::{complain, emit, emit_json};
 use crate::{Exit, output};
 
-/// Members that only lack the last entries get this time for them.
-const CATCH_UP: Duration = Duration::from_secs(2);
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
 const CONNECT_AGAIN: Duration = Duration::from_secs(1);
 
 /// The answer, and its reason.

@@ -1,24 +1,24 @@
 //! The lines of `raftkv status` about stored data: the snapshot, the log, the data, the disk and the long operations of each
 //! node, and the backups of the cluster.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
-use raftkv_api::{ContinuousBackup, ErrorCode, StoredData, StoredSnapshot, TakenBackup};
-use raftkv_base::{NodeId, mebibytes};
+use raftkv_api::{
+    ContinuousBackup, ErrorCode, HistoryRetention, QuotaSummary, StoredData, StoredSnapshot, TakenBackup,
+};
+use raftkv_base::{NodeId, Role};
 use raftkv_client::{Client, ClusterStatus, Seen};
-use raftkv_http::json::{backup_json, continuous_backup_json, storage_json};
+use raftkv_http::json::{backup_json, continuous_backup_json, quota_summary_json, storage_json};
 use serde_json::{Value, json};
 
-use super::leadership;
 use super::rejoins::Rejoins;
+use super::{history, leadership};
 use crate::output::complain;
-use crate::output::table::{aligned, brief_duration};
-use crate::output::utc::Utc;
+use crate::output::readable::Style;
+use crate::output::table::aligned;
 
 /// A healthy backup service lags less than this, even after the loss of its node.
 const BACKUP_LAG_WARNING: Duration = Duration::from_secs(10);
-
-const GIB: u64 = 1024 * 1024 * 1024;
 
 /// The nodes of a cluster status, and their storage.
 pub struct Stored<'a> {
@@ -80,48 +80,70 @@ impl Stored<'_> {
         known.min_by_key(|(_, backup)| backup.since_poll)
     }
 
-    /// The lines after the table of nodes. Empty if no node knows its storage.
-    pub fn lines(&self, now: SystemTime) -> String {
+    /// The answers, ordered by how well their nodes know the cluster. The leader's answer comes last.
+    fn by_authority(&self) -> impl DoubleEndedIterator<Item = &StoredData> {
+        let mut known = Vec::from_iter(self.known());
+        known.sort_by_key(|(seen, _)| {
+            seen.status.as_ref().ok().map(|status| (status.term, status.role == Role::Leader, status.applied))
+        });
+        known.into_iter().map(|(_, storage)| storage)
+    }
+
+    /// Only the leader's limits apply. `None`: its version does not report them.
+    fn history_retention(&self) -> Option<HistoryRetention> {
+        self.by_authority().next_back()?.history_retention
+    }
+
+    pub fn quotas(&self) -> Option<&QuotaSummary> {
+        self.by_authority().rev().find_map(|storage| storage.quotas.as_ref())
+    }
+
+    /// The lines after the table of nodes. Empty if no node knows its storage. They name no key, so a support archive may hold them.
+    pub fn lines(&self, now: SystemTime, style: Style) -> String {
+        let retention = self.history_retention();
         let header = ["ID", "SNAPSHOT", "LOG", "DATA", "DATA MAX", "DISK FREE", "HISTORY", "MEMORY MAX"];
         let mut rows = vec![header.map(String::from)];
-        rows.extend(self.known().map(|(seen, storage)| row(seen, storage, now)));
+        rows.extend(self.known().map(|(seen, storage)| row(seen, storage, retention.as_ref(), now, style)));
         if rows.len() == 1 {
             return String::new();
         }
-        let backup = match self.last_backup() {
+        let mut lines = format!("\n{}\n", aligned(&rows));
+        lines.extend(retention.map(|retention| history::lines(&retention, now, style)));
+        lines += &format!("continuous backup: {}\n", self.continuous_backup_text(style));
+        lines += &format!("last backup: {}\n", self.last_backup_text(now, style));
+        lines.extend(self.known().filter_map(|(seen, storage)| {
+            let date = style.date(storage.certificate_expires_ms?);
+            Some(format!("certificate of node {}: expires {date}\n", seen.id?))
+        }));
+        lines.extend(self.known().filter_map(progress));
+        lines.extend(
+            self.known()
+                .filter_map(|(seen, storage)| Some(leadership::lines(seen.id?, storage.leadership.as_ref()?, style))),
+        );
+        lines + &self.rejoins().lines(style)
+    }
+
+    fn last_backup_text(&self, now: SystemTime, style: Style) -> String {
+        match self.last_backup() {
             Some((node, TakenBackup { revision, ended_ms, .. })) => {
                 let node = node.map_or_else(String::new, |node| format!(", from node {node}"));
-                format!("{}, revision {revision}{node}", ago(ended_ms, now))
+                format!("{}, revision {revision}{node}", style.ago(ended_ms, now))
             }
-            None if rows.len() > self.nodes.len() => "none".to_string(),
+            None if self.known().count() == self.nodes.len() => "none".to_string(),
             None => "none that these nodes know of".to_string(),
-        };
-        let continuous = match self.continuous_backup() {
-            Some((_, backup)) if backup.is_running() && backup.lag >= BACKUP_LAG_WARNING => {
-                format!(
-                    "running, lag {}; it is behind or has lost its files, so read its log",
-                    brief_duration(backup.lag)
-                )
-            }
-            Some((_, backup)) if backup.is_running() => format!("running, lag {}", brief_duration(backup.lag)),
-            Some((_, ContinuousBackup { since_poll, lag, .. })) => {
-                format!("not running, last seen {} ago, lag {}", brief_duration(since_poll), brief_duration(lag))
-            }
-            None => "none that these nodes know of".to_string(),
-        };
-        let expiry = |(seen, storage): (&Seen, &StoredData)| {
-            Some(format!(
-                "certificate of node {}: expires {}\n",
-                seen.id?,
-                Utc::of_unix_ms(storage.certificate_expires_ms?)
-            ))
-        };
-        let mut notes: String = self.known().filter_map(expiry).chain(self.known().filter_map(progress)).collect();
-        notes.extend(
-            self.known().filter_map(|(seen, storage)| Some(leadership::lines(seen.id?, storage.leadership.as_ref()?))),
-        );
-        notes += &self.rejoins().lines();
-        format!("\n{}\ncontinuous backup: {continuous}\nlast backup: {backup}\n{notes}", aligned(&rows))
+        }
+    }
+
+    fn continuous_backup_text(&self, style: Style) -> String {
+        let Some((_, backup)) = self.continuous_backup() else { return "none that these nodes know of".to_string() };
+        let lag = style.duration(backup.lag);
+        if !backup.is_running() {
+            format!("not running, last seen {} ago, lag {lag}", style.duration(backup.since_poll))
+        } else if backup.lag >= BACKUP_LAG_WARNING {
+            format!("running, lag {lag}; it is behind or has lost its files, so read its log")
+        } else {
+            format!("running, lag {lag}")
+        }
     }
 
     fn rejoins(&self) -> Rejoins {
@@ -145,6 +167,7 @@ impl Stored<'_> {
             last
         });
         cluster_status["last_backup"] = json!(last);
+        cluster_status["quotas"] = json!(self.quotas().map(quota_summary_json));
         cluster_status["rejoins"] = self.rejoins().to_json();
         let continuous = self.continuous_backup().map(|(node, backup)| {
             let mut continuous = continuous_backup_json(&backup);
@@ -163,35 +186,29 @@ fn progress((seen, storage): (&Seen, &StoredData)) -> Option<String> {
     Some(format!("in progress on node {node}: {}\n", running.join(", ")))
 }
 
-fn row(seen: &Seen, storage: &StoredData, now: SystemTime) -> [String; 8] {
+fn row(
+    seen: &Seen,
+    storage: &StoredData,
+    retention: Option<&HistoryRetention>,
+    now: SystemTime,
+    style: Style,
+) -> [String; 8] {
+    let size = |bytes| style.large_size(bytes);
     let unknown = || "-".to_string();
     [
         seen.id.map_or_else(unknown, |id| id.to_string()),
         match storage.snapshot {
             None => "none".to_string(),
             Some(StoredSnapshot { taken_ms: 0, index, .. }) => format!("up to entry {index}"),
-            Some(StoredSnapshot { taken_ms, .. }) => ago(taken_ms, now),
+            Some(StoredSnapshot { taken_ms, .. }) => style.ago(taken_ms, now),
         },
         if storage.log_bytes == 0 { unknown() } else { size(storage.log_bytes) },
         size(storage.data_bytes),
         if storage.data_bytes_max == 0 { unknown() } else { size(storage.data_bytes_max) },
         storage.disk_free.map_or_else(unknown, size),
-        storage.history.map_or_else(unknown, |history| {
-            format!("{} of {}", size(history.stored_bytes), size(history.stored_bytes_max))
-        }),
+        storage.history.map_or_else(unknown, |history| history::cell(history, retention, style)),
         storage.memory_bytes_max.map_or_else(unknown, size),
     ]
-}
-
-/// The clocks of the node and of this machine may differ, so a time in the future counts as now.
-pub fn ago(then_ms: u64, now: SystemTime) -> String {
-    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-    format!("{} ago", brief_duration(now.saturating_sub(Duration::from_millis(then_ms))))
-}
-
-/// In GiB from 10 GiB on, else in MiB. Rounded down, like [`mebibytes`].
-fn size(bytes: u64) -> String {
-    if bytes < 10 * GIB { mebibytes(bytes) } else { format!("{} GiB", bytes / GIB) }
 }
 
 #[cfg(test)]
@@ -202,9 +219,10 @@ mod tests {
     use crate::cluster::status::tests::{node, silent};
 
     const MIB: u64 = 1024 * 1024;
+    const GIB: u64 = 1024 * MIB;
 
     fn at_ms(ms: u64) -> SystemTime {
-        UNIX_EPOCH + Duration::from_millis(ms)
+        SystemTime::UNIX_EPOCH + Duration::from_millis(ms)
     }
 
     fn storage(backup_ms: Option<u64>) -> StoredData {
@@ -241,7 +259,7 @@ mod tests {
         busy.progress.defragmentation = Some(75);
         let nodes = vec![(&seen[0], Some(storage(None))), (&seen[1], Some(busy))];
         let stored = Stored { nodes, is_denied: false };
-        let lines = stored.lines(at_ms(0));
+        let lines = stored.lines(at_ms(0), Style::Pipe);
         assert!(lines.ends_with("none\nin progress on node 2: snapshot 0 %, defragmentation 75 %\n"), "{lines}");
         let mut cluster_status = json!({ "nodes": [{}, {}] });
         stored.add_to(&mut cluster_status);
@@ -264,11 +282,11 @@ mod tests {
         let nodes = vec![(&seen[0], Some(storage(Some(1_200_000)))), (&seen[1], Some(new)), (&seen[2], None)];
         let stored = Stored { nodes, is_denied: false };
         assert_eq!(
-            stored.lines(at_ms(1_512_000)),
+            stored.lines(at_ms(1_512_000), Style::Pipe),
             "
-ID  SNAPSHOT   LOG     DATA     DATA MAX  DISK FREE  HISTORY            MEMORY MAX
-1   8m32s ago  96 MiB  0.5 MiB  3072 MiB  120 GiB    6 MiB of 1024 MiB  5120 MiB
-2   none       96 MiB  0.5 MiB  -         -          -                  -
+ID  SNAPSHOT   LOG     DATA     DATA MAX  DISK FREE  HISTORY      MEMORY MAX
+1   8m32s ago  96 MiB  0.5 MiB  3072 MiB  120 GiB    64 MiB of ?  5120 MiB
+2   none       96 MiB  0.5 MiB  -         -          -            -
 
 continuous backup: none that these nodes know of
 last backup: 12s ago, revision 1500, from node 2
@@ -288,7 +306,8 @@ last backup: 12s ago, revision 1500, from node 2
     #[test]
     fn without_a_backup_the_line_says_whether_all_nodes_were_asked() {
         let seen = [node(1, Role::Leader, 4), silent(2)];
-        let last = |nodes| Stored { nodes, is_denied: false }.lines(at_ms(0)).lines().last().map(str::to_string);
+        let last =
+            |nodes| Stored { nodes, is_denied: false }.lines(at_ms(0), Style::Pipe).lines().last().map(str::to_string);
         assert_eq!(last(vec![(&seen[0], Some(storage(None)))]).as_deref(), Some("last backup: none"));
         let some = last(vec![(&seen[0], Some(storage(None))), (&seen[1], None)]);
         assert_eq!(some.as_deref(), Some("last backup: none that these nodes know of"));
@@ -305,7 +324,7 @@ last backup: 12s ago, revision 1500, from node 2
         };
         for (seconds, expected) in [(1, ": running, lag 3s\n"), (9, ": not running, last seen 9s ago, lag 11s\n")] {
             let stored = Stored { nodes: vec![(&seen[0], polled(50)), (&seen[1], polled(seconds))], is_denied: false };
-            assert!(stored.lines(at_ms(0)).contains(expected), "{}", stored.lines(at_ms(0)));
+            assert!(stored.lines(at_ms(0), Style::Pipe).contains(expected), "{}", stored.lines(at_ms(0), Style::Pipe));
         }
     }
 
@@ -313,12 +332,21 @@ last backup: 12s ago, revision 1500, from node 2
     fn a_cluster_of_older_nodes_gets_no_lines() {
         let seen = [node(1, Role::Leader, 4)];
         let stored = Stored { nodes: vec![(&seen[0], None)], is_denied: false };
-        assert_eq!(stored.lines(at_ms(0)), "");
+        assert_eq!(stored.lines(at_ms(0), Style::Pipe), "");
     }
 
     #[test]
-    fn a_time_in_the_future_counts_as_now() {
-        assert_eq!(ago(5000, at_ms(1000)), "0s ago");
-        assert_eq!([9 * GIB, 10 * GIB, 10 * GIB - 1].map(size), ["9216 MiB", "10 GiB", "10239.9 MiB"]);
+    fn each_row_has_the_history_limit_of_the_leader() {
+        let seen = [node(1, Role::Follower, 4), node(2, Role::Leader, 4), node(3, Role::Leader, 3)];
+        let limited = |mebibytes| {
+            let mut retention = HistoryRetention::default();
+            retention.plain_bytes_max = Some(mebibytes * MIB);
+            let mut stored = storage(None);
+            stored.history_retention = Some(retention);
+            Some(stored)
+        };
+        let nodes = seen.iter().zip([10, 2048, 30].map(limited)).collect();
+        let lines = Stored { nodes, is_denied: false }.lines(at_ms(0), Style::Terminal);
+        assert_eq!(lines.matches("64 MiB of 2 GiB").count(), 3, "{lines}");
     }
 }
