@@ -8,14 +8,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: Start the node, or replace it. See raftkv manual members.
+          description: Start the node, or replace it. See raftkv manual on-call.
       - alert: RaftkvNoLeader
         expr: raftkv_has_leader == 0
         for: 30s
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} knows no leader"
-          description: Run raftkv status, and start the missing nodes.
+          description: Run raftkv status, and start the missing nodes. See raftkv manual on-call.
       - alert: RaftkvPeerDown
         expr: raftkv_peer_up == 0
         for: 2m
@@ -96,7 +96,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has a certificate for less than 7 days"
-          description: Run raftkv certs renew, and copy the folders.
+          description: Run raftkv certs renew, and copy the folders. See raftkv manual on-call.
       - alert: RaftkvBackupOld
         # Only the node that gave a backup knows its date, and that node may be down. No node has a date before the first backup.
         expr: >-
