@@ -2,6 +2,7 @@
 
 use std::io;
 use std::io::Read;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -196,6 +197,7 @@ impl NewCluster {
     fn say(&self, args: &RestoreArgs) -> Exit {
         let Restored { cluster, revision, keys } = self.restored;
         let start = start_command(args.id, &args.address.to_string(), &args.data_dir, &self.name);
+        mention_service(&args.data_dir);
         let complete = format!("the restore is complete; start its node: {start}");
         if args.json {
             let mut object = json!({
@@ -228,6 +230,17 @@ impl NewCluster {
 pub fn start_command(id: NodeId, address: &str, data_dir: &Path, cluster: &str) -> String {
     let (data_dir, cluster) = (shell_word(&data_dir.to_string_lossy()), shell_word(cluster));
     format!("raftkv node --id {id} --listen {address} --data-dir {data_dir} --cluster {cluster}")
+}
+
+/// A directory of another user probably belongs to a service. The printed command would start its node without the service's
+/// configuration, and so without TLS.
+pub fn mention_service(data_dir: &Path) {
+    if data_dir.metadata().is_ok_and(|about| about.uid() != rustix::process::getuid().as_raw()) {
+        complain(
+            "the data directory belongs to another user. If a service runs this node, start the service instead of the \
+             printed command, as in systemctl start raftkv; see raftkv manual on-call",
+        );
+    }
 }
 
 fn fail(Refusal { code, message }: &Refusal, json: bool) -> Exit {

@@ -21,7 +21,7 @@ use raftkv_workers::recovered_state::{LostEntries, RecoveredState};
 use super::image_workdir;
 use super::inspect::members_text;
 use crate::Exit;
-use crate::backup::restore::{RevisionArgs, finish, start_command};
+use crate::backup::restore::{RevisionArgs, finish, mention_service, start_command};
 use crate::input::confirmation;
 use crate::input::interrupt::Interrupt;
 use crate::output::progress::Progress;
@@ -272,6 +272,7 @@ fn say(directory: &ReplacedDirectory, data_dir: &Path) -> Result<Exit, String> {
             "add others with etcdctl member add, each without its folder member".to_string(),
         ]
     } else {
+        mention_service(data_dir);
         [
             format!("start its node: {start}"),
             format!(
