@@ -16,6 +16,7 @@
 //! | module | content |
 //! |---|---|
 //! | `arguments` | parses the arguments; the options that all client commands share |
+//! | `help` | lays out the help for a terminal, for man pages and for the manual |
 //! | `keys` | `put`, `get`, `delete`, `add`, `session`, `list`, `txn`, `export` and `import` |
 //! | `coordination` | `lease`, `expiry`, `watch` and `lock` |
 //! | `past` | `history`, `diff` and `revert` |
@@ -34,7 +35,7 @@
 //! | `limits` | the limits of this crate |
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::{LazyLock, OnceLock};
 
@@ -53,6 +54,7 @@ mod data_dir;
 mod demo;
 mod etcd;
 mod exit;
+mod help;
 mod input;
 mod keys;
 #[doc(hidden)]
@@ -91,18 +93,17 @@ pub static VERSION: LazyLock<String> = LazyLock::new(|| {
 
 /// A fast, linearizable key-value store, replicated with Raft.
 #[derive(Parser, Debug)]
-#[command(name = "raftkv", version = VERSION.as_str(), max_term_width = 120, after_help = "\
+#[command(name = "raftkv", version = VERSION.as_str(), after_help = "\
 Examples:
-  raftkv demo                                            three nodes on this machine, and a prompt
-  raftkv node --id 1 --listen 127.0.0.1:5001             a cluster of one node; raftkv node --help shows three nodes
-  raftkv 1 5001 2:localhost:5002 3:localhost:5003        node 1 of three, in the short form; data in ./data/node1
-  raftkv client 127.0.0.1:5001                           a prompt
+  raftkv demo                                      three nodes on this machine, and a prompt
+  raftkv node --id 1 --listen 127.0.0.1:5001       a cluster of one node
+  raftkv 1 5001 2:localhost:5002 3:localhost:5003  node 1 of three in the short form, with its data in ./data/node1
   raftkv put greeting 'hello world' && raftkv get greeting
   printf 'PUT a 1\\nGET a\\nQUIT\\n' | nc 127.0.0.1 5001    every node answers commands in plain text
-  redis-cli -p 5001 INCR visits                          see raftkv manual redis, and raftkv manual etcd
+  redis-cli -p 5001 INCR visits                    the clients of Redis and etcd work too
 
-Exit status: 0 done, 1 refused, 2 wrong usage, 3 unreachable, 4 outcome unknown, 5 absent key (only with -e), 6 unmet,
-7 lock lost.
+Exit status: 0 done, 1 refused, 2 wrong usage, 3 unreachable, 4 outcome unknown, 5 absent key (only with -e), \
+6 condition not met, 7 lock lost.
 Exit status of a node: 0 stopped cleanly, 10 configuration, 11 damaged data, 12 input or output failed.")]
 struct Arguments {
     #[command(subcommand)]
@@ -158,6 +159,7 @@ enum Command {
     /// Prints the completion script of a shell
     #[command(after_help = "Example:\n  raftkv completions bash > ~/.local/share/bash-completion/completions/raftkv")]
     Completions {
+        /// The shell
         shell: clap_complete::Shell,
     },
     /// Writes a man page for each command
@@ -272,17 +274,7 @@ fn run_command(command: Command, matches: &ArgMatches, sources: &config::Sources
         Command::Demo(args) => demo::run(args).into(),
         Command::Manual(args) => manual::run(&args).into(),
         Command::Completions { shell } => completions(shell).into(),
-        Command::ManPages { dir } => man_pages(&dir).into(),
-    }
-}
-
-fn man_pages(folder: &Path) -> Exit {
-    match std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(Arguments::command(), folder)) {
-        Ok(()) => Exit::Done,
-        Err(error) => {
-            output::complain(&format!("{}: {error}", folder.display()));
-            Exit::Refused
-        }
+        Command::ManPages { dir } => help::man_pages::run(&dir).into(),
     }
 }
 
@@ -310,7 +302,7 @@ mod tests {
             for argument in sub.get_arguments().filter(|argument| !argument.is_hide_set()) {
                 let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
                 let (sub, name) = (sub.get_name(), argument.get_id());
-                assert!(sub == "help" || sub == "completions" || !help.is_empty(), "{sub} {name} has no help");
+                assert!(sub == "help" || !help.is_empty(), "{sub} {name} has no help");
                 let unit = if name.as_str().ends_with("_ms") { "milliseconds" } else { "" };
                 let unit = if name.as_str().ends_with("_mib") { "MiB" } else { unit };
                 assert!(help.contains(unit), "{sub} {name} does not name its unit: {help}");

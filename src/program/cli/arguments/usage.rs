@@ -12,6 +12,8 @@ use raftkv_wire::Alternative;
 
 use super::variables;
 use crate::Exit;
+use crate::help;
+use crate::help::terminal::is_help;
 use crate::node::config::Sources;
 use crate::output::journal::{self, Reader};
 use crate::output::{complain, tell};
@@ -36,6 +38,9 @@ pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sou
     });
     variables::warn_client(&command, &rewritten);
     let matches = command.try_get_matches_from_mut(&rewritten).unwrap_or_else(|mut error| {
+        if is_help(&error) {
+            std::process::exit(help::terminal::print(&rewritten));
+        }
         hide_secrets(&mut error);
         show_usage(&mut command, &mut error, &rewritten);
         let tip = match is_short_form {
@@ -70,7 +75,7 @@ fn exit_with(error: &Error) -> ! {
 
 /// Rewrites `raftkv ID PORT [PEER...]`, the form of the original program, to the options of `node`. The first argument
 /// of this form has only digits. Options after the peers stay as they are, and so do all other command lines.
-fn rewrite_original(arguments: Vec<OsString>) -> Vec<OsString> {
+pub fn rewrite_original(arguments: Vec<OsString>) -> Vec<OsString> {
     let digits = |argument: &OsString| {
         argument.to_str().is_some_and(|text| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()))
     };

@@ -117,6 +117,15 @@ pub fn flags_in(arguments: &[OsString]) -> Option<&[OsString]> {
     rest.split_first().filter(|(command, _)| *command == "etcd").map(|(_, flags)| flags)
 }
 
+/// Why the parser refuses these flags.
+#[cfg(test)]
+pub fn wrong_flag_in(words: &[OsString]) -> Option<String> {
+    match RehearsalArgs::take(words).map_err(NoStart::WrongFlag).and_then(|(_, words)| command_line::parse(&words)) {
+        Ok(_) | Err(NoStart::Help | NoStart::Version) => None,
+        Err(NoStart::WrongFlag(why) | NoStart::StrayWord(why)) => Some(why),
+    }
+}
+
 pub fn run(words: &[OsString]) -> ExitCode {
     journal::enable();
     let parsed = RehearsalArgs::take(words).map_err(NoStart::WrongFlag);
