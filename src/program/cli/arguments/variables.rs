@@ -15,6 +15,7 @@ use super::login::{
     USER_VARIABLE,
 };
 use super::shell_syntax::ShellSyntax;
+use crate::input::invisible::{Invisible, warn_about_secret};
 use crate::output::complain;
 
 /// A variable of the client commands.
@@ -79,7 +80,8 @@ pub fn warn_client(program: &Command, arguments: &[OsString]) {
     }
     for (variable, value) in foreign_variables() {
         if let Some(meant) = near_miss(&variable, &spellings).filter(|meant| !is_passed_on(&value, meant, arguments)) {
-            complain(&format!("warning: {variable} has no effect; this command reads {meant}"));
+            let cause = invisible_in_name(&variable);
+            complain(&format!("warning: {variable} has no effect{cause}; this command reads {meant}"));
         }
     }
 }
@@ -91,11 +93,14 @@ fn has_option(arguments: &[OsString], option: &str) -> bool {
 
 /// Names the cause if the command can't use the value. The command itself reports the failure.
 fn warn_about_value(name: &str, value: &OsStr) {
-    // A password may look like anything, and a warning would tell something about it.
+    // A password may look like shell syntax on purpose, and a warning would tell something about it.
     if [PASSWORD_VARIABLE, NEW_PASSWORD_VARIABLE].contains(&name) {
-        return;
+        return warn_about_secret(value.as_encoded_bytes(), name);
     }
     let text = value.to_string_lossy();
+    if let Some(invisible) = Invisible::in_text(&text) {
+        complain(&format!("warning: {}", invisible.with_column(name)));
+    }
     let syntax = if name == SERVERS_VARIABLE {
         ShellSyntax::find(text.trim()).filter(|_| text.parse::<Servers>().is_err())
     } else {
@@ -104,6 +109,11 @@ fn warn_about_value(name: &str, value: &OsStr) {
     if let Some(syntax) = syntax {
         complain(&format!("warning: {}", syntax.explain(name)));
     }
+}
+
+/// A clause for a sentence about an unknown variable. It is empty unless the name has an invisible character.
+pub fn invisible_in_name(variable: &str) -> String {
+    Invisible::in_text(variable).map_or(String::new(), |invisible| format!(", because {}", invisible.about("its name")))
 }
 
 /// The variables with a value, except for those of clients and those that no user has set.

@@ -22,6 +22,7 @@ use raftkv_backup::encryption::{DecryptionError, Encryption, EncryptionKey, KeyK
 use raftkv_base::text::{Decoder, UnknownEncoding, decode_file};
 use raftkv_http::json::hex;
 
+use crate::input::invisible::{Invisible, warn_about_secret};
 use crate::output::complain;
 
 const PASSPHRASE_FILE_VARIABLE: &str = "RAFTKV_PASSPHRASE_FILE";
@@ -155,6 +156,7 @@ fn ask(question: &str) -> Result<Password, String> {
         format!("no terminal to ask for the passphrase ({error}); use --passphrase-file FILE in a script")
     })?;
     let typed = typed.ok_or("no passphrase was typed")?;
+    warn_about_secret(&typed, "the typed passphrase");
     passphrase(&typed).map_err(|why| format!("the passphrase {why}"))
 }
 
@@ -178,6 +180,8 @@ fn passphrase_in(path: &Path) -> Result<Password, String> {
     let passphrase = passphrase(&text).map_err(named)?;
     if let Some(oddity) = oddity(first_line(&text)) {
         complain(&named(oddity));
+    } else {
+        warn_about_secret(first_line(&text), &format!("line 1 of {}", path.display()));
     }
     Ok(passphrase)
 }
@@ -239,6 +243,9 @@ fn key_in(path: &Path) -> Result<SecretKey, String> {
     })?;
     let key = hex::decode(text.as_bytes().trim_ascii()).filter(|key| key.len() == KEY_BYTES);
     key.and_then(|key| SecretKey::try_from(&key).ok()).ok_or_else(|| {
+        if let Some(invisible) = Invisible::in_text(&text) {
+            return format!("{} is no key file: {}", path.display(), invisible.with_line());
+        }
         format!(
             "{} is no key file: a key is {} hexadecimal digits and nothing else; openssl rand -hex {KEY_BYTES} makes one",
             path.display(),
@@ -312,6 +319,7 @@ mod tests {
         for same in [digits.clone(), format!("\u{feff}{digits}\r\n"), digits.to_uppercase()] {
             assert_eq!(read(&sealed, &with_key(&file(same))).unwrap(), CONTENT);
         }
+        assert!(key_in(file(format!("{digits}\u{200b}")).path()).unwrap_err().contains("line 1 has the invisible"));
         assert!(read(&sealed, &with_key(&file("f".repeat(64)))).unwrap_err().contains("another key"));
         assert!(read(&sealed, &with_passphrase(&file("a"))).unwrap_err().contains("--key-file"));
         for wrong in

@@ -29,6 +29,7 @@ use super::cluster::status;
 use super::node::signals::is_ignored;
 use super::output::complain;
 use super::{Exit, prompt};
+use crate::input::invisible::Invisible;
 
 /// The demo gives up if the cluster has no leader after this time.
 const LEADER_WITHIN: Duration = Duration::from_secs(30);
@@ -230,7 +231,10 @@ fn remembered_ports(folder: &Path, nodes: usize) -> Result<Option<Vec<u16>>, Str
         (id.parse() == Ok(at + 1)).then_some(port.trim().parse().ok().filter(|port| *port != 0)?)
     };
     let ports: Option<Vec<u16>> = text.lines().filter(|line| !line.trim().is_empty()).enumerate().map(port).collect();
-    let ports = ports.ok_or_else(|| format!("{}: a line is not ID PORT; correct or remove it", file.display()))?;
+    let ports = ports.ok_or_else(|| {
+        let why = Invisible::in_text(&text).map_or("a line is not ID PORT".to_string(), |found| found.with_line());
+        format!("{}: {why}; correct or remove it", file.display())
+    })?;
     if ports.len() != nodes {
         let kept = ports.len();
         return Err(format!("{} holds a cluster of {kept}; run it with --nodes {kept}", folder.display()));

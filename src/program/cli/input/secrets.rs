@@ -7,9 +7,9 @@ use std::io::Read;
 use std::path::Path;
 
 use raftkv_api::access::Secret;
-use raftkv_base::text::decode_file;
 
 use super::hidden;
+use super::invisible::{Invisible, decode_typed_file, warn_about_secret};
 
 /// The longest secret fits, even in UTF-32.
 const FILE_BYTES_MAX: u64 = 8 * 1024;
@@ -19,14 +19,17 @@ pub fn from_file(path: &Path, option: &str) -> Result<Secret, String> {
     let mut content = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut content));
     read.map_err(|error| format!("the file of {option} can't be read: {error}"))?;
-    only_line(&content).map_err(|why| format!("the file of {option} can't be used: {why}"))
+    only_line(&content, option).map_err(|why| format!("the file of {option} can't be used: {why}"))
 }
 
-fn only_line(content: &[u8]) -> Result<Secret, String> {
+fn only_line(content: &[u8], option: &str) -> Result<Secret, String> {
     if content.len() as u64 > FILE_BYTES_MAX {
         return Err(format!("it has more than {FILE_BYTES_MAX} bytes"));
     }
-    let text = decode_file(content).map_err(|error| error.to_string())?;
+    let text = decode_typed_file(content)?;
+    if let Some(invisible) = Invisible::in_text(&text) {
+        warn_about_secret(text.as_bytes(), &format!("line {} of the file of {option}", invisible.line));
+    }
     match text.trim_matches('\n') {
         "" => Err("it is empty".to_string()),
         line if line.contains('\n') => Err("it has several lines; keep only the line with the secret".to_string()),
@@ -48,7 +51,9 @@ pub fn from_variable(name: &str) -> Option<Secret> {
 pub fn from_terminal(question: &str, way_out: &str) -> Result<Secret, String> {
     let typed =
         hidden::ask(question).map_err(|error| format!("no terminal to ask for the password ({error}); {way_out}"))?;
-    typed.filter(|typed| !typed.is_empty()).map(Secret::new).ok_or_else(|| "no password was typed".to_string())
+    let typed = typed.filter(|typed| !typed.is_empty()).ok_or("no password was typed")?;
+    warn_about_secret(&typed, "the typed password");
+    Ok(Secret::new(typed))
 }
 
 #[cfg(test)]
@@ -60,10 +65,10 @@ mod tests {
         let wide: Vec<u8> = "\u{feff}p\u{e4}ss \r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         let texts = ["p\u{e4}ss ", "p\u{e4}ss \n", "p\u{e4}ss \r\n\r\n", "\u{feff}p\u{e4}ss \n"];
         for content in texts.map(str::as_bytes).into_iter().chain([&wide[..]]) {
-            assert_eq!(only_line(content), Ok(Secret::new("p\u{e4}ss ")));
+            assert_eq!(only_line(content, "--test"), Ok(Secret::new("p\u{e4}ss ")));
         }
         for (content, why) in [(&b"\n"[..], "empty"), (b"a\nb\n", "several lines"), (b"p\xe4ss", "encoding")] {
-            assert!(only_line(content).unwrap_err().contains(why), "{why}");
+            assert!(only_line(content, "--test").unwrap_err().contains(why), "{why}");
         }
     }
 }

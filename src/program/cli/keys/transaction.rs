@@ -11,6 +11,7 @@ use super::trace::TraceArgs;
 use super::write_args::OnceArgs;
 use crate::Exit;
 use crate::arguments::client::ServerArgs;
+use crate::input::invisible::Invisible;
 use crate::input::lines::{Lines, Next, Wait};
 use crate::output::{complain, emit, emit_json};
 
@@ -65,7 +66,7 @@ fn read_input() -> Result<LineCommand, Error> {
     let mut text = TransactionText::default();
     loop {
         let taken = match lines.next(Wait::ForLine).map_err(unreadable)? {
-            Next::Line(line) if !line.trim_ascii().is_empty() => text.take(&line),
+            Next::Line(line) if !line.trim_ascii().is_empty() => text.take_numbered(lines.number(), &line),
             Next::Line(_) | Next::Nothing => Ok(()),
             Next::Fault(error) => return Err(error),
             Next::End => return text.finish(),
@@ -85,6 +86,14 @@ struct TransactionText {
 }
 
 impl TransactionText {
+    /// Like [`TransactionText::take`], and names an invisible character.
+    fn take_numbered(&mut self, number: u64, line: &[u8]) -> Result<(), Error> {
+        let Some(invisible) = Invisible::in_line(number, line) else { return self.take(line) };
+        self.take(line).map_err(|error| invisible.add_to(error))?;
+        invisible.warn_once();
+        Ok(())
+    }
+
     fn take(&mut self, line: &[u8]) -> Result<(), Error> {
         if self.ended.is_some() {
             return Err(wrong("a line follows the end of the transaction; raftkv client runs several commands"));

@@ -5,11 +5,16 @@ use raftkv_api::Request;
 use raftkv_auth::secrets::token_digest;
 use raftkv_wire::LineCommand;
 
+use crate::input::invisible::Invisible;
+
 /// Quotation marks that are ordinary characters in a command: a shell's single quote, and the curly quotes that word
 /// processors insert.
 const OTHER_QUOTES: [&str; 5] = ["'", "\u{2018}", "\u{2019}", "\u{201c}", "\u{201d}"];
 
 pub fn hint(line: &str) -> Option<String> {
+    if let Some(invisible) = Invisible::in_line(1, line.as_bytes()) {
+        return Some(invisible.with_column("the line"));
+    }
     // A line that can't be parsed gets an error, which names the way out.
     let command = raftkv_wire::parse_line(line.as_bytes()).ok()?;
     // No hint may show a part of a login.
@@ -34,6 +39,12 @@ pub fn hint(line: &str) -> Option<String> {
         return Some(format!(
             "{key} is a key here, and no option; HELP shows the words for a line, as in TTL 30s PUT key value"
         ));
+    }
+    if is_put && value.split([' ', '=']).any(|word| word == "--lease") {
+        return Some("--lease is a part of the value here; write LEASE id PUT key value".to_string());
+    }
+    if verb.is("SCAN") && key == "0" {
+        return Some("0 is a prefix here, and no cursor; SCAN alone shows all keys".to_string());
     }
     let ends = OTHER_QUOTES.iter().any(|quote| value.len() > quote.len() && value.ends_with(quote));
     if let Some(quote) = OTHER_QUOTES.iter().find(|quote| is_put && ends && value.starts_with(**quote)) {
@@ -63,6 +74,9 @@ mod tests {
             ("PUT a 'hello world'", "the value keeps its quotes"),
             ("PUT a \u{201c}hello\u{201d}", "the value keeps its quotes"),
             ("put --ttl 30s a b", "--ttl is a key here"),
+            ("put a b --lease=7", "LEASE id PUT"),
+            ("scan 0", "no cursor"),
+            ("GET a\u{200b}", "U+200B"),
             ("LIST *", "LIST alone"),
             ("LIST user:*", "LIST user: lists"),
         ] {

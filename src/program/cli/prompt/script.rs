@@ -26,6 +26,7 @@ use raftkv_wire::{LineCommand, LineForm};
 use super::interpreter::{Command, Flow, Listing, Printer, PromptInterpreter};
 use super::secrets::{LineContext, masked_message};
 use crate::Exit;
+use crate::input::invisible::Invisible;
 use crate::input::lines::{Lines, Next, Wait};
 use crate::keys::batched_writes::BatchedWrites;
 use crate::output::complain;
@@ -147,18 +148,27 @@ impl Script<'_> {
         let reader = &mut self.interpreter.reader;
         let context = if reader.is_in_transaction() { LineContext::InTransaction } else { LineContext::Alone };
         let mut command = Command::read(line, reader);
+        let mut invisible = Invisible::in_line(number, line);
         if let Some(error) = reader.new_refusal() {
             self.refusal = Some((error.message.clone(), masked_message(line, context, error)));
-            complain(&format!("line {number}: this line is refused, so its transaction will not run"));
+            let cause = invisible.take().map_or(String::new(), |found| format!("; {}", found.with_column("it")));
+            complain(&format!("line {number}: this line is refused, so its transaction will not run{cause}"));
         }
         match &mut command {
             Command::Wrong(error) if context == LineContext::Alone => {
-                error.message = masked_message(line, context, error)
+                error.message = masked_message(line, context, error);
             }
             Command::Wrong(error) => self.mask_refusal(error),
             _ => {}
         }
-        command
+        match (invisible, command) {
+            (Some(invisible), Command::Wrong(error)) => Command::Wrong(invisible.add_to(error)),
+            (Some(invisible), command) => {
+                invisible.warn_once();
+                command
+            }
+            (None, command) => command,
+        }
     }
 
     /// The error at the end of a transaction contains the error of its faulty line.

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use super::values::Kind;
 use super::{Flags, table};
+use crate::input::invisible::Invisible;
 
 /// Why a command line starts no node.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,7 +30,7 @@ pub fn parse(words: &[OsString]) -> Result<Flags, NoStart> {
             None if matches!(flag.kind, Kind::Switch | Kind::Any) => "true",
             None => words.next().ok_or_else(|| NoStart::WrongFlag(format!("flag needs an argument: -{name}")))?,
         };
-        flags.set(flag, value, format!("--{name}")).map_err(NoStart::WrongFlag)?;
+        flags.set_typed(flag, value, format!("--{name}")).map_err(NoStart::WrongFlag)?;
     }
     if let Some(word) = words.next() {
         return Err(stray(word));
@@ -42,14 +43,18 @@ fn unknown(name: &str) -> NoStart {
         return NoStart::Help;
     }
     let distances = table::all().map(|flag| (strsim::damerau_levenshtein(name, flag.name), flag.name));
-    let advice = match distances.min() {
-        Some((distance, similar)) if distance <= name.len() / 4 => format!("a similar flag is --{similar}"),
+    let advice = match (Invisible::in_text(name), distances.min()) {
+        (Some(invisible), _) => invisible.about("it"),
+        (None, Some((distance, similar))) if distance <= name.len() / 4 => format!("a similar flag is --{similar}"),
         _ => "--help lists the flags".to_string(),
     };
     NoStart::WrongFlag(format!("flag provided but not defined: -{name}; {advice}"))
 }
 
 fn stray(word: &str) -> NoStart {
+    if let Some(invisible) = Invisible::in_text(word) {
+        return NoStart::StrayWord(format!("'{word}' is not a valid flag; {}", invisible.about("it")));
+    }
     NoStart::StrayWord(match word {
         "gateway" | "grpc-proxy" => format!("raftkv has no {word}; run etcd's own program for it"),
         "true" | "false" => format!("'{word}' is not a valid flag; write a switch as --NAME={word}"),

@@ -6,12 +6,11 @@ use std::io::Read;
 use std::path::Path;
 use std::rc::Rc;
 
-use raftkv_base::text::decode_file;
-
 use super::Flags;
 use super::table::{self, Flag};
 use super::values::{self, Kind};
 use super::yaml::{self, YamlMapping, YamlValue};
+use crate::input::invisible::{Invisible, decode_typed_file};
 
 /// etcd's sample has 4 KiB. The limit also bounds the memory that aliases can take.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
@@ -43,9 +42,28 @@ pub fn read(path: &Path) -> Result<Flags, String> {
 }
 
 pub fn parse(content: &[u8]) -> Result<Flags, String> {
-    let text = decode_file(content).map_err(|why| why.to_string())?;
+    let text = decode_typed_file(content)?;
+    let mut invisible = invisible_characters(&text);
+    match parse_text(&text) {
+        Ok(mut flags) => {
+            flags.warnings.extend(invisible.map(|found| format!("in the configuration file, {}", found.with_line())));
+            Ok(flags)
+        }
+        Err(why) => Err(invisible.next().map_or(why.clone(), |found| format!("{why}; {}", found.with_line()))),
+    }
+}
+
+/// YAML takes a no-break space for a letter. So such a line is often valid, but has another key or value than it shows.
+fn invisible_characters(text: &str) -> impl Iterator<Item = Invisible> {
+    text.lines().zip(1..).filter_map(|(line, number)| {
+        let comment = line.match_indices('#').find(|(at, _)| *at == 0 || line[..*at].ends_with([' ', '\t']));
+        Invisible::in_line(number, &line.as_bytes()[..comment.map_or(line.len(), |(at, _)| at)])
+    })
+}
+
+fn parse_text(text: &str) -> Result<Flags, String> {
     let mut flags = Flags::default();
-    let documents = yaml::parse(&text)?;
+    let documents = yaml::parse(text)?;
     match documents.first().map(Rc::as_ref) {
         Some(YamlValue::Mapping(mapping)) => add_top_level(&mut flags, mapping)?,
         Some(other) if !is_empty(other) => return Err("it needs YAML, with lines such as `name: first`".to_string()),
@@ -189,4 +207,20 @@ pub fn may_be_about_security(key: &str) -> bool {
     let key = key.to_lowercase().replace('_', "-");
     let is_similar = |flag: &Flag| strsim::damerau_levenshtein(&key, flag.name) <= (flag.name.len() / 4).min(2);
     SECURITY_WORDS.iter().any(|word| key.contains(word)) || table::SECURITY.iter().any(is_similar)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invisible_character_is_named_outside_of_comments() {
+        let flags = parse("# a\u{a0}b\nname: a\u{200b} # c\u{a0}d\n".as_bytes()).unwrap();
+        assert_eq!(flags.text("name"), "a\u{200b}");
+        assert!(matches!(&flags.warnings[..], [only] if only.contains("line 2 has the invisible character U+200B")));
+        for text in ["name: a\ndata-dir:\u{a0}d\n", "client-transport-security:\n\u{a0}\u{a0}cert-file: c\n"] {
+            let why = parse(text.as_bytes()).unwrap_err();
+            assert!(why.contains("line 2 has the invisible character U+00A0"), "{why}");
+        }
+    }
 }

@@ -30,6 +30,8 @@ use raftkv_base::url::Url;
 use table::Flag;
 use values::Kind;
 
+use crate::input::invisible::Invisible;
+
 const CHECKED: &str = "the value was checked when it was set";
 
 /// etcd can't tell this value of `--initial-cluster` from no value. The sample files of its packages have it.
@@ -120,6 +122,15 @@ impl Flags {
             _ => value.to_string(),
         };
         self.given.insert(flag.name, Given { value, items: Vec::new(), source });
+        Ok(())
+    }
+
+    /// Like [`Flags::set`], and names an invisible character in the value. The file names such a character with its line.
+    fn set_typed(&mut self, flag: &'static Flag, value: &str, source: String) -> Result<(), String> {
+        let Some(invisible) = Invisible::in_text(value) else { return self.set(flag, value, source) };
+        let cause = invisible.with_column(&format!("the value of {source}"));
+        self.set(flag, value, source).map_err(|why| format!("{why}; {cause}"))?;
+        self.warnings.push(cause);
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 
 use super::table::{self, Effect, Flag};
 use super::{Flags, Given};
+use crate::input::invisible::Invisible;
 
 const PREFIX: &str = "ETCD_";
 
@@ -15,18 +16,19 @@ pub fn of_etcd(environment: impl IntoIterator<Item = (OsString, OsString)>) -> V
     named.filter(|(name, value)| normalized(name).starts_with(PREFIX) && !value.is_empty()).collect()
 }
 
-/// The first name in a file of variables can get the file's byte-order mark.
+/// A name from a file of variables can have the file's byte-order mark, or a pasted invisible character.
 fn normalized(name: &str) -> String {
-    name.trim_start_matches('\u{feff}').to_ascii_uppercase()
+    name.chars().filter(char::is_ascii_graphic).collect::<String>().to_ascii_uppercase()
 }
 
 /// etcd ignores a misspelt name too. To apply it here could lead to another data directory than etcd's.
 fn unrecognized(variable: &str) -> String {
     let meant = normalized(variable);
     let warning = format!("unrecognized environment variable {}", variable.escape_debug());
-    match flag_of(&meant) {
-        Some(_) => format!("{warning}; write {meant}, in capitals and without a byte-order mark"),
-        None => warning,
+    match (flag_of(&meant), Invisible::in_text(variable)) {
+        (Some(_), Some(invisible)) => format!("{warning}; {}; write {meant}", invisible.about("its name")),
+        (Some(_), None) => format!("{warning}; write {meant}, in capitals"),
+        (None, _) => warning,
     }
 }
 
@@ -58,7 +60,7 @@ pub fn add(flags: &mut Flags, variables: &Variables) -> Result<(), String> {
                 .warnings
                 .push(format!("{variable} ends with a carriage return; save its file with LF instead of CRLF"));
         }
-        flags.set(flag, value, variable.clone())?;
+        flags.set_typed(flag, value, variable.clone())?;
     }
     Ok(())
 }
@@ -83,10 +85,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_warning_names_small_letters_a_byte_order_mark_and_a_carriage_return() {
+    fn a_warning_names_small_letters_an_invisible_character_and_a_carriage_return() {
         for (name, value, cause) in [
             ("etcd_name", "a", "write ETCD_NAME"),
             ("\u{feff}ETCD_NAME", "a", "byte-order"),
+            ("\u{a0}ETCD_NAME", "a", "U+00A0"),
+            ("ETCD_NAME", "a\u{200b}", "U+200B"),
             ("ETCD_NAME", "a\r", "CRLF"),
         ] {
             let mut flags = Flags::default();

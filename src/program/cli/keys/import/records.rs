@@ -9,10 +9,12 @@ use bytes::Bytes;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use raftkv_api::{Error, Operation};
 use raftkv_base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use raftkv_client::Error::Refused;
 
 use super::cut::TextShape;
 use super::reader::{Reader, Rules};
 use super::{ImportError, wrong};
+use crate::input::invisible::Invisible;
 use crate::input::lines;
 use crate::input::lines::{Ending, Lines, Wait};
 
@@ -68,8 +70,8 @@ impl Records {
         let lines = Lines::in_parts(RECORD_BYTES_MAX, input)?;
         let (to_import, batches) = bounded(BATCHES_MAX);
         let read_ahead = move || {
-            let mut input = Input { lines, to_import, puts: Vec::new(), bytes: 0 };
-            let end = Reader::new(&mut input, rules, shape).read();
+            let mut input = Input { lines, to_import, puts: Vec::new(), bytes: 0, invisible: None };
+            let end = Reader::new(&mut input, rules, shape).read().map_err(|stop| input.with_invisible(stop));
             // The import may have ended already.
             let _ = input.send(Some(end));
         };
@@ -107,6 +109,8 @@ pub struct Input {
     puts: Vec<Put>,
     /// The size of `puts`.
     bytes: usize,
+    /// Of the last line that had such a character.
+    invisible: Option<Invisible>,
 }
 
 impl Input {
@@ -115,7 +119,10 @@ impl Input {
         let mut wait = Wait::No;
         loop {
             match self.lines.next(wait)? {
-                lines::Next::Line(line) => return Ok(Some(line)),
+                lines::Next::Line(line) => {
+                    self.invisible = Invisible::in_line(self.line(), &line).or(self.invisible);
+                    return Ok(Some(line));
+                }
                 lines::Next::End => return Ok(None),
                 lines::Next::Fault(error) => return Err(self.stop(error)),
                 lines::Next::Nothing => {
@@ -144,7 +151,24 @@ impl Input {
         Err(self.stop(wrong(why)))
     }
 
+    /// An invisible character in the command or object that begins on `line`.
+    fn invisible_from(&self, line: u64) -> Option<Invisible> {
+        self.invisible.filter(|invisible| invisible.line >= line)
+    }
+
+    fn with_invisible(&self, stop: ImportError) -> ImportError {
+        match (stop.line.and_then(|line| self.invisible_from(line)), stop.error) {
+            (Some(invisible), Refused(error)) => {
+                ImportError { line: stop.line, error: Refused(invisible.add_to(error)) }
+            }
+            (_, error) => ImportError { line: stop.line, error },
+        }
+    }
+
     pub fn push(&mut self, put: Put) -> Result<(), ImportError> {
+        if let Some(invisible) = self.invisible_from(put.position.line) {
+            invisible.warn_once();
+        }
         self.bytes += put.operation.cost_bytes();
         self.puts.push(put);
         if self.bytes >= BATCH_BYTES { self.send(None) } else { Ok(()) }

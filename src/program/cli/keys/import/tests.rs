@@ -201,6 +201,22 @@ fn other_files_are_named_and_never_quoted() {
 }
 
 #[test]
+fn an_invisible_character_is_named_with_its_line_and_is_stored_where_it_is_valid() {
+    for text in [
+        "PUT a 1\nPUT\u{a0}b 2\n",
+        "PUT a 1\nPUT b\u{a0}2\n",
+        "\n{\"key\":\u{a0}\"a\",\"value\":1}\n",
+        "[{\n\u{a0}\"key\": \"a\",\n\"value\": 1}]\n",
+        "{\n\u{a0}\"key\": \"a\",\n\"value\": 1}\n",
+    ] {
+        let why = all(text).unwrap_err();
+        assert!(why.contains("line 2 has the invisible character U+00A0"), "{text:?}: {why}");
+    }
+    assert_eq!(all("PUT a 1\u{a0}km\n").unwrap(), [(b"a".to_vec(), "1\u{a0}km".into())]);
+    assert!(!all("PUT a 1\u{a0}km\nPUT\n").unwrap_err().contains("invisible"));
+}
+
+#[test]
 fn objects_of_other_systems_are_stored() {
     for (line, value) in [
         (r#"{"key":"k","value":"v"}"#, &b"v"[..]),

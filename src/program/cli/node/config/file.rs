@@ -8,11 +8,11 @@ use std::path::Path;
 
 use clap::Arg;
 use clap::error::ContextKind;
-use raftkv_base::text::decode_file;
 use toml::{Spanned, Value};
 
 use super::{Sourced, Sources, format, is_list, is_path, options, partial};
 use crate::arguments::shell_syntax::ShellSyntax;
+use crate::input::invisible::{Invisible, decode_typed_file};
 
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
@@ -27,7 +27,7 @@ pub fn read(path: &Path) -> Result<Sources, String> {
 
 /// Relative paths in `content` start at the folder of `path`.
 pub fn parse_file(content: &[u8], path: &Path) -> Result<Sources, String> {
-    let text = decode_file(content).map_err(|why| format!("{}: {why}", path.display()))?;
+    let text = decode_typed_file(content).map_err(|why| format!("{}: {why}", path.display()))?;
     let location = |offset: usize| {
         format!("{}:{}", path.display(), 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count())
     };
@@ -40,7 +40,9 @@ pub fn parse_file(content: &[u8], path: &Path) -> Result<Sources, String> {
         let (source, name) = (location(key.span().start), key.get_ref().to_lowercase().replace('_', "-"));
         let option = options(&command).find(|(known, _)| *known == name && name != "config");
         let Some((_, option)) = option else {
-            let why = format::foreign(&text, key.span().start)
+            let why = Invisible::in_text(key.get_ref())
+                .map(|invisible| invisible.with_column("the option's name"))
+                .or_else(|| format::foreign(&text, key.span().start))
                 .unwrap_or_else(|| format!("{name:.40} is no option of this file; {}", advice(&name, &value)));
             return Err(format!("{source}: {why}"));
         };
@@ -61,6 +63,9 @@ pub fn parse_file(content: &[u8], path: &Path) -> Result<Sources, String> {
 
 /// Why the parser has stopped at the byte `offset`. The parser's message about a type quotes the value.
 fn cause(text: &str, offset: usize, message: &str) -> String {
+    if let Some(invisible) = invisible_near(text, offset) {
+        return invisible.with_column("the line");
+    }
     format::foreign(text, offset).unwrap_or_else(|| {
         if format::is_in_bare_value(text, offset) {
             return format!(
@@ -71,6 +76,14 @@ fn cause(text: &str, offset: usize, message: &str) -> String {
         let general = if message.starts_with("invalid type") { "a value is out of range" } else { message };
         format!("{general}; {}", format::FORM)
     })
+}
+
+/// An invisible character on the line with the byte `offset`. A later comment doesn't count, because it may hold anything.
+fn invisible_near(text: &str, offset: usize) -> Option<Invisible> {
+    let (before, after) = text.split_at_checked(offset)?;
+    let start = before.rfind('\n').map_or(0, |line_end| line_end + 1);
+    let end = offset + after.find(['#', '\n']).unwrap_or(after.len());
+    Invisible::in_text(&text[start..end])
 }
 
 fn advice(name: &str, value: &Value) -> String {
@@ -95,5 +108,41 @@ fn values(option: &Arg, value: Value) -> Option<Vec<OsString>> {
     match value {
         Value::Array(items) if is_list(option) => items.into_iter().map(one).collect(),
         value => one(value).map(|value| vec![value]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fault(line: &str) -> Option<String> {
+        let parsed = parse_file(format!("# A\u{a0}comment.\n{line}\n").as_bytes(), Path::new("n.toml"));
+        parsed.and_then(|file| Sources::default().add(file)).err()
+    }
+
+    #[test]
+    fn an_invisible_character_is_named_wherever_it_breaks_a_line() {
+        for line in [
+            "~id = 1",
+            "i~d = 1",
+            "id~= 1",
+            "id =~1",
+            "id = 1~",
+            "id = 1 ~# a",
+            "~",
+            "\"id~\" = 1",
+            "listen = \"a~:1\"",
+        ] {
+            for (character, code_point) in [("\u{a0}", "U+00A0"), ("\u{200b}", "U+200B"), ("\u{1b}", "U+001B")] {
+                let why = fault(&line.replace('~', character)).unwrap();
+                assert!(why.starts_with("n.toml:2: ") && why.contains(code_point), "{line}: {why}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_invisible_character_is_not_blamed_where_it_is_valid() {
+        assert_eq!(fault("cluster = \"a\u{200b}\""), None);
+        assert!(fault("cluster = a # b\u{a0}c").unwrap().contains("needs quotes"));
     }
 }

@@ -25,6 +25,7 @@ pub(crate) use variables::variable_of;
 use super::args::NodeArgs;
 use crate::Exit;
 use crate::arguments::shell_syntax::ShellSyntax;
+use crate::input::invisible::Invisible;
 use crate::output::table::aligned;
 use crate::output::{complain, emit, emit_json};
 
@@ -109,12 +110,18 @@ impl Sourced {
             return Err(wrong("it is empty; remove it, or give it a value".to_string()));
         }
         self.values.iter().try_for_each(|value| secrets::check_value(name, value)).map_err(wrong)?;
+        let invisible = self.values.iter().find_map(|value| Invisible::in_text(value.to_str()?));
+        let invisible = invisible.map(|invisible| wrong(invisible.with_column("the value")));
         if let Err(error) = partial().try_get_matches_from(self.arguments(name)) {
             let why = error.source().map_or(error.kind().to_string(), ToString::to_string);
-            return Err(self.syntax.map_or_else(|| wrong(why), |syntax| syntax.explain(&self.source)));
+            let syntax = self.syntax.map(|syntax| syntax.explain(&self.source));
+            return Err(invisible.or(syntax).unwrap_or_else(|| wrong(why)));
         }
         if let Some(folder) = self.folder.take() {
             self.values = self.values.iter().map(|value| folder.join(value).into()).collect();
+        }
+        if let Some(cause) = invisible {
+            complain(&format!("warning: {cause}{}", self.caution(name)));
         }
         self.check_syntax(name)?;
         Ok(self)
@@ -126,17 +133,25 @@ impl Sourced {
         let Some(syntax) = self.syntax else { return Ok(()) };
         let cause = syntax.explain(&self.source);
         let names_path = options(&partial()).any(|(known, option)| known == name && is_path(option));
-        let exists = names_path && self.values.iter().all(|path| Path::new(path).exists());
+        let exists = names_path && self.values_exist();
         if names_path && !exists && syntax.misplaces_a_path() {
             return Err(cause);
         }
-        let caution = match name {
-            "data-dir" if exists => ". That folder exists: move its data before you change the value",
+        complain(&format!("warning: {cause}. The node takes the value literally{}", self.caution(name)));
+        Ok(())
+    }
+
+    fn values_exist(&self) -> bool {
+        self.values.iter().all(|path| Path::new(path).exists())
+    }
+
+    /// The danger in correcting the value, as the end of a warning.
+    fn caution(&self, name: &str) -> &'static str {
+        match name {
+            "data-dir" if self.values_exist() => ". That folder exists: move its data before you change the value",
             "cluster" => ". A cluster that has formed must keep its name",
             _ => "",
-        };
-        complain(&format!("warning: {cause}. The node takes the value literally{caution}"));
-        Ok(())
+        }
     }
 }
 

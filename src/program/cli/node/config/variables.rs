@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use super::{Sourced, Sources, VARIABLE_PREFIX, is_list, options, partial};
 use crate::arguments::shell_syntax::ShellSyntax;
-use crate::arguments::variables::{Spelling, foreign_variables, is_passed_on, near_miss};
+use crate::arguments::variables::{Spelling, foreign_variables, invisible_in_name, is_passed_on, near_miss};
 use crate::output::complain;
 
 /// Names that users of other stores try, and the options that they mean.
@@ -53,6 +53,7 @@ pub fn warn_about_names(arguments: &[OsString]) {
             None if is_for_node => "raftkv manual configuration has the names".to_string(),
             _ => continue,
         };
-        complain(&format!("warning: {variable} is no option of a node, and has no effect; {advice}"));
+        let cause = invisible_in_name(&variable);
+        complain(&format!("warning: {variable} is no option of a node, and has no effect{cause}; {advice}"));
     }
 }
