@@ -214,10 +214,54 @@ fn a_wrong_option_names_its_allowed_values_and_a_wrong_variable_is_named() {
 
 #[test]
 fn a_command_in_another_letter_case_names_the_right_one() {
-    for (typed, tip) in [("GET", "use 'raftkv get'"), ("HELP", "use 'raftkv help'"), ("SET", "use 'raftkv put'")] {
+    for (typed, tip) in [("GET", "use: raftkv get a"), ("HELP", "use: raftkv help"), ("SET", "use: raftkv put a")] {
         let output = run(&[typed, "a"]);
         assert_eq!(output.status.code(), Some(2), "{output:?}");
         assert!(String::from_utf8_lossy(&output.stderr).contains(tip), "{output:?}");
+    }
+}
+
+#[test]
+fn a_habit_gets_its_own_tip_in_place_of_a_similar_word() {
+    for (typed, tip) in [
+        (&["snapshot", "save", "a.db"][..], "use: raftkv backup a.db"),
+        (&["lease", "timetolive", "7"], "use: raftkv lease show 7"),
+        (&["get", "--prefix", "a"], "use: raftkv list a --values"),
+        (&["auth", "hunter2"], "add --user NAME"),
+    ] {
+        let output = run(typed);
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        assert!(message.contains(tip) && !message.contains("similar") && !message.contains("hunter2"), "{message}");
+    }
+}
+
+#[test]
+fn an_invisible_character_is_named_in_arguments_variables_secrets_and_commands() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let nobody = format!("127.0.0.1:{}", common::free_ports(1)[0]);
+    for (script, says) in [
+        ("raftkv get a --server a~:1", "argument 4"),
+        ("raftkv config check --id 1 --data-dir a~", "warning: the value of --data-dir <DIR>"),
+        ("RAFTKV_NODE_CLUSTER=a~ raftkv config check --id 1", "warning: RAFTKV_NODE_CLUSTER: cluster: the value"),
+        ("env RAFTKV_NODE~_CLUSTER=a raftkv config check --id 1", "because its name"),
+        ("RAFTKV_PASSWORD=a~ raftkv get a --user u --timeout-ms 1", "warning: RAFTKV_PASSWORD"),
+        (
+            "printf '\\na~' > p; raftkv get a --user u --password-file p --timeout-ms 1",
+            "line 2 of the file of --password-file",
+        ),
+        ("echo a~ > p; raftkv backup b --passphrase-file p --timeout-ms 1", "warning: line 1 of p"),
+        ("printf '\\nGET~ a\\n' | raftkv client", "HELP lists them; line 2"),
+        ("printf 'GET a~\\n' | raftkv client --timeout-ms 1", "warning: line 1"),
+        ("printf 'TXN\\nGET~ a\\n' | raftkv client", "will not run; it"),
+        ("printf 'GET a\\nGET~ a\\n' | raftkv txn", "; line 2"),
+    ] {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &script.replace('~', "\u{200b}").replace("raftkv ", "\"$0\" "), RAFTKV]);
+        let output = shell.current_dir(folder.path()).env("RAFTKV_SERVERS", &nobody).output().expect("sh starts");
+        let message = String::from_utf8_lossy(&output.stderr);
+        let expected = format!("{says} has the invisible character U+200B (zero-width space)");
+        assert!(message.contains(&expected), "{script}: {message}");
     }
 }
 

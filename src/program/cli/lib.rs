@@ -17,6 +17,7 @@
 //! |---|---|
 //! | `arguments` | parses the arguments; the options that all client commands share |
 //! | `help` | lays out the help for a terminal, for man pages and for the manual |
+//! | `habits` | tips for the commands of etcdctl and redis-cli |
 //! | `keys` | `put`, `get`, `delete`, `add`, `session`, `list`, `txn`, `export` and `import` |
 //! | `coordination` | `lease`, `expiry`, `watch` and `lock` |
 //! | `past` | `history`, `diff` and `revert` |
@@ -54,6 +55,7 @@ mod data_dir;
 mod demo;
 mod etcd;
 mod exit;
+mod habits;
 mod help;
 mod input;
 mod keys;

@@ -41,6 +41,7 @@ mod scripting;
 mod shared;
 
 pub use commands::databases::{RESERVED, Scope, database_of};
+pub use commands::table::{Support, support_of};
 pub use connection::Resp;
 pub use host::{NodeFigures, PlanHost, RespHost};
 pub use pubsub::channels::{Channels, Delivery};

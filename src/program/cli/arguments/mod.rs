@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `login` | `--user`, and the sources of passwords and tokens |
 //! | `usage` | parses the arguments, and explains usage errors |
+//! | `pasted` | names an invisible character in the arguments |
 //! | `client` | the options that all client commands share |
 //! | `units` | durations and sizes in options whose name has a unit |
 //! | `variables` | warns about variables that miss their purpose |
@@ -11,6 +12,7 @@
 
 pub(crate) mod client;
 pub(crate) mod login;
+mod pasted;
 pub(crate) mod shell_syntax;
 pub(crate) mod units;
 pub(crate) mod usage;

@@ -10,16 +10,14 @@ use log::Level;
 use raftkv_args::addresses::without_password;
 use raftkv_wire::Alternative;
 
-use super::variables;
+use super::{pasted, variables};
 use crate::Exit;
+use crate::habits::{self, NO_SECRET_ARGUMENTS};
 use crate::help;
 use crate::help::terminal::is_help;
 use crate::node::config::Sources;
 use crate::output::journal::{self, Reader};
 use crate::output::{complain, tell};
-
-const NO_SECRET_ARGUMENTS: &str =
-    "no argument takes a password or a token, because every process can read it; --help names the files and variables";
 
 fn is_positional(argument: &str) -> bool {
     !argument.starts_with('-')
@@ -28,7 +26,6 @@ fn is_positional(argument: &str) -> bool {
 /// Wrong arguments, `--help` and `--version` end the process.
 pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sources) {
     let mut rewritten = rewrite_original(arguments.clone());
-    let is_short_form = rewritten != arguments;
     if rewritten.get(1).is_some_and(|command| command == "node") {
         journal::enable();
     }
@@ -37,31 +34,73 @@ pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sou
         std::process::exit(Exit::NodeConfiguration as i32)
     });
     variables::warn_client(&command, &rewritten);
-    let matches = command.try_get_matches_from_mut(&rewritten).unwrap_or_else(|mut error| {
-        if is_help(&error) {
-            std::process::exit(help::terminal::print(&rewritten));
-        }
-        hide_secrets(&mut error);
-        show_usage(&mut command, &mut error, &rewritten);
-        let tip = match is_short_form {
-            true => Some(format!("this is short for: {}", joined(&rewritten))),
-            false => tip(&command, &error, &rewritten),
-        };
-        if tip.as_deref() == Some(NO_SECRET_ARGUMENTS)
-            && text(&error, ContextKind::InvalidArg).is_some_and(is_positional)
-        {
-            error.insert(ContextKind::InvalidArg, ContextValue::String("...".to_string()));
-        }
-        if let Some(tip) = tip {
-            error.remove(ContextKind::SuggestedSubcommand);
-            if tip.starts_with("use '--") {
-                error.remove(ContextKind::SuggestedArg);
+    let matches = match command.try_get_matches_from_mut(&rewritten) {
+        Ok(matches) => matches,
+        Err(error) if is_help(&error) => exit_with_help(&rewritten),
+        Err(mut error) => {
+            if error.use_stderr() {
+                explain(&mut command, &mut error, &arguments, &rewritten);
             }
-            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![StyledStr::from(tip)]));
+            exit_with(&error)
         }
-        exit_with(&error)
-    });
+    };
+    pasted::warn(&command, &matches, &arguments);
+    if let Some(warning) = habits::warning(&words(&arguments)) {
+        complain(&format!("warning: {warning}"));
+    }
     (matches, sources)
+}
+
+/// The arguments as text, without the program's name.
+fn words(arguments: &[OsString]) -> Vec<String> {
+    arguments.iter().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect()
+}
+
+fn exit_with_help(arguments: &[OsString]) -> ! {
+    let status = help::terminal::print(arguments);
+    // In redis-cli, -h names the host.
+    let words = words(arguments);
+    if words.len() > 2 && words[0] == "-h" {
+        habits::tips(&words).iter().for_each(|tip| complain(&format!("tip: {tip}")));
+    }
+    std::process::exit(status)
+}
+
+/// Adds the usage and the tips to `error`. `parsed` are the `typed` arguments in the long form, with a node's further options.
+fn explain(command: &mut Command, error: &mut Error, typed: &[OsString], parsed: &[OsString]) {
+    hide_secrets(error);
+    show_usage(command, error, parsed);
+    let mut tips = if typed.get(1) == parsed.get(1) {
+        habits::tips(&words(typed))
+    } else {
+        vec![format!("this is short for: {}", joined(parsed))]
+    };
+    if tips.is_empty() {
+        tips.extend(tip(command, error, parsed));
+    }
+    if tips.iter().any(|tip| tip == NO_SECRET_ARGUMENTS) {
+        hide_stray_word(error, typed);
+    }
+    if !tips.is_empty() {
+        error.remove(ContextKind::SuggestedSubcommand);
+    }
+    if tips.iter().any(|tip| tip != NO_SECRET_ARGUMENTS) {
+        error.remove(ContextKind::SuggestedArg);
+    }
+    let tips: Vec<StyledStr> = pasted::tip(typed).into_iter().chain(tips).map(StyledStr::from).collect();
+    if !tips.is_empty() {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
+    }
+}
+
+/// Removes an unexpected word from the message, because it may be a password. The name of the command is none.
+fn hide_stray_word(error: &mut Error, typed: &[OsString]) {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidSubcommand] {
+        if text(error, kind).is_some_and(|word| is_positional(word) && typed.iter().skip(2).any(|other| other == word))
+        {
+            error.insert(kind, ContextValue::String("...".to_string()));
+        }
+    }
 }
 
 fn exit_with(error: &Error) -> ! {
@@ -107,31 +146,19 @@ fn text(error: &Error, kind: ContextKind) -> Option<&str> {
     }
 }
 
+/// The tip for a mistake that is no habit from etcdctl or redis-cli.
 fn tip(command: &Command, error: &Error, arguments: &[OsString]) -> Option<String> {
     let name = arguments.get(1).and_then(|name| name.to_str())?;
     match error.kind() {
-        // The commands below `raftkv member` have no other names.
+        // Only the first word can be a verb of another store.
         ErrorKind::InvalidSubcommand => {
             let typed = text(error, ContextKind::InvalidSubcommand).filter(|typed| *typed == name)?;
-            match typed.to_lowercase().as_str() {
-                "scan" | "range" => return Some("use 'raftkv list --values'".to_string()),
-                "stat" => return Some("use 'raftkv get --json' for a key, or 'raftkv status'".to_string()),
-                "undo" | "rollback" => return Some("use 'raftkv revert'; see 'raftkv manual undo'".to_string()),
-                "trace" => return Some("add --trace to a command, as in 'raftkv put --trace'".to_string()),
-                "slowlog" => return Some("use 'raftkv slow'".to_string()),
-                "diff" | "revert" | "slow" => return Some(format!("use 'raftkv {}'", typed.to_lowercase())),
-                "count" => return Some("use 'raftkv list --count'".to_string()),
-                "ttl" | "expire" | "setex" => return Some("use 'raftkv put --ttl', or 'raftkv expiry'".to_string()),
-                _ => {}
-            }
-            let own = match raftkv_wire::instead_of(typed.as_bytes()) {
-                Some(Alternative::Use(own)) => own.split([' ', ',']).next().unwrap_or_default(),
-                Some(Alternative::Nothing(why)) => return Some(why.to_string()),
-                // The prompt accepts `GET`. The shell needs `raftkv get`.
-                None => typed,
+            let own = match raftkv_wire::instead_of(typed.as_bytes())? {
+                Alternative::Use(own) => own.split([' ', ',']).next().unwrap_or_default(),
+                Alternative::Nothing(why) => return Some(why.to_string()),
             };
             let own = own.to_lowercase();
-            command.find_subcommand(&own).map(|_| format!("use 'raftkv {own}'"))
+            command.find_subcommand(&own).map(|_| format!("use: raftkv {own}"))
         }
         ErrorKind::UnknownArgument => {
             let unknown = text(error, ContextKind::InvalidArg)?;

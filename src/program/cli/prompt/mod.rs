@@ -32,6 +32,7 @@ use terminal::{Ask, Terminal};
 
 use super::Exit;
 use super::arguments::client::{AnswerArgs, ReadArgs, ServerArgs};
+use super::habits;
 use super::input::interrupt::mark_as_handled;
 use super::input::lines::Lines;
 use super::output::{Format, complain};
@@ -191,7 +192,10 @@ fn tell_refusal(refusal: Option<&api::Error>) {
 /// Runs each line that was typed or pasted. Ctrl-C skips the lines that are left.
 fn run_lines(interpreter: &mut PromptInterpreter, lines: &str, interrupt: &AtomicBool) -> io::Result<Flow> {
     for line in lines.lines() {
-        let command = Command::read(line.as_bytes(), &mut interpreter.reader);
+        let mut command = Command::read(line.as_bytes(), &mut interpreter.reader);
+        if let Command::Wrong(error) = &mut command {
+            habits::prompt::improve(error, line.as_bytes());
+        }
         tell_refusal(interpreter.reader.new_refusal());
         if interpreter.run(command, &mut io::stdout())? == Flow::Leave {
             return Ok(Flow::Leave);

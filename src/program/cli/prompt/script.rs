@@ -26,6 +26,7 @@ use raftkv_wire::{LineCommand, LineForm};
 use super::interpreter::{Command, Flow, Listing, Printer, PromptInterpreter};
 use super::secrets::{LineContext, masked_message};
 use crate::Exit;
+use crate::habits;
 use crate::input::invisible::Invisible;
 use crate::input::lines::{Lines, Next, Wait};
 use crate::keys::batched_writes::BatchedWrites;
@@ -157,6 +158,7 @@ impl Script<'_> {
         match &mut command {
             Command::Wrong(error) if context == LineContext::Alone => {
                 error.message = masked_message(line, context, error);
+                habits::prompt::improve(error, line);
             }
             Command::Wrong(error) => self.mask_refusal(error),
             _ => {}

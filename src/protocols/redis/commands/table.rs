@@ -308,10 +308,27 @@ pub fn find(words: &[Bytes]) -> Result<&'static RespCommand, RespValue> {
     }
 }
 
+/// Whether a node runs a command of Redis.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Support {
+    Supported,
+    /// The command belongs to this feature of Redis, such as "lists".
+    Lacking(&'static str),
+}
+
+/// `None`: Redis has no command with this name.
+pub fn support_of(name: &[u8]) -> Option<Support> {
+    named(name).map(|_| Support::Supported).or_else(|| lacking_feature(&keyword(name)).map(Support::Lacking))
+}
+
+fn lacking_feature(name: &str) -> Option<&'static str> {
+    UNSUPPORTED.iter().find(|(_, names)| names.split(' ').any(|known| known == name)).map(|(feature, _)| *feature)
+}
+
 /// The answer to a command that Redis has for another feature.
 pub fn unsupported(name: &[u8]) -> Option<RespValue> {
     let name = keyword(name);
-    let (feature, _) = UNSUPPORTED.iter().find(|(_, names)| names.split(' ').any(|known| known == name))?;
+    let feature = lacking_feature(&name)?;
     Some(RespValue::error(format_args!(
         "unknown command '{name}': {feature} are not supported; see raftkv manual redis"
     )))

@@ -1,0 +1,329 @@
+//! The commands of etcdctl and etcdutl, of versions 3.4 to 3.7, and the commands of etcd 2.
+
+use super::Instead::{Noted, Nothing, Translate, Use};
+use super::options::{NO_SECRET_ARGUMENTS, authority};
+use super::typed::Typed;
+use super::{Habit, Suggestion};
+
+const ABOUT_IDS: &str = "raftkv takes a member's id in decimal, as raftkv member list shows it";
+
+pub const HABITS: &[Habit] = &[
+    ("get", Translate(get)),
+    ("put", Translate(put)),
+    ("del|unlink", Translate(delete)),
+    ("watch", Translate(watch)),
+    ("lock", Translate(lock)),
+    ("txn", Translate(transaction)),
+    ("elect NAME", Noted("lock {NAME} -- COMMAND", "the holder of the lock is the leader; see raftkv manual locks")),
+    ("lease grant", Translate(grant_lease)),
+    ("lease revoke LEASE", Use("lease end {LEASE}")),
+    ("lease timetolive LEASE|lease ttl LEASE", Use("lease show {LEASE}")),
+    ("lease keep-alive|lease keepalive", Translate(keep_lease)),
+    ("member add", Translate(add_member)),
+    ("member update", Translate(move_member)),
+    ("member remove ID", Noted("member remove {ID}", ABOUT_IDS)),
+    ("member promote ID", Noted("member promote {ID}", ABOUT_IDS)),
+    ("move-leader ID", Noted("transfer {ID}", ABOUT_IDS)),
+    ("endpoint health|cluster-health", Use("status --check")),
+    ("endpoint hashkv", Noted("status", "the nodes compare their data by themselves, and status reports a difference")),
+    ("endpoint|ep", Use("status")),
+    (
+        "alarm disarm",
+        Nothing("raftkv's alarms end by themselves once their cause is gone; raftkv status shows the cause"),
+    ),
+    ("alarm", Noted("status", "the column NOTE shows each node's problems")),
+    ("diagnosis", Use("support support.tar.gz")),
+    ("snapshot save FILE", Noted("backup {FILE}", "add --format etcd for a file that etcdutl can restore")),
+    ("snapshot restore", Translate(restore)),
+    ("snapshot status FILE|hashkv FILE", Use("verify {FILE}")),
+    (
+        "list-bucket|iterate-bucket|hash",
+        Nothing("raftkv has no bbolt file; raftkv inspect DIR shows a stopped node's data"),
+    ),
+    (
+        "compaction|compact",
+        Nothing(
+            "raftkv has no command for this, because the leader compacts the history by itself; a node that runs as etcd \
+             takes etcdctl compaction. See raftkv manual history",
+        ),
+    ),
+    (
+        "defrag|defragment",
+        Nothing(
+            "raftkv has no command for this, because nodes free memory and disk space by themselves; see raftkv manual data",
+        ),
+    ),
+    (
+        "make-mirror",
+        Nothing(
+            "raftkv does not replicate between clusters; for one copy, run raftkv export | raftkv import --server OTHER",
+        ),
+    ),
+    (
+        "migrate",
+        Nothing(
+            "raftkv has no such command; raftkv manual swap moves a cluster from etcd, and raftkv manual export copies keys",
+        ),
+    ),
+    ("downgrade", Nothing("raftkv has no such command; raftkv manual upgrades has the steps of a rollback")),
+    (
+        "check perf|check datascale",
+        Nothing("raftkv has no built-in load test; raftkv status --latency shows the latency of the present load"),
+    ),
+    (
+        "check",
+        Nothing("raftkv status checks the cluster, raftkv scrub its disks, and raftkv config check a node's options"),
+    ),
+    ("user add", Translate(add_user)),
+    ("user delete USER", Use("user remove {USER}")),
+    ("user get USER", Use("user show {USER}")),
+    ("user passwd", Translate(change_password)),
+    ("user grant-role USER ROLE", Use("user grant {USER} {ROLE}")),
+    ("user revoke-role USER ROLE", Use("user revoke {USER} {ROLE}")),
+    ("role delete ROLE", Use("role remove {ROLE}")),
+    ("role get", Use("role list")),
+    ("role grant-permission", Translate(grant_permission)),
+    ("role revoke-permission", Translate(revoke_permission)),
+    ("version", Use("--version")),
+    ("options", Noted("help get", "the help of each command has the options for the address, TLS and the login")),
+    ("completion SHELL", Use("completions {SHELL}")),
+    ("ls PREFIX", Use("list {PREFIX}")),
+    ("mk KEY VALUE", Use("put --if-absent {KEY} {VALUE}")),
+    ("update KEY VALUE", Use("put --if-exists {KEY} {VALUE}")),
+    ("rm KEY", Use("delete {KEY}")),
+    ("exec-watch KEY", Use("watch --key {KEY}")),
+    (
+        "mkdir|rmdir|setdir|updatedir",
+        Nothing("raftkv has no directories; list, watch and delete --prefix take a prefix"),
+    ),
+];
+
+/// etcdctl prints a lease's id in 16 hexadecimal digits, and raftkv takes it in decimal.
+pub fn lease_id(id: &str) -> String {
+    let is_hexadecimal = id.parse::<u64>().is_err() || (id.len() == 16 && id.starts_with('0'));
+    u64::from_str_radix(id, 16).ok().filter(|_| is_hexadecimal).map_or(id.to_string(), |id| id.to_string())
+}
+
+/// The same holds for a member's id. A hexadecimal id beyond 32 bits is one of etcd's own, and names no member here.
+pub fn member_id(id: &str) -> String {
+    if id.parse::<u32>().is_ok() {
+        return id.to_string();
+    }
+    u32::from_str_radix(id, 16).map_or("ID".to_string(), |id| id.to_string())
+}
+
+/// etcdctl takes a TTL in seconds, without the unit.
+fn with_unit(ttl: &str) -> String {
+    if ttl.parse::<u64>().is_ok() { format!("{ttl}s") } else { ttl.to_string() }
+}
+
+/// The command `name` with the typed words.
+fn with_same_words(name: &[&str], typed: &Typed) -> Suggestion {
+    let mut suggestion = Suggestion::of(name);
+    suggestion.words.extend_from_slice(&typed.words);
+    suggestion
+}
+
+fn get(typed: &mut Typed) -> Vec<Suggestion> {
+    if let Some(revision) = typed.take_value("--rev") {
+        typed.add_own("--revision", Some(&revision));
+    }
+    typed.take_flag("--print-value-only");
+    let key = typed.word_or(0, "KEY");
+    let mut list = Suggestion::of(&["list"]);
+    if typed.take_flag("--prefix") {
+        list.push(&[&key]);
+        // In a reversed list, the bounds of a range change their meaning. So only a prefix gets this translation.
+        if typed.take_value("--order").is_some_and(|order| order.eq_ignore_ascii_case("descend")) {
+            list.push(&["--reverse"]);
+        }
+    } else if typed.take_flag("--from-key") {
+        list.push(&["--from", &key]);
+    } else if let [_, end] = &typed.words[..] {
+        list.push(&["--from", &key, "--before", end]);
+        list = list.with_purpose("for a range of keys");
+    } else {
+        return vec![with_same_words(&["get"], typed)];
+    }
+    let is_keys_only = typed.take_flag("--keys-only");
+    if typed.take_flag("--count-only") {
+        list.push(&["--count"]);
+    } else if !is_keys_only {
+        list.push(&["--values"]);
+    }
+    if list.purpose.is_some() && !typed.has_foreign_syntax {
+        return vec![Suggestion::of(&["get", &typed.words.join(" ")]).with_purpose("for one key with a space"), list];
+    }
+    vec![list]
+}
+
+fn put(typed: &mut Typed) -> Vec<Suggestion> {
+    typed.convert("--lease", lease_id);
+    if typed.take_flag("--ignore-value") || typed.take_flag("--ignore-lease") {
+        typed.note(
+            "raftkv put always replaces both the value and the lease; etcdctl itself works at a node's --http port",
+        );
+        return Vec::new();
+    }
+    match &typed.words[..] {
+        [key] if typed.after_dashes.is_empty() => {
+            vec![Suggestion::of(&["put", key, "-"]).with_purpose("to read the value from standard input")]
+        }
+        _ => vec![with_same_words(&["put"], typed)],
+    }
+}
+
+/// `del a b` deletes a range in etcdctl, but two keys in redis-cli.
+fn delete(typed: &mut Typed) -> Vec<Suggestion> {
+    let key = typed.word_or(0, "KEY");
+    if typed.take_flag("--prefix") {
+        return vec![Suggestion::of(&["delete", "--prefix", &key])];
+    }
+    if typed.take_flag("--from-key") {
+        typed.note("a range needs an end; END is the first key that stays");
+        return vec![Suggestion::of(&["delete", &key, "--before", "END"])];
+    }
+    let is_range = typed.take_flag("--range");
+    let mut suggestions = Vec::new();
+    if !is_range {
+        let first = Suggestion::of(&["delete", &key]);
+        let has_several = typed.words.len() > 1;
+        suggestions.push(if has_several { first.with_purpose("for each single key in turn") } else { first });
+    }
+    if is_range || (typed.words.len() == 2 && typed.command[0].eq_ignore_ascii_case("del")) {
+        let range = Suggestion::of(&["delete", &key, "--before", &typed.word_or(1, "END")]);
+        suggestions.push(range.with_purpose("for the whole range between the keys, as in etcdctl"));
+    }
+    suggestions
+}
+
+/// etcdctl watches one key by default, and raftkv a prefix.
+fn watch(typed: &mut Typed) -> Vec<Suggestion> {
+    let is_for_etcd = typed.options.iter().any(|option| !option.is_own && option.name.starts_with("--"));
+    if let Some(revision) = typed.take_value("--rev") {
+        typed.add_own("--from", Some(&revision));
+    }
+    if typed.take_flag("--prev-kv") {
+        typed.add_own("--previous", None);
+    }
+    let is_prefix = typed.take_flag("--prefix");
+    match typed.words.clone().as_slice() {
+        [key, end] if !is_prefix => {
+            if !typed.has_foreign_syntax && typed.after_dashes.is_empty() {
+                typed.note(&format!("to run a command for each change, write -- before it: -- {end}"));
+            }
+            vec![Suggestion::of(&["watch", key, "--before", end]).with_purpose("for a range of keys")]
+        }
+        [key] if !is_prefix && is_for_etcd => vec![Suggestion::of(&["watch", "--key", key])],
+        _ => vec![with_same_words(&["watch"], typed)],
+    }
+}
+
+fn lock(typed: &mut Typed) -> Vec<Suggestion> {
+    typed.convert("--ttl", with_unit);
+    if typed.words.is_empty() || !typed.after_dashes.is_empty() {
+        return vec![with_same_words(&["lock"], typed)];
+    }
+    typed.after_dashes = typed.words.split_off(1);
+    let lock = with_same_words(&["lock"], typed);
+    if typed.after_dashes.is_empty() {
+        typed.after_dashes = vec!["sleep".to_string(), "infinity".to_string()];
+        return vec![lock.with_purpose("to hold the lock until Ctrl-C")];
+    }
+    vec![lock]
+}
+
+fn transaction(typed: &mut Typed) -> Vec<Suggestion> {
+    typed.take_flag("-i");
+    typed.take_flag("--interactive");
+    if typed.has_foreign_syntax {
+        typed.note("the lines of a transaction differ from etcdctl's; raftkv help txn has an example");
+    }
+    vec![with_same_words(&["txn"], typed)]
+}
+
+fn grant_lease(typed: &mut Typed) -> Vec<Suggestion> {
+    vec![Suggestion::of(&["lease", "grant", &with_unit(&typed.word_or(0, "TIME"))])]
+}
+
+fn keep_lease(typed: &mut Typed) -> Vec<Suggestion> {
+    if !typed.take_flag("--once") {
+        typed.note("this renews the lease once; raftkv help lease has a loop that keeps it alive");
+    }
+    vec![Suggestion::of(&["lease", "keep", &lease_id(&typed.word_or(0, "LEASE"))])]
+}
+
+fn peer_address(typed: &mut Typed) -> Option<String> {
+    typed.take_value("--peer-urls").map(|urls| authority(urls.split(',').next().unwrap_or_default()).to_string())
+}
+
+fn add_member(typed: &mut Typed) -> Vec<Suggestion> {
+    if typed.take_flag("--learner") {
+        typed.note("a new node is a learner until it has caught up, and then becomes a voter by itself");
+    }
+    let Some(address) = peer_address(typed) else { return vec![with_same_words(&["member", "add"], typed)] };
+    typed.note("ID is a number that you choose; for a node that runs as etcd, keep using etcdctl member add");
+    vec![Suggestion::of(&["member", "add", &format!("ID={address}")])]
+}
+
+fn move_member(typed: &mut Typed) -> Vec<Suggestion> {
+    let address = peer_address(typed).unwrap_or_else(|| "HOST:PORT".to_string());
+    vec![Suggestion::of(&["member", "move", &member_id(&typed.word_or(0, "ID")), &address])]
+}
+
+fn restore(typed: &mut Typed) -> Vec<Suggestion> {
+    typed.add_own("--data-dir", Some("DIR"));
+    if let Some(urls) = typed.take_value("--initial-advertise-peer-urls") {
+        typed.add_own("--address", urls.split(',').next().map(authority));
+    }
+    for about_members in ["--name", "--initial-cluster", "--initial-cluster-token"] {
+        typed.take_flag(about_members);
+    }
+    typed.note("this makes a cluster of one node, which the others then join; see raftkv manual backups");
+    typed.note("for nodes that run as etcd, keep using etcdutl snapshot restore; see raftkv manual runbooks");
+    vec![Suggestion::of(&["restore", &typed.word_or(0, "FILE")])]
+}
+
+/// The name in `NAME` or `NAME:PASSWORD`. A further word may be a password too, so no tip repeats it.
+fn user_name(typed: &mut Typed) -> String {
+    typed.take_flag("--interactive");
+    let name = typed.word_or(0, "USER");
+    if typed.words.len() > 1 || name.contains(':') {
+        typed.note(NO_SECRET_ARGUMENTS);
+    }
+    name.split(':').next().unwrap_or_default().to_string()
+}
+
+fn add_user(typed: &mut Typed) -> Vec<Suggestion> {
+    vec![Suggestion::of(&["user", "add", &user_name(typed)])]
+}
+
+fn change_password(typed: &mut Typed) -> Vec<Suggestion> {
+    vec![Suggestion::of(&["user", "password", &user_name(typed)])]
+}
+
+fn grant_permission(typed: &mut Typed) -> Vec<Suggestion> {
+    let right = typed.word_or(1, "read").to_lowercase();
+    let grant = Suggestion::of(&["role", "grant", &typed.word_or(0, "ROLE"), &right]);
+    vec![with_rule_keys(grant, typed, 2)]
+}
+
+fn revoke_permission(typed: &mut Typed) -> Vec<Suggestion> {
+    let revoke = Suggestion::of(&["role", "revoke", &typed.word_or(0, "ROLE")]);
+    vec![with_rule_keys(revoke, typed, 1)]
+}
+
+/// Adds the keys of a rule, whose first key is the word at `position`.
+fn with_rule_keys(mut suggestion: Suggestion, typed: &mut Typed, position: usize) -> Suggestion {
+    let key = typed.word_or(position, "KEY");
+    let is_prefix = typed.take_flag("--prefix");
+    let is_open_range = typed.take_flag("--from-key");
+    match typed.words.get(position + 1) {
+        _ if key.is_empty() && (is_prefix || is_open_range) => suggestion.push(&["--all"]),
+        _ if is_prefix => suggestion.push(&["--prefix", &key]),
+        _ if is_open_range => suggestion.push(&["--from", &key]),
+        Some(end) => suggestion.push(&["--from", &key, "--before", end]),
+        None => suggestion.push(&[&key]),
+    }
+    suggestion
+}

@@ -1,0 +1,227 @@
+//! Leads from the commands of etcdctl and redis-cli to the commands of raftkv.
+//!
+//! This module only gives tips for a command line that the parser has refused. It never runs the translated command,
+//! because the meanings differ in details. No tip repeats a password.
+//!
+//! | file | content |
+//! |---|---|
+//! | `typed` | splits a command line into words and options |
+//! | `options` | the options of both programs; the translation of those that all commands share |
+//! | `etcdctl`, `redis_cli` | the commands of each program |
+//! | `prompt` | the same habits at the prompt of `raftkv client` |
+
+mod etcdctl;
+mod options;
+pub(crate) mod prompt;
+mod redis_cli;
+#[cfg(test)]
+mod tests;
+mod typed;
+
+use std::sync::LazyLock;
+
+use Instead::{Noted, Nothing, Translate, Use};
+use clap::{Command, CommandFactory};
+pub use options::NO_SECRET_ARGUMENTS;
+use raftkv_base::words::shell_word;
+use typed::Typed;
+
+use crate::Arguments;
+
+static PROGRAM: LazyLock<Command> = LazyLock::new(|| {
+    let mut program = Arguments::command();
+    program.build();
+    program
+});
+
+/// The words that people type, and the answer. `|` separates several forms. A word in capitals stands for an argument.
+/// The first form that matches counts.
+type Habit = (&'static str, Instead);
+
+#[derive(Clone, Copy)]
+enum Instead {
+    /// A command of raftkv. It names an argument of the habit as `{NAME}`.
+    Use(&'static str),
+    /// Such a command, and how it differs.
+    Noted(&'static str, &'static str),
+    /// Gets the command line without the words of the habit.
+    Translate(fn(&mut Typed) -> Vec<Suggestion>),
+    /// raftkv has no such command. The text says what to do.
+    Nothing(&'static str),
+}
+
+/// Words of the prompt and of other tools.
+const OTHER_HABITS: &[Habit] = &[
+    ("range PREFIX", Use("list --values {PREFIX}")),
+    ("count PREFIX", Use("list --count {PREFIX}")),
+    ("stat KEY", Noted("get --json {KEY}", "raftkv status shows the cluster")),
+    ("undo PREFIX|rollback PREFIX", Noted("revert {PREFIX} --to WHEN", "see raftkv manual undo")),
+    ("trace", Nothing("add --trace to a command, as in raftkv put --trace")),
+    ("quit|exit", Nothing("each call of raftkv runs one command and ends; raftkv client opens a prompt")),
+];
+
+/// A command of raftkv, without the options that the user has typed for any command.
+struct Suggestion {
+    /// Tells the meanings of an ambiguous habit apart, as in "for one key".
+    purpose: Option<&'static str>,
+    words: Vec<String>,
+}
+
+impl Suggestion {
+    fn of(words: &[&str]) -> Suggestion {
+        Suggestion { purpose: None, words: words.iter().map(ToString::to_string).collect() }
+    }
+
+    fn with_purpose(self, purpose: &'static str) -> Suggestion {
+        Suggestion { purpose: Some(purpose), ..self }
+    }
+
+    fn push(&mut self, words: &[&str]) {
+        self.words.extend(words.iter().map(ToString::to_string));
+    }
+}
+
+/// The tips for `arguments`, which lack the program's name. There are none if no habit shows in them.
+pub fn tips(arguments: &[String]) -> Vec<String> {
+    let mut typed = Typed::parse(arguments);
+    if typed.words.first().is_some_and(|word| word.eq_ignore_ascii_case("help"))
+        && habit_of(&typed.words[1..]).is_some()
+    {
+        typed.words.remove(0);
+        typed.has_foreign_syntax = true;
+    }
+    // The parser knows the similar options. A node's options resemble etcdctl's only by chance.
+    let has_typo = typed.has_unknown_option && !typed.has_foreign_syntax;
+    let is_node = |command: &Command| command.get_arguments().any(|option| option.get_long() == Some("listen"));
+    if own_command(&typed.words).is_some_and(|(command, _)| has_typo || is_node(command)) {
+        return Vec::new();
+    }
+    let original = typed.clone();
+    options::translate_shared(&mut typed);
+    let suggestions = suggest(&mut typed);
+    let has_same_options = typed.options == original.options && typed.after_dashes == original.after_dashes;
+    let has_same_words = suggestions.iter().all(|suggestion| suggestion.words == original.words);
+    if has_same_words && has_same_options && !typed.has_foreign_syntax && typed.notes.is_empty() {
+        return Vec::new();
+    }
+    let mut tips: Vec<String> = suggestions.into_iter().map(|suggestion| tip(suggestion, &mut typed)).collect();
+    tips.append(&mut typed.notes);
+    tips.iter().map(|tip| raftkv_wire::sentence(tip)).collect()
+}
+
+/// A warning for a habit that raftkv accepts with another meaning.
+pub fn warning(arguments: &[String]) -> Option<&'static str> {
+    match arguments {
+        [command, verb, name, ..]
+            if command == "user" && verb == "add" && name.contains(':') && !name.starts_with('-') =>
+        {
+            Some(
+                "the colon and the text after it are a part of the user's name; unlike in etcdctl, they set no password",
+            )
+        }
+        [command, verb, ..]
+            if command == "client"
+                && matches!(verb.to_lowercase().as_str(), "list" | "info" | "kill" | "setname" | "getname") =>
+        {
+            Some("the word after client is taken as the name of a node; raftkv slow shows the busiest clients")
+        }
+        _ => None,
+    }
+}
+
+fn suggest(typed: &mut Typed) -> Vec<Suggestion> {
+    let Some((form, instead)) = habit_of(&typed.words) else {
+        if own_command(&typed.words).is_some() {
+            return vec![as_own_command(&typed.words)];
+        }
+        return redis_cli::without_equivalent(typed);
+    };
+    let (literals, names): (Vec<&str>, Vec<&str>) = form.split(' ').partition(|word| !is_placeholder(word));
+    typed.command = typed.words.drain(..literals.len()).collect();
+    match instead {
+        Use(template) => vec![fill(template, &names, typed)],
+        Noted(template, note) => {
+            typed.note(note);
+            vec![fill(template, &names, typed)]
+        }
+        Translate(translate) => translate(typed),
+        Nothing(advice) => {
+            typed.note(advice);
+            Vec::new()
+        }
+    }
+}
+
+/// The form that `words` begin with, and its answer.
+fn habit_of(words: &[String]) -> Option<(&'static str, Instead)> {
+    let matches = |form: &&str| {
+        let mut literals = form.split(' ').filter(|word| !is_placeholder(word)).enumerate();
+        literals.all(|(at, literal)| words.get(at).is_some_and(|word| word.eq_ignore_ascii_case(literal)))
+    };
+    let mut habits = etcdctl::HABITS.iter().chain(redis_cli::HABITS).chain(OTHER_HABITS);
+    habits.find_map(|(forms, instead)| Some((forms.split('|').find(matches)?, *instead)))
+}
+
+fn is_placeholder(word: &str) -> bool {
+    word.bytes().all(|byte| byte.is_ascii_uppercase())
+}
+
+/// Puts the user's arguments into `template`. The name of a missing argument stays, except for an optional prefix.
+fn fill(template: &str, names: &[&str], typed: &Typed) -> Suggestion {
+    let fill_word = |word: &str| {
+        let Some((name, unit)) = word.strip_prefix('{').and_then(|rest| rest.split_once('}')) else {
+            return Some(word.to_string());
+        };
+        let argument = names.iter().position(|known| *known == name).and_then(|at| typed.words.get(at));
+        match (name, argument) {
+            ("PREFIX", None) if template.starts_with("list") => None,
+            (_, None) => Some(name.to_string()),
+            ("LEASE", Some(id)) => Some(etcdctl::lease_id(id)),
+            ("ID", Some(id)) => Some(etcdctl::member_id(id)),
+            (_, Some(argument)) => Some(format!("{argument}{unit}")),
+        }
+    };
+    Suggestion { purpose: None, words: template.split(' ').filter_map(fill_word).collect() }
+}
+
+/// The command of raftkv that `words` begin with, in any letter case, and the number of words in its name.
+fn own_command(words: &[String]) -> Option<(&'static Command, usize)> {
+    let mut found: (&Command, usize) = (&PROGRAM, 0);
+    for word in words {
+        let Some(inner) = found.0.find_subcommand(word.to_lowercase()) else { break };
+        found = (inner, found.1 + 1);
+    }
+    Some(found).filter(|(_, depth)| *depth > 0)
+}
+
+/// `words` with the name of their command in small letters.
+fn as_own_command(words: &[String]) -> Suggestion {
+    let depth = own_command(words).map_or(0, |(_, depth)| depth);
+    let mut words = words.to_vec();
+    words[..depth].iter_mut().for_each(|word| word.make_ascii_lowercase());
+    Suggestion { purpose: None, words }
+}
+
+/// Completes a suggestion with the options that its command takes. Each other option gets a note.
+fn tip(Suggestion { purpose, mut words }: Suggestion, typed: &mut Typed) -> String {
+    if let Some((command, depth)) = own_command(&words) {
+        let name = words[..depth].join(" ");
+        for option in typed.options.clone() {
+            if option.is_taken_by(command) {
+                words.push(option.name);
+                words.extend(option.value);
+            } else {
+                typed.note(&format!("raftkv {name} has no option {}", option.name));
+            }
+        }
+    }
+    if !typed.after_dashes.is_empty() {
+        words.push("--".to_string());
+        words.extend_from_slice(&typed.after_dashes);
+    }
+    let line = words.iter().map(|word| shell_word(word)).collect::<Vec<_>>().join(" ");
+    match purpose {
+        Some(purpose) => format!("{purpose}, use: raftkv {line}"),
+        None => format!("use: raftkv {line}"),
+    }
+}

@@ -1,0 +1,158 @@
+//! The options of etcdctl, etcdutl and redis-cli, and the translation of those that all commands share.
+
+use super::typed::{Typed, TypedOption};
+
+pub const NO_SECRET_ARGUMENTS: &str =
+    "no argument takes a password or a token, because every process can read it; --help names the files and variables";
+const ABOUT_PORTS: &str =
+    "--server needs the port of a node's --listen, 5001 by default; for a node that runs as etcd, name its peer port";
+const ABOUT_CERTIFICATES: &str = "DIR is a folder with ca.pem, cert.pem and key.pem; see raftkv manual tls";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Arity {
+    Flag,
+    Value,
+}
+
+/// These options of redis-cli stand in place of a command.
+pub const MODES_OF_REDIS: [&str; 17] = [
+    "--scan",
+    "--stat",
+    "--latency",
+    "--latency-history",
+    "--latency-dist",
+    "--intrinsic-latency",
+    "--lru-test",
+    "--replica",
+    "--rdb",
+    "--functions-rdb",
+    "--pipe",
+    "--bigkeys",
+    "--memkeys",
+    "--hotkeys",
+    "--keystats",
+    "--eval",
+    "--cluster",
+];
+
+/// An option with one of these names has the same meaning in each command of raftkv that takes it.
+pub const SAME_IN_RAFTKV: [&str; 13] = [
+    "--server",
+    "--certs",
+    "--user",
+    "--password-file",
+    "--token-file",
+    "--timeout-ms",
+    "--json",
+    "--raw",
+    "--limit",
+    "--lease",
+    "--ttl",
+    "--data-dir",
+    "--no-password",
+];
+
+const ETCD_FLAGS: &str = "--auto-compact --auto-defrag --cluster --count-only --debug --dest-insecure-transport --detail \
+    --force --from-key --hex --ignore-lease --ignore-value --insecure-discovery --insecure-skip-tls-verify \
+    --insecure-transport --interactive -i --keys --keys-only --learner --listen -l --mark-compacted --no-dest-prefix \
+    --no-password --once --physical --prefix --prev-kv --print-value-only --progress-notify --range --skip-hash-check \
+    --stream";
+const ETCD_VALUES: &str = "--auth-jwt-token --backup-dir --bump-revision --cacert --cert --command-timeout --consistency \
+    --data-dir --dest-cacert --dest-cert --dest-key --dest-password --dest-prefix --dest-user --dial-timeout \
+    --discovery-srv -d --discovery-srv-name --endpoint --endpoints --initial-advertise-peer-urls --initial-cluster \
+    --initial-cluster-token --initial-memory-map-size --keepalive-time --keepalive-timeout --key --lease --limit --load \
+    --max-create-rev --max-mod-rev --max-recv-bytes --max-request-bytes --max-txn-ops --min-create-rev --min-mod-rev \
+    --name --new-user-password --order --password --peer-urls --rev --sort-by --target-version --ttl --user --wal-dir \
+    --write-out -w";
+const REDIS_FLAGS: &str = "-2 -3 -4 -6 -c -e -v -x --askpass --csv --insecure --json --ldb --ldb-sync-mode \
+    --no-auth-warning --no-raw --quoted-input --quoted-json --raw --tls --verbose";
+const REDIS_VALUES: &str = "-a -D -h -i -n -p -r -s -t -u -X --cacertdir --count --memkeys-samples --pass --pattern \
+    --pipe-timeout --quoted-pattern --show-pushes --sni --tls-ciphers --tls-ciphersuites";
+/// People who know etcdctl also put raftkv's own options before the command.
+const RAFTKV_VALUES: &str = "--server --certs --password-file --token-file --timeout-ms";
+
+pub fn of_etcd(name: &str) -> Option<Arity> {
+    arity(name, ETCD_FLAGS, ETCD_VALUES).or_else(|| arity(name, "--json --raw", RAFTKV_VALUES))
+}
+
+pub fn of_redis(name: &str) -> Option<Arity> {
+    arity(name, REDIS_FLAGS, REDIS_VALUES)
+}
+
+fn arity(name: &str, flags: &str, values: &str) -> Option<Arity> {
+    let is_in = |names: &str| names.split(' ').any(|known| known == name);
+    [(flags, Arity::Flag), (values, Arity::Value)].into_iter().find_map(|(names, arity)| is_in(names).then_some(arity))
+}
+
+/// Translates the options for the address, the login, TLS and the output.
+pub fn translate_shared(typed: &mut Typed) {
+    let (host, port) = (typed.take_value("-h"), typed.take_value("-p"));
+    if host.is_some() || port.is_some() {
+        let host = host.unwrap_or_else(|| "127.0.0.1".to_string());
+        let host = if host.contains(':') { format!("[{host}]") } else { host };
+        add_servers(typed, &port.map_or(host.clone(), |port| format!("{host}:{port}")));
+    }
+    for option in std::mem::take(&mut typed.options) {
+        if option.is_own && option.name != "--user" {
+            typed.options.push(option);
+        } else {
+            translate(typed, option);
+        }
+    }
+}
+
+fn translate(typed: &mut Typed, option: TypedOption) {
+    let value = option.value.as_deref().unwrap_or_default();
+    match option.name.as_str() {
+        "--endpoints" | "--endpoint" | "-u" => add_servers(typed, value),
+        "--user" if value.contains(':') => {
+            typed.add_own("--user", value.split(':').next());
+            typed.note(NO_SECRET_ARGUMENTS);
+        }
+        "-a" | "--pass" | "--password" | "--new-user-password" | "--auth-jwt-token" => typed.note(NO_SECRET_ARGUMENTS),
+        "--askpass" => typed.note("with --user NAME, raftkv asks for the password"),
+        "--cacert" | "--cacertdir" | "--cert" | "--key" | "--tls" => add_certificates(typed),
+        "--insecure" | "--insecure-skip-tls-verify" => typed.note("raftkv always verifies a node's certificate"),
+        "--command-timeout" => typed.add_own("--timeout-ms", Some(value)),
+        "--dial-timeout" | "-t" => typed.note("--timeout-ms limits the whole command, including the connection"),
+        "-w" | "--write-out" if value == "json" => typed.add_own("--json", None),
+        "-w" | "--write-out" if matches!(value, "simple" | "table") => {}
+        "-w" | "--write-out" | "--csv" | "--hex" | "--quoted-json" => {
+            typed.note("raftkv prints text, or JSON with --json")
+        }
+        "--consistency" => typed.note("all reads of raftkv are linearizable; with --read any, a follower answers"),
+        "-n" if value != "0" => typed.note("only Redis's clients have numbered databases; see raftkv manual redis"),
+        // raftkv does what these options ask for anyway.
+        "-n" | "-c" | "-2" | "-3" | "--cluster" | "--no-raw" | "--no-auth-warning" | "--detail" => {}
+        _ => typed.options.push(option),
+    }
+}
+
+fn add_certificates(typed: &mut Typed) {
+    typed.add_own("--certs", Some("DIR"));
+    typed.note(ABOUT_CERTIFICATES);
+}
+
+/// Adds `--server` for addresses or URLs. The usual ports of etcd and Redis are left out, so that raftkv's port applies.
+fn add_servers(typed: &mut Typed, urls: &str) {
+    if urls.contains("https://") || urls.contains("rediss://") {
+        add_certificates(typed);
+    }
+    if urls.contains('@') {
+        typed.note(NO_SECRET_ARGUMENTS);
+    }
+    // A password may contain commas, so it goes first.
+    let addresses: Vec<&str> = urls.rsplit('@').next().unwrap_or_default().split(',').map(authority).collect();
+    let without_port = |address: &str| address.trim_end_matches(":2379").trim_end_matches(":6379").to_string();
+    let servers: Vec<String> = addresses.iter().map(|address| without_port(address)).collect();
+    if servers != addresses {
+        typed.note(ABOUT_PORTS);
+    }
+    typed.add_own("--server", Some(&servers.join(",")));
+}
+
+/// `HOST:PORT` of a URL.
+pub fn authority(url: &str) -> &str {
+    let after_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
+    after_scheme.split('/').next().unwrap_or_default()
+}

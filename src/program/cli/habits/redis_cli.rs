@@ -1,0 +1,190 @@
+//! The commands and modes of redis-cli. `GET`, `DEL` and `WATCH` share their names with commands of etcdctl, and are
+//! in that table.
+
+use raftkv_redis::{Support, support_of};
+
+use super::Instead::{Noted, Nothing, Translate, Use};
+use super::options::NO_SECRET_ARGUMENTS;
+use super::typed::Typed;
+use super::{Habit, PROGRAM, Suggestion, as_own_command};
+
+pub const HABITS: &[Habit] = &[
+    ("set", Translate(set)),
+    ("setnx KEY VALUE", Use("put --if-absent {KEY} {VALUE}")),
+    ("setex KEY TIME VALUE", Use("put --ttl {TIME}s {KEY} {VALUE}")),
+    ("psetex KEY TIME VALUE", Use("put --ttl {TIME}ms {KEY} {VALUE}")),
+    ("mset|msetnx", Noted("txn", "write one line PUT KEY VALUE for each key; raftkv help txn has an example")),
+    ("mget", Noted("txn", "write one line GET KEY for each key; raftkv help txn has an example")),
+    (
+        "multi|exec|discard|unwatch",
+        Noted("txn", "it reads the whole transaction from standard input; see raftkv help txn"),
+    ),
+    ("exists KEY", Noted("get -e {KEY}", "the exit status is 5 if the key is absent")),
+    ("incr KEY", Use("add {KEY} 1")),
+    ("decr KEY", Use("add {KEY} -1")),
+    ("incrby KEY AMOUNT", Use("add {KEY} {AMOUNT}")),
+    ("decrby", Translate(subtract)),
+    ("ttl KEY|pttl KEY|expiretime KEY|pexpiretime KEY", Use("expiry {KEY}")),
+    ("expire KEY TIME", Noted("put --ttl {TIME}s {KEY} VALUE", KEEP_THE_VALUE)),
+    ("pexpire KEY TIME", Noted("put --ttl {TIME}ms {KEY} VALUE", KEEP_THE_VALUE)),
+    ("persist KEY", Noted("put {KEY} VALUE", KEEP_THE_VALUE)),
+    ("keys", Translate(keys)),
+    ("scan|--scan", Translate(scan)),
+    ("dbsize", Use("list --count")),
+    ("flushall|flushdb", Noted("delete --prefix PREFIX", "this deletes the keys of all clients below PREFIX")),
+    ("monitor", Noted("watch", "this shows all writes, but no reads")),
+    ("--pipe", Noted("import FILE", "this takes lines such as PUT KEY VALUE; redis-cli --pipe works at a node's port")),
+    ("ping|info|--stat|memory stats|memory doctor", Use("status")),
+    ("role", Translate(role)),
+    ("cluster failover|sentinel failover|failover", Use("transfer")),
+    ("cluster nodes|sentinel replicas|sentinel slaves|sentinel sentinels", Use("member list")),
+    ("cluster|sentinel|--cluster", Noted("status", "each node has all keys; raftkv member changes the nodes")),
+    (
+        "replicaof|slaveof",
+        Nothing("a node joins a cluster with raftkv node --join HOST:PORT; see raftkv manual members"),
+    ),
+    ("slowlog", Use("slow")),
+    ("latency|--latency|--latency-history|--latency-dist|--intrinsic-latency", Use("status --latency")),
+    ("client list|client info", Noted("slow", "it also shows the busiest clients")),
+    (
+        "client kill|client pause|client unpause",
+        Nothing("raftkv has no such command; raftkv user set --rate slows a user down"),
+    ),
+    ("save|bgsave", Noted("backup FILE", "each acknowledged write is on the nodes' disks already")),
+    ("--rdb FILE", Noted("backup {FILE}", "the file has raftkv's own format, not RDB")),
+    ("restore", Translate(restore)),
+    ("bgrewriteaof", Use("snapshot")),
+    ("lastsave", Noted("status", "it shows the last backup and each node's last snapshot")),
+    ("shutdown", Nothing("no command stops a node; send it SIGTERM, for example with systemctl stop raftkv")),
+    ("config get", Noted("config show --config FILE", "this shows the options in a node's file and variables")),
+    (
+        "config set|config rewrite|config resetstat",
+        Nothing("a node reads its options only at startup; see raftkv manual configuration"),
+    ),
+    ("auth", Translate(log_in)),
+    ("acl whoami", Use("user show")),
+    ("acl list|acl users", Use("user list")),
+    ("acl getuser USER", Use("user show {USER}")),
+    ("acl deluser USER", Use("user remove {USER}")),
+    ("acl setuser USER", Noted("user add {USER}", "roles give a user its rights; see raftkv manual users")),
+    ("acl", Nothing("raftkv user and raftkv role manage the rights; see raftkv manual users")),
+    ("command", Use("help")),
+    ("--eval", Nothing("raftkv has no command for scripts; redis-cli --eval works at a node's port, 5001 by default")),
+    (
+        "--bigkeys|--memkeys|--hotkeys|--keystats",
+        Nothing("raftkv does not rank keys; raftkv slow shows the busiest clients"),
+    ),
+    (
+        "--lru-test|--replica|--functions-rdb|lolwut|waitaof|asking|replconf|restore-asking|pfdebug|pfselftest|xsetid|\
+         georadius_ro|georadiusbymember_ro|hexpire|hpexpire|hexpireat|hpexpireat|hexpiretime|hpexpiretime|httl|hpttl|\
+         hpersist|hgetex|hsetex|hgetdel|json.get|json.set|ft.search",
+        Nothing("raftkv has no such command; raftkv manual redis lists the commands of Redis that work"),
+    ),
+];
+
+const KEEP_THE_VALUE: &str =
+    "raftkv put changes the TTL together with the value; to keep the value, run your command with redis-cli -p 5001";
+
+/// For a command line that no habit matches.
+pub fn without_equivalent(typed: &mut Typed) -> Vec<Suggestion> {
+    let Some(name) = typed.words.first().map(|name| name.to_uppercase()) else {
+        if typed.take_flag("-v") {
+            return vec![Suggestion::of(&["--version"])];
+        }
+        // Without a command, redis-cli opens a prompt.
+        return if typed.has_foreign_syntax { vec![Suggestion::of(&["client"])] } else { Vec::new() };
+    };
+    match support_of(name.as_bytes()) {
+        Some(Support::Supported) => typed.note(&format!(
+            "raftkv has no command like {name}, but redis-cli works at a node's port: redis-cli -p 5001 {name} ..."
+        )),
+        Some(Support::Lacking(feature)) => typed.note(&format!(
+            "raftkv has no command like {name}, because {feature} are not supported; see raftkv manual redis"
+        )),
+        None => {}
+    }
+    Vec::new()
+}
+
+fn set(typed: &mut Typed) -> Vec<Suggestion> {
+    let mut put = Suggestion::of(&["put"]);
+    let mut words = typed.words.iter().skip(2).map(|word| word.to_lowercase()).collect::<Vec<_>>().into_iter();
+    while let Some(word) = words.next() {
+        match word.as_str() {
+            "nx" => put.push(&["--if-absent"]),
+            "xx" => put.push(&["--if-exists"]),
+            "ex" => put.push(&["--ttl", &words.next().map_or("TIME".to_string(), |time| time + "s")]),
+            "px" => put.push(&["--ttl", &words.next().map_or("TIME".to_string(), |time| time + "ms")]),
+            "get" | "keepttl" | "exat" | "pxat" => {
+                typed.note("raftkv put lacks this form of SET, but redis-cli works at a node's port: redis-cli -p 5001 SET ...");
+                return Vec::new();
+            }
+            _ => typed.note("put quotes around a key or value that contains spaces"),
+        }
+    }
+    let value = if typed.take_flag("-x") { "-".to_string() } else { typed.word_or(1, "VALUE") };
+    put.push(&[&typed.word_or(0, "KEY"), &value]);
+    vec![put]
+}
+
+fn subtract(typed: &mut Typed) -> Vec<Suggestion> {
+    let amount = typed.word_or(1, "AMOUNT");
+    let negated = amount.strip_prefix('-').map_or(format!("-{amount}"), str::to_string);
+    vec![Suggestion::of(&["add", &typed.word_or(0, "KEY"), &negated])]
+}
+
+fn keys(typed: &mut Typed) -> Vec<Suggestion> {
+    let pattern = typed.word_or(0, "*");
+    vec![list(&pattern, typed)]
+}
+
+fn scan(typed: &mut Typed) -> Vec<Suggestion> {
+    // Redis's SCAN begins with a cursor. The prompt's SCAN begins with a prefix, and prints the values too.
+    if let Some(prefix) = typed.words.first().filter(|word| word.parse::<u64>().is_err()) {
+        return vec![Suggestion::of(&["list", "--values", prefix])];
+    }
+    let after_match = typed.words.iter().skip_while(|word| !word.eq_ignore_ascii_case("match")).nth(1).cloned();
+    let pattern = typed.take_value("--pattern").or(after_match).unwrap_or_else(|| "*".to_string());
+    vec![list(&pattern, typed)]
+}
+
+/// Lists the keys with the text before the first wildcard of `pattern`.
+fn list(pattern: &str, typed: &mut Typed) -> Suggestion {
+    let (prefix, wildcards) = pattern.split_at(pattern.find(['*', '?', '[', '\\']).unwrap_or(pattern.len()));
+    if wildcards != "*" {
+        typed.note("raftkv list takes a prefix, not a pattern; filter its output with grep");
+    }
+    if prefix.is_empty() { Suggestion::of(&["list"]) } else { Suggestion::of(&["list", prefix]) }
+}
+
+/// The command as it was typed, if it is one of raftkv's own.
+fn unchanged(typed: &Typed) -> Vec<Suggestion> {
+    vec![as_own_command(&[&typed.command[..], &typed.words].concat())]
+}
+
+/// Redis's `ROLE` has no arguments, and raftkv's needs a subcommand.
+fn role(typed: &mut Typed) -> Vec<Suggestion> {
+    if typed.words.is_empty() { vec![Suggestion::of(&["status"])] } else { unchanged(typed) }
+}
+
+/// Redis's `RESTORE` takes a key, a TTL and a dump. raftkv's takes one file.
+fn restore(typed: &mut Typed) -> Vec<Suggestion> {
+    if typed.words.len() < 3 {
+        return unchanged(typed);
+    }
+    typed.note("raftkv restore restores a whole backup; Redis's DUMP and RESTORE of one key are not supported");
+    Vec::new()
+}
+
+/// The word after `auth` is a password, unless it resembles a subcommand of raftkv's `auth`.
+fn log_in(typed: &mut Typed) -> Vec<Suggestion> {
+    const TYPOS_MAX: usize = 2;
+    let Some(word) = typed.words.first().map(|word| word.to_lowercase()) else { return unchanged(typed) };
+    let mut subcommands = PROGRAM.find_subcommand("auth").into_iter().flat_map(|auth| auth.get_subcommands());
+    if subcommands.any(|subcommand| strsim::osa_distance(&word, subcommand.get_name()) <= TYPOS_MAX) {
+        return unchanged(typed);
+    }
+    typed.note("to log in, add --user NAME to each command; raftkv then asks for the password");
+    typed.note(NO_SECRET_ARGUMENTS);
+    Vec::new()
+}

@@ -1,0 +1,209 @@
+//! The tips for the habits of both programs.
+
+use raftkv_wire::LineReader;
+
+use super::*;
+use crate::prompt::interpreter::Command as PromptCommand;
+
+fn words(line: &str) -> Vec<String> {
+    shlex::split(line).unwrap()
+}
+
+fn tips_for(line: &str) -> Vec<String> {
+    tips(&words(line))
+}
+
+/// The commands that the tips for `line` suggest.
+fn suggested(line: &str) -> Vec<String> {
+    tips_for(line).iter().filter_map(|tip| Some(tip.split_once("use: raftkv ")?.1.to_string())).collect()
+}
+
+#[track_caller]
+fn assert_parses(parser: &mut Command, command: &str) {
+    // The parser would read the folder. An empty name turns TLS off.
+    let parsed =
+        parser.try_get_matches_from_mut(words(&format!("raftkv {}", command.replace("--certs DIR", "--certs="))));
+    // The message of `--help` or `--version` goes to standard output.
+    if let Some(error) = parsed.err().filter(clap::Error::use_stderr) {
+        panic!("{command}: {error}");
+    }
+}
+
+#[track_caller]
+fn assert_translations(translations: &[(&str, &str)]) {
+    let mut parser = PROGRAM.clone();
+    for (typed, expected) in translations {
+        assert_eq!(suggested(typed), [*expected], "{typed}");
+        assert_parses(&mut parser, expected);
+    }
+}
+
+#[test]
+fn a_command_of_etcdctl_is_translated_with_its_arguments() {
+    assert_translations(&[
+        ("get --prefix a/", "list a/ --values"),
+        ("get a/ --prefix --keys-only --limit=3 --order=DESCEND", "list a/ --reverse --limit 3"),
+        ("get '' --prefix --count-only", "list '' --count"),
+        ("get --from-key a", "list --from a --values"),
+        ("get a c --rev 4", "list --from a --before c --values --revision 4"),
+        ("get a --rev=4 --print-value-only -w json", "get a --json --revision 4"),
+        ("put a 'b c' --lease=00000000000000ff", "put a 'b c' --lease 255"),
+        ("put a", "put a -"),
+        ("del a", "delete a"),
+        ("del --prefix a/", "delete --prefix a/"),
+        ("watch --prefix a/ --rev 4 -- env", "watch a/ --from 4 -- env"),
+        ("watch a --prev-kv", "watch --key a --previous"),
+        ("lock --ttl 20 a make all", "lock a --ttl 20s -- make all"),
+        ("lock a", "lock a -- sleep infinity"),
+        ("help snapshot save a.db", "backup a.db"),
+        ("lease grant 60", "lease grant 60s"),
+        ("lease revoke 1f", "lease end 31"),
+        ("lease timetolive 17", "lease show 17"),
+        ("lease keep-alive --once 17", "lease keep 17"),
+        ("member list -w table", "member list"),
+        ("member remove 1a", "member remove 26"),
+        ("member update 2 --peer-urls=http://b:2380", "member move 2 b:2380"),
+        ("move-leader 2", "transfer 2"),
+        ("endpoint status --cluster -w json", "status --json"),
+        ("snapshot save a.db", "backup a.db"),
+        ("snapshot status a.db", "verify a.db"),
+        ("etcdutl snapshot restore a.db --name a --data-dir d", "restore a.db --data-dir d"),
+        ("user passwd ada", "user password ada"),
+        ("user grant-role ada r", "user grant ada r"),
+        ("role grant-permission r read --prefix=true a/", "role grant r read --prefix a/"),
+        ("role grant-permission r readwrite a c", "role grant r readwrite --from a --before c"),
+        ("role revoke-permission r '' --from-key", "role revoke r --all"),
+        ("--endpoints=http://a:2379,b:7 --command-timeout 2s get k", "get k --server a,b:7 --timeout-ms 2s"),
+        ("--cacert c --cert c --key k watch a/", "watch a/ --certs DIR"),
+        ("--server a --user ada auth status", "auth status --server a --user ada"),
+    ]);
+}
+
+#[test]
+fn a_command_of_redis_cli_is_translated_in_any_letter_case() {
+    assert_translations(&[
+        ("GET a", "get a"),
+        ("Set a B ex 10 NX", "put --ttl 10s --if-absent a B"),
+        ("-x set a", "put a -"),
+        ("PSETEX a 500 b", "put --ttl 500ms a b"),
+        ("decrby a 5", "add a -5"),
+        ("DECRBY a -5", "add a 5"),
+        ("TTL a", "expiry a"),
+        ("keys '*'", "list"),
+        ("scan 0 MATCH 'a:*' COUNT 9", "list a:"),
+        ("--scan --pattern 'a:*'", "list a:"),
+        ("ROLE", "status"),
+        ("ROLE LIST", "role list"),
+        ("-p 5002 -h b --raw get a", "get a --raw --server b:5002"),
+        ("-u redis://b:6379/0 info memory", "status --server b"),
+        ("-p 5002", "client --server 127.0.0.1:5002"),
+    ]);
+}
+
+#[test]
+fn each_command_in_the_tables_exists_with_its_options() {
+    let mut parser = PROGRAM.clone();
+    for (_, instead) in etcdctl::HABITS.iter().chain(redis_cli::HABITS).chain(OTHER_HABITS) {
+        let (Use(template) | Noted(template, _)) = instead else { continue };
+        let names = ["TIME", "AMOUNT", "LEASE", "ID", "SHELL"];
+        let typed = Typed::parse(&words("500 1 1 1 bash"));
+        let command = fill(template, &names, &typed).words.join(" ");
+        // The node's file would give the id.
+        assert_parses(&mut parser, &command.replace("WHEN", "1").replace("--config FILE", "--id 1"));
+    }
+}
+
+#[test]
+fn an_ambiguous_command_gets_both_meanings() {
+    assert_eq!(suggested("del a c"), ["delete a", "delete a --before c"]);
+    assert_eq!(suggested("get a c"), ["get 'a c'", "list --from a --before c --values"]);
+}
+
+#[test]
+fn a_missing_equivalent_is_said_to_be_missing() {
+    for (typed, says) in [
+        ("compaction 5", "compacts the history by itself"),
+        ("defrag --cluster", "no command for this"),
+        ("check perf", "no built-in load test"),
+        ("config set a b", "only at startup"),
+        ("strlen a", "redis-cli -p 5001 STRLEN"),
+        ("set a b keepttl", "redis-cli -p 5001 SET"),
+        ("HSET a b c", "hashes are not supported"),
+    ] {
+        assert!(suggested(typed).is_empty() && tips_for(typed).concat().contains(says), "{:?}", tips_for(typed));
+    }
+    assert_eq!(tips_for("put a b --prev-kv"), ["use: raftkv put a b", "raftkv put has no option --prev-kv"]);
+}
+
+#[test]
+fn no_tip_repeats_a_password() {
+    for typed in [
+        "-a hunter2 get a",
+        "--user root:hunter2 get a",
+        "get a --user=root:hunter2 -w json",
+        "--user root --password hunter2 member list",
+        "-u redis://root:hunter2,hunter2@a get a",
+        "user add ada:hunter2 --interactive=false",
+        "USER ADD ada hunter2",
+        "user add ada --new-user-password hunter2",
+        "user passwd ada hunter2",
+        "AUTH hunter2",
+        "auth ada hunter2",
+        "hello 3 auth ada hunter2",
+        "acl setuser ada on '>hunter2'",
+        "config set requirepass hunter2",
+        "make-mirror --dest-password hunter2 b",
+    ] {
+        let tips = tips_for(typed);
+        assert!(!tips.is_empty() && !tips.concat().contains("hunter2"), "{typed}: {tips:?}");
+    }
+}
+
+#[test]
+fn a_mistake_without_a_habit_is_left_to_the_parser() {
+    for typed in [
+        "",
+        "gte a",
+        "get a --revison 4",
+        "put a b c",
+        "auth enabel",
+        "role ad r",
+        "list --limit x",
+        "--nonsense",
+        "node --id 1 --cert c",
+    ] {
+        assert_eq!(tips_for(typed), [""; 0], "{typed}");
+    }
+}
+
+#[test]
+fn a_habit_that_raftkv_accepts_with_another_meaning_gets_a_warning() {
+    assert!(warning(&words("user add ada:secret")).is_some() && warning(&words("client LIST")).is_some());
+    assert!(warning(&words("user add ada")).is_none() && warning(&words("client a:5001")).is_none());
+}
+
+#[test]
+fn the_prompt_leads_to_a_line_or_to_the_shell() {
+    for (line, says) in [
+        ("get secret --prefix", "use SCAN prefix"),
+        ("del --prefix secret", "use PREFIX DELETE prefix"),
+        ("SET secret secret EX 10", "use TTL 30s PUT key value"),
+        ("SET secret secret", "use PUT key value"),
+        ("lease revoke 7", "use LEASE END id"),
+        ("snapshot save secret", "in a shell, use: raftkv backup FILE"),
+        ("snapshot secret", "takes no arguments"),
+        ("member remove 7", "in a shell, use: raftkv member remove"),
+        ("auth enable", "in a shell, use: raftkv auth enable"),
+        ("AUTH secret", "use LOGIN name password"),
+        ("backup secret", "in a shell, use: raftkv backup"),
+        ("hset secret a b", "hashes are not supported"),
+        ("defrag", "by themselves"),
+        ("nonsense", "HELP lists them"),
+    ] {
+        let PromptCommand::Wrong(mut error) = PromptCommand::read(line.as_bytes(), &mut LineReader::default()) else {
+            panic!("{line} is valid")
+        };
+        prompt::improve(&mut error, line.as_bytes());
+        assert!(error.message.contains(says) && !error.message.contains("secret"), "{line}: {error}");
+    }
+}

@@ -1,0 +1,135 @@
+//! Splits a command line into words and options, as etcdctl and redis-cli do: options may stand before the command.
+
+use clap::{Arg, Command};
+
+use super::options::{self, Arity};
+use super::own_command;
+
+#[derive(Clone, Debug, Default)]
+pub struct Typed {
+    /// The words of the habit, once it is known.
+    pub command: Vec<String>,
+    /// The other words that are no options.
+    pub words: Vec<String>,
+    /// The options that no translation has taken yet.
+    pub options: Vec<TypedOption>,
+    pub after_dashes: Vec<String>,
+    /// The line has an option of another program, an option before the command, or the name of another program.
+    pub has_foreign_syntax: bool,
+    pub has_unknown_option: bool,
+    /// Tips about the parts that have no translation.
+    pub notes: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TypedOption {
+    /// With its dashes.
+    pub name: String,
+    pub value: Option<String>,
+    /// The option has raftkv's meaning. `--key` and `-e`, for example, have other meanings in the other programs.
+    pub is_own: bool,
+}
+
+impl TypedOption {
+    pub fn is_taken_by(&self, command: &Command) -> bool {
+        let means_the_same = self.is_own || options::SAME_IN_RAFTKV.contains(&self.name.as_str());
+        means_the_same && option_of(command, &self.name).is_some()
+    }
+}
+
+fn option_of<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+    command.get_arguments().find(|option| {
+        option.get_long().is_some_and(|long| name == format!("--{long}"))
+            || option.get_short().is_some_and(|letter| name == format!("-{letter}"))
+    })
+}
+
+impl Typed {
+    pub fn parse(arguments: &[String]) -> Typed {
+        let mut typed = Typed::default();
+        let mut rest = arguments.iter();
+        while let Some(argument) = rest.next() {
+            let is_first_word = typed.words.is_empty();
+            if argument == "--" {
+                typed.after_dashes = rest.by_ref().cloned().collect();
+            } else if is_first_word && ["etcdctl", "etcdutl", "redis-cli", "valkey-cli"].contains(&argument.as_str()) {
+                typed.has_foreign_syntax = true;
+            } else if is_first_word && options::MODES_OF_REDIS.contains(&argument.as_str()) {
+                typed.words.push(argument.clone());
+            } else if is_option(argument) || (is_first_word && argument.starts_with('-')) {
+                typed.add_option(argument, &mut rest);
+            } else {
+                typed.words.push(argument.clone());
+            }
+        }
+        typed
+    }
+
+    fn add_option<'a>(&mut self, argument: &str, rest: &mut impl Iterator<Item = &'a String>) {
+        let (name, attached) = argument.split_once('=').map_or((argument, None), |(name, value)| (name, Some(value)));
+        // redis-cli has its options before the command, or beside a mode.
+        let is_before_command = self.words.first().is_none_or(|word| word.starts_with('-'));
+        let own = own_command(&self.words).and_then(|(command, _)| option_of(command, name));
+        let arity = match own {
+            Some(option) if option.get_action().takes_values() => Some(Arity::Value),
+            Some(_) => Some(Arity::Flag),
+            None if is_before_command => options::of_redis(name).or_else(|| options::of_etcd(name)),
+            None => options::of_etcd(name),
+        };
+        self.has_unknown_option |= arity.is_none();
+        self.has_foreign_syntax |= arity.is_some() && own.is_none();
+        let value = match attached {
+            None if arity == Some(Arity::Value) => rest.next().cloned(),
+            attached => attached.map(str::to_string),
+        };
+        // Go's flags are turned on and off with `--name=true` and `--name=false`.
+        if arity == Some(Arity::Flag) && value.as_deref() == Some("false") {
+            return;
+        }
+        let value = value.filter(|_| arity == Some(Arity::Value));
+        self.options.push(TypedOption { name: name.to_string(), value, is_own: own.is_some() });
+    }
+
+    /// The word at this position after the command, or else its `name`.
+    pub fn word_or(&self, position: usize, name: &str) -> String {
+        self.words.get(position).map_or(name, String::as_str).to_string()
+    }
+
+    /// Removes the option, and returns its value.
+    pub fn take_value(&mut self, name: &str) -> Option<String> {
+        let position = self.options.iter().position(|option| option.name == name)?;
+        self.options.remove(position).value
+    }
+
+    /// Removes the option, and returns whether it was there.
+    pub fn take_flag(&mut self, name: &str) -> bool {
+        let count = self.options.len();
+        self.options.retain(|option| option.name != name);
+        self.options.len() < count
+    }
+
+    /// Adds an option of raftkv, unless it is there already.
+    pub fn add_own(&mut self, name: &str, value: Option<&str>) {
+        if self.options.iter().all(|option| option.name != name) {
+            self.options.push(TypedOption { name: name.to_string(), value: value.map(str::to_string), is_own: true });
+        }
+    }
+
+    /// Replaces the value of the option, if the option is there.
+    pub fn convert(&mut self, name: &str, conversion: fn(&str) -> String) {
+        for option in self.options.iter_mut().filter(|option| option.name == name) {
+            option.value = option.value.as_deref().map(conversion);
+        }
+    }
+
+    pub fn note(&mut self, note: &str) {
+        if self.notes.iter().all(|known| known != note) {
+            self.notes.push(note.to_string());
+        }
+    }
+}
+
+/// A negative number and a lone dash are words.
+fn is_option(argument: &str) -> bool {
+    argument.strip_prefix('-').is_some_and(|name| name.starts_with(|first: char| first == '-' || first.is_alphabetic()))
+}
