@@ -11,6 +11,7 @@ mod licenses;
 mod limits;
 mod manual;
 mod mutants;
+mod reference;
 mod rust_version;
 mod source_map;
 mod unicode_tables;

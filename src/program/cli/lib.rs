@@ -78,6 +78,8 @@ pub use coordination::user_command::allow_huge_pages_in_commands;
 use coordination::{lease, lock, watch};
 use data_dir::{inspect, recover};
 pub use exit::Exit;
+#[doc(hidden)]
+pub use help::reference::reference_page;
 use keys::{export, import, list, single, transaction};
 // The released versions had these paths.
 pub use node::{args as node_args, config};

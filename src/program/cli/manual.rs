@@ -10,6 +10,10 @@ use super::output::{complain, emit};
 
 /// A common word is in dozens of sections. A search prints only the headings of the further ones.
 const WHOLE_SECTIONS_MAX: usize = 5;
+/// This page mentions nearly every word, and has long sections. A search prints its sections only if no other page has
+/// the word.
+const REFERENCE: &str = "reference";
+const OPTIONS_MAX: usize = 5;
 
 /// Prints a page of the manual, the sections with a word, or the list of pages
 #[derive(Args, Debug)]
@@ -40,8 +44,12 @@ pub fn run(args: &ManualArgs) -> Exit {
 
 /// The page whose name begins with `wanted`, or else the sections that mention it.
 fn find(wanted: &str) -> Result<String, String> {
-    // Released versions take these abbreviations, which the page `production` would make ambiguous.
-    let wanted = if matches!(wanted, "p" | "pr" | "pro") { "programs" } else { wanted };
+    // Released versions take these abbreviations, which the pages `production`, `python` and `go` would make ambiguous.
+    let wanted = match wanted {
+        "p" | "pr" | "pro" => "programs",
+        "g" => "glossary",
+        other => other,
+    };
     let names = |pages: &[&Page]| pages.iter().map(|page| page.name).collect::<Vec<_>>().join(", ");
     let pages: Vec<&Page> = PAGES.iter().filter(|page| !wanted.is_empty() && page.name.starts_with(wanted)).collect();
     match &pages[..] {
@@ -58,9 +66,11 @@ fn find(wanted: &str) -> Result<String, String> {
 /// The sections with the phrase `wanted`, or else those with all of its words. The best match comes first.
 fn sections(wanted: &str) -> Option<String> {
     let phrase = normalize(wanted);
-    let mut found = sections_with(&[&phrase]);
-    if found.is_empty() && phrase.contains(' ') {
-        found = sections_with(&phrase.split(' ').collect::<Vec<_>>());
+    let (reference, others): (Vec<&Page>, Vec<&Page>) = PAGES.iter().partition(|page| page.name == REFERENCE);
+    let options = options_named(&phrase, &reference);
+    let mut found = best_sections(&phrase, &others);
+    if found.is_empty() && options.is_empty() {
+        found = best_sections(&phrase, &reference);
     }
     let shown = |(page, text): &(&Page, &str)| format!("(from raftkv manual {})\n\n{}\n", page.name, text.trim());
     let (best, further) = found.split_at(found.len().min(WHOLE_SECTIONS_MAX));
@@ -71,7 +81,31 @@ fn sections(wanted: &str) -> Option<String> {
     for (page, text) in further {
         output += &format!("  {:<16} {}\n", page.name, heading_of(text));
     }
-    (!found.is_empty()).then_some(output)
+    if !options.is_empty() {
+        let separator = if output.is_empty() { "" } else { "\n" };
+        output += &format!("{separator}(from raftkv manual {REFERENCE})\n\n{}", options.concat());
+    }
+    (!output.is_empty()).then_some(output)
+}
+
+fn best_sections(phrase: &str, pages: &[&'static Page]) -> Vec<(&'static Page, &'static str)> {
+    let found = sections_with(&[phrase], pages);
+    if found.is_empty() { sections_with(&phrase.split(' ').collect::<Vec<_>>(), pages) } else { found }
+}
+
+/// One line for each option whose name has `phrase`. It begins with the first command that takes the option.
+fn options_named(phrase: &str, reference: &[&'static Page]) -> Vec<String> {
+    let mut options: Vec<(&str, &str)> = Vec::new();
+    for (_, section) in reference.iter().copied().flat_map(sections_of) {
+        for entry in section.lines().filter_map(|line| line.strip_prefix("- ")).filter(|entry| entry.starts_with("`-"))
+        {
+            let name = entry.split(['<', ':']).next().unwrap_or_default();
+            if count_mentions(name, phrase) > 0 && options.iter().all(|(_, known)| *known != entry) {
+                options.push((heading_of(section), entry));
+            }
+        }
+    }
+    options.iter().take(OPTIONS_MAX).map(|(command, entry)| format!("- {command}, {entry}\n")).collect()
 }
 
 fn heading_of(section: &str) -> &str {
@@ -79,9 +113,10 @@ fn heading_of(section: &str) -> &str {
 }
 
 /// The sections that mention all `terms`. They are ranked by their heading, then by their page's title, and then by their text.
-fn sections_with(terms: &[&str]) -> Vec<(&'static Page, &'static str)> {
+fn sections_with(terms: &[&str], pages: &[&'static Page]) -> Vec<(&'static Page, &'static str)> {
     let fewest_mentions = |text: &str| terms.iter().map(|term| count_mentions(text, term)).min().unwrap_or(0);
-    let mut found: Vec<_> = PAGES.iter().flat_map(sections_of).filter(|(_, text)| fewest_mentions(text) > 0).collect();
+    let mut found: Vec<_> =
+        pages.iter().copied().flat_map(sections_of).filter(|(_, text)| fewest_mentions(text) > 0).collect();
     let terms_in = |line: &str| terms.iter().filter(|term| count_mentions(line, term) > 0).count();
     found.sort_by_cached_key(|(page, text)| {
         Reverse((terms_in(heading_of(text)), terms_in(page.title()), fewest_mentions(text)))
@@ -169,6 +204,15 @@ mod tests {
         let found = find("restore").unwrap();
         assert_eq!(found.matches("(from raftkv manual ").count(), WHOLE_SECTIONS_MAX);
         assert!(found.contains("\nFurther sections, by page:\n  "), "{found}");
+    }
+
+    #[test]
+    fn a_search_takes_only_the_matching_options_from_the_reference() {
+        let found = find("--heartbeat-ms").unwrap();
+        assert!(found.contains("\n- raftkv node, `--heartbeat-ms <MS>`: Time between"), "{found}");
+        for word in ["--heartbeat-ms", "json", "timeout", "backup file"] {
+            assert!(!find(word).unwrap().contains("\n## raftkv "), "{word}");
+        }
     }
 
     #[test]

@@ -9,10 +9,12 @@
 //! | `notes` | splits the notes of a command into prose, tables and examples |
 //! | `terminal` | `--help` and `raftkv help` |
 //! | `man_pages` | `raftkv man-pages` |
+//! | `reference` | the manual's page |
 
 mod groups;
 pub(crate) mod man_pages;
 mod notes;
+pub(crate) mod reference;
 pub(crate) mod terminal;
 #[cfg(test)]
 mod tests;
