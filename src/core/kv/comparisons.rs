@@ -95,6 +95,7 @@ impl OpenComparison {
         compared_keys: &mut usize,
     ) -> Result<Option<bool>, RoutineError> {
         let OpenComparison { rest, how, attribute, verdict } = self;
+        // The first key that fails decides the comparison, so later keys don't count against the limit.
         let mut has_failed = false;
         let compare = |version: Version<'_>, visits: &mut usize| {
             let (is_met, bytes) = meets(view, version, *how, attribute, visits).map_err(RoutineError::Revision)?;

@@ -76,6 +76,7 @@ pub struct ReplicaConfig {
     /// The highest feature level that this program can read: `limits::PEER_PROTOCOL_LEVEL`, or less in tests.
     pub level: u32,
     /// Whether the id of a removed member is never used again: see [`raftkv_base::Members::retired`].
+    /// Only the leader's setting counts, so a leader without certificates records no id during a change to TLS.
     pub retires_ids: bool,
     /// The state of a snapshot, up to [`raftkv_raft::Recovered::applied`].
     pub state: Option<LoadedState>,
