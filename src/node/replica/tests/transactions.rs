@@ -125,6 +125,41 @@ fn a_lone_range_delete_loses_its_limit_with_the_upgrade_and_each_copy_gets_the_f
     assert_eq!(rig.replica.store().view().revision(), Revision(5002));
 }
 
+fn delete_all() -> Request {
+    Action::DeleteRange(KeyRange::prefix("k")).into_request(Vec::new())
+}
+
+#[test]
+fn a_range_delete_keeps_its_form_if_the_level_rises_before_its_first_copy_is_applied() {
+    let mut rig = leader_at(LARGE_RANGE_DELETES_LEVEL - 1);
+    answer_to(&mut rig, put()).unwrap();
+    let Ok(Outcome::Session { id: session, .. }) = answer_to(&mut rig, Request::OpenSession) else { panic!() };
+    let delete = delete_all().numbered(Some(WriteId { session, number: 1, confirmed: 0 }));
+    rig.ask(delete.clone());
+    rig.on_net(link_up_with(5, limits::PEER_PROTOCOL_LEVEL, 0));
+    rig.tick();
+    rig.ask(delete);
+    let mut answers = Vec::new();
+    for _ in 0..5 {
+        for effects in [commit(&mut rig), rig.tick()] {
+            answers.extend(replies(&effects).into_iter().map(|(_, reply)| reply.result.clone()));
+        }
+    }
+    assert!(answers.len() == 2 && answers[0].is_ok() && answers[0] == answers[1], "{answers:?}");
+}
+
+#[test]
+fn a_new_leader_logs_no_range_delete_before_it_has_applied_its_log() {
+    let mut rig = leader_at(LARGE_RANGE_DELETES_LEVEL - 1);
+    rig.receive(2, 3, Body::Heartbeat { commit: LogIndex::ZERO, round: 0, check: Check::default(), promise_ms: 0 });
+    rig.win_term(4, [(2, false), (3, false)]);
+    let last = rig.replica.view().last;
+    assert!(replies(&rig.ask(delete_all())).is_empty());
+    assert_eq!(rig.replica.view().last, last);
+    rig.now = rig.now + crate::limits::LEADER_AWAITED_MAX;
+    assert_eq!(code(replies(&rig.turn(|_, _, _| {}))[0].1), Some(ErrorCode::Busy));
+}
+
 #[test]
 fn a_leader_that_does_not_learn_the_level_ends_the_wait() {
     let mut rig = Rig::start(0);

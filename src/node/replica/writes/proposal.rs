@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use raftkv_api::access::limits::CALLER_BYTES_MAX;
 use raftkv_api::protobuf::{append_command, encode_envelope_with, encoded_bytes_max};
-use raftkv_api::{Command, CommandKind, EntryTimes, Error, Request, RunAdmission, WriteRun};
+use raftkv_api::{Command, CommandKind, EntryTimes, Error, Request, RunAdmission, Transaction, WriteRun};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     BATCH_BYTES_MAX, CALLERS_ENVELOPE_VERSION, ENTRY_DATA_BYTES_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION,
@@ -104,10 +104,17 @@ impl Proposal {
         &mut self.commands
     }
 
-    /// See [`range_deletes::lift_limit`]. A run keeps the limit, because its writes share one entry.
+    /// Whether this is a transaction that only deletes one range. A write in a run does not count, because the writes of a
+    /// run share one entry.
     #[inline]
+    pub fn is_lone_range_delete(&self) -> bool {
+        self.kind == WriteKind::Single
+            && self.commands[0].transaction().and_then(Transaction::lone_range_delete).is_some()
+    }
+
+    /// See [`range_deletes::lift_limit`].
     pub fn lift_limit_of_range_delete(&mut self, state: &StateMachine) {
-        if self.kind == WriteKind::Single && range_deletes::lift_limit(&mut self.commands[0], state) {
+        if self.is_lone_range_delete() && range_deletes::lift_limit(&mut self.commands[0], state) {
             self.kind = WriteKind::RangeDelete;
         }
     }

@@ -9,7 +9,8 @@
 //! | has no space on the disks | gets `no_space` |
 //! | can't be appended, because a member is older | gets `upgrade_needed` |
 //!
-//! A command with a TTL or a lease waits in the same way until a new leader knows the cluster time.
+//! A command with a TTL or a lease waits in the same way until a new leader knows the cluster time. A lone range delete
+//! waits until the leader can choose its form: see [`range_deletes`].
 //!
 //! The first plain writes of a new cluster wait for the level too, but are never refused. The history begins with that
 //! level, so watches would miss any earlier write.
@@ -39,7 +40,9 @@ use crate::time::ClusterTime;
 use crate::writes::copies::UnappliedCopies;
 use crate::writes::pending::PendingWrites;
 use crate::writes::proposal::{Proposal, encode_entry, fitting_into_entry};
-use crate::writes::range_deletes::LARGE_RANGE_DELETES_LEVEL;
+use crate::writes::range_deletes::{self, LARGE_RANGE_DELETES_LEVEL};
+
+const LOG_NOT_APPLIED: &str = "the new leader has not applied its log yet";
 
 #[derive(Debug, Default)]
 pub struct Proposer {
@@ -172,8 +175,8 @@ impl Proposer {
             level_in_log(cluster).min(EXPIRY_LEVEL - 1)
         };
         self.complete_commands(cluster);
-        if level_in_log(cluster) >= LARGE_RANGE_DELETES_LEVEL {
-            self.queue.iter_mut().for_each(|proposal| proposal.lift_limit_of_range_delete(state));
+        if self.queue.iter().any(Proposal::is_lone_range_delete) {
+            self.prepare_range_deletes(cluster, state, waits_since, now, effects)?;
         }
         #[cfg(feature = "mutants")]
         crate::mutants::decide_conditions_early(state, &mut self.queue);
@@ -187,13 +190,38 @@ impl Proposer {
             let message = format!("{features} need this version on all members: {why}");
             Reply::refused(ErrorCode::UpgradeNeeded, message, cluster.leader())
         } else if now.since(waits_since) >= LEADER_AWAITED_MAX {
-            reply::busy("the new leader has not applied its log yet", cluster.leader())
+            reply::busy(LOG_NOT_APPLIED, cluster.leader())
         } else {
             self.level_awaited_since = Some(waits_since);
             return ControlFlow::Break(());
         };
         let is_too_new = |commands: &[Command]| commands.iter().any(|command| command.level() > usable);
         self.refuse_if(&refusal, effects, is_too_new);
+        ControlFlow::Continue(())
+    }
+
+    /// Chooses the form of the lone range deletes. Returns `Break` if they must wait for that choice.
+    #[cold]
+    fn prepare_range_deletes(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        waits_since: Moment,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> ControlFlow<()> {
+        if range_deletes::can_choose_form(cluster, state) {
+            if cluster.level() >= LARGE_RANGE_DELETES_LEVEL {
+                self.queue.iter_mut().for_each(|proposal| proposal.lift_limit_of_range_delete(state));
+            }
+        } else if now.since(waits_since) < LEADER_AWAITED_MAX {
+            self.level_awaited_since = Some(waits_since);
+            return ControlFlow::Break(());
+        } else {
+            let Reply { result, leader } = reply::busy(LOG_NOT_APPLIED, cluster.leader());
+            let error = result.expect_err("a refusal has an error");
+            self.remove_refused(&leader, effects, |proposal| proposal.is_lone_range_delete().then(|| error.clone()));
+        }
         ControlFlow::Continue(())
     }
 

@@ -15,6 +15,8 @@ use raftkv_api::{
 use raftkv_base::limits::MARKED_LEASES_LEVEL;
 use raftkv_kv::CommandResult;
 
+use crate::cluster::ClusterState;
+use crate::cluster::levels::level_in_log;
 use crate::reply;
 use crate::state_machine::StateMachine;
 
@@ -22,8 +24,13 @@ use crate::state_machine::StateMachine;
 /// would log a retry as a transaction, and the session would take it for another write.
 pub const LARGE_RANGE_DELETES_LEVEL: u32 = MARKED_LEASES_LEVEL;
 
+/// Whether the applied state shows the form of each earlier copy of a write. Unapplied entries of an earlier leader may
+/// hold a copy in either form, or raise the level. And a transaction may precede this leader's unapplied entry for the level.
+pub fn can_choose_form(cluster: &ClusterState, state: &StateMachine) -> bool {
+    state.has_applied_own_entry(cluster) && level_in_log(cluster) == cluster.level()
+}
+
 /// Gives a lone range delete the form without a limit. Returns whether it has changed `command`.
-#[inline]
 pub fn lift_limit(command: &mut Command, state: &StateMachine) -> bool {
     let Some(range) = command.transaction().and_then(Transaction::lone_range_delete) else { return false };
     // A copy from before the upgrade has run as a transaction.
@@ -54,8 +61,8 @@ pub fn answer(result: CommandResult) -> Answer {
 #[cold]
 pub fn with_advice(mut refusal: Error) -> Error {
     if refusal.code == ErrorCode::TooManyKeys {
-        refusal.message += "; a range delete without conditions and other operations has no limit, once all members \
-                            run raftkv 0.3.2 or later";
+        refusal.message += "; a range delete without conditions and other operations has no limit, once the client and \
+                            all members run raftkv 0.3.2 or later";
     }
     refusal
 }
