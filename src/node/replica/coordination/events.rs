@@ -48,7 +48,7 @@ impl Replica {
             FromNet::Unsent { to, id, reply } => self.forwarder.on_unsent(&self.cluster, (to, id), reply, effects),
             FromNet::LinkDown { peer, why } => {
                 self.follow_new_leader(now, effects);
-                self.forwarder.on_link_down(&self.cluster, now, peer, effects);
+                self.forwarder.on_answers_lost(&self.cluster, now, peer, effects);
                 self.cluster.on_link_down(now, peer, why, effects);
             }
             FromNet::LinkUp { peer, level, data_bytes_max, instance, is_new } => {
@@ -77,7 +77,7 @@ impl Replica {
                 self.cluster.peers_mut().set_connects_back(peer, true);
                 // Answers may have been lost with the peer's previous connection, even if the link to the peer is intact.
                 self.follow_new_leader(now, effects);
-                self.forwarder.on_link_down(&self.cluster, now, peer, effects);
+                self.forwarder.on_answers_lost(&self.cluster, now, peer, effects);
             }
             FromNet::InboundDown { peer } => self.cluster.on_inbound_down(now, peer, effects),
         }

@@ -294,7 +294,7 @@ impl Forwarder {
     }
 
     /// The link to or from `peer` broke. Its answers to forwarded requests are lost, so the outcome of a write is unknown.
-    pub fn on_link_down(&mut self, cluster: &ClusterState, now: Moment, peer: NodeId, effects: &mut Effects) {
+    pub fn on_answers_lost(&mut self, cluster: &ClusterState, now: Moment, peer: NodeId, effects: &mut Effects) {
         for forward in self.pending.take_forwards_to(peer) {
             self.on_returned(&forward);
             if forward.is_write || cluster.is_draining() {
