@@ -411,7 +411,8 @@ fn a_link_stays_when_the_log_notes_the_address_that_it_leads_to() {
     let address = moved.local_addr().unwrap().to_string();
     let (mut peer, _) = node.greet(&node.hello_from(2));
     peer.says(&PeerFrame::Reached(vec![(node_id(3), address.as_str().into())]));
-    let nowhere = listener().local_addr().unwrap();
+    let silent = listener();
+    let nowhere = silent.local_addr().unwrap();
     let three = Node::start(config(3, moved, &[(1, nowhere), (2, nowhere)], quick()));
     assert_eq!(node.link_up(), node_id(3));
     node.send(ToNet::SetMembers { members: known(vec![member(3, address)]) });
