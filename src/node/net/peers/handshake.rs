@@ -220,12 +220,14 @@ impl Me {
         if !peers.contains(&from) && !self.is_guest(&hello.from) {
             let known: Vec<String> = peers.iter().map(NodeId::to_string).collect();
             let known = if known.is_empty() {
-                "it has none".to_string()
+                "it is the only member".to_string()
             } else {
                 format!("its peers are {}", known.join(", "))
             };
             let join = names.of(NodeOption::Join);
-            return Err(format!("node {me} has no peer {from}; {known}. A new node joins a cluster with {join}"));
+            return Err(format!(
+                "node {me} has no peer {from}; {known}. A new node needs the command member add, or joins a cluster with {join}"
+            ));
         }
         self.check_common(&hello.from)
     }

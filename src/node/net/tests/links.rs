@@ -357,7 +357,7 @@ fn a_removed_peer_is_cut_off_and_not_let_in_again() {
     assert_eq!(peer.rest(), b"");
     node.link_down("no longer a peer");
     let (_, reply) = node.greet(&node.hello_from(2));
-    assert!(reply.refusal.unwrap().contains("it has none"));
+    assert!(reply.refusal.unwrap().contains("it is the only member"));
 }
 
 #[test]
