@@ -35,8 +35,8 @@ pub fn from_page(page: &str) -> io::Result<String> {
     let table = table(&header, &rows.iter().map(|row| without_ranges(row)).collect::<Vec<_>>());
     let everyday_etcd = &select(everyday, HEADER, &[3])?[0];
     Ok(format!(
-        "{table}\n{READS_NOTE}\nThe everyday rows compare with {everyday_etcd}. Their puts have 1 KiB, and arrive in gRPC at \
-         random moments."
+        "{table}\n{READS_NOTE}\nThe everyday rows compare with {everyday_etcd}. In these rows, a client sends puts of \
+         1 KiB over gRPC, at random intervals."
     ))
 }
 
