@@ -32,6 +32,7 @@ fn the_overview_shows_backups_charts_clients_and_failures() {
     browser.at_both_widths(|| browser.shows("#state", "Running, backup stopped"));
     site.succeed("raftkv quota set listed --keys 1 --timeout-ms 60000");
     browser.shows("#problems", "The quota of listed is full: 1 of 1 keys");
+    browser.shows("#problems", "raftkv quota change listed --keys");
     browser.shows("#facts", "of 64.0 MiB");
 
     site.cluster.kill(leader);
@@ -271,7 +272,7 @@ fn create_a_key_with_a_ttl(browser: &Browser, site: &Site) {
     browser.type_in("#key", "passing");
     browser.type_in("#ttl", "2");
     browser.click_and_confirm("#save");
-    browser.shows("#refusal", "needs a number with a unit");
+    browser.shows("#refusal", "TTL needs a number with a unit");
     browser.type_in("#ttl", " days");
     write_by(browser, "#save");
     let listing = fetch(site, 1, "/v1/folder?key=read/passing", "");

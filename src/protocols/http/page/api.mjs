@@ -68,11 +68,11 @@ export async function send(address, options = {}) {
 export const get = async (address, signal) => (await send(address, { signal })).json();
 
 /**
- * Writes a key only if it still has the revision that the user saw. A put keeps the key's TTL or lease.
+ * Writes a key only if it still has the revision that the user saw.
  * @param {Binary} key
  * @param {number} revision 0 if the key must be absent
  * @param {Binary | null} value null deletes the key
- * @param {string} ttl for a new key, such as `30s`; empty makes it permanent
+ * @param {string} ttl such as `30s`; if it is empty, a new key is permanent, and an existing key keeps its TTL or lease
  */
 export async function write(key, revision, value, ttl = "") {
   // A rounded revision could match that of a concurrent write.
@@ -85,7 +85,7 @@ export async function write(key, revision, value, ttl = "") {
   if (value === null) {
     await send(address, { method: "DELETE", headers });
   } else {
-    const expiry = revision ? "keep" : toUrl(bytesOf(ttl));
+    const expiry = revision && !ttl ? "keep" : toUrl(bytesOf(ttl));
     await send(expiry ? `${address}&ttl=${expiry}` : address, { method: "PUT", headers, body: toArray(value) });
   }
   announce("keys");

@@ -16,13 +16,24 @@ import { describe, describeFailedWrite, isAborted, isConflict, write } from "./a
 import { bytesOf } from "./bytes.mjs";
 import { fill, find, findAs } from "./dom.mjs";
 import { loadDraft, newDraft, unreadableDraft } from "./draft.mjs";
-import { keyName } from "./format.mjs";
+import { keyName, printable } from "./format.mjs";
 import { closeHistory, openHistory } from "./history.mjs";
 import { own } from "./login.mjs";
 import { on } from "./poll.mjs";
 import { folderLink, keyLink, pushRoute, replaceRoute, route } from "./route.mjs";
 
 /** @typedef {{name: string, text: string, ttl: string}} Typed */
+
+const CONFLICTS = {
+  save: {
+    changed: "Your text is not saved: the key has changed meanwhile. Save replaces the stored value with your text.",
+    gone: "Your text is not saved: the key is gone. Create writes it again, with your text.",
+  },
+  delete: {
+    changed: "The key is not deleted: it has changed meanwhile. Check its stored value below, and choose Delete again.",
+    gone: "The key is gone already.",
+  },
+};
 
 const dialog = findAs(HTMLDialogElement, "#editor");
 const nameField = findAs(HTMLInputElement, "#key");
@@ -64,10 +75,13 @@ function showControls() {
   if (!draft) return;
   const { key, revision, access, note } = draft;
   for (const field of [nameField, valueField, ttlField]) field.readOnly = access !== "write" || writing === draft;
-  fill("#expiry", note);
+  // If somebody else creates the key after the user has typed a TTL, that TTL stays, like the typed value.
+  const replacesExpiry = revision > 0 && ttlField.value !== "";
+  fill("#expiry", replacesExpiry ? "The TTL that you have typed replaces the stored key's TTL or lease." : note);
+  fill("#ttl-label", `TTL (leave empty ${revision ? "to keep the stored key's TTL or lease" : "for a permanent key"})`);
   find("#naming").hidden = key !== null;
   find("#editing").hidden = access === "none" || (access === "read" && !revision);
-  find("#timing").hidden = revision > 0 || access !== "write";
+  find("#timing").hidden = (revision > 0 && !replacesExpiry) || access !== "write";
   find("#delete").hidden = !revision || access !== "write";
   find("#earlier").hidden = key === null || access === "none";
   find("#save").hidden = access !== "write";
@@ -135,8 +149,9 @@ async function openAddressedKey() {
  * Shows the value that the key has now, below the typed text. The next write replaces that value.
  * @param {Draft} edited
  * @param {Binary} key
+ * @param {keyof CONFLICTS} action
  */
-async function showConflict(edited, key) {
+async function showConflict(edited, key, action) {
   const current = await loadDraft(key).catch(() => undefined);
   if (draft !== edited) return;
   if (!current || current.access === "none") return fill("#refusal", "The key has changed meanwhile, and can't be read now.");
@@ -145,10 +160,7 @@ async function showConflict(edited, key) {
   storedField.value = current.value.text;
   fill("#stored-format", `Stored ${current.value.label.replace("Value", "value")} (revision ${current.revision})`);
   find("#conflict").hidden = !current.revision;
-  const change = current.revision
-    ? "has changed meanwhile. Save replaces the stored value with your text"
-    : "is gone. Create writes it again, with your text";
-  fill("#refusal", `Your text is not saved: the key ${change}.`);
+  fill("#refusal", current.revision ? CONFLICTS[action].changed : CONFLICTS[action].gone);
   showControls();
 }
 
@@ -171,7 +183,7 @@ async function commit(question, value) {
   } catch (error) {
     if (draft !== edited) return;
     if (isConflict(error) && edited.key !== null) {
-      await showConflict(edited, key);
+      await showConflict(edited, key, value === null ? "delete" : "save");
     } else {
       fill("#refusal", describeFailedWrite(error, edited.revision));
     }
@@ -181,14 +193,23 @@ async function commit(question, value) {
   }
 }
 
+/**
+ * Spells out minutes, because the node reads `1M` as one minute, where the user may mean a month.
+ * @param {string} ttl
+ */
+const describeTtl = (ttl) => ttl.replace(/(\d)\s*m(?![a-z])/gi, "$1 min");
+
 /** @param {Event} event */
 function save(event) {
   event.preventDefault();
   if (draft?.access !== "write") return;
   const value = draft.value.encode(valueField.value);
   if (value === null) return fill("#refusal", "Write each byte as two hexadecimal digits, such as 00 ff.");
+  const ttl = ttlField.value.trim();
+  if (/\p{C}/u.test(ttl)) return fill("#refusal", `The TTL contains an invisible character: ${printable(ttl)}. Type it again.`);
   const verb = draft.revision ? "Replace the value of" : "Create";
-  commit((name) => `${verb} ${name}?`, value);
+  const expiry = ttl && `, with a TTL of ${describeTtl(ttl)}`;
+  commit((name) => `${verb} ${name}${expiry}?`, value);
 }
 
 function remove() {
@@ -199,7 +220,7 @@ function showHistory() {
   const edited = draft;
   if (!edited || edited.key === null) return;
   const { key } = edited;
-  const onRestored = () => (hasUnsavedText() ? showConflict(edited, key) : cancel());
+  const onRestored = () => (hasUnsavedText() ? showConflict(edited, key, "save") : cancel());
   openHistory(key, edited.access === "write" ? onRestored : null);
 }
 

@@ -57,7 +57,7 @@ export function moment(ms) {
 }
 
 /** @param {string} text */
-export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+export const capitalized = (text) => text.replace(/^ttl\b|^./, (start) => start.toUpperCase());
 
 /**
  * Escapes invisible characters, so that they can't hide or reorder text.
@@ -78,6 +78,16 @@ export function keyName(key) {
     .replace(ALL_DATABASES, "Redis databases")
     .replace(DATABASE, (prefix, number) => `Redis database ${number}${key.endsWith(prefix) ? "" : ": "}`);
   return printable(textOf(named) ?? named.replace(/[\x80-\xff]/g, (byte) => `\\x${toHex(byte)}`), Infinity);
+}
+
+/**
+ * A key as an argument of a shell command. Returns null if the key can't be pasted, or would be taken for an option.
+ * @param {Binary} key
+ */
+export function shellWord(key) {
+  const text = textOf(key);
+  if (text === null || text !== printable(text, Infinity) || text.startsWith("-")) return null;
+  return /^[\w/.=:@%+,-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }
 
 /**

@@ -2,7 +2,7 @@
 
 /** @import { Cluster, Member, Quota } from "./types.mjs" */
 import { bytesOf } from "./bytes.mjs";
-import { capitalized, count, duration, keyName, size } from "./format.mjs";
+import { capitalized, count, duration, keyName, shellWord, size } from "./format.mjs";
 
 /** @typedef {{headline: string, tone: "good" | "warning" | "bad" | "dim", problems: string[]}} Health */
 
@@ -10,6 +10,9 @@ import { capitalized, count, duration, keyName, size } from "./format.mjs";
 const BACKUP_LAG_MAX_MS = 60_000;
 const BACKUP_AGE_MAX_MS = 48 * 3_600_000;
 const NAMED_QUOTAS_MAX = 3;
+const LOST_NODE_ADVICE =
+  "If its volume is lost, start it empty with --auto-rejoin. " +
+  "If its machine is lost, see raftkv manual members, or raftkv manual on-call for the packaged service.";
 
 /**
  * Without a leader, the members are the peers that this node knows.
@@ -51,7 +54,7 @@ function problemsOf(cluster) {
   const { members, no_members_because } = cluster.status;
   const problems = members ? [] : [capitalized(no_members_because ?? "the leader does not answer")];
   if (cluster.nextStep) problems.unshift(`Next step: ${cluster.nextStep}. raftkv status also asks the nodes that this one can't reach.`);
-  const ifLost = members ? " If its volume is lost, start it empty with --auto-rejoin. If its machine is lost, run raftkv member replace." : "";
+  const ifLost = members ? ` ${LOST_NODE_ADVICE}` : "";
   for (const { id, problem, ownProblems, downBecause } of membersOf(cluster)) {
     problems.push(...ownProblems.map((text) => `Node ${id}: ${text}`));
     const advice = downBecause ? `Start it, or check the network.${ifLost}` : "raftkv status shows more.";
@@ -73,7 +76,8 @@ function backupWarning(summary, problem) {
 function describeQuota({ prefix, keys, keys_max, bytes, bytes_max, used_ratio }) {
   const isByKeys = keys_max !== null && (bytes_max === null || keys / keys_max >= bytes / bytes_max);
   const used = isByKeys ? `${count(keys)} of ${count(keys_max)} keys` : `${size(bytes)} of ${size(bytes_max)}`;
-  const advice = `Delete keys under this prefix, or run raftkv quota change PREFIX ${isByKeys ? "--keys N" : "--bytes SIZE"}.`;
+  const command = `raftkv quota change ${shellWord(bytesOf(prefix)) ?? "PREFIX"} ${isByKeys ? "--keys COUNT" : "--bytes SIZE"}`;
+  const advice = `Delete keys under this prefix, or run ${command}.`;
   return `The quota of ${keyName(bytesOf(prefix)) || "all keys"} is ${used_ratio >= 1 ? "full" : "nearly full"}: ${used}. ${advice}`;
 }
 

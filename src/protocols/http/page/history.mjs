@@ -22,7 +22,7 @@ let shown;
  * @param {Binary} key
  * @param {(() => void) | null} onRestored Null if the user may not restore a version.
  */
-export function openHistory(key, onRestored = () => {}) {
+export function openHistory(key, onRestored) {
   shown = { key, versions: [], next: `v1/history?key=${toUrl(key)}&limit=${PAGE_VERSIONS}`, onRestored };
   fill("#history-title", `History of ${keyName(key)}`);
   fillTable("#versions", []);

@@ -1,7 +1,7 @@
 // Lists the keys and folders of the current folder, and follows their changes.
 
 /** @import { Database, FolderEntry, KeyEntry, Listing } from "./types.mjs" */
-import { awaitChange, describe, get } from "./api.mjs";
+import { awaitChange, describe, get, isAborted } from "./api.mjs";
 import { bytesOf, toUrl } from "./bytes.mjs";
 import { element, fill, fillTable, find, findAs, tableRow } from "./dom.mjs";
 import { createKey } from "./editor.mjs";
@@ -29,6 +29,9 @@ function readable(kind) {
   const names = own && !own.may_read ? own.rights.flatMap((right) => right[kind] ?? []) : [];
   return [...new Set(names.map(bytesOf))];
 }
+
+/** A user whose rights name only single keys can't choose a new name. Such a user creates a key through its link. */
+const mayNameKeys = () => !own || own.may_write || own.rights.some((right) => right.readable_key === null);
 
 /** @param {string[]} pages */
 function turnTo(pages) {
@@ -58,6 +61,7 @@ function enterFolder() {
   if (document.activeElement?.closest("table")) find("#path").focus();
   if (filterField.value !== route.filter) filterField.value = route.filter;
   for (const button of ["#open", "#past"]) find(button).toggleAttribute("disabled", !route.prefix);
+  find("#new").toggleAttribute("disabled", !mayNameKeys());
   fillTable("#entries", []);
   fill("#note", "Loading");
   turnTo([""]);
@@ -150,6 +154,18 @@ function openNamedKey() {
   if (route.prefix) pushRoute(keyLink(route.prefix));
 }
 
+/** Offers Restore unless the node says that the user may not write the key. The node checks the write in any case. */
+async function openNamedHistory() {
+  const key = route.prefix;
+  let mayWrite = true;
+  try {
+    mayWrite = own?.may_write || (await get(`v1/user?key=${toUrl(key)}`)).may_write;
+  } catch (error) {
+    if (isAborted(error)) return;
+  }
+  if (own && route.view === "keys" && route.prefix === key) openHistory(key, mayWrite ? () => {} : null);
+}
+
 export function startKeys() {
   on("route", enterFolder);
   on("rights", enterFolder);
@@ -157,7 +173,7 @@ export function startKeys() {
   find("#next").addEventListener("click", () => nextStart && turnTo([...starts, nextStart]));
   find("#back").addEventListener("click", () => starts.length > 1 && turnTo(starts.slice(0, -1)));
   find("#new").addEventListener("click", () => createKey(route.folder, route.filter));
-  find("#past").addEventListener("click", () => openHistory(route.prefix));
+  find("#past").addEventListener("click", openNamedHistory);
   find("#open").addEventListener("click", openNamedKey);
   filterField.addEventListener("keydown", (event) => event.key === "Enter" && !event.isComposing && openNamedKey());
   poll(1000, ["route", "keys"], refreshListing, (error) => fill("#note", `The list is not current. ${describe(error)}`));

@@ -115,9 +115,9 @@ function drawCharts(numbers, slots) {
   ]);
   drawChart("#latency", timeline, latencyScale, [
     { name: "read p50", style: "teal", values: valuesOf(({ readLatency }) => percentile(readLatency, 0.5)) },
-    { name: "read p99", style: "teal faint", values: valuesOf(({ readLatency }) => percentile(readLatency, 0.99)) },
+    { name: "read p99", style: "teal dotted", values: valuesOf(({ readLatency }) => percentile(readLatency, 0.99)) },
     { name: "write p50", style: "blue", values: valuesOf(({ writeLatency }) => percentile(writeLatency, 0.5)) },
-    { name: "write p99", style: "blue faint", values: valuesOf(({ writeLatency }) => percentile(writeLatency, 0.99)) },
+    { name: "write p99", style: "blue dashed", values: valuesOf(({ writeLatency }) => percentile(writeLatency, 0.99)) },
   ]);
 }
 
