@@ -11,6 +11,7 @@ from pathlib import Path
 
 from . import CACHE, Failure, UnfitMachine, machine, packages
 from .lab import open_lab
+from .manual import check_same_configuration
 from .root import debian_root
 from .scenario import Scenario, check_coverage, load_all
 
@@ -47,7 +48,7 @@ def parse(arguments: list[str], scenarios: dict[str, Scenario]) -> argparse.Name
     )
     parser.add_argument("names", nargs="*", metavar="SCENARIO", help="default: all")
     parser.add_argument("--packages", type=Path, metavar="FOLDER", help="default: runs tools/package")
-    parser.add_argument("--check-pages", action="store_true", help="only check that each shell block has a scenario")
+    parser.add_argument("--check-pages", action="store_true", help="only check the shell blocks of the pages")
     parser.add_argument("--check", action="store_true", help="only check the pages and the machine")
     options = parser.parse_intermixed_args(arguments)
     for name in options.names:
@@ -89,6 +90,7 @@ def check_programs(chosen: list[Scenario]) -> None:
 
 def run(options: argparse.Namespace, scenarios: dict[str, Scenario]) -> None:
     check_coverage()
+    check_same_configuration()
     if options.check_pages:
         return
     chosen = [scenarios[name] for name in options.names or scenarios]

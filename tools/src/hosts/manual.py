@@ -54,6 +54,19 @@ def blocks_of(page: str) -> list[Code]:
     return blocks
 
 
+def check_same_configuration() -> None:
+    """The page on-call repeats the nodes' configuration, so that nobody has to change pages during an incident."""
+    original = Block("production", "2. Start the nodes", "raftkv.toml")
+    copy = Block("on-call", "Prepare a new machine", "raftkv.toml")
+
+    def configuration(block: Block) -> str:
+        text = block.find().text.replace("$host", "10.0.0.$id")
+        return text[text.index("<<END\n") : text.index("\nEND\n")]
+
+    if configuration(original) != configuration(copy):
+        raise Failure(f"these blocks must write the same configuration:\n  {original}\n  {copy}")
+
+
 def split_after(script: str, phrase: str) -> tuple[str, str]:
     """Splits a script after the first line with the phrase, where the reader must wait or turn to another host."""
     if phrase not in script:
