@@ -32,7 +32,7 @@ fn the_exit_status_tells_the_outcome_of_the_command() {
             "was ended: somebody has ended its lease",
         ),
         ("lock a", &format!("{RAFTKV} put --lease $RAFTKV_LEASE k v; {RAFTKV} delete lock/a/$RAFTKV_LEASE"), 7, "lost"),
-        ("lock a true", "", 2, "write -- before"),
+        ("lock a true", "", 2, "raftkv lock a -- true"),
         ("lock ", "exit 0", 1, "0 bytes"),
     ] {
         let (code, output) = Running::start(&cluster, words, script).end();
