@@ -139,10 +139,18 @@ class Raftkv(Store):
 
     def ask(self, *arguments: str) -> str:
         """Runs one of raftkv's own commands."""
+        return self.site.run(self.own_command(*arguments))
+
+    def transfer_to(self, node: Node) -> None:
+        """A leader refuses to hand over to a node that it has not heard lately, or that has not caught up yet."""
+        transfer = self.own_command("transfer", str(node.number))
+        eventually(f"node {node.number} leads", lambda: self.site.attempt(transfer).returncode == 0)
+
+    def own_command(self, *arguments: str) -> Command:
         options = [f"--server={self.nodes[0].peer_address}", "--timeout-ms=60000"]
         if self.certificates:
             options += [f"--certs={self.certificates_folder}/client"]
-        return self.site.run([self.raftkv, *arguments, *options])
+        return [self.raftkv, *arguments, *options]
 
 
 class Etcd(Store):

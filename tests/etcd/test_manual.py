@@ -102,7 +102,7 @@ def test_the_program_outlasts_the_failure_of_the_leader(
     example: Example, raftkv: Raftkv, fault: signal.Signals
 ) -> None:
     # The programs try the first address first.
-    raftkv.ask("transfer", "1")
+    raftkv.transfer_to(raftkv.nodes[0])
     raftkv.leader().process.child.send_signal(fault)
     example.check_output(raftkv)
 

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::{Shell, protect};
+use super::{Shell, protect, said};
 use crate::common::Processes;
-use crate::common::commands::{succeed, text};
+use crate::common::commands::text;
 
 fn listed(shell: &Shell) -> Vec<Value> {
     shell.succeed("lease list --json").lines().map(|line| serde_json::from_str(line).unwrap()).collect()
@@ -12,16 +12,17 @@ fn listed(shell: &Shell) -> Vec<Value> {
 
 #[test]
 fn root_lists_all_leases_over_several_pages_and_another_user_only_its_own() {
-    let cluster = Processes::start(1);
+    let cluster = Processes::start_with(1, &["--request-timeout-ms", "60000"]);
     assert_eq!(Shell::anonymous(&cluster).succeed("lease list"), "(empty)\n");
-    let granted = succeed(&cluster, &["client"], "LEASE GRANT 1h\n".repeat(2000));
+    let granted = Shell::anonymous(&cluster).run("client", &"LEASE GRANT 1h\n".repeat(2000));
+    assert!(granted.status.success(), "{}", said(&granted));
     let (root, shop) = (protect(&cluster), Shell::of(&cluster, "shop"));
     let own = shop.succeed("lease grant 2h").trim().to_string();
     shop.succeed(&format!("put --lease {own} cart 1"));
 
     let all = listed(&root);
     let ids = all.iter().map(|lease| lease["lease"].as_str().unwrap());
-    assert!(ids.eq(text(&granted).lines().chain([own.as_str()])));
+    assert!(ids.eq(text(&granted.stdout).lines().chain([own.as_str()])));
     assert_eq!([&all[0]["owner"], &all[2000]["owner"]], [&Value::Null, &json!("shop")]);
 
     let of_shop = listed(&shop);

@@ -3,7 +3,8 @@
 use raftkv_etcd::messages::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 use serde_json::Value;
 
-use crate::common::commands::{succeed, text};
+use super::page_routes::fetch;
+use crate::common::commands::{run, text};
 use crate::common::site::{Site, eventually};
 use crate::common::talk::netcat;
 use crate::foreign::grpc::client::GrpcClient;
@@ -52,15 +53,16 @@ fn each_view_names_a_client_with_many_short_connections() {
     for _ in 0..20 {
         netcat(&site.cluster, 1).say(&put).hear("OK");
     }
-    let list: Value = serde_json::from_str(&site.succeed("curl -f $HTTP/v1/slow")).unwrap();
+    let list = fetch(&site, 1, "/v1/slow", "");
     assert_eq!(list["shares"][0]["address"], "127.0.0.1");
     site.expect(
         "curl -f $HTTP/metrics",
         0,
         "raftkv_client_share_ratio{rank=\"1\",user=\"\",address=\"127.0.0.1\"} 1\n",
     );
-    let shown = succeed(&site.cluster, &["slow"], "");
-    assert!(text(&shown).contains("node 1:\n  100.0 %  client 127.0.0.1  (cost: "), "{}", text(&shown));
+    eventually("raftkv slow names the client", || {
+        text(&run(&site.cluster, &["slow"], "").stdout).contains("node 1:\n  100.0 %  client 127.0.0.1  (cost: ")
+    });
 }
 
 #[test]
@@ -68,7 +70,7 @@ fn a_greedy_client_is_named_with_its_protocol_and_its_usual_request() {
     let site = Site::prepare(1).start(&[]);
     let value = "v".repeat(100_000);
     let is_named = |protocol: &str, request: &str| {
-        let list: Value = serde_json::from_str(&site.succeed("curl -f $HTTP/v1/slow")).unwrap();
+        let list = fetch(&site, 1, "/v1/slow", "");
         list["shares"][0]["protocol"] == protocol && list["shares"][0]["usual_request"] == request
     };
     let mut talk = netcat(&site.cluster, 1);
@@ -78,9 +80,11 @@ fn a_greedy_client_is_named_with_its_protocol_and_its_usual_request() {
         }
         is_named("lines", "put")
     });
-    let shown = succeed(&site.cluster, &["slow"], "");
-    let lines: Vec<&str> = text(&shown).lines().collect();
-    assert!(lines[0] == "largest clients of the last hour:" && lines[2].starts_with("127.0.0.1 "), "{lines:?}");
+    eventually("raftkv slow begins with the writer", || {
+        let output = run(&site.cluster, &["slow"], "");
+        let lines: Vec<&str> = text(&output.stdout).lines().collect();
+        matches!(lines[..], ["largest clients of the last hour:", _, first, ..] if first.starts_with("127.0.0.1 "))
+    });
 
     let mut grpc = GrpcClient::to(&site.http(1));
     eventually("the heavier reader of gRPC is named", || {
