@@ -212,12 +212,22 @@ fn a_wrong_option_names_its_allowed_values_and_a_wrong_variable_is_named() {
     assert!(says(wrong_level).contains("debug"));
 }
 
+/// The message for a line that the parser must refuse. If the line runs instead, it reaches no node.
+#[track_caller]
+fn usage_error(arguments: &[&str]) -> String {
+    let nobody = format!("127.0.0.1:{}", common::free_ports(1)[0]);
+    let output = Command::new(RAFTKV).args(arguments).env("RAFTKV_SERVERS", nobody).output().expect("raftkv starts");
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
 #[test]
 fn a_command_in_another_letter_case_names_the_right_one() {
-    for (typed, tip) in [("GET", "use: raftkv get a"), ("HELP", "use: raftkv help"), ("SET", "use: raftkv put a")] {
-        let output = run(&[typed, "a"]);
-        assert_eq!(output.status.code(), Some(2), "{output:?}");
-        assert!(String::from_utf8_lossy(&output.stderr).contains(tip), "{output:?}");
+    for (typed, tip) in
+        [("GET", "use: raftkv get list"), ("HELP", "use: raftkv help list"), ("SET", "use: raftkv put list")]
+    {
+        let message = usage_error(&[typed, "list"]);
+        assert!(message.contains(tip), "{message}");
     }
 }
 
@@ -228,11 +238,16 @@ fn a_habit_gets_its_own_tip_in_place_of_a_similar_word() {
         (&["lease", "timetolive", "7"], "use: raftkv lease show 7"),
         (&["get", "--prefix", "a"], "use: raftkv list a --values"),
         (&["auth", "hunter2"], "add --user NAME"),
+        (&["del", "k", "-a", "hunter2"], "use: raftkv delete k\n"),
+        (&["user", "password", "ada", "hunter2", "--endpoints", "a"], "use: raftkv user password ada --server a"),
+        (&["user", "show", "ada", "hunter2", "--endpoints", "a"], "see raftkv help user show"),
+        (&["put", "-h", "a", "k", "v"], "use: raftkv put k v --server a"),
+        (&["delete", "--prefix", "a", "--dry-run"], "counts them with --count"),
+        (&["delete", "a", "b"], "--before END"),
     ] {
-        let output = run(typed);
-        let message = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{output:?}");
-        assert!(message.contains(tip) && !message.contains("similar") && !message.contains("hunter2"), "{message}");
+        let message = usage_error(typed);
+        let has_similar_word = message.contains("a similar") || message.contains("some similar");
+        assert!(message.contains(tip) && !has_similar_word && !message.contains("hunter2"), "{message}");
     }
 }
 
@@ -251,7 +266,7 @@ fn an_invisible_character_is_named_in_arguments_variables_secrets_and_commands()
             "line 2 of the file of --password-file",
         ),
         ("echo a~ > p; raftkv backup b --passphrase-file p --timeout-ms 1", "warning: line 1 of p"),
-        ("printf '\\nGET~ a\\n' | raftkv client", "HELP lists them; line 2"),
+        ("printf '\\nGET~ a\\n' | raftkv client", "HELP lists them (the stars hide a word that may be secret); line 2"),
         ("printf 'GET a~\\n' | raftkv client --timeout-ms 1", "warning: line 1"),
         ("printf 'TXN\\nGET~ a\\n' | raftkv client", "will not run; it"),
         ("printf 'GET a\\nGET~ a\\n' | raftkv txn", "; line 2"),
@@ -262,6 +277,26 @@ fn an_invisible_character_is_named_in_arguments_variables_secrets_and_commands()
         let message = String::from_utf8_lossy(&output.stderr);
         let expected = format!("{says} has the invisible character U+200B (zero-width space)");
         assert!(message.contains(&expected), "{script}: {message}");
+    }
+}
+
+#[test]
+fn a_windows_line_end_and_typographic_characters_are_named() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    fs::write(folder.path().join("node.toml"), "cluster = \u{201c}a\u{201d}\n").expect("the folder is writable");
+    let nobody = format!("127.0.0.1:{}", common::free_ports(1)[0]);
+    for (line, says) in [
+        ("status --check\r", "tip: argument 2 ends with the invisible character U+000D"),
+        ("put --timeout-ms 1 k v\r", "warning: argument 5 ends with the invisible character U+000D"),
+        ("status \u{2013}check", "tip: argument 2 has the character U+2013"),
+        ("list \u{2014}count --timeout-ms 1", "warning: argument 2 has the character U+2014"),
+        ("put k \u{201c}a b\u{201d}", "tip: argument 3 has the character U+201C"),
+        ("config check --config node.toml", "the line has the character U+201C"),
+    ] {
+        let mut command = Command::new(RAFTKV);
+        command.args(line.split(' ')).current_dir(folder.path()).env("RAFTKV_SERVERS", &nobody);
+        let message = String::from_utf8(command.output().expect("raftkv starts").stderr).unwrap();
+        assert!(message.contains(says) && !message.contains('\r') && !message.contains("another node"), "{message}");
     }
 }
 

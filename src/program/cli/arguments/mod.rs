@@ -12,7 +12,7 @@
 
 pub(crate) mod client;
 pub(crate) mod login;
-mod pasted;
+pub(crate) mod pasted;
 pub(crate) mod shell_syntax;
 pub(crate) mod units;
 pub(crate) mod usage;

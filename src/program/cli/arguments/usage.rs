@@ -12,7 +12,7 @@ use raftkv_wire::Alternative;
 
 use super::{pasted, variables};
 use crate::Exit;
-use crate::habits::{self, NO_SECRET_ARGUMENTS};
+use crate::habits::{self, ABOUT_PREVIEW, NO_SECRET_ARGUMENTS};
 use crate::help;
 use crate::help::terminal::is_help;
 use crate::node::config::Sources;
@@ -36,7 +36,7 @@ pub fn parse(mut command: Command, arguments: Vec<OsString>) -> (ArgMatches, Sou
     variables::warn_client(&command, &rewritten);
     let matches = match command.try_get_matches_from_mut(&rewritten) {
         Ok(matches) => matches,
-        Err(error) if is_help(&error) => exit_with_help(&rewritten),
+        Err(error) if is_help(&error) => exit_with_help(&mut command, &rewritten),
         Err(mut error) => {
             if error.use_stderr() {
                 explain(&mut command, &mut error, &arguments, &rewritten);
@@ -56,14 +56,15 @@ fn words(arguments: &[OsString]) -> Vec<String> {
     arguments.iter().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect()
 }
 
-fn exit_with_help(arguments: &[OsString]) -> ! {
-    let status = help::terminal::print(arguments);
-    // In redis-cli, -h names the host.
+fn exit_with_help(command: &mut Command, arguments: &[OsString]) -> ! {
     let words = words(arguments);
-    if words.len() > 2 && words[0] == "-h" {
-        habits::tips(&words).iter().for_each(|tip| complain(&format!("tip: {tip}")));
+    if !habits::names_host(&words) {
+        std::process::exit(help::terminal::print(arguments));
     }
-    std::process::exit(status)
+    // The help and its exit status 0 would let a script believe that its write is done.
+    let tips: String = habits::tips(&words).iter().map(|tip| format!("\n\n  tip: {tip}")).collect();
+    let message = format!("-h asks for help, and takes no host; name a node with --server{tips}");
+    exit_with(&command.error(ErrorKind::UnknownArgument, message))
 }
 
 /// Adds the usage and the tips to `error`. `parsed` are the `typed` arguments in the long form, with a node's further options.
@@ -75,11 +76,15 @@ fn explain(command: &mut Command, error: &mut Error, typed: &[OsString], parsed:
     } else {
         vec![format!("this is short for: {}", joined(parsed))]
     };
-    if tips.is_empty() {
-        tips.extend(tip(command, error, parsed));
-    }
-    if tips.iter().any(|tip| tip == NO_SECRET_ARGUMENTS) {
+    let general_tip = tip(command, error, parsed);
+    if tips.iter().chain(&general_tip).any(|tip| tip == NO_SECRET_ARGUMENTS) {
         hide_stray_word(error, typed);
+    }
+    show_carriage_returns(error);
+    // With a pasted character, the general tip would guess at another cause.
+    let pasted_tip = pasted::tip(typed);
+    if tips.is_empty() && pasted_tip.is_none() {
+        tips.extend(general_tip);
     }
     if !tips.is_empty() {
         error.remove(ContextKind::SuggestedSubcommand);
@@ -87,7 +92,7 @@ fn explain(command: &mut Command, error: &mut Error, typed: &[OsString], parsed:
     if tips.iter().any(|tip| tip != NO_SECRET_ARGUMENTS) {
         error.remove(ContextKind::SuggestedArg);
     }
-    let tips: Vec<StyledStr> = pasted::tip(typed).into_iter().chain(tips).map(StyledStr::from).collect();
+    let tips: Vec<StyledStr> = pasted_tip.into_iter().chain(tips).map(StyledStr::from).collect();
     if !tips.is_empty() {
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
     }
@@ -99,6 +104,15 @@ fn hide_stray_word(error: &mut Error, typed: &[OsString]) {
         if text(error, kind).is_some_and(|word| is_positional(word) && typed.iter().skip(2).any(|other| other == word))
         {
             error.insert(kind, ContextValue::String("...".to_string()));
+        }
+    }
+}
+
+/// A terminal would overwrite the start of the message.
+fn show_carriage_returns(error: &mut Error) {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidSubcommand, ContextKind::InvalidValue] {
+        if let Some(shown) = text(error, kind).map(|word| word.replace('\r', "\\r")) {
+            error.insert(kind, ContextValue::String(shown));
         }
     }
 }
@@ -170,10 +184,18 @@ fn tip(command: &Command, error: &Error, arguments: &[OsString]) -> Option<Strin
             if name == "revert" && unknown == "--from" {
                 return Some("use '--to WHEN' for the moment whose keys come back".to_string());
             }
+            if name == "delete" && unknown == "--dry-run" {
+                return Some(ABOUT_PREVIEW.to_string());
+            }
             if !is_positional(unknown) {
                 return None;
             }
-            let takes_keys = ["put", "get", "delete", "list", "add"].contains(&name);
+            if name == "delete" {
+                return Some(
+                    "put quotes around a key that contains spaces; for a range of keys, use '--before END'".to_string(),
+                );
+            }
+            let takes_keys = ["put", "get", "list", "add"].contains(&name);
             let asks_for = arguments.get(2).and_then(|name| name.to_str());
             let takes_servers =
                 ["status", "scrub", "snapshot"].contains(&name) || (name == "member" && asks_for == Some("list"));

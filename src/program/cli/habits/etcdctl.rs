@@ -3,38 +3,38 @@
 use super::Instead::{Noted, Nothing, Translate, Use};
 use super::options::{NO_SECRET_ARGUMENTS, authority};
 use super::typed::Typed;
-use super::{Habit, Suggestion};
+use super::{Habit, Suggestion, as_own_command, redis_cli};
 
 const ABOUT_IDS: &str = "raftkv takes a member's id in decimal, as raftkv member list shows it";
 
 pub const HABITS: &[Habit] = &[
-    ("get", Translate(get)),
-    ("put", Translate(put)),
-    ("del|unlink", Translate(delete)),
-    ("watch", Translate(watch)),
-    ("lock", Translate(lock)),
-    ("txn", Translate(transaction)),
+    ("get KEY END", Translate(get)),
+    ("put REST", Translate(put)),
+    ("del REST|unlink REST", Translate(delete)),
+    ("watch KEY END", Translate(watch)),
+    ("lock REST", Translate(lock)),
+    ("txn REST", Translate(transaction)),
     ("elect NAME", Noted("lock {NAME} -- COMMAND", "the holder of the lock is the leader; see raftkv manual locks")),
-    ("lease grant", Translate(grant_lease)),
+    ("lease grant TIME", Translate(grant_lease)),
     ("lease revoke LEASE", Use("lease end {LEASE}")),
     ("lease timetolive LEASE|lease ttl LEASE", Use("lease show {LEASE}")),
-    ("lease keep-alive|lease keepalive", Translate(keep_lease)),
-    ("member add", Translate(add_member)),
-    ("member update", Translate(move_member)),
+    ("lease keep-alive LEASE|lease keepalive LEASE", Translate(keep_lease)),
+    ("member add REST", Translate(add_member)),
+    ("member update ID", Translate(move_member)),
     ("member remove ID", Noted("member remove {ID}", ABOUT_IDS)),
     ("member promote ID", Noted("member promote {ID}", ABOUT_IDS)),
     ("move-leader ID", Noted("transfer {ID}", ABOUT_IDS)),
-    ("endpoint health|cluster-health", Use("status --check")),
+    ("endpoint health|ep health|cluster-health", Use("status --check")),
     ("endpoint hashkv", Noted("status", "the nodes compare their data by themselves, and status reports a difference")),
-    ("endpoint|ep", Use("status")),
+    ("endpoint status|ep status|endpoint|ep", Use("status")),
     (
         "alarm disarm",
         Nothing("raftkv's alarms end by themselves once their cause is gone; raftkv status shows the cause"),
     ),
-    ("alarm", Noted("status", "the column NOTE shows each node's problems")),
+    ("alarm list|alarm", Noted("status", "the column NOTE shows each node's problems")),
     ("diagnosis", Use("support support.tar.gz")),
     ("snapshot save FILE", Noted("backup {FILE}", "add --format etcd for a file that etcdutl can restore")),
-    ("snapshot restore", Translate(restore)),
+    ("snapshot restore FILE", Translate(restore)),
     ("snapshot status FILE|hashkv FILE", Use("verify {FILE}")),
     (
         "list-bucket|iterate-bucket|hash",
@@ -74,16 +74,16 @@ pub const HABITS: &[Habit] = &[
         "check",
         Nothing("raftkv status checks the cluster, raftkv scrub its disks, and raftkv config check a node's options"),
     ),
-    ("user add", Translate(add_user)),
+    ("user add REST", Translate(add_user)),
     ("user delete USER", Use("user remove {USER}")),
     ("user get USER", Use("user show {USER}")),
-    ("user passwd", Translate(change_password)),
+    ("user passwd REST|user password REST", Translate(change_password)),
     ("user grant-role USER ROLE", Use("user grant {USER} {ROLE}")),
     ("user revoke-role USER ROLE", Use("user revoke {USER} {ROLE}")),
     ("role delete ROLE", Use("role remove {ROLE}")),
-    ("role get", Use("role list")),
-    ("role grant-permission", Translate(grant_permission)),
-    ("role revoke-permission", Translate(revoke_permission)),
+    ("role get ROLE", Use("role list")),
+    ("role grant-permission ROLE RIGHT KEY END", Translate(grant_permission)),
+    ("role revoke-permission ROLE KEY END", Translate(revoke_permission)),
     ("version", Use("--version")),
     ("options", Noted("help get", "the help of each command has the options for the address, TLS and the login")),
     ("completion SHELL", Use("completions {SHELL}")),
@@ -118,31 +118,36 @@ fn with_unit(ttl: &str) -> String {
 }
 
 /// The command `name` with the typed words.
-fn with_same_words(name: &[&str], typed: &Typed) -> Suggestion {
-    let mut suggestion = Suggestion::of(name);
-    suggestion.words.extend_from_slice(&typed.words);
-    suggestion
+fn with_same_words(name: &[&str], typed: &mut Typed) -> Suggestion {
+    let mut words = Suggestion::of(name).words;
+    words.extend_from_slice(&typed.words);
+    as_own_command(words, typed)
 }
 
 fn get(typed: &mut Typed) -> Vec<Suggestion> {
     if let Some(revision) = typed.take_value("--rev") {
         typed.add_own("--revision", Some(&revision));
     }
-    typed.take_flag("--print-value-only");
     let key = typed.word_or(0, "KEY");
     let mut list = Suggestion::of(&["list"]);
     if typed.take_flag("--prefix") {
+        typed.loses_input |= typed.words.len() > 1;
         list.push(&[&key]);
         // In a reversed list, the bounds of a range change their meaning. So only a prefix gets this translation.
         if typed.take_value("--order").is_some_and(|order| order.eq_ignore_ascii_case("descend")) {
             list.push(&["--reverse"]);
         }
     } else if typed.take_flag("--from-key") {
+        typed.loses_input |= typed.words.len() > 1;
         list.push(&["--from", &key]);
     } else if let [_, end] = &typed.words[..] {
         list.push(&["--from", &key, "--before", end]);
         list = list.with_purpose("for a range of keys");
     } else {
+        // etcdctl ignores this option if it prints JSON.
+        if typed.take_flag("--print-value-only") && typed.options.iter().all(|option| option.name != "--json") {
+            typed.add_own("--raw", None);
+        }
         return vec![with_same_words(&["get"], typed)];
     }
     let is_keys_only = typed.take_flag("--keys-only");
@@ -169,6 +174,9 @@ fn put(typed: &mut Typed) -> Vec<Suggestion> {
         [key] if typed.after_dashes.is_empty() => {
             vec![Suggestion::of(&["put", key, "-"]).with_purpose("to read the value from standard input")]
         }
+        [_, _, option, ..] if ["ex", "px", "nx", "xx"].contains(&option.to_lowercase().as_str()) => {
+            redis_cli::set(typed)
+        }
         _ => vec![with_same_words(&["put"], typed)],
     }
 }
@@ -177,22 +185,33 @@ fn put(typed: &mut Typed) -> Vec<Suggestion> {
 fn delete(typed: &mut Typed) -> Vec<Suggestion> {
     let key = typed.word_or(0, "KEY");
     if typed.take_flag("--prefix") {
+        if key.is_empty() {
+            typed.note("raftkv delete refuses the empty prefix, because it would delete all keys");
+            return Vec::new();
+        }
+        typed.loses_input |= typed.words.len() > 1;
         return vec![Suggestion::of(&["delete", "--prefix", &key])];
     }
     if typed.take_flag("--from-key") {
-        typed.note("a range needs an end; END is the first key that stays");
-        return vec![Suggestion::of(&["delete", &key, "--before", "END"])];
+        typed.note("raftkv delete needs the end of a range: --before names the first key that stays");
+        return Vec::new();
     }
-    let is_range = typed.take_flag("--range");
-    let mut suggestions = Vec::new();
-    if !is_range {
-        let first = Suggestion::of(&["delete", &key]);
-        let has_several = typed.words.len() > 1;
-        suggestions.push(if has_several { first.with_purpose("for each single key in turn") } else { first });
+    let range = Suggestion::of(&["delete", &key, "--before", &typed.word_or(1, "END")])
+        .with_purpose("for the whole range between the keys, as in etcdctl");
+    if typed.take_flag("--range") {
+        typed.loses_input |= typed.words.len() != 2;
+        return vec![range];
     }
-    if is_range || (typed.words.len() == 2 && typed.command[0].eq_ignore_ascii_case("del")) {
-        let range = Suggestion::of(&["delete", &key, "--before", &typed.word_or(1, "END")]);
-        suggestions.push(range.with_purpose("for the whole range between the keys, as in etcdctl"));
+    let first = Suggestion::of(&["delete", &key]);
+    if typed.words.len() < 2 {
+        return vec![first];
+    }
+    let mut suggestions = vec![first.with_purpose("for the first key")];
+    for next in &typed.words[1..] {
+        suggestions.push(Suggestion::of(&["delete", next]).with_purpose("for the next key"));
+    }
+    if typed.words.len() == 2 && typed.command[0].eq_ignore_ascii_case("del") {
+        suggestions.push(range);
     }
     suggestions
 }
@@ -254,14 +273,23 @@ fn keep_lease(typed: &mut Typed) -> Vec<Suggestion> {
 }
 
 fn peer_address(typed: &mut Typed) -> Option<String> {
-    typed.take_value("--peer-urls").map(|urls| authority(urls.split(',').next().unwrap_or_default()).to_string())
+    single_address(typed, "--peer-urls")
+}
+
+/// Removes an option with URLs. A node of raftkv has only one address.
+fn single_address(typed: &mut Typed, option: &str) -> Option<String> {
+    let urls = typed.take_value(option)?;
+    typed.loses_input |= urls.contains(',');
+    Some(authority(&urls).to_string())
 }
 
 fn add_member(typed: &mut Typed) -> Vec<Suggestion> {
     if typed.take_flag("--learner") {
+        typed.loses_input = true;
         typed.note("a new node is a learner until it has caught up, and then becomes a voter by itself");
     }
     let Some(address) = peer_address(typed) else { return vec![with_same_words(&["member", "add"], typed)] };
+    typed.loses_input |= typed.words.len() > 1;
     typed.note("ID is a number that you choose; for a node that runs as etcd, keep using etcdctl member add");
     vec![Suggestion::of(&["member", "add", &format!("ID={address}")])]
 }
@@ -273,8 +301,8 @@ fn move_member(typed: &mut Typed) -> Vec<Suggestion> {
 
 fn restore(typed: &mut Typed) -> Vec<Suggestion> {
     typed.add_own("--data-dir", Some("DIR"));
-    if let Some(urls) = typed.take_value("--initial-advertise-peer-urls") {
-        typed.add_own("--address", urls.split(',').next().map(authority));
+    if let Some(address) = single_address(typed, "--initial-advertise-peer-urls") {
+        typed.add_own("--address", Some(&address));
     }
     for about_members in ["--name", "--initial-cluster", "--initial-cluster-token"] {
         typed.take_flag(about_members);
@@ -299,6 +327,8 @@ fn add_user(typed: &mut Typed) -> Vec<Suggestion> {
 }
 
 fn change_password(typed: &mut Typed) -> Vec<Suggestion> {
+    // The colon may be a part of the name. The shortened name would then change another user's password.
+    typed.loses_input |= typed.word_or(0, "USER").contains(':');
     vec![Suggestion::of(&["user", "password", &user_name(typed)])]
 }
 
@@ -318,7 +348,9 @@ fn with_rule_keys(mut suggestion: Suggestion, typed: &mut Typed, position: usize
     let key = typed.word_or(position, "KEY");
     let is_prefix = typed.take_flag("--prefix");
     let is_open_range = typed.take_flag("--from-key");
-    match typed.words.get(position + 1) {
+    let end = typed.words.get(position + 1);
+    typed.loses_input |= (is_prefix && is_open_range) || (end.is_some() && (is_prefix || is_open_range));
+    match end {
         _ if key.is_empty() && (is_prefix || is_open_range) => suggestion.push(&["--all"]),
         _ if is_prefix => suggestion.push(&["--prefix", &key]),
         _ if is_open_range => suggestion.push(&["--from", &key]),

@@ -3,6 +3,9 @@
 //! This module only gives tips for a command line that the parser has refused. It never runs the translated command,
 //! because the meanings differ in details. No tip repeats a password.
 //!
+//! People paste a suggested command. So a translation that would lose a word, an option, a condition or the database is
+//! not suggested at all, and only notes remain.
+//!
 //! | file | content |
 //! |---|---|
 //! | `typed` | splits a command line into words and options |
@@ -21,8 +24,8 @@ mod typed;
 use std::sync::LazyLock;
 
 use Instead::{Noted, Nothing, Translate, Use};
-use clap::{Command, CommandFactory};
-pub use options::NO_SECRET_ARGUMENTS;
+use clap::{Arg, ArgAction, Command, CommandFactory};
+pub use options::{ABOUT_PREVIEW, NO_SECRET_ARGUMENTS};
 use raftkv_base::words::shell_word;
 use typed::Typed;
 
@@ -35,8 +38,12 @@ static PROGRAM: LazyLock<Command> = LazyLock::new(|| {
 });
 
 /// The words that people type, and the answer. `|` separates several forms. A word in capitals stands for an argument.
-/// The first form that matches counts.
+/// The first form that matches counts. A line with more arguments than its form gets no suggestion, unless the form ends
+/// with [`ANY_ARGUMENTS`].
 type Habit = (&'static str, Instead);
+
+/// Stands for any number of arguments. The translation checks them itself.
+const ANY_ARGUMENTS: &str = "REST";
 
 #[derive(Clone, Copy)]
 enum Instead {
@@ -96,6 +103,9 @@ pub fn tips(arguments: &[String]) -> Vec<String> {
     if own_command(&typed.words).is_some_and(|(command, _)| has_typo || is_node(command)) {
         return Vec::new();
     }
+    if let Some(note) = options::about_other_database(&typed) {
+        return vec![note];
+    }
     let original = typed.clone();
     options::translate_shared(&mut typed);
     let suggestions = suggest(&mut typed);
@@ -104,9 +114,22 @@ pub fn tips(arguments: &[String]) -> Vec<String> {
     if has_same_words && has_same_options && !typed.has_foreign_syntax && typed.notes.is_empty() {
         return Vec::new();
     }
-    let mut tips: Vec<String> = suggestions.into_iter().map(|suggestion| tip(suggestion, &mut typed)).collect();
+    let mut tips = Vec::new();
+    for suggestion in suggestions {
+        tips.extend(tip(suggestion, &original, &mut typed));
+    }
     tips.append(&mut typed.notes);
     tips.iter().map(|tip| raftkv_wire::sentence(tip)).collect()
+}
+
+/// Whether a line that asks for help has redis-cli's `-h HOST`. In `raftkv -h put`, the last word is no host.
+pub fn names_host(arguments: &[String]) -> bool {
+    let Some(position) = arguments.iter().position(|argument| argument == "-h") else { return false };
+    if arguments.get(position + 1).is_none_or(|next| next.starts_with('-')) {
+        return false;
+    }
+    let other_words = [&arguments[..position], &arguments[position + 1..]].concat();
+    own_command(&other_words).is_none_or(|(_, depth)| depth < other_words.len())
 }
 
 /// A warning for a habit that raftkv accepts with another meaning.
@@ -132,12 +155,13 @@ pub fn warning(arguments: &[String]) -> Option<&'static str> {
 fn suggest(typed: &mut Typed) -> Vec<Suggestion> {
     let Some((form, instead)) = habit_of(&typed.words) else {
         if own_command(&typed.words).is_some() {
-            return vec![as_own_command(&typed.words)];
+            return vec![as_own_command(typed.words.clone(), typed)];
         }
         return redis_cli::without_equivalent(typed);
     };
     let (literals, names): (Vec<&str>, Vec<&str>) = form.split(' ').partition(|word| !is_placeholder(word));
     typed.command = typed.words.drain(..literals.len()).collect();
+    typed.loses_input |= !has_fitting_arguments(&names, &typed.words);
     match instead {
         Use(template) => vec![fill(template, &names, typed)],
         Noted(template, note) => {
@@ -150,6 +174,17 @@ fn suggest(typed: &mut Typed) -> Vec<Suggestion> {
             Vec::new()
         }
     }
+}
+
+/// Whether a translation can keep all `arguments` of a habit whose form has these `names`.
+fn has_fitting_arguments(names: &[&str], arguments: &[String]) -> bool {
+    if arguments.is_empty() || names.last() == Some(&ANY_ARGUMENTS) {
+        return true;
+    }
+    // A pasted put would store the word VALUE in the user's key, or take a dash for standard input.
+    let value_position = names.iter().position(|name| *name == "VALUE");
+    let has_value = value_position.is_none_or(|at| arguments.get(at).is_some_and(|value| value != "-"));
+    has_value && arguments.len() <= names.len()
 }
 
 /// The form that `words` begin with, and its answer.
@@ -194,25 +229,56 @@ fn own_command(words: &[String]) -> Option<(&'static Command, usize)> {
     Some(found).filter(|(_, depth)| *depth > 0)
 }
 
-/// `words` with the name of their command in small letters.
-fn as_own_command(words: &[String]) -> Suggestion {
-    let depth = own_command(words).map_or(0, |(_, depth)| depth);
-    let mut words = words.to_vec();
-    words[..depth].iter_mut().for_each(|word| word.make_ascii_lowercase());
+/// `words` with the name of their command in small letters. A word that the command does not take may be a password.
+fn as_own_command(mut words: Vec<String>, typed: &mut Typed) -> Suggestion {
+    if let Some((command, depth)) = own_command(&words) {
+        words[..depth].iter_mut().for_each(|word| word.make_ascii_lowercase());
+        typed.loses_input |= words.len() - depth > arguments_max(command);
+    }
     Suggestion { purpose: None, words }
 }
 
-/// Completes a suggestion with the options that its command takes. Each other option gets a note.
-fn tip(Suggestion { purpose, mut words }: Suggestion, typed: &mut Typed) -> String {
+/// How many words `command` takes before `--`.
+fn arguments_max(command: &Command) -> usize {
+    let positionals = command.get_positionals().filter(|argument| !argument.is_last_set());
+    let counts = positionals.map(|argument| match argument.get_action() {
+        ArgAction::Append => usize::MAX,
+        _ => 1,
+    });
+    counts.fold(0, usize::saturating_add)
+}
+
+/// Whether the words after `--` keep their meaning in `suggestion`. They are a command to run, or arguments that no
+/// translation has seen.
+fn keeps_words_after_dashes(suggestion: &[String], command: &Command, original: &Typed) -> bool {
+    let runs_command = command.get_positionals().any(Arg::is_last_set);
+    let is_unchanged = suggestion.join(" ").eq_ignore_ascii_case(&original.words.join(" "));
+    original.after_dashes.is_empty() || runs_command || is_unchanged
+}
+
+/// Completes a suggestion with the typed options. If it would lose a part of the line, it adds notes instead.
+fn tip(Suggestion { purpose, mut words }: Suggestion, original: &Typed, typed: &mut Typed) -> Option<String> {
     if let Some((command, depth)) = own_command(&words) {
         let name = words[..depth].join(" ");
+        let mut is_complete = !typed.loses_input && keeps_words_after_dashes(&words, command, original);
         for option in typed.options.clone() {
             if option.is_taken_by(command) {
                 words.push(option.name);
                 words.extend(option.value);
-            } else {
+                continue;
+            }
+            is_complete = false;
+            if name == "delete" && option.name == "--dry-run" {
+                typed.note(ABOUT_PREVIEW);
+            } else if !option.has_namesake_in(command) {
                 typed.note(&format!("raftkv {name} has no option {}", option.name));
             }
+        }
+        if !is_complete {
+            typed.note(&format!(
+                "raftkv {name} is similar, but this line has no exact translation; see raftkv help {name}"
+            ));
+            return None;
         }
     }
     if !typed.after_dashes.is_empty() {
@@ -220,8 +286,8 @@ fn tip(Suggestion { purpose, mut words }: Suggestion, typed: &mut Typed) -> Stri
         words.extend_from_slice(&typed.after_dashes);
     }
     let line = words.iter().map(|word| shell_word(word)).collect::<Vec<_>>().join(" ");
-    match purpose {
+    Some(match purpose {
         Some(purpose) => format!("{purpose}, use: raftkv {line}"),
         None => format!("use: raftkv {line}"),
-    }
+    })
 }

@@ -4,6 +4,7 @@ use super::typed::{Typed, TypedOption};
 
 pub const NO_SECRET_ARGUMENTS: &str =
     "no argument takes a password or a token, because every process can read it; --help names the files and variables";
+pub const ABOUT_PREVIEW: &str = "raftkv delete has no option --dry-run; raftkv list shows the keys of a prefix or range, and counts them with --count";
 const ABOUT_PORTS: &str =
     "--server needs the port of a node's --listen, 5001 by default; for a node that runs as etcd, name its peer port";
 const ABOUT_CERTIFICATES: &str = "DIR is a folder with ca.pem, cert.pem and key.pem; see raftkv manual tls";
@@ -70,9 +71,15 @@ const REDIS_VALUES: &str = "-a -D -h -i -n -p -r -s -t -u -X --cacertdir --count
     --pipe-timeout --quoted-pattern --show-pushes --sni --tls-ciphers --tls-ciphersuites";
 /// People who know etcdctl also put raftkv's own options before the command.
 const RAFTKV_VALUES: &str = "--server --certs --password-file --token-file --timeout-ms";
+/// These options take their value at each position, so that no secret is mistaken for a key.
+const SECRET_VALUES: &str = "-a --pass --password --new-password --new-user-password --token --auth-jwt-token";
 
 pub fn of_etcd(name: &str) -> Option<Arity> {
     arity(name, ETCD_FLAGS, ETCD_VALUES).or_else(|| arity(name, "--json --raw", RAFTKV_VALUES))
+}
+
+pub fn of_secret(name: &str) -> Option<Arity> {
+    arity(name, "", SECRET_VALUES)
 }
 
 pub fn of_redis(name: &str) -> Option<Arity> {
@@ -82,6 +89,29 @@ pub fn of_redis(name: &str) -> Option<Arity> {
 fn arity(name: &str, flags: &str, values: &str) -> Option<Arity> {
     let is_in = |names: &str| names.split(' ').any(|known| known == name);
     [(flags, Arity::Flag), (values, Arity::Value)].into_iter().find_map(|(names, arity)| is_in(names).then_some(arity))
+}
+
+/// The only tip for a line that selects a database other than 0. Each command of raftkv would use the keys of database 0.
+pub fn about_other_database(typed: &Typed) -> Option<String> {
+    let mut databases = typed.options.iter().filter(|option| !option.is_own).filter_map(database_of);
+    let database = databases.find(|database| !matches!(*database, "" | "0"))?;
+    let number = database.parse::<u32>().map_or("NUMBER".to_string(), |number| number.to_string());
+    Some(format!(
+        "only Redis's clients have numbered databases; run your command with redis-cli -p 5001 -n {number}, and see \
+         raftkv manual redis"
+    ))
+}
+
+fn database_of(option: &TypedOption) -> Option<&str> {
+    let value = option.value.as_deref()?;
+    match option.name.as_str() {
+        "-n" => Some(value),
+        "-u" => {
+            let (_, after_address) = without_scheme(value.rsplit('@').next()?).split_once(['/', '?'])?;
+            Some(after_address)
+        }
+        _ => None,
+    }
 }
 
 /// Translates the options for the address, the login, TLS and the output.
@@ -104,12 +134,17 @@ pub fn translate_shared(typed: &mut Typed) {
 fn translate(typed: &mut Typed, option: TypedOption) {
     let value = option.value.as_deref().unwrap_or_default();
     match option.name.as_str() {
-        "--endpoints" | "--endpoint" | "-u" => add_servers(typed, value),
+        "--endpoints" | "--endpoint" => {
+            // etcdctl uses a node's HTTP port.
+            typed.note(ABOUT_PORTS);
+            add_servers(typed, value);
+        }
+        "-u" => add_servers(typed, value),
         "--user" if value.contains(':') => {
             typed.add_own("--user", value.split(':').next());
             typed.note(NO_SECRET_ARGUMENTS);
         }
-        "-a" | "--pass" | "--password" | "--new-user-password" | "--auth-jwt-token" => typed.note(NO_SECRET_ARGUMENTS),
+        name if of_secret(name).is_some() => typed.note(NO_SECRET_ARGUMENTS),
         "--askpass" => typed.note("with --user NAME, raftkv asks for the password"),
         "--cacert" | "--cacertdir" | "--cert" | "--key" | "--tls" => add_certificates(typed),
         "--insecure" | "--insecure-skip-tls-verify" => typed.note("raftkv always verifies a node's certificate"),
@@ -121,7 +156,6 @@ fn translate(typed: &mut Typed, option: TypedOption) {
             typed.note("raftkv prints text, or JSON with --json")
         }
         "--consistency" => typed.note("all reads of raftkv are linearizable; with --read any, a follower answers"),
-        "-n" if value != "0" => typed.note("only Redis's clients have numbered databases; see raftkv manual redis"),
         // raftkv does what these options ask for anyway.
         "-n" | "-c" | "-2" | "-3" | "--cluster" | "--no-raw" | "--no-auth-warning" | "--detail" => {}
         _ => typed.options.push(option),
@@ -138,7 +172,11 @@ fn add_servers(typed: &mut Typed, urls: &str) {
     if urls.contains("https://") || urls.contains("rediss://") {
         add_certificates(typed);
     }
-    if urls.contains('@') {
+    if let Some((login, _)) = without_scheme(urls).split_once('@') {
+        // Without a colon, the whole login is a password.
+        if let Some((user, _)) = login.split_once(':').filter(|(user, _)| !user.is_empty() && !user.contains(',')) {
+            typed.add_own("--user", Some(user));
+        }
         typed.note(NO_SECRET_ARGUMENTS);
     }
     // A password may contain commas, so it goes first.
@@ -148,11 +186,14 @@ fn add_servers(typed: &mut Typed, urls: &str) {
     if servers != addresses {
         typed.note(ABOUT_PORTS);
     }
-    typed.add_own("--server", Some(&servers.join(",")));
+    typed.options.push(TypedOption { name: "--server".to_string(), value: Some(servers.join(",")), is_own: true });
 }
 
 /// `HOST:PORT` of a URL.
 pub fn authority(url: &str) -> &str {
-    let after_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
-    after_scheme.split('/').next().unwrap_or_default()
+    without_scheme(url).split('/').next().unwrap_or_default()
+}
+
+fn without_scheme(url: &str) -> &str {
+    url.split_once("://").map_or(url, |(_, rest)| rest)
 }

@@ -9,12 +9,13 @@ use super::typed::Typed;
 use super::{Habit, PROGRAM, Suggestion, as_own_command};
 
 pub const HABITS: &[Habit] = &[
-    ("set", Translate(set)),
+    ("set REST", Translate(set)),
     ("setnx KEY VALUE", Use("put --if-absent {KEY} {VALUE}")),
     ("setex KEY TIME VALUE", Use("put --ttl {TIME}s {KEY} {VALUE}")),
     ("psetex KEY TIME VALUE", Use("put --ttl {TIME}ms {KEY} {VALUE}")),
-    ("mset|msetnx", Noted("txn", "write one line PUT KEY VALUE for each key; raftkv help txn has an example")),
-    ("mget", Noted("txn", "write one line GET KEY for each key; raftkv help txn has an example")),
+    ("mset", Nothing("raftkv txn writes several keys, with one line PUT KEY VALUE for each; see raftkv help txn")),
+    ("msetnx", Nothing("raftkv txn writes several keys under conditions such as IF ABSENT KEY; see raftkv help txn")),
+    ("mget", Nothing("raftkv txn reads several keys, with one line GET KEY for each; see raftkv help txn")),
     (
         "multi|exec|discard|unwatch",
         Noted("txn", "it reads the whole transaction from standard input; see raftkv help txn"),
@@ -23,28 +24,42 @@ pub const HABITS: &[Habit] = &[
     ("incr KEY", Use("add {KEY} 1")),
     ("decr KEY", Use("add {KEY} -1")),
     ("incrby KEY AMOUNT", Use("add {KEY} {AMOUNT}")),
-    ("decrby", Translate(subtract)),
+    ("decrby KEY AMOUNT", Translate(subtract)),
     ("ttl KEY|pttl KEY|expiretime KEY|pexpiretime KEY", Use("expiry {KEY}")),
-    ("expire KEY TIME", Noted("put --ttl {TIME}s {KEY} VALUE", KEEP_THE_VALUE)),
-    ("pexpire KEY TIME", Noted("put --ttl {TIME}ms {KEY} VALUE", KEEP_THE_VALUE)),
-    ("persist KEY", Noted("put {KEY} VALUE", KEEP_THE_VALUE)),
-    ("keys", Translate(keys)),
-    ("scan|--scan", Translate(scan)),
+    (
+        "expire|pexpire|persist",
+        Nothing(
+            "raftkv put changes the TTL only together with the value; to keep the value, run your command with redis-cli -p 5001",
+        ),
+    ),
+    ("keys PATTERN", Translate(keys)),
+    ("scan REST|--scan", Translate(scan)),
     ("dbsize", Use("list --count")),
-    ("flushall|flushdb", Noted("delete --prefix PREFIX", "this deletes the keys of all clients below PREFIX")),
+    (
+        "flushall|flushdb",
+        Nothing(
+            "raftkv has no command that deletes all keys; raftkv delete --prefix deletes the keys below one prefix",
+        ),
+    ),
     ("monitor", Noted("watch", "this shows all writes, but no reads")),
     ("--pipe", Noted("import FILE", "this takes lines such as PUT KEY VALUE; redis-cli --pipe works at a node's port")),
-    ("ping|info|--stat|memory stats|memory doctor", Use("status")),
-    ("role", Translate(role)),
-    ("cluster failover|sentinel failover|failover", Use("transfer")),
-    ("cluster nodes|sentinel replicas|sentinel slaves|sentinel sentinels", Use("member list")),
-    ("cluster|sentinel|--cluster", Noted("status", "each node has all keys; raftkv member changes the nodes")),
+    ("ping|info SECTION|--stat|memory stats|memory doctor", Use("status")),
+    ("role REST", Translate(role)),
+    ("cluster failover|sentinel failover NAME|failover", Use("transfer")),
+    ("cluster nodes|sentinel replicas NAME|sentinel slaves NAME|sentinel sentinels NAME", Use("member list")),
+    (
+        "cluster info|cluster slots|cluster shards|cluster|sentinel masters|sentinel|--cluster",
+        Noted("status", "each node has all keys; raftkv member changes the nodes"),
+    ),
     (
         "replicaof|slaveof",
         Nothing("a node joins a cluster with raftkv node --join HOST:PORT; see raftkv manual members"),
     ),
-    ("slowlog", Use("slow")),
-    ("latency|--latency|--latency-history|--latency-dist|--intrinsic-latency", Use("status --latency")),
+    ("slowlog get COUNT|slowlog len|slowlog", Use("slow")),
+    (
+        "latency latest|latency doctor|latency|--latency|--latency-history|--latency-dist|--intrinsic-latency SECONDS",
+        Use("status --latency"),
+    ),
     ("client list|client info", Noted("slow", "it also shows the busiest clients")),
     (
         "client kill|client pause|client unpause",
@@ -52,16 +67,16 @@ pub const HABITS: &[Habit] = &[
     ),
     ("save|bgsave", Noted("backup FILE", "each acknowledged write is on the nodes' disks already")),
     ("--rdb FILE", Noted("backup {FILE}", "the file has raftkv's own format, not RDB")),
-    ("restore", Translate(restore)),
+    ("restore REST", Translate(restore)),
     ("bgrewriteaof", Use("snapshot")),
     ("lastsave", Noted("status", "it shows the last backup and each node's last snapshot")),
     ("shutdown", Nothing("no command stops a node; send it SIGTERM, for example with systemctl stop raftkv")),
-    ("config get", Noted("config show --config FILE", "this shows the options in a node's file and variables")),
+    ("config get NAME", Noted("config show --config FILE", "this shows the options in a node's file and variables")),
     (
         "config set|config rewrite|config resetstat",
         Nothing("a node reads its options only at startup; see raftkv manual configuration"),
     ),
-    ("auth", Translate(log_in)),
+    ("auth REST", Translate(log_in)),
     ("acl whoami", Use("user show")),
     ("acl list|acl users", Use("user list")),
     ("acl getuser USER", Use("user show {USER}")),
@@ -81,9 +96,6 @@ pub const HABITS: &[Habit] = &[
         Nothing("raftkv has no such command; raftkv manual redis lists the commands of Redis that work"),
     ),
 ];
-
-const KEEP_THE_VALUE: &str =
-    "raftkv put changes the TTL together with the value; to keep the value, run your command with redis-cli -p 5001";
 
 /// For a command line that no habit matches.
 pub fn without_equivalent(typed: &mut Typed) -> Vec<Suggestion> {
@@ -106,7 +118,7 @@ pub fn without_equivalent(typed: &mut Typed) -> Vec<Suggestion> {
     Vec::new()
 }
 
-fn set(typed: &mut Typed) -> Vec<Suggestion> {
+pub fn set(typed: &mut Typed) -> Vec<Suggestion> {
     let mut put = Suggestion::of(&["put"]);
     let mut words = typed.words.iter().skip(2).map(|word| word.to_lowercase()).collect::<Vec<_>>().into_iter();
     while let Some(word) = words.next() {
@@ -119,10 +131,20 @@ fn set(typed: &mut Typed) -> Vec<Suggestion> {
                 typed.note("raftkv put lacks this form of SET, but redis-cli works at a node's port: redis-cli -p 5001 SET ...");
                 return Vec::new();
             }
-            _ => typed.note("put quotes around a key or value that contains spaces"),
+            _ => {
+                typed.loses_input = true;
+                typed.note("put quotes around a key or value that contains spaces");
+            }
         }
     }
-    let value = if typed.take_flag("-x") { "-".to_string() } else { typed.word_or(1, "VALUE") };
+    let reads_input = typed.take_flag("-x");
+    if let [key] = &typed.words[..] {
+        put.push(&[key, "-"]);
+        return vec![put.with_purpose("to read the value from standard input")];
+    }
+    let value = typed.word_or(1, "VALUE");
+    // Redis stores a dash as it is.
+    typed.loses_input |= reads_input || value == "-";
     put.push(&[&typed.word_or(0, "KEY"), &value]);
     vec![put]
 }
@@ -141,8 +163,13 @@ fn keys(typed: &mut Typed) -> Vec<Suggestion> {
 fn scan(typed: &mut Typed) -> Vec<Suggestion> {
     // Redis's SCAN begins with a cursor. The prompt's SCAN begins with a prefix, and prints the values too.
     if let Some(prefix) = typed.words.first().filter(|word| word.parse::<u64>().is_err()) {
+        typed.loses_input |= typed.words.len() > 1;
         return vec![Suggestion::of(&["list", "--values", prefix])];
     }
+    // The count is only the size of a page.
+    typed.take_value("--count");
+    let is_kept = |word: &String| word.eq_ignore_ascii_case("match") || word.eq_ignore_ascii_case("count");
+    typed.loses_input |= !typed.words.iter().skip(1).step_by(2).all(is_kept);
     let after_match = typed.words.iter().skip_while(|word| !word.eq_ignore_ascii_case("match")).nth(1).cloned();
     let pattern = typed.take_value("--pattern").or(after_match).unwrap_or_else(|| "*".to_string());
     vec![list(&pattern, typed)]
@@ -152,14 +179,16 @@ fn scan(typed: &mut Typed) -> Vec<Suggestion> {
 fn list(pattern: &str, typed: &mut Typed) -> Suggestion {
     let (prefix, wildcards) = pattern.split_at(pattern.find(['*', '?', '[', '\\']).unwrap_or(pattern.len()));
     if wildcards != "*" {
+        typed.loses_input = true;
         typed.note("raftkv list takes a prefix, not a pattern; filter its output with grep");
     }
     if prefix.is_empty() { Suggestion::of(&["list"]) } else { Suggestion::of(&["list", prefix]) }
 }
 
 /// The command as it was typed, if it is one of raftkv's own.
-fn unchanged(typed: &Typed) -> Vec<Suggestion> {
-    vec![as_own_command(&[&typed.command[..], &typed.words].concat())]
+fn unchanged(typed: &mut Typed) -> Vec<Suggestion> {
+    let words = [&typed.command[..], &typed.words].concat();
+    vec![as_own_command(words, typed)]
 }
 
 /// Redis's `ROLE` has no arguments, and raftkv's needs a subcommand.

@@ -48,6 +48,7 @@ fn a_command_of_etcdctl_is_translated_with_its_arguments() {
         ("get a c --rev 4", "list --from a --before c --values --revision 4"),
         ("get a --rev=4 --print-value-only -w json", "get a --json --revision 4"),
         ("put a 'b c' --lease=00000000000000ff", "put a 'b c' --lease 255"),
+        ("get a --print-value-only", "get a --raw"),
         ("put a", "put a -"),
         ("del a", "delete a"),
         ("del --prefix a/", "delete --prefix a/"),
@@ -74,6 +75,7 @@ fn a_command_of_etcdctl_is_translated_with_its_arguments() {
         ("role grant-permission r readwrite a c", "role grant r readwrite --from a --before c"),
         ("role revoke-permission r '' --from-key", "role revoke r --all"),
         ("--endpoints=http://a:2379,b:7 --command-timeout 2s get k", "get k --server a,b:7 --timeout-ms 2s"),
+        ("--endpoints a --endpoints b get k", "get k --server a --server b"),
         ("--cacert c --cert c --key k watch a/", "watch a/ --certs DIR"),
         ("--server a --user ada auth status", "auth status --server a --user ada"),
     ]);
@@ -85,6 +87,10 @@ fn a_command_of_redis_cli_is_translated_in_any_letter_case() {
         ("GET a", "get a"),
         ("Set a B ex 10 NX", "put --ttl 10s --if-absent a B"),
         ("-x set a", "put a -"),
+        ("set a", "put a -"),
+        ("put a b EX 30", "put --ttl 30s a b"),
+        ("delete -h b a", "delete a --server b"),
+        ("PUT a -- -b", "put a -- -b"),
         ("PSETEX a 500 b", "put --ttl 500ms a b"),
         ("decrby a 5", "add a -5"),
         ("DECRBY a -5", "add a 5"),
@@ -115,7 +121,7 @@ fn each_command_in_the_tables_exists_with_its_options() {
 
 #[test]
 fn an_ambiguous_command_gets_both_meanings() {
-    assert_eq!(suggested("del a c"), ["delete a", "delete a --before c"]);
+    assert_eq!(suggested("del a c"), ["delete a", "delete c", "delete a --before c"]);
     assert_eq!(suggested("get a c"), ["get 'a c'", "list --from a --before c --values"]);
 }
 
@@ -124,6 +130,8 @@ fn a_missing_equivalent_is_said_to_be_missing() {
     for (typed, says) in [
         ("compaction 5", "compacts the history by itself"),
         ("defrag --cluster", "no command for this"),
+        ("del '' --prefix", "refuses the empty prefix"),
+        ("del a --prefix --dry-run", "counts them with --count"),
         ("check perf", "no built-in load test"),
         ("config set a b", "only at startup"),
         ("strlen a", "redis-cli -p 5001 STRLEN"),
@@ -132,7 +140,61 @@ fn a_missing_equivalent_is_said_to_be_missing() {
     ] {
         assert!(suggested(typed).is_empty() && tips_for(typed).concat().contains(says), "{:?}", tips_for(typed));
     }
-    assert_eq!(tips_for("put a b --prev-kv"), ["use: raftkv put a b", "raftkv put has no option --prev-kv"]);
+    assert_eq!(tips_for("put a b --prev-kv")[0], "raftkv put has no option --prev-kv");
+}
+
+#[test]
+fn a_translation_that_would_lose_a_part_of_the_line_is_not_suggested() {
+    let words = [
+        "set k hello world",
+        "-x set k v",
+        "set k -",
+        "setex k 10",
+        "setnx k hello world",
+        "mk k",
+        "rm a b",
+        "del --prefix a b",
+        "del --range a b c",
+        "del --prefix -- -a",
+        "get a b --prefix",
+        "lease revoke 1 2",
+        "acl deluser ada bob",
+        "user passwd ada:b",
+        "role grant-permission r write a b --prefix",
+        "member update 2 --peer-urls=http://a:1,http://b:1",
+        "--user root put a b c",
+    ];
+    let options = [
+        "del a --prefix=maybe",
+        "del a --prev-kv",
+        "-r 5 incr a",
+        "put a b --prev-kv",
+        "get a -w json --rev",
+        "member add b --peer-urls=http://b:1 --learner",
+    ];
+    let conditions =
+        ["set k v --swap-with-value old", "rm k --with-value v", "msetnx a b", "keys 'a*b'", "scan 0 type hash"];
+    let placeholders = ["expire k 10", "pexpire k 10", "persist k", "del a --from-key", "del --range a", "flushall"];
+    for typed in [&words[..], &options, &conditions, &placeholders].concat() {
+        assert!(suggested(typed).is_empty() && !tips_for(typed).is_empty(), "{typed}: {:?}", tips_for(typed));
+    }
+}
+
+#[test]
+fn a_line_for_another_database_only_leads_to_redis_cli() {
+    for typed in ["-n 3 del k", "-n 3 flushdb", "-n 3", "-u redis://a/3 del k", "-u redis://u:p/0@a:1/3 set k v get"] {
+        let tips = tips_for(typed);
+        assert!(matches!(&tips[..], [tip] if tip.contains("redis-cli -p 5001 -n 3,")), "{typed}: {tips:?}");
+    }
+    assert_translations(&[("-n 0 del k", "delete k"), ("-u redis://u:p/3@a/0 del k", "delete k --user u --server a")]);
+}
+
+#[test]
+fn a_flag_is_turned_off_in_each_of_gos_spellings() {
+    for off in ["0", "f", "F", "false", "False", "FALSE"] {
+        assert_eq!(suggested(&format!("del a --prefix={off}")), ["delete a"]);
+    }
+    assert_translations(&[("del a --prefix --prefix=0", "delete a"), ("del a --prefix=T", "delete --prefix a")]);
 }
 
 #[test]
@@ -152,6 +214,18 @@ fn no_tip_repeats_a_password() {
         "hello 3 auth ada hunter2",
         "acl setuser ada on '>hunter2'",
         "config set requirepass hunter2",
+        "del k -a hunter2",
+        "del k -ahunter2",
+        "del k --secret hunter2",
+        "--user root get k -a hunter2",
+        "get k -w json --token hunter2",
+        "watch k -w json --pass hunter2",
+        "--user root user password ada hunter2",
+        "--user root user pasword ada hunter2",
+        "--user root auth enable hunter2",
+        "user password ada hunter2 --endpoints a",
+        "user token add ada t hunter2 --endpoints a",
+        "-u redis://hunter2@a get a",
         "make-mirror --dest-password hunter2 b",
     ] {
         let tips = tips_for(typed);
@@ -180,6 +254,16 @@ fn a_mistake_without_a_habit_is_left_to_the_parser() {
 fn a_habit_that_raftkv_accepts_with_another_meaning_gets_a_warning() {
     assert!(warning(&words("user add ada:secret")).is_some() && warning(&words("client LIST")).is_some());
     assert!(warning(&words("user add ada")).is_none() && warning(&words("client a:5001")).is_none());
+}
+
+#[test]
+fn only_a_host_turns_a_request_for_help_into_a_habit() {
+    for line in ["-h a", "-h a set k v", "put -h a k v", "put k v -h a", "-h node get k"] {
+        assert!(names_host(&words(line)), "{line}");
+    }
+    for line in ["-h", "put -h", "put k v -h", "-h put", "member -h add", "get -h --json", "put --help a"] {
+        assert!(!names_host(&words(line)), "{line}");
+    }
 }
 
 #[test]

@@ -17,6 +17,8 @@ pub struct Typed {
     /// The line has an option of another program, an option before the command, or the name of another program.
     pub has_foreign_syntax: bool,
     pub has_unknown_option: bool,
+    /// The translation would lose a part of the line, so it must not be suggested.
+    pub loses_input: bool,
     /// Tips about the parts that have no translation.
     pub notes: Vec<String>,
 }
@@ -33,7 +35,11 @@ pub struct TypedOption {
 impl TypedOption {
     pub fn is_taken_by(&self, command: &Command) -> bool {
         let means_the_same = self.is_own || options::SAME_IN_RAFTKV.contains(&self.name.as_str());
-        means_the_same && option_of(command, &self.name).is_some()
+        means_the_same && self.has_namesake_in(command)
+    }
+
+    pub fn has_namesake_in(&self, command: &Command) -> bool {
+        option_of(command, &self.name).is_some()
     }
 }
 
@@ -69,25 +75,47 @@ impl Typed {
         let (name, attached) = argument.split_once('=').map_or((argument, None), |(name, value)| (name, Some(value)));
         // redis-cli has its options before the command, or beside a mode.
         let is_before_command = self.words.first().is_none_or(|word| word.starts_with('-'));
-        let own = own_command(&self.words).and_then(|(command, _)| option_of(command, name));
+        // `-h` counts as redis-cli's host, because a request for help needs no tips.
+        let is_host = name == "-h";
+        let own = own_command(&self.words).and_then(|(command, _)| option_of(command, name)).filter(|_| !is_host);
         let arity = match own {
             Some(option) if option.get_action().takes_values() => Some(Arity::Value),
             Some(_) => Some(Arity::Flag),
-            None if is_before_command => options::of_redis(name).or_else(|| options::of_etcd(name)),
+            None if is_before_command || is_host => options::of_redis(name).or_else(|| options::of_etcd(name)),
             None => options::of_etcd(name),
         };
+        let arity = arity.or_else(|| options::of_secret(name));
         self.has_unknown_option |= arity.is_none();
         self.has_foreign_syntax |= arity.is_some() && own.is_none();
         let value = match attached {
             None if arity == Some(Arity::Value) => rest.next().cloned(),
             attached => attached.map(str::to_string),
         };
-        // Go's flags are turned on and off with `--name=true` and `--name=false`.
-        if arity == Some(Arity::Flag) && value.as_deref() == Some("false") {
-            return;
+        match (arity, value) {
+            (Some(Arity::Flag), Some(switch)) => self.switch_flag(name, &switch, own.is_some()),
+            (Some(arity), value) => {
+                self.loses_input |= arity == Arity::Value && value.is_none();
+                self.options.push(TypedOption { name: name.to_string(), value, is_own: own.is_some() });
+            }
+            (None, _) => {
+                // The next word may be the option's value. The value may also follow the letter, as in `-aPASSWORD`.
+                self.loses_input = true;
+                let name = if name.starts_with("--") { name.to_string() } else { name.chars().take(2).collect() };
+                self.options.push(TypedOption { name, value: None, is_own: false });
+            }
         }
-        let value = value.filter(|_| arity == Some(Arity::Value));
-        self.options.push(TypedOption { name: name.to_string(), value, is_own: own.is_some() });
+    }
+
+    /// Go's flags are turned on and off as in `--name=true` and `--name=0`. The last setting counts.
+    fn switch_flag(&mut self, name: &str, switch: &str, is_own: bool) {
+        self.take_flag(name);
+        match switch {
+            "1" | "t" | "T" | "true" | "True" | "TRUE" => {
+                self.options.push(TypedOption { name: name.to_string(), value: None, is_own });
+            }
+            "0" | "f" | "F" | "false" | "False" | "FALSE" => {}
+            _ => self.loses_input = true,
+        }
     }
 
     /// The word at this position after the command, or else its `name`.

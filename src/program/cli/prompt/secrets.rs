@@ -43,6 +43,9 @@ pub fn masked_message(line: &[u8], context: LineContext, error: &Error) -> Strin
             message = other;
         }
     }
+    if message != error.message {
+        message += " (the stars hide a word that may be secret)";
+    }
     message
 }
 

@@ -11,6 +11,7 @@ use clap::error::ContextKind;
 use toml::{Spanned, Value};
 
 use super::{Sourced, Sources, format, is_list, is_path, options, partial};
+use crate::arguments::pasted::about_typographic_quote;
 use crate::arguments::shell_syntax::ShellSyntax;
 use crate::input::invisible::{Invisible, decode_typed_file};
 
@@ -67,6 +68,10 @@ fn cause(text: &str, offset: usize, message: &str) -> String {
         return invisible.with_column("the line");
     }
     format::foreign(text, offset).unwrap_or_else(|| {
+        let at_fault = text.get(offset..).and_then(|rest| rest.chars().next());
+        if let Some(cause) = at_fault.and_then(|character| about_typographic_quote(character, "the line")) {
+            return cause;
+        }
         if format::is_in_bare_value(text, offset) {
             return format!(
                 "unlike an INI file, TOML needs quotes around text, and # before a comment; {}",
