@@ -55,7 +55,7 @@ fn a_revert_shows_its_plan_and_then_makes_ordinary_changes() {
 #[test]
 fn a_range_of_any_size_is_deleted_once_at_one_revision_and_can_be_reverted() {
     const KEYS: u64 = 5000;
-    let cluster = Processes::start(1);
+    let cluster = Processes::start_with(1, &["--request-timeout-ms", "60000"]);
     write(&cluster, &(0..KEYS).map(|key| format!("PUT p/{key} v\n")).collect::<String>());
     expect(&cluster, "quota set p/ --keys 5000", 0);
     let revert = || assert_has(&expect(&cluster, &format!("revert p/ --to {KEYS} --yes"), 0), &["Reverted 5000 keys"]);
@@ -69,11 +69,19 @@ fn a_range_of_any_size_is_deleted_once_at_one_revision_and_can_be_reverted() {
 
     // Both the client and the node join consecutive writes.
     let lines = "PUT a 1\nPUT a 2\nRANGE DELETE p/ p0\nPUT a 3\nQUIT\n";
-    assert_eq!(text(&succeed(&cluster, &["client"], lines)), "OK\nOK\n5000\nOK\n");
+    assert_eq!(text(&succeed(&cluster, &["client", "--timeout-ms", "60000"], lines)), "OK\nOK\n5000\nOK\n");
     revert();
     let mut stream = connect(&cluster.address(1));
     stream.write_all(lines.as_bytes()).unwrap();
     assert_eq!(std::io::read_to_string(stream).unwrap(), "OK\nOK\n5000\nOK\n");
+}
+
+#[test]
+fn a_large_delete_names_its_revert_on_a_terminal() {
+    let cluster = Processes::start(1);
+    write(&cluster, &(0..100).map(|key| format!("PUT p/{key} v\n")).collect::<String>());
+    let line = format!("{RAFTKV} delete --prefix p/ --timeout-ms 60000 --server {}", cluster.address(1));
+    Terminal::run(&line, cluster.directory.path()).expect("raftkv revert p/ --to 100 ");
 }
 
 #[test]

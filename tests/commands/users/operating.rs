@@ -8,6 +8,7 @@ use raftkv::tls::{Certificates, TlsFiles};
 use super::*;
 use crate::common::RAFTKV;
 use crate::common::site::Site;
+use crate::common::site::eventually;
 
 #[track_caller]
 fn offline(line: &str) -> String {
@@ -56,12 +57,20 @@ fn a_restore_keeps_users_roles_quotas_and_the_mode() {
 fn a_missing_right_or_login_exits_as_a_refusal() {
     let cluster = Processes::start(1);
     protect(&cluster);
+    // A request about a node has a fixed time limit, so a late answer gives another exit status.
+    let await_refusal = |shell: Shell, line: &str, causes: &[&str]| {
+        eventually(&format!("{line} is refused with one of {causes:?}"), || {
+            let output = shell.run(line, "");
+            assert!(!output.status.success(), "{line}: {}", said(&output));
+            output.status.code() == Some(1) && causes.iter().any(|cause| said(&output).contains(cause))
+        });
+    };
     for line in ["scrub", "scrub --json", "snapshot", "slow", "status --latency", "transfer 1", "member remove 2"] {
-        Shell::of(&cluster, "shop").fail(line, 1, "shop");
-        Shell::anonymous(&cluster).fail(line, 1, "log");
+        await_refusal(Shell::of(&cluster, "shop"), line, &["shop"]);
+        await_refusal(Shell::anonymous(&cluster), line, &["login", "log in"]);
     }
     Shell::of(&cluster, "shop").fail("status --check --wait", 1, "needs the role monitor");
-    Shell::anonymous(&cluster).fail("status --check", 1, "log");
+    Shell::anonymous(&cluster).fail("status --check --wait", 1, "login");
 }
 
 #[test]
@@ -128,7 +137,8 @@ fn a_client_logs_in_over_tls_with_only_the_authority_or_by_its_certificate() {
     with_folder(&public).fail("get a", 1, "login_required");
     with_folder(&format!("{certs}/client")).fail("get a", 1, "login_required");
     Shell::of(&cluster, "root").fail("get a", 1, "tls_required");
-    assert!(offline(&format!("certs revoke {certs} Ada.L")).contains("Ada.L is revoked"));
+    assert!(offline(&format!("certs revoke {certs} Ada.L")).contains("Ada.L is revoked. Copy crl.pem to all nodes. "));
+    assert!(offline(&format!("certs revoke {certs} node1")).contains("to all nodes and clients. "));
 }
 
 #[test]

@@ -5,8 +5,10 @@
 //! | `user`, `role`, `quota`, `auth`, `redis` | the commands with these names |
 //! | `new_password` | reads and hashes a new password, so that it never leaves this process |
 //! | `own` | finds the command's own user |
+//! | `advisory_read` | a read that only serves a warning about the following write |
 //! | `key_args` | the options that name the keys of a rule |
 
+pub(crate) mod advisory_read;
 pub(crate) mod auth;
 mod key_args;
 mod new_password;
@@ -51,17 +53,6 @@ fn report_in(outcome: Outcome) -> Result<Option<AccessReport>, Error> {
 /// The report may be a refusal.
 fn query_by(client: &mut Client, query: AccessQuery) -> Result<AccessReport, Error> {
     report_in(client.call(&Instruction::from(query).into())?)?.ok_or_else(another_answer)
-}
-
-/// For a read that only serves a warning about the following write. If the cluster refuses the read, the write's own
-/// answer says more. Any other error ends the command, so that it does not wait a second time.
-pub(crate) fn unless_refused<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
-    use ErrorCode::{BadArguments, BadFrame, KeyTooLarge, LoginRequired, PermissionDenied, UpgradeNeeded};
-    let refusals = [BadArguments, BadFrame, KeyTooLarge, LoginRequired, PermissionDenied, UpgradeNeeded];
-    match read {
-        Err(error) if refusals.into_iter().any(|code| error.is(code)) => Ok(None),
-        read => read.map(Some),
-    }
 }
 
 fn refused(message: String) -> Error {

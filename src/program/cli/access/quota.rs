@@ -12,10 +12,12 @@ use raftkv_http::json::quota_json;
 use serde_json::json;
 
 use super::key_args::bytes_of;
-use super::{another_answer, change, done, fail, query_by, refused, send_by, show, unless_refused, word_text};
+use super::{advisory_read, another_answer, change, done, fail, query_by, refused, send_by, show, word_text};
 use crate::Exit;
 use crate::arguments::client::{ServerArgs, number_within};
+use crate::arguments::pasted::warn_about_pattern;
 use crate::arguments::units::Unit;
+use crate::input::invisible::Invisible;
 use crate::output::complain;
 use crate::output::readable::{self, Style};
 use crate::output::table::{aligned, or_dash};
@@ -38,6 +40,7 @@ pub struct QuotaArgs {
 enum QuotaCommand {
     /// Sets the quota of a prefix. It replaces both bounds of an earlier quota; quota change keeps the other bound
     #[command(group = ArgGroup::new("bounds").required(true).multiple(true).args(["bytes", "keys"]))]
+    #[command(after_help = "Example:\n  raftkv quota set shop/ --bytes 100MiB --keys 50000")]
     Set {
         #[command(flatten)]
         quota: OneQuotaArgs,
@@ -49,6 +52,7 @@ enum QuotaCommand {
         keys: Option<u64>,
     },
     /// Changes or removes one bound of a quota, and keeps the other bound
+    #[command(after_help = "Example:\n  raftkv quota change shop/ --bytes 2GiB")]
     Change(ChangeArgs),
     /// Removes the quota of a prefix
     Remove(OneQuotaArgs),
@@ -110,14 +114,18 @@ fn quotas(client: &mut Client) -> Result<Vec<QuotaInfo>, Error> {
     }
 }
 
-fn find(client: &mut Client, prefix: &Bytes) -> Result<Option<Quota>, Error> {
-    Ok(quotas(client)?.into_iter().find(|info| info.prefix == *prefix).map(|info| info.quota))
+fn find(client: &mut Client, prefix: &Bytes) -> Result<Option<QuotaInfo>, Error> {
+    Ok(quotas(client)?.into_iter().find(|info| info.prefix == *prefix))
 }
 
 fn set(target: &OneQuotaArgs, quota: Quota) -> Result<Exit, Error> {
-    let (mut client, prefix) = (target.server.client(), bytes_of(&target.prefix));
-    let old = unless_refused(find(&mut client, &prefix))?.flatten().unwrap_or_default();
-    send_by(&mut client, AccessChange::SetQuota { prefix, quota }.into())?;
+    let mut client = target.server.client();
+    let prefix = bytes_of(&target.prefix);
+    let found = advisory_read::before_write(&mut client, |reader| find(reader, &prefix))?.flatten();
+    send_by(&mut client, AccessChange::SetQuota { prefix: prefix.clone(), quota }.into())?;
+    warn_about_prefix(&prefix);
+    let Some(QuotaInfo { quota: old, used, .. }) = found else { return Ok(done(&target.server)) };
+    warn_if_exceeded(quota, used);
     let warn = |bound: String, option: String| {
         complain(&format!(
             "warning: quota set replaces both bounds, so it has removed the bound of {bound}; to get it back, run raftkv \
@@ -134,14 +142,37 @@ fn set(target: &OneQuotaArgs, quota: Quota) -> Result<Exit, Error> {
     Ok(done(&target.server))
 }
 
+/// A quota with a mistaken prefix bounds nothing, and nobody notices that.
+fn warn_about_prefix(prefix: &[u8]) {
+    warn_about_pattern(prefix);
+    if let Some(invisible) = str::from_utf8(prefix).ok().and_then(Invisible::in_text) {
+        complain(&format!("warning: {}", invisible.with_column("the prefix")));
+    }
+}
+
+fn warn_if_exceeded(quota: Quota, used: Quota) {
+    if quota.used_ratio(used) > 1.0 {
+        complain(&format!(
+            "warning: the prefix holds {} and {}, which exceeds the new quota; writes that add to the excess fail from now on",
+            counted(used.keys, "key", "keys"),
+            readable::size(used.bytes)
+        ));
+    }
+}
+
 /// The log can only replace both bounds, and has no condition for that. So another change can come between the read and
 /// the write. The cluster counts all changes of users, roles and quotas, and this count reveals the other change.
 fn change_bounds(args: &ChangeArgs) -> Result<Exit, Error> {
-    let (server, prefix) = (&args.quota.server, bytes_of(&args.quota.prefix));
+    let server = &args.quota.server;
+    let prefix = bytes_of(&args.quota.prefix);
     let mut client = server.client();
     let changes_before = count_changes(&mut client)?;
-    let quota = args.apply(find(&mut client, &prefix)?).map_err(refused)?;
+    let found = find(&mut client, &prefix)?;
+    let quota = args.apply(found.as_ref().map(|info| info.quota)).map_err(refused)?;
     send_by(&mut client, AccessChange::SetQuota { prefix, quota }.into())?;
+    if let Some(info) = found {
+        warn_if_exceeded(quota, info.used);
+    }
     let was_alone = count_changes(&mut client).is_ok_and(|changes| changes == changes_before + 1);
     if !was_alone {
         complain(
@@ -191,7 +222,8 @@ fn table(quotas: &[QuotaInfo], style: Style) -> String {
     let size = |bytes: u64| if style == Style::Terminal { readable::size(bytes) } else { bytes.to_string() };
     let mut rows = vec![["PREFIX", "BYTES", "BYTES MAX", "KEYS", "KEYS MAX"].map(String::from)];
     rows.extend(quotas.iter().map(|QuotaInfo { prefix, quota, used }| {
-        let (bytes_max, keys_max) = (or_dash(bound(quota.bytes).map(size)), or_dash(bound(quota.keys)));
+        let bytes_max = or_dash(bound(quota.bytes).map(size));
+        let keys_max = or_dash(bound(quota.keys));
         [word_text(prefix), size(used.bytes), bytes_max, used.keys.to_string(), keys_max]
     }));
     aligned(&rows)

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::key_args::{RuleKeyArgs, permission};
 use super::{
-    another_answer, change, done, fail, misused, name_of, query, query_by, refused, send_by, show, unless_refused,
+    advisory_read, another_answer, change, done, fail, misused, name_of, query, query_by, refused, send_by, show,
     word_text,
 };
 use crate::Exit;
@@ -41,6 +41,7 @@ enum RoleCommand {
     /// Removes a role, and takes it from all its users
     Remove(OneRoleArgs),
     /// Grants a right on a key, a prefix or a range. It replaces the role's rule for exactly these keys
+    #[command(after_help = "Example:\n  raftkv role grant billing readwrite --prefix invoices/")]
     Grant {
         #[command(flatten)]
         role: OneRoleArgs,
@@ -97,7 +98,8 @@ pub fn run(args: RoleArgs) -> Exit {
 /// The new rule replaces the role's rule for the same keys, so a grant can take a right away.
 fn grant(OneRoleArgs { name, server }: &OneRoleArgs, rule: Rule) -> Result<Exit, Error> {
     let mut client = server.client();
-    let old_rules = match unless_refused(query_by(&mut client, AccessQuery::Role(name.clone())))? {
+    let read_role = |reader: &mut Client| query_by(reader, AccessQuery::Role(name.clone()));
+    let old_rules = match advisory_read::before_write(&mut client, read_role)? {
         Some(AccessReport::Roles(roles)) => roles.into_iter().flat_map(|role| role.rules).collect(),
         _ => Vec::new(),
     };

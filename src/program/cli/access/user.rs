@@ -45,6 +45,7 @@ pub struct UserArgs {
 #[derive(Subcommand, Debug)]
 enum UserCommand {
     /// Adds a user
+    #[command(after_help = "Example:\n  raftkv user add shop --home shop/")]
     Add(AddArgs),
     /// Shows all users in a table
     List(ServerArgs),

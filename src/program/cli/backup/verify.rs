@@ -80,7 +80,8 @@ fn say(BackupFile { name, image, etcd, .. }: &BackupFile, json: bool) -> Exit {
         }));
     }
     let style = Style::of_stdout();
-    let (taken, keys) = (style.date(head.taken_ms), counted(*records, "key", "keys"));
+    let taken = style.date(head.taken_ms);
+    let keys = counted(*records, "key", "keys");
     let line = format!(
         "{name}: intact; cluster {}, {taken}, index {}, revision {revision}, {keys}, {}",
         head.cluster_name,

@@ -23,7 +23,7 @@ use super::output::{complain, emit};
 #[command(after_help = "\
 Examples:
   raftkv certs new-cluster certs --nodes 1=db1,2=db2,3=db3
-  raftkv node --id 1 --certs certs/node1 --listen db1:5001 --peer 2=db2:5001 --peer 3=db3:5001
+  raftkv node --id 1 --certs certs/node1 --listen 10.0.0.1:5001 --advertise db1:5001 --peer 2=db2:5001 --peer 3=db3:5001
   raftkv status --server db1 --certs certs/client
   raftkv certs add certs 4=db4 billing        a further node, and a further client
   raftkv certs add-user certs root            logs in as the user root; see raftkv manual users")]
@@ -180,9 +180,9 @@ fn perform(verb: CertsVerb) -> io::Result<String> {
                 name = name.to_lowercase();
             }
             authority.revoke(&name)?;
-            Ok(format!(
-                "{name} is revoked. Copy crl.pem to all nodes and clients. A running node applies it within 2 s.\n"
-            ))
+            // A client checks only the certificates of nodes.
+            let receivers = if is_node(&name) { "all nodes and clients" } else { "all nodes" };
+            Ok(format!("{name} is revoked. Copy crl.pem to {receivers}. A running node applies it within 2 s.\n"))
         }
     }
 }

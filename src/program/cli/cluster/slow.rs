@@ -123,7 +123,11 @@ fn peaks_text<'a>(lists: impl Iterator<Item = &'a SlowList>, style: Style) -> St
     }
     peaks.sort_by_key(|(_, peak)| std::cmp::Reverse(peak.share.cost_bytes_per_second));
     let mut rows = vec![["CLIENT", "PROTOCOL", "USUAL REQUEST", "COST", "SHARE", "NODE", "PEAK AT"].map(String::from)];
-    for (node, PeakShare { share, peak_ms, .. }) in peaks.into_iter().take(PEAKS_SHOWN_MAX) {
+    peaks.truncate(PEAKS_SHOWN_MAX);
+    let has_frames = peaks.iter().any(|(_, peak)| peak.share.protocol.as_deref() == Some("frames"));
+    let legend =
+        if has_frames { "frames is the protocol of raftkv's own commands and of its Rust library\n" } else { "" };
+    for (node, PeakShare { share, peak_ms, .. }) in peaks {
         rows.push([
             client_text(share),
             or_dash(share.protocol.as_ref()),
@@ -134,15 +138,19 @@ fn peaks_text<'a>(lists: impl Iterator<Item = &'a SlowList>, style: Style) -> St
             style.date(*peak_ms),
         ]);
     }
-    format!("largest clients of the last hour:\n{}\n", aligned(&rows))
+    format!("largest clients of the last hour:\n{}{legend}\n", aligned(&rows))
 }
 
 fn shares_text(list: &SlowList, style: Style) -> String {
     let mut out = format!("largest shares of the recent work of node {}:\n", list.id);
     for share in &list.shares {
         let mut line = format!("client {}  (cost: {}/s)", client_text(share), style.size(share.cost_bytes_per_second));
-        line.extend(share.protocol.as_ref().map(|protocol| format!("  {protocol}")));
-        line.extend(share.usual_request.as_ref().map(|request| format!(", mostly {request}")));
+        if let Some(protocol) = &share.protocol {
+            line += &format!("  {protocol}");
+        }
+        if let Some(request) = &share.usual_request {
+            line += &format!(", mostly {request}");
+        }
         writeln!(out, "  {:5.1} %  {}", 100.0 * share.ratio(), sentence(&line)).expect("a string grows");
     }
     out + "\n"
@@ -150,7 +158,9 @@ fn shares_text(list: &SlowList, style: Style) -> String {
 
 fn client_text(share: &ClientShare) -> String {
     let mut text = share.address.as_deref().unwrap_or("not shown").to_string();
-    text.extend(share.user.as_deref().map(user_text));
+    if let Some(user) = &share.user {
+        text += &user_text(user);
+    }
     text
 }
 
@@ -160,12 +170,22 @@ fn user_text(user: &str) -> String {
 
 fn request_text(node: NodeId, slow: &SlowRequest, style: Style) -> String {
     let mut what = slow.command.clone();
-    what.extend(slow.key.as_ref().map(|key| format!(" {}", key_text(key, Quotes::Always))));
-    what.extend(slow.is_key_cut.then_some("..."));
-    what.extend((slow.requests > 1).then(|| format!(" and {} more", slow.requests - 1)));
+    if let Some(key) = &slow.key {
+        what += &format!(" {}", key_text(key, Quotes::Always));
+    }
+    if slow.is_key_cut {
+        what += "...";
+    }
+    if slow.requests > 1 {
+        what += &format!(" and {} more", slow.requests - 1);
+    }
     let mut who = format!("node {node}");
-    who.extend(slow.client.as_ref().map(|client| format!(", client {client}")));
-    who.extend(slow.user.as_deref().map(user_text));
+    if let Some(client) = &slow.client {
+        who += &format!(", client {client}");
+    }
+    if let Some(user) = &slow.user {
+        who += &user_text(user);
+    }
     let stages = slow.timeline.spans.iter().map(|span| {
         let on_node = if span.node == node { String::new() } else { format!(" on node {}", span.node) };
         format!("{}{on_node} {}", span.label(), brief(span.took))

@@ -17,11 +17,11 @@ use crate::{Exit, VERSION, output};
 /// The time for each answer about priorities. The hand-over is complete by then, so a silent node must not hold up the command.
 const PRIORITIES_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Makes another node the leader, without a pause for clients
+/// Makes another node the leader; requests pause only briefly
 #[derive(Args, Debug)]
 #[command(after_help = "\
-A leader that you stop with SIGTERM or Ctrl-C hands over by itself. Use this command before the leader's machine \
-becomes slow, or to choose a certain leader.
+A leader that you stop with SIGTERM or Ctrl-C hands over by itself. Use this command before planned work that will \
+slow the leader's machine, or to choose the leader.
 
 The command suspends leader priorities (--leader-priority) until the next election, even if it names the present leader. To end \
 the suspension, restart the leader.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use raftkv_api::{LeaseCommand, Outcome, Request, TimeLeft};
-use raftkv_base::LeaseId;
 use raftkv_base::limits::{TTL_MAX, TTL_MIN};
+use raftkv_base::{LeaseId, counted};
 use raftkv_wire::LineForm;
 
 use super::lease_list;
@@ -32,6 +32,7 @@ pub struct LeaseArgs {
 #[derive(Subcommand, Debug)]
 enum LeaseVerb {
     /// Begins a lease, and prints its id
+    #[command(after_help = "Example:\n  id=$(raftkv lease grant 30s)")]
     Grant {
         #[command(flatten)]
         server: ServerArgs,
@@ -73,7 +74,7 @@ struct NamedLease {
 
 #[derive(Args, Debug)]
 struct NoTimeArgs {
-    /// If the key is absent or permanent, print nothing (also with --json) and exit with status 5
+    /// If there is no TTL to print, print nothing (also with --json) and exit with status 5
     #[arg(short = 'e', long)]
     exit_status: bool,
 }
@@ -118,6 +119,10 @@ fn show(server: &ServerArgs, request: &Request, absent: &NoTimeArgs) -> Exit {
 }
 
 fn time_left_line(TimeLeft { time, lease, keys, .. }: TimeLeft, style: Style) -> String {
-    let lease = lease.map_or(String::new(), |id| format!(" lease {id} keys {keys}"));
-    format!("{}{lease}\n", style.exact_duration(time))
+    let time = style.exact_duration(time);
+    match (lease, style) {
+        (None, _) => format!("{time}\n"),
+        (Some(id), Style::Pipe) => format!("{time} lease {id} keys {keys}\n"),
+        (Some(id), Style::Terminal) => format!("{time} left, lease {id}, {}\n", counted(keys, "key", "keys")),
+    }
 }

@@ -19,7 +19,9 @@ use crate::output::table::or_dash;
 use crate::output::{self, emit, emit_part};
 
 pub fn run(server: &ServerArgs) -> Exit {
-    let (mut client, json, style) = (server.client(), server.answers.json, Style::of_stdout());
+    let mut client = server.client();
+    let json = server.answers.json;
+    let style = Style::of_stdout();
     let mut next_after = Some(LeaseId(0));
     let mut is_empty = true;
     while let Some(after) = next_after {

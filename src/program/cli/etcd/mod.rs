@@ -6,7 +6,7 @@
 //! | `flags` | the table of flags, and their three sources |
 //! | `node_options` | the timings, and the options of `raftkv node` that etcd lacks |
 //! | `logging` | etcd's log formats and outputs |
-//! | `logins` | the lifetime and the key of tokens, and the cost of hashes |
+//! | `logins` | the validity and the key of tokens, and the cost of hashes |
 //! | `tls`, `ciphers` | the certificates of clients and peers; the versions of TLS and the cipher suites |
 //! | `storage` | the quota, compaction, and the limits of requests |
 //! | `ports` | the URLs on which the node listens |

@@ -128,9 +128,13 @@ fn entry(argument: &Arg) -> Entry {
             sentences.push(format!("Values: {}", choices.join(", ")));
         }
         let default = argument.get_default_values().first().filter(|_| !argument.is_hide_default_value_set());
-        sentences.extend(default.map(|value| format!("Default: `{}`", value.display())));
+        if let Some(value) = default {
+            sentences.push(format!("Default: `{}`", value.display()));
+        }
     }
-    sentences.extend(argument.get_env().map(|name| format!("Variable: {}", name.display())));
+    if let Some(name) = argument.get_env() {
+        sentences.push(format!("Variable: {}", name.display()));
+    }
     sentences.retain(|sentence| !sentence.is_empty());
     let syntax = match argument.get_short() {
         Some(letter) => format!("-{letter}, {argument}"),

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io;
 
 use clap::error::ErrorKind;
-use clap::{Command, CommandFactory, Error};
+use clap::{Arg, Command, CommandFactory, Error};
 use rustix::termios::tcgetwinsize;
 
 use super::groups::{GROUPS, summary};
@@ -50,9 +50,22 @@ pub fn render(arguments: &[OsString], width: usize) -> Help {
     let program = Arguments::command();
     let blocks = notes::of(asked_about(&program, arguments));
     let template = program_template(program.clone(), width);
-    let parser = notes::removed(program).help_template(template).term_width(width);
+    let parser = own_options_first(notes::removed(program)).help_template(template).term_width(width);
     let options = parser.try_get_matches_from(arguments).expect_err("these arguments ask for help");
     Help { options, notes: blocks.iter().map(|block| format!("\n{}", block_text(block, width))).collect() }
+}
+
+/// Moves the options that most commands share behind the command's own options, also in the commands below it.
+fn own_options_first(command: Command) -> Command {
+    const SHARED: [&str; 7] = ["server", "certs", "user", "password-file", "token-file", "timeout-ms", "json"];
+    // clap numbers the options from 0, and gives `--help` the number 999.
+    const FIRST_SHARED_POSITION: usize = 900;
+    let is_client = command.get_arguments().any(|option| option.get_long() == Some("server"));
+    let reorder = |option: Arg| match SHARED.iter().position(|name| option.get_long() == Some(name)) {
+        Some(position) if is_client => option.display_order(FIRST_SHARED_POSITION + position),
+        _ => option,
+    };
+    command.mut_args(reorder).mut_subcommands(own_options_first)
 }
 
 fn terminal_width() -> usize {

@@ -75,6 +75,13 @@ fn each_way_to_ask_gives_the_notes_of_the_same_command() {
 }
 
 #[test]
+fn the_own_options_of_a_command_come_before_the_shared_ones() {
+    let text = help_text("raftkv quota change --help", usize::MAX);
+    let options = text.split_once("Options:").unwrap().1;
+    assert!(options.find("--no-keys").unwrap() < options.find("--server").unwrap(), "{text}");
+}
+
+#[test]
 fn no_width_of_the_terminal_tears_an_example() {
     let program = program();
     for command in all_commands(&program).into_iter().filter(|command| !examples_of(command).is_empty()) {

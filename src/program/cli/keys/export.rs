@@ -205,7 +205,9 @@ fn unwritten(error: &io::Error, destination: &Destination) -> Exit {
 
 fn report(args: &ExportArgs, destination: &Destination, keys: u64, bytes: u64, revision: Revision) -> Exit {
     let style = if destination.shares_stdout() { Style::of_stderr() } else { Style::of_stdout() };
-    let (file, count, size) = (destination.name(), counted(keys, "key", "keys"), style.size(bytes));
+    let file = destination.name();
+    let count = counted(keys, "key", "keys");
+    let size = style.size(bytes);
     let sentence = raftkv_wire::sentence(&format!("{file}: {count} as of revision {revision}, {size}"));
     let mut line = BytesMut::new();
     if args.json {

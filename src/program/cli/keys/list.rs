@@ -12,6 +12,7 @@ use raftkv_wire::Selection;
 use super::single::{bytes, failed, format};
 use super::trace::TraceArgs;
 use crate::arguments::client::{ReadArgs, ServerArgs};
+use crate::arguments::pasted::warn_about_pattern;
 use crate::output::{Format, complain, emit_part, results};
 use crate::{Exit, output};
 
@@ -91,6 +92,7 @@ pub fn run(args: ListArgs) -> Exit {
     let order = if args.reverse { Order::Descending } else { Order::Ascending };
     let selection = Selection { prefix: bytes(args.prefix), from, after, before, limit: args.limit, order };
     let revision = args.revision.map(Revision);
+    let prefix = selection.prefix.clone();
     args.trace.run(args.server.reader(args.read), printer.format, |client| {
         let printed = if selection.is_plain(content, revision) {
             let outcome = |Page { revision, keys, more }| Outcome::Keys { revision, keys, more };
@@ -100,7 +102,7 @@ pub fn run(args: ListArgs) -> Exit {
             let scan = PagedScan { scan: selection.scan(content), revision };
             results::print_scan(client, scan, |page| printer.print(page))
         };
-        printed.break_value().unwrap_or_else(|| printer.finish(content))
+        printed.break_value().unwrap_or_else(|| printer.finish(content, &prefix))
     })
 }
 
@@ -143,7 +145,10 @@ impl PagePrinter {
         })
     }
 
-    fn finish(&self, content: ScanContent) -> Exit {
+    fn finish(&self, content: ScanContent, prefix: &[u8]) -> Exit {
+        if !self.has_found {
+            warn_about_pattern(prefix);
+        }
         if self.is_ambiguous {
             let (all, each) = if content == ScanContent::Pairs { ("keys or values", "one") } else { ("keys", "key") };
             let way_out = match self.end {

@@ -7,16 +7,15 @@ use bytes::Bytes;
 use raftkv_api::{Lifetime, TimeLeft};
 use raftkv_client::{Client, Error};
 
-use crate::access::{own, unless_refused};
-use crate::arguments::client::ServerArgs;
+use crate::access::{advisory_read, own};
 use crate::output::readable::{self, Style};
 
 /// Call this before the put, and print the warning after its success.
-pub fn warning_for_put(server: &ServerArgs, key: &Bytes, lifetime: Option<Lifetime>) -> Result<Option<String>, Error> {
+pub fn warning_for_put(client: &mut Client, key: &Bytes, lifetime: Option<Lifetime>) -> Result<Option<String>, Error> {
     if lifetime.is_some() || Style::of_stdout() == Style::Pipe || Style::of_stderr() == Style::Pipe {
         return Ok(None);
     }
-    Ok(unless_refused(time_left(&mut server.client(), key))?.flatten().map(warning))
+    Ok(advisory_read::before_write(client, |reader| time_left(reader, key))?.flatten().map(warning))
 }
 
 /// A user who may only write must not appear in the audit log with a refused read.

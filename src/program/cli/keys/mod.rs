@@ -6,10 +6,12 @@
 //! | `list`, `transaction` | `raftkv list` and `raftkv txn` |
 //! | `export`, `import` | keys and values as text |
 //! | `batched_writes` | sends consecutive writes together, for scripts and imports |
+//! | `deleted_range` | the advice after the delete of a prefix or range |
 //! | `lost_expiry` | warns that a put has made an expiring key permanent |
 //! | `trace` | the timelines of `--trace` |
 
 pub(crate) mod batched_writes;
+mod deleted_range;
 pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod list;

@@ -1,5 +1,6 @@
 //! `put`, `get`, `delete`, `add` and `session`: one request, for scripts.
 
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
@@ -14,6 +15,7 @@ use raftkv_base::{LeaseId, Revision};
 use raftkv_client::{Client, Error};
 use raftkv_wire::LineForm;
 
+use super::deleted_range::DeletedRange;
 use super::lost_expiry;
 use super::trace::TraceArgs;
 use super::write_args::{ConditionArgs, OnceArgs};
@@ -83,7 +85,7 @@ pub struct GetArgs {
     key: OsString,
 }
 
-/// Removes a key; prints OK, or (nil) if it was absent
+/// Removes a key, or all keys of a prefix or range. For one key, it prints OK, or (nil) if the key was absent
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  raftkv delete greeting\n  raftkv delete -e greeting || echo 'there was none'\n  raftkv delete --prefix user/"
@@ -144,17 +146,19 @@ pub struct SessionArgs {
 
 pub fn put(args: PutArgs) -> Exit {
     let lifetime = args.ttl.map(Lifetime::Ttl).or(args.lease.map(Lifetime::Lease));
-    let (key, format) = (bytes(args.key), format(&args.server));
+    let key = bytes(args.key);
+    let format = format(&args.server);
     let value = match read_value(args.value) {
         Ok(value) => value,
         Err(error) => return failed(&error, format),
     };
-    let warning = match lost_expiry::warning_for_put(&args.server, &key, lifetime) {
+    let mut client = args.server.client();
+    let warning = match lost_expiry::warning_for_put(&mut client, &key, lifetime) {
         Ok(warning) => warning,
         Err(error) => return failed(&error, format),
     };
     let request = args.once.number(Action::put_for(key, value, lifetime).into_request(args.conditions.expected()));
-    let exit = write(&args.server, args.trace, Ok(request), LineForm::Plain, |_| false);
+    let exit = args.trace.run(client, format, |client| send(client, &request, LineForm::Plain, format, |_| false));
     if let Some(warning) = warning.filter(|_| exit == Exit::Done) {
         complain(&warning);
     }
@@ -163,6 +167,7 @@ pub fn put(args: PutArgs) -> Exit {
 
 pub fn delete(args: DeleteArgs) -> Exit {
     let key = bytes(args.key);
+    let prefix = args.prefix.then(|| key.clone());
     let of_range = |range| Action::DeleteRange(range).into_request(Vec::new());
     let request = match args.before {
         Some(end) => raftkv_wire::range_between(&key, &bytes(end)).map(of_range),
@@ -170,9 +175,15 @@ pub fn delete(args: DeleteArgs) -> Exit {
         None => Ok(Action::Delete { key }.into_request(args.conditions.expected())),
     };
     let request = request.map(|request| args.once.number(request)).map_err(Error::Refused);
-    write(&args.server, args.trace, request, LineForm::Plain, |outcome| {
+    let deleted_range = Cell::new(None);
+    let exit = write(&args.server, args.trace, request, LineForm::Plain, |outcome| {
+        deleted_range.set(DeletedRange::of(outcome));
         args.exit_status && has_deleted_nothing(outcome)
-    })
+    });
+    if let Some(deleted) = deleted_range.get() {
+        deleted.advise(prefix.as_deref());
+    }
+    exit
 }
 
 /// Only a cluster with an older member refuses a lone range delete for its size. An older leader names no command.
@@ -181,7 +192,8 @@ fn advise_on_large_range(request: &Request, error: &Error) {
     if is_too_large && request.describe().is_lone_range_delete() {
         complain(
             "a member runs an older version; upgrade all members, or delete the keys one by one, which is not atomic: \
-             raftkv list -e PREFIX | sed 's/^/DELETE /' | raftkv client. For a range, list with --from and --before",
+             raftkv list -e PREFIX | sed 's/^/DELETE /' | raftkv client. Give both commands the same --server, --certs and \
+             login as this one. For a range, list with --from and --before",
         );
     }
 }
@@ -216,15 +228,25 @@ pub fn write(
         Ok(request) => request,
         Err(error) => return failed(&error, format),
     };
-    trace.run(server.client(), format, |client| match client.call(&request) {
+    trace.run(server.client(), format, |client| send(client, &request, form, format, is_absent))
+}
+
+fn send(
+    client: &mut Client,
+    request: &Request,
+    form: LineForm,
+    format: Format,
+    is_absent: impl Fn(&Outcome) -> bool,
+) -> Exit {
+    match client.call(request) {
         Ok(outcome) if is_absent(&outcome) => Exit::Absent,
-        Ok(outcome) => print_written(&request, outcome, form, format),
+        Ok(outcome) => print_written(request, outcome, form, format),
         Err(error) => {
             let exit = failed(&error, format);
-            advise_on_large_range(&request, &error);
+            advise_on_large_range(request, &error);
             exit
         }
-    })
+    }
 }
 
 fn print_written(request: &Request, outcome: Outcome, form: LineForm, format: Format) -> Exit {

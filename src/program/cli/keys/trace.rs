@@ -13,8 +13,8 @@ use crate::{Exit, output};
 
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct TraceArgs {
-    /// After the answer, print how long each stage of the request took on each node. With --raw, these times go to
-    /// standard error
+    /// After the answer, print how long each stage of the request took on each node. raftkv get --raw prints these
+    /// times to standard error
     #[arg(long)]
     trace: bool,
 }

@@ -50,10 +50,16 @@ pub fn run(args: HistoryArgs) -> Exit {
             Err(error) => return Failure::from(error).report(args.server.answers.json),
         }
     }
+    let reaches_start = listing.versions.until.is_none() && listing.oldest > Revision::ZERO;
     if listing.is_empty && listing.format != Format::Json {
-        complain("history takes one exact key; raftkv diff shows the changes below a prefix");
+        complain(
+            "history takes one exact key, which includes the home of its user unless you log in as that user; raftkv diff \
+             shows the changes below a prefix",
+        );
     }
-    if listing.versions.until.is_none() && listing.oldest > Revision::ZERO {
+    if reaches_start && listing.is_empty {
+        complain(&format!("this key has not changed since revision {}, where the history begins", listing.oldest));
+    } else if reaches_start {
         complain(&format!("the history begins after revision {}; earlier changes are gone", listing.oldest));
     }
     Exit::Done

@@ -33,7 +33,7 @@ use promotion::{Ended, await_vote};
 /// Shows or changes the members of the cluster
 #[derive(Args, Debug)]
 #[command(after_help = "\
-You need none of these commands to add a node: a node that starts with --join adds itself to the cluster.
+Without authentication, you need none of these commands to add a node: a node that starts with --join adds itself.
 If a node has lost its volume, start it with an empty directory and --auto-rejoin.
 
 Examples:
@@ -55,8 +55,8 @@ enum MemberCommand {
     /// Removes a member, even if it is dead or is the leader
     #[command(aliases = ["rm", "delete"])]
     #[command(after_help = "\
-The removed node stops serving clients, and the cluster never accepts its data directory again. A node with an empty \
-directory may reuse the id.
+The removed node stops serving clients, and the cluster never accepts its data directory again. Without TLS, a node \
+with an empty directory may reuse the id. With TLS, the cluster never accepts the id again.
 
 Example:
   raftkv member remove 4")]
@@ -98,8 +98,8 @@ struct ListArgs {
 #[derive(Args, Debug)]
 #[command(override_usage = "raftkv member add [OPTIONS] <ID=HOST:PORT>")]
 #[command(after_help = "\
-Start the node with an empty directory and --join, before or after this command. The command is optional, because a \
-node with --join adds itself.
+Start the node with an empty directory and --join, before or after this command. Without authentication, the \
+command is optional, because a node with --join adds itself.
 
 Examples:
   raftkv member add 4=four:5001

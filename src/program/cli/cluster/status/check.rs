@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use raftkv_api::{ErrorCode, MemberList, Status};
 use raftkv_base::{LogIndex, NodeId, Role, counted};
-use raftkv_client::{Client, ClusterStatus, Deadline, Leading, Seen};
+use raftkv_client::{Client, ClusterStatus, Deadline, Error, Leading, Seen};
 use serde_json::{Value, json};
 
 use super::{CATCH_UP, LOOK_AGAIN, broken_links, login_refusal, members, mixed_clusters, verdict};
@@ -35,6 +35,17 @@ impl Fault {
     fn new(node: Option<NodeId>, reason: String) -> Fault {
         Fault { node, reason, is_lag: false }
     }
+
+    fn of_storage_error(node: Option<NodeId>, error: &Error) -> Fault {
+        if error.is(ErrorCode::PermissionDenied) {
+            Fault::new(
+                None,
+                "the problems of the nodes can't be checked, because that needs the role monitor".to_string(),
+            )
+        } else {
+            Fault::new(node, format!("it does not report its storage: {}", error.why()))
+        }
+    }
 }
 
 /// One round of questions to all nodes.
@@ -48,17 +59,20 @@ struct Round {
 pub fn run(server: &ServerArgs, patience: Patience) -> Exit {
     let mut client = server.client();
     let until = Instant::now() + client.settings().timeout;
-    let (round, mut faults) = loop {
-        let (round, faults) = await_catch_up(&mut client, until);
-        let is_final = faults.is_empty() || login_refusal(&round.cluster_status).is_some();
-        if is_final || patience == Patience::CatchUp || Instant::now() >= until {
+    let (round, faults) = loop {
+        let (round, mut faults) = await_catch_up(&mut client, until);
+        let mut is_denied = login_refusal(&round.cluster_status).is_some();
+        if faults.is_empty()
+            && let Some((node, error)) = storage_error(&client, &round)
+        {
+            is_denied = error.is(ErrorCode::PermissionDenied);
+            faults.push(Fault::of_storage_error(node, &error));
+        }
+        if faults.is_empty() || is_denied || patience == Patience::CatchUp || Instant::now() >= until {
             break (round, faults);
         }
         Deadline::until(until).pause(LOOK_AGAIN);
     };
-    if faults.is_empty() {
-        faults.extend(why_problems_are_unknown(&client, &round));
-    }
     let printed = print(&round, &faults, server);
     if round.statuses().next().is_none() {
         return printed.max(verdict(&round.cluster_status, None));
@@ -81,14 +95,10 @@ fn await_catch_up(client: &mut Client, timeout_at: Instant) -> (Round, Vec<Fault
 }
 
 /// A node shows a user without the role monitor an empty list of problems. The request for the storage needs the same role.
-fn why_problems_are_unknown(client: &Client, round: &Round) -> Option<Fault> {
+fn storage_error(client: &Client, round: &Round) -> Option<(Option<NodeId>, Error)> {
     let seen = round.cluster_status.nodes.iter().find(|seen| seen.status.is_ok())?;
     let error = client.storage(&seen.address).err().filter(|error| !output::is_from_older_node(error))?;
-    Some(if error.is(ErrorCode::PermissionDenied) {
-        Fault::new(None, "the problems of the nodes can't be checked, because that needs the role monitor".to_string())
-    } else {
-        Fault::new(seen.id, format!("it does not report its storage: {}", error.why()))
-    })
+    Some((seen.id, error))
 }
 
 fn print(round: &Round, faults: &[Fault], server: &ServerArgs) -> Exit {
@@ -137,7 +147,10 @@ impl Round {
             let fault = |seen: &Seen| Some(Fault::new(seen.id, why_silent(seen)?));
             return self.cluster_status.nodes.iter().filter_map(fault).collect();
         }
-        let mut faults = Vec::from_iter(mixed_clusters(&self.cluster_status).map(|reason| Fault::new(None, reason)));
+        let mut faults = Vec::new();
+        if let Some(reason) = mixed_clusters(&self.cluster_status) {
+            faults.push(Fault::new(None, reason));
+        }
         if self.leading.is_none() {
             faults.push(Fault::new(None, "the cluster has no leader; raftkv status names the next step".to_string()));
         }
@@ -149,7 +162,9 @@ impl Round {
         }
         for status in self.statuses() {
             let mut reasons = self.reasons_of(status);
-            reasons.extend((!member_ids.contains(&status.id)).then(|| "it is no member of the cluster".to_string()));
+            if !member_ids.contains(&status.id) {
+                reasons.push("it is no member of the cluster".to_string());
+            }
             if reasons.is_empty() && status.applied < goal {
                 let entries = counted(goal.0 - status.applied.0, "committed log entry", "committed log entries");
                 faults.push(Fault {
@@ -175,9 +190,12 @@ impl Round {
             _ => {}
         }
         // The remaining signs mostly repeat a problem that the node has named itself.
-        if reasons.is_empty() {
-            let listed = self.members.iter().flat_map(|list| &list.members).find(|member| member.id == status.id);
-            reasons.extend(listed.map(|member| member.problem.clone()).filter(|problem| !problem.is_empty()));
+        let listed = self.members.iter().flat_map(|list| &list.members).find(|member| member.id == status.id);
+        if let Some(member) = listed
+            && reasons.is_empty()
+            && !member.problem.is_empty()
+        {
+            reasons.push(member.problem.clone());
         }
         if reasons.is_empty() && status.role == Role::Uncounted {
             reasons.push("it counts in no quorum".to_string());

@@ -19,8 +19,18 @@ pub fn cell(size: HistorySize, retention: Option<&HistoryRetention>, style: Styl
 
 pub fn lines(retention: &HistoryRetention, now: SystemTime, style: Style) -> String {
     let mut oldest = format!("revision {}", retention.oldest_revision);
-    oldest.extend(retention.oldest_date_ms.map(|date_ms| format!(", {}", style.ago(date_ms, now))));
+    if let Some(date_ms) = retention.oldest_date_ms {
+        oldest += &format!(", {}", style.ago(date_ms, now));
+    }
     format!("history limit: {}{}\nundo reaches back to: {oldest}\n", size_limit(retention), age_limit(retention))
+}
+
+/// Without this line, the reach of an undo would look safe just before a compaction ends it.
+pub fn line_about_excess(size: HistorySize, retention: &HistoryRetention) -> Option<&'static str> {
+    let is_compacted = retention.limited_by != HistoryLimitKind::Quota;
+    (is_compacted && size.plain_bytes > retention.plain_bytes_max?).then_some(
+        "the history is over its limit, so its oldest revisions will be gone within a minute; see raftkv manual undo\n",
+    )
 }
 
 fn size_limit(retention: &HistoryRetention) -> String {
@@ -54,6 +64,17 @@ mod tests {
     use raftkv_base::Revision;
 
     use super::*;
+
+    #[test]
+    fn only_a_history_that_compaction_will_shorten_gets_a_line_about_its_excess() {
+        let mut retention = HistoryRetention::default();
+        let has_line = |bytes, retention| line_about_excess(HistorySize::new(bytes, 0, 0), &retention).is_some();
+        assert!(!has_line(101, retention));
+        retention.plain_bytes_max = Some(100);
+        assert!(has_line(101, retention) && !has_line(100, retention));
+        retention.limited_by = HistoryLimitKind::Quota;
+        assert!(!has_line(101, retention));
+    }
 
     #[test]
     fn the_lines_name_the_origin_of_each_limit() {

@@ -100,7 +100,8 @@ pub struct StatusArgs {
     #[arg(long)]
     wait: bool,
     /// Check that each member answers, follows the leader, has applied the committed log, and reports no problem.
-    /// Prints the reasons instead of the tables. With authentication, it needs the role monitor
+    /// A full quota does not fail the check, because it is no problem of a node. Prints the reasons instead of the tables.
+    /// With authentication, it needs the role monitor
     #[arg(long, conflicts_with_all = ["latency", "only", "safe_to_stop", "while_needed"])]
     check: bool,
     /// Show how long each stage of a request takes in each node: in the last minute, and since the node's start
@@ -281,15 +282,24 @@ pub fn verdict(cluster_status: &ClusterStatus, leading: Option<&Leading>) -> Exi
             complain(&quorum::step_without_status());
             return Exit::Refused;
         }
-        let refuses = |seen: &Seen| matches!(seen.status, Err(Error::Refused(_)));
-        complain(match cluster_status.nodes.iter().any(refuses) {
-            true => "no node has room for this client; try again, or raise --connections-max",
-            false => "no node can be reached; is one running, and does --server name it?",
-        });
+        complain(why_none_is_reached(cluster_status));
         return Exit::Unreachable;
     }
     complain(&format!("no leader; {reached} of {} known nodes can be reached from here", cluster_status.nodes.len()));
     Exit::Refused
+}
+
+fn why_none_is_reached(cluster_status: &ClusterStatus) -> &'static str {
+    let errors = || cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().err());
+    // The client reports a failed handshake only as text.
+    let is_expiry = |why: &str| why.contains("certificate") && why.contains("has expired");
+    if errors().any(|error| matches!(error, Error::Refused(_))) {
+        "no node has room for this client; try again, or raise --connections-max"
+    } else if errors().any(|error| is_expiry(&error.why())) {
+        "no node can be reached, and a certificate has expired; next step: renew the certificates; see raftkv manual on-call"
+    } else {
+        "no node can be reached; is one running, and does --server name it?"
+    }
 }
 
 const HEADINGS: [&str; 10] =
@@ -405,6 +415,16 @@ pub mod tests {
     pub fn silent(number: u32) -> Seen {
         let tried = vec![Tried { address: "c:1".into(), why: "connection refused".into() }];
         Seen { address: "c:1".into(), id: Some(id(number)), status: Err(Error::Unreachable { tried }) }
+    }
+
+    #[test]
+    fn an_expired_certificate_leads_to_its_renewal() {
+        let mut cluster_status = ClusterStatus { nodes: vec![silent(1), silent(2)] };
+        assert!(why_none_is_reached(&cluster_status).contains("is one running"));
+        if let Err(Error::Unreachable { tried }) = &mut cluster_status.nodes[1].status {
+            tried[0].why = "its certificate has expired; renew it".to_string();
+        }
+        assert!(why_none_is_reached(&cluster_status).contains("renew the certificates"));
     }
 
     #[test]

@@ -21,7 +21,8 @@ pub fn lines(summary: &QuotaSummary) -> String {
 
 fn line(QuotaInfo { prefix, quota, used }: &QuotaInfo) -> String {
     let is_near = |ratio: Option<f64>| ratio.is_some_and(|ratio| ratio >= Quota::NEARLY_FULL_RATIO);
-    let (mut uses, mut options) = (Vec::new(), Vec::new());
+    let mut uses = Vec::new();
+    let mut options = Vec::new();
     if is_near(quota.keys_ratio(*used)) {
         uses.push(format!("{} of {} keys", used.keys, quota.keys));
         options.push("--keys COUNT");

@@ -108,7 +108,11 @@ impl Stored<'_> {
             return String::new();
         }
         let mut lines = format!("\n{}\n", aligned(&rows));
-        lines.extend(retention.map(|retention| history::lines(&retention, now, style)));
+        if let Some(retention) = &retention {
+            lines += &history::lines(retention, now, style);
+            let size = self.by_authority().next_back().and_then(|leader| leader.history);
+            lines += size.and_then(|size| history::line_about_excess(size, retention)).unwrap_or_default();
+        }
         lines += &format!("continuous backup: {}\n", self.continuous_backup_text(style));
         lines += &format!("last backup: {}\n", self.last_backup_text(now, style));
         lines.extend(self.known().filter_map(|(seen, storage)| {
@@ -130,6 +134,9 @@ impl Stored<'_> {
                 format!("{}, revision {revision}{node}", style.ago(ended_ms, now))
             }
             None if self.known().count() == self.nodes.len() => "none".to_string(),
+            None if style == Style::Terminal => {
+                "none that these nodes know of; raftkv verify checks the backups that you have".to_string()
+            }
             None => "none that these nodes know of".to_string(),
         }
     }

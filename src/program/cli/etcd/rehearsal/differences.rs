@@ -39,7 +39,7 @@ fn of_authentication(flags: &Flags, setup: &Setup, data: &Rehearsal) -> Vec<Stri
             .to_string(),
     ];
     if flags.text("auth-token").starts_with("simple") && !flags.is_given("auth-token-ttl") {
-        differences.push("a login token does not expire; --auth-token-ttl gives it a lifetime".to_string());
+        differences.push("a login token does not expire; --auth-token-ttl limits its validity".to_string());
     }
     let unverified = setup.more.split_tls.as_ref().filter(|tls| !tls.certifies_peers());
     let is_remote = data.requirements.own_urls.iter().any(|url| !raftkv_base::address::is_loopback(&url.address));

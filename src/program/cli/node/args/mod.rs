@@ -154,8 +154,8 @@ pub struct NodeArgs {
     #[arg(default_value_t = milliseconds(limits::REQUEST_TIMEOUT))]
     pub request_timeout_ms: u64,
 
-    /// The latency from which raftkv slow lists a request, in milliseconds. With 0, it lists each request that passes
-    /// consensus [default: 5 times the usual latency of a write, within 10 to 1000]
+    /// The latency from which raftkv slow lists a request, in milliseconds. With 0, it lists every request that goes
+    /// through the consensus thread [default: 5 times the median latency of writes, but at least 10 and at most 1000]
     #[arg(long, value_name = "MS", value_parser = Unit::MS.advising(SLOW_MS))]
     pub slow_ms: Option<u64>,
 
@@ -166,7 +166,8 @@ pub struct NodeArgs {
     pub scrub_hours: u64,
 
     /// How long a thread polls for its next event before it sleeps, in microseconds. Threads poll only under continuous
-    /// load, and never with 0 [default: 0 to 200, from the time to wake a thread, which the node measures at its start]
+    /// load, and never with 0 [default: between 0 and 200. The node chooses it at its start, by measuring how long a
+    /// thread takes to wake]
     #[arg(long, value_name = "US", value_parser = Unit::US.advising(SPIN_US))]
     pub spin_us: Option<u64>,
 
@@ -187,9 +188,9 @@ pub struct NodeArgs {
     #[arg(default_value_t = limits::SNAPSHOT_LOG_BYTES / MIB)]
     pub snapshot_log_mib: u64,
 
-    /// The data limit: the memory that the keys and values may take, in MiB. The smallest limit of all members applies
-    /// to the whole cluster. At the limit, writes that add data get `no_space` [default: 60 % of the memory; down to 40
-    /// % below 640 MiB]
+    /// The data limit: the memory that the keys and values may take, in MiB. The smallest limit of all voters applies
+    /// to the whole cluster. At the limit, writes that add data get `no_space` [default: 60 % of the memory. A node
+    /// with less than 640 MiB uses 40 to 60 %]
     #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(DATA_MIB))]
     pub data_mib: Option<u64>,
 
