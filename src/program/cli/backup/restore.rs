@@ -84,7 +84,8 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5001")]
     address: Address,
 
-    /// The name of the new cluster [default: the name of the old one; raftkv for a snapshot of etcd]
+    /// The name of the new cluster [default: the old cluster's name. A cluster from a snapshot of etcd is
+    /// named raftkv]
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
 

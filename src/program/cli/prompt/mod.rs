@@ -40,7 +40,7 @@ use super::output::{Format, complain};
 const PROMPT: &str = "raftkv> ";
 const TRANSACTION_PROMPT: &str = "   txn> ";
 
-/// Opens a prompt. If standard input is a file or a pipe, runs the command on each of its lines
+/// Opens a prompt. If standard input is a file or a pipe, runs each line as a command
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:

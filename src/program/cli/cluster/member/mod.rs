@@ -56,7 +56,7 @@ enum MemberCommand {
     #[command(aliases = ["rm", "delete"])]
     #[command(after_help = "\
 The removed node stops serving clients, and the cluster never accepts its data directory again. Without TLS, a node \
-with an empty directory may reuse the id. With TLS, the cluster never accepts the id again.
+with an empty directory may reuse the id. With TLS, the cluster refuses the id, so give a new node another id.
 
 Example:
   raftkv member remove 4")]
@@ -64,7 +64,8 @@ Example:
     Replace(ReplaceArgs),
     /// Makes a learner a voter
     #[command(after_help = "\
-A joining node needs no such command: it becomes a voter as soon as it keeps up.
+A joining node needs no such command: it becomes a voter once it has caught up, has enough memory, and all \
+voters respond.
 
 Example:
   raftkv member promote 4")]
@@ -80,7 +81,7 @@ Example:
 #[command(after_help = "\
 Columns:
   ROLE      voter: counts in majorities. learner: gets the data, but does not count
-            joining: a learner that becomes a voter as soon as it keeps up. leaving: a change removes this voter
+            joining: a learner that will become a voter automatically. leaving: a change removes this voter
             (leads): the leader. (replaces 2): node 2 leaves when this node becomes a voter
   LAG       committed log entries that this member does not have on its disk yet
   VERSION   the version that the node runs; - if it does not answer
@@ -142,8 +143,8 @@ struct ReplaceArgs {
 #[derive(Args, Debug)]
 #[command(override_usage = "raftkv member move [OPTIONS] <ID> <HOST:PORT>")]
 #[command(after_help = "\
-A node that starts at a new address tells the cluster by itself. Use this command only if that node can't reach any \
-other node.
+A node that starts at a new address usually tells the cluster by itself. Use this command if that node can't reach \
+any other node, if it rejoins with --join, or if it runs as etcd.
 
 Example:
   raftkv member move 2 two.example.org:5001")]

@@ -50,7 +50,7 @@ Examples:
 
 Columns:
   ROLE        leader, follower, or during an election pre-candidate or candidate
-              learner: gets the data, but does not count. joining: a learner that becomes a voter when it keeps up
+              learner: gets the data, but does not count. joining: a learner that will become a voter automatically
               leaving: a change removes this voter. no member: the cluster has removed this node, or does not know it
               uncounted: the vote and the log of this node count in no majority
               (lease): this leader answers reads without asking the other nodes
@@ -87,7 +87,7 @@ COUNT is usually a number of requests. It counts batches for \"append to durable
 MAX is exact.
 
 Exit status: 0 the cluster has a leader, 1 no leader or a refused login, 3 no node can be reached. The status is 0 \
-even if only the other nodes can reach the leader, because they forward requests to it.
+even if this command reaches only followers, because they forward requests to the leader.
 With --check: 0 all nodes are well, 1 a node is not well or the login can't check that, 3 no node can be reached.
 With --latency: 0 all nodes answered, 1 a node does not measure, 3 a node can't be reached.
 With --safe-to-stop: 0 the node can be stopped, 1 the cluster needs the node or has no leader, 3 no node can be \

@@ -95,8 +95,8 @@ pub struct NodeArgs {
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 
-    /// The address at which clients and peers reach this node [default: the address of --listen. If that stands for all
-    /// interfaces, this node's own entry in --peer]
+    /// The address at which clients and peers reach this node [default: the address of --listen. If --listen is a
+    /// wildcard address, the default is this node's own entry in --peer]
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<Address>,
 
