@@ -22,7 +22,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 #[command(after_help = "\
 Each node also checks its disk once a day by itself (raftkv node --scrub-hours). A node with damaged entries fetches \
 them from the other nodes while it runs; raftkv status shows the progress. It replaces a damaged snapshot by a new one, \
-at the latest after the next write.
+at the latest 30 s after the next write.
 
 Examples:
   raftkv scrub

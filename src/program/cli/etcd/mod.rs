@@ -62,7 +62,8 @@ Examples:
   raftkv etcd --rehearse=before.db --name first      checks a migration beside the running etcd
   raftkv etcd --help                                 all flags; see also raftkv manual swap
 
-Exit status: 0 after a clean stop, 2 wrong flag, 1 any other failure.")]
+Exit status: 0 after a clean stop, 2 wrong flag, 1 any other failure. With RAFTKV_EXIT_TEMPFAIL=on, a temporary \
+failure, such as an address in use, gives 75.")]
 pub struct EtcdArgs {
     /// The flags of etcd 3.4 to 3.7
     #[arg(value_name = "FLAG", trailing_var_arg = true, allow_hyphen_values = true)]

@@ -31,7 +31,8 @@ pub struct ListArgs {
     trace: TraceArgs,
     #[command(flatten)]
     read: ReadArgs,
-    /// Print the bytes of the keys without quotes, and nothing if there are no keys
+    /// Print the bytes of the keys without quotes, and nothing if there are no keys. The output of --trace then goes to
+    /// standard error
     #[arg(long, conflicts_with = "json")]
     raw: bool,
     /// Like --raw, but end each key with a zero byte instead of a newline. Use this in scripts, because keys may

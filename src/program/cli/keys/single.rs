@@ -74,7 +74,8 @@ pub struct GetArgs {
     /// Print the value that the key had at this revision [default: the current value]
     #[arg(long, value_name = "REVISION", allow_negative_numbers = true)]
     revision: Option<u64>,
-    /// Print the value's bytes and nothing else: no quotes, no line end, nothing for an absent key
+    /// Print the value's bytes and nothing else: no quotes, no line end, nothing for an absent key. The output of
+    /// --trace then goes to standard error
     #[arg(long, conflicts_with = "json")]
     raw: bool,
     /// If the key is absent, print nothing (also with --json) and exit with status 5

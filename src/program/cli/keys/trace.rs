@@ -13,8 +13,7 @@ use crate::{Exit, output};
 
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct TraceArgs {
-    /// After the answer, print how long each stage of the request took on each node. raftkv get --raw prints these
-    /// times to standard error
+    /// After the answer, print how long each stage of the request took on each node
     #[arg(long)]
     trace: bool,
 }

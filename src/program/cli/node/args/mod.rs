@@ -166,8 +166,8 @@ pub struct NodeArgs {
     pub scrub_hours: u64,
 
     /// How long a thread polls for its next event before it sleeps, in microseconds. Threads poll only under continuous
-    /// load, and never with 0 [default: between 0 and 200. The node chooses it at its start, by measuring how long a
-    /// thread takes to wake]
+    /// load. The value 0 turns polling off [default: between 0 and 200. The node chooses it at its start, by measuring
+    /// how long a thread takes to wake]
     #[arg(long, value_name = "US", value_parser = Unit::US.advising(SPIN_US))]
     pub spin_us: Option<u64>,
 
