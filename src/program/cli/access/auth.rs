@@ -44,6 +44,9 @@ enum AuthCommand {
     Status(ServerArgs),
     /// Says whether a user has a right, and why. For a user with a home, name the keys without the home
     #[command(after_help = "Exit status: 0 the user has the right, 6 the user lacks it, 1 the question was refused.")]
+    // clap would print the keys first.
+    #[command(override_usage = "raftkv auth check [OPTIONS] <USER> <read|write|readwrite> \
+                                <KEY|--prefix <PREFIX>|--from <KEY>|--before <KEY>|--all>")]
     Check {
         /// The name of the user
         #[arg(value_name = "USER", value_parser = name_of("user"))]

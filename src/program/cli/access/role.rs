@@ -42,6 +42,9 @@ enum RoleCommand {
     Remove(OneRoleArgs),
     /// Grants a right on a key, a prefix or a range. It replaces the role's rule for exactly these keys
     #[command(after_help = "Example:\n  raftkv role grant billing readwrite --prefix invoices/")]
+    // clap would print the keys first.
+    #[command(override_usage = "raftkv role grant [OPTIONS] <ROLE> <read|write|readwrite> \
+                                <KEY|--prefix <PREFIX>|--from <KEY>|--before <KEY>|--all>")]
     Grant {
         #[command(flatten)]
         role: OneRoleArgs,
@@ -52,6 +55,9 @@ enum RoleCommand {
         keys: RuleKeyArgs,
     },
     /// Removes the role's rule for exactly these keys
+    // clap would print the keys first.
+    #[command(override_usage = "raftkv role revoke [OPTIONS] <ROLE> \
+                                <KEY|--prefix <PREFIX>|--from <KEY>|--before <KEY>|--all>")]
     Revoke {
         #[command(flatten)]
         role: OneRoleArgs,
