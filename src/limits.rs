@@ -7,8 +7,8 @@
 //! The other constants protect memory, bound how long one task can delay the others, or set timeouts. Some of them are
 //! settings, and the values here are their defaults. In the comments, "Reached:" introduces what happens at a limit.
 //!
-//! Some comments also tell what other values cost. These ratios were measured as `tools/README.md` describes. They are
-//! rates of 64 writing clients unless a comment says otherwise.
+//! Some comments also tell what other values cost. These ratios were measured as `tools/benchmarks/README.md` describes.
+//! They are rates of 64 writing clients unless a comment says otherwise.
 
 // A program with only the client has all these constants too. So this module includes the files of the other crates.
 #[path = "core/api/limits.rs"]

@@ -42,8 +42,8 @@ jobs:
       - name: Check the packages
         working-directory: target/package-files
         run: |
-          ../../tools/licenses verify raftkv-*/share/raftkv/licenses/sbom.cdx.json
-          ../../tools/arm64 cluster raftkv-*-aarch64/bin/raftkv raftkv-*-x86_64/bin/raftkv
+          ../../tools/release/licenses verify raftkv-*/share/raftkv/licenses/sbom.cdx.json
+          ../../tools/release/arm64 cluster raftkv-*-aarch64/bin/raftkv raftkv-*-x86_64/bin/raftkv
       - uses: actions/upload-artifact@v4
         with:
           name: raftkv-${{ github.ref_name }}

@@ -1,4 +1,4 @@
-//! The hold of an upgrade, with nodes of this version. `tools/upgrade` also takes the way back, with the old programs.
+//! The hold of an upgrade, with nodes of this version. `tools/release/upgrade` also takes the way back, with the old programs.
 
 use raftkv::api::release::Release;
 use raftkv::api::{Action, KeyRange, Transaction};

@@ -84,7 +84,7 @@ fn full_nodes_stay_within_their_memory_while_they_write_and_receive_snapshots() 
 
 #[test]
 #[cfg(target_os = "linux")]
-#[ignore = "takes three minutes; tools/long runs it"]
+#[ignore = "takes three minutes; tools/release/long runs it"]
 fn nodes_whose_data_take_60_percent_stay_within_their_memory() {
     fill_and_catch_up(640, 60);
     fill_and_catch_up(1536, 60);

@@ -419,7 +419,7 @@ fn note(list: &str, line: &str) {
     writeln!(file, "{line}").expect("the list can be written");
 }
 
-/// `tools/licenses` reads TOML, which Python can from version 3.11 on.
+/// `tools/release/licenses` reads TOML, which Python can from version 3.11 on.
 pub fn has_python_with_toml() -> bool {
     let output = Command::new("python3").args(["-c", "import tomllib"]).output();
     output.is_ok_and(|output| output.status.success())
@@ -511,9 +511,9 @@ pub fn disk_state(data_dir: &std::path::Path) -> std::collections::BTreeMap<Vec<
     keys.into_iter().map(|key| (key.to_vec(), view.get(&key).expect("it was listed").value().to_vec())).collect()
 }
 
-/// The released program that `tools/upgrade` names.
+/// The released program that `tools/release/upgrade` names.
 pub fn old_program() -> String {
-    std::env::var("RAFTKV_OLD").expect("RAFTKV_OLD names the old program: use tools/upgrade")
+    std::env::var("RAFTKV_OLD").expect("RAFTKV_OLD names the old program: use tools/release/upgrade")
 }
 
 /// The version of [`old_program`], such as `0.3.2`.

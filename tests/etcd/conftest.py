@@ -28,7 +28,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
 
 @pytest.fixture
 def stores(site: Site, request: pytest.FixtureRequest) -> Stores:
-    assert "RAFTKV" in os.environ, "set RAFTKV to the path of the program raftkv, or run tools/clients"
+    assert "RAFTKV" in os.environ, "set RAFTKV to the path of the program raftkv, or run tools/release/clients"
     kind: type[Store] = Etcd if request.config.getoption("--stand-in") else Raftkv
     return Stores(site, Path(os.environ["RAFTKV"]).resolve(), kind)
 

@@ -35,7 +35,7 @@ def eventually(claim: str, check: Callable[[], Result | None]) -> Result:
 
 def program(name: str) -> str:
     path = shutil.which(name)
-    assert path, f"{name} is not on the PATH; tools/clients installs it"
+    assert path, f"{name} is not on the PATH; tools/release/clients installs it"
     return path
 
 

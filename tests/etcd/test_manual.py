@@ -1,7 +1,7 @@
 """The programs of the manual's pages `python` and `go` pass the linters, and print the output that their pages show.
 
-`tools/clients manual` runs this file. The tests take the programs and the commands from the pages. They replace only the
-addresses, and the folders into which `tools/clients` has installed the clients.
+`tools/release/clients manual` runs this file. The tests take the programs and the commands from the pages. They replace only the
+addresses, and the folders into which `tools/release/clients` has installed the clients.
 """
 
 import os

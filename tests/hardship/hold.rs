@@ -1,4 +1,4 @@
-//! A held upgrade from the program that `RAFTKV_OLD` names, and the way back. `tools/upgrade` runs these tests for each release
+//! A held upgrade from the program that `RAFTKV_OLD` names, and the way back. `tools/release/upgrade` runs these tests for each release
 //! that a hold can name.
 
 use std::process::Command;
@@ -133,7 +133,7 @@ fn go_there_and_back(cluster: &mut Processes, progress: &Progress) -> u64 {
 }
 
 #[test]
-#[ignore = "needs a program of an old version: see tools/upgrade"]
+#[ignore = "needs a program of an old version: see tools/release/upgrade"]
 fn a_held_cluster_and_a_held_single_node_return_to_the_old_version() {
     let _alone = crate::alone();
     for nodes in [3, 1] {

@@ -16,10 +16,10 @@
 //! | `members` | replaced by nodes with empty directories | |
 //! | `quota` | a tenth of a core at full load | root, a cgroup with a quota |
 //! | `slow` | eight kinds of delays, whose causes the nodes must name | for three of them: as `network`, `disks` and `quota` |
-//! | `upgrade` | restarted with a newer version, one after the other; asked by its commands | `tools/upgrade` |
-//! | `hold` | upgraded with a hold, and taken back to the old version, under kills | `tools/upgrade` |
+//! | `upgrade` | restarted with a newer version, one after the other; asked by its commands | `tools/release/upgrade` |
+//! | `hold` | upgraded with a hold, and taken back to the old version, under kills | `tools/release/upgrade` |
 //!
-//! A test that can't run reports the reason. `tools/long` runs each test many times; otherwise it runs once.
+//! A test that can't run reports the reason. `tools/release/long` runs each test many times; otherwise it runs once.
 //!
 //! These tests don't cover a loss of power, because `kill -9` keeps the page cache. The simulator and `crash.rs` cover
 //! it. They don't cover the loss of single messages either, because the kernel sends lost packets again. The simulator

@@ -1,4 +1,4 @@
-//! A rolling upgrade from the program that `RAFTKV_OLD` names to this version. `tools/upgrade` runs these tests for each release.
+//! A rolling upgrade from the program that `RAFTKV_OLD` names to this version. `tools/release/upgrade` runs these tests for each release.
 //! `RAFTKV_NEW` may name another build of this version.
 
 use std::process::Command;
@@ -116,7 +116,7 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
 }
 
 #[test]
-#[ignore = "needs a program of an old version: see tools/upgrade"]
+#[ignore = "needs a program of an old version: see tools/release/upgrade"]
 fn a_cluster_is_upgraded_under_load_one_node_after_the_other() {
     let _alone = crate::alone();
     report_rounds("upgrade", "restarts with another version", || {
@@ -194,7 +194,7 @@ fn assert_commands_work(cluster: &Processes, format: u32, round: &str) {
 }
 
 #[test]
-#[ignore = "needs a program of an old version: see tools/upgrade"]
+#[ignore = "needs a program of an old version: see tools/release/upgrade"]
 fn the_new_commands_work_with_old_nodes_and_with_a_mixed_cluster() {
     let _alone = crate::alone();
     let mut cluster = Processes::prepare(3);

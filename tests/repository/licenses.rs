@@ -1,4 +1,4 @@
-//! The notices that the packages carry. `tools/check-release licenses` also compares their texts with the crates' sources.
+//! The notices that the packages carry. `tools/release/check licenses` also compares their texts with the crates' sources.
 
 use std::process::Command;
 
@@ -9,6 +9,7 @@ fn each_linked_crate_has_a_fit_licence_and_a_notice() {
     if !has_python_with_toml() {
         return skip("each_linked_crate_has_a_fit_licence_and_a_notice", "it needs Python 3.11");
     }
-    let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tools/licenses")).arg("check").output().unwrap();
+    let output =
+        Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tools/release/licenses")).arg("check").output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -1,5 +1,5 @@
 //! Checks that the table in `MUTANTS.md` is complete and matches the source: all known bugs, all guards, and existing
-//! tests. `tools/mutants` checks that these tests really notice the missing guards.
+//! tests. `tools/release/mutants` checks that these tests really notice the missing guards.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,4 @@
-//! The oldest Rust that the README promises. `tools/check-release rust` builds with it.
+//! The oldest Rust that the README promises. `tools/release/check rust` builds with it.
 
 use std::process::Command;
 

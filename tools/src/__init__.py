@@ -1,1 +1,1 @@
-"""The code of the scripts in `tools`. Each folder has the name of its script."""
+"""The code of the scripts in `tools`, and the code that several tools share."""

@@ -1,29 +1,18 @@
-"""Runs a kube-apiserver and other servers on loopback, and sends requests to the API."""
+"""Runs a kube-apiserver on loopback, and sends requests to the API."""
 
 import json
-import os
 import secrets
-import socket
 import ssl
 import subprocess
-import time
-from collections.abc import Callable
-from contextlib import ExitStack, closing
+from contextlib import closing
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
 from typing import Any
 
-HOST = "127.0.0.1"
-# The limit for each wait. It only ends a hang, so it suits a heavily loaded machine.
-DEADLINE_S = 240
-POLL_INTERVAL_S = 0.2
+from .processes import DEADLINE_S, HOST, Processes, ServerError
 
 Object = dict[str, Any]
-
-
-class ServerError(Exception):
-    """A server has ended or refused a request, or a wait has not ended in time."""
 
 
 class Outdated(ServerError):
@@ -40,44 +29,6 @@ def exchange(connection: HTTPConnection, method: str, path: str, body: Object | 
     return content
 
 
-class Processes:
-    """`cleanup` kills the servers. Their files go into `folder`."""
-
-    def __init__(self, folder: Path, cleanup: ExitStack) -> None:
-        self.folder = folder
-        self.cleanup = cleanup
-        # The user's proxies, clusters and settings must reach no program.
-        self.environment = {"PATH": os.environ["PATH"], "HOME": str(folder), "KUBECONFIG": str(folder / "kubeconfig")}
-        self.by_log: dict[Path, subprocess.Popen[bytes]] = {}
-
-    def reserve_port(self) -> int:
-        holder = self.cleanup.enter_context(socket.socket())
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        holder.bind((HOST, 0))
-        return int(holder.getsockname()[1])
-
-    def spawn(self, program: Path, *arguments: str) -> None:
-        log = self.folder / f"{program.name}.log"
-        with log.open("wb") as output:
-            process = subprocess.Popen(
-                [program, *arguments], stdout=output, stderr=output, cwd=self.folder, env=self.environment
-            )
-        # The servers hold nothing that a clean stop would save.
-        self.cleanup.callback(process.wait)
-        self.cleanup.callback(process.kill)
-        self.by_log[log] = process
-
-    def wait(self, what: str, condition: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + DEADLINE_S
-        while not condition():
-            for log, process in self.by_log.items():
-                if process.poll() is not None:
-                    raise ServerError(f"{log.stem} has ended:\n{log.read_text(errors='replace')[-2000:]}")
-            if time.monotonic() > deadline:
-                raise ServerError(f"not within {DEADLINE_S} s: {what}")
-            time.sleep(POLL_INTERVAL_S)
-
-
 class ApiServer:
     """A ready server. The folder of `processes` gets its certificate, and a kubeconfig for an administrator."""
 
@@ -87,6 +38,7 @@ class ApiServer:
         self.write_credentials(processes.folder)
         self.tls = ssl.create_default_context(cafile=processes.folder / "cert.pem")
         processes.spawn(
+            "kube-apiserver",
             program,
             f"--etcd-servers={store_url}",
             f"--bind-address={HOST}",

@@ -2,7 +2,7 @@
 //!
 //! Each guard is a rule that prevents lost data, wrong answers, or an attacker who takes a node down. Production code
 //! asks [`holds`] where it applies a rule, and skips the rule if a test has removed it. That is possible only in a
-//! build with the feature `mutants`, which only the simulator and `tools/mutants` enable. In other builds [`holds`] is
+//! build with the feature `mutants`, which only the simulator and `tools/release/mutants` enable. In other builds [`holds`] is
 //! a constant, and the program contains no guards.
 //!
 //! `tests/MUTANTS.md` lists all guards with the test that notices each one, and how soon. A new guard needs a row
@@ -11,7 +11,7 @@
 //! | removed by | for | with |
 //! |---|---|---|
 //! | the simulator | the thread that runs the seed | `remove` and `assert_nothing` |
-//! | `tools/mutants` | a process and its children | the environment: `RAFTKV_REMOVED=NAME`, `RAFTKV_ASSERTIONS=off` |
+//! | `tools/release/mutants` | a process and its children | the environment: `RAFTKV_REMOVED=NAME`, `RAFTKV_ASSERTIONS=off` |
 
 macro_rules! guards {
     ($($(#[$doc:meta])+ $name:ident,)+) => {

@@ -66,7 +66,7 @@ fn a_home_is_a_store_of_its_own() {
 
 /// The program is unchanged: its address alone has the user.
 #[test]
-#[ignore = "needs tools/clients"]
+#[ignore = "needs tools/release/clients"]
 fn redis_py_works_in_a_home() {
     let mut cluster = Guarded::start(3);
     cluster.root.add_user(tenant("shop"));

@@ -1,4 +1,4 @@
-//! The clients of Redis and etcd, and load balancers, on real nodes. `tools/clients` runs the ignored tests.
+//! The clients of Redis and etcd, and load balancers, on real nodes. `tools/release/clients` runs the ignored tests.
 
 mod etcd;
 mod etcd_compared;

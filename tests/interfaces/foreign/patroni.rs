@@ -144,7 +144,7 @@ fn replicate(rows: usize, databases: &[Database], site: &Site) -> usize {
 }
 
 #[test]
-#[ignore = "needs tools/clients"]
+#[ignore = "needs tools/release/clients"]
 fn postgresql_survives_the_loss_of_its_primary_and_of_the_leader() {
     let mut site = Site::prepare(3).start(&[]);
     let mut databases = ["a", "b", "c"].map(|name| Database::start(name, &site, json!({})));
@@ -183,7 +183,7 @@ fn postgresql_survives_the_loss_of_its_primary_and_of_the_leader() {
 }
 
 #[test]
-#[ignore = "needs tools/clients"]
+#[ignore = "needs tools/release/clients"]
 fn postgresql_replicates_with_a_user_that_has_only_its_prefix() {
     let site = Site::prepare(3).start(&[]);
     let mut gateway = Gateway::to(&site.http(1));
@@ -206,7 +206,7 @@ fn postgresql_replicates_with_a_user_that_has_only_its_prefix() {
 
 /// Debian's unit runs `etcd` without arguments, sets the first two variables, and reads the others from `/etc/default/etcd`.
 #[test]
-#[ignore = "needs tools/clients"]
+#[ignore = "needs tools/release/clients"]
 fn postgresql_fails_over_on_a_node_that_starts_like_the_etcd_of_debian() {
     let mut member = Member::new("db1");
     for (name, value) in [

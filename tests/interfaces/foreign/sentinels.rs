@@ -1,4 +1,4 @@
-//! Real client libraries find the leader by Sentinel, and survive its loss. `tools/clients` installs the libraries.
+//! Real client libraries find the leader by Sentinel, and survive its loss. `tools/release/clients` installs the libraries.
 
 use std::io::BufReader;
 use std::net::Shutdown;
@@ -69,31 +69,31 @@ fn survive_with_login(program: [&str; 2]) {
 }
 
 #[test]
-#[ignore = "needs tools/clients"]
+#[ignore = "needs tools/release/clients"]
 fn redis_py_survives_a_frozen_and_a_killed_leader() {
     survive(&mut Processes::start(3), REDIS_PY, &[]);
 }
 
 #[test]
-#[ignore = "needs tools/clients"]
+#[ignore = "needs tools/release/clients"]
 fn redis_py_with_a_login_survives_a_frozen_and_a_killed_leader() {
     survive_with_login(REDIS_PY);
 }
 
 #[test]
-#[ignore = "needs tools/clients"]
+#[ignore = "needs tools/release/clients"]
 fn ioredis_survives_a_frozen_and_a_killed_leader() {
     survive(&mut Processes::start(3), IOREDIS, &[]);
 }
 
 #[test]
-#[ignore = "needs tools/clients"]
+#[ignore = "needs tools/release/clients"]
 fn ioredis_with_a_login_survives_a_frozen_and_a_killed_leader() {
     survive_with_login(IOREDIS);
 }
 
 #[test]
-#[ignore = "needs tools/clients"]
+#[ignore = "needs tools/release/clients"]
 fn a_killed_leader_causes_no_second_holder_of_a_lock_and_no_excess_over_a_limit() {
     let mut cluster = Processes::start(3);
     let mut rivals = start(&mut cluster, ["python/bin/python", "with_rivals.py"], &[]);

@@ -1,4 +1,4 @@
-//! The exit statuses and the log's priorities that systemd needs. `tools/hosts` tries them under a real systemd.
+//! The exit statuses and the log's priorities that systemd needs. `tools/release/hosts` tries them under a real systemd.
 
 use std::fs;
 use std::net::TcpListener;

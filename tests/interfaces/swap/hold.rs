@@ -53,7 +53,7 @@ fn restart_each(all: &mut [Member], round: &str, choose_program: fn(&mut Member)
 }
 
 #[test]
-#[ignore = "needs a program of an old version: see tools/upgrade"]
+#[ignore = "needs a program of an old version: see tools/release/upgrade"]
 fn held_members_return_to_the_old_version() {
     let mut all = members(3);
     all.iter_mut().for_each(|member| _ = as_old_raftkv(member).variable(HOLD, old_release()));
@@ -70,7 +70,7 @@ fn held_members_return_to_the_old_version() {
 }
 
 #[test]
-#[ignore = "needs a program of an old version: see tools/upgrade"]
+#[ignore = "needs a program of an old version: see tools/release/upgrade"]
 fn the_old_version_opens_a_held_takeover() {
     let mut member = stopped_etcd(&[]);
     member.variable(HOLD, old_release());

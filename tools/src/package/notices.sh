@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Finds Debian's glibc and libgcc for a machine, and lets tools/licenses write the notices of a program.
+# Finds Debian's glibc and libgcc for a machine, and lets tools/release/licenses write the notices of a program.
 
 # The section in which the static build records its glibc and libgcc. So the versions stay known if the program is packed again.
 LIBRARIES_SECTION=.raftkv.libraries
@@ -79,6 +79,6 @@ install_notices() {
     libraries_in "$program"
   )
   # If conda-forge's Rust has built the program, the notices of the standard library come from there.
-  PATH=$ARM64_TOOLS/rust-$rust/bin:$PATH tools/licenses install --facts "$facts" \
+  PATH=$ARM64_TOOLS/rust-$rust/bin:$PATH tools/release/licenses install --facts "$facts" \
     --glibc-copyright "$documents/libc6/copyright" --libgcc-copyright "$documents/$libgcc/copyright" "$folder"
 }

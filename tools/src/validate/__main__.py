@@ -9,7 +9,7 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from ..apiserver import ServerError
+from ..processes import ServerError
 from . import REPOSITORY, Failure
 from .checks import CHECKS
 from .namespace import Namespace

@@ -3,7 +3,8 @@
 from contextlib import ExitStack
 from pathlib import Path
 
-from ..apiserver import HOST, ApiServer, Processes
+from ..apiserver import ApiServer
+from ..processes import HOST, Processes
 
 NODE = "node"
 CONTROLLERS = [
@@ -31,6 +32,7 @@ class Servers:
     def start_etcd(self) -> str:
         client, peer = (f"http://{HOST}:{self.processes.reserve_port()}" for _ in range(2))
         self.processes.spawn(
+            "etcd",
             Path("etcd"),
             f"--listen-client-urls={client}",
             f"--advertise-client-urls={client}",
@@ -43,6 +45,7 @@ class Servers:
     def start_controllers(self) -> None:
         controllers = ",".join(f"{name}-controller" for name in CONTROLLERS)
         self.processes.spawn(
+            "controllers",
             Path("kube-controller-manager"),
             "--kubeconfig=kubeconfig",
             "--secure-port=0",
