@@ -3,12 +3,12 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::{Signal, WaitOptions, waitpid};
 
 use crate::common;
-use crate::common::{Processes, WAIT_MAX, free_ports};
+use crate::common::{Processes, WAIT_MAX, eventually, free_ports};
 
 /// The node whose directory is copied.
 const NODE: usize = 2;
@@ -44,11 +44,7 @@ impl Copy {
     }
 
     fn await_log(&self, what: &str, times: usize) {
-        let deadline = Instant::now() + WAIT_MAX;
-        while self.log().matches(what).count() < times {
-            assert!(Instant::now() < deadline, "the copy does not log {what:?} {times} times:\n{}", self.log());
-            std::thread::yield_now();
-        }
+        eventually(&format!("the copy logs {what:?} {times} times"), || self.log().matches(what).count() >= times);
     }
 }
 
@@ -74,16 +70,12 @@ fn copy_directory(from: &Path, to: &Path) {
 
 /// Waits until `raftkv status` shows the two processes, or no longer does.
 fn await_note(cluster: &Processes, is_shown: bool) {
-    let deadline = Instant::now() + WAIT_MAX;
-    loop {
+    eventually(&format!("the status shows the cause: {is_shown}"), || {
         let arguments = ["status", "--server", &cluster.address(1)];
         let status = std::process::Command::new(common::RAFTKV).args(arguments).output().expect("raftkv starts");
-        let table = String::from_utf8_lossy(&status.stdout);
-        if table.contains(CAUSE) == is_shown {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{table}");
-    }
+        let table = String::from_utf8_lossy(&status.stdout).into_owned();
+        (table.contains(CAUSE) == is_shown).then_some(()).ok_or(table)
+    });
 }
 
 fn assert_keeps_directories(log: &str) {

@@ -36,8 +36,8 @@ use serde_json::{Value, json};
 
 use crate::common::commands::{command, run, text};
 use crate::common::golden::{expand, from_hex};
-use crate::common::site::{connect, eventually};
-use crate::common::{Processes, RAFTKV, free_ports, id};
+use crate::common::site::connect;
+use crate::common::{Processes, RAFTKV, eventually, free_ports, id};
 
 const ROW_BYTES: usize = 48;
 const GRPC_UNAVAILABLE: u64 = 14;

@@ -5,15 +5,14 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv::api::ErrorCode;
 use raftkv::base::limits::SEGMENTS_READY;
 use raftkv::client::Error;
 
-use crate::common::site::eventually;
 use crate::common::small_file_system::{SmallFileSystem, mount, run};
-use crate::common::{Processes, RAFTKV, WAIT_MAX, free_ports, skip};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, free_ports, repeat_until, skip};
 
 /// FreeSpace for a log, and the space that stays free for small files.
 const SMALL: &str = "size=48m,mode=700";
@@ -30,13 +29,12 @@ fn no_space(result: Result<(), Error>) -> Option<String> {
 
 #[test]
 fn a_node_on_a_full_file_system_refuses_growth_restarts_and_goes_on_once_there_is_space() {
-    const NAME: &str = "a_node_on_a_full_file_system_refuses_growth_restarts_and_goes_on_once_there_is_space";
     let mut cluster = Processes::start(1);
     assert_eq!(cluster.stop(1), Some(0));
     fs::remove_dir_all(cluster.data_dir(1)).unwrap();
     let file_system = match SmallFileSystem::mount(SMALL, &cluster.data_dir(1)) {
         Ok(file_system) => file_system,
-        Err(why) => return skip(NAME, &format!("no file system can be mounted (root can): {why}")),
+        Err(why) => return skip(&format!("no file system can be mounted (root can): {why}")),
     };
     cluster.spawn(1);
     cluster.leader();
@@ -71,10 +69,7 @@ fn a_node_on_a_full_file_system_refuses_growth_restarts_and_goes_on_once_there_i
     }
 
     mount(&format!("remount,{LARGE}"), &file_system.0).expect("the file system can grow");
-    let deadline = Instant::now() + WAIT_MAX;
-    while let Some(why) = no_space(put(&cluster, keys, WAIT_MAX)) {
-        assert!(Instant::now() < deadline, "there is room, but: {why}");
-    }
+    eventually("a put finds the room", || no_space(put(&cluster, keys, WAIT_MAX)).map_or(Ok(()), Err));
     let mut client = cluster.client();
     assert!(client.get("k0").unwrap().is_none(), "it was deleted");
     for key in 1..=keys {
@@ -90,14 +85,13 @@ fn a_node_on_a_full_file_system_refuses_growth_restarts_and_goes_on_once_there_i
 /// The data directory is a file system of its own, as in many containers.
 #[test]
 fn a_restore_without_space_leaves_nothing_behind_and_works_once_there_is_space() {
-    const NAME: &str = "a_restore_without_space_leaves_nothing_behind_and_works_once_there_is_space";
     let cluster = Processes::start(1);
     let mut client = cluster.client();
     (0..32).for_each(|key| client.put(format!("k{key}"), vec![1; VALUE_BYTES]).map(|_| ()).expect("there is room"));
     let (backup, volume) = (cluster.directory.path().join("backup"), cluster.directory.path().join("volume"));
     let file_system = match SmallFileSystem::mount("size=6m,mode=700", &volume) {
         Ok(file_system) => file_system,
-        Err(why) => return skip(NAME, &format!("no file system can be mounted (root can): {why}")),
+        Err(why) => return skip(&format!("no file system can be mounted (root can): {why}")),
     };
     run(Command::new(RAFTKV).args(["backup", "--server", &cluster.address(1)]).arg(&backup)).expect("there is room");
     let restore = || run(Command::new(RAFTKV).arg("restore").arg(&backup).arg("--data-dir").arg(&volume));
@@ -111,37 +105,32 @@ fn a_restore_without_space_leaves_nothing_behind_and_works_once_there_is_space()
 
 #[test]
 fn a_leader_whose_disk_alone_is_full_hands_over_and_puts_go_on() {
-    const NAME: &str = "a_leader_whose_disk_alone_is_full_hands_over_and_puts_go_on";
     let mut cluster = Processes::prepare(3);
     let file_system = match SmallFileSystem::mount(LARGE, &cluster.data_dir(3)) {
         Ok(file_system) => file_system,
-        Err(why) => return skip(NAME, &format!("no file system can be mounted (root can): {why}")),
+        Err(why) => return skip(&format!("no file system can be mounted (root can): {why}")),
     };
     cluster.start_all();
     cluster.make_leader(3);
     file_system.fill();
-    let deadline = Instant::now() + WAIT_MAX;
     let put = |key: usize| no_space(cluster.client().put(format!("k{key}"), vec![1; VALUE_BYTES]).map(|_| ()));
     let mut keys = 0;
-    while !cluster.log(3).contains("a majority has more room") {
-        assert!(Instant::now() < deadline, "the leader keeps the lead:\n{}", cluster.log(3));
+    repeat_until("the leader gives up the lead", WAIT_MAX, || {
         put(keys);
         keys += 1;
-    }
-    while let Some(why) = put(keys) {
-        assert!(Instant::now() < deadline, "{why}");
-    }
+        cluster.log(3).contains("a majority has more room")
+    });
+    eventually("the new leader takes a put", || put(keys).map_or(Ok(()), Err));
     assert_ne!(cluster.leader(), 3);
 }
 
 /// Such a file system reports 0 of 0 bytes free.
 #[test]
 fn a_file_system_without_a_size_is_never_full() {
-    const NAME: &str = "a_file_system_without_a_size_is_never_full";
     let mut cluster = Processes::prepare(1);
     let _file_system = match SmallFileSystem::mount("size=0,mode=700", &cluster.data_dir(1)) {
         Ok(file_system) => file_system,
-        Err(why) => return skip(NAME, &format!("no file system can be mounted (root can): {why}")),
+        Err(why) => return skip(&format!("no file system can be mounted (root can): {why}")),
     };
     cluster.start_all();
     cluster.client().put("k", "v").unwrap();
@@ -151,12 +140,12 @@ fn a_file_system_without_a_size_is_never_full() {
 }
 
 /// Starts a node whose data directory is a btrfs of its own.
-fn start_on_btrfs(name: &str) -> Option<(Processes, SmallFileSystem)> {
+fn start_on_btrfs() -> Option<(Processes, SmallFileSystem)> {
     let mut cluster = Processes::prepare(1);
     let file_system = match SmallFileSystem::btrfs(&cluster.data_dir(1)) {
         Ok(file_system) => file_system,
         Err(why) => {
-            skip(name, &format!("no btrfs can be mounted (root can, with btrfs-progs): {why}"));
+            skip(&format!("no btrfs can be mounted (root can, with btrfs-progs): {why}"));
             return None;
         }
     };
@@ -168,19 +157,14 @@ fn start_on_btrfs(name: &str) -> Option<(Processes, SmallFileSystem)> {
 
 /// Waits until the node has prepared its segments, because they are its own reserve of space.
 fn await_segments(cluster: &Processes) {
-    let deadline = Instant::now() + WAIT_MAX;
     let is_segment = |name: &fs::DirEntry| name.path().extension().is_some_and(|extension| extension == "seg");
     let segments = || fs::read_dir(cluster.data_dir(1).join("wal")).unwrap().flatten().filter(is_segment).count();
-    while segments() <= SEGMENTS_READY {
-        assert!(Instant::now() < deadline, "no segment is prepared:\n{}", cluster.log(1));
-        std::thread::yield_now();
-    }
+    eventually("a further segment is prepared", || segments() > SEGMENTS_READY);
 }
 
 #[test]
 fn a_node_on_btrfs_runs_and_restarts_on_a_disk_that_somebody_else_has_filled() {
-    const NAME: &str = "a_node_on_btrfs_runs_and_restarts_on_a_disk_that_somebody_else_has_filled";
-    let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
+    let Some((mut cluster, file_system)) = start_on_btrfs() else { return };
     let filler = file_system.fill();
     for round in 0..3 {
         // The prepared segments have space for this.
@@ -202,8 +186,7 @@ fn a_node_on_btrfs_runs_and_restarts_on_a_disk_that_somebody_else_has_filled() {
 /// The files are from a time before copy-on-write was turned off, or from a backup.
 #[test]
 fn a_log_that_is_copied_on_write_gets_the_space_of_its_unused_segments_on_a_full_disk() {
-    const NAME: &str = "a_log_that_is_copied_on_write_gets_the_space_of_its_unused_segments_on_a_full_disk";
-    let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
+    let Some((mut cluster, file_system)) = start_on_btrfs() else { return };
     assert_eq!(cluster.stop(1), Some(0));
     let directory = cluster.data_dir(1);
     let of_folder = |folder: &str| fs::read_dir(directory.join(folder)).unwrap().flatten().map(|name| name.path());
@@ -230,8 +213,7 @@ fn snapshot_and_fill(file_system: &SmallFileSystem) -> PathBuf {
 
 #[test]
 fn a_node_whose_overwrites_have_no_space_answers_reads_and_goes_on_once_there_is_space() {
-    const NAME: &str = "a_node_whose_overwrites_have_no_space_answers_reads_and_goes_on_once_there_is_space";
-    let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
+    let Some((mut cluster, file_system)) = start_on_btrfs() else { return };
     let filler = snapshot_and_fill(&file_system);
     let short = Duration::from_secs(3);
     assert!(cluster.client_of(&[1], short).put("meanwhile", "1").is_err(), "there is no room for it");
@@ -247,8 +229,7 @@ fn a_node_whose_overwrites_have_no_space_answers_reads_and_goes_on_once_there_is
 
 #[test]
 fn a_start_whose_overwrites_have_no_space_waits_for_it() {
-    const NAME: &str = "a_start_whose_overwrites_have_no_space_waits_for_it";
-    let Some((mut cluster, file_system)) = start_on_btrfs(NAME) else { return };
+    let Some((mut cluster, file_system)) = start_on_btrfs() else { return };
     assert_eq!(cluster.stop(1), Some(0));
     let filler = snapshot_and_fill(&file_system);
     cluster.spawn(1);

@@ -6,8 +6,8 @@ use raftkv::base::Operation;
 use raftkv::base::limits::{DATA_FORMAT_VERSION, PEER_PROTOCOL_LEVEL, TRANSACTION_KEYS_MAX};
 use serde_json::{Value, json};
 
-use crate::common::Processes;
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
+use crate::common::{Processes, eventually, require};
 
 fn restart(cluster: &mut Processes, node: usize, release: &str) {
     cluster.kill(node);
@@ -24,6 +24,7 @@ fn formats_after_a_write(cluster: &mut Processes) -> Vec<u32> {
 
 #[test]
 fn one_held_member_holds_the_cluster_through_restarts_and_is_no_problem() {
+    require!("curl");
     let mut site = Site::prepare(3);
     site.cluster.hold_at(3, "0.3.2");
     let mut site = site.start(&[]);

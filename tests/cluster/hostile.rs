@@ -6,7 +6,7 @@ use std::net::{Shutdown, TcpStream};
 use raftkv::base::Random;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::common::{Processes, WAIT_MAX, skip};
+use crate::common::{Processes, WAIT_MAX, eventually, skip};
 
 fn connect(cluster: &Processes) -> TcpStream {
     let stream = TcpStream::connect(cluster.address(1)).expect("the node accepts");
@@ -112,13 +112,9 @@ fn an_endless_line_is_cut_off() {
 
 #[test]
 fn ten_thousand_announced_frames_take_no_memory() {
-    const NAME: &str = "ten_thousand_announced_frames_take_no_memory";
     let crowd = crowd_size();
     if crowd < CROWD_MIN {
-        return skip(
-            NAME,
-            &format!("the descriptor limit allows {crowd} connections (raise the hard limit: ulimit -Hn)"),
-        );
+        return skip(&format!("the descriptor limit allows {crowd} connections (raise the hard limit: ulimit -Hn)"));
     }
     let mut cluster = Processes::start(1);
     let before_mib = resident_mib(&cluster);
@@ -137,10 +133,7 @@ fn ten_thousand_announced_frames_take_no_memory() {
     // Closes some connections, so that the node can accept the next client.
     connections.truncate(connections.len() - 20);
     // The node may see the next client before it sees these closes.
-    let deadline = std::time::Instant::now() + WAIT_MAX;
-    while exchange(&cluster, b"PING\n") != b"PONG\n" {
-        assert!(std::time::Instant::now() < deadline, "the node takes no further client");
-    }
+    eventually("the node takes a further client", || exchange(&cluster, b"PING\n") == b"PONG\n");
     let grown_mib = resident_mib(&cluster).saturating_sub(before_mib);
     assert!(grown_mib < 256, "memory grew by {grown_mib} MiB");
     drop(connections);

@@ -13,7 +13,7 @@ use raftkv::client::{Client, Error};
 use rustix::process::Signal;
 
 use crate::common;
-use crate::common::{Processes, WAIT_MAX};
+use crate::common::{Processes, WAIT_MAX, eventually};
 
 /// What a writer knows about one key. The value must be between the last acknowledged number and the last sent number.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,11 +47,7 @@ fn write_on(mut client: Client, writer: usize, stop: &AtomicBool, acknowledged: 
 /// Waits until `count` more writes are acknowledged.
 fn await_acknowledged(acknowledged: &AtomicU64, count: u64) {
     let goal = acknowledged.load(Ordering::Relaxed) + count;
-    let deadline = std::time::Instant::now() + WAIT_MAX;
-    while acknowledged.load(Ordering::Relaxed) < goal {
-        assert!(std::time::Instant::now() < deadline, "the writers made no progress");
-        thread::yield_now();
-    }
+    eventually("the writers make progress", || acknowledged.load(Ordering::Relaxed) >= goal);
 }
 
 /// Runs 64 writers while `disturb` kills or stops nodes. Then checks every key on every node.
@@ -306,4 +302,18 @@ fn a_wiped_directory_follows_along_but_counts_in_no_quorum() {
     assert!(result.is_err(), "a wiped directory was counted: {result:?}");
     cluster.spawn(third);
     cluster.client().put("k", "by a majority").expect("two sound nodes are a majority again");
+}
+
+#[test]
+fn a_leader_without_lease_reads_answers_no_read_alone() {
+    // With the longest lease, the leader would still answer after the stop of its followers.
+    let timeouts = ["--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "1300"];
+    let leases = ["--lease-promise-ms", "500", "--lease-reads", "off"];
+    let mut cluster = Processes::start_with(3, &[timeouts, leases].concat());
+    let leader = cluster.leader();
+    cluster.client().put("k", "v").unwrap();
+    assert_eq!(cluster.client_of(&[leader], WAIT_MAX).get("k").unwrap().expect("it was put").value, "v");
+    (1..=3).filter(|node| *node != leader).for_each(|node| cluster.signal(node, Signal::STOP));
+    let read = cluster.client_of(&[leader], Duration::from_secs(1)).get("k");
+    assert!(read.is_err(), "no majority has confirmed {read:?}");
 }

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv::api::{ErrorCode, IfNotLeading, Reply, Request};
@@ -15,8 +15,7 @@ use raftkv::wire;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::common::site::eventually;
-use crate::common::{Processes, RAFTKV, WAIT_MAX};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, repeat_until};
 
 /// Runs the program against one node. Returns the exit status and everything that it printed.
 fn raftkv(cluster: &Processes, node: usize, arguments: &[&str]) -> (Option<i32>, String) {
@@ -96,15 +95,12 @@ fn no_request_fails_while_all_nodes_restart_one_after_the_other() {
     let results = thread::scope(|scope| {
         let writers: Vec<_> = addresses.iter().map(|address| scope.spawn(|| write_to(address, &ends))).collect();
         for node in 1..=5 {
-            let deadline = Instant::now() + WAIT_MAX;
             let server = node % 5 + 1;
-            loop {
+            eventually(&format!("node {node} can be stopped"), || {
                 let (status, text) = raftkv(&cluster, server, &["status", "--safe-to-stop", &node.to_string()]);
-                if status == Some(0) {
-                    break;
-                }
-                assert!(status == Some(1) && Instant::now() < deadline, "node {node} can't be stopped: {text}");
-            }
+                assert!(matches!(status, Some(0 | 1)), "status {status:?}: {text}");
+                (status == Some(0)).then_some(()).ok_or(text)
+            });
             let leads = cluster.leader() == node;
             assert_eq!(cluster.stop(node), Some(0));
             assert!(!leads || cluster.log(node).contains("it hands over to node"), "{}", cluster.log(node));
@@ -154,14 +150,13 @@ fn the_lead_returns_to_the_preferred_node_and_no_request_fails() {
     cluster.add_options(preferred, &["--leader-priority", "5"]);
     cluster.spawn(preferred);
     let mut writers = [old, preferred % 3 + 1].map(|node| Writer::connect(&cluster.address(node)).expect("it runs"));
-    let deadline = Instant::now() + WAIT_MAX;
-    for turn in 0.. {
+    let mut turn = 0;
+    repeat_until("the preferred node leads", WAIT_MAX, || {
         let reply = writers[turn % 2].write().expect("the node keeps its connection");
-        assert!(reply.result.is_ok() && Instant::now() < deadline, "{reply:?}");
-        if reply.leader.is_some_and(|leader| leader.id.get() as usize == preferred) {
-            break;
-        }
-    }
+        turn += 1;
+        assert!(reply.result.is_ok(), "{reply:?}");
+        reply.leader.is_some_and(|leader| leader.id.get() as usize == preferred)
+    });
     eventually("the old leader takes over", || raftkv(&cluster, old, &["transfer", &old.to_string()]).0 == Some(0));
     eventually("the new leader learns of the suspension", || {
         let stored = cluster.client().storage(&cluster.address(old)).expect("the node answers");
@@ -183,14 +178,13 @@ fn a_starved_leader_gives_way_and_says_why() {
     let mut cluster =
         Processes::start_with(3, &["--election-timeout-min-ms", "600", "--election-timeout-max-ms", "900"]);
     let slow = cluster.leader();
-    let deadline = Instant::now() + WAIT_MAX;
-    while !cluster.log(slow).contains(REASON) {
-        assert!(Instant::now() < deadline, "{}", cluster.log(slow));
+    repeat_until("the starved leader gives way", WAIT_MAX, || {
         for (signal, lasts_ms) in [(Signal::STOP, 140), (Signal::CONT, 20)] {
             cluster.signal(slow, signal);
             thread::sleep(Duration::from_millis(lasts_ms));
         }
-    }
+        cluster.log(slow).contains(REASON)
+    });
     eventually("another node leads", || cluster.leader() != slow);
     let (_, text) = raftkv(&cluster, slow, &["status"]);
     assert!(text.contains(REASON) && text.contains(&format!("back-off of node {slow}")), "{text}");
@@ -235,10 +229,7 @@ fn a_node_that_the_cluster_needs_is_not_safe_to_stop() {
     let (status, text) = judged(&cluster, other);
     assert!(status == Some(0) && text.contains("\"safe_to_stop\":true"), "{text}");
     cluster.kill(dead);
-    let deadline = Instant::now() + WAIT_MAX;
-    while judged(&cluster, other).0 != Some(1) {
-        assert!(Instant::now() < deadline, "the leader does not miss node {dead}");
-    }
+    eventually(&format!("the leader misses node {dead}"), || judged(&cluster, other).0 == Some(1));
     let (_, text) = judged(&cluster, other);
     assert!(text.contains(&format!("keep node {other} running: node {dead}: ")), "{text}");
     assert_eq!(judged(&cluster, dead).0, Some(0), "the cluster goes on without it already");

@@ -18,6 +18,7 @@ mod memory_limits;
 mod messages;
 mod moved_node;
 mod one_put;
+mod overload;
 mod peer_suffix;
 mod rejoin;
 mod templates;

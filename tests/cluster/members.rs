@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
-use std::time::Instant;
 
 use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, RAFTKV, WAIT_MAX, free_ports, id};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, free_ports, id};
 
 /// Runs `raftkv member` against one node. Returns the exit status and everything that it printed.
 fn member(cluster: &Processes, node: usize, arguments: &[&str]) -> (Option<i32>, String) {
@@ -44,16 +43,12 @@ fn refused(cluster: &Processes, node: usize, arguments: &[&str], says: &str) {
 
 /// Waits until the leader has noticed that a node is gone.
 fn await_loss(cluster: &mut Processes, lost: usize) {
-    let deadline = Instant::now() + WAIT_MAX;
-    loop {
+    eventually(&format!("the leader misses node {lost}"), || {
         let leader = cluster.leader();
         let status = cluster.client().status(&cluster.address(leader));
         let is_down = |peer: &raftkv::api::PeerStatus| peer.id == id(lost as u32) && !peer.down_because.is_empty();
-        if status.is_ok_and(|status| status.peers.iter().any(is_down)) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "the leader does not miss node {lost}");
-    }
+        status.is_ok_and(|status| status.peers.iter().any(is_down))
+    });
 }
 
 /// Sends a line to one node, which answers as long as it runs.
@@ -76,14 +71,10 @@ fn a_cluster_outlives_its_nodes() {
     let address = cluster.address(four);
     cluster.spawn(four);
     assert_voters(&roles(&cluster, 1, &["add", &format!("4={address}")]), &[1, 2, 3, 4]);
-    let deadline = Instant::now() + WAIT_MAX;
-    loop {
-        let status = cluster.client().status(&address).expect("it runs");
-        if status.peers.iter().all(|peer| peer.down_because.is_empty()) {
-            break;
-        }
-        assert!(Instant::now() < deadline, "node 4 does not know its links: {:?}", status.peers);
-    }
+    eventually("node 4 knows its links", || {
+        let peers = cluster.client().status(&address).expect("it runs").peers;
+        peers.iter().all(|peer| peer.down_because.is_empty()).then_some(()).ok_or(peers)
+    });
 
     // The leader is removed. It says so, and serves nobody.
     let removed = cluster.leader();
@@ -131,10 +122,7 @@ fn a_voter_becomes_a_learner_and_a_voter_again() {
     let table = String::from_utf8_lossy(&status.stdout).into_owned();
     let row = table.lines().find(|row| row.starts_with(&number)).expect("each node has a row");
     assert!(row.contains(" learner "), "{table}");
-    let deadline = Instant::now() + WAIT_MAX;
-    while member(&cluster, server, &["promote", &number]).0 != Some(0) {
-        assert!(Instant::now() < deadline, "the learner never keeps up");
-    }
+    eventually("the learner keeps up", || member(&cluster, server, &["promote", &number]).0 == Some(0));
     assert_voters(&roles(&cluster, server, &["list"]), &[1, 2, 3]);
 }
 

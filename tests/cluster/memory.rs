@@ -1,34 +1,30 @@
 //! Real nodes whose data reach the limit. They refuse more data, keep everything across restarts, accept deletes, and stay
 //! within their memory while they write and receive snapshots. After deletes, they give memory back.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv::api::{ErrorCode, Status};
 use raftkv::base::{LogIndex, Operation};
 use raftkv::client::{Client, Error};
 
-use crate::common::site::eventually;
-use crate::common::{Processes, WAIT_MAX, commands, report};
+use crate::common::{Processes, WAIT_MAX, commands, eventually, repeat_until, report};
 
 const VALUE_BYTES: usize = 100_000;
 /// A client repeats a refused put for this long.
 const SHORT: Duration = Duration::from_millis(500);
 
 fn is_put(client: &mut Client, key: usize, fill: u8) -> bool {
-    let deadline = Instant::now() + WAIT_MAX;
-    loop {
-        match client.put(format!("k{key}"), vec![fill; VALUE_BYTES]) {
-            Ok(_) => return true,
-            Err(Error::Refused(error)) if error.code == ErrorCode::NoSpace => {
-                let says_why = error.message.contains("delete keys") && error.message.contains("nothing was done");
-                assert!(says_why, "{error}");
-                return false;
-            }
-            // A busy machine may need more than `SHORT` for an answer. The same put twice does no harm.
-            Err(Error::OutcomeUnknown { .. } | Error::Timeout { .. }) if Instant::now() < deadline => {}
-            Err(error) => panic!("{error}"),
+    eventually("a put gets an answer", || match client.put(format!("k{key}"), vec![fill; VALUE_BYTES]) {
+        Ok(_) => Ok(true),
+        Err(Error::Refused(error)) if error.code == ErrorCode::NoSpace => {
+            let says_why = error.message.contains("delete keys") && error.message.contains("nothing was done");
+            assert!(says_why, "{error}");
+            Ok(false)
         }
-    }
+        // A busy machine may need more than `SHORT` for an answer. The same put twice does no harm.
+        Err(error @ (Error::OutcomeUnknown { .. } | Error::Timeout { .. })) => Err(error),
+        Err(error) => panic!("{error}"),
+    })
 }
 
 /// Puts keys until there is no memory for another one. Returns their number.
@@ -39,16 +35,11 @@ fn fill(cluster: &Processes) -> usize {
 
 /// Waits until every node's status says `what`. A node knows the limit of another one only once it has reached that node.
 fn await_warnings(cluster: &Processes, what: &str) {
-    let deadline = Instant::now() + WAIT_MAX;
-    loop {
+    eventually(&format!("all nodes warn of {what:?}"), || {
         let seen = cluster.client().cluster_status().nodes;
         let warns = |status: &Status| status.problems.iter().any(|problem| problem.contains(what));
-        if seen.iter().all(|node| node.status.as_ref().is_ok_and(warns)) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{seen:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        seen.iter().all(|node| node.status.as_ref().is_ok_and(warns)).then_some(()).ok_or(seen)
+    });
 }
 
 #[test]
@@ -103,15 +94,15 @@ fn fill_and_catch_up(memory_mib: u64, data_percent: u64) {
     cluster.kill(3);
     let nodes = [1, 2];
     // Every value changes while the nodes write snapshots, until both have dropped the log that node 3 needs.
-    let (before, deadline) = (nodes.map(|node| cluster.last_segment(node)), Instant::now() + 2 * WAIT_MAX);
+    let before = nodes.map(|node| cluster.last_segment(node));
     let is_dropped = || nodes.iter().zip(&before).all(|(node, last)| cluster.first_segment(*node) > *last);
     let mut client = cluster.client_of(&[1, 2], WAIT_MAX);
     let mut puts = 0;
-    while puts < 2 * keys || !is_dropped() {
-        assert!(Instant::now() < deadline, "the log is never dropped");
+    repeat_until("the log is dropped", 2 * WAIT_MAX, || {
         assert!(is_put(&mut client, puts % keys, 1));
         puts += 1;
-    }
+        puts >= 2 * keys && is_dropped()
+    });
     cluster.spawn(3);
     cluster.await_log(3, "another node's snapshot", 1);
     cluster.converge();

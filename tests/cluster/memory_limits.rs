@@ -7,8 +7,7 @@ use std::time::Duration;
 use raftkv::api::{ErrorCode, StoredData};
 use raftkv::base::{LogIndex, Random, Revision};
 
-use crate::common::site::eventually;
-use crate::common::{Processes, WAIT_MAX, secluded, small_file_system};
+use crate::common::{Processes, WAIT_MAX, eventually, secluded, small_file_system};
 
 const MIB: u64 = 1024 * 1024;
 
@@ -32,8 +31,7 @@ fn limit_to(mib: u64) {
 
 #[test]
 fn a_member_learns_the_changing_memory_limit_of_another_member() {
-    let name = "memory_limits::a_member_learns_the_changing_memory_limit_of_another_member";
-    secluded::run(name, secluded::MOUNTS, || {
+    secluded::run(secluded::MOUNTS, || {
         mount_control_groups();
         limit_to(500);
         let mut cluster = Processes::prepare(2);
@@ -59,8 +57,7 @@ fn a_member_learns_the_changing_memory_limit_of_another_member() {
 
 #[test]
 fn files_in_memory_stay_within_their_share_and_the_node_says_why_it_refuses_puts() {
-    let name = "memory_limits::files_in_memory_stay_within_their_share_and_the_node_says_why_it_refuses_puts";
-    secluded::run(name, secluded::MOUNTS, || {
+    secluded::run(secluded::MOUNTS, || {
         mount_control_groups();
         for (kind, folder) in [("tmpfs", ""), ("ramfs", "wal")] {
             limit_to(256);

@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGHUP, SIGQUIT};
 
 use crate::common;
-use crate::common::{Processes, RAFTKV, WAIT_MAX};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually};
 
 #[test]
 fn the_first_line_names_the_node_and_its_address_and_warnings_follow_it() {
@@ -107,9 +107,7 @@ fn a_second_signal_ends_the_node_at_once() {
     }
     let mut connection = TcpStream::connect(&address).unwrap();
     connection.write_all(b"PUT k v\n").unwrap();
-    while last(&cluster) == before {
-        std::thread::yield_now();
-    }
+    eventually("the leader appends the write", || last(&cluster) != before);
     // The node finds both signals when it continues, so the test does not depend on its speed.
     cluster.signal(leader, Signal::STOP);
     cluster.signal(leader, Signal::TERM);
@@ -268,11 +266,7 @@ fn a_write_that_fails_is_not_acknowledged_and_ends_the_node_with_exit_status_12(
     // Waits until the new cluster has written all files except its log, so that only a write of the log can fail.
     let data = node.directory.path().join("data");
     let recorded = || fs::read_to_string(data.join("identity")).is_ok_and(|identity| !identity.contains("cluster: -"));
-    let deadline = std::time::Instant::now() + WAIT_MAX;
-    while !recorded() {
-        assert!(std::time::Instant::now() < deadline, "the cluster's id is not recorded");
-        std::thread::yield_now();
-    }
+    eventually("the cluster's id is recorded", recorded);
     let nothing = Rlimit { current: Some(0), maximum: Some(0) };
     prlimit(Some(Pid::from_child(&node.child)), Resource::Fsize, nothing).unwrap();
     let settings = ClientSettings { timeout: Duration::from_secs(5), ..ClientSettings::default() };

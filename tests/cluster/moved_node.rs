@@ -1,8 +1,7 @@
 //! Nodes restart with their data at another address.
 
 use crate::common::commands::{run, text};
-use crate::common::site::eventually;
-use crate::common::{Processes, WAIT_MAX, free_ports, id};
+use crate::common::{Processes, WAIT_MAX, eventually, free_ports, id};
 
 #[test]
 fn a_node_moves_to_another_port_after_its_peers_know_the_new_address() {

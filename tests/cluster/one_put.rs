@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::{Mutex, OnceLock};
-use std::time::{Duration, Instant};
 
 use raftkv::base::{NodeId, Role, Step};
 use raftkv::client::{Client, ClientSettings};
 use raftkv::node::{Node, Settings};
 
-use crate::common;
+use crate::common::{self, eventually};
 
 /// Collects the reports of the hooks in their order: the thread and the step.
 struct Collector(Mutex<Vec<(String, String)>>);
@@ -91,18 +90,17 @@ fn one_put_passes_all_nine_steps_in_order() {
     stream.read_exact(&mut answer).unwrap();
     assert_eq!(&answer, b"OK\n");
     // The hook of the last step runs after the answer was sent, so the client may be faster.
-    let deadline = Instant::now() + common::WAIT_MAX;
-    let first = loop {
+    let first = eventually("the log names each step", || {
         let seen = collector.0.lock().unwrap().clone();
         let first = first_passed(&seen, leader_id, stream.local_addr().unwrap());
-        if first.len() == Step::ALL.len() || Instant::now() > deadline {
-            for (thread, text) in &seen {
-                println!("{thread:15} {text}");
-            }
-            break first;
+        if first.len() < Step::ALL.len() {
+            return Err(seen);
         }
-        std::thread::park_timeout(Duration::from_millis(1));
-    };
+        for (thread, text) in &seen {
+            println!("{thread:15} {text}");
+        }
+        Ok(first)
+    });
     let missing: Vec<&str> =
         Step::ALL.iter().filter(|step| !first.contains_key(step)).map(|step| step.name()).collect();
     assert!(missing.is_empty(), "steps that were not passed: {missing:?}");

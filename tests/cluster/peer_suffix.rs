@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use crate::common::Processes;
 use crate::common::secluded::{self, MOUNTS, shell};
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
+use crate::common::{Processes, eventually, require};
 
 const SHOP: &str = "shop.test";
 const COPY: &str = "copy.test";
@@ -21,8 +21,8 @@ fn confine(site: &mut Site, suffix: &str) {
 }
 
 /// Runs `test` with the original, whose node 3 is down as in a drain, and with the copy, which does not run yet.
-fn with_copy(name: &str, suffixes: &[&str], test: impl FnOnce(&mut Site, &mut Site)) {
-    secluded::run(&format!("peer_suffix::{name}"), MOUNTS, || {
+fn with_copy(suffixes: &[&str], test: impl FnOnce(&mut Site, &mut Site)) {
+    secluded::run(MOUNTS, || {
         let mut sites = [SHOP, COPY].map(prepare);
         for (site, suffix) in sites.iter_mut().zip([SHOP, COPY]).filter(|(_, suffix)| suffixes.contains(suffix)) {
             confine(site, suffix);
@@ -54,7 +54,8 @@ fn told_by_node_3(site: &Site) -> String {
 
 #[test]
 fn a_copy_neither_dials_nor_names_the_original() {
-    with_copy("a_copy_neither_dials_nor_names_the_original", &[COPY], |original, copy| {
+    require!("curl");
+    with_copy(&[COPY], |original, copy| {
         copy.cluster.spawn(3);
         // Without the suffix, the second attempt would reach the original.
         copy.cluster.await_log(3, &format!("no link to node 1 at kv-1.{COPY}"), 3);
@@ -79,7 +80,7 @@ fn a_copy_neither_dials_nor_names_the_original() {
 
 #[test]
 fn the_original_refuses_a_copy_without_a_suffix() {
-    with_copy("the_original_refuses_a_copy_without_a_suffix", &[SHOP], |original, copy| {
+    with_copy(&[SHOP], |original, copy| {
         copy.cluster.spawn(3);
         for node in [1, 2] {
             original.cluster.await_log(node, &format!("takes only peers whose address ends with {SHOP}"), 1);
@@ -96,7 +97,7 @@ fn the_original_refuses_a_copy_without_a_suffix() {
 
 #[test]
 fn a_copy_of_one_directory_recovers_and_grows_again() {
-    with_copy("a_copy_of_one_directory_recovers_and_grows_again", &[SHOP, COPY], |original, copy| {
+    with_copy(&[SHOP, COPY], |original, copy| {
         // The command refuses while it reaches a member in the log.
         [1, 2].into_iter().for_each(|node| original.cluster.kill(node));
         copy.succeed("rm -r node2 node3; raftkv recover --new-cluster --yes --data-dir node1");

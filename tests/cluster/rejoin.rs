@@ -6,13 +6,14 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::common::site::{Site, eventually};
-use crate::common::{Processes, RAFTKV, free_ports, has, skip};
+use crate::common::site::Site;
+use crate::common::{Processes, RAFTKV, eventually, free_ports, require};
 
 const REJOINED: &str = "node 3 has rejoined with the new data directory";
 
 #[test]
 fn an_empty_node_gets_its_vote_back_under_its_certificate_and_its_old_directory_stays_out() {
+    require!("curl");
     let mut site = Site::prepare(3).secured().start(&["--auto-rejoin"]);
     let run =
         |site: &Site, command: &str| site.succeed(&format!("raftkv {command} --certs certs/client --timeout-ms 60000"));
@@ -109,12 +110,7 @@ fn the_leader_reaches_a_successor_that_has_met_the_old_process_once_that_is_dead
 
 #[test]
 fn a_rejoining_member_serves_at_once_but_passes_etcdctl_s_health_check_only_with_its_vote() {
-    if !has("etcdctl", "version") {
-        return skip(
-            "a_rejoining_member_serves_at_once_but_passes_etcdctl_s_health_check_only_with_its_vote",
-            "no etcdctl",
-        );
-    }
+    require!("etcdctl", "curl");
     let etcdctl = |command: &str| format!("ETCDCTL_API=3 etcdctl --endpoints $HTTP --dial-timeout 60s {command}");
     let mut site = Site::prepare(3).start(&[]);
     eventually("a voter is healthy", || site.shell(&etcdctl("endpoint health --cluster")).0 == 0);

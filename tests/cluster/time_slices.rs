@@ -84,7 +84,7 @@ fn the_threads_of_a_request_get_a_short_slice_and_keep_their_priority() {
         let cluster = serving_node(forbidden);
         run_script(&cluster);
         let Some(slices) = scheduler_figures(&cluster, "se.slice").filter(|_| has_custom_slices()) else {
-            return skip("time_slices::the_threads_of_a_request_get_a_short_slice", "it needs Linux 6.12");
+            return skip("it needs Linux 6.12");
         };
         let short = slices.iter().filter(|(_, slice_ns)| **slice_ns == SHORT_SLICE_NS).map(|(name, _)| name);
         assert_eq!(Vec::from_iter(short), ["consensus-1", "net-1", "wal-1"], "{slices:?}");

@@ -9,11 +9,10 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
 
 use raftkv::client::{Client, ClientSettings};
 
-use crate::common::{Processes, RAFTKV, WAIT_MAX, attached, free_ports, has, skip};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, attached, eventually, free_ports, require, skip};
 
 const MARK: &str = "a-key-that-is-easily-found";
 
@@ -85,10 +84,7 @@ fn trace(pid: i32, output: &Path) -> Child {
 
 #[test]
 fn no_ok_leaves_before_a_majority_has_synced() {
-    const NAME: &str = "no_ok_leaves_before_a_majority_has_synced";
-    if !has("strace", "-V") {
-        return skip(NAME, "strace is not installed (apt-get install strace)");
-    }
+    require!("strace");
     let mut cluster = Processes::start(3);
     let leader = cluster.leader();
     cluster.converge();
@@ -117,7 +113,7 @@ fn no_ok_leaves_before_a_majority_has_synced() {
         tracer.wait().unwrap();
     }
     if !all_attached {
-        return skip(NAME, "strace may not attach to a process here (ptrace is not permitted)");
+        return skip("strace may not attach to a process here (ptrace is not permitted)");
     }
     let traces: Vec<Vec<Call>> = outputs.iter().map(|path| calls(path)).collect();
     let answered = traces[leader - 1]
@@ -176,11 +172,10 @@ fn trace_start(data_dir: &Path, output: &Path) -> Vec<Call> {
         .spawn()
         .expect("strace starts");
     let mut client = Client::new(vec![address], ClientSettings { timeout: WAIT_MAX, ..ClientSettings::default() });
-    let deadline = Instant::now() + WAIT_MAX;
-    while client.cluster_status().leader().is_none() {
+    eventually("the node leads", || {
         assert!(tracer.try_wait().unwrap().is_none(), "the node ended by itself");
-        assert!(Instant::now() < deadline, "no leader after {WAIT_MAX:?}");
-    }
+        client.cluster_status().leader().is_some()
+    });
     for number in 0..6 {
         client.put(format!("{MARK}{number}"), vec![b'v'; 1024 * 1024]).expect("the node writes");
     }
@@ -192,13 +187,10 @@ fn trace_start(data_dir: &Path, output: &Path) -> Vec<Call> {
 /// Mutants: any sync of a directory is missing, in the real disk or for the parent directories.
 #[test]
 fn a_name_is_durable_before_anything_counts_on_it() {
-    const NAME: &str = "a_name_is_durable_before_anything_counts_on_it";
-    if !has("strace", "-V") {
-        return skip(NAME, "strace is not installed (apt-get install strace)");
-    }
+    require!("strace");
     let trial = Command::new("strace").args(["-o", "/dev/null", "true"]).stderr(Stdio::null()).status();
     if !trial.is_ok_and(|status| status.success()) {
-        return skip(NAME, "strace may not trace a process here (ptrace is not permitted)");
+        return skip("strace may not trace a process here (ptrace is not permitted)");
     }
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let root = directory.path().canonicalize().unwrap();

@@ -34,11 +34,10 @@ fn run(mode: u32, before: &[&str]) -> String {
 /// Kubernetes mounts volumes in this way for a pod with `fsGroup`.
 #[test]
 fn a_volume_that_belongs_to_a_group_is_used_with_a_warning() {
-    const NAME: &str = "a_volume_that_belongs_to_a_group_is_used_with_a_warning";
     let group = GROUP.to_string();
     let as_user = ["setpriv", "--reuid", &group, "--regid", &group, "--clear-groups"];
     if !Command::new(as_user[0]).args(&as_user[1..]).arg("true").status().is_ok_and(|status| status.success()) {
-        return skip(NAME, "another user's volume can't be made (root can, with setpriv)");
+        return skip("another user's volume can't be made (root can, with setpriv)");
     }
     let log = run(0o2775, &as_user);
     assert!(log.contains("has mode 2775, and it can't be set to 700 (Operation not permitted"), "{log}");
@@ -48,17 +47,16 @@ fn a_volume_that_belongs_to_a_group_is_used_with_a_warning() {
 /// an fsync of a directory.
 #[test]
 fn a_file_system_that_lacks_modes_or_durable_names_is_used_with_a_warning() {
-    const NAME: &str = "a_file_system_that_lacks_modes_or_durable_names_is_used_with_a_warning";
     let traced = |call: &str, result: &str| {
         let (trace, inject) = (format!("trace={call}"), format!("inject={call}:{result}"));
         ["strace", "-D", "-f", "-qq", "-o", "/dev/null", "-e", &trace, "-e", &inject].map(str::to_string)
     };
-    let works = has("strace", "-V") && {
+    let works = has("strace") && {
         let command = traced("fsync", "error=EINVAL");
         Command::new(&command[0]).args(&command[1..]).arg("true").status().is_ok_and(|status| status.success())
     };
     if !works {
-        return skip(NAME, "there is no strace that may trace here");
+        return skip("there is no strace that may trace here");
     }
     for (call, result, said) in [
         ("/chmod", "error=EPERM", "can't be set to 700 (Operation not permitted"),

@@ -5,9 +5,9 @@ use std::fs;
 use raftkv::api::ErrorCode;
 use raftkv::client::{Client, ClientSettings};
 
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
 use crate::common::talk::netcat;
-use crate::common::{Processes, WAIT_MAX};
+use crate::common::{Processes, WAIT_MAX, eventually, require};
 
 const WRONG: &str = "is the wrong cluster, and serves no data";
 
@@ -59,6 +59,7 @@ fn await_old_leader(cluster: &Processes) {
 
 #[test]
 fn a_first_node_that_has_lost_its_volume_serves_nothing_and_can_join_again() {
+    require!("curl");
     let mut site = grown_from_one(Site::prepare(1));
     lose_volume(&mut site.cluster, 1);
     site.cluster.spawn(1);

@@ -3,12 +3,11 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::process::{Command, Output};
-use std::time::Instant;
 
 use raftkv::api::{Latency, Percentiles, StageLatency};
 use raftkv::base::{NodeId, Stage};
 
-use crate::common::{Processes, RAFTKV, WAIT_MAX};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually};
 
 /// The number of writes before the test asks for latencies.
 const WRITES: u64 = 50;
@@ -22,20 +21,17 @@ fn status(servers: &str, arguments: &[&str]) -> Output {
 /// Waits until `node` has counted every stage of [`WRITES`] writes, and returns its latencies. A node counts at the end
 /// of each turn, which may be after the answers.
 fn measured(cluster: &Processes, node: usize, peers: &[usize]) -> Latency {
-    let (client, deadline) = (cluster.client(), Instant::now() + WAIT_MAX);
-    loop {
+    let client = cluster.client();
+    eventually(&format!("node {node} measures all stages"), || {
         let latency = client.latency(&cluster.address(node)).expect("it measures");
         let total = |stage| latency.stages.iter().find(|said| said.stage == stage).map_or(0, |said| said.total.count);
         let of_requests = [Stage::Decode, Stage::InboxWait, Stage::CommitToApply, Stage::ApplyToReply];
         let acks = latency.stages.iter().filter(|said| said.stage == Stage::SendToAck && said.total.count > 0);
         let from: Vec<usize> = acks.filter_map(|said| said.peer).map(|peer| peer.get() as usize).collect();
         let batches = [Stage::AppendToDurable, Stage::Fsync].into_iter().all(|stage| total(stage) > 0);
-        if of_requests.into_iter().all(|stage| total(stage) >= WRITES) && batches && from == peers {
-            return latency;
-        }
-        assert!(Instant::now() < deadline, "node {node} never measures it all: {latency:#?}");
-        std::thread::yield_now();
-    }
+        let is_complete = of_requests.into_iter().all(|stage| total(stage) >= WRITES) && batches && from == peers;
+        if is_complete { Ok(latency) } else { Err(latency) }
+    })
 }
 
 fn check(said: &StageLatency) {

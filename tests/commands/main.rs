@@ -12,6 +12,7 @@ mod slow;
 mod status;
 mod support;
 mod tips;
+mod transcripts;
 mod typed_input;
 mod usage;
 mod users;

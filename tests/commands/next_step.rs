@@ -5,7 +5,8 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::common::commands::{run, text};
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
+use crate::common::{eventually, require};
 
 /// Asks the command, and the page of node 3.
 fn await_step(site: &Site, action: &str, nodes: Value) {
@@ -26,6 +27,7 @@ fn lose_volume(site: &mut Site, node: usize) {
 
 #[test]
 fn status_names_the_missing_nodes_and_then_the_restarted_survivor() {
+    require!("curl");
     let mut site = Site::prepare(3).start(&["--auto-rejoin"]);
     site.cluster.client().put("k", "v").unwrap();
     site.cluster.converge();
@@ -49,6 +51,7 @@ fn status_names_the_missing_nodes_and_then_the_restarted_survivor() {
 
 #[test]
 fn the_only_copy_at_an_uncounted_node_is_recovered() {
+    require!("curl");
     for has_snapshot in [false, true] {
         let mut site = Site::prepare(3).start(&[]);
         site.cluster.client().put("k", "v").unwrap();
@@ -74,6 +77,7 @@ fn the_only_copy_at_an_uncounted_node_is_recovered() {
 /// The rejoin waits 20 s for the old directory.
 #[test]
 fn status_names_the_successor_of_a_replaced_directory_after_a_restart_of_all_nodes() {
+    require!("curl");
     let mut site = Site::prepare(3).start(&["--auto-rejoin"]);
     site.cluster.client().put("k", "v").unwrap();
     site.cluster.converge();

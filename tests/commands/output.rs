@@ -4,12 +4,11 @@ use std::fs;
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Output, Stdio};
-use std::time::Instant;
 
 use raftkv::base::limits::VALUE_BYTES_MAX;
 
 use crate::common;
-use crate::common::{Processes, RAFTKV};
+use crate::common::{Processes, RAFTKV, eventually, require};
 
 fn run(arguments: &[&str]) -> Output {
     run_with_input(arguments, b"")
@@ -154,11 +153,7 @@ fn drop_logs(cluster: &Processes) {
         let taken = run(&["snapshot", "--server", &servers]);
         assert_eq!(taken.status.code(), Some(0), "{taken:?}");
     }
-    let deadline = Instant::now() + common::WAIT_MAX;
-    while nodes.clone().any(|node| cluster.first_segment(node) == before[node - 1]) {
-        assert!(Instant::now() < deadline, "the log is never dropped");
-        std::thread::yield_now();
-    }
+    eventually("the log is dropped", || nodes.clone().all(|node| cluster.first_segment(node) != before[node - 1]));
 }
 
 #[test]
@@ -181,73 +176,13 @@ fn a_cluster_without_an_intact_snapshot_names_the_cause_and_the_way_out() {
     (1..=3).for_each(|node| cluster.await_log(node, "ready on", 2));
     let servers = cluster.addresses().join(",");
     for (arguments, times) in [(&["status"][..], 3), (&["get", "k0"], 1), (&["scrub"], 3), (&["snapshot"], 3)] {
-        let deadline = Instant::now() + common::WAIT_MAX;
-        loop {
+        eventually(&format!("{arguments:?} names the way out {times} times"), || {
             let output = run(&[arguments, &["--server", &servers, "--timeout-ms", "2000"]].concat());
             let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
             let count = |what| said.matches(what).count();
-            if (count("no snapshot on "), count("fill a new cluster from a backup")) == (times, times) {
-                break;
-            }
-            assert!(Instant::now() < deadline, "{arguments:?}: {said}");
-        }
-    }
-}
-
-#[test]
-fn a_wrong_option_names_its_allowed_values_and_a_wrong_variable_is_named() {
-    let says = |mut command: Command| {
-        let output = command.output().expect("raftkv starts");
-        assert_eq!(output.status.code(), Some(2), "{output:?}");
-        String::from_utf8_lossy(&output.stderr).into_owned()
-    };
-    let mut wrong_variable = Command::new(RAFTKV);
-    wrong_variable.args(["get", "a"]).env("RAFTKV_SERVERS", "localhost:x");
-    assert!(says(wrong_variable).contains("RAFTKV_SERVERS"));
-    let mut no_value = Command::new(RAFTKV);
-    no_value.args(["put", "a"]).env("RAFTKV_SERVERS", "localhost:1");
-    assert!(says(no_value).contains("Usage: raftkv put [OPTIONS] <KEY> <VALUE>"));
-    let mut wrong_level = Command::new(RAFTKV);
-    wrong_level.args(["node", "--id", "1", "--log-level", "loud"]);
-    assert!(says(wrong_level).contains("debug"));
-}
-
-/// The message for a line that the parser must refuse. If the line runs instead, it reaches no node.
-#[track_caller]
-fn usage_error(arguments: &[&str]) -> String {
-    let nobody = format!("127.0.0.1:{}", common::free_ports(1)[0]);
-    let output = Command::new(RAFTKV).args(arguments).env("RAFTKV_SERVERS", nobody).output().expect("raftkv starts");
-    assert_eq!(output.status.code(), Some(2), "{output:?}");
-    String::from_utf8_lossy(&output.stderr).into_owned()
-}
-
-#[test]
-fn a_command_in_another_letter_case_names_the_right_one() {
-    for (typed, tip) in
-        [("GET", "use: raftkv get list"), ("HELP", "use: raftkv help list"), ("SET", "use: raftkv put list")]
-    {
-        let message = usage_error(&[typed, "list"]);
-        assert!(message.contains(tip), "{message}");
-    }
-}
-
-#[test]
-fn a_habit_gets_its_own_tip_in_place_of_a_similar_word() {
-    for (typed, tip) in [
-        (&["snapshot", "save", "a.db"][..], "use: raftkv backup a.db"),
-        (&["lease", "timetolive", "7"], "use: raftkv lease show 7"),
-        (&["get", "--prefix", "a"], "use: raftkv list a --values"),
-        (&["auth", "hunter2"], "add --user NAME"),
-        (&["del", "k", "-a", "hunter2"], "use: raftkv delete k\n"),
-        (&["user", "password", "ada", "hunter2", "--endpoints", "a"], "use: raftkv user password ada --server a"),
-        (&["user", "show", "ada", "hunter2", "--endpoints", "a"], "see raftkv help user show"),
-        (&["put", "-h", "a", "k", "v"], "use: raftkv put k v --server a"),
-        (&["delete", "--prefix", "a", "--dry-run"], "counts them with --count"),
-        (&["delete", "a", "b"], "--before END"),
-    ] {
-        let message = usage_error(typed);
-        let has_similar_word = message.contains("a similar") || message.contains("some similar");
-        assert!(message.contains(tip) && !has_similar_word && !message.contains("hunter2"), "{message}");
+            let counts = (count("no snapshot on "), count("fill a new cluster from a backup"));
+            (counts == (times, times)).then_some(()).ok_or(said)
+        });
     }
 }
 
@@ -347,9 +282,7 @@ fn an_empty_variable_counts_as_unset_and_addresses_come_before_servers() {
 
 #[test]
 fn netcat_gets_all_its_answers() {
-    if !common::has("nc", "-h") {
-        return common::skip("netcat_gets_all_its_answers", "nc is not installed");
-    }
+    require!("nc");
     let cluster = Processes::start(3);
     for port in &cluster.ports {
         let line = format!("printf 'PUT a 1\\nGET a\\nQUIT\\n' | nc localhost {port}");
@@ -450,13 +383,9 @@ fn a_demo_that_is_killed_takes_its_nodes_with_it() {
     assert_eq!(pids.len(), 3, "{introduction}");
     // A node that has ended has released the lock of its directory. Its process id may exist longer, until another
     // process has read its exit status.
-    let deadline = std::time::Instant::now() + common::WAIT_MAX;
     for node in 1..=3 {
         let lock = fs::File::open(directory.path().join(format!("node{node}/lock"))).unwrap();
-        while lock.try_lock().is_err() {
-            assert!(std::time::Instant::now() < deadline, "node {node} of {pids:?} outlived the demo");
-            std::thread::yield_now();
-        }
+        eventually(&format!("node {node} of {pids:?} ends with the demo"), || lock.try_lock());
     }
 }
 

@@ -5,10 +5,10 @@ use std::net::{Shutdown, TcpStream};
 
 use serde_json::{Value, json};
 
-use crate::common::Processes;
 use crate::common::commands::{run, succeed, text};
-use crate::common::site::{connect, eventually};
+use crate::common::site::connect;
 use crate::common::talk::{Talk, netcat};
+use crate::common::{Processes, eventually};
 
 /// No election disturbs a timeline, even on a loaded machine.
 const STEADY: [&str; 4] = ["--election-timeout-min-ms", "20000", "--election-timeout-max-ms", "30000"];

@@ -3,10 +3,12 @@
 use serde_json::Value;
 
 use crate::common::commands::{run, text};
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
+use crate::common::{eventually, require};
 
 #[test]
 fn status_and_the_metrics_show_the_history_limit_that_applies_and_a_nearly_full_quota() {
+    require!("curl");
     let site = Site::prepare(1).start(&["--history-mib", "1"]);
     site.succeed("raftkv quota set shop/ --keys 1 --timeout-ms 60000; raftkv put shop/a 1 --timeout-ms 60000");
     let mut client = site.cluster.client();

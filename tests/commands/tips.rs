@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use crate::common::site::Site;
-use crate::common::{RAFTKV, has, skip};
+use crate::common::{RAFTKV, eventually, lacks, require};
 
 const LONG_TIMEOUT: &[&str] = &["--request-timeout-ms", "60000"];
 
@@ -34,9 +34,8 @@ impl Program {
     }
 }
 
-fn start(test: &str) -> Option<Site> {
-    if !has("etcdctl", "version") || !has("redis-cli", "--version") {
-        skip(test, "etcdctl or redis-cli is not installed");
+fn start() -> Option<Site> {
+    if lacks(&["etcdctl", "redis-cli"]) {
         return None;
     }
     Some(Site::prepare(1).start(LONG_TIMEOUT))
@@ -76,8 +75,9 @@ fn state(site: &Site) -> Vec<String> {
 
 #[test]
 fn a_suggested_write_leaves_the_same_keys() {
+    require!("curl");
     use Program::{Etcdctl, RedisCli};
-    let Some(site) = start("a_suggested_write_leaves_the_same_keys") else { return };
+    let Some(site) = start() else { return };
     for (program, line) in [
         (Etcdctl, "del a"),
         (Etcdctl, "del a --prefix"),
@@ -125,8 +125,9 @@ fn among(output: &str, wanted: &[String]) -> Vec<String> {
 
 #[test]
 fn a_suggested_read_shows_the_same_keys_or_values() {
+    require!("curl");
     use Program::{Etcdctl, RedisCli};
-    let Some(site) = start("a_suggested_read_shows_the_same_keys_or_values") else { return };
+    let Some(site) = start() else { return };
     site.succeed("raftkv put a OLD");
     let old = site.cluster.client().get("a").unwrap().unwrap().mod_revision;
     reset(&site);
@@ -175,7 +176,7 @@ fn watched_values(site: &Site, command: &str) -> Vec<String> {
             lines.take_while(|line| !line.ends_with("last")).fold(first, |all, line| format!("{all}\n{line}"))
         });
         let mut client = site.cluster.client();
-        crate::common::site::eventually("the watch has begun", || {
+        eventually("the watch has begun", || {
             client.put("a", "first").unwrap();
             has_started.try_recv().is_ok()
         });
@@ -190,7 +191,7 @@ fn watched_values(site: &Site, command: &str) -> Vec<String> {
 
 #[test]
 fn a_suggested_watch_shows_the_same_changes() {
-    let Some(site) = start("a_suggested_watch_shows_the_same_changes") else { return };
+    let Some(site) = start() else { return };
     for line in
         ["watch a -w simple", "watch a --rev 0", "watch a --prefix=false", "watch a --prefix --rev=0", "watch a c"]
     {
@@ -203,7 +204,7 @@ fn a_suggested_watch_shows_the_same_changes() {
 
 #[test]
 fn a_suggested_change_of_rights_leaves_the_same_users_and_roles() {
-    let Some(site) = start("a_suggested_change_of_rights_leaves_the_same_users_and_roles") else { return };
+    let Some(site) = start() else { return };
     let rights_after = |command: &str| {
         site.succeed(
             "raftkv user remove u || true; raftkv role remove r || true; raftkv role remove s || true
@@ -232,7 +233,7 @@ fn a_suggested_change_of_rights_leaves_the_same_users_and_roles() {
 
 #[test]
 fn the_tip_says_that_the_locks_are_separate_as_they_are() {
-    let Some(site) = start("the_tip_says_that_the_locks_are_separate_as_they_are") else { return };
+    let Some(site) = start() else { return };
     for line in ["lock job", "lock job echo mine", "lock job -w json -- echo", "LOCK job -- echo", "elect job me"] {
         site.expect(&format!("raftkv {line}"), 2, "separate from");
     }

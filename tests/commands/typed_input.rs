@@ -14,8 +14,8 @@ fn stored_bytes(cluster: &Processes, key: &str) -> usize {
 
 #[test]
 fn a_line_that_the_terminal_has_truncated_is_refused() {
-    if !cfg!(target_os = "linux") || !has("script", "--version") {
-        return skip("a_line_that_the_terminal_has_truncated_is_refused", "script (util-linux) is not installed");
+    if !cfg!(target_os = "linux") || !has("script") {
+        return skip("script (util-linux) is not installed");
     }
     let cluster = Processes::start(1);
     let state = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -79,14 +79,4 @@ fn etcdctls_blocks_and_an_empty_first_key_get_a_warning_and_still_run() {
     }
     succeed(&cluster, &["txn"], "IF ABSENT a\n\nPUT a 1\n\nELSE\nGET a\n");
     succeed(&cluster, &["delete", "a", "--before", "b"], "");
-}
-
-#[test]
-fn a_comparison_of_etcdctl_gets_the_form_of_a_condition() {
-    let output = run(&Processes::prepare(1), &["txn"], "value(\"k\") = \"1\"\n\nput k a\n");
-    let advice = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        output.status.code() == Some(1) && advice.contains("line 1: this is a comparison of etcdctl"),
-        "{output:?}"
-    );
 }

@@ -13,6 +13,8 @@ use raftkv::api::{Error, ErrorCode, Found, Leader, Outcome, Reply, Request, Stat
 use raftkv::base::{LogIndex, NodeId, Operation, Revision, Role, Term};
 use raftkv::wire;
 
+use crate::common::free_ports;
+
 type Keys = Arc<Mutex<BTreeMap<Bytes, Bytes>>>;
 
 /// Starts a server that stores keys in a map and uses the real encoding. A put of the key `drop` closes the connection.
@@ -118,7 +120,7 @@ fn answer(request: Request, keys: &Keys, leader: Option<Leader>) -> Option<Outco
 
 /// An address at which nobody listens.
 fn nobody() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+    format!("127.0.0.1:{}", free_ports(1)[0])
 }
 
 fn raftkv(servers: &str, arguments: &[&str], input: &[u8]) -> Output {
@@ -208,28 +210,6 @@ fn numbers_below_zero_are_keys_and_values() {
     assert_eq!(run(&server, &["put", "-1.5", "-2"]), done("OK\n"));
     assert_eq!(run(&server, &["get", "-e", "temperature"]), done("-5\n"));
     assert_eq!(run(&server, &["delete", "-1.5"]), done("OK\n"));
-    for (arguments, says) in [
-        (&["list", "--limit", "-1"][..], "1 or more"),
-        (&["list", "--timeout-ms", "-1"], "a whole number from 1"),
-        (&["put", "greeting", "hello", "world"], "put quotes around"),
-        (&["status", "127.0.0.1:5001"], "--server 127.0.0.1:5001"),
-        (&["set", "a", "1"], "raftkv put"),
-        (&["del", "a"], "raftkv delete"),
-        (&["keys"], "raftkv list"),
-        (&["1", "99999"], "'99999' is not a port"),
-        (&["1", "99999"], "raftkv node --id 1 --listen 127.0.0.1:99999"),
-    ] {
-        refused(&server, arguments, says);
-    }
-}
-
-/// Expects the exit status for wrong usage, and an error that contains `says`.
-#[track_caller]
-fn refused(server: &str, arguments: &[&str], says: &str) {
-    let output = raftkv(server, arguments, b"");
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(2), "{arguments:?}: {error}");
-    assert!(error.contains(says), "{arguments:?} does not say {says:?}: {error}");
 }
 
 #[test]
@@ -253,50 +233,6 @@ fn servers_may_be_written_as_for_other_stores() {
         assert_eq!(run(&form, &["get", "a"]), done("(nil)\n"), "{form:?}");
         assert_eq!(run("", &["get", "a", "--server", &form]), done("(nil)\n"), "{form:?}");
         assert_eq!(piped("", &["client", &form], b"GET a\n"), done("(nil)\n"), "{form:?}");
-    }
-    for (form, says) in [
-        ("https://localhost:5001", "encryption"),
-        ("rediss://localhost:5001", "encryption"),
-        ("redis://user:secret@localhost:5001", "no user and password"),
-        ("redis://localhost:5001/0", "leave out /0"),
-        ("unix:///tmp/socket", "unix:// is not known"),
-        ("::1:5001", "as in [::1]:5001"),
-        ("::1", "as in [::1]:5001"),
-        (":5001", "127.0.0.1:5001"),
-        ("5001", "127.0.0.1:5001"),
-        ("localhost:5001.", "'5001.' is not a port"),
-        ("localhost:99999", "'99999' is not a port"),
-        ("localhost:5001,localhost:x", "in 'localhost:x', 'x' is not a port"),
-        ("localhost:5001;localhost:5002", "more than one ':'"),
-        ("\"localhost:5001\"", "leave it out"),
-        (",", "names no node"),
-        ("local\u{200b}host:5001", "\\u{200b}"),
-    ] {
-        refused(form, &["get", "a"], says);
-        refused(form, &["get", "a"], "RAFTKV_SERVERS");
-        refused("", &["client", form], says);
-    }
-    for servers in ["redis://user:secret@localhost:5001", "localhost:5001,redis://user:secret@localhost:5002"] {
-        let refused = raftkv(servers, &["get", "a"], b"");
-        assert!(!String::from_utf8_lossy(&refused.stderr).contains("secret"), "{refused:?}");
-    }
-}
-
-#[test]
-fn members_name_one_address_each() {
-    for (option, value, says) in [
-        ("--listen", "https://127.0.0.1:5001", "encryption"),
-        ("--listen", "*:5001", "0.0.0.0"),
-        ("--listen", "5001", "127.0.0.1:5001"),
-        ("--advertise", "localhost", "write localhost:5001"),
-        ("--advertise", "a:1,b:1", "only one address"),
-        ("--peer", "2=localhost", "write localhost:5001"),
-        ("--peer", "2=localhost:5002,3=localhost:5003", "its own --peer"),
-        ("--peer", "http://localhost:5002", "ID=HOST:PORT"),
-        ("--join", "localhost", "write localhost:5001"),
-        ("--join", "1=localhost:5001", "write HOST:PORT"),
-    ] {
-        refused("", &["node", "--id", "1", option, value], says);
     }
 }
 
@@ -541,25 +477,6 @@ fn a_cluster_too_old_to_change_its_members_is_told_apart() {
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!((status, &json["error"]["code"]), (1, &"bad_frame".into()));
     assert_eq!(run(&nobody(), &["member", "list", "--timeout-ms", "50"]).0, 3, "unreachable");
-}
-
-#[test]
-fn a_wrong_member_command_names_the_right_one() {
-    let server = server();
-    for (arguments, says) in [
-        (&["member"][..], "replace"),
-        (&["member", "del", "4"], "raftkv member"),
-        (&["member", "add", "4"], "write ID=HOST:PORT"),
-        (&["member", "add", "4=four"], "write four:5001"),
-        (&["member", "add", "4", "0.0.0.0:5001"], "nobody can dial it"),
-        (&["member", "remove", "four"], "'four' is not an id"),
-        (&["member", "move", "4"], "write ID=HOST:PORT"),
-        (&["member", "replace", "2"], "raftkv member replace [OPTIONS] <OLD> <NEW"),
-        (&["member", "list", "localhost:5001"], "--server localhost:5001"),
-    ] {
-        refused(&server, arguments, says);
-        refused("", arguments, says);
-    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::Duration;
 
 use raftkv::api::Status;
 use raftkv::base::NodeId;
@@ -11,7 +11,7 @@ use raftkv::node::embedded::Storage;
 use raftkv::node::settings::Tuning;
 use raftkv::node::{EmbeddedCluster, EmbeddedSettings};
 
-use super::{WAIT_MAX, id};
+use super::{WAIT_MAX, diagnosis, eventually, id};
 
 pub struct Embedded {
     pub cluster: EmbeddedCluster,
@@ -50,16 +50,14 @@ impl Embedded {
     /// Waits until `reached` is true for the status of node `id`, and returns that status. `what` names the expected
     /// state in the error message, as a noun.
     pub fn await_status(&self, id: NodeId, what: &str, reached: impl Fn(&Status) -> bool) -> Status {
-        let deadline = Instant::now() + WAIT_MAX;
-        loop {
+        eventually(&format!("node {id} reaches the expected state, {what}"), || {
             let status = self.status(id);
             if reached(&status) {
-                return status;
+                return Ok(status);
             }
             self.assert_all_run();
-            assert!(Instant::now() < deadline, "node {id} did not reach the expected state, {what}: {status:?}");
-            std::thread::yield_now();
-        }
+            Err(status)
+        })
     }
 
     /// Panics if a node has ended by itself. Call it before a test kills a node, and at the end of the test.
@@ -73,6 +71,18 @@ impl Embedded {
     pub fn lose_power(&mut self, nodes: &[NodeId]) {
         nodes.iter().for_each(|id| self.disks[id].crash());
         nodes.iter().for_each(|id| self.cluster.kill(*id));
+    }
+}
+
+impl Drop for Embedded {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for id in self.cluster.ids() {
+                let status = self.cluster.status(id, Duration::from_secs(2));
+                diagnosis::print_status(id, status.ok_or("it has ended, or does not answer".to_string()));
+            }
+            diagnosis::print_load();
+        }
     }
 }
 

@@ -3,35 +3,36 @@
 #![allow(dead_code)] // each test file uses its own part of this
 
 pub mod commands;
+pub mod diagnosis;
 pub mod embedded;
 pub mod golden;
 pub mod secluded;
 pub mod site;
+mod skips;
 pub mod small_file_system;
 pub mod talk;
 pub mod terminal;
+pub mod timeouts;
+mod wait;
 
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv::base::{NodeId, Role};
 use raftkv::client::{Client, ClientSettings};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+#[allow(unused_imports)] // as for the dead code
+pub(crate) use self::skips::{has, has_python_with_toml, lacks, require, skip, test_name};
+#[allow(unused_imports)]
+pub use self::wait::{WAIT_MAX, eventually, repeat_until};
+
 pub const RAFTKV: &str = env!("CARGO_BIN_EXE_raftkv");
-
-/// A test fails if an expected event takes longer than this.
-pub const WAIT_MAX: Duration = Duration::from_secs(60);
-
-/// The pause of a loop that polls a log or a status. Without it, the loop takes a core from the nodes that it waits for.
-fn pause() {
-    std::thread::sleep(Duration::from_millis(3));
-}
 
 pub fn id(number: u32) -> NodeId {
     NodeId::new(number).expect("test ids start at 1")
@@ -62,6 +63,8 @@ pub struct Processes {
     joins: Vec<Option<usize>>,
     /// The node that starts without `--peer`, although the others name it.
     pub without_peers: Option<usize>,
+    /// For each node that has no election timeout in its own options.
+    election_options: &'static [&'static str],
 }
 
 impl Processes {
@@ -100,6 +103,7 @@ impl Processes {
             peer_host: None,
             joins: vec![None; nodes],
             without_peers: None,
+            election_options: timeouts::election_options(nodes),
         }
     }
 
@@ -189,11 +193,8 @@ impl Processes {
 
     /// Waits until node `node` has logged `what` `times` times since its first start.
     pub fn await_log(&self, node: usize, what: &str, times: usize) {
-        let deadline = Instant::now() + WAIT_MAX;
-        while self.log(node).matches(what).count() < times {
-            assert!(Instant::now() < deadline, "node {node} does not log {what:?} {times} times:\n{}", self.log(node));
-            pause();
-        }
+        let is_logged = || self.log(node).matches(what).count() >= times;
+        eventually(&format!("node {node} logs {what:?} {times} times"), is_logged);
     }
 
     /// The command line of a node, without redirections.
@@ -225,6 +226,9 @@ impl Processes {
         // Most tests compare whole logs, which snapshots would shorten. An older version does not know the option.
         if self.old_programs[node - 1].is_none() && !options.iter().any(|option| option == "--snapshot-log-mib") {
             arguments.extend(["--snapshot-log-mib".to_string(), "0".to_string()]);
+        }
+        if !options.iter().any(|option| option.starts_with("--election-timeout")) {
+            arguments.extend(self.election_options.iter().map(|option| option.to_string()));
         }
         arguments.extend(options.clone());
         arguments
@@ -287,11 +291,7 @@ impl Processes {
 
     /// Waits until the node has ended, and returns its exit status.
     pub fn end(&mut self, node: usize) -> Option<i32> {
-        let deadline = Instant::now() + WAIT_MAX;
-        while self.is_running(node) {
-            assert!(Instant::now() < deadline, "node {node} does not end:\n{}", self.log(node));
-            pause();
-        }
+        eventually(&format!("node {node} ends"), || !self.is_running(node));
         let mut child = self.children[node - 1].take().expect("the node was started");
         child.wait().expect("it has ended").code()
     }
@@ -315,22 +315,13 @@ impl Processes {
 
     /// Waits until a node leads and answers, and returns its number.
     pub fn leader(&mut self) -> usize {
-        let deadline = Instant::now() + WAIT_MAX;
-        while Instant::now() < deadline {
+        eventually("a node leads", || {
             for node in 1..=self.len() {
-                assert!(
-                    self.children[node - 1].is_none() || self.is_running(node),
-                    "node {node} ended by itself:\n{}",
-                    self.log(node)
-                );
+                assert!(self.children[node - 1].is_none() || self.is_running(node), "node {node} ended by itself");
             }
-            if let Some(leader) = self.client().cluster_status().leader().and_then(|seen| seen.id) {
-                return leader.get() as usize;
-            }
-            pause();
-        }
-        let logs: Vec<String> = (1..=self.len()).map(|node| format!("node {node}:\n{}", self.log(node))).collect();
-        panic!("no leader after {WAIT_MAX:?}\n{}", logs.join("\n"));
+            let leader = self.client().cluster_status().leader()?.id?;
+            Some(leader.get() as usize)
+        })
     }
 
     /// Restarts leaders until `node` leads.
@@ -350,8 +341,7 @@ impl Processes {
     /// Waits until all nodes have applied the same log to its end, and one of them leads. A follower can apply an entry before
     /// its own disk has it, and a kill would then lose the entry. So this also waits for each follower's acknowledgement.
     pub fn converge(&mut self) {
-        let deadline = Instant::now() + WAIT_MAX;
-        loop {
+        eventually("the nodes converge", || {
             let statuses: Vec<_> =
                 self.client().cluster_status().nodes.into_iter().filter_map(|seen| seen.status.ok()).collect();
             let first = statuses.first().map(|status| status.last);
@@ -360,23 +350,30 @@ impl Processes {
             let is_acknowledged = statuses.iter().any(|status| {
                 status.role == Role::Leader && status.peers.iter().filter(runs).all(|peer| peer.matched == first)
             });
-            if statuses.len() == self.len() && is_acknowledged && statuses.iter().all(equal) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "the nodes don't converge: {statuses:#?}");
-            pause();
+            let has_converged = statuses.len() == self.len() && is_acknowledged && statuses.iter().all(equal);
+            has_converged.then_some(()).ok_or(statuses)
+        });
+    }
+
+    /// Prints what is needed to find the cause of a failure.
+    fn print_diagnosis(&self) {
+        for node in 1..=self.len() {
+            eprintln!("---- log of node {node}\n{}", self.log(node));
         }
+        for node in (1..=self.len()).filter(|node| self.children[node - 1].is_some()) {
+            let status = self.client_of(&[node], Duration::from_secs(2)).status(&self.address(node));
+            diagnosis::print_status(node, status.map_err(|error| error.to_string()));
+        }
+        diagnosis::print_load();
     }
 }
 
 impl Drop for Processes {
     fn drop(&mut self) {
-        for node in 1..=self.len() {
-            self.kill(node);
-            if std::thread::panicking() {
-                eprintln!("---- log of node {node}\n{}", self.log(node));
-            }
+        if std::thread::panicking() {
+            self.print_diagnosis();
         }
+        (1..=self.len()).for_each(|node| self.kill(node));
     }
 }
 
@@ -400,34 +397,13 @@ pub fn free_ports(count: usize) -> Vec<u16> {
     ports
 }
 
-/// Reports that a test can't run here, and why. `tools/check` lists these tests at its end.
-pub fn skip(test: &str, why: &str) {
-    println!("SKIPPED {test}: {why}");
-    note("skipped", &format!("{test}: {why}"));
-}
-
-/// Reports what a test did, in figures. `tools/check` prints these lines at its end.
+/// Reports what a test did, in figures. `tools/check --all` prints these lines at its end.
 pub fn report(line: &str) {
-    println!("{line}");
-    note("figures", line);
-}
-
-fn note(list: &str, line: &str) {
     use std::io::Write;
-    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(list);
+    println!("{line}");
+    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("figures");
     let mut file = File::options().create(true).append(true).open(path).expect("the list can be written");
     writeln!(file, "{line}").expect("the list can be written");
-}
-
-/// `tools/release/licenses` reads TOML, which Python can from version 3.11 on.
-pub fn has_python_with_toml() -> bool {
-    let output = Command::new("python3").args(["-c", "import tomllib"]).output();
-    output.is_ok_and(|output| output.status.success())
-}
-
-/// Whether a program can be started.
-pub fn has(program: &str, argument: &str) -> bool {
-    Command::new(program).arg(argument).stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
 }
 
 /// See [`Processes::memory_bytes`]. `None`: the process has ended.
@@ -445,10 +421,8 @@ pub fn signal(child: &Child, signal: Signal) {
 /// answering until that thread gets a core.
 pub fn signal_process(pid: Pid, signal: Signal) {
     kill_process(pid, signal).expect("the process runs");
-    let deadline = Instant::now() + WAIT_MAX;
-    while signal == Signal::STOP && has_yet_to_stop(pid) {
-        assert!(Instant::now() < deadline, "process {pid} does not stop");
-        pause();
+    if signal == Signal::STOP {
+        eventually(&format!("process {pid} stops"), || !has_yet_to_stop(pid));
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::process::{Command, Stdio};
 
-use crate::common;
+use super::skips::{SKIPPED, print_uncaptured, skip, test_name};
 
 const INSIDE: &str = "RAFTKV_TEST_SECLUDED";
 
@@ -15,25 +15,27 @@ pub const MOUNTS: &[&str] = &["--mount", "--pid", "--mount-proc", "--kill-child"
 /// Also a separate network. Even its loopback interface is down at first.
 pub const NETWORK: &[&str] = &["--net", "--mount", "--pid", "--mount-proc", "--kill-child"];
 
-/// Runs `inside` in the new namespaces that `world` lists. `name` is the name of the test, with its module.
-pub fn run(name: &str, world: &[&str], inside: impl FnOnce()) {
+/// Runs `inside` in the new namespaces that `world` lists.
+pub fn run(world: &[&str], inside: impl FnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
         return inside();
     }
     if let Err(why) = possible(world) {
-        return common::skip(name, &why);
+        return skip(&why);
     }
+    let name = test_name();
     let test = std::env::current_exe().expect("a test knows its program");
     let output = Command::new("unshare")
         .args(world)
         .arg(test)
-        .args(["--exact", name, "--nocapture"])
+        .args(["--exact", &name, "--nocapture"])
         .env(INSIDE, "1")
         .stdin(Stdio::null())
         .output()
         .expect("unshare starts");
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     println!("{out}");
+    err.lines().filter(|line| line.starts_with(SKIPPED)).for_each(print_uncaptured);
     assert!(output.status.success() && out.contains("1 passed"), "{name} failed in its namespaces:\n{out}\n{err}");
 }
 

@@ -4,12 +4,12 @@ use std::io::{self, BufReader, ErrorKind, IoSlice, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use raftkv::tls::{Certificates, TlsFiles, TlsSession};
 
 use crate::common::talk::Talk;
-use crate::common::{Processes, RAFTKV, WAIT_MAX, free_ports};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, free_ports};
 
 pub struct Site {
     pub cluster: Processes,
@@ -109,16 +109,6 @@ pub fn connect(address: &str) -> TcpStream {
     stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     stream.set_nodelay(true).unwrap();
     stream
-}
-
-/// For states that no event reports.
-#[track_caller]
-pub fn eventually(what: &str, mut is_reached: impl FnMut() -> bool) {
-    let until = Instant::now() + WAIT_MAX;
-    while !is_reached() {
-        assert!(Instant::now() < until, "in vain: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }
 
 pub struct Secure {

@@ -4,14 +4,14 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv::api::{Operation, Request};
 use raftkv::base::limits::PERSIST_STALL;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::common::secluded::{self, shell};
-use crate::common::{self, Processes, RAFTKV, WAIT_MAX};
+use crate::common::{self, Processes, RAFTKV, WAIT_MAX, eventually, repeat_until};
 use crate::load::{Figures, Load, Progress, report_rounds, under_load};
 
 /// The exit status of a node that ends because its disk has failed.
@@ -29,15 +29,17 @@ const SMALL: usize = 1;
 
 /// Waits until the node reports that its small disk is full. This must not end the node.
 fn await_full(cluster: &mut Processes, progress: &Progress) {
-    let deadline = Instant::now() + WAIT_MAX;
     let client = cluster.client_of(&[SMALL], WAIT_MAX);
     let complains =
         |cluster: &Processes| client.status(&cluster.address(SMALL)).is_ok_and(|status| !status.problems.is_empty());
-    while !complains(cluster) {
-        assert!(cluster.is_running(SMALL), "a full disk has ended the node:\n{}", cluster.log(SMALL));
-        assert!(Instant::now() < deadline, "the disk of node {SMALL} does not fill");
-        progress.await_acknowledged(10);
-    }
+    repeat_until(&format!("the disk of node {SMALL} fills"), WAIT_MAX, || {
+        let is_full = complains(cluster);
+        if !is_full {
+            assert!(cluster.is_running(SMALL), "a full disk has ended the node");
+            progress.await_acknowledged(10);
+        }
+        is_full
+    });
 }
 
 /// Node 1 gets a small disk, which fills up and then becomes larger.
@@ -65,9 +67,8 @@ fn fill() -> Figures {
 
 #[test]
 fn a_full_disk_of_one_node_holds_up_nobody_and_with_space_it_comes_back() {
-    const NAME: &str = "disks::a_full_disk_of_one_node_holds_up_nobody_and_with_space_it_comes_back";
     let _alone = crate::alone();
-    secluded::run(NAME, secluded::MOUNTS, || report_rounds("full disk", "times full", fill));
+    secluded::run(secluded::MOUNTS, || report_rounds("full disk", "times full", fill));
 }
 
 /// Makes several writes of a node in a row fail with ENOSPC. This happens on file systems where an overwrite needs new
@@ -85,9 +86,8 @@ fn refuse_writes_of(cluster: &mut Processes, node: usize) {
 
 #[test]
 fn a_node_whose_writes_have_no_space_for_a_while_loses_nothing_and_goes_on() {
-    const NAME: &str = "disks::a_node_whose_writes_have_no_space_for_a_while_loses_nothing_and_goes_on";
     let _alone = crate::alone();
-    if !may_trace(NAME) {
+    if !may_trace() {
         return;
     }
     report_rounds("refused writes", "nodes", || {
@@ -112,14 +112,14 @@ fn trace(arguments: &[&str]) -> Child {
 }
 
 /// Whether strace works here. If not, reports that the test is skipped.
-pub fn may_trace(test: &str) -> bool {
+pub fn may_trace() -> bool {
     let runs = || Command::new("strace").args(["-o", "/dev/null", "true"]).output();
-    let why = match common::has("strace", "-V") {
+    let why = match common::has("strace") {
         false => "there is no strace (apt-get install strace)",
         true if runs().is_ok_and(|output| output.status.success()) => return true,
         true => "strace may not trace here (ptrace is not permitted)",
     };
-    common::skip(test, why);
+    common::skip(why);
     false
 }
 
@@ -187,10 +187,8 @@ fn failures(cluster: &mut Processes, progress: &Progress) -> u64 {
 
 #[test]
 fn a_node_whose_write_or_fdatasync_fails_ends_and_has_all_acknowledged_writes_after_its_restart() {
-    const NAME: &str =
-        "disks::a_node_whose_write_or_fdatasync_fails_ends_and_has_all_acknowledged_writes_after_its_restart";
     let _alone = crate::alone();
-    if !may_trace(NAME) {
+    if !may_trace() {
         return;
     }
     report_rounds("fdatasync", "failures", || under_load(Load::default(), Processes::start(3), failures));
@@ -210,7 +208,7 @@ fn stall_disk_of(cluster: &Processes, node: usize) -> Child {
 #[test]
 fn each_node_answers_keep_alives_beside_a_blocked_write_while_all_disks_stall() {
     let _alone = crate::alone();
-    if !may_trace("disks::each_node_answers_keep_alives_beside_a_blocked_write_while_all_disks_stall") {
+    if !may_trace() {
         return;
     }
     // Stalled disks elect nobody, so the leader must outlast the pauses of a busy machine.
@@ -248,18 +246,14 @@ fn flip(data_dir: &Path, block: usize) {
 }
 
 fn await_health(cluster: &Processes) {
-    let deadline = Instant::now() + WAIT_MAX;
-    loop {
+    eventually("all nodes become healthy", || {
         let cluster_status = cluster.client().cluster_status();
         let intact = cluster_status.nodes.iter().filter(|seen| {
             let status = seen.status.as_ref();
             status.is_ok_and(|status| status.problems.is_empty() && status.leader.is_some())
         });
-        if intact.count() == cluster.len() {
-            return;
-        }
-        assert!(Instant::now() < deadline, "not all nodes become healthy: {cluster_status:#?}");
-    }
+        (intact.count() == cluster.len()).then_some(()).ok_or(cluster_status)
+    });
 }
 
 /// Runs a command for all nodes. Returns its exit status and its output.

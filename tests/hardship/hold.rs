@@ -6,9 +6,8 @@ use std::process::Command;
 use raftkv::api::Credentials;
 use raftkv::base::limits::{DATA_FORMAT_VERSION, PEER_PROTOCOL_LEVEL};
 
-use crate::common::site::eventually;
 use crate::common::talk::Running;
-use crate::common::{Processes, RAFTKV, old_program, old_release};
+use crate::common::{Processes, RAFTKV, eventually, old_program, old_release};
 use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load_without_logs};
 use crate::upgrade::{formats, use_new_program, use_old_program};
 

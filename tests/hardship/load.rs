@@ -18,7 +18,7 @@ use raftkv::api::{self, Applied, Request};
 use raftkv::base::{self, Random};
 use raftkv::client::{Client, ClientSettings, Error};
 
-use crate::common::{self, Processes, WAIT_MAX};
+use crate::common::{self, Processes, WAIT_MAX, eventually};
 
 const KEYS: u64 = 5;
 
@@ -51,11 +51,7 @@ impl Progress {
     /// Waits until `count` more writes are acknowledged.
     pub fn await_acknowledged(&self, count: u64) {
         let goal = self.acknowledged.load(Ordering::Relaxed) + count;
-        let deadline = Instant::now() + WAIT_MAX;
-        while self.acknowledged.load(Ordering::Relaxed) < goal {
-            assert!(Instant::now() < deadline, "the clients made no progress");
-            thread::yield_now();
-        }
+        eventually("the clients make progress", || self.acknowledged.load(Ordering::Relaxed) >= goal);
     }
 
     /// Reads the clock under the lock, so that the records are in the order of their times.
@@ -165,10 +161,8 @@ pub fn await_caught_up(cluster: &mut Processes, node: usize) {
         let status = cluster.client_of(&[node], WAIT_MAX).status(&cluster.address(node));
         status.map(|status| status.applied).ok()
     };
-    let (goal, deadline) = (applied(leader).expect("the leader answers"), Instant::now() + WAIT_MAX);
-    while applied(node).is_none_or(|applied| applied < goal) {
-        assert!(Instant::now() < deadline, "node {node} does not catch up:\n{}", cluster.log(node));
-    }
+    let goal = applied(leader).expect("the leader answers");
+    eventually(&format!("node {node} catches up"), || applied(node).is_some_and(|applied| applied >= goal));
 }
 
 /// The results of one round, or the sum of all rounds.

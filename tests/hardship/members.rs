@@ -1,11 +1,9 @@
 //! Clients write while the members of the cluster change.
 
-use std::time::Instant;
-
 use raftkv::api::{MemberChange, MemberRole};
 use raftkv::client::{Client, Error};
 
-use crate::common::{Processes, WAIT_MAX, id};
+use crate::common::{Processes, WAIT_MAX, eventually, id};
 use crate::load::{Load, Progress, report_rounds, under_load};
 
 fn role(client: &mut Client, node: usize) -> Option<MemberRole> {
@@ -40,10 +38,7 @@ fn replace_all(cluster: &mut Processes, progress: &Progress) -> u64 {
             progress.await_acknowledged(100);
             cluster.join_again(node, others[0]);
             cluster.spawn(node);
-            let deadline = Instant::now() + WAIT_MAX;
-            while role(&mut client, node) != Some(MemberRole::Voter) {
-                assert!(Instant::now() < deadline, "node {node} gets no vote:\n{}", cluster.log(node));
-            }
+            eventually(&format!("node {node} gets a vote"), || role(&mut client, node) == Some(MemberRole::Voter));
             progress.await_acknowledged(100);
         }
     }

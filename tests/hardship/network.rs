@@ -12,7 +12,7 @@
 //! broken switch. The test needs no firewall for this.
 
 use crate::common::secluded::{self, shell, try_shell};
-use crate::common::{self, Processes};
+use crate::common::{self, Processes, eventually, require};
 use crate::load::{Load, Progress, report_rounds, under_load};
 
 const NODES: usize = 3;
@@ -113,10 +113,7 @@ fn point(from: usize, to: usize, hardware: &str) {
 
 /// Waits until a node other than `old` leads, and writes succeed again.
 fn await_another(cluster: &mut Processes, progress: &Progress, old: usize) {
-    let deadline = std::time::Instant::now() + common::WAIT_MAX;
-    while cluster.leader() == old {
-        assert!(std::time::Instant::now() < deadline, "node {old} still leads");
-    }
+    eventually(&format!("another node than {old} leads"), || cluster.leader() != old);
     progress.await_acknowledged(100);
 }
 
@@ -168,12 +165,9 @@ fn cuts(network: &Network, cluster: &mut Processes, progress: &Progress) -> u64 
 
 #[test]
 fn a_cut_network_loses_and_doubles_nothing() {
-    const NAME: &str = "network::a_cut_network_loses_and_doubles_nothing";
     let _alone = crate::alone();
-    if !common::has("ip", "-V") {
-        return common::skip(NAME, "there is no ip (apt-get install iproute2)");
-    }
-    secluded::run(NAME, secluded::NETWORK, || {
+    require!("ip");
+    secluded::run(secluded::NETWORK, || {
         let network = Network::lay();
         report_rounds("network", "cuts and heals", || {
             under_load(Load::default(), network.cluster(&[]), |cluster, progress| cuts(&network, cluster, progress))
@@ -182,15 +176,13 @@ fn a_cut_network_loses_and_doubles_nothing() {
 }
 
 /// With slow links, writes must succeed, and a leader that is cut off must be replaced.
-fn slow(name: &'static str, test: &str, qdisc: &str) {
+fn slow(name: &'static str, qdisc: &str) {
     let _alone = crate::alone();
-    if !common::has("ip", "-V") || !common::has("tc", "-V") {
-        return common::skip(test, "there is no ip or no tc (apt-get install iproute2)");
-    }
-    secluded::run(test, secluded::NETWORK, || {
+    require!("ip", "tc");
+    secluded::run(secluded::NETWORK, || {
         let network = Network::lay();
         if let Err(why) = network.shape(qdisc) {
-            return common::skip(test, &format!("this kernel has no such queue: {why}"));
+            return common::skip(&format!("this kernel has no such queue: {why}"));
         }
         network.unshape();
         report_rounds(name, "cuts and heals", || {
@@ -212,13 +204,11 @@ fn slow(name: &'static str, test: &str, qdisc: &str) {
 
 #[test]
 fn links_that_delay_and_lose_packets_lose_no_write() {
-    const NAME: &str = "network::links_that_delay_and_lose_packets_lose_no_write";
-    slow("delay and loss", NAME, "netem delay 15ms 5ms loss 1%");
+    slow("delay and loss", "netem delay 15ms 5ms loss 1%");
 }
 
 /// For kernels without netem. A full queue in front of a narrow link also delays packets and drops some of them.
 #[test]
 fn narrow_links_lose_no_write() {
-    const NAME: &str = "network::narrow_links_lose_no_write";
-    slow("narrow links", NAME, "tbf rate 4mbit burst 4kb latency 50ms");
+    slow("narrow links", "tbf rate 4mbit burst 4kb latency 50ms");
 }

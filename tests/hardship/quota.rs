@@ -2,11 +2,10 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
 use raftkv::base::Term;
 
-use crate::common::{self, Processes, WAIT_MAX};
+use crate::common::{self, Processes, WAIT_MAX, repeat_until};
 use crate::load::{Figures, Load, report_rounds, under_load};
 
 /// The processor time of each node in each period: a tenth of a core, in the periods that containers have. A node that
@@ -81,11 +80,10 @@ fn at_full_load(quotas: &[Quota]) -> Figures {
     let used_up = || quotas.iter().map(Quota::times_used_up).sum::<u64>();
     under_load(load, cluster, |cluster, progress| {
         let (terms_before, used_up_before) = (terms(cluster), used_up());
-        let deadline = Instant::now() + WAIT_MAX;
-        while used_up() < used_up_before + TIMES_USED_UP {
-            assert!(Instant::now() < deadline, "the nodes don't use up their quota: this is no full load");
+        repeat_until("the full load uses up the quota of the nodes", WAIT_MAX, || {
             progress.await_acknowledged(100);
-        }
+            used_up() >= used_up_before + TIMES_USED_UP
+        });
         assert_eq!(terms(cluster), terms_before, "a leader was replaced under load");
         used_up() - used_up_before
     })
@@ -93,12 +91,11 @@ fn at_full_load(quotas: &[Quota]) -> Figures {
 
 #[test]
 fn a_tenth_of_a_core_at_full_load_changes_no_term() {
-    const NAME: &str = "quota::a_tenth_of_a_core_at_full_load_changes_no_term";
     let _alone = crate::alone();
     let quotas: Result<Vec<Quota>, String> = (1..=3).map(|node| Quota::make(&format!("node{node}"))).collect();
     let quotas = match quotas {
         Ok(quotas) => quotas,
-        Err(why) => return common::skip(NAME, &format!("no control group with a quota can be made here: {why}")),
+        Err(why) => return common::skip(&format!("no control group with a quota can be made here: {why}")),
     };
     report_rounds("quota", "periods used up", || at_full_load(&quotas));
 }

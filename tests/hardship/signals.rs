@@ -1,11 +1,9 @@
 //! Processes that are stopped for a while, and processes that are killed.
 
-use std::time::Instant;
-
 use raftkv::base::Role;
 use rustix::process::Signal;
 
-use crate::common::{Processes, WAIT_MAX};
+use crate::common::{Processes, WAIT_MAX, eventually};
 use crate::load::{Load, Progress, report_rounds, under_load};
 
 fn followers_of(leader: usize) -> [usize; 2] {
@@ -18,19 +16,14 @@ fn await_leader_among(cluster: &Processes, nodes: &[usize]) {
         let status = cluster.client_of(&[*node], WAIT_MAX).status(&cluster.address(*node));
         status.is_ok_and(|status| status.role == Role::Leader)
     };
-    let deadline = Instant::now() + WAIT_MAX;
-    while !nodes.iter().any(leads) {
-        assert!(Instant::now() < deadline, "none of {nodes:?} leads");
-    }
+    eventually(&format!("one of {nodes:?} leads"), || nodes.iter().any(leads));
 }
 
 /// Waits until `node` no longer leads. Without the other nodes, this takes an election timeout.
 fn await_resignation(cluster: &Processes, node: usize) {
-    let deadline = Instant::now() + WAIT_MAX;
     let client = cluster.client_of(&[node], WAIT_MAX);
-    while client.status(&cluster.address(node)).is_ok_and(|status| status.role == Role::Leader) {
-        assert!(Instant::now() < deadline, "node {node} leads without followers");
-    }
+    let leads = || client.status(&cluster.address(node)).is_ok_and(|status| status.role == Role::Leader);
+    eventually(&format!("node {node} steps down without followers"), || !leads());
 }
 
 /// Stops and continues nodes in three ways. Returns the number of stops.

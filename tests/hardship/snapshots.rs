@@ -4,11 +4,11 @@ use std::fs::{self, Metadata};
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv::base::Operation;
 
-use crate::common::{self, Processes, WAIT_MAX, secluded};
+use crate::common::{self, Processes, WAIT_MAX, repeat_until, require, secluded};
 use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load_without_logs};
 use crate::network::{Network, others};
 
@@ -65,14 +65,13 @@ fn snapshots(cluster: &Processes, node: usize, suffix: &str) -> Vec<(PathBuf, Me
 
 /// Waits until `find` finds something. Meanwhile, the clients make progress.
 fn await_found<T>(progress: &Progress, wait_max: Duration, what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + wait_max;
-    loop {
-        if let Some(found) = find() {
-            return found;
+    repeat_until(what, wait_max, || {
+        let found = find();
+        if found.is_none() {
+            progress.await_acknowledged(1);
         }
-        assert!(Instant::now() < deadline, "{what}");
-        progress.await_acknowledged(1);
-    }
+        found
+    })
 }
 
 // ---- killed ------------------------------------------------------------------------------------------------
@@ -88,7 +87,7 @@ fn kill_writers(cluster: &mut Processes, progress: &Progress) -> u64 {
     while unfinished < UNFINISHED {
         let least = mib * MIB * unfinished / UNFINISHED;
         let writes = |node: &usize| snapshots(cluster, *node, ".snap.new").iter().any(|(_, file)| file.len() > least);
-        let first = await_found(progress, WAIT_MAX, "no node writes a snapshot", || (1..=3).find(writes));
+        let first = await_found(progress, WAIT_MAX, "a node writes a snapshot", || (1..=3).find(writes));
         cluster.kill(first);
         others(first).for_each(|node| cluster.kill(node));
         unfinished += (1..=3).map(|node| snapshots(cluster, node, ".snap.new").len() as u64).sum::<u64>();
@@ -119,13 +118,13 @@ fn be_away(cluster: &mut Processes, progress: &Progress) -> u64 {
     cluster.kill(away);
     let staying = [leader, other];
     let before = staying.map(|node| cluster.last_segment(node));
-    await_found(progress, WAIT_MAX, "the log is never dropped", || {
+    await_found(progress, WAIT_MAX, "the log is dropped", || {
         let dropped = |at: usize| cluster.first_segment(staying[at]) > before[at];
         (dropped(0) && dropped(1)).then_some(())
     });
     cluster.spawn(away);
     let installed = || cluster.log(away).contains("another node's snapshot").then_some(());
-    await_found(progress, WAIT_MAX, "the follower gets no snapshot", installed);
+    await_found(progress, WAIT_MAX, "the follower gets a snapshot", installed);
     progress.await_acknowledged(100);
     await_caught_up(cluster, away);
     let installed = cluster.log(away).matches("another node's snapshot").count() as u64;
@@ -170,7 +169,7 @@ fn fill(cluster: &Processes, progress: &Progress, nodes: [usize; 2], mib: u64) -
         |node: &usize| snapshots(cluster, *node, ".snap").last().is_some_and(|it| it.1.len() >= mib * MIB * 5 / 6);
     let writes = |node: &usize| !snapshots(cluster, *node, ".snap.new").is_empty();
     let mut parts = (0..ballast.keys).step_by(ballast.keys / 16).cycle();
-    await_found(progress, wait_max(mib), "no snapshot has most of the data", || {
+    await_found(progress, wait_max(mib), "a snapshot has most of the data", || {
         if !nodes.iter().any(writes) {
             let from = parts.next()?;
             ballast.put_again(cluster, from..ballast.keys.min(from + ballast.keys / 16));
@@ -220,7 +219,7 @@ fn cut_off(network: &Network, cluster: &mut Processes, progress: &Progress, mib:
 
     cluster.spawn(away);
     let received = || snapshots(cluster, away, ".received.new").pop().filter(|(_, file)| file.len() > mib * MIB / 4);
-    let (_, begun) = await_found(progress, wait_max(mib), "the follower gets no snapshot", received);
+    let (_, begun) = await_found(progress, wait_max(mib), "the follower gets a snapshot", received);
     // Both links end, and the follower finds the other node before the one that sends the snapshot.
     await_each(cluster, away, [leader, other], "no connection to node", || network.isolate(away));
     progress.await_acknowledged(100);
@@ -229,7 +228,7 @@ fn cut_off(network: &Network, cluster: &mut Processes, progress: &Progress, mib:
     await_each(cluster, away, [other], "connected to node", || network.join(away, other));
     network.heal();
     let installed = || cluster.log(away).contains("another node's snapshot").then_some(());
-    await_found(progress, wait_max(mib), "the follower gets no whole snapshot", installed);
+    await_found(progress, wait_max(mib), "the follower gets a whole snapshot", installed);
     let (_, whole) = snapshots(cluster, away, ".snap").pop().expect("it was installed");
     assert_eq!(whole.ino(), begun.ino(), "the transfer began anew");
     await_caught_up(cluster, away);
@@ -242,13 +241,10 @@ fn cut_off(network: &Network, cluster: &mut Processes, progress: &Progress, mib:
 
 #[test]
 fn a_follower_that_is_cut_off_in_the_middle_of_a_snapshot_gets_the_rest_later() {
-    const NAME: &str = "snapshots::a_follower_that_is_cut_off_in_the_middle_of_a_snapshot_gets_the_rest_later";
     let _alone = crate::alone();
-    if !common::has("ip", "-V") {
-        return common::skip(NAME, "there is no ip (apt-get install iproute2)");
-    }
+    require!("ip");
     let mib = data_mib();
-    secluded::run(NAME, secluded::NETWORK, || {
+    secluded::run(secluded::NETWORK, || {
         let network = Network::lay();
         under_load_without_logs(Load::default(), network.cluster(&OFTEN), |cluster, progress| {
             cut_off(&network, cluster, progress, mib)

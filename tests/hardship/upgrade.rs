@@ -5,9 +5,8 @@ use std::process::Command;
 
 use raftkv::base::limits::{DATA_FORMAT_VERSION, PEER_PROTOCOL_LEVEL};
 
-use crate::common::site::eventually;
 use crate::common::talk::netcat;
-use crate::common::{Processes, RAFTKV, old_program};
+use crate::common::{Processes, RAFTKV, eventually, old_program};
 use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load};
 
 /// The node runs the old program from its next start on.

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::common;
+use crate::common::require;
 
 const PACKED: &str = r#"{
   "git": {
@@ -56,9 +56,7 @@ fn a_package_names_the_commit_that_cargo_wrote_into_it() {
 
 #[test]
 fn a_clone_names_its_commit_and_no_other_project_does() {
-    if !common::has("git", "--version") {
-        return common::skip("a_clone_names_its_commit_and_no_other_project_does", "git is not installed");
-    }
+    require!("git");
     let clone = clone();
     let head = git(clone.path(), &["rev-parse", "--short=12", "HEAD"]);
     assert_eq!(commit_in(clone.path()), Some(head));

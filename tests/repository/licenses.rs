@@ -7,7 +7,7 @@ use crate::common::{has_python_with_toml, skip};
 #[test]
 fn each_linked_crate_has_a_fit_licence_and_a_notice() {
     if !has_python_with_toml() {
-        return skip("each_linked_crate_has_a_fit_licence_and_a_notice", "it needs Python 3.11");
+        return skip("it needs Python 3.11");
     }
     let output =
         Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tools/release/licenses")).arg("check").output().unwrap();

@@ -14,4 +14,5 @@ mod mutants;
 mod reference;
 mod rust_version;
 mod source_map;
+mod test_lists;
 mod unicode_tables;

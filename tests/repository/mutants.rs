@@ -88,7 +88,7 @@ fn every_test_that_is_named_exists() {
         };
         let (module, name) = path.rsplit_once("::").expect("each test is in a module");
         let is_script = folder == "tests/library"
-            && module == "raft"
+            && module == "raft::scripts"
             && Path::new("tests/scenarios/raft").join(format!("{name}.txt")).exists();
         let function = format!("fn {name}()");
         let is_function = module_source(&folder, module).is_some_and(|source| source.contains(&function));

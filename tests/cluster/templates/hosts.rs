@@ -7,13 +7,12 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::common::secluded::shell;
-use crate::common::{RAFTKV, WAIT_MAX, signal};
+use crate::common::{RAFTKV, eventually, signal};
 
 const PATH: &str = "/run/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -106,13 +105,7 @@ impl Hosts {
     /// Runs a client command beside a node, until it succeeds. The node may still be starting.
     pub fn raftkv(&mut self, index: usize, line: &str) -> String {
         let words: Vec<&str> = ["raftkv"].into_iter().chain(line.split(' ')).collect();
-        let until = Instant::now() + WAIT_MAX;
-        loop {
-            match self.exec(index, &words) {
-                Ok(output) => return output,
-                Err(why) => assert!(Instant::now() < until, "{line}: {why}"),
-            }
-        }
+        eventually(&format!("`{line}` succeeds"), || self.exec(index, &words))
     }
 
     pub fn logs(&self) -> String {
@@ -127,6 +120,7 @@ impl Drop for Hosts {
         }
         if std::thread::panicking() {
             eprintln!("---- log of all nodes\n{}", self.logs());
+            crate::common::diagnosis::print_load();
         }
     }
 }

@@ -8,8 +8,9 @@ use hosts::{Container, Hosts};
 use serde_json::Value;
 use yaml_rust2::{Yaml, YamlLoader};
 
+use crate::common::eventually;
 use crate::common::secluded;
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
 
 const COMPOSE: &str = include_str!("../../../tools/packaging/compose.yaml");
 const KUBERNETES: &str = include_str!("../../../tools/packaging/kubernetes.yaml");
@@ -149,20 +150,17 @@ fn form_and_replace(template: fn(&str) -> Vec<Container>) {
 
 #[test]
 fn the_compose_file_forms_a_cluster_that_survives_a_lost_volume() {
-    const NAME: &str = "templates::the_compose_file_forms_a_cluster_that_survives_a_lost_volume";
-    secluded::run(NAME, secluded::NETWORK, || form_and_replace(of_compose));
+    secluded::run(secluded::NETWORK, || form_and_replace(of_compose));
 }
 
 #[test]
 fn the_stateful_set_forms_a_cluster_that_survives_a_lost_volume() {
-    const NAME: &str = "templates::the_stateful_set_forms_a_cluster_that_survives_a_lost_volume";
-    secluded::run(NAME, secluded::NETWORK, || form_and_replace(of_kubernetes));
+    secluded::run(secluded::NETWORK, || form_and_replace(of_kubernetes));
 }
 
 #[test]
 fn each_source_of_options_takes_the_id_from_the_name_of_the_host() {
-    const NAME: &str = "templates::each_source_of_options_takes_the_id_from_the_name_of_the_host";
-    secluded::run(NAME, &["--uts"], || {
+    secluded::run(&["--uts"], || {
         let site = Site::prepare(1);
         for (command, status_without_ordinal) in [
             ("raftkv config check --json --id hostname", 2),

@@ -22,7 +22,7 @@ use tempfile::TempDir;
 
 use crate::common::small_file_system::{SmallFileSystem, mount};
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, RAFTKV, WAIT_MAX, free_ports, signal, skip};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, free_ports, signal, skip};
 
 /// The key `k`, the value `v` and a few more, which make a backup of several MiB.
 const LARGE_VALUES: usize = 24;
@@ -161,9 +161,7 @@ fn a_backup_under_load_is_one_moment_after_all_acknowledged_writes() {
             let path = path(&folder, &format!("{node}.backup"));
             // Some writes lie between two backups.
             let next = history.acknowledged.load(Ordering::Relaxed) + 50;
-            while history.acknowledged.load(Ordering::Relaxed) < next {
-                std::thread::yield_now();
-            }
+            eventually("the writers make progress", || history.acknowledged.load(Ordering::Relaxed) >= next);
             let before = history.acknowledged.load(Ordering::Relaxed);
             let output = raftkv(&[cluster.address(node)], &["backup", "--json", &path]);
             (path, before, json(&output))
@@ -246,10 +244,9 @@ fn a_disk_that_takes_no_backup_is_named_and_left_as_it_was() {
     let (status, text) = said(&raftkv(&servers, &["backup", &path(&folder, "none/a.backup")]));
     assert!(status == Some(1) && text.contains("create it first"), "{status:?} {text}");
 
-    const NAME: &str = "a_disk_that_takes_no_backup_is_named_and_left_as_it_was";
     let _mounted = match SmallFileSystem::mount("size=1m", folder.path()) {
         Ok(mounted) => mounted,
-        Err(why) => return skip(NAME, &format!("no file system can be mounted (root can): {why}")),
+        Err(why) => return skip(&format!("no file system can be mounted (root can): {why}")),
     };
     refused(&path(&folder, "a.backup"), "No space left");
     assert_eq!(names(folder.path()), Vec::<String>::new());

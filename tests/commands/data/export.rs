@@ -18,7 +18,7 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use crate::common;
 use crate::common::commands::{command, finish, run, succeed, text};
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, RAFTKV, WAIT_MAX, signal};
+use crate::common::{Processes, RAFTKV, eventually, signal};
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -353,10 +353,7 @@ fn an_import_goes_on_after_the_death_of_the_leader() {
     let leader = cluster.leader();
     let import = command(&cluster.addresses(), &["import", path, "--json"]).spawn().unwrap();
     let mut client = cluster.client();
-    let deadline = std::time::Instant::now() + WAIT_MAX;
-    while client.get("key/00000").unwrap().is_none() {
-        assert!(std::time::Instant::now() < deadline, "the import does not begin");
-    }
+    eventually("the import begins", || client.get("key/00000").unwrap().is_some());
     cluster.kill(leader);
     let mut output = finish(import, b"");
     let mut interruptions = 0;
@@ -377,12 +374,9 @@ fn a_signal_ends_an_import_with_a_count_and_an_export_without_a_file() {
     let mut import = command(&cluster.addresses(), &["import"]).spawn().unwrap();
     let mut input = import.stdin.take().unwrap();
     let mut client = cluster.client();
-    let deadline = std::time::Instant::now() + WAIT_MAX;
     for (lines, last_key) in [("PUT a 1\nPUT b 2\n", "b"), ("PUT c 3\nPUT incomplete", "c")] {
         input.write_all(lines.as_bytes()).unwrap();
-        while client.get(last_key).unwrap().is_none() {
-            assert!(std::time::Instant::now() < deadline, "whole lines don't wait for more input");
-        }
+        eventually("whole lines are imported without more input", || client.get(last_key).unwrap().is_some());
     }
     signal(&import, Signal::TERM);
     let output = import.wait_with_output().unwrap();
@@ -453,10 +447,6 @@ fn an_import_leaves_the_typed_line_alone_and_ends_although_the_terminal_is_pause
     assert!(!terminal.shows_after("\u{13}typed", "typed"), "Ctrl-S has not paused the terminal");
     let pid = Pid::from_raw(std::fs::read_to_string(pid).unwrap().trim().parse().unwrap()).unwrap();
     kill_process(pid, Signal::TERM).unwrap();
-    let deadline = std::time::Instant::now() + WAIT_MAX;
-    while test_kill_process(pid).is_ok() {
-        assert!(std::time::Instant::now() < deadline, "the first signal does not end the import");
-        std::thread::yield_now();
-    }
+    eventually("the first signal ends the import", || test_kill_process(pid).is_err());
     assert_eq!(terminal.end(), Some(128 + Signal::TERM.as_raw()));
 }

@@ -191,9 +191,7 @@ fn a_user_who_may_only_read_can_inspect() {
     }
     match inspect.output() {
         Ok(output) => assert!(printed(&output, 0).ends_with("\nno damage\n")),
-        Err(error) => {
-            skip("a_user_who_may_only_read_can_inspect", &format!("another user can't run {RAFTKV}: {error}"))
-        }
+        Err(error) => skip(&format!("another user can't run {RAFTKV}: {error}")),
     }
     // Otherwise a user without rights could not remove the directory.
     for folder in ["", "wal", "snapshot"] {

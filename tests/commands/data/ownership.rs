@@ -12,14 +12,14 @@ const SERVICE: (u32, u32) = (4242, 4343);
 const AS_SERVICE: [&str; 6] = ["setpriv", "--reuid", "4242", "--regid", "4343", "--clear-groups"];
 
 /// A cluster whose directory belongs to the service. `None`: the test can't run here.
-fn prepare(test: &str, nodes: usize) -> Option<Processes> {
+fn prepare(nodes: usize) -> Option<Processes> {
     let cluster = Processes::prepare(nodes);
     let home = cluster.directory.path();
     let mut probe = Command::new(AS_SERVICE[0]);
     probe.args(&AS_SERVICE[1..]).args(["test", "-x", RAFTKV, "-a", "-w"]).arg(home);
     let is_given = std::os::unix::fs::chown(home, Some(SERVICE.0), Some(SERVICE.1)).is_ok();
     if !is_given || !probe.status().is_ok_and(|status| status.success()) {
-        skip(test, "the program can't run as another user (root can do that, with setpriv)");
+        skip("the program can't run as another user (root can do that, with setpriv)");
         return None;
     }
     Some(cluster)
@@ -50,7 +50,7 @@ fn assert_service_has_the_key(cluster: &mut Processes) {
 
 #[test]
 fn a_start_a_recovery_and_a_restore_by_root_leave_a_service_that_starts() {
-    let Some(mut cluster) = prepare("a_start_a_recovery_and_a_restore_by_root_leave_a_service_that_starts", 2) else {
+    let Some(mut cluster) = prepare(2) else {
         return;
     };
     let (backup, audit_log) = (cluster.directory.path().join("backup"), cluster.directory.path().join("audit"));
@@ -74,7 +74,7 @@ fn a_start_a_recovery_and_a_restore_by_root_leave_a_service_that_starts() {
 
 #[test]
 fn a_file_of_root_is_named_with_a_command_that_repairs_it() {
-    let Some(mut cluster) = prepare("a_file_of_root_is_named_with_a_command_that_repairs_it", 1) else { return };
+    let Some(mut cluster) = prepare(1) else { return };
     cluster.put_before(1, &AS_SERVICE);
     cluster.start_all();
     cluster.client().put("k", "v").unwrap();
@@ -98,7 +98,7 @@ fn a_file_of_root_is_named_with_a_command_that_repairs_it() {
 
 #[test]
 fn a_node_that_has_run_as_root_stays_root_in_the_directory_of_a_user() {
-    let Some(mut cluster) = prepare("a_node_that_has_run_as_root_stays_root_in_the_directory_of_a_user", 1) else {
+    let Some(mut cluster) = prepare(1) else {
         return;
     };
     let (data_dir, audit_log) = (cluster.data_dir(1), cluster.directory.path().join("audit"));

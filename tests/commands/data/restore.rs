@@ -4,7 +4,6 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::Instant;
 
 use raftkv::api::{ErrorCode, Request};
 use raftkv::base::Revision;
@@ -14,7 +13,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::common;
-use crate::common::{Processes, RAFTKV, WAIT_MAX, free_ports, signal};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, free_ports, signal};
 
 const KEYS: usize = 50;
 
@@ -170,11 +169,7 @@ fn the_old_cluster_refuses_a_restored_node() {
     let mut new = client_of(&cluster.address(2));
     new.put("new", "1").expect("the node leads a cluster of its own");
     let refused = "node 2 has no peer";
-    let deadline = Instant::now() + WAIT_MAX;
-    while ![1, 3].iter().all(|node| cluster.log(*node).contains(refused)) {
-        assert!(Instant::now() < deadline, "no refusal:\n{}\n{}", cluster.log(1), cluster.log(3));
-        std::thread::yield_now();
-    }
+    [1, 3].into_iter().for_each(|node| cluster.await_log(node, refused, 1));
     let mut old = cluster.client_of(&[1, 3], WAIT_MAX);
     old.put("old", "1").expect("two of three nodes are a majority");
     assert_eq!(old.get("new").expect("the old cluster works"), None);
@@ -254,11 +249,10 @@ fn an_interrupted_restore_leaves_nothing_behind() {
     let mut restore = command.spawn().expect("raftkv starts");
     let mut pipe = restore.stdin.take().expect("it is piped");
     pipe.write_all(&backup[..backup.len() - 4096]).expect("the restore reads");
-    let deadline = Instant::now() + WAIT_MAX;
-    while !tree(&data_dir).iter().any(|(path, _)| text(path).ends_with(".received.new")) {
-        assert!(Instant::now() < deadline, "{:?}", tree(&data_dir));
-        std::thread::yield_now();
-    }
+    eventually("the restore has begun its file", || {
+        let files = tree(&data_dir);
+        files.iter().any(|(path, _)| text(path).ends_with(".received.new")).then_some(()).ok_or(files)
+    });
     signal(&restore, Signal::INT);
     drop(pipe);
     let status = restore.wait().expect("it ends");

@@ -7,12 +7,13 @@ use raftkv::base::Operation;
 use serde_json::json;
 
 use super::{assert_has, expect, objects, write};
-use crate::common::Processes;
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
 use crate::common::talk::netcat;
+use crate::common::{Processes, eventually, require};
 
 #[test]
 fn each_interface_lists_the_versions_of_a_key_with_their_dates_after_a_restart() {
+    require!("curl");
     let mut site = Site::prepare(1).start(&[]);
     write(&site.cluster, "PUT k one\nDELETE k\nPUT k \"two\\n\"\n");
     let mut client = site.cluster.client();

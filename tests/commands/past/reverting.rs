@@ -1,7 +1,7 @@
 //! `revert`.
 
 use std::io::{BufRead, BufReader, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv::api::{KeyRange, Lifetime, Request, Watch};
 use raftkv::base::Operation;
@@ -11,9 +11,9 @@ use serde_json::json;
 
 use super::{assert_has, expect, objects, raftkv, said, write};
 use crate::common::commands::{succeed, text};
-use crate::common::site::{connect, eventually};
+use crate::common::site::connect;
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, RAFTKV, WAIT_MAX, signal};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, repeat_until, signal};
 
 fn plans(cluster: &Processes) -> Vec<String> {
     let names =
@@ -233,10 +233,10 @@ fn a_revert_from_a_backup_needs_no_history_beside_other_writes() {
     expect(&cluster, "backup old.backup", 0);
     client.delete_range(KeyRange::prefix("p/1999")).unwrap();
     let mut revert = raftkv(&cluster, "revert p/ --from-backup old.backup --yes").spawn().unwrap();
-    let deadline = Instant::now() + WAIT_MAX;
-    while revert.try_wait().unwrap().is_none() && Instant::now() < deadline {
+    repeat_until("the revert ends beside other writes", WAIT_MAX, || {
         client.put("other", "v").unwrap();
-    }
+        revert.try_wait().unwrap().is_some()
+    });
     assert_has(&said(&revert.wait_with_output().unwrap()), &["Reverted 10 keys, and left 0 alone"]);
 }
 

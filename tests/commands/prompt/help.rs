@@ -4,12 +4,11 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, has, skip};
+use crate::common::{Processes, lacks};
 
 /// Starts a cluster of one node, and a prompt for it.
-fn prompt(test: &str) -> Option<(Processes, TempDir, Terminal)> {
-    if !has("script", "--version") {
-        skip(test, "script (util-linux) is not installed");
+fn prompt() -> Option<(Processes, TempDir, Terminal)> {
+    if lacks(&["script"]) {
         return None;
     }
     let cluster = Processes::start(1);
@@ -29,7 +28,7 @@ fn complete(terminal: &mut Terminal, line: &str, completed: &str) {
 
 #[test]
 fn tab_completes_keys() {
-    let Some((cluster, _state, mut terminal)) = prompt("tab_completes_keys") else { return };
+    let Some((cluster, _state, mut terminal)) = prompt() else { return };
     let mut client = cluster.client();
     for (key, value) in [("user:alice", "first"), ("user:bob", "second"), ("two words", "third"), ("two\nlines", "4th")]
     {
@@ -63,8 +62,7 @@ fn tab_completes_keys() {
 
 #[test]
 fn a_cluster_that_does_not_answer_leaves_the_prompt_usable() {
-    let Some((cluster, _state, mut terminal)) = prompt("a_cluster_that_does_not_answer_leaves_the_prompt_usable")
-    else {
+    let Some((cluster, _state, mut terminal)) = prompt() else {
         return;
     };
     cluster.client().put("fruit", "apple").unwrap();
@@ -78,7 +76,7 @@ fn a_cluster_that_does_not_answer_leaves_the_prompt_usable() {
 
 #[test]
 fn habits_from_other_stores_get_a_hint() {
-    let Some((cluster, _state, mut terminal)) = prompt("habits_from_other_stores_get_a_hint") else { return };
+    let Some((cluster, _state, mut terminal)) = prompt() else { return };
     for (line, hint) in [
         ("SET a 1", "ERR unknown_command SET is not a command; use PUT key value"),
         ("del a", "del is not a command; use DELETE key"),

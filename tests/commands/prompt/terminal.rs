@@ -4,16 +4,11 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, has, skip};
+use crate::common::{Processes, require};
 
 #[test]
 fn the_prompt_edits_remembers_completes_and_follows_the_leader() {
-    if !has("script", "--version") {
-        return skip(
-            "the_prompt_edits_remembers_completes_and_follows_the_leader",
-            "script (util-linux) is not installed",
-        );
-    }
+    require!("script");
     let mut cluster = Processes::start(3);
     let state = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
 

@@ -6,9 +6,8 @@ use std::path::Path;
 use raftkv::tls::{Certificates, TlsFiles};
 
 use super::*;
-use crate::common::RAFTKV;
 use crate::common::site::Site;
-use crate::common::site::eventually;
+use crate::common::{RAFTKV, eventually, require};
 
 #[track_caller]
 fn offline(line: &str) -> String {
@@ -175,6 +174,7 @@ fn a_user_with_the_lowest_rate_gets_its_status_its_export_and_its_backup() {
 
 #[test]
 fn a_client_that_has_or_gets_no_certificate_learns_the_way_out() {
+    require!("curl");
     let site = Site::prepare(1).secured().start(&[]);
     site.succeed("mkdir public; cp certs/client/ca.pem public");
     for (command, status) in [

@@ -9,7 +9,7 @@ use super::*;
 use crate::common::site::Site;
 use crate::common::talk::netcat;
 use crate::common::terminal::Terminal;
-use crate::common::{RAFTKV, has, skip};
+use crate::common::{RAFTKV, require};
 
 /// Logs in by Redis, HTTP and etcd's gateway, with right and wrong secrets. Returns the answers, the metrics and the status.
 fn answers_of_other_protocols(site: &Site, token: &str) -> Vec<String> {
@@ -33,6 +33,7 @@ fn answers_of_other_protocols(site: &Site, token: &str) -> Vec<String> {
 
 #[test]
 fn no_log_report_file_or_child_has_a_secret() {
+    require!("curl");
     let mut site = Site::prepare(1);
     site.cluster.put_before(1, &["env", "RUST_LOG=trace"]);
     site.cluster.start_all();
@@ -81,9 +82,7 @@ fn no_log_report_file_or_child_has_a_secret() {
 
 #[test]
 fn a_terminal_asks_for_passwords_and_its_history_has_none() {
-    if !has("script", "--version") {
-        return skip("a_terminal_asks_for_passwords_and_its_history_has_none", "script (util-linux) is not installed");
-    }
+    require!("script");
     let cluster = Processes::start(1);
     protect(&cluster);
     let state = cluster.directory.path();

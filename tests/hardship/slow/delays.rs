@@ -11,9 +11,8 @@ use raftkv::client::{Connection, Deadline};
 use rustix::process::Signal;
 
 use super::{Case, Delayed};
-use crate::common::site::eventually;
 use crate::common::talk::netcat;
-use crate::common::{self, Processes, WAIT_MAX};
+use crate::common::{self, Processes, WAIT_MAX, eventually, repeat_until};
 use crate::network::Network;
 use crate::quota::Quota;
 
@@ -118,13 +117,13 @@ pub fn snapshot(cluster: &mut Processes, case: &Case) -> Delayed {
         );
         cluster.first_segment(leader) > last_known
     });
-    let (client, deadline) = (cluster.client(), Instant::now() + WAIT_MAX);
+    let client = cluster.client();
     cluster.spawn(away);
-    while !client.status(&cluster.address(away)).is_ok_and(|status| status.leader.is_some()) {
-        assert!(Instant::now() < deadline, "node {away} finds no leader");
+    repeat_until(&format!("node {away} finds a leader"), WAIT_MAX, || {
         // The usual pause of a poll would let the snapshot end first.
         std::thread::sleep(Duration::from_millis(1));
-    }
+        client.status(&cluster.address(away)).is_ok_and(|status| status.leader.is_some())
+    });
     cluster.signal(other, Signal::STOP);
     write(cluster, leader, case, || {});
     cluster.signal(other, Signal::CONT);
@@ -176,13 +175,12 @@ pub fn link(network: &Network, cluster: &mut Processes, case: &Case) -> Delayed 
 /// Writes until the only node has used up its quota several times.
 pub fn quota(quota: &Quota, cluster: &mut Processes, case: &Case) -> Delayed {
     let (mut talk, enough) = (netcat(cluster, 1), quota.times_used_up() + 5);
-    let deadline = Instant::now() + WAIT_MAX;
-    while quota.times_used_up() < enough {
-        assert!(Instant::now() < deadline, "the node does not use up its quota");
+    repeat_until("the node uses up its quota", WAIT_MAX, || {
         // Many writes at once keep the node busy, even while it waits for a slow disk.
         let writes = vec![format!("PUT {} {:0128}", case.key, 1); 1000];
         talk.say(&writes.join("\n"));
         writes.iter().for_each(|_| drop(talk.line()));
-    }
+        quota.times_used_up() >= enough
+    });
     Delayed { at: 1, culprit: Some(1) }
 }

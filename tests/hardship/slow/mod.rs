@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 
 use raftkv::api::{Cause, SlowRequest};
 
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
 use crate::common::talk::netcat;
-use crate::common::{self, Processes, secluded};
+use crate::common::{self, Processes, WAIT_MAX, eventually, repeat_until, require, secluded};
 use crate::network::Network;
 use crate::quota::Quota;
 
@@ -95,19 +95,16 @@ fn an_election_a_pause_a_slow_client_a_large_request_and_a_snapshot_are_named() 
 #[test]
 fn the_disk_that_the_majority_waits_for_is_named() {
     let _alone = crate::alone();
-    if crate::disks::may_trace("slow::the_disk_that_the_majority_waits_for_is_named") {
+    if crate::disks::may_trace() {
         prove(&mut Processes::start_with(3, &OPTIONS), Cause::Fsync, delays::fsync);
     }
 }
 
 #[test]
 fn a_stalled_link_is_named() {
-    const NAME: &str = "slow::a_stalled_link_is_named";
     let _alone = crate::alone();
-    if !common::has("ip", "-V") {
-        return common::skip(NAME, "there is no ip (apt-get install iproute2)");
-    }
-    secluded::run(NAME, secluded::NETWORK, || {
+    require!("ip");
+    secluded::run(secluded::NETWORK, || {
         let network = Network::lay();
         let stall = |cluster: &mut Processes, case: &Case| delays::link(&network, cluster, case);
         prove(&mut network.cluster(&OPTIONS), Cause::Link, stall);
@@ -116,11 +113,10 @@ fn a_stalled_link_is_named() {
 
 #[test]
 fn a_processor_quota_is_named() {
-    const NAME: &str = "slow::a_processor_quota_is_named";
     let _alone = crate::alone();
     let quota = match Quota::make("slow") {
         Ok(quota) => quota,
-        Err(why) => return common::skip(NAME, &format!("no control group with a quota can be made here: {why}")),
+        Err(why) => return common::skip(&format!("no control group with a quota can be made here: {why}")),
     };
     let mut cluster = Processes::prepare(1);
     quota.confine(&mut cluster, 1);
@@ -134,6 +130,7 @@ fn a_processor_quota_is_named() {
 /// With a threshold of 0, each request gets a cause. A real disk and a real scheduler do cause fsyncs and pauses.
 #[test]
 fn a_quiet_cluster_names_no_cause_that_it_does_not_have() {
+    require!("curl");
     const WRITES: usize = 100;
     let _alone = crate::alone();
     let mut site = Site::prepare(3).start(&["--slow-ms", "0"]);
@@ -156,6 +153,13 @@ fn a_quiet_cluster_names_no_cause_that_it_does_not_have() {
         None => &["snapshot", "large_request", "slow_client"],
     };
     assert!(absent.iter().all(|cause| counts[*cause] == 0), "{counts:?}");
+
+    // The control: nodes that count each request as `unknown` would have passed so far.
+    repeat_until("the same counters name a cause that the cluster has", WAIT_MAX, || {
+        delays::large_request(&mut site.cluster, &Case { number: 0, key: "control".to_string() });
+        let counts = counts_in(&site.succeed(&format!("curl -f {urls}")));
+        (counts["large_request"] > 0).then_some(()).ok_or(counts)
+    });
 }
 
 /// The sums of the counters in these metrics, by cause.

@@ -5,9 +5,9 @@ use raftkv::base::access::{AccessChange, AccessMode};
 use serde_json::{Value, json};
 
 use super::guarded::{Guarded, PASSWORD, get, put, tenant, user};
-use crate::common::id;
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
 use crate::common::talk::netcat;
+use crate::common::{eventually, id, require};
 use crate::operation::page_routes::fetch;
 
 pub fn audited(nodes: usize, options: &[&str]) -> Guarded {
@@ -136,6 +136,7 @@ fn each_watcher_that_loses_its_right_gets_one_line() {
 
 #[test]
 fn a_certificate_logs_in_once_for_each_connection_at_both_ports() {
+    require!("curl");
     let mut site = Site::prepare(1).secured();
     site.cluster.add_options(1, &["--audit-log", site.path("audit1").to_str().unwrap()]);
     let site = site.start(&[]);
@@ -155,6 +156,7 @@ fn a_certificate_logs_in_once_for_each_connection_at_both_ports() {
 
 #[test]
 fn a_full_disk_costs_lines_but_no_request() {
+    require!("curl");
     let site = Site::prepare(1).start(&["--audit-log", "/dev/full", "--audit-writes"]);
     site.succeed("raftkv put a 1; raftkv put b 2");
     eventually("both lines are counted", || {
@@ -194,6 +196,7 @@ fn a_user_cannot_pose_as_the_rescue_login() {
 
 #[test]
 fn a_signed_token_is_logged_as_a_login_and_fails_at_the_native_port() {
+    require!("curl");
     let mut cluster = audited(1, &[]);
     cluster.root.add_user(tenant("shop"));
     let token = fetch(&cluster.site, 1, "/v1/login", &format!("-X POST -ushop:{PASSWORD}"))["token"].take();

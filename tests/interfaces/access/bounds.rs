@@ -8,14 +8,14 @@ use raftkv::base::access::{AccessChange, NewUser, Quota};
 use raftkv_etcd::messages::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 
 use super::guarded::{Guarded, PASSWORD, get, put, tenant};
-use crate::common::WAIT_MAX;
-use crate::common::site::eventually;
 use crate::common::talk::netcat;
+use crate::common::{WAIT_MAX, eventually, require};
 use crate::foreign::grpc::client::GrpcClient;
 use crate::foreign::resp::Redis;
 
 #[test]
 fn a_quota_refuses_growth_in_each_protocol_also_after_a_restart_and_takes_deletes() {
+    require!("curl");
     let mut cluster = Guarded::start(1);
     cluster.root.add_user(tenant("shop"));
     cluster.root.ask(&put("shop/a", "1")).unwrap();
@@ -55,6 +55,7 @@ fn a_rate_holds_for_all_connections_of_its_user_and_for_no_other_user() {
 
 #[test]
 fn a_user_above_its_rate_keeps_its_leases_in_each_protocol_and_a_flood_has_a_bound() {
+    require!("curl");
     const TTL: Duration = Duration::from_secs(3600);
     let mut cluster = Guarded::start(1);
     cluster.root.add_user(tenant("shop"));

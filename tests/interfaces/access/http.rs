@@ -5,11 +5,13 @@ use std::io::{BufReader, read_to_string};
 use raftkv::base::access::AccessChange;
 
 use super::guarded::{Guarded, PASSWORD, put, tenant};
-use crate::common::site::{connect, eventually};
+use crate::common::site::connect;
 use crate::common::talk::Talk;
+use crate::common::{eventually, require};
 
 #[test]
 fn curl_logs_in_by_a_password_or_a_token_and_stays_in_its_home() {
+    require!("curl");
     let mut cluster = Guarded::start(1);
     cluster.root.add_user(tenant("shop"));
     cluster.root.ask(&put("other", "kept")).unwrap();

@@ -5,11 +5,13 @@ use raftkv::base::access::{AccessChange, Permission, Quota};
 use serde_json::{Value, json};
 
 use super::guarded::{Guarded, PASSWORD, hash_of, put, tenant, user};
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
+use crate::common::{eventually, require};
 use crate::operation::page_routes::{column, fetch};
 
 #[test]
 fn a_short_lived_token_works_on_each_node_cannot_renew_itself_and_ends_with_its_password() {
+    require!("curl");
     let mut cluster = Guarded::start(2);
     cluster.root.add_user(tenant("shop"));
     for key in ["other", "shop/", "shop/a/1", "shop/b", "shop0"] {
@@ -45,6 +47,7 @@ fn a_short_lived_token_works_on_each_node_cannot_renew_itself_and_ends_with_its_
 
 #[test]
 fn only_root_sees_other_users_and_nobody_sees_a_secret() {
+    require!("curl");
     let mut cluster = Guarded::start(1);
     cluster.root.add_role("reader", [(Permission::Read, KeyRange::prefix("a/"))]);
     cluster.root.add_user(user("ada", &["reader"]));
@@ -68,6 +71,7 @@ fn only_root_sees_other_users_and_nobody_sees_a_secret() {
 
 #[test]
 fn a_certificate_gets_no_token_while_authentication_is_off() {
+    require!("curl");
     let site = Site::prepare(1).secured().start(&[]);
     let token = site.succeed(
         "export RAFTKV_CERTS=certs/client

@@ -3,7 +3,8 @@
 use raftkv::base::access::AccessMode;
 
 use super::guarded::{Guarded, PASSWORD};
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
+use crate::common::{eventually, require};
 use crate::foreign::resp::Redis;
 
 /// Makes node 1 miss `changes`, and then run alone.
@@ -45,6 +46,7 @@ const ADD_ADA: &str =
 
 #[test]
 fn a_node_without_users_calls_no_login_wrong_or_needless() {
+    require!("curl");
     let mut site = Site::prepare(3).start(&[]);
     site.cluster.client().put("k", "v").unwrap();
     miss(&mut site, ADD_ADA);
@@ -53,6 +55,7 @@ fn a_node_without_users_calls_no_login_wrong_or_needless() {
 
 #[test]
 fn a_node_with_old_users_calls_no_login_wrong() {
+    require!("curl");
     let mut site = Guarded::over(Site::prepare(3).start(&[]), AccessMode::On).site;
     site.cluster.await_log(1, "authentication is on", 1);
     let as_root = format!("export RAFTKV_USER=root RAFTKV_PASSWORD={PASSWORD}");
@@ -62,6 +65,7 @@ fn a_node_with_old_users_calls_no_login_wrong() {
 
 #[test]
 fn only_a_node_with_a_leader_says_that_a_certificate_has_no_user() {
+    require!("curl");
     let mut site = Site::prepare(2).secured().start(&[]);
     let options = "--certs certs/client --timeout-ms 60000";
     site.succeed(&format!("raftkv user add root --role root --no-password {options}; raftkv auth enable {options}"));

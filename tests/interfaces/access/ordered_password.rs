@@ -3,8 +3,9 @@
 use raftkv::api::{Credentials, ErrorCode, Request};
 
 use super::guarded::{Link, PASSWORD, get, put};
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
 use crate::common::talk::netcat;
+use crate::common::{eventually, require};
 use crate::foreign::grpc::client::{GrpcClient, await_port};
 use crate::foreign::resp::Redis;
 use crate::foreign::rest::Gateway;
@@ -63,6 +64,7 @@ fn assert_closed(site: &Site) {
 
 #[test]
 fn a_node_with_a_root_password_serves_nobody_until_it_leads_and_turns_authentication_on() {
+    require!("curl");
     let mut site = Site::prepare(3).start(&["--request-timeout-ms", "1000"]);
     site.succeed("raftkv put k kept");
     site.cluster.stop(1);
@@ -116,6 +118,7 @@ fn a_root_password_holds_on_a_new_directory_and_after_a_restore() {
 
 #[test]
 fn an_empty_member_shows_its_status_only_to_root_if_its_options_demand_logins() {
+    require!("curl");
     for has_password in [false, true] {
         let mut site = Site::prepare(3).secured();
         site.succeed("raftkv certs add-user certs root");

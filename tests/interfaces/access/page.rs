@@ -6,17 +6,12 @@ use serde_json::json;
 
 use super::audit::{audited, lines_like};
 use super::guarded::{Guarded, PASSWORD, put, tenant, user};
-use crate::common::{has, skip};
+use crate::common::require;
 use crate::operation::browser::Browser;
 
 #[test]
 fn the_page_asks_for_a_login_and_shows_only_the_keys_that_its_user_may_read() {
-    if !has("chromedriver", "--version") {
-        return skip(
-            "the_page_asks_for_a_login_and_shows_only_the_keys_that_its_user_may_read",
-            "chromium-driver is not installed",
-        );
-    }
+    require!("chromedriver", "curl");
     let mut cluster = audited(1, &[]);
     cluster.root.add_role("reader", [(Permission::Read, KeyRange::prefix("pub"))]);
     cluster.root.add_user(user("ada", &["reader"]));

@@ -5,11 +5,13 @@ use raftkv::base::Instruction;
 use raftkv::base::access::{AccessChange, AccessMode};
 
 use super::guarded::{Guarded, Link, PASSWORD, get, hash_of, put, user};
+use crate::common::require;
 use crate::common::site::Site;
 use crate::foreign::rest::Gateway;
 
 #[test]
 fn a_trial_serves_and_counts_forbidden_requests_and_open_connections_follow_the_mode() {
+    require!("curl");
     let mut cluster = Guarded::over(Site::prepare(1).start(&[]), AccessMode::Trial);
     cluster.root.add_user(user("ada", &[]));
     let mut links = [cluster.link(1, None), cluster.link(1, Some("ada"))];

@@ -2,12 +2,11 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Instant;
 
 use rustix::process::Signal;
 
 use crate::client::{raftkv, succeed};
-use crate::common::{Processes, WAIT_MAX};
+use crate::common::{Processes, eventually};
 
 /// Takes both connections that `node` allows.
 fn fill(cluster: &Processes, node: usize) -> [TcpStream; 2] {
@@ -16,16 +15,12 @@ fn fill(cluster: &Processes, node: usize) -> [TcpStream; 2] {
 
 /// Tries again while earlier clients still hold their connections.
 fn take_connection(cluster: &Processes, node: usize) -> TcpStream {
-    let deadline = Instant::now() + WAIT_MAX;
-    loop {
+    eventually(&format!("node {node} has room"), || {
         let mut stream = TcpStream::connect(cluster.address(node)).expect("the node listens");
         stream.write_all(b"PING\n").expect("it is written");
         let mut answer = [0; 5];
-        if stream.read_exact(&mut answer).is_ok() && answer == *b"PONG\n" {
-            return stream;
-        }
-        assert!(Instant::now() < deadline, "node {node} never has room");
-    }
+        (stream.read_exact(&mut answer).is_ok() && answer == *b"PONG\n").then_some(stream)
+    })
 }
 
 /// Three nodes with space for two connections each. Also returns their numbers, the leader's first.

@@ -12,7 +12,7 @@ use crate::common::secluded::{self, MOUNTS, shell};
 
 #[test]
 fn a_name_works_although_its_first_address_leads_nowhere() {
-    secluded::run("client::names::a_name_works_although_its_first_address_leads_nowhere", MOUNTS, || {
+    secluded::run(MOUNTS, || {
         let mut cluster = Processes::prepare(1);
         let hosts = cluster.directory.path().join("hosts");
         fs::write(&hosts, "127.0.0.1 localhost\n127.0.0.2 twofold\n127.0.0.3 twofold\n").expect("it is written");

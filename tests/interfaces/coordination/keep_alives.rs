@@ -9,7 +9,7 @@ use raftkv_etcd::messages::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveR
 use crate::common::commands::succeed;
 use crate::common::site::Site;
 use crate::common::talk::{back_up, netcat, restore};
-use crate::common::{Processes, WAIT_MAX};
+use crate::common::{Processes, WAIT_MAX, require};
 use crate::foreign::grpc::client::GrpcClient;
 
 const TTL: Duration = Duration::from_secs(3600);
@@ -23,6 +23,7 @@ fn last_entry(cluster: &mut Processes) -> LogIndex {
 
 #[test]
 fn a_steady_holder_causes_no_entries_in_any_protocol_at_any_node() {
+    require!("curl");
     let mut site = Site::prepare(3).start(&[]);
     let id = site.cluster.client().grant_lease(TTL).unwrap();
     site.cluster.await_log(1, "feature level 20", 1);

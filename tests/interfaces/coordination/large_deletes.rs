@@ -6,8 +6,8 @@ use raftkv::api::{ErrorCode, KeyRange, Watch};
 use raftkv::base::{Instruction, Revision};
 use raftkv::client::WatchEvent;
 
-use crate::common::WAIT_MAX;
-use crate::common::site::{Site, connect, eventually};
+use crate::common::site::{Site, connect};
+use crate::common::{WAIT_MAX, eventually};
 
 const KEYS: usize = 9000;
 

@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, getpgid, kill_process_group};
 
 use crate::common::talk::Running;
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, RAFTKV, has, signal, skip};
+use crate::common::{Processes, RAFTKV, require, signal, skip};
 
 #[test]
 fn the_exit_status_tells_the_outcome_of_the_command() {
@@ -113,9 +113,7 @@ fn a_file_refuses_the_write_of_a_holder_whose_machine_was_frozen() {
 
 #[test]
 fn the_command_reads_the_terminal_and_gives_it_back() {
-    if !has("script", "--version") {
-        return skip("the_command_reads_the_terminal_and_gives_it_back", "script (util-linux) is not installed");
-    }
+    require!("script");
     let cluster = Processes::start(1);
     let ask = "sh -c 'echo name?; read name; echo hello $name'";
     let lock = format!("{RAFTKV} lock --server {} a --", cluster.address(1));
@@ -134,12 +132,7 @@ fn the_command_reads_the_terminal_and_gives_it_back() {
 
 #[test]
 fn ctrl_c_reaches_the_command_and_the_script_around_the_lock() {
-    if !has("script", "--version") {
-        return skip(
-            "ctrl_c_reaches_the_command_and_the_script_around_the_lock",
-            "script (util-linux) is not installed",
-        );
-    }
+    require!("script");
     let cluster = Processes::start(1);
     let lock = format!("{RAFTKV} lock --server {} a -- sh -c 'echo held; exec sleep 600'", cluster.address(1));
     let mut terminal = Terminal::run(&format!("trap 'echo script ends' INT; {lock}; true"), cluster.directory.path());
@@ -153,7 +146,7 @@ fn ctrl_c_reaches_the_command_and_the_script_around_the_lock() {
 fn a_lock_works_in_a_container_that_has_no_session_of_its_own() {
     let contained = |words: &[&str]| Command::new("unshare").args(["--pid", "--kill-child"]).args(words).output();
     if !contained(&["--mount-proc", "true"]).is_ok_and(|output| output.status.success()) {
-        return skip("a_lock_works_in_a_container_that_has_no_session_of_its_own", "only root can create namespaces");
+        return skip("only root can create namespaces");
     }
     let cluster = Processes::start(1);
     let line = format!("{RAFTKV} lock --server {} a -- echo held; exit $?", cluster.address(1));

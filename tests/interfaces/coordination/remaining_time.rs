@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use raftkv::api::Lifetime;
 
-use crate::common::Processes;
-use crate::common::site::eventually;
+use crate::common::{Processes, eventually};
 use crate::foreign::resp::{Redis, eval};
 
 const TTL_MS: i64 = 3_600_000;

@@ -6,10 +6,9 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::common::site::eventually;
 use crate::common::talk::Running;
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, RAFTKV, commands, has, signal, skip};
+use crate::common::{Processes, RAFTKV, commands, eventually, require, signal, skip};
 
 /// A cluster whose first revision is a value that no pipe holds whole.
 fn cluster_with_a_change() -> Processes {
@@ -125,12 +124,7 @@ fn the_command_of_a_watch_asks_the_same_cluster() {
 
 #[test]
 fn the_command_of_a_watch_gets_the_terminal_when_it_asks_and_ctrl_c_still_ends_the_watch() {
-    if !has("script", "--version") {
-        return skip(
-            "the_command_of_a_watch_gets_the_terminal_when_it_asks_and_ctrl_c_still_ends_the_watch",
-            "script (util-linux) is not installed",
-        );
-    }
+    require!("script");
     let cluster = cluster_with_a_change();
     cluster.client().put("k", "2").unwrap();
     // dash never runs the trap for a signal that comes just before a `read`. So the command waits in a loop.
@@ -197,7 +191,7 @@ impl Container {
 #[test]
 fn a_signal_ends_each_long_command_as_process_1() {
     if !Container::is_possible() {
-        return skip("a_signal_ends_each_long_command_as_process_1", "only root can create namespaces");
+        return skip("only root can create namespaces");
     }
     let cluster = Processes::start(1);
     cluster.client().put("k", "v").unwrap();

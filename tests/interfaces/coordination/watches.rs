@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::common::talk::{Running, netcat, netcat_with_small_buffers};
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, WAIT_MAX, has, skip};
+use crate::common::{Processes, WAIT_MAX, require};
 
 fn next_revisions(watcher: &mut Watcher) -> Vec<u64> {
     watcher.next_within(WAIT_MAX).unwrap().expect("a change comes").iter().map(|change| change.revision.0).collect()
@@ -192,9 +192,7 @@ fn a_command_runs_for_each_change_until_it_fails() {
 
 #[test]
 fn ctrl_c_ends_a_watch_and_not_the_prompt() {
-    if !has("script", "--version") {
-        return skip("ctrl_c_ends_a_watch_and_not_the_prompt", "script (util-linux) is not installed");
-    }
+    require!("script");
     let cluster = Processes::start(1);
     let mut terminal = Terminal::open(&cluster, cluster.directory.path());
     terminal.type_in("WATCH\r");

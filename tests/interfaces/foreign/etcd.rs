@@ -4,7 +4,8 @@ use raftkv::api::Request;
 use raftkv::base::Operation;
 use serde_json::{Value, json};
 
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
+use crate::common::{eventually, require};
 use crate::foreign::resp::Redis;
 use crate::foreign::rest::{Gateway, revision};
 
@@ -23,6 +24,7 @@ fn events(message: Option<Value>) -> Value {
 
 #[test]
 fn a_range_and_a_compaction_cover_many_pages() {
+    require!("curl");
     let site = Site::prepare(1).start(&[]);
     let (mut client, mut gateway) = (site.cluster.client(), Gateway::to(&site.http(1)));
     for first in (0..10_000).step_by(500) {
@@ -94,6 +96,7 @@ fn a_burst_of_transactions_with_large_answers_closes_no_connection() {
 
 #[test]
 fn a_transaction_gets_its_large_answer_although_other_clients_read_nothing() {
+    require!("curl");
     let site = Site::prepare(1).start(&[]);
     let mut redis = Redis::to(&site.cluster.address(1));
     (0..7).for_each(|key| redis.expect(&format!("SETRANGE {key} 1048575 x"), ":1048576"));
@@ -200,6 +203,7 @@ fn a_compaction_cancels_a_slow_watch_without_a_gap() {
 
 #[test]
 fn each_node_names_the_http_ports_of_all_members() {
+    require!("curl");
     let mut site = Site::prepare(3).secured();
     site.cluster.add_options(2, &["--http-advertise", "localhost:443"]);
     let site = site.start(&[]);
@@ -218,6 +222,7 @@ fn each_node_names_the_http_ports_of_all_members() {
 
 #[test]
 fn wrong_requests_get_their_cause_and_other_sites_stay_out() {
+    require!("curl");
     let site = Site::prepare(1).start(&[]);
     let nested = format!("{}{{}}{}", r#"{"success":[{"request_txn":"#.repeat(20), "}]}".repeat(20));
     for (options, part) in [

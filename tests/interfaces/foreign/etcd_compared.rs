@@ -55,11 +55,11 @@ fn next_events(watch: &mut impl Iterator<Item = Value>) -> Vec<Value> {
 }
 
 /// Reports `test` as skipped if Debian's etcd is missing.
-pub fn has_etcd(test: &str) -> bool {
+pub fn has_etcd() -> bool {
     let version = Command::new("etcd").arg("--version").output();
     let is_installed = version.is_ok_and(|output| output.stdout.starts_with(b"etcd Version: 3.4."));
     if !is_installed {
-        skip(test, "etcd-server 3.4 is not installed");
+        skip("etcd-server 3.4 is not installed");
     }
     is_installed
 }
@@ -107,7 +107,7 @@ fn compare(seed: u64) {
 
 #[test]
 fn random_requests_get_the_answers_and_the_events_of_etcd() {
-    if has_etcd("random_requests_get_the_answers_and_the_events_of_etcd") {
+    if has_etcd() {
         seeds().for_each(compare);
     }
 }

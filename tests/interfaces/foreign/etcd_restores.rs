@@ -1,7 +1,7 @@
 //! Moves the data of a node into a real etcd, by a snapshot in etcd's format.
 
-use crate::common::site::{Site, eventually};
-use crate::common::{has, skip};
+use crate::common::site::Site;
+use crate::common::{eventually, lacks};
 use crate::foreign::etcd_compared::{has_etcd, start_etcd};
 use crate::foreign::rest::{Gateway, revision};
 
@@ -31,12 +31,11 @@ raftkv put --ttl 1h ada/timed 1
 etcdctl auth enable
 export ETCDCTL_USER=root:secret";
 
-fn has_programs(test: &str) -> bool {
-    if !has("etcdctl", "version") {
-        skip(test, "etcd-client is not installed");
+fn has_programs() -> bool {
+    if lacks(&["etcdctl"]) {
         return false;
     }
-    has_etcd(test)
+    has_etcd()
 }
 
 fn at(address: &str, script: &str) -> String {
@@ -47,7 +46,7 @@ fn at(address: &str, script: &str) -> String {
 
 #[test]
 fn etcd_serves_the_same_keys_revisions_and_leases_and_goes_on() {
-    if !has_programs("etcd_serves_the_same_keys_revisions_and_leases_and_goes_on") {
+    if !has_programs() {
         return;
     }
     let site = Site::prepare(1).start(&[]);
@@ -81,7 +80,7 @@ fn etcd_serves_the_same_keys_revisions_and_leases_and_goes_on() {
 
 #[test]
 fn a_user_stays_in_its_home_and_etcd_can_remove_it_for_good() {
-    if !has_programs("a_user_stays_in_its_home_and_etcd_can_remove_it_for_good") {
+    if !has_programs() {
         return;
     }
     let mut site = Site::prepare(1).start(&[]);

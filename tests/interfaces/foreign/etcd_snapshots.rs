@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::common::site::{Site, eventually};
-use crate::common::{has, skip};
+use crate::common::site::Site;
+use crate::common::{eventually, require};
 use crate::foreign::etcd_compared::{has_etcd, start_etcd};
 use crate::foreign::rest::{Gateway, revision};
 
@@ -43,13 +43,10 @@ fn check_files(site: &Site, etcd_revision: u64) {
 
 #[test]
 fn a_snapshot_of_etcd_becomes_a_cluster_with_the_same_keys_and_leases() {
-    const TEST: &str = "a_snapshot_of_etcd_becomes_a_cluster_with_the_same_keys_and_leases";
-    if !has_etcd(TEST) {
+    if !has_etcd() {
         return;
     }
-    if !has("etcdctl", "version") {
-        return skip(TEST, "etcd-client is not installed");
-    }
+    require!("etcdctl");
     let site = Site::prepare(1);
     let (etcd, address) = start_etcd(&site, &[]);
     let mut gateway = Gateway::to(&address);

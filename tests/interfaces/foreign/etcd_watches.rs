@@ -5,7 +5,8 @@ use std::io::{Write, read_to_string};
 use raftkv::base::Revision;
 use serde_json::{Value, json};
 
-use crate::common::site::{Site, connect, eventually};
+use crate::common::site::{Site, connect};
+use crate::common::{eventually, require};
 use crate::foreign::etcd_compared::{has_etcd, start_etcd};
 use crate::foreign::rest::{Gateway, revision};
 
@@ -37,7 +38,7 @@ fn await_idleness(site: &Site, current: u64) {
 
 #[test]
 fn a_new_watch_beside_a_slow_one_gets_the_progress_that_etcd_gives_it() {
-    if !has_etcd("a_new_watch_beside_a_slow_one_gets_the_progress_that_etcd_gives_it") {
+    if !has_etcd() {
         return;
     }
     let site = Site::prepare(1).start(&[]);
@@ -80,7 +81,7 @@ fn a_watch_from_a_future_revision_gets_no_progress_before_its_start() {
 
 #[test]
 fn a_watch_from_the_current_revision_of_an_idle_cluster_gets_the_events_of_etcd() {
-    if !has_etcd("a_watch_from_the_current_revision_of_an_idle_cluster_gets_the_events_of_etcd") {
+    if !has_etcd() {
         return;
     }
     let site = Site::prepare(3).start(&["--history-seconds", "1"]);
@@ -104,6 +105,7 @@ fn a_watch_from_the_current_revision_of_an_idle_cluster_gets_the_events_of_etcd(
 
 #[test]
 fn an_idle_cluster_keeps_the_deletes_of_its_current_revision_and_cancels_older_watches() {
+    require!("curl");
     let site = Site::prepare(1).start(&["--history-seconds", "1"]);
     site.succeed(
         r#"raftkv put a 1; curl -f -H X-Raftkv:1 $HTTP/v1/txn -d '{"then":[{"delete":"a"},{"put":"b","value":"1"}]}'"#,

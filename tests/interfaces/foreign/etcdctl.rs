@@ -1,7 +1,7 @@
 //! etcd's own command line on a node, in clear text and with TLS.
 
+use crate::common::require;
 use crate::common::site::Site;
-use crate::common::{has, skip};
 use crate::foreign::grpc::LONG_TIMEOUT;
 
 const PRELUDE: &str = r#"export ETCDCTL_API=3
@@ -48,16 +48,12 @@ fn use_and_restore(site: &mut Site, scheme: &str, variables: &str) {
 
 #[test]
 fn etcdctl_works_in_clear_text() {
-    if !has("etcdctl", "version") {
-        return skip("etcdctl_works_in_clear_text", "etcd-client is not installed");
-    }
+    require!("etcdctl");
     use_and_restore(&mut Site::prepare(1).start(LONG_TIMEOUT), "http", "");
 }
 
 #[test]
 fn etcdctl_works_with_tls() {
-    if !has("etcdctl", "version") {
-        return skip("etcdctl_works_with_tls", "etcd-client is not installed");
-    }
+    require!("etcdctl");
     use_and_restore(&mut Site::prepare(1).secured().start(LONG_TIMEOUT), "https", CERTIFICATES);
 }

@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
-use crate::common::site::eventually;
+use crate::common::eventually;
 
 /// A drop kills it.
 pub struct Original(pub Child);

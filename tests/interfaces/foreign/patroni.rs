@@ -7,8 +7,8 @@ use rustix::process::{Pid, Signal, getuid, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::common::site::{Site, eventually};
-use crate::common::{free_ports, report};
+use crate::common::site::Site;
+use crate::common::{eventually, free_ports, report};
 use crate::foreign::libraries::installed;
 use crate::foreign::original::Original;
 use crate::foreign::rest::Gateway;

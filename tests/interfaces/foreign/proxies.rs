@@ -3,8 +3,8 @@
 use std::process::Command;
 use std::time::Duration;
 
-use crate::common::site::{Site, eventually};
-use crate::common::{free_ports, has, skip};
+use crate::common::site::Site;
+use crate::common::{eventually, free_ports, require};
 use crate::foreign::original::Original;
 use crate::foreign::resp::Redis;
 use crate::foreign::rest::Gateway;
@@ -56,9 +56,7 @@ impl Haproxy {
 
 #[test]
 fn haproxy_passes_reads_and_deletes_to_a_full_cluster() {
-    if !has("haproxy", "-v") {
-        return skip("haproxy_passes_reads_and_deletes_to_a_full_cluster", "haproxy is not installed");
-    }
+    require!("haproxy", "curl");
     let site = Site::prepare(1).start(&["--data-mib", "1"]);
     let haproxy = Haproxy::start(&site);
     haproxy.await_probes(&site, "writes", &["200"]);
@@ -79,9 +77,7 @@ fn haproxy_passes_reads_and_deletes_to_a_full_cluster() {
 
 #[test]
 fn haproxy_keeps_a_learner_and_drops_a_voter_that_has_lost_its_data() {
-    if !has("haproxy", "-v") {
-        return skip("haproxy_keeps_a_learner_and_drops_a_voter_that_has_lost_its_data", "haproxy is not installed");
-    }
+    require!("haproxy", "curl");
     let mut site = Site::prepare(4).start(&[]);
     site.succeed("raftkv put a 1; raftkv member demote 4 --timeout-ms 60000");
     site.cluster.kill(3);
@@ -97,12 +93,7 @@ fn haproxy_keeps_a_learner_and_drops_a_voter_that_has_lost_its_data() {
 
 #[test]
 fn nginx_passes_probes_under_the_name_of_its_pool_and_streams_by_http_1_0() {
-    if !has("nginx", "-v") {
-        return skip(
-            "nginx_passes_probes_under_the_name_of_its_pool_and_streams_by_http_1_0",
-            "nginx is not installed",
-        );
-    }
+    require!("nginx", "curl");
     let site = Site::prepare(1).start(&[]);
     let ([by_pool, by_host], node) = (free_addresses(), site.http(1));
     let folders =

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::Instant;
 
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, RAFTKV, WAIT_MAX, has, skip};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, require};
 use crate::foreign::resp::Redis;
 use crate::foreign::rest::Gateway;
 
@@ -243,9 +243,7 @@ fn the_greetings_of_jedis_and_lettuce_are_accepted() {
 
 #[test]
 fn the_tools_of_redis_work_inside_tls() {
-    if !has("redis-cli", "--version") || !has("script", "--version") {
-        return skip("the_tools_of_redis_work_inside_tls", "redis-tools or script is not installed");
-    }
+    require!("redis-cli", "script");
     let site = Site::prepare(1).secured().start(&[]);
     let plain = format!("-h 127.0.0.1 -p {}", site.cluster.ports[0]);
     let to = site.succeed(&format!(

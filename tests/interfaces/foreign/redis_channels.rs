@@ -4,8 +4,8 @@ use raftkv::api::{KeyRange, Request};
 use raftkv::base::access::{AccessChange, Permission};
 
 use crate::access::guarded::{Guarded, PASSWORD, put, tenant, user};
-use crate::common::site::{Site, eventually};
-use crate::common::{Processes, id};
+use crate::common::site::Site;
+use crate::common::{Processes, eventually, id};
 use crate::foreign::resp::{Redis, eval};
 
 fn subscriber(address: &str, commands: &str) -> Redis {

@@ -97,7 +97,7 @@ impl Twins {
 fn random_commands_get_the_answers_of_redis() {
     let version = Command::new("redis-server").arg("--version").output();
     if !version.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains("v=7.0.")) {
-        return skip("random_commands_get_the_answers_of_redis", "redis-server 7.0 is not installed");
+        return skip("redis-server 7.0 is not installed");
     }
     let (cluster, port) = (Processes::start(3), free_ports(1)[0].to_string());
     let (mut server, address) = (Command::new("redis-server"), format!("127.0.0.1:{port}"));

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use raftkv::api::Request;
 use raftkv::base::Operation;
 
-use crate::common::Processes;
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
+use crate::common::{Processes, eventually};
 use crate::foreign::resp::{Redis, eval};
 
 fn reserved(rest: &str) -> Vec<u8> {

@@ -7,8 +7,7 @@ use raftkv::api::KeyRange;
 use raftkv::base::access::{AccessChange, NewUser, Permission};
 
 use crate::access::guarded::{Guarded, PASSWORD, tenant, user};
-use crate::common::site::eventually;
-use crate::common::{Processes, WAIT_MAX};
+use crate::common::{Processes, WAIT_MAX, eventually};
 use crate::foreign::resp::{Redis, eval};
 
 /// Only its atomicity makes it a counter.

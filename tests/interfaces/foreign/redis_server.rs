@@ -2,9 +2,9 @@
 
 use std::io::Write;
 
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
 use crate::common::talk::netcat;
-use crate::common::{Processes, has, skip};
+use crate::common::{Processes, eventually, require};
 use crate::foreign::resp::Redis;
 
 #[test]
@@ -42,9 +42,7 @@ fn plain_lines_are_commands_of_redis_only_where_that_is_certain() {
     let mut talk = netcat(&site.cluster, 1);
     assert!(talk.say("SET a 1\n").line().contains("PUT key value"));
     talk.say("PING\n").hear("PONG");
-    if !has("redis-cli", "--version") {
-        return skip("plain_lines_are_commands_of_redis_only_where_that_is_certain", "redis-cli is not installed");
-    }
+    require!("redis-cli");
     for (count, start, end) in [(2, "", ""), (3, "\\357\\273\\277", "\\r"), (30_000, "", "")] {
         let lines = format!("printf '{start}'; seq {count} | sed 's/.*/SET k& v{end}/'");
         // On a loaded machine, a pipe could pause for longer than the node waits.

@@ -7,8 +7,7 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 
-use crate::common::free_ports;
-use crate::common::site::eventually;
+use crate::common::{eventually, free_ports};
 
 const DESKTOP: u32 = 1280;
 const PHONE: u32 = 360;

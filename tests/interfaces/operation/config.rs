@@ -4,8 +4,8 @@ use std::os::unix::net::UnixDatagram;
 
 use serde_json::{Value, json};
 
-use crate::common::WAIT_MAX;
 use crate::common::site::Site;
+use crate::common::{WAIT_MAX, require};
 
 #[test]
 fn the_command_line_counts_first_then_a_variable_then_the_file() {
@@ -82,6 +82,7 @@ fn a_cluster_or_a_data_directory_may_have_a_name_that_looks_like_a_key() {
 
 #[test]
 fn a_real_key_in_place_of_a_name_is_never_shown() {
+    require!("openssl");
     let site = Site::prepare(1);
     for making in ["genpkey -algorithm ed25519", "ecparam -name prime256v1 -genkey -noout", "genrsa 2048"] {
         let body = site.succeed(&format!("openssl {making} > key.pem 2> /dev/null; sed '1d; $d' key.pem | tee body"));
@@ -96,32 +97,8 @@ fn a_real_key_in_place_of_a_name_is_never_shown() {
 }
 
 #[test]
-fn shell_syntax_in_a_variable_of_a_node_is_named() {
+fn a_variable_of_a_node_may_only_look_like_shell_syntax() {
     let site = Site::prepare(1);
-    for (assignment, status, part) in [
-        (r#"DATA_DIR='"/volume"'"#, 10, "RAFTKV_NODE_DATA_DIR has quotes"),
-        (r#"DATA_DIR="'/volume'""#, 10, "has quotes"),
-        ("DATA_DIR='~/data'", 10, "begins with ~"),
-        ("DATA_DIR='${HOME}/data'", 10, "no shell has expanded it"),
-        ("DATA_DIR='/volume # the data'", 10, "has a comment"),
-        ("DATA_DIR='/volume/$(POD_NAME)'", 0, "warning: RAFTKV_NODE_DATA_DIR names a variable"),
-        (r#"CONFIG='"n.toml"'"#, 10, "RAFTKV_NODE_CONFIG has quotes"),
-        (r#"PEER='"2=localhost:2,3=localhost:3"'"#, 10, "RAFTKV_NODE_PEER has quotes"),
-        ("PEER='[2=localhost:2, 3=localhost:3]'", 10, "has brackets"),
-        ("HEARTBEAT_MS='20 # fast'", 10, "has a comment"),
-        ("HEARTBEAT_MS='20;'", 10, "ends with a semicolon"),
-        ("ADVERTISE='$HOSTNAME:5001'", 10, "no shell has expanded it"),
-        (r#"CLUSTER='"prod"'"#, 0, "warning: RAFTKV_NODE_CLUSTER has quotes"),
-    ] {
-        site.expect(&format!("RAFTKV_NODE_{assignment} raftkv config check --id 1"), status, part);
-    }
-    site.expect(
-        r#"echo 'data-dir = "$HOME/d"' > n.toml; raftkv config check --id 1 --config n.toml"#,
-        10,
-        "n.toml:1 names a",
-    );
-    // A node may have its data in such a folder.
-    site.expect(r#"mkdir '"d"'; RAFTKV_NODE_DATA_DIR='"d"' raftkv config check --id 1"#, 0, "That folder exists");
     for value in [r#""it's a#b~""#, r"$(printf 'd \r')", "'disk #2'"] {
         let said = site.succeed(&format!("RAFTKV_NODE_DATA_DIR={value} raftkv config check --id 1"));
         assert!(said.starts_with("OPTION") && !said.contains('\r'), "{said}");
@@ -130,48 +107,8 @@ fn shell_syntax_in_a_variable_of_a_node_is_named() {
 }
 
 #[test]
-fn shell_syntax_in_a_variable_of_a_client_is_named() {
-    let site = Site::prepare(1).secured().start(&[]);
-    for (command, part) in [
-        (r#"RAFTKV_CERTS='"certs/client"' raftkv get k"#, "RAFTKV_CERTS has quotes"),
-        (r"RAFTKV_CERTS=$(printf 'certs/client\r') raftkv member list", "has a carriage return"),
-        ("RAFTKV_CERTS='certs/client ' raftkv get k", "ends with a space"),
-        (r#"RAFTKV_SERVERS="$NODE # prod" raftkv get k"#, "RAFTKV_SERVERS has a comment"),
-        ("RAFTKV_SERVERS='$NODE' raftkv get k", "no shell has expanded it"),
-        ("RAFTKV_KEY_FILE='~/key' raftkv backup b --certs certs/client", "RAFTKV_KEY_FILE begins with ~"),
-        ("RAFTKV_PASSPHRASE_FILE=\"'p'\" raftkv backup b --certs certs/client", "RAFTKV_PASSPHRASE_FILE has quotes"),
-    ] {
-        let (status, said) = site.shell(command);
-        assert!(status != 0 && said.contains(part), "{command}: {said}");
-    }
-    for command in [
-        "cp -r certs/client '$c'; RAFTKV_CERTS='$c' RAFTKV_KEY_FILE='~/key' raftkv get k",
-        r#"RAFTKV_CERTS='"c"' RAFTKV_SERVERS=$(printf '%s \r' $NODE) raftkv get k --certs certs/client"#,
-    ] {
-        assert_eq!(site.succeed(command), "(nil)\n");
-    }
-}
-
-#[test]
-fn a_variable_with_almost_the_right_name_causes_a_warning() {
+fn the_variables_of_kubernetes_and_of_hooks_cause_no_warning() {
     let site = Site::prepare(1).start(&[]);
-    let (node, client) = ("config check --id 1", "get k");
-    for (name, command, meant) in [
-        ("RAFTKV_DATA_DIR", node, "RAFTKV_NODE_DATA_DIR"),
-        ("RAFTKV_NODE_DATADIR", node, "RAFTKV_NODE_DATA_DIR"),
-        ("raftkv_node_data-dir", node, "RAFTKV_NODE_DATA_DIR"),
-        ("export RAFTKV_NODE_DATA_DIR ", node, "RAFTKV_NODE_DATA_DIR"),
-        ("\u{feff}RAFTKV_NODE_JOIN", node, "RAFTKV_NODE_JOIN"),
-        ("RAFKTV_NODE_ID", node, "RAFTKV_NODE_ID"),
-        ("RAFTKV_PEERS", node, "RAFTKV_NODE_PEER"),
-        ("RAFTKV_PORT", node, "RAFTKV_NODE_LISTEN"),
-        ("RAFTKV_SERVER", client, "RAFTKV_SERVERS"),
-        ("RAFTKV_CERT", client, "RAFTKV_CERTS"),
-        ("RAFTKV_PASSPHRASE", "backup b", "RAFTKV_PASSPHRASE_FILE"),
-    ] {
-        let said = site.expect(&format!("env '{name}=secret' \"$RAFTKV\" {command}"), 0, &format!("reads {meant}\n"));
-        assert!(!said.contains("secret"), "{said}");
-    }
     let of_others = "RAFTKV_SERVICE_HOST=127.0.0.1 RAFTKV_SERVICE_PORT=1 RAFTKV_SERVICE_PORT_HTTP=2 RAFTKV_PORT=tcp://127.0.0.1:1 \
         RAFTKV_PORT_1_TCP=tcp://127.0.0.1:1 RAFTKV_PORT_1_TCP_ADDR=127.0.0.1 RAFTKV_NODE_PORT_1_TCP_PROTO=tcp RAFTKV_PID=7 \
         RAFTKV_KEY=a RAFTKV_KEY_HEX=61 RAFTKV_EVENT=PUT RAFTKV_REVISION=3 RAFTKV_LEASE=4 RAFTKV_FENCING=5 RAFTKV_NODE_ID=1";
@@ -183,48 +120,9 @@ fn a_variable_with_almost_the_right_name_causes_a_warning() {
 }
 
 #[test]
-fn a_file_in_another_format_is_named_and_never_quoted() {
+fn an_overridden_fault_does_not_count_and_the_packaged_files_are_valid() {
     let site = Site::prepare(1);
-    for (content, part) in [
-        ("[node]\nid = 1\npassword = hunter2\n", "looks like an INI file"),
-        ("[hunter2]\nid = 1\n", "looks like an INI file"),
-        ("; hunter2\r\nid: 1\r\n", "looks like an INI file"),
-        ("id = 1\ncluster = hunter2\n", "unlike an INI file"),
-        ("id = 1 ; hunter2\n", "unlike an INI file"),
-        ("# node\npassword: hunter2\n", "looks like YAML"),
-        ("---\nnode:\n  password: hunter2\n", "looks like YAML"),
-        ("{\n  \"password\": \"hunter2\"\n}\n", "looks like JSON"),
-        ("RAFTKV_NODE_ID=1\nPASSWORD=hunter2\n", "looks like an env file"),
-        ("RAFTKV_NODE_CLUSTER=\"hunter2\"\n", "looks like an env file"),
-        ("export password=hunter2\n", "looks like an env file"),
-        ("requirepass hunter2\n", "write one option a line"),
-        ("pin = [77777777777777777777777]\n", "this is not TOML"),
-    ] {
-        std::fs::write(site.path("n.conf"), content).unwrap();
-        let said = site.expect("raftkv config check --config n.conf", 10, part);
-        assert!(!said.contains("hunter2") && !said.contains("777"), "{said}");
-    }
-}
-
-#[test]
-fn a_fault_names_its_source() {
-    let site = Site::prepare(1);
-    for (line, part) in [
-        ("peers = []", "n.toml:2: peers is no option of this file; a similar one is peer"),
-        ("listen = 5001", "n.toml:2: listen: 5001 is a port without a host"),
-        ("cluster = prod", "n.toml:2: this is not TOML"),
-        ("certs = \"\"", "n.toml:2: certs: it is empty"),
-        ("jsn = 2", "lists the options"),
-        ("[tls]", "no sections"),
-        ("ID = 2", "twice"),
-        ("segment-mib = 9999", "(--segment-mib is from n.toml:2)"),
-    ] {
-        site.expect(&format!("printf 'id = 1\\n{line}' > n.toml; raftkv config check --config n.toml"), 10, part);
-    }
-    site.expect("RAFTKV_NODE_ID=x raftkv node", 10, "RAFTKV_NODE_ID: id: 'x' is not an id");
     site.succeed("RAFTKV_NODE_ID=x RAFTKV_NODE_CLUSTER=c raftkv config check --id 1 --");
-    site.expect(": > n.toml; raftkv config check --config n.toml", 10, "the node has no id");
-    site.expect("RAFTKV_NODE_PORT=1 raftkv config check --id 1", 0, "RAFTKV_NODE_PORT is no option");
     site.succeed(concat!(
         "raftkv config check --id 1 --config '",
         env!("CARGO_MANIFEST_DIR"),
@@ -235,6 +133,7 @@ fn a_fault_names_its_source() {
 
 #[test]
 fn a_node_from_a_file_reports_its_start_and_its_stop_to_systemd() {
+    require!("curl");
     let (mut site, short) = (Site::prepare(3), tempfile::tempdir().unwrap());
     let (path, file) = (short.path().join("notify"), site.path("n.toml"));
     let manager = UnixDatagram::bind(&path).unwrap();

@@ -3,8 +3,9 @@
 use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
 
-use crate::common::site::{Site, connect, eventually};
+use crate::common::site::{Site, connect};
 use crate::common::talk::Talk;
+use crate::common::{eventually, require};
 
 const PING: &str = "*1\r\n$4\r\nPING\r\n";
 const SET: &str = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
@@ -41,6 +42,7 @@ fn assert_serves_only_operators(site: &Site, node: usize) {
 
 #[test]
 fn a_removed_follower_or_leader_closes_all_connections_and_serves_only_operators() {
+    require!("curl");
     let mut site = Site::prepare(3);
     site.cluster.add_options(2, &["--net-threads", "2"]);
     let mut site = site.start(&[]);

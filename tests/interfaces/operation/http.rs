@@ -4,8 +4,9 @@ use std::io::{BufReader, Write, read_to_string};
 
 use serde_json::{Value, json};
 
-use crate::common::site::{Site, connect, eventually};
+use crate::common::site::{Site, connect};
 use crate::common::talk::Talk;
+use crate::common::{eventually, require};
 
 #[track_caller]
 fn check(site: &Site, cases: &[(&str, u16, &str)]) {
@@ -17,6 +18,7 @@ fn check(site: &Site, cases: &[(&str, u16, &str)]) {
 
 #[test]
 fn curl_reads_and_writes_keys_under_conditions() {
+    require!("curl");
     let site = Site::prepare(3).start(&[]);
     site.succeed("head -c 1048576 /dev/urandom > most; cat most most > more; cat more more most > huge");
     check(
@@ -51,6 +53,7 @@ fn curl_reads_and_writes_keys_under_conditions() {
 
 #[test]
 fn the_pages_of_a_listing_show_one_revision() {
+    require!("curl");
     let site = Site::prepare(1).start(&[]);
     let (mut client, keys) = (site.cluster.client(), ["p/ &", "p/%", "p/+", "p/z", "p/é"]);
     keys.iter().chain(&["q"]).for_each(|key| assert!(client.put(*key, "v").is_ok()));
@@ -66,6 +69,7 @@ fn the_pages_of_a_listing_show_one_revision() {
 
 #[test]
 fn a_transaction_runs_whole_or_is_refused_with_its_fault() {
+    require!("curl");
     let site = Site::prepare(1).start(&[]);
     for (body, status, part) in [
         (
@@ -134,6 +138,7 @@ fn requests_on_one_connection_keep_their_order_until_a_length_is_doubtful() {
 
 #[test]
 fn the_pages_of_other_sites_are_refused() {
+    require!("curl");
     let site = Site::prepare(1).start(&["--http-host", "proxy.test"]);
     check(
         &site,
@@ -158,6 +163,7 @@ fn the_pages_of_other_sites_are_refused() {
 
 #[test]
 fn an_absolute_target_replaces_the_host_and_each_answer_has_a_date() {
+    require!("curl");
     let site = Site::prepare(1).start(&[]);
     check(
         &site,
@@ -200,6 +206,7 @@ fn trailers_are_accepted_and_count_as_no_headers() {
 
 #[test]
 fn only_an_event_source_gets_a_transient_error_as_a_stream() {
+    require!("curl");
     let mut site = Site::prepare(2).start(&[]);
     site.cluster.kill(2);
     eventually("no leader is known", || site.succeed("curl $HTTP/health").contains("\"false\""));

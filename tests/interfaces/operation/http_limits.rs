@@ -6,8 +6,9 @@ use std::net::TcpStream;
 use raftkv::base::limits::{DESCRIPTORS_RESERVED, HTTP_BODY_BYTES_MAX, HTTP_BUFFERED_BYTES_MAX};
 use rustix::process::Signal;
 
-use crate::common::site::{Site, connect, eventually};
+use crate::common::site::{Site, connect};
 use crate::common::talk::Talk;
+use crate::common::{eventually, require};
 
 const SLOTS: u64 = 8;
 
@@ -42,6 +43,7 @@ fn assert_reported(site: &Site, limit: &str, subject: &str) {
 
 #[test]
 fn a_client_that_a_full_port_refuses_or_keeps_waiting_is_reported() {
+    require!("curl");
     let site = Site::prepare(1).start(&["--connections-max", "4", "--http-connections-max", "4"]);
     for (address, limit, subject) in [
         (site.cluster.address(1), "connections", "connections,"),
@@ -65,6 +67,7 @@ fn a_new_connection_displaces_only_the_longest_idle_one() {
 
 #[test]
 fn watches_leave_a_slot_for_probes() {
+    require!("curl");
     let site = small_site();
     // The node finds all requests at once, as after a restart.
     site.cluster.signal(1, Signal::STOP);
@@ -80,6 +83,7 @@ fn watches_leave_a_slot_for_probes() {
 
 #[test]
 fn incomplete_bodies_fill_only_the_budget() {
+    require!("curl");
     let site = Site::prepare(1).start(&[]);
     let mut small = open(&site, "HEAD /health");
     let request = format!(

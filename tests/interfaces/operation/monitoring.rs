@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
 use crate::common::talk::netcat;
-use crate::common::{has, skip};
+use crate::common::{eventually, require};
 
 fn metrics_in(text: &str) -> BTreeSet<&str> {
     let words = text
@@ -15,6 +15,7 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn the_metrics_count_requests_and_are_those_of_the_manual_the_alerts_and_the_dashboard() {
+    require!("curl");
     let site = Site::prepare(1).start(&["--connections-max", "1"]);
     let mut only_client = None;
     eventually("the only slot is free", || only_client.insert(netcat(&site.cluster, 1)).say("PING").line() == "PONG");
@@ -36,6 +37,7 @@ fn the_metrics_count_requests_and_are_those_of_the_manual_the_alerts_and_the_das
 
 #[test]
 fn a_node_without_a_majority_is_healthy_but_not_ready() {
+    require!("curl");
     let mut site = Site::prepare(3).start(&[]);
     eventually("it is ready", || site.shell("curl -f $HTTP/ready").0 == 0);
     site.expect("curl $HTTP/v1/keys", 0, "\"revision\":0");
@@ -46,6 +48,7 @@ fn a_node_without_a_majority_is_healthy_but_not_ready() {
 
 #[test]
 fn a_cluster_without_memory_for_data_is_ready_only_for_reads() {
+    require!("curl");
     let site = Site::prepare(1).start(&["--data-mib", "1"]);
     let (mut client, mut keys) = (site.cluster.client_of(&[1], std::time::Duration::from_millis(500)), 0..);
     for bytes in [100_000, 3000, 100] {
@@ -61,6 +64,7 @@ fn a_cluster_without_memory_for_data_is_ready_only_for_reads() {
 
 #[test]
 fn a_node_that_counts_in_no_majority_names_its_problems_only_under_its_own_name() {
+    require!("curl");
     let mut site = Site::prepare(3).start(&[]);
     site.succeed("raftkv put a 1");
     site.cluster.kill(1);
@@ -78,6 +82,7 @@ fn a_node_that_counts_in_no_majority_names_its_problems_only_under_its_own_name(
 
 #[test]
 fn a_voter_that_has_lost_its_data_is_not_ready_while_it_loads_a_snapshot() {
+    require!("curl");
     let mut site = Site::prepare(3).start(&["--snapshot-log-mib", "4"]);
     site.cluster.kill(1);
     std::fs::remove_dir_all(site.cluster.data_dir(1)).unwrap();
@@ -97,6 +102,7 @@ fn a_voter_that_has_lost_its_data_is_not_ready_while_it_loads_a_snapshot() {
 
 #[test]
 fn the_metrics_of_a_removed_member_disappear() {
+    require!("curl");
     let mut site = Site::prepare(3).start(&[]);
     let leader = site.cluster.leader();
     let (removed, http) = (leader % 3 + 1, site.http(leader));
@@ -114,9 +120,7 @@ fn the_metrics_of_a_removed_member_disappear() {
 
 #[test]
 fn prometheus_fires_the_alerts_that_their_test_expects() {
-    if !has("promtool", "--version") {
-        return skip("prometheus_fires_the_alerts_that_their_test_expects", "promtool is not installed");
-    }
+    require!("promtool");
     let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/monitoring/alerts_test.yml");
     let output = std::process::Command::new("promtool").args(["test", "rules", cases]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));

@@ -6,9 +6,9 @@ use std::net::TcpStream;
 use raftkv::api::ReadBy;
 use raftkv::base::limits::DESCRIPTORS_RESERVED;
 
-use crate::common::WAIT_MAX;
 use crate::common::site::{Site, connect};
 use crate::common::talk::Talk;
+use crate::common::{WAIT_MAX, require};
 
 const THREE_LOOPS: [&str; 2] = ["--net-threads", "3"];
 
@@ -18,6 +18,7 @@ fn talk(address: &str) -> Talk<TcpStream> {
 
 #[test]
 fn each_loop_of_each_node_reads_the_last_write_through_tls() {
+    require!("curl");
     let mut site = Site::prepare(3).secured().start(&THREE_LOOPS);
     site.cluster.leader();
     let mut readers: Vec<_> = (1..=3).cycle().take(9).map(|node| site.cluster.client_of(&[node], WAIT_MAX)).collect();
@@ -33,6 +34,7 @@ fn each_loop_of_each_node_reads_the_last_write_through_tls() {
 
 #[test]
 fn a_message_reaches_the_subscribers_of_all_loops_once_and_the_metrics_count_all_loops() {
+    require!("curl");
     let site = Site::prepare(1).start(&THREE_LOOPS);
     let mut subscribers: Vec<_> = (0..6).map(|_| talk(&site.cluster.address(1))).collect();
     let last_of = |talk: &mut Talk<TcpStream>, lines| (0..lines).map(|_| talk.line()).last().unwrap();

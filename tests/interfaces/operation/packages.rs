@@ -9,11 +9,11 @@ use crate::common::{free_ports, has, has_python_with_toml, skip};
 
 #[test]
 fn the_archive_the_deb_and_the_image_each_run_a_cluster() {
-    if !has("umoci", "--version") || !has("dpkg-deb", "--version") || !rustix::process::geteuid().is_root() {
-        return skip("packages", "it needs umoci, dpkg-deb, and root for chroot");
+    if !has("umoci") || !has("dpkg-deb") || !rustix::process::geteuid().is_root() {
+        return skip("it needs umoci, dpkg-deb, and root for chroot");
     }
     if !has_python_with_toml() || !has_notices_of_rust() {
-        return skip("packages", "the licence notices need Python 3.11, and a Rust from rustup");
+        return skip("the licence notices need Python 3.11, and a Rust from rustup");
     }
     let site = Site::prepare(1);
     site.succeed(&format!("tar -xzf \"$('{}/tools/package' out)\"; mv raftkv-* archive", env!("CARGO_MANIFEST_DIR")));

@@ -7,9 +7,9 @@ use raftkv::base::Operation;
 use raftkv::client::Client;
 use serde_json::{Value, json};
 
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
 use crate::common::talk::netcat;
-use crate::common::{RAFTKV, has, skip};
+use crate::common::{RAFTKV, eventually, require};
 use crate::operation::browser::{Browser, ESCAPE};
 use crate::operation::page_routes::fetch;
 
@@ -17,9 +17,7 @@ const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 #[test]
 fn the_overview_shows_backups_charts_clients_and_failures() {
-    if !has("chromedriver", "--version") {
-        return skip("the_overview_shows_backups_charts_clients_and_failures", "chromium-driver is not installed");
-    }
+    require!("chromedriver", "curl");
     let mut site = Site::prepare(3).start(&["--slow-ms", "0", "--compatible-with", "0.3.2"]);
     let leader = site.cluster.leader();
     let follower = leader % 3 + 1;
@@ -137,9 +135,7 @@ fn see_the_other_nodes(browser: &Browser, site: &Site, leader: usize) {
 
 #[test]
 fn the_page_browses_edits_and_restores_keys() {
-    if !has("chromedriver", "--version") {
-        return skip("the_page_browses_edits_and_restores_keys", "chromium-driver is not installed");
-    }
+    require!("chromedriver", "curl");
     let site = Site::prepare(1).start(&[]);
     let mut client = site.cluster.client();
     let browser = Browser::open(&format!("http://{}/", site.http(1)), &site.path("profile"));
@@ -382,12 +378,7 @@ fn look_into_prefixes(browser: &Browser, client: &mut Client) {
 
 #[test]
 fn an_event_source_outlasts_a_lost_majority_and_the_stop_of_its_node() {
-    if !has("chromedriver", "--version") {
-        return skip(
-            "an_event_source_outlasts_a_lost_majority_and_the_stop_of_its_node",
-            "chromium-driver is not installed",
-        );
-    }
+    require!("chromedriver", "curl");
     let mut site = Site::prepare(2).start(&[]);
     let browser = Browser::open(&format!("http://{}/", site.http(1)), &site.path("profile"));
     browser.evaluate(

@@ -5,8 +5,9 @@ use raftkv::base::Operation;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
 use crate::common::talk::netcat;
+use crate::common::{eventually, require};
 
 /// Repeats a request that an election has failed, unless it may have written.
 #[track_caller]
@@ -46,6 +47,7 @@ fn start(nodes: usize) -> Site {
 
 #[test]
 fn a_follower_lists_folders_keys_and_databases_in_pages() {
+    require!("curl");
     let mut site = start(2);
     let leader = site.cluster.leader();
     let get = |target: &str| fetch(&site, 3 - leader, target, "");
@@ -97,6 +99,7 @@ fn a_follower_lists_folders_keys_and_databases_in_pages() {
 
 #[test]
 fn keys_that_resemble_those_of_redis_are_listed_once() {
+    require!("curl");
     let site = start(1);
     let mut client = site.cluster.client();
     for end in ["\0redis", "redis/", "redis/1/k", "redis/1x/k", "redis/2/k", "redis/a"] {
@@ -109,6 +112,7 @@ fn keys_that_resemble_those_of_redis_are_listed_once() {
 
 #[test]
 fn a_put_keeps_the_ttl_or_the_lease_under_its_conditions() {
+    require!("curl");
     let site = start(1);
     let put =
         |target: &str, header: &str| fetch(&site, 1, &format!("/v1/kv/{target}"), &format!("-X PUT -d new {header}"));
@@ -131,6 +135,7 @@ fn a_put_keeps_the_ttl_or_the_lease_under_its_conditions() {
 
 #[test]
 fn a_node_keeps_the_rates_and_latencies_of_both_ports() {
+    require!("curl");
     let site = start(1);
     let mut lines = netcat(&site.cluster, 1);
     let mut activity = Value::Null;
@@ -151,6 +156,7 @@ fn a_node_keeps_the_rates_and_latencies_of_both_ports() {
 
 #[test]
 fn a_node_reports_the_load_of_another_member_with_the_requests_of_pages_apart() {
+    require!("curl");
     let site = start(2);
     let total = |field: &str| {
         let load = fetch(&site, 1, "/v1/load?id=2", "");
@@ -171,6 +177,7 @@ fn a_node_reports_the_load_of_another_member_with_the_requests_of_pages_apart() 
 
 #[test]
 fn a_follower_reports_elections_outages_restarts_and_changes_of_members() {
+    require!("curl");
     let mut site = start(3);
     let await_event = |site: &Site, kind: &str, node: usize| {
         eventually(kind, || {

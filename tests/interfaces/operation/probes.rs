@@ -1,6 +1,7 @@
 //! The probes and the alarm that etcd's tools ask for.
 
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
+use crate::common::{eventually, require};
 
 /// The body, and then the status.
 fn probe(site: &Site, node: usize, path: &str) -> String {
@@ -19,6 +20,7 @@ fn await_answers(site: &Site, node: usize, cases: &[(&str, &str, &str)]) {
 
 #[test]
 fn only_the_probes_for_a_majority_fail_without_a_leader() {
+    require!("curl");
     let mut site = Site::prepare(2).start(&[]);
     let intact = [
         ("/readyz?verbose", "200", "[+]linearizable_read ok\n[+]non_learner ok\nok\n"),
@@ -43,6 +45,7 @@ fn only_the_probes_for_a_majority_fail_without_a_leader() {
 
 #[test]
 fn each_node_shows_a_full_store_until_a_delete_makes_space() {
+    require!("curl");
     let mut site = Site::prepare(2).start(&["--data-mib", "1"]);
     let fill =
         "head -c 100000 /dev/zero >value; curl -X PUT -H 'X-Raftkv: 1' --data-binary @value \"$HTTP/v1/kv/k[0-11]\"";

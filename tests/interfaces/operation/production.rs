@@ -12,8 +12,7 @@ use std::process::{Child, Command, Output, Stdio};
 use tempfile::TempDir;
 
 use crate::common::commands::text;
-use crate::common::site::eventually;
-use crate::common::{RAFTKV, free_ports, has, skip};
+use crate::common::{RAFTKV, eventually, free_ports, require, skip};
 
 const PAGE: &str = include_str!("../../../src/manual/production.md");
 const UNIT: &str = include_str!("../../../tools/packaging/raftkv.service");
@@ -150,12 +149,9 @@ impl Drop for Machines {
 
 #[test]
 fn the_example_yields_a_protected_monitored_and_restorable_cluster() {
-    let name = "the_example_yields_a_protected_monitored_and_restorable_cluster";
-    if !has("promtool", "--version") || !has("prometheus", "--version") {
-        return skip(name, "Prometheus is not installed");
-    }
+    require!("promtool", "prometheus", "curl", "openssl");
     if env!("CARGO_TARGET_TMPDIR").contains(' ') {
-        return skip(name, "the page does not quote its paths, and the target directory has a space");
+        return skip("the page does not quote its paths, and the target directory has a space");
     }
     let blocks: Vec<&str> = PAGE.split("```").skip(1).step_by(2).collect();
     let (drill, setup) = blocks.split_last().unwrap();

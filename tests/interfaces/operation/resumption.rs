@@ -1,6 +1,7 @@
 //! TLS sessions are resumed, but never with a certificate that has been revoked, has expired, or was never shown.
 
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
+use crate::common::{eventually, require};
 
 /// `hello ADDRESS OPTION...` asks the node something, so that its tickets arrive. `$fired` has the options for one certificate.
 const FUNCTIONS: &str = r#"
@@ -30,6 +31,7 @@ fn assert_resumed(output: &str) {
 
 #[test]
 fn a_session_is_resumed_until_its_certificate_is_revoked() {
+    require!("openssl");
     for (version, threads) in [("-tls1_3", "1"), ("-tls1_2", "1"), ("-tls1_3", "2"), ("-tls1_2", "2")] {
         let site = start(&["--net-threads", threads]);
         run(&site, &format!("hello $NODE {version} $fired -sess_out session"));
@@ -42,6 +44,7 @@ fn a_session_is_resumed_until_its_certificate_is_revoked() {
 
 #[test]
 fn a_ticket_does_not_outlive_its_certificate() {
+    require!("openssl");
     let site = start(&[]);
     let script = "issue leaf fired root 13 -enddate $(date -u -d '5 seconds' +%Y%m%d%H%M%SZ)
                   hello $NODE $fired -sess_out session > first; hello $NODE -sess_in session";
@@ -52,6 +55,7 @@ fn a_ticket_does_not_outlive_its_certificate() {
 
 #[test]
 fn a_ticket_that_the_http_port_gave_without_a_certificate_opens_no_other_port() {
+    require!("openssl");
     let site = start(&[]);
     run(&site, "hello $HTTP -sess_out session");
     assert!(run(&site, "hello $HTTP -sess_in session").contains("Reused, "));

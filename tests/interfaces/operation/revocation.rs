@@ -1,6 +1,7 @@
 //! Authorities and revocation lists of other tools. Each block of each file takes effect, or the node reports it.
 
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
+use crate::common::{eventually, require};
 
 const CHECK: &str = "raftkv config check --id 1 --certs certs/node1";
 const EXPIRED: &str = "-startdate 20200101000000Z -enddate 20210101000000Z";
@@ -36,6 +37,7 @@ fn await_admitted(site: &Site, clients: &str, admitted: &[&str]) {
 
 #[test]
 fn a_list_counts_in_each_form_and_in_each_file() {
+    require!("curl", "openssl");
     for script in [
         "{ printf %s \"$(cat $own)\"; list root 12; } | install crl.pem",
         "{ iconv -t UTF-16 $own; list root 12 | sed 's/^/  /'; } | install crl.pem",
@@ -53,6 +55,7 @@ fn a_list_counts_in_each_form_and_in_each_file() {
 
 #[test]
 fn config_check_names_each_block_that_has_no_effect() {
+    require!("openssl");
     let site = prepare();
     run(
         &site,
@@ -86,6 +89,7 @@ fn config_check_names_each_block_that_has_no_effect() {
 
 #[test]
 fn a_list_lifts_a_revocation_only_if_it_is_newer() {
+    require!("curl", "openssl");
     let site = prepare();
     let replace = |list: &str| format!("{{ cat $own; {list}; }} | install crl.pem");
     run(&site, &replace("YEAR=2022 list root 12"));
@@ -105,6 +109,7 @@ fn a_list_lifts_a_revocation_only_if_it_is_newer() {
 
 #[test]
 fn a_revoked_intermediate_admits_nobody_wherever_its_certificate_is() {
+    require!("curl", "openssl");
     let site = prepare();
     run(
         &site,
@@ -126,6 +131,7 @@ fn a_revoked_intermediate_admits_nobody_wherever_its_certificate_is() {
 
 #[test]
 fn the_list_of_an_intermediate_that_only_clients_show_counts_and_must_stay() {
+    require!("curl", "openssl");
     let site = prepare();
     run(
         &site,
@@ -146,6 +152,7 @@ fn the_list_of_an_intermediate_that_only_clients_show_counts_and_must_stay() {
 
 #[test]
 fn an_expired_authority_admits_nobody_until_its_renewal() {
+    require!("curl", "openssl");
     let site = prepare();
     run(
         &site,
@@ -164,6 +171,7 @@ fn an_expired_authority_admits_nobody_until_its_renewal() {
 
 #[test]
 fn each_key_under_one_name_has_its_own_list_and_leaves_with_it() {
+    require!("curl", "openssl");
     let site = prepare();
     run(
         &site,
@@ -182,6 +190,7 @@ fn each_key_under_one_name_has_its_own_list_and_leaves_with_it() {
 
 #[test]
 fn certs_reads_files_that_an_editor_has_saved_and_drops_no_list() {
+    require!("curl", "openssl");
     let site = prepare();
     run(
         &site,
@@ -201,6 +210,7 @@ fn certs_reads_files_that_an_editor_has_saved_and_drops_no_list() {
 /// A machine without a battery clock gets the right time only some time after its boot.
 #[test]
 fn a_start_outside_of_the_lifetime_of_its_certificates_asks_systemd_for_a_restart() {
+    require!("openssl");
     let site = prepare();
     let node =
         "raftkv node --id 1 --listen $NODE --tls-cert kept/cert.pem --tls-key kept/key.pem --tls-ca root/cert.pem";

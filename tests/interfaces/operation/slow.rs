@@ -5,13 +5,15 @@ use serde_json::Value;
 
 use super::page_routes::fetch;
 use crate::common::commands::{run, text};
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
 use crate::common::talk::netcat;
+use crate::common::{eventually, require};
 use crate::foreign::grpc::client::GrpcClient;
 use crate::foreign::resp::Redis;
 
 #[test]
 fn each_protocol_adds_its_requests_and_each_view_shows_them() {
+    require!("curl");
     let site = Site::prepare(1).start(&["--slow-ms", "0"]);
     let mut redis = Redis::to(&site.cluster.address(1));
     site.cluster.client().without_session().put("frames", "hidden").unwrap();
@@ -48,6 +50,7 @@ fn each_protocol_adds_its_requests_and_each_view_shows_them() {
 
 #[test]
 fn each_view_names_a_client_with_many_short_connections() {
+    require!("curl");
     let site = Site::prepare(1).start(&[]);
     let put = format!("PUT a {}", "v".repeat(4000));
     for _ in 0..20 {
@@ -67,6 +70,7 @@ fn each_view_names_a_client_with_many_short_connections() {
 
 #[test]
 fn a_greedy_client_is_named_with_its_protocol_and_its_usual_request() {
+    require!("curl");
     let site = Site::prepare(1).start(&[]);
     let value = "v".repeat(100_000);
     let is_named = |protocol: &str, request: &str| {

@@ -34,8 +34,7 @@ fn the_unit_restarts_a_node_that_lacks_its_address_but_none_with_a_typo() {
 
 #[test]
 fn the_unit_fails_for_a_data_directory_that_it_may_not_write() {
-    let name = "operation::systemd::the_unit_fails_for_a_data_directory_that_it_may_not_write";
-    secluded::run(name, secluded::MOUNTS, || {
+    secluded::run(secluded::MOUNTS, || {
         let site = Site::prepare(1);
         site.succeed("mkdir srv; mount -t tmpfs -o ro tmpfs srv");
         let node = "raftkv node --id 1 --listen $NODE --data-dir srv/data";

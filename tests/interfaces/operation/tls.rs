@@ -5,11 +5,12 @@ use std::io::BufRead;
 use raftkv::client::{Client, ClientSettings};
 use rustix::process::Signal;
 
-use crate::common::WAIT_MAX;
-use crate::common::site::{Site, eventually};
+use crate::common::site::Site;
+use crate::common::{WAIT_MAX, eventually, require};
 
 #[test]
 fn all_protocols_work_inside_tls_and_a_new_node_joins() {
+    require!("curl", "openssl");
     let mut site = Site::prepare(3).secured().start(&[]);
     let (mut client, value) = (site.cluster.client(), "v".repeat(1 << 20));
     client.put("large", value.clone()).unwrap();
@@ -83,6 +84,7 @@ fn a_running_cluster_changes_to_tls_in_two_rounds() {
 
 #[test]
 fn a_revocation_ends_open_connections_on_both_ports_and_the_links_of_a_node() {
+    require!("curl");
     let site = Site::prepare(3).secured().start(&[]);
     site.succeed("raftkv certs add certs billing");
     let [mut lines, mut kept] =
@@ -112,6 +114,7 @@ fn a_revocation_ends_open_connections_on_both_ports_and_the_links_of_a_node() {
 
 #[test]
 fn both_ports_take_a_renewed_certificate_and_keep_it_while_a_file_is_faulty() {
+    require!("openssl");
     let site = Site::prepare(1).secured().start(&[]);
     site.succeed("raftkv certs renew certs --days 21");
     site.cluster.await_log(1, "changed files of the certificates are in use", 1);
@@ -189,6 +192,7 @@ fn a_client_leaves_a_revoked_node_that_keeps_its_connection_open() {
 
 #[test]
 fn wrong_files_are_named_before_a_node_starts() {
+    require!("openssl");
     let site = Site::prepare(1).secured();
     site.succeed("raftkv certs new-cluster other --nodes 1=::1; cd certs/node1; sed 's/$/\\r/' key.pem | iconv -t UTF-16 > ../../wide
                   openssl pkey -in key.pem -aes128 -passout pass:word -out ../../locked
@@ -222,6 +226,7 @@ fn wrong_files_are_named_before_a_node_starts() {
 /// A line of each key serves as the marker.
 #[test]
 fn no_output_shows_a_key() {
+    require!("curl");
     let site = Site::prepare(1).secured().start(&["--log-level", "trace"]);
     let markers = site.succeed("sed -sn 3p certs/*/key.pem");
     let (_, output) = site.shell(&format!(

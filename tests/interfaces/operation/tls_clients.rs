@@ -3,11 +3,12 @@
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
 
-use crate::common::site::{Site, eventually};
-use crate::common::{has, skip};
+use crate::common::site::Site;
+use crate::common::{eventually, require};
 
 #[test]
 fn a_client_with_tls_1_2_needs_its_certificate_too() {
+    require!("curl", "openssl");
     let site = Site::prepare(1).secured().start(&[]);
     let talk = "cd certs/client; printf 'PUT a 1\\nQUIT\\n' | openssl s_client -tls1_2 -quiet -verify_return_error \
                 -connect $NODE -CAfile ca.pem";
@@ -29,9 +30,7 @@ impl Drop for Nginx {
 /// Before version 1.23.4, nginx offers no TLS 1.3 to an upstream server by default.
 #[test]
 fn nginx_connects_with_its_default_versions() {
-    if !has("nginx", "-v") {
-        return skip("nginx_connects_with_its_default_versions", "there is no nginx (apt-get install nginx)");
-    }
+    require!("nginx", "curl");
     let site = Site::prepare(1).secured().start(&[]);
     let (socket, http) = (site.path("nginx.sock"), site.http(1));
     let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path tmp;"));

@@ -11,9 +11,9 @@ use raftkv::base::{ClusterId, InstanceId, LogIndex};
 use raftkv::wire::{self, Hello, HelloReply, Identity};
 use socket2::{Domain, Socket, Type};
 
-use crate::common::id;
 use crate::common::site::{Site, connect};
 use crate::common::talk::netcat;
+use crate::common::{id, require};
 
 /// Greets node 1 as node 2, and claims to know the latest members of `cluster`.
 fn greet_as_node_2(mut stream: impl Read + Write, cluster: Option<ClusterId>) -> HelloReply {
@@ -67,6 +67,7 @@ fn only_the_certificate_of_a_node_passes_as_that_node() {
 
 #[test]
 fn a_peer_needs_tls_1_3() {
+    require!("openssl");
     let mut site = Site::prepare(2).secured();
     site.cluster.spawn(1);
     site.cluster.await_log(1, "ready on", 1);
@@ -111,6 +112,7 @@ fn a_removed_node_stays_out_although_its_certificate_is_valid() {
 
 #[test]
 fn no_request_runs_without_a_certificate() {
+    require!("curl", "openssl");
     let site = Site::prepare(1).secured().start(&[]);
     assert!(netcat(&site.cluster, 1).say("PUT k v").line().starts_with("ERR tls_required"));
     site.expect("raftkv put k v", 1, "--certs DIR");

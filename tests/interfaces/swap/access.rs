@@ -12,8 +12,7 @@ use raftkv::net::{Me, MemberQuery};
 
 use super::programs::lacks_etcd;
 use super::{Member, free_address, initial_cluster, members, start_all};
-use crate::common::RAFTKV;
-use crate::common::site::eventually;
+use crate::common::{RAFTKV, eventually};
 
 const TRUST: &str = "RAFTKV_ETCD_TRUST_UNVERIFIED_PEERS";
 const ROOT: &str = "--user=root:secret";

@@ -39,21 +39,17 @@ fn the_image_finds_data_that_an_earlier_image_has_stored_below_the_root() {
 
 #[test]
 fn a_member_warns_while_a_purge_of_etcd_would_delete_its_data() {
-    secluded::run(
-        "swap::data_place::a_member_warns_while_a_purge_of_etcd_would_delete_its_data",
-        secluded::MOUNTS,
-        || {
-            secluded::shell("mount -t tmpfs tmpfs /var/lib");
-            fs::create_dir_all("/var/lib/dpkg/info").unwrap();
-            let warns = |data_dir: &str| {
-                let mut member = Member::new("a");
-                member.flag(format!("--data-dir={data_dir}")).start();
-                member.log().contains("apt purge etcd-server")
-            };
-            assert!(!warns("/var/lib/etcd/first"));
-            fs::write("/var/lib/dpkg/info/etcd-server.postrm", "rm -rf /var/lib/etcd || true\n").unwrap();
-            assert!(warns("/var/lib/etcd/second"));
-            assert!(!warns("/var/lib/etcd-own"));
-        },
-    );
+    secluded::run(secluded::MOUNTS, || {
+        secluded::shell("mount -t tmpfs tmpfs /var/lib");
+        fs::create_dir_all("/var/lib/dpkg/info").unwrap();
+        let warns = |data_dir: &str| {
+            let mut member = Member::new("a");
+            member.flag(format!("--data-dir={data_dir}")).start();
+            member.log().contains("apt purge etcd-server")
+        };
+        assert!(!warns("/var/lib/etcd/first"));
+        fs::write("/var/lib/dpkg/info/etcd-server.postrm", "rm -rf /var/lib/etcd || true\n").unwrap();
+        assert!(warns("/var/lib/etcd/second"));
+        assert!(!warns("/var/lib/etcd-own"));
+    });
 }

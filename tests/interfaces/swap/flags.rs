@@ -7,8 +7,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::{Member, READY, members, start_all};
-use crate::common::site::eventually;
-use crate::common::{RAFTKV, WAIT_MAX, has, skip};
+use crate::common::{RAFTKV, WAIT_MAX, eventually, require};
 use crate::foreign::rest::Gateway;
 
 const PUT: &str = r#"kv/put {"key": "YQ==", "value": "MQ=="}"#;
@@ -173,9 +172,7 @@ fn the_name_of_the_program_chooses_the_command_line() {
 
 #[test]
 fn the_help_has_each_flag_of_the_installed_etcd() {
-    if !has("etcd", "--version") {
-        return skip("the_help_has_each_flag_of_the_installed_etcd", "etcd-server is not installed");
-    }
+    require!("etcd");
     let (_, own) = run(Command::new(RAFTKV).args(["etcd", "--help"]));
     let (_, original) = run(Command::new("etcd").arg("--help"));
     for flag in original.lines().filter_map(|line| line.split_whitespace().next()).filter(|word| word.starts_with("--"))

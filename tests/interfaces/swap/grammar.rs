@@ -5,6 +5,7 @@ use std::process::Command;
 
 use super::tls::Authority;
 use super::{Member, READY};
+use crate::common::require;
 
 /// Starts the member from a file with its URLs and `more`.
 fn spawn_from_file(member: &mut Member, more: &str) {
@@ -42,6 +43,7 @@ fn an_empty_kind_of_token_stops_the_start_and_null_does_not() {
 
 #[test]
 fn an_empty_whitelist_admits_no_host_by_http_and_leaves_grpc_alone() {
+    require!("curl");
     let mut member = Member::new("a");
     member.flag("--host-whitelist=").start();
     member.etcdctl(&["put", "k", "v"]);
@@ -53,6 +55,7 @@ fn an_empty_whitelist_admits_no_host_by_http_and_leaves_grpc_alone() {
 
 #[test]
 fn the_file_restricts_the_common_names_of_clients() {
+    require!("curl", "openssl");
     let authority = Authority::new();
     let [allowed, other] = ["allowed", "other"].map(|name| authority.server(name).display().to_string());
     let mut member = Member::new("a");

@@ -9,8 +9,7 @@ use super::programs::{
     spawn_until_call, start_etcd, start_raftkv, stop_all,
 };
 use super::{Member, READY, initial_cluster, members};
-use crate::common::RAFTKV;
-use crate::common::site::eventually;
+use crate::common::{RAFTKV, eventually};
 
 /// Each system call that changes a name. strace counts each call separately.
 const CALLS_ON_NAMES: [&str; 5] = ["/^mkdir", "/^symlink", "/^rename(at)?$", "renameat2", "/^unlink"];

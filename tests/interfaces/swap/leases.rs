@@ -16,7 +16,8 @@ use raftkv_etcd::messages::etcdserverpb::response_op::Response::{ResponseRange, 
 use raftkv_etcd::messages::etcdserverpb::*;
 
 use crate::access::guarded::{Guarded, tenant, user};
-use crate::common::site::{Site, eventually};
+use crate::common::eventually;
+use crate::common::site::Site;
 use crate::common::talk::netcat;
 use crate::foreign::grpc::client::GrpcClient;
 

@@ -6,8 +6,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::{Member, free_address, initial_cluster, members, start_all};
-use crate::common::RAFTKV;
-use crate::common::site::eventually;
+use crate::common::{RAFTKV, eventually};
 
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 const WRONG_CLUSTER: &str = "is the wrong cluster";

@@ -3,17 +3,12 @@
 use std::io::{Write, read_to_string};
 
 use super::Member;
+use crate::common::require;
 use crate::common::site::connect;
-use crate::common::{has, skip};
 
 #[test]
 fn the_metrics_show_the_members_id_and_count_the_history_against_the_quota() {
-    if !has("etcdctl", "version") {
-        return skip(
-            "the_metrics_show_the_members_id_and_count_the_history_against_the_quota",
-            "etcdctl is not installed",
-        );
-    }
+    require!("etcdctl");
     let mut member = Member::new("a");
     member.flag("--quota-backend-bytes=1000000").start();
     for _ in 0..3 {

@@ -27,8 +27,7 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::common::site::eventually;
-use crate::common::{RAFTKV, free_ports};
+use crate::common::{RAFTKV, diagnosis, eventually, free_ports};
 
 pub const READY: &str = "ready to serve client requests";
 
@@ -200,6 +199,7 @@ impl Drop for Member {
         self.kill();
         if std::thread::panicking() {
             eprintln!("---- log of {}\n{}", self.name, self.log());
+            diagnosis::print_load();
         }
     }
 }

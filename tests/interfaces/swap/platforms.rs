@@ -12,14 +12,10 @@ use super::programs::{as_etcd, commands_in, lacks_etcd, lacks_strace, put, shell
 use crate::common::small_file_system::{self, SmallFileSystem};
 use crate::common::{secluded, skip};
 
-fn test_name() -> String {
-    std::thread::current().name().unwrap().to_string()
-}
-
 fn lacks_root() -> bool {
     let is_missing = !rustix::process::geteuid().is_root();
     if is_missing {
-        skip(&test_name(), "only root can change an owner");
+        skip("only root can change an owner");
     }
     is_missing
 }
@@ -32,7 +28,7 @@ fn put_into_image(member: &Member) -> Option<[SmallFileSystem; 2]> {
     let mut mount = Command::new("mount");
     mount.args(["-t", "overlay", "-o", options, "layers", "data"]).current_dir(member.dir());
     if let Err(why) = small_file_system::run(&mut mount) {
-        skip(&test_name(), &format!("no overlayfs can be mounted: {why}"));
+        skip(&format!("no overlayfs can be mounted: {why}"));
         return None;
     }
     Some([SmallFileSystem(member.data_dir()), layers])
@@ -43,7 +39,7 @@ fn a_takeover_in_a_layer_of_an_image_is_refused_before_its_fence() {
     if lacks_etcd() {
         return;
     }
-    secluded::run(&test_name(), secluded::MOUNTS, || {
+    secluded::run(secluded::MOUNTS, || {
         let mut member = stopped_etcd(&[]);
         let Some(_mounts) = put_into_image(&member) else { return };
         let log = member.refusal();
@@ -59,7 +55,7 @@ fn a_flat_member_in_a_layer_of_an_image_stays_flat_or_finishes_a_move_that_has_b
     if lacks_etcd() {
         return;
     }
-    secluded::run(&test_name(), secluded::MOUNTS, || {
+    secluded::run(secluded::MOUNTS, || {
         let mut member = Member::new("one");
         member.start();
         wait_for_newest_level(&mut member);
@@ -137,7 +133,7 @@ fn the_root_of_a_rootless_container_becomes_only_an_owner_who_has_an_id_there() 
         return;
     }
     if let Err(why) = secluded::try_shell("unshare --user true") {
-        return skip(&test_name(), &format!("it needs a user namespace: {why}"));
+        return skip(&format!("it needs a user namespace: {why}"));
     }
     // The container sees each of these owners as 65534, and only the last one has that id.
     for (owner, mode, user) in [("6001:0", "2770", 0), ("6001:6001", "777", 0), ("165533:165533", "700", 165_533)] {

@@ -7,8 +7,8 @@ use std::process::Command;
 use raftkv::net::listening::{MONITORING_BUFFERED_BYTES_MAX, MONITORING_CONNECTIONS_MAX};
 
 use super::{Member, free_address, members};
-use crate::common::RAFTKV;
 use crate::common::site::connect;
+use crate::common::{RAFTKV, require};
 
 const HEALTHY: &str = r#"{"health":"true","reason":""} 200"#;
 const RANGE: &str = r#"/v3/kv/range -d {"key":"YQ=="}"#;
@@ -49,6 +49,7 @@ fn enable_authentication(member: &Member) {
 
 #[test]
 fn each_url_has_its_own_services_and_metrics_need_no_login() {
+    require!("curl");
     let mut member = Member::new("a");
     let [http, metrics, peer] = [(); 3].map(|()| free_address());
     let peer_urls = format!("--listen-peer-urls={},http://{peer}", member.peer_url);
@@ -77,6 +78,7 @@ fn each_url_has_its_own_services_and_metrics_need_no_login() {
 
 #[test]
 fn clients_and_monitoring_cannot_take_each_others_connections() {
+    require!("curl");
     for threads in ["1", "2"] {
         let (mut member, metrics) = (Member::new("a"), free_address());
         member.variable("RAFTKV_NODE_HTTP_CONNECTIONS_MAX", "2").variable("RAFTKV_NODE_NET_THREADS", threads);
@@ -93,6 +95,7 @@ fn clients_and_monitoring_cannot_take_each_others_connections() {
 
 #[test]
 fn a_unix_socket_replaces_only_an_abandoned_socket() {
+    require!("curl");
     let mut member = Member::new("a");
     member.client_url = "unix://localhost:1".to_string();
     let path = member.dir().join("localhost:1");
@@ -109,6 +112,7 @@ fn a_unix_socket_replaces_only_an_abandoned_socket() {
 
 #[test]
 fn the_url_of_a_unix_socket_may_have_one_slash() {
+    require!("curl");
     let mut member = Member::new("a");
     // The path of a socket has at most 107 bytes.
     member.client_url = "unix:/proc/self/cwd/socket".to_string();
@@ -118,6 +122,7 @@ fn the_url_of_a_unix_socket_may_have_one_slash() {
 
 #[test]
 fn health_fails_without_a_leader_unless_it_is_serializable() {
+    require!("curl");
     let mut cluster = members(2);
     let member = &mut cluster[0];
     member.spawn();
@@ -129,6 +134,7 @@ fn health_fails_without_a_leader_unless_it_is_serializable() {
 
 #[test]
 fn the_gateway_follows_its_flags_and_streams_a_snapshot() {
+    require!("curl");
     let mut member = Member::new("a");
     let url = member.client_url.clone();
     member.flag("--cors=http://page.test").flag("--host-whitelist=db.test").start();
@@ -147,6 +153,7 @@ fn the_gateway_follows_its_flags_and_streams_a_snapshot() {
 
 #[test]
 fn a_url_that_requires_a_certificate_has_no_open_path_and_takes_any_host() {
+    require!("curl");
     let mut member = Member::new("a");
     let mut certs = Command::new(RAFTKV);
     certs.current_dir(member.dir()).args(["certs", "new-cluster", "certs", "--nodes", "1=one.test"]);

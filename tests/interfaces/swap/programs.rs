@@ -6,15 +6,10 @@ use raftkv::disk::LOG_FENCE;
 use serde_json::Value;
 
 use super::{Member, start_all};
-use crate::common::site::eventually;
-use crate::common::{has, skip};
+use crate::common::{eventually, lacks, skip};
 
 pub fn lacks_etcd() -> bool {
-    let is_missing = !has("etcd", "--version") || !has("etcdctl", "version");
-    if is_missing {
-        skip(std::thread::current().name().unwrap(), "etcd is not installed");
-    }
-    is_missing
+    lacks(&["etcd", "etcdctl"])
 }
 
 pub fn as_etcd(member: &mut Member) -> &mut Member {
@@ -100,7 +95,7 @@ pub fn lacks_strace() -> bool {
     let traced = Command::new("strace").args(["-D", "-o", "/dev/null", "true"]).status();
     let is_missing = !traced.is_ok_and(|status| status.success());
     if is_missing {
-        skip(std::thread::current().name().unwrap(), "there is no strace that may trace here");
+        skip("there is no strace that may trace here");
     }
     is_missing
 }

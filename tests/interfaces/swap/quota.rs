@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{Member, members, start_all};
-use crate::common::site::eventually;
+use crate::common::eventually;
 
 fn status(member: &Member) -> Value {
     serde_json::from_str::<Value>(&member.etcdctl(&["endpoint", "status", "-w", "json"])).unwrap()[0]["Status"].take()

@@ -4,7 +4,7 @@ use std::process::{Command, Output};
 
 use super::programs::{as_etcd, as_raftkv, lacks_etcd, put, shell, start_etcd, start_raftkv, stop_all};
 use super::{Member, members, tls};
-use crate::common::site::eventually;
+use crate::common::{eventually, require};
 
 fn rehearse(member: &mut Member, words: &[&str]) -> (Option<i32>, String) {
     let Output { status, stdout, stderr } = as_raftkv(member).command_with_flags().args(words).output().unwrap();
@@ -110,6 +110,7 @@ fn a_rehearsal_and_a_waiting_member_advise_to_remove_a_founder_that_has_never_st
 
 #[test]
 fn a_rehearsal_names_the_unchecked_source_address_only_where_etcd_checks_it() {
+    require!("openssl");
     if lacks_etcd() {
         return;
     }
@@ -125,6 +126,7 @@ fn a_rehearsal_names_the_unchecked_source_address_only_where_etcd_checks_it() {
 
 #[test]
 fn a_rehearsal_tries_each_named_certificate() {
+    require!("openssl");
     if lacks_etcd() {
         return;
     }

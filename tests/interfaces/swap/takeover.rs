@@ -11,8 +11,7 @@ use super::programs::{
     spawn_until_call, spawn_with_fault_at, start_etcd, start_raftkv, stop_all,
 };
 use super::{Member, initial_cluster, members, start_all, tls};
-use crate::common::RAFTKV;
-use crate::common::site::eventually;
+use crate::common::{RAFTKV, eventually, require};
 
 const FINISHED: &str = "takeover: finished";
 const FENCED: &str = "etcd can no longer start";
@@ -352,6 +351,7 @@ fn etcd_does_not_start_on_a_directory_that_raftkv_has_begun() {
 
 #[test]
 fn nothing_changes_until_all_members_accept_each_others_certificates() {
+    require!("openssl");
     if lacks_etcd() {
         return;
     }

@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::time::Instant;
 
 use raftkv::api::{Action, Condition, KeyRange, Scan, Transaction};
 use raftkv::base::Revision;
@@ -11,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::common::commands::{run, succeed, text};
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, RAFTKV, WAIT_MAX, has, skip};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, require};
 
 fn netcat(cluster: &Processes, node: usize, lines: &str) -> String {
     let mut stream = TcpStream::connect(cluster.address(node)).unwrap();
@@ -52,12 +51,7 @@ fn a_script_gets_the_same_answers() {
 
 #[test]
 fn the_prompt_shows_an_open_transaction_and_its_faulty_line() {
-    if !has("script", "--version") {
-        return skip(
-            "the_prompt_shows_an_open_transaction_and_its_faulty_line",
-            "script (util-linux) is not installed",
-        );
-    }
+    require!("script");
     let cluster = Processes::start(1);
     let mut terminal = Terminal::open(&cluster, cluster.directory.path());
     for (line, answer, prompt) in [
@@ -174,10 +168,7 @@ fn each_budget_trims_the_history_and_the_error_names_the_oldest_revision() {
         let mut client = cluster.client();
         client.put("unchanged", "v").unwrap();
         (0..2).for_each(|_| assert!(client.put("k", vec![0; VALUE_BYTES_MAX]).is_ok()));
-        let deadline = Instant::now() + WAIT_MAX;
-        while client.get_at("unchanged", Revision(2)).is_ok() {
-            assert!(Instant::now() < deadline, "{option} has no effect");
-        }
+        eventually(&format!("{option} trims the history"), || client.get_at("unchanged", Revision(2)).is_err());
         let error = client.get_at("k", Revision(2)).unwrap_err();
         assert!(error.code() == "revision_compacted" && error.message().ends_with("left is 3"), "{error}");
     }

@@ -7,7 +7,7 @@ use raftkv::api::{Action, ActionResult, Outcome, Request, Transaction, WriteId};
 use raftkv::base::{Revision, SessionId};
 
 use crate::common::commands::succeed;
-use crate::common::{Processes, RAFTKV, WAIT_MAX, id};
+use crate::common::{Processes, RAFTKV, eventually, id};
 
 fn first_add(session: SessionId) -> Request {
     let write = Box::new(Transaction::new().then(Action::add("n", 1)).into());
@@ -57,10 +57,7 @@ fn a_node_that_has_only_a_snapshot_knows_the_sessions_and_the_history() {
     let joined = cluster.add_joining(1);
     cluster.spawn(joined);
     cluster.await_log(joined, "are complete up to entry", 1);
-    let deadline = std::time::Instant::now() + WAIT_MAX;
-    while let Err(error) = client.transfer(Some(id(2))) {
-        assert!(std::time::Instant::now() < deadline, "{error}");
-    }
+    eventually("node 2 takes over", || client.transfer(Some(id(2))));
     for _ in ["after the install", "after a restart"] {
         assert_eq!(client.call(&write).as_ref(), Ok(&answer));
         assert_eq!(client.get_at("n", Revision(2)).unwrap().unwrap().value, "11");

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv::api::{Applied, Error};
 use raftkv::base::{NodeId, Random};
@@ -12,7 +12,7 @@ use raftkv::node::EmbeddedClient;
 use raftkv::node::settings::Tuning;
 
 use crate::common::embedded::Embedded;
-use crate::common::{WAIT_MAX, id};
+use crate::common::{WAIT_MAX, eventually, id};
 
 const WRITERS: u64 = 8;
 const KEYS: u64 = 5;
@@ -82,11 +82,7 @@ fn write_on(
 
 fn await_writes(done: &AtomicU64, count: u64) {
     let goal = done.load(Ordering::Relaxed) + count;
-    let deadline = Instant::now() + WAIT_MAX;
-    while done.load(Ordering::Relaxed) < goal {
-        assert!(Instant::now() < deadline, "the writers made no progress");
-        thread::yield_now();
-    }
+    eventually("the writers make progress", || done.load(Ordering::Relaxed) >= goal);
 }
 
 fn under_load(seed: u64, disturb: impl FnOnce(&mut Rig, &AtomicU64)) {

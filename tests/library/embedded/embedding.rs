@@ -10,7 +10,7 @@ use raftkv::node::embedded::Storage;
 use raftkv::node::settings::{Leases, MoreSettings, Tuning};
 use raftkv::node::{EmbeddedCluster, EmbeddedSettings, Node, Settings};
 
-use crate::common::{WAIT_MAX, id};
+use crate::common::{WAIT_MAX, eventually, id};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -172,8 +172,7 @@ fn an_embedded_cluster_runs_transactions_and_keeps_its_budget_of_history() {
     let (revision, page) = client.scan_page(Scan::count(KeyRange::default()), None).unwrap();
     assert_eq!((revision, page.count), (Revision(2), 2));
     client.delete("large").unwrap();
-    let deadline = std::time::Instant::now() + WAIT_MAX;
-    while client.get_at("n", Revision(1)).map_err(|error| error.code) != Err(ErrorCode::RevisionCompacted) {
-        assert!(std::time::Instant::now() < deadline, "the history stays above its budget");
-    }
+    eventually("the history is trimmed to its budget", || {
+        client.get_at("n", Revision(1)).is_err_and(|error| error.code == ErrorCode::RevisionCompacted)
+    });
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv::api::{Error, ErrorCode};
 use raftkv::base::NodeId;
@@ -13,7 +13,7 @@ use raftkv::node::settings::{MoreSettings, Tuning};
 use raftkv::node::{EmbeddedClient, EmbeddedCluster, EmbeddedSettings};
 
 use crate::common::embedded::{Embedded, says};
-use crate::common::{WAIT_MAX, id};
+use crate::common::{WAIT_MAX, eventually, id};
 
 const MIB: u64 = 1024 * 1024;
 const VALUE_BYTES: usize = 256 * 1024;
@@ -59,13 +59,12 @@ impl Rig {
 
     /// Asks the leader until it accepts the request, or refuses it for lack of space.
     fn ask<T>(&self, mut what: impl FnMut(&mut EmbeddedClient) -> Result<T, Error>) -> Result<T, Error> {
-        let deadline = Instant::now() + WAIT_MAX;
-        loop {
+        eventually("the request is accepted, or refused for lack of space", || {
             match what(&mut self.nodes.cluster.client(self.nodes.leader())) {
-                Err(error) if error.code != ErrorCode::NoSpace => assert!(Instant::now() < deadline, "{error}"),
-                answer => return answer,
+                Err(error) if error.code != ErrorCode::NoSpace => Err(error),
+                answer => Ok(answer),
             }
-        }
+        })
     }
 
     /// The values don't shrink in the history.
@@ -95,13 +94,10 @@ impl Rig {
     }
 
     fn wait_until(&self, what: &str, mut is_reached: impl FnMut() -> bool) {
-        let deadline = Instant::now() + WAIT_MAX;
-        while !is_reached() {
+        eventually(what, || {
             self.nodes.assert_all_run();
-            let statuses = || self.nodes.cluster.ids().into_iter().map(|id| self.nodes.status(id)).collect::<Vec<_>>();
-            assert!(Instant::now() < deadline, "never true: {what}; {:?}", statuses());
-            std::thread::sleep(Duration::from_millis(10));
-        }
+            is_reached()
+        });
     }
 
     /// Puts pass, and every node has the remaining keys, also after a loss of power.

@@ -2,7 +2,7 @@
 //! how much is in memory, never what an entry means.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv::api::Status;
 use raftkv::base::{LogIndex, NodeId, Random};
@@ -10,6 +10,8 @@ use raftkv::disk::MemoryDisk;
 use raftkv::node::embedded::Storage;
 use raftkv::node::settings::Tuning;
 use raftkv::node::{EmbeddedCluster, EmbeddedSettings};
+
+use crate::common::eventually;
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -23,15 +25,10 @@ fn start(disk: &MemoryDisk, tuning: Tuning) -> EmbeddedCluster {
 
 /// Waits until everything up to `index` is applied.
 fn replayed(cluster: &EmbeddedCluster, index: LogIndex) -> Status {
-    let deadline = Instant::now() + WAIT_MAX;
-    loop {
+    eventually(&format!("entry {index} is applied"), || {
         let status = cluster.status(NodeId::new(1).unwrap(), WAIT_MAX).expect("the node answers");
-        if status.applied >= index {
-            return status;
-        }
-        assert!(Instant::now() < deadline, "{index} is never applied: {status:?}");
-        std::thread::yield_now();
-    }
+        if status.applied >= index { Ok(status) } else { Err(status) }
+    })
 }
 
 /// Puts and deletes random keys. Some deleted keys are absent. Values have from 0 bytes to more than a block.

@@ -1,15 +1,15 @@
 //! Embedded nodes whose disks become full. They refuse puts and accept deletes. They keep running, start again after a
 //! loss of power, and continue by themselves once there is space.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv::api::{Error, ErrorCode};
 use raftkv::base::NodeId;
 use raftkv::node::EmbeddedClient;
 use raftkv::node::settings::Tuning;
 
-use crate::common::WAIT_MAX;
 use crate::common::embedded::{Embedded, says};
+use crate::common::eventually;
 
 const VALUE_BYTES: usize = 64 * 1024;
 /// How the identity of a directory of the newest format begins.
@@ -43,14 +43,13 @@ impl Rig {
     /// Waits until two segments are ready on each disk: one to continue in, and the reserve. Also waits for the newest
     /// format of each directory, which needs a small file. Then no file there can grow.
     fn fill(&self, nodes: &[NodeId]) {
-        let deadline = Instant::now() + WAIT_MAX;
         for id in nodes {
             let disk = &self.nodes.disks[id];
             let has_format = || disk.contents("identity").is_some_and(|text| text.starts_with(NEWEST_FORMAT));
-            while !disk.files().contains(&SECOND_READY.to_string()) || !has_format() {
-                assert!(Instant::now() < deadline, "node {id} does not get ready: {:?}", disk.files());
-                std::thread::yield_now();
-            }
+            eventually(&format!("node {id} gets ready"), || {
+                let files = disk.files();
+                (files.contains(&SECOND_READY.to_string()) && has_format()).then_some(()).ok_or(files)
+            });
             self.nodes.disks[id].set_capacity(0);
         }
     }
@@ -61,15 +60,12 @@ impl Rig {
 
     /// Asks the leader until it accepts the request, or refuses it for lack of space.
     fn ask<T>(&self, mut what: impl FnMut(&mut EmbeddedClient) -> Result<T, Error>) -> Result<T, Error> {
-        let deadline = Instant::now() + WAIT_MAX;
-        loop {
+        eventually("the request is accepted, or refused for lack of space", || {
             match what(&mut self.nodes.cluster.client(self.nodes.leader())) {
-                Err(error) if error.code != ErrorCode::NoSpace => {
-                    assert!(Instant::now() < deadline, "neither accepted nor refused for lack of space: {error}");
-                }
-                answer => return answer,
+                Err(error) if error.code != ErrorCode::NoSpace => Err(error),
+                answer => Ok(answer),
             }
-        }
+        })
     }
 
     /// Puts one more key.
@@ -90,11 +86,7 @@ impl Rig {
     }
 
     fn put_until_taken(&mut self) {
-        let deadline = Instant::now() + WAIT_MAX;
-        while let Err(error) = self.put() {
-            assert!(Instant::now() < deadline, "there is room, but: {error}");
-            std::thread::yield_now();
-        }
+        eventually("a put finds the room", || self.put());
     }
 
     fn delete(&self, key: usize) -> Result<bool, Error> {
@@ -152,11 +144,9 @@ fn full_disks_refuse_puts_take_deletes_start_again_and_go_on_once_there_is_space
             .restart(*id)
             .unwrap_or_else(|error| panic!("a full disk kept node {id} from starting: {error}"));
     }
-    let deadline = Instant::now() + WAIT_MAX;
-    while !all.iter().any(|id| says(&rig.nodes.status(*id), "its disk is nearly full")) {
-        assert!(Instant::now() < deadline, "no node knows after its start that its disk is full");
-        std::thread::yield_now();
-    }
+    eventually("a node knows after its start that its disk is full", || {
+        all.iter().any(|id| says(&rig.nodes.status(*id), "its disk is nearly full"))
+    });
 
     // The start has granted a small reserve, so that a leader can commit its first entry.
     rig.assert_everything_is_there(deleted);
@@ -224,11 +214,7 @@ fn a_cluster_forms_on_full_disks_and_its_directories_learn_its_id_once_there_is_
     rig.make_space();
     rig.put_until_taken();
     rig.await_integrity();
-    let deadline = Instant::now() + WAIT_MAX;
     for (disk, fresh) in rig.nodes.disks.values().zip(&fresh) {
-        while disk.contents("identity").as_ref() == Some(fresh) {
-            assert!(Instant::now() < deadline, "the cluster's id is never recorded");
-            std::thread::yield_now();
-        }
+        eventually("the cluster's id is recorded", || disk.contents("identity").as_ref() != Some(fresh));
     }
 }

@@ -150,6 +150,7 @@ fn formatted(roff: &str) -> Option<String> {
 #[test]
 fn a_man_page_shows_each_example_as_it_must_be_typed() {
     let (program, pages) = (program(), man_pages::all().unwrap());
+    let mut has_groff = true;
     for command in all_commands(&program) {
         let file_name = full_name(command).replace(' ', "-") + ".1";
         let roff = &pages.iter().find(|page| page.file_name == file_name).expect(&file_name).roff;
@@ -160,10 +161,17 @@ fn a_man_page_shows_each_example_as_it_must_be_typed() {
         // Some versions of groff print these characters unchanged, and others don't.
         let source = roff.split_once(".SH EXAMPLES\n.nf\n").unwrap().1;
         assert!(!source.replace("\\-", "").contains(['-', '\'', '"', '`', '~', '^']), "{source}");
-        if let Some(page) = formatted(roff) {
-            let after_heading = page.split_once("\nEXAMPLES\n").unwrap().1.trim_end();
-            let (section, _footer) = after_heading.rsplit_once('\n').unwrap();
-            assert_eq!(commands_in(section), lines_of(&examples), "{page}");
-        }
+        let Some(page) = formatted(roff) else {
+            has_groff = false;
+            continue;
+        };
+        let after_heading = page.split_once("\nEXAMPLES\n").unwrap().1.trim_end();
+        let (section, _footer) = after_heading.rsplit_once('\n').unwrap();
+        assert_eq!(commands_in(section), lines_of(&examples), "{page}");
+    }
+    if !has_groff {
+        let line = format!("SKIPPED {}: groff is not installed\n", std::thread::current().name().unwrap());
+        // The test harness would hide the output of `eprintln!`, because the test passes.
+        std::io::stderr().write_all(line.as_bytes()).unwrap();
     }
 }

@@ -1,7 +1,7 @@
-//! These tests need root. For another user, they check nothing, and the tests of the commands report that.
+//! These tests need root. For another user, they report that they were skipped, and `tools/check` lists them.
 
 use std::fs::{self, Permissions};
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::path::{Path, PathBuf};
 
@@ -27,7 +27,9 @@ impl Machine {
         fs::create_dir(machine.path("home")).unwrap();
         if let Err(error) = chown(machine.path("home"), Some(SERVICE.0), Some(SERVICE.1)) {
             let thread = std::thread::current();
-            println!("SKIPPED {}: only root can change an owner: {error}", thread.name().unwrap_or_default());
+            let line = format!("SKIPPED {}: only root can change an owner: {error}\n", thread.name().unwrap());
+            // The test harness would hide the output of `eprintln!`, because the test passes.
+            std::io::stderr().write_all(line.as_bytes()).unwrap();
             return None;
         }
         Some(machine)
@@ -239,8 +241,8 @@ fn a_node_with_an_identity_of_root_stays_root_with_its_log_and_changes_no_owner(
     open(&path).unwrap();
     assert_node_stays_root(&path, "chown -R USER:");
     fs::hard_link(path.join("identity"), machine.path("copy")).unwrap();
-    machine.link_of_service("home/work", "home");
-    assert_node_stays_root(&machine.path("home/work/data"), "chown -R USER:");
+    machine.link_of_service("home/link", "home");
+    assert_node_stays_root(&machine.path("home/link/data"), "chown -R USER:");
     let log = machine.path("home/log");
     fs::write(&log, "").unwrap();
     drop(OwnerRights::assume_for_log(&log, &path).unwrap());

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use super::*;
+use crate::common::eventually;
 
 pub const ROOT_WITH_LONG_TIMEOUT: &str = "raftkv() { \"$RAFTKV\" \"$@\" --timeout-ms 60000; }
     export RAFTKV_USER=root RAFTKV_PASSWORD='a password' RAFTKV_NEW_PASSWORD='a password'";

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::*;
+use crate::common::eventually;
 
 /// A backup with bases at the revisions 1, 10 and 20, and changes up to revision 30. The key `n` counts the revisions.
 fn with_three_bases(key: &str) -> Site {

@@ -1,6 +1,7 @@
 //! Both kinds of services lose their files, their directory or their login.
 
 use super::*;
+use crate::common::eventually;
 
 #[test]
 fn a_lost_file_is_logged_and_causes_a_new_base() {

@@ -17,8 +17,8 @@ use raftkv::client::Client;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::common::site::{Site, eventually};
-use crate::common::{Processes, RAFTKV, signal};
+use crate::common::site::Site;
+use crate::common::{Processes, RAFTKV, eventually, signal};
 
 type Pairs = BTreeMap<String, String>;
 

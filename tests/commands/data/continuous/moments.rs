@@ -12,9 +12,9 @@ use raftkv::disk::ReplacedDirectory;
 use raftkv::workers::recovered_state::{LostEntries, RecoveredState};
 
 use super::*;
-use crate::common::WAIT_MAX;
 use crate::common::golden::expand;
 use crate::common::talk::netcat;
+use crate::common::{WAIT_MAX, eventually};
 
 const ACCOUNTS: u64 = 10;
 const ROUNDS_MAX: usize = 5_000;

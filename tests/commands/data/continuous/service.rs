@@ -6,7 +6,7 @@ use raftkv::api::{Action, Condition, Transaction};
 use raftkv::base::LogIndex;
 
 use super::*;
-use crate::common::WAIT_MAX;
+use crate::common::{WAIT_MAX, eventually};
 
 #[test]
 fn an_encrypted_backup_goes_on_only_with_its_passphrase() {

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::{Attempt, Case, Verdict, assert_covered, run};
 use crate::access::guarded::PASSWORD;
+use crate::common::require;
 use crate::common::site::{Site, connect};
 use crate::common::talk::Talk;
 
@@ -84,6 +85,7 @@ fn send(attempt: &Attempt<'_>, template: &str) -> (Verdict, String) {
 
 #[test]
 fn each_path_needs_exactly_its_rights() {
+    require!("curl");
     let cases: Vec<Case> =
         CASES.iter().map(|(needs, request)| Case::new(needs, *request, |attempt| send(attempt, request))).collect();
     let unknown = Site::prepare(1).start(&[]).succeed("curl $HTTP/unknown").replace("KEY", "a");

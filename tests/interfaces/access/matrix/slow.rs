@@ -5,6 +5,7 @@ use raftkv::base::access::AccessMode;
 use raftkv::base::access::Permission::Read;
 
 use crate::access::guarded::{Guarded, PASSWORD, put, tenant, user};
+use crate::common::require;
 use crate::common::site::Site;
 
 /// The puts in the list, oldest first, each as `key user`. A dash stands for a withheld part.
@@ -23,6 +24,7 @@ fn seen_by(cluster: &Guarded, name: &str) -> Vec<String> {
 
 #[test]
 fn the_list_shows_only_readable_keys_and_the_own_name() {
+    require!("curl");
     let mut cluster = Guarded::over(Site::prepare(1).start(&["--slow-ms", "0"]), AccessMode::On);
     let long = "k".repeat(100);
     cluster.root.add_role("reader", [(Read, KeyRange::key("a")), (Read, KeyRange::key(&long[..64]))]);

@@ -9,8 +9,8 @@ use prost::Message;
 
 use super::frames::{self, *};
 use super::inflater::Inflater;
-use crate::common::WAIT_MAX;
-use crate::common::site::{connect, eventually};
+use crate::common::site::connect;
+use crate::common::{WAIT_MAX, eventually};
 
 /// The code and the sentence at the end of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,8 @@ use raftkv_etcd::messages::v3lockpb::LockRequest;
 
 use super::client::ended;
 use super::*;
-use crate::common::site::{connect, eventually};
+use crate::common::site::connect;
+use crate::common::{eventually, require};
 
 fn watcher(address: &str) -> GrpcClient {
     let mut client = GrpcClient::to(address);
@@ -17,6 +18,7 @@ fn watcher(address: &str) -> GrpcClient {
 
 #[test]
 fn a_displaced_connection_gets_a_goaway_that_names_its_last_call() {
+    require!("curl");
     let site = Site::prepare(1).start(&["--http-connections-max", "1"]);
     let mut first = GrpcClient::to(&site.http(1));
     first.put("k", "v");
@@ -37,6 +39,7 @@ fn a_lease_is_kept_alive_at_a_port_that_is_full_of_watches() {
 
 #[test]
 fn quiet_watchers_leave_the_buffers_free_at_the_default_limit() {
+    require!("curl");
     const WATCHERS: usize = 50;
     let (site, _) = single_node();
     let _watchers = [(); WATCHERS].map(|()| watcher(&site.http(1)));
@@ -47,6 +50,7 @@ fn quiet_watchers_leave_the_buffers_free_at_the_default_limit() {
 
 #[test]
 fn a_removed_node_sends_its_clients_away_and_completes_no_handshake_without_a_request() {
+    require!("curl");
     let site = Site::prepare(2).start(LONG_TIMEOUT);
     let mut client = watcher(&site.http(1));
     let [holder, waiter] = [1, 2].map(|lease| {

@@ -5,7 +5,7 @@ use raftkv_etcd::messages::v3lockpb::*;
 
 use super::client::ended;
 use super::*;
-use crate::common::site::eventually;
+use crate::common::{eventually, require};
 
 #[test]
 fn a_lost_lease_has_no_time_to_live_and_causes_no_error() {
@@ -106,6 +106,7 @@ fn an_observer_sees_each_value_of_each_leader() {
 
 #[test]
 fn a_member_that_stops_removes_its_waiters_and_no_holder() {
+    require!("curl");
     let mut site = Site::prepare(3).start(&[]);
     site.cluster.client().put("ready", "").unwrap();
     for (round, stops_leader) in [(1, false), (2, true)] {

@@ -8,8 +8,8 @@ use prost::Message;
 use raftkv_etcd::PREFIX_BYTES;
 
 use super::*;
-use crate::common::site::{connect, eventually};
-use crate::common::{has, skip};
+use crate::common::site::connect;
+use crate::common::{eventually, require};
 
 fn scrape(site: &Site, node: usize) -> String {
     client::await_port(&site.http(node));
@@ -38,6 +38,7 @@ fn handled(text: &str, path: &str, code: &str) -> u64 {
 
 #[test]
 fn each_call_counts_once_with_its_code_in_any_loop_and_in_the_gateway() {
+    require!("curl");
     let site = Site::prepare(1).start(&[LONG_TIMEOUT, &["--net-threads", "2"]].concat());
     let mut clients = [1, 1].map(|node| GrpcClient::to(&site.http(node)));
     let put = put_of("a", "1");
@@ -58,6 +59,7 @@ fn each_call_counts_once_with_its_code_in_any_loop_and_in_the_gateway() {
 
 #[test]
 fn a_watch_whose_client_leaves_counts_as_canceled() {
+    require!("curl");
     let (site, mut client) = single_node();
     let [first, _second] = ["a", "b"].map(|key| client.watch(watch_of(range_of(key))));
     let mut gateway = connect(&site.http(1));
@@ -73,6 +75,7 @@ fn a_watch_whose_client_leaves_counts_as_canceled() {
 
 #[test]
 fn the_metrics_show_the_store_and_are_those_of_the_manual() {
+    require!("curl");
     let (site, mut client) = single_node();
     client.put("a", "1");
     client.put("a", "2");
@@ -109,6 +112,7 @@ fn the_metrics_show_the_store_and_are_those_of_the_manual() {
 
 #[test]
 fn the_metrics_of_mvcc_follow_reads_compactions_and_watches() {
+    require!("curl");
     let (site, mut client) = single_node();
     let of_mvcc = |name: &str| value(&scrape(&site, 1), &format!("etcd_debugging_mvcc_{name}"));
     let stream = client.watch(watch_of(range_below("a")));
@@ -139,6 +143,7 @@ fn the_metrics_of_mvcc_follow_reads_compactions_and_watches() {
 
 #[test]
 fn the_metrics_of_the_process_are_those_of_the_system() {
+    require!("curl");
     let unix_s = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs_f64();
     let before_s = unix_s();
     let (site, _client) = single_node();
@@ -159,9 +164,7 @@ fn the_metrics_of_the_process_are_those_of_the_system() {
 
 #[test]
 fn promtool_accepts_the_metrics() {
-    if !has("promtool", "--version") {
-        return skip("promtool_accepts_the_metrics", "promtool is not installed");
-    }
+    require!("promtool", "curl");
     let (site, mut client) = single_node();
     client.put("a", "1");
     site.succeed("curl -f $HTTP/metrics >metrics; promtool check metrics <metrics");
@@ -169,6 +172,7 @@ fn promtool_accepts_the_metrics() {
 
 #[test]
 fn a_follower_shows_the_crash_of_its_leader_until_that_member_is_removed() {
+    require!("curl");
     let mut site = Site::prepare(3).start(&[]);
     site.cluster.converge();
     let leader = site.cluster.leader();
@@ -191,6 +195,7 @@ fn a_follower_shows_the_crash_of_its_leader_until_that_member_is_removed() {
 
 #[test]
 fn a_learner_shows_its_role_and_the_lack_of_a_leader() {
+    require!("curl");
     let mut site = Site::prepare(2).start(&[]);
     site.cluster.converge();
     site.succeed("raftkv member demote 1 --force");

@@ -15,8 +15,7 @@ use rustix::process::Signal;
 
 use super::client::{CallEnd, await_port, ended};
 use super::*;
-use crate::common::WAIT_MAX;
-use crate::common::site::eventually;
+use crate::common::{WAIT_MAX, eventually, require};
 use crate::foreign::original::Original;
 
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
@@ -142,6 +141,7 @@ fn connect_without_certificate(site: &Site) -> (Original, GrpcClient) {
 
 #[test]
 fn a_client_without_a_certificate_gets_only_the_health() {
+    require!("openssl");
     let site = Site::prepare(1).secured().start(LONG_TIMEOUT);
     let (_openssl, mut anonymous) = connect_without_certificate(&site);
     assert_eq!(health(&mut anonymous), ServingStatus::Serving);

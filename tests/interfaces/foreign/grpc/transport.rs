@@ -4,7 +4,7 @@ use raftkv_etcd::messages::v3lockpb::{LockRequest, LockResponse};
 
 use super::client::ended;
 use super::*;
-use crate::common::site::eventually;
+use crate::common::{eventually, require};
 
 #[test]
 fn compressed_messages_work_in_calls_and_streams() {
@@ -20,6 +20,7 @@ fn compressed_messages_work_in_calls_and_streams() {
 
 #[test]
 fn a_waiter_leaves_its_queue_at_its_deadline_with_a_status_that_no_client_repeats() {
+    require!("curl");
     const LOCK: &str = "/v3lockpb.Lock/Lock";
     let (site, mut client) = single_node();
     client.grant(1);
@@ -42,6 +43,7 @@ fn a_waiter_leaves_its_queue_at_its_deadline_with_a_status_that_no_client_repeat
 
 #[test]
 fn a_client_that_offers_both_versions_gets_each_path_in_http2() {
+    require!("curl");
     let site = Site::prepare(1).secured().start(LONG_TIMEOUT);
     site.succeed("head -c 1048576 /dev/urandom > large");
     let cases = [
@@ -73,6 +75,7 @@ fn a_client_that_offers_both_versions_gets_each_path_in_http2() {
 
 #[test]
 fn a_login_holds_only_for_the_streams_that_have_its_header() {
+    require!("curl");
     let site = Site::prepare(1).secured().start(LONG_TIMEOUT);
     site.succeed(
         "export RAFTKV_CERTS=certs/client RAFTKV_NEW_PASSWORD=long-password

@@ -4,7 +4,7 @@ use raftkv_etcd::messages::mvccpb::Event;
 use raftkv_etcd::messages::mvccpb::event::EventType;
 
 use super::*;
-use crate::common::site::eventually;
+use crate::common::eventually;
 
 const PROGRESS: WatchRequest =
     WatchRequest { request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})) };

@@ -8,7 +8,8 @@ use std::io::{Write, read_to_string};
 use rustix::process::Signal;
 
 use super::{Member, members, start_all};
-use crate::common::site::{connect, eventually};
+use crate::common::eventually;
+use crate::common::site::connect;
 use crate::foreign::rest::Gateway;
 
 const PUT_A: &str = r#"kv/put {"key":"YQ==","value":"MQ=="}"#;

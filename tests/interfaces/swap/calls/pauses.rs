@@ -7,7 +7,7 @@ use raftkv_etcd::messages::etcdserverpb::*;
 use rustix::process::Signal;
 
 use super::{PUT_A, gateway, leader_of, signal};
-use crate::common::site::eventually;
+use crate::common::eventually;
 use crate::foreign::grpc::client::GrpcClient;
 use crate::foreign::rest::Gateway;
 use crate::swap::{members, start_all};

@@ -5,8 +5,7 @@ use std::process::{Command, Output};
 use rustix::process::Signal;
 
 use super::{PUT_A, gateway, leader_of, metric, running, signal};
-use crate::common::RAFTKV;
-use crate::common::site::eventually;
+use crate::common::{RAFTKV, eventually, require};
 use crate::swap::programs::lacks_etcd;
 use crate::swap::tls::{self, Authority};
 use crate::swap::{Member, start_all};
@@ -102,6 +101,7 @@ fn a_member_that_has_started_alone_refuses_and_names_recover() {
 
 #[test]
 fn a_surviving_follower_checks_passwords_certificates_and_rights() {
+    require!("openssl");
     if lacks_etcd() {
         return;
     }

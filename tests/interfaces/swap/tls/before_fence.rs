@@ -2,6 +2,7 @@
 
 use super::pki::{Pki, SERVER, by};
 use super::{cluster, file_flags, member, text};
+use crate::common::require;
 use crate::swap::programs::lacks_etcd;
 use crate::swap::{Member, start_all};
 
@@ -18,6 +19,7 @@ fn run_as_etcd(members: &mut [Member], prepare: impl FnOnce(&[Member])) {
 
 #[test]
 fn a_fault_that_only_the_links_of_the_nodes_would_show_stops_the_takeover() {
+    require!("openssl");
     if lacks_etcd() {
         return;
     }
@@ -58,6 +60,7 @@ fn a_fault_that_only_the_links_of_the_nodes_would_show_stops_the_takeover() {
 
 #[test]
 fn a_single_member_needs_no_host_in_its_certificate_and_gets_a_warning() {
+    require!("openssl");
     if lacks_etcd() {
         return;
     }

@@ -14,6 +14,8 @@ enum AdmittedBy {
 }
 use AdmittedBy::{Both, Neither, OnlyEtcd};
 
+use crate::common::require;
+
 const ANY_PURPOSE: &str = "extendedKeyUsage=anyExtendedKeyUsage";
 const NO_AUTHORITY: &str = "basicConstraints=CA:FALSE";
 
@@ -136,6 +138,7 @@ fn assert_admits(pki: &Pki, member: &Member, admitted: &[AdmittedBy]) {
 
 #[test]
 fn a_client_is_admitted_only_if_etcd_admits_it_and_the_exceptions_are_known() {
+    require!("openssl");
     let pki = issue_all();
     let mut member = pki.member("server");
     member.start();
@@ -165,6 +168,7 @@ fn a_client_is_admitted_only_if_etcd_admits_it_and_the_exceptions_are_known() {
 
 #[test]
 fn the_last_common_name_is_the_user_in_each_encoding() {
+    require!("openssl");
     let pki = Pki::new();
     pki.issue("server", by("root", SERVER));
     let root = pki.issue("first", Shape { options: "-subj /CN=first/CN=root", ..by("root", CLIENT) });
@@ -192,6 +196,7 @@ fn the_last_common_name_is_the_user_in_each_encoding() {
 
 #[test]
 fn an_allowed_host_matches_the_names_that_go_matches() {
+    require!("openssl");
     let pki = Pki::new();
     pki.issue("server", by("root", SERVER));
     let mut member = pki.member("server");

@@ -18,8 +18,7 @@ use raftkv::tls::{Certificates, Counterpart, TlsFiles, TlsRules};
 use tempfile::TempDir;
 
 use super::{Member, initial_cluster, start_all};
-use crate::common::RAFTKV;
-use crate::common::site::eventually;
+use crate::common::{RAFTKV, eventually, require};
 
 const CLIENT_RULES: &str = "RAFTKV_ETCD_PEER_URL_AS_CLIENT_URL";
 const BOTH_PURPOSES: &str = "serverAuth,clientAuth";
@@ -166,6 +165,7 @@ fn assert_refuses_plain_clients(member: &Member) {
 
 #[test]
 fn the_peer_port_can_apply_only_the_rules_of_the_client_urls_in_each_mix_of_plain_and_tls() {
+    require!("openssl");
     let (of_peers, of_clients) = (Authority::new(), Authority::new());
     let (peer, server, client) = (of_peers.server("peer"), of_clients.server("server"), of_clients.client("client"));
     for (peers, clients) in [(None, None), (Some(&*peer), None), (None, Some(&*server)), (Some(&*peer), Some(&*server))]
@@ -193,6 +193,7 @@ fn the_peer_port_can_apply_only_the_rules_of_the_client_urls_in_each_mix_of_plai
 
 #[test]
 fn the_peer_port_serves_no_client_at_an_address_without_a_client_url() {
+    require!("openssl");
     let authority = Authority::new();
     let server = authority.server("server");
     for files in [None, Some(&*server)] {
@@ -209,6 +210,7 @@ fn the_peer_port_serves_no_client_at_an_address_without_a_client_url() {
 
 #[test]
 fn a_cluster_with_one_authority_has_no_problems_and_only_client_cert_auth_makes_users() {
+    require!("openssl");
     let authority = Authority::new();
     let (peer, server, root) = (authority.server("peer"), authority.server("server"), authority.client("root"));
     let mut members = cluster(["a", "b", "c"].map(|name| member(name, Some(&peer), Some(&server))));
@@ -229,6 +231,7 @@ fn a_cluster_with_one_authority_has_no_problems_and_only_client_cert_auth_makes_
 
 #[test]
 fn a_hello_needs_server_auth_and_the_listed_host_or_else_the_announced_one() {
+    require!("openssl");
     let authority = Authority::new();
     let (peer, other) = (authority.server("peer"), authority.issue("other", "127.0.0.9", BOTH_PURPOSES));
     let mut member = member("a", Some(&peer), Some(&peer));
@@ -265,6 +268,7 @@ fn a_hello_needs_server_auth_and_the_listed_host_or_else_the_announced_one() {
 
 #[test]
 fn a_certificate_for_another_host_claims_no_member_until_it_is_replaced() {
+    require!("openssl");
     let authority = Authority::new();
     let (peer, other) = (authority.server("peer"), authority.issue("other", "127.0.0.9", BOTH_PURPOSES));
     let mut members = cluster(["a", "b"].map(|name| member(name, Some(&peer), None)));
@@ -279,6 +283,7 @@ fn a_certificate_for_another_host_claims_no_member_until_it_is_replaced() {
 
 #[test]
 fn the_scheme_of_a_peers_url_decides_whether_it_is_dialed_with_tls() {
+    require!("openssl");
     let authority = Authority::new();
     let peer = authority.server("peer");
     let mut members = ["a", "b"].map(|name| member(name, Some(&peer), None));
@@ -294,6 +299,7 @@ fn the_scheme_of_a_peers_url_decides_whether_it_is_dialed_with_tls() {
 
 #[test]
 fn a_plain_peer_is_refused_even_where_plain_clients_pass() {
+    require!("openssl");
     let authority = Authority::new();
     let mut members = cluster(["a", "b"].map(Member::new));
     start_all(&mut members);
@@ -307,6 +313,7 @@ fn a_plain_peer_is_refused_even_where_plain_clients_pass() {
 
 #[test]
 fn revocations_names_and_ciphers_hold_at_both_ports() {
+    require!("openssl");
     let authority = Authority::new();
     let [server, good, revoked] = ["server", "good", "revoked"].map(|name| authority.server(name));
     let foreign = authority.issue("foreign", "127.0.0.9", "clientAuth");
@@ -331,6 +338,7 @@ fn revocations_names_and_ciphers_hold_at_both_ports() {
 
 #[test]
 fn self_signed_certificates_encrypt_and_ask_for_no_certificate() {
+    require!("openssl");
     let mut members = cluster(["a", "b"].map(|name| {
         let mut member = Member::new(name);
         member.peer_url = format!("https://{}", member.peer_address());
@@ -346,6 +354,7 @@ fn self_signed_certificates_encrypt_and_ask_for_no_certificate() {
 
 #[test]
 fn one_self_signed_certificate_can_serve_as_its_own_authority() {
+    require!("openssl");
     let [shared, foreign] = [(); 2].map(|()| {
         let files = Authority::new();
         files.openssl("req -x509 -key key.pem -out cert.pem -subj /CN=etcd -addext subjectAltName=IP:127.0.0.1");

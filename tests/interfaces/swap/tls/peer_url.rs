@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::pki::{AUTHORITY, CLIENT, Pki, SERVER, Shape, by};
 use super::{CLIENT_RULES, PING, by_tcp, by_tls, member, peer_port_admits, raftkv, text};
-use crate::common::site::eventually;
+use crate::common::{eventually, require};
 use crate::swap::Member;
 
 fn assert_names_the_variable(member: &Member, folder: Option<&Path>) {
@@ -14,6 +14,7 @@ fn assert_names_the_variable(member: &Member, folder: Option<&Path>) {
 
 #[test]
 fn no_protocol_passes_without_tls_beside_a_plain_client_url() {
+    require!("openssl");
     let pki = Pki::new();
     let peer = pki.issue("peer", by("root", SERVER));
     let mut automatic = Member::new("a");
@@ -45,6 +46,7 @@ fn no_protocol_passes_without_tls_beside_a_plain_client_url() {
 
 #[test]
 fn a_client_needs_the_authority_the_names_and_the_list_of_the_peers_and_also_the_rules_of_the_clients() {
+    require!("openssl");
     let pki = Pki::new();
     pki.issue("clients-root", by("", AUTHORITY));
     pki.issue("peers-root", by("", AUTHORITY));

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::pki::{AUTHORITY, CLIENT, Pki, SERVER, Shape, by};
 use super::{by_tls, cluster, etcdctl, member, raftkv, text};
-use crate::common::site::eventually;
+use crate::common::{eventually, require};
 use crate::swap::{Member, start_all};
 
 fn issue_numbered(pki: &Pki, name: &str, shape: Shape<'_>, serial: &str) {
@@ -31,6 +31,7 @@ fn wait_for_verdicts(pki: &Pki, member: &Member, what: &str, expected: [bool; 2]
 
 #[test]
 fn each_shown_certificate_with_a_listed_serial_number_is_refused_whoever_has_signed_the_list() {
+    require!("openssl");
     let pki = Pki::new();
     pki.issue("server", by("root", SERVER));
     pki.issue("stranger", by("", AUTHORITY));
@@ -62,6 +63,7 @@ fn each_shown_certificate_with_a_listed_serial_number_is_refused_whoever_has_sig
 
 #[test]
 fn each_new_list_replaces_the_list_in_use() {
+    require!("openssl");
     let pki = Pki::new();
     pki.issue("stranger", by("", AUTHORITY));
     pki.issue("namesake", Shape { options: "-subj /CN=root", ..by("", AUTHORITY) });
@@ -88,6 +90,7 @@ fn each_new_list_replaces_the_list_in_use() {
 
 #[test]
 fn an_unreadable_list_refuses_new_and_resumed_sessions_and_keeps_the_open_ones() {
+    require!("openssl");
     let pki = Pki::new();
     let list = pki.list_in_der("root", &["01"], "");
     let mut member = start_with_list(&pki, &list);
@@ -122,6 +125,7 @@ fn an_unreadable_list_refuses_new_and_resumed_sessions_and_keeps_the_open_ones()
 
 #[test]
 fn the_list_for_peers_cuts_off_a_member_until_a_later_list_drops_it() {
+    require!("openssl");
     let pki = Pki::new();
     pki.issue("stranger", by("", AUTHORITY));
     issue_numbered(&pki, "a", by("root", SERVER), "1");

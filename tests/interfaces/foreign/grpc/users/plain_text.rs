@@ -4,8 +4,8 @@ use std::io::Write;
 
 use super::*;
 use crate::common::secluded;
-use crate::common::site::eventually;
 use crate::common::talk::netcat;
+use crate::common::{eventually, require};
 use crate::foreign::rest::Gateway;
 use crate::foreign::templates::resp_bytes;
 
@@ -60,6 +60,6 @@ fn warn_once_in_each_protocol() {
 
 #[test]
 fn a_secret_from_the_network_without_tls_causes_one_warning() {
-    const NAME: &str = "foreign::grpc::users::plain_text::a_secret_from_the_network_without_tls_causes_one_warning";
-    secluded::run(NAME, secluded::NETWORK, warn_once_in_each_protocol);
+    require!("curl");
+    secluded::run(secluded::NETWORK, warn_once_in_each_protocol);
 }
