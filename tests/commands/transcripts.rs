@@ -1,7 +1,7 @@
 //! Messages for people, word for word. Each file in `tests/scenarios/commands` has shell lines, then `---`, then their output.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test --test commands transcripts::` replaces the output with the current one. That changes no
-//! exit status and admits no secret, because scripts and users rely on these.
+//! `UPDATE_GOLDENFILES=1 tools/check` replaces the output with the current one. That rewrite still fails on a wrong exit status,
+//! on a printed secret, and on an error in the standard output, which a script would take for data.
 //!
 //! | line | meaning |
 //! |---|---|
@@ -34,7 +34,12 @@ impl goldenscript::Runner for Transcript {
         let site = self.0.as_ref().expect("no start has failed");
         let expected = context.tags.iter().find_map(|tag| tag.strip_prefix("exit-")).unwrap_or("0");
         // The width of the caller's terminal must not wrap a help text.
-        let (status, output) = site.shell(&format!("unset COLUMNS; {}", command.name));
+        let (status, errors) = site.shell(&format!("unset COLUMNS; exec > stdout; {}", command.name));
+        let printed = std::fs::read_to_string(site.path("stdout"))?;
+        if status != 0 && !printed.is_empty() {
+            return Err(format!("a failed command has printed this:\n{printed}").into());
+        }
+        let output = errors + &String::from_iter(printed.lines().map(|line| format!("stdout: {line}\n")));
         let folder = site.cluster.directory.path().display().to_string();
         let output = output.replace(&site.cluster.address(1), "$NODE").replace(&folder, "$PWD");
         if status.to_string() != expected {

@@ -1,7 +1,7 @@
 //! Chooses the election timeout of a test's nodes.
 //!
 //! Several tests share few cores, so a node may get no core for longer than the default of 150 ms. The others then elect a new
-//! leader, and a test that has kept the old one fails for no fault. So most clusters get a longer timeout, and a steady leader.
+//! leader, and a test that has kept the old one fails although the product is correct. So most clusters get a longer timeout.
 //! A killed leader is still replaced soon, because its connections break.
 
 use super::test_name;
@@ -18,6 +18,13 @@ pub const WITH_DEFAULT_TIMEOUTS: &[&str] = &[
     "redis_stops::",
     "while_leaders_are_killed",
     "although_the_leader_is_killed",
+    "a_watcher_leaves_a_frozen_node",
+    "while_watches_join_late_and_nodes_fail",
+    "after_the_death_of_the_leader",
+    "a_revert_outlasts_its_leader",
+    "a_follower_shows_the_crash_of_its_leader",
+    "as_the_master_and_tells_of_the_next_one",
+    "patroni::",
     // Leases and locks.
     "expiry::",
     "keep_alives::",

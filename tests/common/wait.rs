@@ -13,30 +13,30 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 pub trait Outcome {
     type Value;
 
-    fn into_result(self) -> Result<Self::Value, String>;
+    fn into_result(self) -> Result<Self::Value, impl Debug>;
 }
 
 impl Outcome for bool {
     type Value = ();
 
-    fn into_result(self) -> Result<(), String> {
-        self.then_some(()).into_result()
+    fn into_result(self) -> Result<(), impl Debug> {
+        self.then_some(()).ok_or(false)
     }
 }
 
 impl<T> Outcome for Option<T> {
     type Value = T;
 
-    fn into_result(self) -> Result<T, String> {
-        self.ok_or_else(String::new)
+    fn into_result(self) -> Result<T, impl Debug> {
+        self.ok_or(None::<()>)
     }
 }
 
 impl<T, E: Debug> Outcome for Result<T, E> {
     type Value = T;
 
-    fn into_result(self) -> Result<T, String> {
-        self.map_err(|seen| format!("; last seen: {seen:?}"))
+    fn into_result(self) -> Result<T, impl Debug> {
+        self
     }
 }
 
@@ -44,36 +44,31 @@ impl<T, E: Debug> Outcome for Result<T, E> {
 ///
 /// A poll without pauses would take a core from the nodes that it waits for. So a costly attempt gets a longer pause.
 #[track_caller]
-pub fn eventually<O: Outcome>(what: &str, mut attempt: impl FnMut() -> O) -> O::Value {
-    repeat_until(what, WAIT_MAX, || {
-        let began = Instant::now();
-        let result = attempt().into_result();
-        if result.is_err() {
-            std::thread::sleep((3 * began.elapsed()).clamp(PAUSE_MIN, PAUSE_MAX));
-        }
-        Described(result)
-    })
+pub fn eventually<O: Outcome>(what: &str, attempt: impl FnMut() -> O) -> O::Value {
+    wait(what, WAIT_MAX, attempt, |took| (3 * took).clamp(PAUSE_MIN, PAUSE_MAX))
 }
 
 /// [`eventually`] without pauses, for a `step` that brings the state about and blocks meanwhile, such as a write.
 #[track_caller]
-pub fn repeat_until<O: Outcome>(what: &str, limit: Duration, mut step: impl FnMut() -> O) -> O::Value {
-    let deadline = Instant::now() + limit;
-    loop {
-        match step().into_result() {
-            Ok(value) => return value,
-            Err(seen) => assert!(Instant::now() < deadline, "not true after {limit:?}: {what}{seen}"),
-        }
-    }
+pub fn repeat_until<O: Outcome>(what: &str, limit: Duration, step: impl FnMut() -> O) -> O::Value {
+    wait(what, limit, step, |_| Duration::ZERO)
 }
 
-/// An outcome whose error is already the text for the failure.
-struct Described<T>(Result<T, String>);
-
-impl<T> Outcome for Described<T> {
-    type Value = T;
-
-    fn into_result(self) -> Result<T, String> {
-        self.0
+/// `pause_after` gets the duration of a failed attempt.
+#[track_caller]
+fn wait<O: Outcome>(
+    what: &str,
+    limit: Duration,
+    mut attempt: impl FnMut() -> O,
+    pause_after: fn(Duration) -> Duration,
+) -> O::Value {
+    let deadline = Instant::now() + limit;
+    loop {
+        let began = Instant::now();
+        match attempt().into_result() {
+            Ok(value) => return value,
+            Err(seen) => assert!(Instant::now() < deadline, "not true after {limit:?}: {what}; last seen: {seen:?}"),
+        }
+        std::thread::sleep(pause_after(began.elapsed()));
     }
 }

@@ -63,7 +63,7 @@ def prepare_python(site: Site, folder: Path) -> Page:
     source.write_text(page.block("python"))
     assert f"redis=={version('redis')}\n" in page.block("sh", "pip install")
     (folder / "venv").symlink_to(sys.prefix)
-    ruff = [sys.executable, "-m", "ruff", "--config", str(REPOSITORY / "tools/ruff.toml")]
+    ruff = [sys.executable, "-m", "ruff", "--config", str(REPOSITORY / "tools/.ruff.toml")]
     site.run([*ruff, "check", source])
     site.run([*ruff, "format", "--diff", source])
     site.run([sys.executable, "-m", "mypy", "--strict", source])

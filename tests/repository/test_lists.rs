@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::common::timeouts::WITH_DEFAULT_TIMEOUTS;
 
-/// The files below a folder of `tests` as `module::`, and their functions as `module::name`.
+/// The files below a folder of `tests` as `module::`, and their tests as `module::name`. It leaves out ignored tests.
 fn names_in(folder: &Path, module: &str) -> Vec<String> {
     let mut names = Vec::new();
     for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
@@ -15,7 +15,7 @@ fn names_in(folder: &Path, module: &str) -> Vec<String> {
             names.extend(names_in(&path, &module));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let source = fs::read_to_string(&path).unwrap();
-            let functions = source.lines().filter_map(|line| line.strip_prefix("fn ")?.split_once('('));
+            let functions = source.split("#[test]\nfn ").skip(1).filter_map(|rest| rest.split_once('('));
             names.extend(functions.map(|(name, _)| format!("{module}{name}")));
             names.push(module);
         }

@@ -18,7 +18,7 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use crate::common;
 use crate::common::commands::{command, finish, run, succeed, text};
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, RAFTKV, eventually, signal};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, repeat_until, signal};
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -353,7 +353,8 @@ fn an_import_goes_on_after_the_death_of_the_leader() {
     let leader = cluster.leader();
     let import = command(&cluster.addresses(), &["import", path, "--json"]).spawn().unwrap();
     let mut client = cluster.client();
-    eventually("the import begins", || client.get("key/00000").unwrap().is_some());
+    // A pause could let the import end before the kill.
+    repeat_until("the import begins", WAIT_MAX, || client.get("key/00000").unwrap().is_some());
     cluster.kill(leader);
     let mut output = finish(import, b"");
     let mut interruptions = 0;

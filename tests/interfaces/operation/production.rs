@@ -143,6 +143,7 @@ impl Drop for Machines {
             for log in fs::read_dir(self.directory.path().join("logs")).unwrap().flatten() {
                 eprintln!("---- {:?}\n{}", log.file_name(), fs::read_to_string(log.path()).unwrap_or_default());
             }
+            crate::common::diagnosis::print_load();
         }
     }
 }

@@ -5,6 +5,7 @@
 # functions ask cargo for the programs once, and start them directly.
 
 QUICK_LIST=tests/quick-tier.txt
+QUICK_LINES=$(tr -d '\r' <"$QUICK_LIST")
 CORES=$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 
 # Sets the arrays `names`, `folders` and `programs` to the name, the working directory and the path of each test program.
@@ -37,7 +38,7 @@ quick_filters() {
   filters=()
   while read -r name filter; do
     [[ $name != "$1" ]] || filters+=("$filter")
-  done < <(tr -d '\r' <"$QUICK_LIST")
+  done <<<"$QUICK_LINES"
 }
 
 # run_program INDEX THREADS ARGUMENT...
@@ -49,7 +50,11 @@ run_program() {
 take_quick_programs() {
   local index
   for index in "${!programs[@]}"; do
-    mkdir "$logs/taken.$index" 2>/dev/null || continue
+    if ! mkdir "$logs/taken.$index" 2>/dev/null; then
+      # Any other cause, such as a full disk, must not leave the program out.
+      [[ -d $logs/taken.$index ]] || return 1
+      continue
+    fi
     quick_filters "${names[index]}"
     run_program "$index" "$CORES" ${filters[@]+"${filters[@]}"}
   done

@@ -11,8 +11,8 @@ use raftkv_base::LeaseId;
 use serde_json::{Value, json};
 
 use crate::Common;
-use crate::operation::row;
 use crate::systems::{Running, System, free_ports};
+use crate::turns::row;
 
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(30);
 

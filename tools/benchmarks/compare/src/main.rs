@@ -8,7 +8,8 @@
 //! `watch` measures the delay of events and the cost of watchers. `old` compares raftkv with an older program. `grpc` loads
 //! raftkv and etcd with the same client. `scripts` measures Redis's locks, limiters and failover. `overload` measures
 //! a polite client beside a greedy client or a slow leader. `distance` measures writes with a round trip between the
-//! nodes. `everyday` measures idle nodes and low rates. `page` runs a selection and writes bench/README.md.
+//! nodes. `everyday` measures idle nodes and low rates. `tls` measures the cost of TLS, and `foreign` runs redis-benchmark.
+//! `page` runs a selection and writes bench/README.md.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,7 +31,6 @@ mod leader;
 mod load;
 mod machine;
 mod old;
-mod operation;
 mod overload;
 mod page;
 mod plot;
@@ -43,6 +43,8 @@ mod storage;
 mod system_calls;
 mod systems;
 mod table;
+mod tls;
+mod turns;
 mod watch;
 mod workload;
 
@@ -104,7 +106,7 @@ enum Command {
     /// The delay from a write to its events, and the cost of idle watchers
     Watch(watch::Arguments),
     /// The cost of TLS
-    Operation(operation::Arguments),
+    Tls(tls::Arguments),
     /// redis-benchmark on raftkv and on Redis
     Foreign(foreign::Arguments),
     /// etcd's gRPC on raftkv and on etcd, with the same client: puts, updates, gets, a paged list, etcdctl's check
@@ -226,7 +228,7 @@ fn dispatch(arguments: &Arguments) -> io::Result<()> {
         Some(Command::Soak(soak)) => soak::run(soak),
         Some(Command::Leader(leader)) => leader::run(leader),
         Some(Command::Watch(watch)) => watch::run(watch),
-        Some(Command::Operation(operation)) => operation::run(operation),
+        Some(Command::Tls(tls)) => tls::run(tls),
         Some(Command::Foreign(foreign)) => foreign::run(foreign),
         Some(Command::Grpc(grpc)) => grpc::run(grpc),
         Some(Command::Scripts(scripts)) => scripts::run(scripts),

@@ -92,7 +92,9 @@ def program(name: str) -> Path:
 
 def parse(arguments: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
-        prog="tools/benchmarks/record-pods", description="Records pods for compare storage."
+        prog="tools/benchmarks/record-pods",
+        description="Records pods for compare storage.",
+        epilog="tools/release/clients grpc installs target/clients/conda/bin/kube-apiserver.",
     )
     parser.add_argument("file", type=Path, help="where the pods go")
     parser.add_argument("--count", type=int, default=400, help="number of pods (default: 400)")

@@ -83,7 +83,7 @@ pub fn redis(setup: &Setup<'_>) -> io::Result<String> {
         ("GET, 50 clients, 1 deep", "rate of `GET`"),
         ("GET, 50 clients, 16 deep", "rate of `GET`, 16 deep"),
     ];
-    let commands = rows(&report_in_rounds(setup, "foreign --only redis", "foreign.md")?, &[3], &commands)?;
+    let commands = rows(&report_in_rounds(setup, "foreign", "foreign.md")?, &[3], &commands)?;
     let scripts = [
         ("limiter on one key, 64 clients, rate/s", "rate limiter, 64 clients: calls per second"),
         ("acquire and release of a lock, 1 client, p50 us", "lock and unlock, 1 client: p50, us"),
@@ -130,7 +130,7 @@ pub fn overload(setup: &Setup<'_>) -> io::Result<String> {
 
 pub fn tls(setup: &Setup<'_>) -> io::Result<String> {
     // The page omits the memory of idle connections: their handshakes take too long.
-    let report = report_in_rounds(setup, "operation --only tls --connections 1", "operation.md")?;
+    let report = report_in_rounds(setup, "tls --connections 1", "tls.md")?;
     let mut rows = Vec::new();
     for load in ["write, 1 client", "write, 64 clients", "read, 1 client", "read, 64 clients"] {
         rows.push(relabel(&report, &format!("TLS: {load}, per second"), load, &[3])?);

@@ -10,10 +10,10 @@ use clap::Args;
 use crate::Common;
 use crate::foreign::{benchmark_rate, rate};
 use crate::leader::{await_healthy, leader_of};
-use crate::operation::Turns;
 use crate::page::markdown::table;
 use crate::systems::{Running, System};
 use crate::table::Spread;
+use crate::turns::Turns;
 
 mod connection;
 

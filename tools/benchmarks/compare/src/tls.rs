@@ -14,7 +14,8 @@ use raftkv_tls::{Certificates, TlsFiles};
 use crate::Common;
 use crate::programs::Programs;
 use crate::systems::Running;
-use crate::table::{Spread, part};
+use crate::table::part;
+use crate::turns::row;
 use crate::workload::{self, Workload, closed};
 
 const LOADS: [Workload; 4] = [
@@ -26,7 +27,7 @@ const LOADS: [Workload; 4] = [
 const NEW_CONNECTIONS: u32 = 1000;
 
 #[derive(Args, Debug)]
-#[command(after_help = "Example:\n  compare operation --rounds 7 --seconds 2")]
+#[command(after_help = "Example:\n  compare tls --rounds 7 --seconds 2")]
 pub struct Arguments {
     #[command(flatten)]
     common: Common,
@@ -58,7 +59,7 @@ pub fn run(Arguments { common, connections }: &Arguments) -> io::Result<()> {
         connection_rate(&clusters[variant])
     })?;
     println!("{text}");
-    common.environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("operation.md"), &text))
+    common.environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("tls.md"), &text))
 }
 
 /// Three nodes with the certificates in `directory`/certs.
@@ -72,37 +73,6 @@ fn with_tls(programs: &Programs, directory: &Path) -> io::Result<Running> {
     let certificates = Certificates::load(TlsFiles::in_directory(folder.join("client"))).map_err(io::Error::other)?;
     let options = [1, 2, 3].map(|id| vec![format!("--certs={}/node{id}", folder.display())]);
     Running::cluster_of(programs, &directory.join("tls"), &options, Some(certificates))
-}
-
-/// The figures of the variants 0 and 1.
-pub struct Turns {
-    figures: [Spread; 2],
-    /// Variant 1 divided by variant 0, round by round.
-    ratio: Spread,
-}
-
-impl Turns {
-    /// Measures the variants in turns.
-    pub fn measure(name: &str, rounds: u32, measure: impl Fn(usize) -> io::Result<f64>) -> io::Result<Turns> {
-        eprintln!("{name}");
-        let mut figures = [Vec::new(), Vec::new()];
-        for variant in (0..rounds as usize).flat_map(|round| [round % 2, 1 - round % 2]) {
-            figures[variant].push(measure(variant)?);
-        }
-        let spread = |values| Spread::of(values).expect("at least one round has run");
-        let ratio = spread(figures[0].iter().zip(&figures[1]).map(|(without, with)| with / without).collect());
-        Ok(Turns { figures: figures.map(spread), ratio })
-    }
-
-    pub fn cells(&self) -> String {
-        let [without, with] = self.figures.map(Spread::text);
-        format!("{without} | {with} | {}", self.ratio.ratio_text())
-    }
-}
-
-/// Measures the variants 0 and 1 in turns, and returns their row of a table.
-pub fn row(name: &str, rounds: u32, measure: impl Fn(usize) -> io::Result<f64>) -> io::Result<String> {
-    Ok(format!("| {name} | {} |\n", Turns::measure(name, rounds, measure)?.cells()))
 }
 
 /// A client with a greeted connection to the first node.
