@@ -159,6 +159,11 @@ impl Net {
         &self.table
     }
 
+    #[cfg(test)]
+    pub(crate) fn has_socket_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
     /// Runs one turn. The table at the top of this file explains the steps.
     pub(crate) fn turn(&mut self) -> io::Result<()> {
         self.sleep()?;

@@ -44,7 +44,7 @@ impl Net {
     /// With few requests in progress, spins for the next event for a short time. Returns whether an event came.
     /// With many, the thread does not spin, so that events gather and one turn handles them together. The thread
     /// also skips spinning if only a deadline caused the last turn.
-    fn spin(&mut self) -> io::Result<bool> {
+    pub(crate) fn spin(&mut self) -> io::Result<bool> {
         let is_light = self.clients.admission().limited_requests() <= SPIN_EVENTS_MAX
             && self.messages_taken <= SPIN_EVENTS_MAX
             && self.peers.credit().turn_bytes() <= SPIN_PEER_BYTES_MAX;
@@ -55,6 +55,8 @@ impl Net {
         let Net { spinner, inbox, table, events, .. } = self;
         let found = spinner.poll(|| {
             if !inbox.is_empty() {
+                // Without a poll, the next turn would handle the socket events of the last turn again.
+                events.clear();
                 return Some(Ok(()));
             }
             match table.poll(events, Some(Duration::ZERO)) {

@@ -287,12 +287,15 @@ impl Client {
 
     fn line(&mut self) -> String {
         let mut line = Vec::new();
-        loop {
-            match self.exactly(1)[0] {
-                b'\n' => return String::from_utf8(line).unwrap(),
-                byte => line.push(byte),
-            }
+        while line.pop_if(|last| *last == b'\n').is_none() {
+            // The bytes after the line must stay in the socket.
+            let mut waiting = [0; 4096];
+            let length = self.0.peek(&mut waiting).expect("the node answers");
+            assert!(length > 0, "the node has closed the connection after {:?}", String::from_utf8_lossy(&line));
+            let end = waiting[..length].iter().position(|byte| *byte == b'\n');
+            line.extend(self.exactly(end.map_or(length, |end| end + 1)));
         }
+        String::from_utf8(line).unwrap()
     }
 
     fn ask(&mut self, line: &str) -> String {

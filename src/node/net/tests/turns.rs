@@ -375,3 +375,18 @@ fn a_pause_of_the_process_uses_up_no_time_for_an_incomplete_request() {
         stepped.net.turn().unwrap();
     }
 }
+
+/// A repeated event of the listener would panic in the turn after a stop, because the listener is gone.
+#[test]
+fn a_spin_that_finds_a_message_repeats_no_socket_event_of_the_last_turn() {
+    let mut stepped = Stepped::start(NetLimits::default());
+    let connections = stepped.net.table().ids().len();
+    let _client = Client::connect(stepped.address);
+    while stepped.net.table().ids().len() == connections {
+        stepped.net.turn().unwrap();
+    }
+    assert!(stepped.net.has_socket_events());
+    crate::send_all(&stepped.mailbox, &mut vec![ToNet::Stop]);
+    assert!(stepped.net.spin().unwrap());
+    assert!(!stepped.net.has_socket_events());
+}
