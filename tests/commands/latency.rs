@@ -30,7 +30,7 @@ fn measured(cluster: &Processes, node: usize, peers: &[usize]) -> Latency {
         let from: Vec<usize> = acks.filter_map(|said| said.peer).map(|peer| peer.get() as usize).collect();
         let batches = [Stage::AppendToDurable, Stage::Fsync].into_iter().all(|stage| total(stage) > 0);
         let is_complete = of_requests.into_iter().all(|stage| total(stage) >= WRITES) && batches && from == peers;
-        if is_complete { Ok(latency) } else { Err(latency) }
+        if is_complete { Ok(latency) } else { Err(Box::new(latency)) }
     })
 }
 

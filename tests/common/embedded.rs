@@ -56,7 +56,7 @@ impl Embedded {
                 return Ok(status);
             }
             self.assert_all_run();
-            Err(status)
+            Err(Box::new(status))
         })
     }
 

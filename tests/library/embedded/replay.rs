@@ -27,7 +27,7 @@ fn start(disk: &MemoryDisk, tuning: Tuning) -> EmbeddedCluster {
 fn replayed(cluster: &EmbeddedCluster, index: LogIndex) -> Status {
     eventually(&format!("entry {index} is applied"), || {
         let status = cluster.status(NodeId::new(1).unwrap(), WAIT_MAX).expect("the node answers");
-        if status.applied >= index { Ok(status) } else { Err(status) }
+        if status.applied >= index { Ok(status) } else { Err(Box::new(status)) }
     })
 }
 
