@@ -12,7 +12,7 @@ use raftkv::net::{Me, MemberQuery};
 
 use super::programs::lacks_etcd;
 use super::{Member, free_address, initial_cluster, members, start_all};
-use crate::common::{RAFTKV, eventually};
+use crate::common::{RAFTKV, eventually, require};
 
 const TRUST: &str = "RAFTKV_ETCD_TRUST_UNVERIFIED_PEERS";
 const ROOT: &str = "--user=root:secret";
@@ -97,6 +97,7 @@ fn status(member: &Member) -> String {
 
 #[test]
 fn a_single_member_allows_authentication_and_then_admits_no_peer() {
+    require!("etcdctl");
     let mut member = named("a");
     member.start();
     let hello = hello_of_guest(&member);
@@ -146,6 +147,7 @@ fn a_single_member_admits_no_peer_until_it_has_applied_its_log() {
 
 #[test]
 fn a_cluster_on_loopback_grows_with_authentication() {
+    require!("etcdctl");
     let [mut first, mut second] = ["a", "b"].map(Member::new);
     first.start();
     enable(&first);
@@ -158,6 +160,7 @@ fn a_cluster_on_loopback_grows_with_authentication() {
 
 #[test]
 fn several_members_need_the_variable_and_their_status_warns() {
+    require!("etcdctl");
     let mut all = ["a", "b"].map(named);
     let flag = format!("--initial-cluster={}", named_url(&initial_cluster(&all)));
     all.iter_mut().for_each(|member| _ = member.flag(&flag));

@@ -22,6 +22,7 @@ fn spawn_from_file(member: &mut Member, more: &str) {
 
 #[test]
 fn the_unset_variables_of_a_unit_leave_the_urls_as_they_are() {
+    require!("etcdctl");
     let mut member = Member::new("a");
     for name in ["listen-client", "listen-peer", "advertise-client", "initial-advertise-peer", "listen-metrics"] {
         member.flag(format!("--{name}-urls="));

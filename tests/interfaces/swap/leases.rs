@@ -16,9 +16,9 @@ use raftkv_etcd::messages::etcdserverpb::response_op::Response::{ResponseRange, 
 use raftkv_etcd::messages::etcdserverpb::*;
 
 use crate::access::guarded::{Guarded, tenant, user};
-use crate::common::eventually;
 use crate::common::site::Site;
 use crate::common::talk::netcat;
+use crate::common::{eventually, require};
 use crate::foreign::grpc::client::GrpcClient;
 
 const TXN: &str = "/etcdserverpb.KV/Txn";
@@ -79,6 +79,7 @@ fn the_commands_after_the_end_of_a_lease_find_none_of_its_keys() {
 
 #[test]
 fn more_leases_than_one_answer_holds_are_listed_and_saved() {
+    require!("etcdctl");
     const LEASES: u64 = LISTED_LEASES_MAX as u64 + 1;
     let site = start(1, &[]);
     let mut client = site.cluster.client_of(&[1], Duration::from_secs(120));

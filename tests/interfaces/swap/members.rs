@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::{Member, free_address, initial_cluster, members, start_all};
-use crate::common::{RAFTKV, eventually};
+use crate::common::{RAFTKV, eventually, require};
 
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 const WRONG_CLUSTER: &str = "is the wrong cluster";
@@ -63,6 +63,7 @@ fn lose_volume(member: &mut Member) {
 
 #[test]
 fn names_and_urls_outlast_their_members_and_the_initial_flags_count_only_once() {
+    require!("etcdctl");
     let [mut one, mut two, mut three] = running();
     let before = entry(&one, &three);
     assert_eq!((&before["name"], &before["clientURLs"]), (&json!("m3"), &json!([three.client_url])));
@@ -84,6 +85,7 @@ fn names_and_urls_outlast_their_members_and_the_initial_flags_count_only_once() 
 
 #[test]
 fn a_learner_waits_for_its_promotion_and_other_added_members_vote_by_themselves() {
+    require!("etcdctl");
     let [one] = running();
     let [mut learner, mut voter] = ["learner", "voter"].map(Member::new);
     add(&one, &mut learner, &["--learner"]);
@@ -114,6 +116,7 @@ fn a_learner_waits_for_its_promotion_and_other_added_members_vote_by_themselves(
 
 #[test]
 fn a_removed_member_answers_and_ends_also_at_its_next_start() {
+    require!("etcdctl");
     let mut all = running::<4>();
     // A follower removes itself, a follower removes the leader, and the leader removes itself.
     for (leader, via, removed) in [(0, 3, 3), (2, 0, 2), (1, 1, 1)] {
@@ -129,6 +132,7 @@ fn a_removed_member_answers_and_ends_also_at_its_next_start() {
 
 #[test]
 fn a_member_moves_to_updated_urls_whether_it_ran_during_the_update_or_not() {
+    require!("etcdctl");
     let [one, mut two, mut three] = running();
     three.stop();
     for member in [&mut three, &mut two] {
@@ -148,6 +152,7 @@ fn a_member_moves_to_updated_urls_whether_it_ran_during_the_update_or_not() {
 /// The new member gets the entry with the old URL long before the update.
 #[test]
 fn a_new_member_joins_after_an_update_although_the_log_begins_with_a_dead_url_of_another_scheme() {
+    require!("etcdctl");
     let mut one = Member::new("one");
     one.flag("--peer-auto-tls").start();
     fs::write(one.dir().join("large"), format!("PUT large {}\n", "v".repeat(1 << 20)).repeat(12)).unwrap();
@@ -173,6 +178,7 @@ fn a_new_member_joins_after_an_update_although_the_log_begins_with_a_dead_url_of
 
 #[test]
 fn a_new_member_joins_after_the_only_member_has_moved_and_was_updated_afterwards() {
+    require!("etcdctl");
     let [source] = running();
     raftkv(&source, "backup file");
     let mut restored = Member::new("restored");
@@ -203,6 +209,7 @@ fn a_new_member_joins_after_the_only_member_has_moved_and_was_updated_afterwards
 
 #[test]
 fn a_new_cluster_starts_without_a_missing_member_in_the_way_that_its_log_names() {
+    require!("etcdctl");
     let mut all = members(3);
     let mut missing = all.pop().unwrap();
     all.iter_mut().for_each(Member::spawn);
@@ -221,6 +228,7 @@ fn a_new_cluster_starts_without_a_missing_member_in_the_way_that_its_log_names()
 
 #[test]
 fn a_restored_cluster_starts_without_a_missing_member_in_the_way_that_its_log_names() {
+    require!("etcdctl");
     let [source] = running();
     let snapshot = source.dir().join("snapshot").display().to_string();
     source.etcdctl(&["snapshot", "save", &snapshot]);
@@ -243,6 +251,7 @@ fn a_restored_cluster_starts_without_a_missing_member_in_the_way_that_its_log_na
 
 #[test]
 fn a_member_that_has_lost_its_volume_serves_nothing_until_it_is_added_again() {
+    require!("etcdctl");
     let [one, _two, mut three] = running();
     let old_id = id(&one, &three);
     lose_volume(&mut three);
@@ -264,6 +273,7 @@ fn a_member_that_has_lost_its_volume_serves_nothing_until_it_is_added_again() {
 
 #[test]
 fn with_its_variable_a_member_that_has_lost_its_volume_rejoins_under_its_id() {
+    require!("etcdctl");
     let [mut one, two, mut three] = running();
     let before = entry(&one, &three);
     lose_volume(&mut three);
@@ -279,6 +289,7 @@ fn with_its_variable_a_member_that_has_lost_its_volume_rejoins_under_its_id() {
 
 #[test]
 fn a_first_start_with_wrong_flags_pins_no_id() {
+    require!("etcdctl");
     let [one] = running();
     let mut two = Member::new("two");
     two.flag(format!("--initial-cluster=two={},absent=http://{}", two.peer_url, free_address())).spawn();
@@ -291,6 +302,7 @@ fn a_first_start_with_wrong_flags_pins_no_id() {
 
 #[test]
 fn a_forced_cluster_forms_once_and_only_after_the_other_voters_have_stopped() {
+    require!("etcdctl");
     let [mut one, mut two] = running();
     one.stop();
     assert!(one.flag("--force-new-cluster").refusal().contains("still runs"));
@@ -307,6 +319,7 @@ fn a_forced_cluster_forms_once_and_only_after_the_other_voters_have_stopped() {
 
 #[test]
 fn a_restored_directory_keeps_its_id_and_a_second_copy_in_the_same_initial_cluster_serves_nothing() {
+    require!("etcdctl");
     let [source] = running();
     raftkv(&source, "backup file");
     let mut copies = members(2);
@@ -325,6 +338,7 @@ fn a_restored_directory_keeps_its_id_and_a_second_copy_in_the_same_initial_clust
 
 #[test]
 fn members_change_to_https_one_at_a_time_and_a_new_member_then_joins_by_tls() {
+    require!("etcdctl");
     let mut all = members(2);
     for member in &mut all {
         member.flag("--peer-auto-tls");
@@ -351,6 +365,7 @@ fn members_change_to_https_one_at_a_time_and_a_new_member_then_joins_by_tls() {
 
 #[test]
 fn a_cluster_with_a_new_token_replaces_the_old_one_member_by_member() {
+    require!("etcdctl");
     let [mut one, mut two] = running();
     one.etcdctl(&["put", "old", "1"]);
     lose_volume(&mut one);
@@ -364,6 +379,7 @@ fn a_cluster_with_a_new_token_replaces_the_old_one_member_by_member() {
 /// The snapshot names a voter and an unstarted learner. An entry after it changes the learner's URLs.
 #[test]
 fn a_directory_of_format_14_opens_with_the_names_and_urls_of_its_members() {
+    require!("etcdctl");
     let mut member = Member::new("golden");
     crate::common::golden::expand(include_str!("../../golden/format-14/directory.txt"), &member.data_dir());
     member.start();

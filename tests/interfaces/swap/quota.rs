@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{Member, members, start_all};
-use crate::common::eventually;
+use crate::common::{eventually, require};
 
 fn status(member: &Member) -> Value {
     serde_json::from_str::<Value>(&member.etcdctl(&["endpoint", "status", "-w", "json"])).unwrap()[0]["Status"].take()
@@ -19,6 +19,7 @@ fn has_alarm(member: &Member) -> bool {
 
 #[test]
 fn etcds_routine_at_a_follower_ends_the_alarm_of_a_full_quota_on_all_members() {
+    require!("etcdctl");
     let mut members = members(3);
     for member in &mut members {
         member.flag("--quota-backend-bytes=100000");
@@ -43,6 +44,7 @@ fn etcds_routine_at_a_follower_ends_the_alarm_of_a_full_quota_on_all_members() {
 
 #[test]
 fn a_store_with_users_compacts_by_itself_and_limits_its_requests() {
+    require!("etcdctl");
     let mut member = Member::new("a");
     member.flag("--auto-compaction-retention=100ms").flag("--max-request-bytes=100").start();
     assert_eq!(status(&member)["header"]["revision"], 1);
