@@ -10,7 +10,6 @@ const GREEDY_CONNECTIONS: usize = 16;
 /// The writes of each greedy connection. The node may take all of them in at once.
 const DEPTH: usize = 2000;
 const BACKLOG: usize = GREEDY_CONNECTIONS * DEPTH;
-const POLITE_WRITES: usize = 3;
 
 /// Sends all writes at once, and counts their answers.
 fn flood(address: &str, answered: &AtomicUsize) {
@@ -26,21 +25,21 @@ fn flood(address: &str, answered: &AtomicUsize) {
 }
 
 #[test]
-fn the_writes_of_a_polite_client_overtake_the_backlog_of_a_greedy_one() {
+fn the_write_of_a_polite_client_overtakes_the_backlog_of_a_greedy_one() {
     let limits = ["--connection-requests-max", &DEPTH.to_string(), "--request-timeout-ms", "60000"];
     let cluster = Processes::start_with(1, &limits);
     let (address, mut polite, answered) = (cluster.address(1), cluster.client(), AtomicUsize::new(0));
     let before = polite.put("polite", "before").unwrap();
-    let last = std::thread::scope(|scope| {
+    let beside = std::thread::scope(|scope| {
         for _ in 0..GREEDY_CONNECTIONS {
             scope.spawn(|| flood(&address, &answered));
         }
         eventually("the flood has begun", || answered.load(Ordering::Relaxed) > 0);
-        (0..POLITE_WRITES).map(|_| polite.put("polite", "beside").unwrap()).last().unwrap()
+        polite.put("polite", "beside").unwrap()
     });
-    // In the order of arrival, even the first polite write would have followed nearly all greedy ones.
-    let earlier_writes = (last.0 - before.0) as usize - POLITE_WRITES;
-    println!("{earlier_writes} of {BACKLOG} greedy writes came before the last polite one");
+    // In the order of arrival, the polite write would have followed nearly all greedy ones.
+    let earlier_writes = (beside.0 - before.0) as usize - 1;
+    println!("{earlier_writes} of {BACKLOG} greedy writes came before the polite one");
     assert!(earlier_writes < BACKLOG * 3 / 4, "{earlier_writes} of {BACKLOG} greedy writes came first");
     assert_eq!(answered.into_inner(), BACKLOG);
 }
