@@ -307,9 +307,8 @@ fn a_wiped_directory_follows_along_but_counts_in_no_quorum() {
 #[test]
 fn a_leader_without_lease_reads_answers_no_read_alone() {
     // With the longest lease, the leader would still answer after the stop of its followers.
-    let timeouts = ["--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "1300"];
     let leases = ["--lease-promise-ms", "500", "--lease-reads", "off"];
-    let mut cluster = Processes::start_with(3, &[timeouts, leases].concat());
+    let mut cluster = Processes::start_with(3, &[crate::common::timeouts::STEADY, leases].concat());
     let leader = cluster.leader();
     cluster.client().put("k", "v").unwrap();
     assert_eq!(cluster.client_of(&[leader], WAIT_MAX).get("k").unwrap().expect("it was put").value, "v");

@@ -1,7 +1,7 @@
 //! Messages for people, word for word. Each file in `tests/scenarios/commands` has shell lines, then `---`, then their output.
 //!
-//! `UPDATE_GOLDENFILES=1 tools/check` replaces the output with the current one. That rewrite still fails on a wrong exit status,
-//! on a printed secret, and on an error in the standard output, which a script would take for data.
+//! `UPDATE_GOLDENFILES=1 tools/check` replaces the output with the current one. A wrong exit status or a printed secret still
+//! fails the test. So does an error in the standard output, because a script would take it for data.
 //!
 //! | line | meaning |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! What a failed test prints beside the logs of its nodes, so that a fault can be told from a starved machine.
+//! Prints the nodes' status and the machine's load after a failure. They show whether the machine was starved.
 
 use std::fs;
 

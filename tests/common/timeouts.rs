@@ -6,7 +6,7 @@
 
 use super::test_name;
 
-const STEADY: [&str; 4] = ["--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "1300"];
+pub const STEADY: [&str; 4] = ["--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "1300"];
 
 /// These tests keep the timeouts that users get, as does the whole program `hardship`. Each text is a part of a test's name.
 /// A test of the repository checks that these tests exist.
