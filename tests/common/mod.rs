@@ -324,18 +324,12 @@ impl Processes {
         })
     }
 
-    /// Restarts leaders until `node` leads.
+    /// Transfers the lead to `node`. The leader refuses that until the node has caught up.
     pub fn make_leader(&mut self, node: usize) {
-        loop {
-            let leader = self.leader();
-            if leader == node {
-                return;
-            }
-            self.kill(leader);
-            self.leader();
-            self.spawn(leader);
-            self.converge();
-        }
+        eventually(&format!("node {node} leads"), || match self.leader() {
+            leader if leader == node => Ok(()),
+            leader => Err((leader, self.client().transfer(Some(id(node as u32))).err().map(Box::new))),
+        });
     }
 
     /// Waits until all nodes have applied the same log to its end, and one of them leads. A follower can apply an entry before

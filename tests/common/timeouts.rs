@@ -11,9 +11,10 @@ pub const STEADY: [&str; 4] = ["--election-timeout-min-ms", "1000", "--election-
 /// These tests keep the timeouts that users get, as does the whole program `hardship`. Each text is a part of a test's name.
 /// A test of the repository checks that these tests exist.
 pub const WITH_DEFAULT_TIMEOUTS: &[&str] = &[
-    // Failovers.
+    // Failovers. A planned hand-over is none: it fails no request only if no disk stalls for an election timeout.
     "kills::",
-    "leader::",
+    "requests_wait_for_the_next_leader",
+    "the_follower_of_a_frozen_leader",
     "sentinels::",
     "redis_stops::",
     "while_leaders_are_killed",
