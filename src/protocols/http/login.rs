@@ -19,18 +19,58 @@ use super::{gateway, token};
 
 #[derive(Clone, Default)]
 pub struct HttpUser {
-    /// The user of the current request. `None` is anonymous, and needs no allocation.
-    identity: Option<Arc<Identity>>,
-    /// The header for which `identity` holds, and the number of changes of the users at that time.
-    holds_for: Option<(Option<String>, u64)>,
-    /// The same for the login in progress.
-    awaited: Option<(Option<String>, u64)>,
-    /// The certificate, for the requests without a user.
-    unmatched: Option<UnmatchedCertificate>,
-    /// The expiry in Unix seconds, if `identity` comes from a signed token.
-    until_s: Option<u64>,
-    /// The same for the login in progress.
-    awaited_until_s: Option<u64>,
+    user: RequestUser,
+    login: LoginState,
+}
+
+/// The user of the current request.
+#[derive(Clone)]
+enum RequestUser {
+    /// The connection may have shown a certificate that names no user.
+    Anonymous(Option<UnmatchedCertificate>),
+    /// `expires_s` is in Unix seconds, if the identity comes from a signed token.
+    Named { identity: Arc<Identity>, expires_s: Option<u64> },
+}
+
+impl Default for RequestUser {
+    fn default() -> RequestUser {
+        RequestUser::Anonymous(None)
+    }
+}
+
+/// Whether the next request may keep the user of this one.
+///
+/// | state | event | next state |
+/// |---|---|---|
+/// | any | a request with another [`LoginKey`], or after the token's expiry | `LoggingIn` with a header, otherwise `Known` |
+/// | `Known`, `AwaitsRules` | a request with a header that this node's rules ignore, while it may lack newer rules | `AwaitsRules` |
+/// | `LoggingIn` | the login succeeds, or has no effect | `Known` |
+/// | `AwaitsRules` | the login has no effect | `Known` |
+/// | any other | a login succeeds | `Unknown` |
+/// | any | a request for a public path, or a malformed header | `Unknown` |
+#[derive(Clone, Default)]
+enum LoginState {
+    #[default]
+    Unknown,
+    Known(LoginKey),
+    /// `expires_s` belongs to the token in the header.
+    LoggingIn {
+        key: LoginKey,
+        expires_s: Option<u64>,
+    },
+    /// The header is ignored. A login follows if the leader turns out to have newer rules.
+    AwaitsRules {
+        key: LoginKey,
+        expires_s: Option<u64>,
+    },
+}
+
+/// The facts on which the user of a request depends.
+#[derive(Clone)]
+struct LoginKey {
+    header: Option<String>,
+    /// The number of changes of the cluster's users.
+    changes: u64,
 }
 
 /// The header of a request that needs a login first.
@@ -86,8 +126,15 @@ pub fn credentials_of(header: &str) -> Result<Credentials, Error> {
 }
 
 impl HttpUser {
+    fn identity(&self) -> Option<&Arc<Identity>> {
+        match &self.user {
+            RequestUser::Anonymous(_) => None,
+            RequestUser::Named { identity, .. } => Some(identity),
+        }
+    }
+
     pub fn caller(&self) -> Caller {
-        self.identity.as_ref().map_or(Caller::ANONYMOUS, |identity| identity.caller)
+        self.identity().map_or(Caller::ANONYMOUS, |identity| identity.caller)
     }
 
     /// Takes the user of a new request. Returns the credentials if they need a login first.
@@ -100,55 +147,94 @@ impl HttpUser {
         let changes = context.shared().served.access_changes();
         let has_lease = context.port.now < context.shared().served.until();
         if changes == 0 && (has_lease || rules.is_public(request)) {
-            // A probe or root may have got a user while the node's gate was closed.
-            if self.identity.is_some() {
-                *self = HttpUser::default();
-            }
+            self.begin_without_users();
             return None;
         }
         if rules.is_public(request) {
-            *self = HttpUser {
-                identity: Some(Arc::new(Identity { caller: Caller::NODE, ..Identity::default() })),
-                ..HttpUser::default()
-            };
+            self.begin_as_node();
             return None;
         }
-        // A proxy may add a header of its own, which does no harm while logins have no effect.
-        let sent = request.header("authorization");
-        let header = sent.filter(|_| !context.shared().served.access().ignores_logins());
-        let is_known = self.holds_for.as_ref().is_some_and(|(known, at)| known.as_deref() == header && *at == changes);
-        if !is_known || self.check_expiry().is_err() {
-            let key = Some((header.map(str::to_string), changes));
-            self.identity = context.certified_user().map(Arc::new);
-            self.unmatched = context.unmatched_certificate();
-            self.until_s = None;
-            (self.holds_for, self.awaited) = if header.is_some() { (None, key) } else { (key, None) };
-            if let Some(header) = header {
-                return Some(HeaderLogin::Needed(self.prepare_login(header)));
-            }
+        let header = request.header("authorization");
+        if !context.shared().served.access().ignores_logins() {
+            return self.find_user(header, changes, context).map(HeaderLogin::Needed);
         }
-        let ignored = sent.filter(|_| header.is_none() && !has_lease)?;
-        self.prepare_login(ignored).ok().map(HeaderLogin::IfInEffect)
+        // A proxy may add a header of its own, which does no harm while logins have no effect. But only a leader with a lease is sure
+        // that it has the latest rules.
+        self.find_user(None, changes, context);
+        if has_lease { None } else { self.keep_for_newer_rules(header?, changes).map(HeaderLogin::IfInEffect) }
     }
 
-    fn prepare_login(&mut self, header: &str) -> Result<Credentials, Error> {
+    /// The cluster has never had a user. A probe or root may still have got one while the node's gate was closed.
+    fn begin_without_users(&mut self) {
+        if self.identity().is_some() {
+            *self = HttpUser::default();
+        }
+    }
+
+    /// A public path, such as a probe, asks with the rights of the node.
+    fn begin_as_node(&mut self) {
+        let identity = Arc::new(Identity { caller: Caller::NODE, ..Identity::default() });
+        *self = HttpUser { user: RequestUser::Named { identity, expires_s: None }, login: LoginState::Unknown };
+    }
+
+    /// Keeps the last request's user if possible. Otherwise starts with the certificate's user, and returns the credentials in `header`.
+    fn find_user(
+        &mut self,
+        header: Option<&str>,
+        changes: u64,
+        context: &mut RequestContext<'_>,
+    ) -> Option<Result<Credentials, Error>> {
+        if self.is_known(header, changes) {
+            return None;
+        }
+        self.user = match context.certified_user() {
+            Some(identity) => RequestUser::Named { identity: Arc::new(identity), expires_s: None },
+            None => RequestUser::Anonymous(context.unmatched_certificate()),
+        };
+        let key = LoginKey { header: header.map(str::to_string), changes };
+        let Some(header) = header else {
+            self.login = LoginState::Known(key);
+            return None;
+        };
+        Some(self.begin_login(key, header))
+    }
+
+    /// Prepares a login, for the case that the leader's rules demand one. `None`: the header holds no credentials.
+    fn keep_for_newer_rules(&mut self, header: &str, changes: u64) -> Option<Credentials> {
+        let mut credentials = credentials_of(header).ok()?;
+        let expires_s = token::mark_if_signed(&mut credentials);
+        self.login = LoginState::AwaitsRules { key: LoginKey { header: None, changes }, expires_s };
+        Some(credentials)
+    }
+
+    /// Whether the last request's user holds for a request with this header.
+    fn is_known(&self, header: Option<&str>, changes: u64) -> bool {
+        let (LoginState::Known(key) | LoginState::AwaitsRules { key, .. }) = &self.login else { return false };
+        key.header.as_deref() == header && key.changes == changes && self.check_expiry().is_ok()
+    }
+
+    fn begin_login(&mut self, key: LoginKey, header: &str) -> Result<Credentials, Error> {
+        self.login = LoginState::Unknown;
         let mut credentials = credentials_of(header)?;
-        self.awaited_until_s = token::mark_if_signed(&mut credentials);
+        self.login = LoginState::LoggingIn { key, expires_s: token::mark_if_signed(&mut credentials) };
         Ok(credentials)
     }
 
     fn check_expiry(&self) -> Result<(), Error> {
-        self.until_s.map_or(Ok(()), token::check_expiry)
+        match self.user {
+            RequestUser::Named { expires_s: Some(expires_s), .. } => token::check_expiry(expires_s),
+            _ => Ok(()),
+        }
     }
 
     /// Moves a request into the user's home. Each poll of a watch passes here too, so a watch ends with its token.
     pub fn enter(&self, request: Request) -> Result<Request, Error> {
-        let Some(identity) = &self.identity else { return Ok(request) };
+        let Some(identity) = self.identity() else { return Ok(request) };
         self.check_expiry()?;
         if identity.home.is_none() { Ok(request) } else { identity.home.enter(request) }
     }
 
-    /// Each answer of the node passes here, also that to a login. A login without effect gets the user that the request has anyway.
+    /// Each answer of the node passes here, also that to a login.
     pub fn on_answer(&mut self, answer: &mut Answer) {
         // A poll can wait beyond the expiry. Other answers pass, because an error would misreport an applied write.
         if matches!(answer, Ok(Outcome::Changes { .. }))
@@ -156,20 +242,34 @@ impl HttpUser {
         {
             *answer = Err(expired);
         }
-        match (answer, &self.identity) {
-            (Ok(Outcome::LoggedIn(identity)), own) if identity.caller.is_anonymous() => {
-                *identity = own.clone().unwrap_or_default();
-                self.holds_for = self.awaited.take().or(self.holds_for.take());
+        match (answer, &self.user) {
+            (Ok(Outcome::LoggedIn(identity)), _) if identity.caller.is_anonymous() => {
+                self.on_login_without_effect(identity)
             }
-            (Ok(Outcome::LoggedIn(identity)), _) => {
-                self.holds_for = self.awaited.take();
-                self.identity = Some(Arc::clone(identity));
-                self.until_s = self.awaited_until_s;
+            (Ok(Outcome::LoggedIn(identity)), _) => self.on_login(Arc::clone(identity)),
+            (Err(error), RequestUser::Anonymous(Some(certificate))) => certificate.revise(error),
+            (Ok(outcome), RequestUser::Named { identity, .. }) if !identity.home.is_none() => {
+                identity.home.leave(outcome)
             }
-            (Err(error), None) => self.unmatched.iter().for_each(|certificate| certificate.revise(error)),
-            (Ok(outcome), Some(identity)) if !identity.home.is_none() => identity.home.leave(outcome),
             _ => {}
         }
+    }
+
+    /// The answer gets the user that the request has anyway.
+    fn on_login_without_effect(&mut self, answered: &mut Arc<Identity>) {
+        *answered = self.identity().cloned().unwrap_or_default();
+        if let LoginState::LoggingIn { key, .. } | LoginState::AwaitsRules { key, .. } = &self.login {
+            self.login = LoginState::Known(key.clone());
+        }
+    }
+
+    fn on_login(&mut self, identity: Arc<Identity>) {
+        let (login, expires_s) = match std::mem::take(&mut self.login) {
+            LoginState::LoggingIn { key, expires_s } => (LoginState::Known(key), expires_s),
+            LoginState::AwaitsRules { expires_s, .. } => (LoginState::Unknown, expires_s),
+            LoginState::Known(_) | LoginState::Unknown => (LoginState::Unknown, None),
+        };
+        *self = HttpUser { user: RequestUser::Named { identity, expires_s }, login };
     }
 }
 
@@ -205,7 +305,10 @@ mod tests {
 
     #[test]
     fn a_connection_loses_its_user_when_the_token_expires() {
-        let user = |until_s| HttpUser { identity: Some(Arc::default()), until_s: Some(until_s), ..HttpUser::default() };
+        let user = |until_s| HttpUser {
+            user: RequestUser::Named { identity: Arc::default(), expires_s: Some(until_s) },
+            ..HttpUser::default()
+        };
         assert_eq!(user(u64::MAX).enter(Request::Status), Ok(Request::Status));
         assert_eq!(user(1).enter(Request::Status).unwrap_err().code, ErrorCode::LoginFailed);
     }
@@ -213,8 +316,9 @@ mod tests {
     #[test]
     fn a_watch_gets_no_changes_after_its_token_has_expired() {
         for (until_s, code) in [(u64::MAX, None), (1, Some(ErrorCode::LoginFailed))] {
-            let mut user = HttpUser { identity: Some(Arc::default()), ..HttpUser::default() };
-            user.prepare_login(&format!("Bearer rkvs_{:016x}{until_s:016x}", 7)).unwrap();
+            let mut user = HttpUser::default();
+            user.begin_login(LoginKey { header: None, changes: 1 }, &format!("Bearer rkvs_{:016x}{until_s:016x}", 7))
+                .unwrap();
             user.on_answer(&mut Ok(Outcome::LoggedIn(Arc::new(Identity { caller: Caller(7), ..Identity::default() }))));
             let mut answer = Ok(Outcome::Changes { revision: Default::default(), page: Default::default() });
             user.on_answer(&mut answer);
