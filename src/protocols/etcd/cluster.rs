@@ -160,7 +160,11 @@ fn refusal_of_change(error: Error) -> CallError {
             return with_own_reason(error);
         }
     };
-    CallError { cause: format!("{}: {}", error.code.as_str(), error.message), ..CallError::of_etcd(code, sentence) }
+    CallError {
+        cause: format!("{}: {}", error.code.as_str(), error.message),
+        cause_code: Some(error.code),
+        ..CallError::of_etcd(code, sentence)
+    }
 }
 
 /// Makes the change, and calls `then` with the members after it.

@@ -26,7 +26,7 @@
 //! | `call`, `step` | runs the steps of a call; the kinds of steps |
 //! | `methods` | the table of methods, and the checks before each handler |
 //! | `inbox`, `pending` | the client's unread messages; the requests that wait for the node's answer |
-//! | `retries` | how long a call waits for a leader, and which requests it repeats |
+//! | `retries`, `wait_policy` | which requests a call repeats; how long it waits, and whether it then goes elsewhere |
 //! | `redirection`, `returning_calls` | sends the callers of a cut-off member elsewhere; recognizes those that come back |
 //! | `state` | waits until the node's state is new enough, and reads it in slices |
 //! | `status`, `encoding`, `answer` | errors; fast encoders for frequent responses; large responses |
@@ -67,6 +67,7 @@ mod step;
 #[cfg(test)]
 mod tests;
 mod txn;
+mod wait_policy;
 mod watch;
 
 pub use access::ReadNeeds;

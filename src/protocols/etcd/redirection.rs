@@ -11,68 +11,22 @@
 //! - The request is a write that the node has never got. While the node lacks a quorum, the call *holds* such a write.
 //! - The request is a read, and the node has answered it with `no_leader`.
 //!
-//! **The client may have no other endpoint that works.** It makes 100 attempts, and must not give up sooner than a
-//! client that is never redirected. So each attempt waits for a leader:
-//!
-//! | call | an attempt waits for | and ends with |
-//! |---|---|---|
-//! | unary | a hundredth of the [`retry_time`] | CANCELED |
-//! | unary, repeated by the client after UNAVAILABLE too, and [returning](crate::returning_calls) | 5/4 of the `retry_time` | the usual error |
-//! | keep-alives | the next sweep | UNAVAILABLE |
-//! | watches | [`watch_hold`] | UNAVAILABLE |
+//! [`wait_policy`](crate::wait_policy) decides when a unary call is redirected. A stream of keep-alives ends with UNAVAILABLE at the
+//! next sweep, and a stream of watches after [`watch_hold`].
 
 use std::time::Duration;
 
 use raftkv_api::ErrorCode;
-use raftkv_base::Moment;
 
 use crate::call::{CallOptions, ClientLibrary};
 use crate::host::CallHost;
-use crate::methods::Method;
 use crate::retries::retry_time;
-use crate::returning_calls::{CallAttempt, Fingerprint};
 use crate::status::{CallError, Code};
-
-/// The default number of attempts in Go's client, in all versions from 3.4 on.
-const CLIENT_ATTEMPTS: u32 = 100;
-/// Go's client repeats these methods after UNAVAILABLE. So each of its attempts may wait for the whole `retry_time`.
-const REPEATABLE_METHODS: [&str; 11] = [
-    "Range",
-    "LeaseGrant",
-    "LeaseRevoke",
-    "LeaseTimeToLive",
-    "LeaseLeases",
-    "MemberList",
-    "MoveLeader",
-    "UserGet",
-    "UserList",
-    "RoleGet",
-    "RoleList",
-];
 
 const WATCH_HOLD_MIN: Duration = Duration::from_secs(1);
 const HOLD_PER_WATCH: Duration = Duration::from_millis(1);
 
 const CUT_OFF: &str = "this member is cut off from its cluster; ask another one";
-
-/// The next step of a unary call that has had no effect, and lacks a leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RedirectDecision {
-    /// The call ends with [`redirect_status`].
-    Redirect,
-    /// The call waits, even beyond the `retry_time`.
-    KeepWaiting,
-    /// The call waits and fails like that of any other client.
-    Usual,
-}
-
-/// The first request of a unary call.
-pub(crate) struct WaitingCall {
-    pub method: Method,
-    pub fingerprint: Fingerprint,
-    pub deadline: Option<Moment>,
-    pub waited: Duration,
-}
 
 /// Whether the member should send its callers elsewhere.
 ///
@@ -86,31 +40,6 @@ pub(crate) fn should_redirect(node: &dyn CallHost) -> bool {
 /// Whether the caller follows redirections, and has not asked for the error `no leader` instead.
 pub(crate) fn accepts_redirection(options: CallOptions) -> bool {
     options.library == ClientLibrary::Go && !options.requires_leader
-}
-
-pub(crate) fn judge(call: &WaitingCall, node: &dyn CallHost) -> RedirectDecision {
-    if !should_redirect(node) {
-        return RedirectDecision::Usual;
-    }
-    let hold = retry_time(node) / CLIENT_ATTEMPTS;
-    if call.waited < hold {
-        return RedirectDecision::KeepWaiting;
-    }
-    // The client logs in whenever it reopens a stream, and ends the stream's watches for good if that login fails.
-    let is_login = call.method.name() == "Authenticate";
-    let attempt = CallAttempt { method: call.method, fingerprint: call.fingerprint, deadline: call.deadline, hold };
-    let must_outlast_outage = is_login || REPEATABLE_METHODS.contains(&call.method.name());
-    if !must_outlast_outage || !node.is_returning(&attempt) {
-        return RedirectDecision::Redirect;
-    }
-    // The short attempts have used up to a fifth of the client's attempts. The other attempts make up for them.
-    if call.waited < retry_time(node) * 5 / 4 {
-        RedirectDecision::KeepWaiting
-    } else if is_login {
-        RedirectDecision::Redirect
-    } else {
-        RedirectDecision::Usual
-    }
 }
 
 /// Go's client recognizes an error by its message alone. So after its last attempt, it reports etcd's usual error.

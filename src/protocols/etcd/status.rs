@@ -33,13 +33,15 @@ pub struct CallError {
     pub message: String,
     /// The node's own error as `code: message`. It may be empty.
     pub cause: String,
+    /// The code of that error.
+    pub cause_code: Option<ErrorCode>,
     /// The call may have written, so nobody must repeat it automatically. etcd's code for this case does not say so.
     pub is_in_doubt: bool,
 }
 
 impl CallError {
     pub fn new(code: Code, message: impl Into<String>) -> CallError {
-        CallError { code, message: message.into(), cause: String::new(), is_in_doubt: false }
+        CallError { code, message: message.into(), cause: String::new(), cause_code: None, is_in_doubt: false }
     }
 
     /// An error with one of etcd's own messages. `sentence` is the text after `etcdserver: `.
@@ -62,20 +64,24 @@ impl CallError {
     }
 
     pub(crate) fn is_compacted(&self) -> bool {
-        self.message.ends_with(COMPACTED)
+        self.cause_code == Some(ErrorCode::RevisionCompacted)
     }
 
     pub(crate) fn requires_login(&self) -> bool {
-        self.cause.starts_with(ErrorCode::LoginRequired.as_str())
+        self.cause_code == Some(ErrorCode::LoginRequired)
     }
 
     pub(crate) fn lacks_leader(&self) -> bool {
-        self.cause.starts_with(ErrorCode::NoLeader.as_str())
+        self.cause_code == Some(ErrorCode::NoLeader)
     }
 
     /// Turns the error into "invalid auth token", after which etcd's clients log in again.
     pub(crate) fn about_token(self) -> CallError {
-        CallError { cause: self.cause, ..CallError::of_etcd(Code::Unauthenticated, "invalid auth token") }
+        CallError {
+            cause: self.cause,
+            cause_code: self.cause_code,
+            ..CallError::of_etcd(Code::Unauthenticated, "invalid auth token")
+        }
     }
 
     /// The form in which etcd puts an error into the `cancel_reason` of a watch.
@@ -100,13 +106,11 @@ impl CallError {
     }
 }
 
-const COMPACTED: &str = "mvcc: required revision has been compacted";
-
 impl From<Error> for CallError {
     fn from(Error { code, message }: Error) -> CallError {
         use raftkv_api::views::ErrorCodeView::*;
         let (grpc_code, sentence) = match code.view() {
-            RevisionCompacted => (Code::OutOfRange, COMPACTED),
+            RevisionCompacted => (Code::OutOfRange, "mvcc: required revision has been compacted"),
             RevisionFuture => (Code::OutOfRange, "mvcc: required revision is a future revision"),
             LeaseExpired => (Code::NotFound, "requested lease not found"),
             LoginRequired => (Code::InvalidArgument, "user name is empty"),
@@ -127,6 +131,7 @@ impl From<Error> for CallError {
         };
         CallError {
             cause: format!("{}: {message}", code.as_str()),
+            cause_code: Some(code),
             is_in_doubt: code == ErrorCode::OutcomeUnknown,
             ..CallError::of_etcd(grpc_code, sentence)
         }

@@ -14,9 +14,9 @@
 //! | holding, asking | this member is cut off, and the call has had no effect (see `redirection`) | ended |
 //! | asking | the node has answered all requests | as the handler's step says |
 //! | asking | a keep-alive is blocked, and later ones overtake it (see `pending::overtaking`) | asking |
-//! | asking | an answer is a transient error (see `retries`) | backing off |
+//! | asking | an answer is a transient error (see `retrying`) | backing off |
 //! | asking | the node has admitted a request, and does not answer in time | ended |
-//! | asking | the node is about to stop while Lock or Campaign waits (see `draining`) | asking, with the clean-up |
+//! | asking | the node is about to stop while Lock or Campaign waits (see `lock_queue`) | asking, with the clean-up |
 //! | backing off | the pause ends | asking, with the failed requests |
 //! | any | [`Call::fail`], [`Call::cancel`], or the client's deadline | ended |
 //! | ended | [`Call::run`] returns the status | closed |
@@ -24,26 +24,26 @@
 //! Under load, a request waits until the event loop's *scheduler* admits it. If a gRPC call is canceled or passes its
 //! deadline, the call withdraws these waiting requests.
 
-mod draining;
-mod redirecting;
+mod deadline;
+mod lock_queue;
+mod retrying;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::ErrorCode;
 use raftkv_api::access::limits::SECRET_BYTES_MAX;
 use raftkv_api::access::{Caller, Secret};
 use raftkv_base::Moment;
-use raftkv_interthread::events::CLEAN_UP_PART;
 
+use self::deadline::ClientDeadline;
 use crate::access::explain_refusal;
 use crate::host::CallHost;
 use crate::inbox::MessageQueue;
-use crate::methods::{self, CallShape, Method};
+use crate::methods::{self, Method};
 use crate::pending::{KeepAliveBatch, PendingRequests, Resumption, SentRequest};
-use crate::redirection::{self, RedirectDecision, should_redirect};
-use crate::retries::{is_transient, retry_time};
+use crate::redirection::{self, should_redirect};
 use crate::returning_calls::Fingerprint;
 use crate::snapshot;
-use crate::status::{CallError, Code};
+use crate::status::CallError;
 use crate::step::{Answer, CallIo, Context, HandlerStep, StepResult, Then, WakeOn};
 
 /// A handler may yield to other calls. It then resumes only when its unsent output is below this size.
@@ -95,18 +95,11 @@ pub struct Call {
     /// The memory of the client's messages. It covers the messages in the inbox, and the last message that the handler
     /// has taken.
     input_bytes: usize,
-    deadline: Option<ClientDeadline>,
+    deadline: ClientDeadline,
     /// The handler has not got the answer to any request yet. So no earlier step of the call has written.
     is_at_first_request: bool,
     /// See [`Call::on_drain`].
     is_draining: bool,
-}
-
-/// The client's `grpc-timeout`.
-struct ClientDeadline {
-    at: Moment,
-    /// The number of sent writes that may have taken effect. It decides which status the call gets at its deadline.
-    possible_writes: u32,
 }
 
 enum CallState {
@@ -153,7 +146,7 @@ impl Call {
                 handler_redirects: false,
             },
             input_bytes: 0,
-            deadline: None,
+            deadline: ClientDeadline::default(),
             is_at_first_request: true,
             is_draining: false,
         }
@@ -162,7 +155,7 @@ impl Call {
     /// Sets the client's deadline, on the node's clock. After the deadline, the call sends no further request, and ends
     /// by the next sweep.
     pub fn set_deadline(&mut self, at: Moment) {
-        self.deadline = Some(ClientDeadline { at, possible_writes: 0 });
+        self.deadline = ClientDeadline::new(at);
     }
 
     #[inline]
@@ -211,10 +204,11 @@ impl Call {
     /// requires a leader and the node has lost it. A stream also ends if this member is cut off.
     pub fn on_sweep(&mut self, node: &mut dyn CallHost) {
         let now = node.now();
-        if self.is_expired(node.clock_at_turn()) {
+        if self.deadline.has_passed(node.clock_at_turn()) {
             let has_withdrawn = self.withdraw(node);
+            // The put of a lock's key that the node has got must end first, so that the call can delete the key.
             if has_withdrawn || !self.is_joining_lock_queue() {
-                return self.fail(node, self.deadline_status());
+                return self.fail(node, self.deadline.status(self.method));
             }
         }
         if self.is_redirectable_stream() && should_redirect(node) {
@@ -241,24 +235,6 @@ impl Call {
         }
     }
 
-    fn is_expired(&self, now: Moment) -> bool {
-        self.deadline.as_ref().is_some_and(|deadline| deadline.at <= now)
-    }
-
-    /// The status of a call whose deadline has passed. A proxy may have set the deadline, so the client may still get
-    /// this status. Clients repeat a call after DEADLINE_EXCEEDED, so a call that may have written must not use that
-    /// code.
-    #[cold]
-    fn deadline_status(&self) -> CallError {
-        let may_have_written = self.deadline.as_ref().is_some_and(|deadline| deadline.possible_writes > 0);
-        // The only writes of a stream are keep-alives, which a client may repeat.
-        if may_have_written && !self.method.shape().has_output_stream() {
-            CallError::of(ErrorCode::OutcomeUnknown, "the call has reached its grpc-timeout")
-        } else {
-            CallError::new(Code::DeadlineExceeded, "context deadline exceeded")
-        }
-    }
-
     /// Drops the requests that still wait for the scheduler. Returns true if the call had unanswered requests, and all
     /// of them were dropped. The call must end afterwards. A failed call may send a *clean-up* request, for example to
     /// delete a lock's key. The call sends that request only as it ends, so this function never drops it.
@@ -270,18 +246,8 @@ impl Call {
         if !may_withdraw || pending.open_count() == 0 || node.withdraw() < pending.open_count() {
             return false;
         }
-        if let Some(deadline) = &mut self.deadline {
-            deadline.possible_writes -= pending.unanswered_writes();
-        }
+        self.deadline.on_writes_without_effect(pending);
         true
-    }
-
-    /// Whether a call of Lock or Campaign waits for the put of its key. A failed call must delete that key again, and
-    /// needs the put's result to do so. So the call keeps running after its deadline, until the result arrives.
-    fn is_joining_lock_queue(&self) -> bool {
-        self.method.shape() == CallShape::Blocking
-            && self.io.clean_up.is_none()
-            && matches!(self.state, CallState::Asking(_))
     }
 
     /// Ends the call with `status`, unless it has already ended.
@@ -365,8 +331,8 @@ impl Call {
     }
 
     fn begin(&mut self, node: &mut dyn CallHost) {
-        if self.deadline.is_some() && self.is_expired(node.clock_at_turn()) {
-            return self.end(Err(self.deadline_status()), node);
+        if self.deadline.at().is_some() && self.deadline.has_passed(node.clock_at_turn()) {
+            return self.end(Err(self.deadline.status(self.method)), node);
         }
         let method = self.method;
         self.resume(node, |cx| methods::begin(method, cx));
@@ -410,15 +376,12 @@ impl Call {
         self.send(pending, node);
     }
 
-    fn end(&mut self, mut status: Result<(), CallError>, node: &mut dyn CallHost) {
-        if let Some(request) = self.io.clean_up.take().filter(|_| status.is_err()) {
-            node.ask(CLEAN_UP_PART, self.io.caller(), *request, None);
-            // The clean-up may fail too, and leave the key of a lock behind. If the client has named no lease, a
-            // repeated call gets a new lease and a new key. The new key would wait behind the old key. So the status
-            // must not invite a retry.
-            status = status.map_err(|status| if status.invites_retry() { status.after_write() } else { status });
-        }
-        self.state = CallState::Ended(status.map_err(|status| self.status_for_client(status, node)));
+    fn end(&mut self, status: Result<(), CallError>, node: &mut dyn CallHost) {
+        let status = status.map_err(|status| {
+            let status = self.send_clean_up(status, node);
+            self.status_for_client(status, node)
+        });
+        self.state = CallState::Ended(status);
         self.io.inbox.clear();
         self.io.gathered_bytes = 0;
     }
@@ -436,25 +399,14 @@ impl Call {
         self.method.is_snapshot() && !self.io.options.requires_leader
     }
 
-    /// Whether the call may keep repeating a request. The method Snapshot stops after half of the client's timeout. Its
-    /// fallback then has the other half to send the node's own state.
-    fn has_time_to_retry(&self, since: Moment, node: &dyn CallHost) -> bool {
-        let waited = node.now().since(since);
-        let deadline = self.deadline.as_ref().filter(|_| self.works_without_leader());
-        waited < retry_time(node) && deadline.is_none_or(|deadline| waited < deadline.at.since(node.clock_at_turn()))
-    }
-
     /// Sends the requests that have no answer yet, unless the client's deadline has passed.
     fn send(&mut self, mut pending: PendingRequests, node: &mut dyn CallHost) {
         let now = node.now();
-        if self.is_expired(node.clock_at_turn()) {
-            return self.end(Err(self.deadline_status()), node);
+        if self.deadline.has_passed(node.clock_at_turn()) {
+            return self.end(Err(self.deadline.status(self.method)), node);
         }
-        let mut drop_at = None;
-        if let Some(deadline) = &mut self.deadline {
-            deadline.possible_writes = deadline.possible_writes.saturating_add(pending.unanswered_writes());
-            drop_at = (self.io.options.dialect == Dialect::Grpc).then_some(deadline.at);
-        }
+        self.deadline.on_writes_sent(|| pending.unanswered_writes());
+        let drop_at = self.deadline.at().filter(|_| self.io.options.dialect == Dialect::Grpc);
         pending.send(now, drop_at, node);
         self.state = CallState::Asking(pending);
     }
@@ -471,65 +423,20 @@ impl Call {
     fn overtake(&mut self, mut pending: PendingRequests, node: &mut dyn CallHost) {
         match pending.overtake(&mut Context { node, call: &mut self.io }) {
             Ok(added) => {
-                if let Some(deadline) = &mut self.deadline {
-                    deadline.possible_writes = deadline.possible_writes.saturating_add(added);
-                }
+                self.deadline.on_writes_sent(|| added);
                 self.state = CallState::Asking(pending);
             }
             Err(status) => self.end(Err(status), node),
         }
     }
 
-    fn on_all_answers(&mut self, mut pending: PendingRequests, node: &mut dyn CallHost) {
-        if pending.has_error() {
-            let decision = self.judge_failed_requests(&pending, node);
-            if decision == RedirectDecision::Redirect {
-                return self.end(Err(redirection::redirect_status()), node);
-            }
-            if self.discard_transient_errors(&mut pending, decision, node) {
-                return self.back_off(pending, node);
-            }
-        }
+    fn on_all_answers(&mut self, pending: PendingRequests, node: &mut dyn CallHost) {
+        if pending.has_error() { self.on_errors(pending, node) } else { self.pass_answers_to_handler(pending, node) }
+    }
+
+    #[inline]
+    fn pass_answers_to_handler(&mut self, pending: PendingRequests, node: &mut dyn CallHost) {
         self.is_at_first_request = false;
         self.resume(node, |cx| pending.resume_handler(cx));
-    }
-
-    /// Pauses before the call repeats its failed requests.
-    #[cold]
-    fn back_off(&mut self, pending: PendingRequests, node: &mut dyn CallHost) {
-        // The repeated writes no longer count as possible writes. Each of them has had no effect, or is a keep-alive. A
-        // keep-alive is safe to apply twice.
-        if let Some(deadline) = &mut self.deadline {
-            deadline.possible_writes -= pending.unanswered_writes();
-        }
-        if self.is_expired(node.sample_clock()) {
-            return self.end(Err(self.deadline_status()), node);
-        }
-        self.state = CallState::BackingOff { pending, is_due: false };
-    }
-
-    /// Discards transient errors, so that the handler does not see them. The call then repeats the failed requests.
-    /// Returns whether any error was discarded.
-    #[cold]
-    fn discard_transient_errors(
-        &self,
-        pending: &mut PendingRequests,
-        decision: RedirectDecision,
-        node: &dyn CallHost,
-    ) -> bool {
-        if self.io.handler_redirects && should_redirect(node) {
-            return false;
-        }
-        let options = self.io.options;
-        let may_retry =
-            decision == RedirectDecision::KeepWaiting || self.has_time_to_retry(pending.retries_since(), node);
-        // The scheduler drops a request at the client's deadline. `back_off` then ends the call with the proper status.
-        // The deadline may have passed within this turn, so the check needs a new reading of the clock.
-        let was_dropped = |code| {
-            code == ErrorCode::Timeout && options.dialect == Dialect::Grpc && self.is_expired(node.sample_clock())
-        };
-        pending.discard_errors(|code, request| {
-            was_dropped(code) || (may_retry && is_transient(code, request, self.method.shape(), options, node))
-        })
     }
 }
