@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use nodes::{Nodes, Plan, free_ports, plan};
+use nodes::{Nodes, Plan, free_ports, is_free, plan};
 use parking_lot::Mutex;
 use raftkv_api::ReadBy;
 use raftkv_base::NodeId;
@@ -165,15 +165,21 @@ fn set_up(args: &DemoArgs, cleanup: &Mutex<Cleanup>) -> Result<Vec<Plan>, String
     let fresh = || free_ports(args.nodes).map_err(|error| format!("no free port: {error}"));
     let ports = remembered.clone().map_or_else(fresh, Ok)?;
     let plans = match start(&folder, &ports, cleanup) {
-        Err(why) if why.contains("in use") && remembered.is_none() => {
+        Ok(plans) => plans,
+        // Another process may have taken a port since its choice. A lasting cause fails the second start too.
+        Err(StartFailure::NodeEnded(_)) if remembered.is_none() => {
             cleanup.lock().nodes.stop();
-            start(&folder, &fresh()?, cleanup)?
+            start(&folder, &fresh()?, cleanup).map_err(StartFailure::into_sentence)?
         }
-        Err(why) if why.contains("in use") => {
+        Err(StartFailure::NodeEnded(why)) => {
+            cleanup.lock().nodes.stop();
+            if ports.iter().all(|port| is_free(*port)) {
+                return Err(why);
+            }
             let file = folder.join(PORTS_FILE);
             return Err(format!("{why}; this cluster can only use the ports in {}: free that port", file.display()));
         }
-        started => started?,
+        Err(StartFailure::Other(why)) => return Err(why),
     };
     if remembered.is_none() && args.data_dir.is_some() {
         let lines: String = plans.iter().map(|plan| format!("{} {}\n", plan.id, plan.address.port())).collect();
@@ -242,8 +248,26 @@ fn remembered_ports(folder: &Path, nodes: usize) -> Result<Option<Vec<u16>>, Str
     Ok(Some(ports))
 }
 
+enum StartFailure {
+    NodeEnded(String),
+    Other(String),
+}
+
+impl From<String> for StartFailure {
+    fn from(why: String) -> StartFailure {
+        StartFailure::Other(why)
+    }
+}
+
+impl StartFailure {
+    fn into_sentence(self) -> String {
+        let (StartFailure::NodeEnded(why) | StartFailure::Other(why)) = self;
+        why
+    }
+}
+
 /// Starts the nodes and waits for a leader. If a node ends, the error is the last line of its log.
-fn start(folder: &Path, ports: &[u16], cleanup: &Mutex<Cleanup>) -> Result<Vec<Plan>, String> {
+fn start(folder: &Path, ports: &[u16], cleanup: &Mutex<Cleanup>) -> Result<Vec<Plan>, StartFailure> {
     let program = std::env::current_exe().map_err(|error| format!("the path of this program is unknown: {error}"))?;
     let mut plans = plan(folder, ports);
     let free = free_ports(2 * ports.len()).map_err(|error| format!("no free port: {error}"))?;
@@ -266,7 +290,10 @@ fn start(folder: &Path, ports: &[u16], cleanup: &Mutex<Cleanup>) -> Result<Vec<P
     });
     // A leader does not prove that all nodes run: it may be a node of this cluster that the user started by hand.
     if let Some((id, last_line)) = ended.or_else(|| cleanup.lock().nodes.ended()) {
-        return Err(format!("node {id} did not start: {}", last_line.trim_start_matches("raftkv: ")));
+        return Err(StartFailure::NodeEnded(format!(
+            "node {id} did not start: {}",
+            last_line.trim_start_matches("raftkv: ")
+        )));
     }
     if status::login_refusal(&cluster_status).is_some() {
         let addresses: Vec<String> = plans.iter().map(|plan| plan.address.to_string()).collect();

@@ -72,13 +72,19 @@ pub fn read_put(line: &[u8]) -> Result<Option<(Bytes, Bytes)>, Error> {
         }
         Err(error) if error.code == ErrorCode::UnknownCommand => Err(Error::new(error.code, unknown(line))),
         // The parser would show the key. If a tab follows the key, the value is a part of it.
-        Err(error) if error.message.starts_with("PUT requires a value") => {
+        Err(_) if is_put_with(line, b" value") => {
             Err(wrong("PUT requires a value after the key and a plain space; write \"\" for the empty value"))
         }
         Err(error) if first_word(line).eq_ignore_ascii_case(b"PUT") => Err(error),
         _ if is_setting(line) => Err(wrong(unknown(line))),
         _ => Err(wrong("an import takes only PUT commands and JSON objects; raftkv client runs all commands")),
     }
+}
+
+/// Whether `line` becomes a put if `ending` follows it.
+pub fn is_put_with(line: &[u8], ending: &[u8]) -> bool {
+    let completed = raftkv_wire::parse_line(&[line, ending].concat());
+    matches!(completed, Ok(LineCommand::Request { request: Request::Write(Operation::Put { .. }), .. }))
 }
 
 /// Whether a line is the heading of a section, as in an INI file, and no JSON array.

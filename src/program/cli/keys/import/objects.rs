@@ -25,7 +25,7 @@ use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::general_purpose::{self, GeneralPurpose, NO_PAD};
 use bytes::Bytes;
-use raftkv_http::json::hex;
+use raftkv_json::hex;
 use serde_json::value::RawValue;
 
 use super::commands::FAILED_EXPORT;

@@ -111,7 +111,7 @@ impl Reader<'_> {
                 self.shape.add_other();
                 return Ok(());
             }
-            Err(error) if ending == Ending::Missing && self.shape.may_begin(line) && may_be_from_cut(line, &error) => {
+            Err(error) if ending == Ending::Missing && self.shape.may_begin(line) && may_be_cut(line) => {
                 return self.input.refuse(format!("{CUT}; or, if it was typed: {}", error.message));
             }
             Err(error) => return Err(self.input.stop(error)),
@@ -243,10 +243,18 @@ fn parse(text: &[u8], line: u64) -> Result<Object<'_>, ImportError> {
         .map_err(|error| ImportError::at(line, wrong(format!("no valid JSON in this object: {}", why(&error)))))
 }
 
-/// Whether the loss of its end can give a line of an export this error. It can't cause another encoding, for example.
-fn may_be_from_cut(line: &[u8], error: &Error) -> bool {
+/// Whether a faulty line may be the beginning of a put. The loss of its end can't cause another encoding, for example.
+fn may_be_cut(line: &[u8]) -> bool {
+    const OF_COMMAND: [&str; 4] = ["UT k v", "T k v", " k v", " v"];
+    const OF_ESCAPE: [&str; 4] = ["", "n", "0", "00"];
     if let Err(error) = str::from_utf8(line) {
         return error.error_len().is_none();
     }
-    !error.message.contains("closing quote")
+    // The quote is open in the value, or in the key.
+    let of_quote = OF_ESCAPE.iter().flat_map(|escape| [format!("{escape}\""), format!("{escape}\" v")]);
+    OF_COMMAND
+        .map(String::from)
+        .into_iter()
+        .chain(of_quote)
+        .any(|ending| commands::is_put_with(line, ending.as_bytes()))
 }
