@@ -62,7 +62,10 @@ impl Client {
         // generator.
         let settings = self.settings.clone();
         let mut random = self.random.clone();
-        let deadline = settings.deadline();
+        let mut deadline = settings.deadline();
+        if let Some(end) = self.calls_end_at {
+            deadline.until = deadline.until.min(end);
+        }
         let mut refusing_nodes = 0;
         let result = retry(deadline, RetryPacing::Backoff(&mut random), || match attempt(self, deadline) {
             Err(Failure::TryOtherNode(error)) => {

@@ -2,6 +2,7 @@
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
+use std::time::Instant;
 
 use raftkv_api::{Leader, ReadBy};
 use raftkv_base::Random;
@@ -33,6 +34,8 @@ pub struct Client {
     pub(super) login: Option<Login>,
     /// The current trace. It is `Some` between [`Client::begin_trace`] and [`Client::end_trace`].
     pub(super) trace: Option<Trace>,
+    /// See [`Client::end_calls_by`].
+    pub(super) calls_end_at: Option<Instant>,
 }
 
 // A client stays usable after a panic in the middle of a call, because the next call opens a new connection. Callers
@@ -61,6 +64,7 @@ impl Client {
             random,
             session: SessionState::Closed,
             trace: None,
+            calls_end_at: None,
         }
     }
 
@@ -85,6 +89,7 @@ impl Client {
             random,
             session: SessionState::Closed,
             trace: None,
+            calls_end_at: None,
         }
     }
 
@@ -101,6 +106,12 @@ impl Client {
     /// Sets which nodes may answer the following reads.
     pub fn set_read_by(&mut self, read_by: ReadBy) {
         self.settings.read_by = read_by;
+    }
+
+    /// Gives the following calls one deadline in addition to the timeout of each. A command can so share its time among several calls.
+    #[doc(hidden)]
+    pub fn end_calls_by(&mut self, deadline: Instant) {
+        self.calls_end_at = Some(deadline);
     }
 
     pub fn settings(&self) -> &ClientSettings {

@@ -21,8 +21,8 @@ pub enum Error {
     /// A write was sent, but its outcome is unknown. It may have been applied, or may still be applied later. The
     /// client does not send it again.
     #[error(
-        "the outcome of the write is unknown, {address}: {why}; it may have been applied: read the key before \
-         writing it again"
+        "the outcome of the write is unknown, {address}: {why}; it may have been applied, or may still be applied \
+         later; see raftkv manual retries"
     )]
     OutcomeUnknown { address: String, why: String },
     /// A request got no answer in time. The request was either a read, or the request that opens a session before a

@@ -10,7 +10,7 @@ use raftkv_base::{ClusterId, NodeId};
 
 use super::retry::Failure;
 use super::sources::SourceRound;
-use super::{Channel, Client, Deadline, Error};
+use super::{Channel, Client, ClientSettings, Deadline, Error};
 
 /// How long the reader waits for its source. The time is short, because the other nodes keep dropping old entries. If
 /// the source fails, the reader must reach another node before that node drops the wanted entries.
@@ -87,6 +87,23 @@ impl LogFollower {
         let (source, page) = self.client.with_retries(|client, deadline| search.run_round(client, deadline))?;
         self.source = Some(source);
         Ok(page)
+    }
+
+    /// Tells all nodes that the backup is stopped on purpose, because each earlier source still reports its lag. A node that misses this
+    /// keeps doing so, which is the safe side.
+    pub fn announce_stop(&self, last: LogPoll) {
+        let request = Request::Log(Box::new(LogPoll { is_last: true, ..last }));
+        let announce = |address: &String| {
+            let deadline = Deadline::until(Instant::now() + SOURCE_TIMEOUT);
+            // The interrupt that has stopped the backup is still set.
+            let mut client = self.client.sibling(ClientSettings { interrupt: None, ..self.client.settings().clone() });
+            LogSource::connect(&client, address, deadline)?.read_page(&mut client, &request, deadline)
+        };
+        std::thread::scope(|scope| {
+            for address in self.client.addresses() {
+                scope.spawn(|| drop(announce(address)));
+            }
+        });
     }
 
     /// Returns a usable page from the current source. Otherwise leaves the source, and returns `None`.

@@ -15,7 +15,8 @@
 use std::time::Duration;
 
 use raftkv_api as api;
-use raftkv_api::{ErrorCode, Outcome, PeerStatus, Request, Status};
+use raftkv_api::sentences::has_refused_link;
+use raftkv_api::{ErrorCode, Outcome, Request, Status};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Role, is_same_address};
 
@@ -97,7 +98,7 @@ impl Client {
 /// Whether the address `given` belongs to the node at `address`, or to one of the peers in its `status`. A peer does
 /// not count if it refuses connections from the node. Such a peer may have joined another cluster.
 fn is_node_or_peer(given: &str, address: &str, status: &Status) -> bool {
-    let mut peers = status.peers.iter().filter(|peer| !peer.down_because.starts_with(PeerStatus::REFUSES));
+    let mut peers = status.peers.iter().filter(|peer| !has_refused_link(peer));
     is_same_address(given, address) || peers.any(|peer| is_same_address(given, &peer.address))
 }
 

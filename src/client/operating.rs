@@ -47,6 +47,12 @@ impl Client {
         self.ask_about_members(&Request::Members)
     }
 
+    /// Like [`Client::members`], and tells the leader that `node` waits until it can be stopped.
+    #[doc(hidden)]
+    pub fn members_before_stop(&mut self, node: NodeId) -> Result<MemberList, Error> {
+        self.ask_about_members(&Request::MembersBeforeStop { node })
+    }
+
     /// Changes the members of the cluster, and returns the new members when the change is complete. At that time, a new
     /// node is still a learner. It becomes a voter later.
     ///

@@ -68,5 +68,5 @@ groups! {
     "Operate": backups monitoring live_page = "live-page" members upgrades configuration service containers helm leader
         slow overload sizing tuning;
     "Rescue": on_call = "on-call" troubleshooting undo recovery export;
-    "Reference": commands reference limits durability data etcd_flags = "etcd-flags" glossary;
+    "Reference": commands reference problems limits durability data etcd_flags = "etcd-flags" glossary;
 }

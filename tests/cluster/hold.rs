@@ -32,11 +32,7 @@ fn one_held_member_holds_the_cluster_through_restarts_and_is_no_problem() {
     site.succeed("raftkv status --check --wait --timeout-ms 60000");
     site.succeed("raftkv status --safe-to-stop 3 --wait --timeout-ms 60000");
     site.succeed("curl -f $HTTP/ready");
-    site.expect(
-        "raftkv status",
-        0,
-        "data readable by: raftkv 0.3.2 and later\nupgrade hold: 0.3.2 on node 3; to finish",
-    );
+    site.expect("raftkv status", 0, "upgrade hold: 0.3.2 on node 3; to finish");
     let status: Value = serde_json::from_str(&site.succeed("raftkv status --json")).unwrap();
     let hold = json!({ "release": "0.3.2", "nodes": [3], "has_effect": true });
     assert_eq!(status["compatibility"], json!({ "oldest_release": "0.3.2", "holds": [hold] }));

@@ -3,6 +3,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod data;
+mod health;
 mod latency;
 mod next_step;
 mod output;

@@ -1,7 +1,5 @@
 //! The log as a continuous backup reads it, from a real node.
 
-use std::time::Duration;
-
 use raftkv::api::{LogPage, LogPoll, Outcome, Request};
 use raftkv::base::access::AccessChange;
 use raftkv::base::{EntryId, Instruction, LogIndex, Term};
@@ -13,7 +11,7 @@ use crate::common::{Processes, disk_commands};
 use crate::logins::protect;
 
 fn poll(client: &mut Client, after: EntryId) -> LogPage {
-    let poll = Box::new(LogPoll { after, lag: Duration::ZERO });
+    let poll = Box::new(LogPoll { after, ..LogPoll::default() });
     let Outcome::Log(page) = client.call(&Request::Log(poll)).unwrap() else { panic!("no page") };
     *page
 }

@@ -12,6 +12,7 @@ const PURE_CRATES: &[(&str, &[&str])] = &[
     ("api", &[]),
     ("auth", &[]),
     ("base", &[]),
+    ("health", &[]),
     ("kv", &[]),
     ("raft", &[]),
     ("redis", &["parking_lot", "raftkv-interthread"]),

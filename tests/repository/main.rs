@@ -11,6 +11,7 @@ mod licenses;
 mod limits;
 mod manual;
 mod mutants;
+mod problems;
 mod reference;
 mod rust_version;
 mod source_map;

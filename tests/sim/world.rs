@@ -9,7 +9,7 @@ use std::collections::BinaryHeap;
 
 use bytes::Bytes;
 use linearizability::{History, Limits};
-use raftkv_base::{Moment, NodeId, Random, Role};
+use raftkv_base::{NodeId, Random, Role};
 use raftkv_interthread::events::{ConnectionId, ToNet};
 use raftkv_workers::consensus::ConsensusEvent;
 
@@ -634,7 +634,7 @@ impl World {
                         view.commit,
                         view.last,
                         view.durable,
-                        running.replica().problems(Moment(self.now))
+                        running.replica().known_problems()
                     )
                 }
             };

@@ -9,6 +9,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: Start the node, or replace it. See raftkv manual on-call.
+      - alert: RaftkvClusterGone
+        # Service discovery drops a pod without an address, so RaftkvNodeDown has no target then.
+        expr: absent(up{job=~"raftkv.*"})
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: Prometheus finds no node of raftkv
+          description: Check whether the pods can be scheduled and started. See raftkv manual helm.
       - alert: RaftkvNoLeader
         expr: raftkv_has_leader == 0
         for: 30s
@@ -109,9 +117,13 @@ groups:
           description: See raftkv manual backups.
       - alert: RaftkvBackupLags
         # Only the node that the backup reads from knows its present lag. A restart makes a node forget the backup.
+        # A forgotten backup was stopped on purpose if that stop is not older than its last lag. The clocks may differ a little.
         expr: >-
           min by (job) (raftkv_backup_lag_seconds) > 60
-          or (max by (job) (max_over_time(raftkv_backup_lag_seconds[1d])) unless max by (job) (raftkv_backup_lag_seconds))
+          or (max by (job) (max_over_time(raftkv_backup_lag_seconds[1d]))
+          unless max by (job) (raftkv_backup_lag_seconds)
+          unless max by (job) (max_over_time(raftkv_backup_stop_timestamp_seconds[1d])) + 120
+          >= max by (job) (max_over_time(timestamp(raftkv_backup_lag_seconds)[1d:1m])))
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -35,6 +35,11 @@ tests:
       - { series: 'raftkv_backup_lag_seconds{job="raftkv-stopped", instance="one"}', values: 0+300x24 }
       # This backup has stopped, and its node has restarted.
       - { series: 'raftkv_backup_lag_seconds{job="raftkv-forgotten", instance="one"}', values: 0.2x3 }
+      # Its earlier stop on purpose excuses nothing.
+      - { series: 'raftkv_backup_stop_timestamp_seconds{job="raftkv-forgotten", instance="three"}', values: 60x24 }
+      # This backup was stopped on purpose.
+      - { series: 'raftkv_backup_lag_seconds{job="raftkv-ended", instance="one"}', values: 0.2x3 stale }
+      - { series: 'raftkv_backup_stop_timestamp_seconds{job="raftkv-ended", instance="one"}', values: _x4 910x20 }
     alert_rule_test:
       - alertname: RaftkvBackupLags
         eval_time: 1h
@@ -68,3 +73,15 @@ tests:
             exp_annotations:
               summary: raftkv-as-etcd has a nearly full quota
               description: Delete keys, or run raftkv quota change. raftkv status names the prefix and the bound.
+  - interval: 5m
+    input_series:
+      - { series: 'up{job="raftkv", instance="one"}', values: 1x2 stale }
+    alert_rule_test:
+      - { alertname: RaftkvClusterGone, eval_time: 10m }
+      - alertname: RaftkvClusterGone
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: Prometheus finds no node of raftkv
+              description: Check whether the pods can be scheduled and started. See raftkv manual helm.

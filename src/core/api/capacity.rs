@@ -22,9 +22,6 @@ pub enum CapacityLimit {
 }
 
 impl CapacityLimit {
-    /// The beginning of each problem in a status that reports such refusals.
-    pub const PROBLEM: &str = "it has refused clients at its limit on";
-
     pub const ALL: [CapacityLimit; 11] = {
         use CapacityLimit::*;
         [

@@ -60,6 +60,7 @@ impl Request {
             | Request::Storage
             | Request::Report
             | Request::Members
+            | Request::MembersBeforeStop { .. }
             | Request::Transfer { .. } => Ok(()),
             Request::ChangeMembers { change, .. } => check_change(change),
         }

@@ -143,7 +143,7 @@ impl Request {
                 row(ChangeMembers, Subject::NoKey, PROFILES_LEVEL)
             }
             Request::ChangeMembers { .. } | Request::Transfer { .. } => row(ChangeMembers, Subject::NoKey, 0),
-            Request::Members => row(ListMembers, Subject::NoKey, 0),
+            Request::Members | Request::MembersBeforeStop { .. } => row(ListMembers, Subject::NoKey, 0),
             Request::Status
             | Request::Scrub
             | Request::Latency

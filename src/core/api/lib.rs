@@ -15,6 +15,7 @@
 // | `access`, `members`, `fitness` | users and rights; the cluster's members, and their fitness to lead |
 // | `image`, `log`, `restored_revision` | backups and restores |
 // | `reports`, `capacity`, `survey`, `close_reason` | reports about a node, its data and its connections |
+// | `health`, `sentences` | the problems of a node; the facts in released fields that hold only a sentence |
 // | `latency`, `load`, `slow`, `incident`, `timeline` | the timing of requests |
 // | `release` | the releases with their feature levels, and the hold of an upgrade |
 // | `redis` | calls of scripts, and the cursors of scans |
@@ -40,6 +41,8 @@ mod error;
 pub mod expiry;
 #[doc(hidden)]
 pub mod fitness;
+#[doc(hidden)]
+pub mod health;
 mod image;
 #[doc(hidden)]
 pub mod incident;
@@ -84,6 +87,8 @@ mod routine_bounds;
 #[doc(hidden)]
 pub mod run;
 #[doc(hidden)]
+pub mod sentences;
+#[doc(hidden)]
 pub mod simple;
 mod slow;
 #[doc(hidden)]
@@ -118,8 +123,6 @@ pub use latency::{Latency, Percentiles, StageLatency};
 pub use load::{LOAD_SAMPLES_MAX, LatencyBucket, LoadSample, NodeLoad};
 #[doc(hidden)]
 pub use log::{LogPage, LogPoll};
-#[doc(hidden)]
-pub use members::ChangeRefusal;
 pub use members::{MemberChange, MemberList, MemberRole, MemberStatus};
 #[doc(hidden)]
 pub use paged_scan::{ListingRestarts, PagedScan};
@@ -135,6 +138,8 @@ pub use request::MemberRequest as MemberQuestion;
 #[doc(hidden)]
 pub use request::{Answer, MemberRequest};
 pub use request::{IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, ScrubStatus, Status, WriteId};
+#[doc(hidden)]
+pub use sentences::ChangeRefusal;
 pub use slow::{
     Cause, ClientShare, PeakShare, SLOW_KEY_BYTES_MAX, SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest,
 };

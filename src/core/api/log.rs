@@ -11,6 +11,8 @@ pub struct LogPoll {
     pub after: EntryId,
     /// The age of the latest moment up to which the client has stored all changes durably. The node shows it as a metric.
     pub lag: Duration,
+    /// The backup is stopped on purpose after this poll, so the node must not report a growing lag.
+    pub is_last: bool,
 }
 
 /// The entries and the digest are those of a state whose signing key is blank, like a [`super::Request::WholeImage`].

@@ -1,12 +1,9 @@
 //! The members of a cluster, and how a client changes them.
 
-use std::fmt;
 use std::sync::Arc;
 
 use raftkv_base::url::Url;
 use raftkv_base::{InstanceId, LogIndex, MemberProfile, NodeId};
-
-use crate::{Error, ErrorCode};
 
 /// A change of the members. The leader makes one change at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,52 +58,6 @@ pub enum MemberChange {
     },
 }
 
-/// The refusals of a change that etcd's clients tell apart. They share their error codes, so the leader's sentence contains the
-/// phrase that the refusal displays. Older leaders write the same phrases.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
-pub enum ChangeRefusal {
-    Changing,
-    LeaderNotReady,
-    UnknownMember,
-    IdTaken,
-    UrlTaken,
-    TooManyLearners,
-    Unstarted,
-    Lagging,
-    OnlyVoter,
-    VotersMissing,
-    OtherDirectory,
-}
-
-impl ChangeRefusal {
-    const PHRASES: [(ChangeRefusal, &str); 11] = [
-        (ChangeRefusal::Changing, "another change of the members is not complete yet"),
-        (ChangeRefusal::LeaderNotReady, "the leader can't change the members yet"),
-        (ChangeRefusal::UnknownMember, "is no member; the members are"),
-        (ChangeRefusal::IdTaken, "is the id of a present or former member"),
-        (ChangeRefusal::UrlTaken, "already has the address of the peer URL"),
-        (ChangeRefusal::TooManyLearners, "learners, which is the limit"),
-        (ChangeRefusal::Unstarted, "its votes could not count"),
-        (ChangeRefusal::Lagging, "does not keep up with the log yet"),
-        (ChangeRefusal::OnlyVoter, "is the only voter"),
-        (ChangeRefusal::VotersMissing, "can't be reached, or only with another data directory"),
-        (ChangeRefusal::OtherDirectory, "by another data directory than"),
-    ];
-
-    pub fn of(error: &Error) -> Option<ChangeRefusal> {
-        let (refusal, _) = ChangeRefusal::PHRASES.into_iter().find(|(_, phrase)| error.message.contains(phrase))?;
-        matches!(error.code, ErrorCode::BadArguments | ErrorCode::Busy).then_some(refusal)
-    }
-}
-
-impl fmt::Display for ChangeRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let row = ChangeRefusal::PHRASES.into_iter().find(|(refusal, _)| refusal == self);
-        f.write_str(row.expect("each refusal has a phrase").1)
-    }
-}
-
 /// The members of the cluster, as the leader sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -132,6 +83,12 @@ pub struct MemberStatus {
     pub matched: LogIndex,
     /// Why the member does not work as it should. Empty: it does.
     pub problem: String,
+    /// The code of `problem`. Empty from an older version.
+    #[doc(hidden)]
+    pub problem_code: String,
+    /// A command waits until this member can be stopped.
+    #[doc(hidden)]
+    pub waits_to_stop: bool,
     #[doc(hidden)]
     pub profile: Option<MemberProfile>,
 }
@@ -173,6 +130,8 @@ impl MemberStatus {
             replaces: None,
             matched: LogIndex::ZERO,
             problem: String::new(),
+            problem_code: String::new(),
+            waits_to_stop: false,
             profile: None,
         }
     }

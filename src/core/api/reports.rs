@@ -6,6 +6,7 @@ use std::time::Duration;
 use raftkv_base::{InstanceId, LogIndex, NodeId, Revision, Term};
 
 use crate::access::QuotaInfo;
+use crate::health::HealthReport;
 use crate::release::Compatibility;
 
 /// The data that a node stores, and the space that they take.
@@ -49,6 +50,9 @@ pub struct StoredData {
     /// `None` from an older version.
     #[doc(hidden)]
     pub compatibility: Option<Compatibility>,
+    /// `None` from an older version.
+    #[doc(hidden)]
+    pub health: Option<HealthReport>,
 }
 
 /// A member has got a new data directory under its old id.
@@ -206,6 +210,8 @@ pub struct ContinuousBackup {
     pub since_poll: Duration,
     /// The age of the latest moment that the service has stored.
     pub lag: Duration,
+    /// The service has said that it is stopped on purpose.
+    pub is_stopped: bool,
 }
 
 impl ContinuousBackup {
@@ -214,12 +220,12 @@ impl ContinuousBackup {
 
     #[doc(hidden)]
     pub fn new(since_poll: Duration, lag: Duration) -> ContinuousBackup {
-        ContinuousBackup { since_poll, lag }
+        ContinuousBackup { since_poll, lag, is_stopped: false }
     }
 
-    /// Whether the service has polled this node within the last seconds.
+    /// Whether the service has polled this node within the last seconds, and will poll again.
     pub fn is_running(&self) -> bool {
-        self.since_poll < ContinuousBackup::POLL_PAUSE_MAX
+        !self.is_stopped && self.since_poll < ContinuousBackup::POLL_PAUSE_MAX
     }
 }
 

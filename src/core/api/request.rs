@@ -130,6 +130,9 @@ pub enum Request {
     /// no such sample, the answer begins with its oldest one. An older version answers with its status instead.
     #[doc(hidden)]
     Load { after_ms: u64 },
+    /// Like [`Request::Members`], and tells the leader that `node` waits until it can be stopped.
+    #[doc(hidden)]
+    MembersBeforeStop { node: NodeId },
 }
 
 impl From<Instruction> for Request {
@@ -479,10 +482,4 @@ pub struct PeerStatus {
     pub matched: Option<LogIndex>,
     /// Whether the peer counts in a majority. `false` if its data directory is not the one that the cluster knows.
     pub counted: bool,
-}
-
-impl PeerStatus {
-    /// [`PeerStatus::down_because`] begins with these words if the peer has refused the link.
-    #[doc(hidden)]
-    pub const REFUSES: &str = "it refuses";
 }

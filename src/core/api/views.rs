@@ -97,6 +97,7 @@ view! {
         Log(poll: LogPoll),
         OfMember { node: NodeId, question: MemberRequest },
         Load { after_ms: u64 },
+        MembersBeforeStop { node: NodeId },
     }
 }
 

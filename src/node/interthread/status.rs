@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raftkv_api::ContinuousBackup;
 use raftkv_api::fitness::ProcessLoad;
+use raftkv_api::{ContinuousBackup, LogPoll};
 use raftkv_base::{Moment, Term, whole_ms};
 
 use crate::defragment_calls::DefragmentCalls;
@@ -27,8 +27,8 @@ pub struct NodeStatus {
     election_timeout_ms: AtomicU64,
     /// The cluster time, in whole seconds.
     cluster_second: AtomicU64,
-    /// The time of the last poll of a continuous backup, and its lag then.
-    backup_lag: Mutex<Option<(Moment, Duration)>>,
+    /// The time of the last poll of a continuous backup, and the state of the backup then.
+    backup_poll: Mutex<Option<(Moment, ContinuousBackup)>>,
     /// The monitor thread writes it.
     process_load: Mutex<ProcessLoad>,
     pub conditions: NodeConditions,
@@ -110,14 +110,18 @@ impl NodeStatus {
         *self.process_load.lock()
     }
 
-    pub fn publish_backup_lag(&self, now: Moment, lag: Duration) {
-        *self.backup_lag.lock() = Some((now, lag));
+    pub fn publish_backup_poll(&self, now: Moment, poll: &LogPoll) {
+        let mut backup = ContinuousBackup::new(Duration::ZERO, poll.lag);
+        backup.is_stopped = poll.is_last;
+        *self.backup_poll.lock() = Some((now, backup));
     }
 
     /// `None`: no continuous backup has polled this node since its start.
     pub fn continuous_backup(&self, now: Moment) -> Option<ContinuousBackup> {
-        let (polled, lag) = (*self.backup_lag.lock())?;
-        Some(ContinuousBackup::new(now.since(polled), lag.saturating_add(now.since(polled))))
+        let (polled_at, mut backup) = (*self.backup_poll.lock())?;
+        backup.since_poll = now.since(polled_at);
+        backup.lag = backup.lag.saturating_add(backup.since_poll);
+        Some(backup)
     }
 }
 
@@ -140,15 +144,17 @@ pub enum NodeCondition {
     Removed,
     /// A committed entry proves the removal. `Removed` also holds for a new node that is cut off before its log names it.
     RemovalConfirmed,
-    /// The log names the node with its data directory, and no rejoin of the node is in progress. An empty node lacks this condition.
-    Listed,
-    /// The node is a learner that will get a vote by itself, or its promotion is in progress.
-    Joining,
+    /// No problem keeps the node out of majorities. An empty node lacks this condition.
+    Counted,
+    /// The node has each vote that it is meant to have. Otherwise the cluster tolerates fewer failures than its operator assumes.
+    Voting,
+    /// The node gets its data from another node, or waits for that.
+    AwaitsData,
 }
 
 /// One flag for each [`NodeCondition`].
 #[derive(Debug, Default)]
-pub struct NodeConditions([AtomicBool; 10]);
+pub struct NodeConditions([AtomicBool; 11]);
 
 impl NodeConditions {
     #[inline]
@@ -156,9 +162,8 @@ impl NodeConditions {
         self.0[condition as usize].load(Ordering::Relaxed)
     }
 
-    /// Whether the node lacks a vote that it is meant to have. The cluster then tolerates fewer failures than its operator assumes.
     pub fn awaits_vote(&self) -> bool {
-        !self.has(NodeCondition::Listed) || self.has(NodeCondition::Joining)
+        !self.has(NodeCondition::Voting)
     }
 
     pub fn publish(&self, condition: NodeCondition, holds: bool) {

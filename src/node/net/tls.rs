@@ -21,6 +21,7 @@ use raftkv_api::{Outcome, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{TLS_RELOAD_INTERVAL, WARNING_PAUSE};
 use raftkv_clock::unix_ms;
+use raftkv_health::{Problem, status_sentences};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::ConnectionId;
 use raftkv_interthread::users::unverified_peers::UnverifiedPeers;
@@ -35,9 +36,6 @@ use crate::{SharedRoster, SplitTls};
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop::gate";
-
-const LOGIN_WITHOUT_USERS: &str =
-    "clients need no certificate, and authentication is not on, which keeps nobody out: run raftkv auth enable";
 
 /// The TLS settings of a port, or of one of its listeners.
 #[derive(Clone, Debug)]
@@ -182,39 +180,48 @@ impl TlsPolicy {
         }
     }
 
-    /// Adds this node's TLS problems to its status, and the expiry of its certificate to its storage report.
+    /// Adds this node's TLS problems to its own reports, and the expiry of its certificate.
     #[inline]
     pub fn add_certificate_facts(&self, reply: &mut Reply, roster: &SharedRoster, shared: &SharedState) {
-        let Some(tls) = &self.tls else { return };
+        if self.tls.is_none() {
+            return;
+        }
         match &mut reply.result {
             Ok(Outcome::Status(status)) if Some(status.id) == roster.own() => {
-                status.problems.extend(self.certificates().flat_map(Certificates::problems));
-                // The warnings below are for an unfinished change to TLS. They don't apply if peers and clients have
-                // separate rules. The TLS mode then follows from the operator's URLs, and is permanent.
-                if tls.certificates.counterpart().is_some() {
-                    return;
-                }
-                status.problems.extend((tls.mode == TlsMode::Optional).then(|| about_optional_mode(roster)));
-                let is_open = tls.mode == TlsMode::Login && shared.served.access_mode() != AccessMode::On;
-                status.problems.extend(is_open.then(|| LOGIN_WITHOUT_USERS.to_string()));
+                status.problems.extend(status_sentences(&self.problems(roster, shared)));
             }
             Ok(Outcome::Storage(stored)) => {
-                stored.certificate_expires_ms = self.certificates().map(Certificates::expires).min().map(unix_ms)
+                // The report may come from another member.
+                let Some(health) = stored.health.as_mut().filter(|health| Some(health.node) == roster.own()) else {
+                    return;
+                };
+                health.problems.extend(self.problems(roster, shared).iter().map(Problem::report));
+                stored.certificate_expires_ms = self.certificates().map(Certificates::expires).min().map(unix_ms);
             }
             _ => {}
         }
     }
-}
 
-/// Builds the warning for a node with optional TLS. The warning tells the operator the next step. In this mode, a link
-/// falls back to plain TCP after any failure of TLS. The operator must fix such a link first, because requiring TLS
-/// would split the cluster.
-fn about_optional_mode(roster: &SharedRoster) -> String {
-    let plain = roster.get().plain_links.first().copied();
-    let next = plain.map_or("restart it without --tls-mode when all clients use TLS".to_string(), |peer| {
-        format!("its link to node {peer} has no TLS yet, so check the certificates of both")
-    });
-    format!("TLS is optional, which keeps nobody out: {next}")
+    #[cold]
+    fn problems(&self, roster: &SharedRoster, shared: &SharedState) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for certificates in self.certificates() {
+            problems.extend(certificates.expiry_problem().map(Problem::CertificateExpires));
+            problems.extend(certificates.file_problems().into_iter().map(Problem::CertificateFiles));
+        }
+        // The other problems are about an unfinished change to TLS. They don't apply if peers and clients have separate rules.
+        // The TLS mode then follows from the operator's URLs, and is permanent.
+        let Some(tls) = self.tls.as_ref().filter(|tls| tls.certificates.counterpart().is_none()) else {
+            return problems;
+        };
+        if tls.mode == TlsMode::Optional {
+            problems.push(Problem::TlsOptional { plain_link: roster.get().plain_links.first().copied() });
+        }
+        if tls.mode == TlsMode::Login && shared.served.access_mode() != AccessMode::On {
+            problems.push(Problem::AuthenticationOff);
+        }
+        problems
+    }
 }
 
 /// The number of unauthenticated connections from each address. Only the loops of the port take this lock.

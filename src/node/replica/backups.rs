@@ -92,7 +92,7 @@ pub fn read_log_page(
     poll: &LogPoll,
 ) -> BackupStep {
     auditor.on_log_poll(state, recipient, poll.after.index);
-    state.shared().status.publish_backup_lag(now, poll.lag);
+    state.shared().status.publish_backup_poll(now, poll);
     let is_continued =
         poll.after.index <= state.applied() && cluster.raft().term_at(poll.after.index) == Some(poll.after.term);
     let mut page = Box::new(LogPage {

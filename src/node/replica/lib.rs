@@ -18,7 +18,7 @@
 //! | `cluster` | the Raft state, the peers, the leader and the feature level |
 //! | `state_machine` | the key-value state, and the applied index |
 //! | `writes` | a write's way into the log, and its answer; the budget for the data and the history |
-//! | `reads` | a read's confirmation, and its answer |
+//! | `reads` | a read's confirmation, and its answer; other answers that need such a confirmation |
 //! | `forwarding` | requests for the leader, also across a change of the leader |
 //! | `node_requests`, `backups` | requests about one node; images and pages of the log |
 //! | `watches` | the signals for the watch engines |
@@ -33,6 +33,7 @@
 //! | `memory` | the limits that follow from this node's memory; keeps the state within them |
 //! | `defragmenter` | when the node defragments its memory |
 //! | `jobs`, `log_pages` | the work that the replica gives to other threads |
+//! | `tick_plan` | the deadlines for which an idle replica wakes |
 //! | `limits` | the limits of this crate |
 //! | `testing`, `mutants` | support for tests; planted bugs |
 
@@ -68,6 +69,7 @@ mod state_machine;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod tick_plan;
 mod time;
 mod watches;
 mod writes;
@@ -77,11 +79,11 @@ pub use cluster::wrong_cluster::PEERS_AWAITED;
 pub use coordination::{Replica, ReplicaConfig, RequestLocation};
 pub use defragmenter::RETURN_DELAY;
 pub use effects::{Effects, Recipient};
-pub use health::problems::describe_silence;
 pub use login_demand::RootPassword;
 pub use members::profiles::MemberSettings;
 pub use memory::{AMPLE_HEADROOM_BYTES, MemoryLimits};
 pub use snapshots::catching_up::LogGrowth;
+pub use tick_plan::TickPlan;
 pub use time::compaction::{AutoCompaction, RetentionPolicy};
 pub use time::trimming::HistoryBudget;
 pub use writes::budget::MemoryUse;

@@ -11,6 +11,7 @@ use raftkv_api::{CommandKind, Error, ErrorCode, Handling, Instruction, Request, 
 use raftkv_auth::{Access, ROOT, secrets};
 use raftkv_base::limits::ACCESS_LEVEL;
 use raftkv_base::{LogIndex, Moment, Term};
+use raftkv_health::Problem;
 
 use crate::cluster::ClusterState;
 use crate::cluster::levels::{level_in_log, why_below_level};
@@ -156,19 +157,12 @@ impl LoginGate {
     }
 
     /// Why the gate stays closed although the cluster has a leader.
-    pub fn problem(&self, cluster: &ClusterState, state: &StateMachine) -> Option<String> {
+    pub fn problem(&self, cluster: &ClusterState, state: &StateMachine) -> Option<Problem> {
         if self.root_password.is_none() || !state.shared().served.is_gate_closed() || !cluster.has_leader() {
             return None;
         }
-        let way_out = if state.has_applied_own_entry(cluster) {
-            why_below_level(cluster, ACCESS_LEVEL)
-                .unwrap_or_else(|| "if this lasts, give root the role root, and run raftkv auth enable".to_string())
-        } else {
-            "if this lasts, give the leader that option too".to_string()
-        };
-        Some(format!(
-            "it has --root-password-file, and admits only root's certificate until authentication is on; {way_out}"
-        ))
+        let leads = state.has_applied_own_entry(cluster);
+        Some(Problem::AuthenticationPending { leads, below_level: why_below_level(cluster, ACCESS_LEVEL) })
     }
 }
 

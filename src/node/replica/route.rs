@@ -62,7 +62,7 @@ pub enum BackupRoute<'a> {
 
 #[derive(Clone, Copy, Debug)]
 pub enum MembersRoute<'a> {
-    List,
+    List { waits_to_stop: Option<NodeId> },
     Change { change: &'a MemberChange, force: bool },
     Transfer { to: Option<NodeId> },
 }
@@ -122,7 +122,10 @@ impl<'a> Route<'a> {
             RequestView::WholeImage => Route::backup(BackupRoute::WholeImage),
             RequestView::Log(poll) => Route::backup(BackupRoute::Log(poll)),
 
-            RequestView::Members => Route::members(MembersRoute::List),
+            RequestView::Members => Route::members(MembersRoute::List { waits_to_stop: None }),
+            RequestView::MembersBeforeStop { node } => {
+                Route::members(MembersRoute::List { waits_to_stop: Some(*node) })
+            }
             RequestView::ChangeMembers { change, force } => {
                 Route::members(MembersRoute::Change { change, force: *force })
             }

@@ -182,6 +182,12 @@ impl Rig {
         self.turn(|replica, now, effects| replica.on_disk(now, event, effects))
     }
 
+    /// The sentences of the status.
+    pub fn problems(&self) -> Vec<String> {
+        raftkv_health::status_sentences(&self.replica.find_problems(self.now, raftkv_base::OptionNames::OF_NODE))
+            .collect()
+    }
+
     pub fn tick(&mut self) -> Effects {
         self.turn(|replica, now, effects| replica.tick(now, effects))
     }

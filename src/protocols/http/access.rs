@@ -13,7 +13,7 @@ use super::request::HttpRequest;
 use super::response::HttpResponse;
 use super::routes::{Handled, respond, run_routine, unexpected};
 use super::user::{has_right, with_identity};
-use crate::json::{quota_json, user_json};
+use raftkv_json::{quota_json, user_json};
 
 pub fn describe(request: &HttpRequest) -> Handled {
     Query::parse(&request.query, &[])?;

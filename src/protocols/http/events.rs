@@ -20,7 +20,7 @@ use super::query::{self, Query};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, HttpStep, ask, respond, unexpected};
-use crate::json::change_json;
+use raftkv_json::change_json;
 
 /// Each poll ends with an `id`, which also keeps proxies from closing a quiet stream.
 const POLL_WAIT: Duration = Duration::from_secs(10);

@@ -24,7 +24,7 @@ use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, run_routine, unexpected};
 use super::user::{has_right, with_identity};
-use crate::json::bytes_json;
+use raftkv_json::bytes_json;
 
 const PAGE_ENTRIES: u64 = 100;
 /// Consensus can't apply entries during the search.

@@ -10,7 +10,7 @@ use super::query::Query;
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, unexpected};
-use crate::json::version_json;
+use raftkv_json::version_json;
 
 const PAGE_VERSIONS: u64 = 100;
 

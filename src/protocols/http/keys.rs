@@ -14,7 +14,7 @@ use super::query::{self, Query};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, run_routine, unexpected};
-use crate::json::{outcome_json, page_json, transaction_json};
+use raftkv_json::{outcome_json, page_json, transaction_json};
 
 pub const PATH: &str = "/v1/kv/";
 const PAGE_KEYS: u64 = 1000;

@@ -19,9 +19,7 @@
 //! | `etcd_node` | the node, as these calls see it |
 //! | `probes` | health and readiness, also in etcd's forms |
 //! | `monitoring`, `metrics`, `page` | the status; the text for Prometheus; the live page |
-//! | `next_step` | the advice for a cluster without a leader, which `raftkv status` gives too |
 //! | `limits` | the limits of this crate |
-//! | `json` | answers as JSON |
 //! | `history` | the versions of one key |
 //! | `folders` | listings by folder, and Redis's databases |
 //! | `activity` | the load of each member in the last hour, and the recent events |
@@ -37,15 +35,12 @@ mod gateway;
 mod grpc;
 mod history;
 mod http2;
-pub mod json;
 mod keys;
 #[doc(hidden)]
 pub mod limits;
 mod login;
 mod metrics;
 mod monitoring;
-#[doc(hidden)]
-pub mod next_step;
 mod origin;
 mod page;
 mod port;

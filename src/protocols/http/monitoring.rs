@@ -10,6 +10,7 @@ use raftkv_api::{
     Status, StoredData,
 };
 use raftkv_base::NodeId;
+use raftkv_health::reports_of;
 use raftkv_metrics::BUCKET_BOUNDS_US;
 use serde_json::{Value, json};
 
@@ -19,8 +20,8 @@ use super::query::Query;
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, run_routine, unexpected};
-use crate::json::{bytes_json, quota_summary_json, slow_json, status_json, storage_json};
-use crate::next_step::{NextStep, NodeAnswer};
+use raftkv_health::next_step::{NextStep, NodeAnswer};
+use raftkv_json::{add_health, bytes_json, quota_summary_json, slow_json, status_json, storage_json};
 
 /// A scrape that has taken this long leaves out the shares of the clients.
 const SLOW_SCRAPE: Duration = Duration::from_secs(1);
@@ -64,6 +65,7 @@ pub fn metrics() -> Handled {
 pub fn status() -> Handled {
     with_facts(|status, stored, site| {
         let mut object = status_json(status);
+        add_health(&mut object, &reports_of(status, stored));
         (object["storage"], object["counts"]) = (json!(stored.map(storage_json)), counts_json(site));
         object["quotas"] = json!(stored.and_then(|stored| stored.quotas.as_ref()).map(quota_summary_json));
         object["authentication"] = json!(site.shared.served.access_mode().as_str());
@@ -98,13 +100,13 @@ pub fn node(request: &HttpRequest, site: &Site) -> Handled {
             _ => None,
         };
         ask(of_node(MemberRequest::Storage), move |stored, _| {
-            let stored = if let Ok(Outcome::Storage(stored)) = stored { Some(storage_json(&stored)) } else { None };
+            let stored = if let Ok(Outcome::Storage(stored)) = stored { Some(stored) } else { None };
             ask(of_node(MemberRequest::Status), move |status, _| {
                 let Outcome::Status(status) = status? else { return unexpected() };
-                respond(HttpResponse::json(
-                    200,
-                    &json!({ "status": status_json(&status), "storage": stored, "slow": slow }),
-                ))
+                let mut shown = status_json(&status);
+                add_health(&mut shown, &reports_of(&status, stored.as_deref()));
+                let storage = stored.as_deref().map(storage_json);
+                respond(HttpResponse::json(200, &json!({ "status": shown, "storage": storage, "slow": slow })))
             })
         })
     })
@@ -137,7 +139,7 @@ fn ask_for_next_step(mut unasked: Vec<NodeId>, mut answers: Vec<NodeAnswer>) -> 
 }
 
 fn respond_with_step(step: Option<NextStep>) -> Handled {
-    respond(HttpResponse::json(200, &json!({ "next_step": step.as_ref().map(NextStep::to_json) })))
+    respond(HttpResponse::json(200, &json!({ "next_step": step.as_ref().map(raftkv_json::next_step_json) })))
 }
 
 pub fn prefixes(request: &HttpRequest) -> Handled {

@@ -16,7 +16,7 @@ use raftkv_net::{LocalAccess, MultiplexedProtocol, MultiplexedSettings, NetLimit
 use raftkv_server::node::start::{Node, NodeError};
 use raftkv_tls::{Certificates, TlsMode};
 
-use super::activity::{ActivitySamples, spawn_sampler};
+use super::activity::spawn_sampler;
 use super::connection::HttpConnection;
 use super::origin::LoggedRefusals;
 use super::rules::{ListenerRules, Services};
@@ -73,7 +73,7 @@ pub struct Site {
     /// The counters of the node's main port and of this port. Each leads to the counters of all loops of its port.
     pub counters: [Arc<NetCounters>; 2],
     pub stages: Option<Arc<Stages>>,
-    pub activity: Arc<ActivitySamples>,
+    pub started: raftkv_base::Moment,
     pub roster: SharedRoster,
     pub shared: Arc<SharedState>,
     pub audit: Option<Arc<dyn AuditSink>>,
@@ -124,7 +124,7 @@ pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
         roster,
         shared,
         audit,
-        activity: Arc::new(ActivitySamples::new(raftkv_clock::now())),
+        started: raftkv_clock::now(),
         node_timeout: 2 * request_timeout,
         ..Site::default()
     };

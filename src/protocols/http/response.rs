@@ -11,7 +11,7 @@ use raftkv_api::{Applied, Error, ErrorCode};
 use raftkv_base::Moment;
 use serde_json::Value;
 
-use crate::json::failure_json;
+use raftkv_json::failure_json;
 
 /// The headers of every response. A stored value may be any user's HTML or script. So a browser must not run it, cache
 /// it, or show it inside another page.

@@ -14,8 +14,8 @@ use super::query::{self, Query};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, unexpected};
-use crate::json::{hex, transaction_json};
 use crate::limits::HTTP_JSON_MARKS_MAX;
+use raftkv_json::{hex, transaction_json};
 
 pub fn run(request: &HttpRequest) -> Handled {
     Query::parse(&request.query, &[])?;

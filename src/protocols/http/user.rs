@@ -15,7 +15,7 @@ use super::query::Query;
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpResponse};
 use super::routes::{Handled, ask, respond, unexpected};
-use crate::json::bytes_json;
+use raftkv_json::bytes_json;
 
 pub fn own(request: &HttpRequest) -> Handled {
     let query = Query::parse(&request.query, &["prefix", "key"])?;

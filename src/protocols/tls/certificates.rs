@@ -123,6 +123,16 @@ impl Certificates {
     /// The problems of the own certificates, with their solutions.
     #[doc(hidden)]
     pub fn problems(&self) -> Vec<String> {
+        self.expiry_problem().into_iter().chain(self.file_problems()).collect()
+    }
+
+    #[doc(hidden)]
+    pub fn expiry_problem(&self) -> Option<String> {
+        about_expiry(&self.trust(), SystemTime::now())
+    }
+
+    #[doc(hidden)]
+    pub fn file_problems(&self) -> Vec<String> {
         let (trust, now) = (self.trust(), SystemTime::now());
         let revoked = trust.is_revoked.then(|| "its certificate is revoked: stop it, or replace the files".to_string());
         let unlisted = trust
@@ -134,7 +144,7 @@ impl Certificates {
         let unreadable = trust.authorities().list_fault();
         let unreadable = unreadable
             .map(|error| format!("it refuses all new connections with a certificate until this is fixed: {error}"));
-        let own = about_expiry(&trust, now).into_iter().chain(revoked).chain(unlisted).chain(unreadable).chain(failure);
+        let own = revoked.into_iter().chain(unlisted).chain(unreadable).chain(failure);
         own.chain(about_blocks(&trust, now)).collect()
     }
 }

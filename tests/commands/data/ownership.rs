@@ -34,7 +34,8 @@ fn assert_belongs_to_service(path: &Path) {
 fn run_on_directory(cluster: &Processes, arguments: &[&str]) {
     let output = Command::new(RAFTKV).args(arguments).arg("--data-dir").arg(cluster.data_dir(1)).output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stderr).contains("start the service instead"), "{output:?}");
+    let advice = String::from_utf8_lossy(&output.stdout);
+    assert!(advice.contains("systemctl start raftkv") && !advice.contains("raftkv node"), "{output:?}");
     assert_belongs_to_service(&cluster.data_dir(1));
 }
 

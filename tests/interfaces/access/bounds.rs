@@ -47,8 +47,8 @@ fn a_rate_holds_for_all_connections_of_its_user_and_for_no_other_user() {
         assert_eq!(refusal.code, ErrorCode::RateLimited, "{refusal}");
         (0..20).for_each(|_| assert!(cluster.root.ask(&request).is_ok()));
     }
-    let status = format!("{:?}", cluster.root.ask(&raftkv::api::Request::Status));
-    assert!(status.contains("at its limit on the rate of a user, 2 times"), "{status}");
+    let report = format!("{:?}", cluster.root.ask(&Request::Storage));
+    assert!(report.contains("at its limit on the rate of a user, 2 times"), "{report}");
     let mut shop = cluster.link(1, Some("shop"));
     eventually("time refills the allowance", || shop.ask(&get("k")).is_ok());
 }

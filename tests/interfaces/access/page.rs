@@ -101,7 +101,7 @@ fn open_single_keys(browser: &Browser, cluster: &mut Guarded) {
 
 fn monitor_by_a_token(browser: &Browser, token: &str) {
     log_in(browser, "", token);
-    browser.shows("#state", "Running, no backup");
+    browser.shows("#state", "Healthy");
     browser.shows("#note", "may not");
     assert_only_a_session_token_is_stored(browser);
     browser.press("#to-access");

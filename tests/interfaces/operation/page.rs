@@ -26,6 +26,7 @@ fn the_overview_shows_backups_charts_clients_and_failures() {
     see_earlier_load_in_the_charts(&browser, &site, leader, follower);
     add_up_samples(&browser);
     group_slow_requests(&browser);
+    add_up_shares(&browser);
     browser.at_both_widths(|| see_the_other_nodes(&browser, &site, leader));
     browser.at_both_widths(|| browser.shows("#state", "Running, backup stopped"));
     site.succeed("raftkv quota set listed --keys 1 --timeout-ms 60000");
@@ -58,12 +59,13 @@ impl Drop for ContinuousBackup {
 }
 
 fn see_the_backups(browser: &Browser, site: &Site) {
-    browser.at_both_widths(|| browser.shows("#state", "Running, no backup"));
+    browser.at_both_widths(|| browser.shows("#notices", "No node reports a backup"));
+    browser.shows("#state", "Healthy");
+    browser.shows("#notices", "upgrade hold: 0.3.2");
     site.succeed("raftkv backup first.backup --timeout-ms 60000; mkdir changes");
     browser.at_both_widths(|| {
-        browser.shows("#state", "Healthy");
-        browser.shows("#facts > :first-child", " ago");
-        browser.shows("#facts > :nth-child(2)", "since the nodes started");
+        browser.shows("#facts > :nth-last-child(3)", " ago");
+        browser.shows("#facts > :nth-last-child(2)", "since the nodes started");
     });
     let mut follow = Command::new(RAFTKV);
     follow
@@ -71,7 +73,7 @@ fn see_the_backups(browser: &Browser, site: &Site) {
         .arg(site.path("changes"))
         .env("RAFTKV_SERVERS", site.cluster.addresses().join(","));
     let _service = ContinuousBackup(follow.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-    browser.at_both_widths(|| browser.shows("#facts > :nth-child(2)", "lag "));
+    browser.at_both_widths(|| browser.shows("#facts > :nth-last-child(2)", "lag "));
 }
 
 /// No client writes after the reload, so the latency of writes must come from the samples of the `other` node.
@@ -117,6 +119,18 @@ fn group_slow_requests(browser: &Browser) {
          })",
     );
     assert_eq!(groups, json!(["Fsync, node 1: 80 requests, up to 1 s", "Pause, node 1: 1 request, 1 s"]));
+}
+
+/// Each client causes all the work of its node.
+fn add_up_shares(browser: &Browser) {
+    let shares = browser.evaluate(
+        "import('./page/slow.mjs').then(({ showClientsAndSlowRequests }) => {
+           const report = (id, cost_bytes_per_second) => [id, { slow: { id, requests: [], shares: [{ ratio: 1, cost_bytes_per_second }] } }];
+           showClientsAndSlowRequests({ reports: new Map([report(1, 300), report(2, 100)]) });
+           return Array.from(document.querySelectorAll('#clients tbody tr'), (row) => row.children[2].textContent);
+         })",
+    );
+    assert_eq!(shares, json!(["75.0 %", "25.0 %"]));
 }
 
 /// Only the leader gets the key `listed`, so the page's node must have asked the leader.
@@ -180,7 +194,7 @@ fn see_that_the_status_is_not_current(browser: &Browser) {
     browser.press("#to-overview");
     for (fault, problem) in [(limited, Some("polls more slowly")), (hung, Some("slow to answer")), (hidden, None)] {
         browser.reload();
-        browser.shows("#state", "Running");
+        browser.awaits("/^raftkv: (Healthy|Running)/.test(document.title)");
         browser.evaluate(&format!("void ({fault})"));
         browser.awaits("document.title === 'raftkv: Not current'");
         if let Some(problem) = problem {

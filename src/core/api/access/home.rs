@@ -126,6 +126,7 @@ impl Home {
             | Request::Report
             | Request::ChangeMembers { .. }
             | Request::Members
+            | Request::MembersBeforeStop { .. }
             | Request::Transfer { .. }
             | Request::OpenSession
             | Request::Lease(_)

@@ -121,7 +121,7 @@ impl Needs for Request {
             // Each client must find the leader. The node leaves out the parts that need more. This request is also the greeting
             // before any other, so its refusal must not name the status.
             Request::Status => meet(need("use this cluster", Right::Login)),
-            Request::Members => meet(need("list the members", Right::Login)),
+            Request::Members | Request::MembersBeforeStop { .. } => meet(need("list the members", Right::Login)),
             Request::Load { .. } => meet(power("read the load", Privilege::Monitor)),
             Request::Latency => meet(power("read the latencies", Privilege::Monitor)),
             // The node leaves out the keys and users that need more.

@@ -41,6 +41,7 @@ impl Command {
             | Request::ChangeMembers { .. }
             | Request::Transfer { .. }
             | Request::Members
+            | Request::MembersBeforeStop { .. }
             | Request::Status
             | Request::Scrub
             | Request::Latency

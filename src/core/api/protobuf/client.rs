@@ -184,6 +184,7 @@ pub fn check_response_counts(frame: &[u8], parents: &[u32]) -> Result<(), BadFra
         Bound { path: &[24, 15], elements: "problems", max: STATUS_PEERS_MAX },
         Bound { path: &[25, 2], elements: "stages", max: LATENCY_STAGES_MAX },
         Bound { path: &[29, 20], elements: "rejoins", max: STATUS_PEERS_MAX },
+        Bound { path: &[29, 24, 2], elements: "problems", max: STATUS_PEERS_MAX },
         Bound { path: &[31, 1], elements: "members", max: STATUS_PEERS_MAX },
         Bound { path: &[30, 1], elements: "facts", max: REPORT_LINES_MAX },
         Bound { path: &[30, 2], elements: "lines of a log", max: REPORT_LINES_MAX },

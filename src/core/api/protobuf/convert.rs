@@ -106,7 +106,8 @@ pub fn request_to_proto(id: u64, request: &Request, if_not_leading: IfNotLeading
         Request::Slow(command) => Op::Slow(proto::AskSlow { reset: *command == SlowCommand::Reset }),
         Request::Trace(command) => Op::Trace(proto::AskTrace { end: *command == TraceCommand::End }),
         Request::ChangeMembers { change, force } => Op::ChangeMembers(members::change_to_proto(change, *force)),
-        Request::Members => Op::Members(proto::AskMembers {}),
+        Request::Members => Op::Members(proto::AskMembers { waits_to_stop: 0 }),
+        Request::MembersBeforeStop { node } => Op::Members(proto::AskMembers { waits_to_stop: node.get() }),
         Request::Transfer { to } => Op::Transfer(proto::AskTransfer { to: to.map_or(0, NodeId::get) }),
     };
     let no_forward = if_not_leading == IfNotLeading::Refuse;
@@ -245,7 +246,9 @@ pub fn request_from_proto(operation: proto::client_request::Operation) -> Option
         Op::ChangeMembers(asked) => {
             Request::ChangeMembers { force: asked.force, change: members::change_from_proto(asked)? }
         }
-        Op::Members(proto::AskMembers {}) => Request::Members,
+        Op::Members(proto::AskMembers { waits_to_stop }) => {
+            NodeId::new(waits_to_stop).map_or(Request::Members, |node| Request::MembersBeforeStop { node })
+        }
         Op::Transfer(proto::AskTransfer { to }) => Request::Transfer { to: NodeId::new(to) },
     })
 }

@@ -609,6 +609,9 @@ pub struct LogPoll {
     /// The age of the latest moment up to which the client has stored all changes durably.
     #[prost(uint64, tag = "2")]
     pub lag_ms: u64,
+    /// The backup is stopped on purpose after this poll. An older node ignores this field.
+    #[prost(bool, tag = "3")]
+    pub is_last: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LogPage {
@@ -724,7 +727,12 @@ pub mod change_members {
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AskMembers {}
+pub struct AskMembers {
+    /// The id of a node that waits until it can be stopped. 0: none. The leader remembers it for some seconds, if the caller may
+    /// change the members. An older node ignores this field.
+    #[prost(uint32, tag = "1")]
+    pub waits_to_stop: u32,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskTransfer {
     /// The id of the voter that is to lead. 0: the one that can lead soonest.
@@ -1011,6 +1019,33 @@ pub struct Storage {
     pub quotas: ::core::option::Option<QuotaSummary>,
     #[prost(message, optional, tag = "23")]
     pub compatibility: ::core::option::Option<Compatibility>,
+    /// Absent from an older node.
+    #[prost(message, optional, tag = "24")]
+    pub health: ::core::option::Option<Health>,
+}
+/// The problems and notices of one node. Status.problems has the messages of those that are no notices.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Health {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    #[prost(message, repeated, tag = "2")]
+    pub problems: ::prost::alloc::vec::Vec<Problem>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Problem {
+    /// A stable word. `raftkv manual problems` lists the codes.
+    #[prost(string, tag = "1")]
+    pub code: ::prost::alloc::string::String,
+    /// 0 notice, 1 warning, 2 critical. Any other number counts as critical.
+    #[prost(uint32, tag = "2")]
+    pub severity: u32,
+    /// The other member that the problem concerns. 0: none.
+    #[prost(uint32, tag = "3")]
+    pub member: u32,
+    #[prost(string, tag = "4")]
+    pub message: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub next_step: ::prost::alloc::string::String,
 }
 /// The releases to which the cluster can return.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1163,6 +1198,9 @@ pub struct ContinuousBackup {
     /// The age of the latest moment that the service has stored.
     #[prost(uint64, tag = "2")]
     pub lag_ms: u64,
+    /// The last poll has said that the service is stopped on purpose.
+    #[prost(bool, tag = "3")]
+    pub is_stopped: bool,
 }
 /// How far each long operation of a node is, in percent. Absent: the operation does not run.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1249,6 +1287,12 @@ pub struct MemberStatus {
     /// Absent for a member that has only an id and an address.
     #[prost(message, optional, tag = "7")]
     pub profile: ::core::option::Option<MemberProfile>,
+    /// The code of `problem`. Empty from an older node.
+    #[prost(string, tag = "8")]
+    pub problem_code: ::prost::alloc::string::String,
+    /// See AskMembers.
+    #[prost(bool, tag = "9")]
+    pub waits_to_stop: bool,
 }
 /// A member as etcd's clients list it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -26,12 +26,16 @@ pub fn entry_from_proto(entry: proto::Entry) -> Result<Entry, BadFrame> {
 }
 
 pub(super) fn poll_to_proto(poll: &LogPoll) -> proto::LogPoll {
-    proto::LogPoll { after: Some(entry_id_to_proto(poll.after)), lag_ms: whole_ms(poll.lag) }
+    proto::LogPoll { after: Some(entry_id_to_proto(poll.after)), lag_ms: whole_ms(poll.lag), is_last: poll.is_last }
 }
 
 pub(super) fn poll_from_proto(poll: proto::LogPoll) -> LogPoll {
     let proto::EntryId { index, term } = poll.after.unwrap_or_default();
-    LogPoll { after: EntryId { index: LogIndex(index), term: Term(term) }, lag: Duration::from_millis(poll.lag_ms) }
+    LogPoll {
+        after: EntryId { index: LogIndex(index), term: Term(term) },
+        lag: Duration::from_millis(poll.lag_ms),
+        is_last: poll.is_last,
+    }
 }
 
 pub(super) fn page_to_proto(page: &LogPage) -> proto::LogPage {

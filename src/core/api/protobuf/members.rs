@@ -101,6 +101,8 @@ pub fn list_to_proto(list: &MemberList) -> proto::MemberList {
         replaces: member.replaces.map_or(0, NodeId::get),
         matched: member.matched.0,
         problem: member.problem.clone(),
+        problem_code: member.problem_code.clone(),
+        waits_to_stop: member.waits_to_stop,
         profile: member.profile.as_ref().map(profile_to_proto),
     };
     let members = list.members.iter().map(member).collect();
@@ -123,6 +125,8 @@ pub fn list_from_proto(list: proto::MemberList) -> Result<MemberList, BadFrame> 
             replaces: NodeId::new(member.replaces),
             matched: LogIndex(member.matched),
             problem: member.problem,
+            problem_code: member.problem_code,
+            waits_to_stop: member.waits_to_stop,
             profile: member.profile.map(profile_from_proto).transpose()?,
         })
     };

@@ -8,6 +8,7 @@ use super::convert::{instance_from_proto, instance_to_proto, node_id};
 use super::frame::BadFrame;
 use super::generated as proto;
 use crate::access::{Quota, QuotaInfo};
+use crate::health::{HealthReport, ProblemReport, Severity};
 use crate::release::{Compatibility, Release};
 use crate::{
     ContinuousBackup, HandOver, HistoryLimitKind, HistoryRetention, HistorySize, Latency, Leader, OperationProgress,
@@ -189,6 +190,7 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         history_retention,
         ref quotas,
         ref compatibility,
+        ref health,
     } = *storage;
     let progress = Some(proto::Progress { snapshot: writing, backup: reading, install, defragmentation });
     let snapshot = snapshot.map(|StoredSnapshot { index, revision, keys, bytes, taken_ms }| proto::StoredSnapshot {
@@ -213,9 +215,8 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         data_bytes_max,
         certificate_expires_ms,
         progress,
-        continuous_backup: continuous_backup.map(|ContinuousBackup { since_poll, lag }| proto::ContinuousBackup {
-            since_poll_ms: whole_ms(since_poll),
-            lag_ms: whole_ms(lag),
+        continuous_backup: continuous_backup.map(|ContinuousBackup { since_poll, lag, is_stopped }| {
+            proto::ContinuousBackup { since_poll_ms: whole_ms(since_poll), lag_ms: whole_ms(lag), is_stopped }
         }),
         leadership: leadership.as_ref().map(leadership_to_proto),
         memory_bytes_max,
@@ -224,6 +225,7 @@ pub fn storage_to_proto(storage: &StoredData) -> proto::Storage {
         history_retention: history_retention.map(retention_to_proto),
         quotas: quotas.as_ref().map(quotas_to_proto),
         compatibility: compatibility.as_ref().map(compatibility_to_proto),
+        health: health.as_ref().map(health_to_proto),
         history: history.map(|HistorySize { plain_bytes, stored_bytes, stored_bytes_max }| proto::HistorySize {
             plain_bytes,
             stored_bytes,
@@ -252,6 +254,7 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         history_retention,
         ref quotas,
         ref compatibility,
+        ref health,
     } = *said;
     let progress = progress.map_or_else(
         OperationProgress::default,
@@ -284,8 +287,10 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         data_bytes_max,
         certificate_expires_ms,
         progress,
-        continuous_backup: continuous_backup.map(|proto::ContinuousBackup { since_poll_ms, lag_ms }| {
-            ContinuousBackup::new(Duration::from_millis(since_poll_ms), Duration::from_millis(lag_ms))
+        continuous_backup: continuous_backup.map(|backup| ContinuousBackup {
+            since_poll: Duration::from_millis(backup.since_poll_ms),
+            lag: Duration::from_millis(backup.lag_ms),
+            is_stopped: backup.is_stopped,
         }),
         leadership: leadership.as_ref().map(leadership_from_proto),
         memory_bytes_max,
@@ -294,6 +299,7 @@ pub fn storage_from_proto(said: &proto::Storage) -> StoredData {
         history_retention: history_retention.map(retention_from_proto),
         quotas: quotas.as_ref().map(quotas_from_proto),
         compatibility: compatibility.as_ref().and_then(compatibility_from_proto),
+        health: health.as_ref().and_then(health_from_proto),
         history: history.map(|size| HistorySize::new(size.plain_bytes, size.stored_bytes, size.stored_bytes_max)),
     }
 }
@@ -351,6 +357,28 @@ impl From<proto::Release> for Release {
     fn from(proto::Release { major, minor, patch }: proto::Release) -> Release {
         Release { major, minor, patch }
     }
+}
+
+fn health_to_proto(health: &HealthReport) -> proto::Health {
+    let problems = health.problems.iter().map(|problem| proto::Problem {
+        code: problem.code.clone(),
+        severity: problem.severity as u32,
+        member: problem.member.map_or(0, NodeId::get),
+        message: problem.message.clone(),
+        next_step: problem.next_step.clone(),
+    });
+    proto::Health { node: health.node.get(), problems: problems.collect() }
+}
+
+fn health_from_proto(health: &proto::Health) -> Option<HealthReport> {
+    let problems = health.problems.iter().map(|problem| ProblemReport {
+        code: problem.code.clone(),
+        severity: Severity::ALL.get(problem.severity as usize).copied().unwrap_or(Severity::Critical),
+        member: NodeId::new(problem.member),
+        message: problem.message.clone(),
+        next_step: problem.next_step.clone(),
+    });
+    Some(HealthReport { node: NodeId::new(health.node)?, problems: problems.collect() })
 }
 
 fn compatibility_to_proto(Compatibility { oldest_reader, holds }: &Compatibility) -> proto::Compatibility {

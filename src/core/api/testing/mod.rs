@@ -15,6 +15,7 @@ pub use self::access::*;
 pub use self::data::*;
 pub use self::past::*;
 use crate::access::Caller;
+use crate::health::{HealthReport, ProblemReport, Severity};
 use crate::{
     Action, ActionResult, Command, CommandKind, Comparison, Condition, Envelope, Error, ErrorCode, Expected, Found,
     IfNotLeading, ImageChunk, KeyRange, Latency, Leader, MemberChange, MemberList, MemberRole, MemberStatus, Operation,
@@ -187,7 +188,7 @@ pub fn request(random: &mut Random) -> Request {
         11 => Request::Storage,
         12 => Request::Report,
         13 => Request::ChangeMembers { change: member_change(random), force: flag(random) },
-        14 => Request::Members,
+        14 => maybe(random, any_node).map_or(Request::Members, |node| Request::MembersBeforeStop { node }),
         15 => Request::Transfer { to: maybe(random, any_node) },
         7 => Request::Writes((0..1 + random.below(4)).map(|_| operation(random)).collect()),
         2 => Request::Get { key: bytes(random, 1), revision: maybe(random, revision) },
@@ -310,6 +311,8 @@ fn member_list(random: &mut Random) -> MemberList {
         let mut member = MemberStatus::new(any_node(random), text(random).into(), roles[random.below(4) as usize]);
         (member.replaces, member.problem) = (maybe(random, any_node), text(random));
         member.matched = LogIndex(number(random));
+        member.problem_code = text(random);
+        member.waits_to_stop = flag(random);
         member
     };
     let mut list = MemberList::default();
@@ -330,6 +333,16 @@ fn image_chunk(random: &mut Random) -> ImageChunk {
     (*image, *chunk, *data, *is_last) = (random.next(), random.next() as u32, bytes(random, 0), flag(random));
     (*index, *at, *keys, *size) = (LogIndex(number(random)), revision(random), number(random), number(random));
     made
+}
+
+fn problem(random: &mut Random) -> ProblemReport {
+    ProblemReport {
+        code: text(random),
+        severity: Severity::ALL[random.below(3) as usize],
+        member: maybe(random, any_node),
+        message: text(random),
+        next_step: text(random),
+    }
 }
 
 fn storage(random: &mut Random) -> StoredData {
@@ -366,9 +379,12 @@ fn storage(random: &mut Random) -> StoredData {
         directory: maybe(random, |random| InstanceId(random.next().into())),
         member_directories: [(any_node(random), InstanceId(random.next().into()))].into(),
     });
-    made.continuous_backup = maybe(random, |random| {
-        crate::ContinuousBackup::new(Duration::from_millis(number(random)), Duration::from_millis(number(random)))
+    made.continuous_backup = maybe(random, |random| crate::ContinuousBackup {
+        since_poll: Duration::from_millis(number(random)),
+        lag: Duration::from_millis(number(random)),
+        is_stopped: flag(random),
     });
+    made.health = maybe(random, |random| HealthReport { node: any_node(random), problems: several(random, problem) });
     let OperationProgress { snapshot, backup, install, defragmentation } = &mut made.progress;
     for percent in [snapshot, backup, install, defragmentation] {
         *percent = maybe(random, |random| random.below(101) as u32);

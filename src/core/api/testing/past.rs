@@ -17,7 +17,7 @@ fn entry_id(random: &mut Random) -> EntryId {
 }
 
 pub fn log_poll(random: &mut Random) -> LogPoll {
-    LogPoll { after: entry_id(random), lag: Duration::from_millis(number(random)) }
+    LogPoll { after: entry_id(random), lag: Duration::from_millis(number(random)), is_last: random.below(2) == 0 }
 }
 
 pub fn log_page(random: &mut Random) -> LogPage {

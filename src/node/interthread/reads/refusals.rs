@@ -77,12 +77,12 @@ pub fn of_refusal(refusal: &TransactionError) -> Error {
             (ErrorCode::LeaseExpired, format!("lease {id} has ended, or never existed"), "ask for a new lease")
         }
         TransactionError::QuotaExceeded { prefix, quota } => {
-            let bounds = [(quota.bytes, "bytes"), (quota.keys, "keys")].into_iter().filter(|(most, _)| *most > 0);
-            let bounds: Vec<String> = bounds.map(|(most, unit)| format!("{most} {unit}")).collect();
-            let prefix = key_text(prefix, Quotes::Always);
-            let what =
-                format!("the keys with the prefix {prefix} would exceed their quota of {}", bounds.join(" and "));
-            (ErrorCode::QuotaExceeded, what, "delete keys there, or raise the quota")
+            let keys = (quota.keys > 0).then(|| format!("--keys {}", quota.keys));
+            let bytes = (quota.bytes > 0).then(|| format!("--bytes {}", quota.bytes));
+            let (prefix, bounds) =
+                (key_text(prefix, Quotes::Always), Vec::from_iter(keys.into_iter().chain(bytes)).join(" or "));
+            let what = format!("the keys with the prefix {prefix} would exceed their quota at its bound {bounds}");
+            (ErrorCode::QuotaExceeded, what, "delete keys there, or raise the bound with raftkv quota change")
         }
         TransactionError::TooManyLeases => {
             let what =

@@ -31,6 +31,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use raftkv_api::sentences::TWO_PROCESSES;
 use raftkv_base::limits::RIVAL_MEMORY;
 use raftkv_base::{InstanceId, NodeId};
 
@@ -38,9 +39,6 @@ use crate::limits::{RIVAL_RETURNS_MIN, RIVAL_RETURNS_TIME, RIVAL_SILENCE_MAX};
 
 /// A running peer sends several messages a second. After this silence, its machine may be lost together with its directory.
 const KNOWN_SILENCE_MAX: Duration = Duration::from_secs(3);
-
-/// The beginning of every message about two processes. A refused node recognizes such a message by this prefix.
-const OPENING: &str = "two processes run as node ";
 
 /// The properties that distinguish two processes: the data directory, the address that the process announces, and the
 /// host at the other end of its connection.
@@ -183,21 +181,17 @@ pub fn describe(id: NodeId, one: &ProcessIdentity, other: &ProcessIdentity) -> S
         format!("{address:?} (host {})", process.host)
     };
     format!(
-        "{OPENING}{id}, {directories}: one at {}, one at {}. Stop the process that was started by mistake. Keep both \
+        "{TWO_PROCESSES}{id}, {directories}: one at {}, one at {}. Stop the process that was started by mistake. Keep both \
          directories: the cluster may need either",
         process(first),
         process(second)
     )
 }
 
-/// Checks whether the `reason` for a refusal reports two processes with one id. If so, returns the first sentence,
-/// which describes the processes without the advice for the operator.
-pub fn fact(reason: &str) -> Option<&str> {
-    reason.starts_with(OPENING).then(|| reason.split(". ").next().unwrap_or(reason))
-}
-
 #[cfg(test)]
 mod tests {
+    use raftkv_api::sentences::two_processes;
+
     use super::*;
 
     /// Directory `instance`, at `address`, from host 10.0.0.`host`.
@@ -336,8 +330,8 @@ mod tests {
         assert_eq!(text, describe(NodeId::new(2).unwrap(), &other, &one));
         let parts = ["two processes run as node 2, on copies", "\"h:2\" (host 10.0.0.2)", "\"h:9\" (host 10.0.0.9)"];
         assert!(parts.iter().all(|part| text.contains(part)), "{text}");
-        assert!(fact(&text).is_some_and(|fact| fact.ends_with("\"h:9\" (host 10.0.0.9)")), "{text}");
-        assert_eq!(fact("node 1 has no peer 9. It has none"), None);
+        assert!(two_processes(&text).is_some_and(|fact| fact.ends_with("\"h:9\" (host 10.0.0.9)")), "{text}");
+        assert_eq!(two_processes("node 1 has no peer 9. It has none"), None);
         assert!(!text.contains("remove") && !text.contains("delete"), "{text}");
         let text = describe(NodeId::new(2).unwrap(), &one, &process(7, "h:2", 2));
         assert!(text.contains("on data directories") && text.contains(&InstanceId(7).to_string()), "{text}");

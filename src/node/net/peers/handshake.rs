@@ -14,8 +14,8 @@
 
 use std::sync::Arc;
 
-use raftkv_api::PeerStatus;
 use raftkv_api::release::UpgradeHold;
+use raftkv_api::sentences;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, PEER_PROTOCOL_LEVEL_MIN, PROFILES_LEVEL};
 use raftkv_base::url::Url;
@@ -268,7 +268,7 @@ impl Me {
     /// Checks the reply of `peer` on the dialing node.
     pub fn check_reply(&self, reply: &HelloReply, peer: NodeId) -> Result<(), String> {
         if let Some(why) = reason(reply) {
-            return Err(format!("{}: {why}", PeerStatus::REFUSES));
+            return Err(format!("{}: {why}", sentences::PEER_REFUSES));
         }
         if reply.from.id != peer {
             return Err(format!("node {} answers there instead of node {peer}: one address is wrong", reply.from.id));

@@ -169,7 +169,7 @@ impl Auditor {
             MembersRoute::Transfer { to } => self.on_request(state, "transfer", recipient, |event| {
                 event.with_some("member", to.map(|node| u64::from(node.get())))
             }),
-            MembersRoute::List => {}
+            MembersRoute::List { .. } => {}
         }
     }
 

@@ -26,7 +26,8 @@ use raftkv_api::{
 };
 use raftkv_auth::{Access, Rates, secrets};
 use raftkv_base::address::is_loopback;
-use raftkv_base::{LogIndex, Moment, NodeOption, OptionNames, Term};
+use raftkv_base::{LogIndex, Moment, Term};
+use raftkv_health::Problem;
 use raftkv_interthread::audit::AuditScope;
 use raftkv_interthread::events::{LoopId, Origin};
 use raftkv_interthread::users::may_lack_users;
@@ -40,6 +41,7 @@ use crate::cluster::availability::can_confirm_login;
 use crate::effects::{Effects, Recipient};
 use crate::route::{MembersRoute, ReadRoute, Route};
 use crate::state_machine::StateMachine;
+use crate::tick_plan::TickPlan;
 use crate::time::ClusterTime;
 use crate::writes::proposer::Proposer;
 
@@ -124,10 +126,12 @@ impl AccessControl {
         &mut self.authenticator
     }
 
-    /// Whether a login waits for its turn or for its password's check.
+    /// A login may wait for its turn, or for the check of its password.
     #[inline]
-    pub fn has_logins(&self) -> bool {
-        !self.authenticator.is_idle()
+    pub fn plan_ticks(&self, plan: &mut TickPlan) {
+        if !self.authenticator.is_idle() {
+            plan.keep_ticking();
+        }
     }
 
     #[inline]
@@ -135,19 +139,13 @@ impl AccessControl {
         self.changes > 0
     }
 
-    pub fn problems(&self, names: OptionNames) -> impl Iterator<Item = String> {
-        let rescue = self.authenticator.has_rescue().then(|| {
-            let option = names.of(NodeOption::RescuePasswordFile);
-            format!("it accepts a rescue password for root: set root's password, and restart it without {option}")
-        });
-        let is_open = self.mode == AccessMode::On && self.unverified_peers == Some(UnverifiedPeers::Trusted);
-        let open = is_open.then(|| {
-            format!(
-                "each process that reaches its peer URL can pose as a member, and so as any user: use peer URLs with https:// and \
-                 --peer-trusted-ca-file, and unset {TRUST_VARIABLE}"
-            )
-        });
-        rescue.into_iter().chain(open)
+    pub fn add_problems(&self, problems: &mut Vec<Problem>) {
+        if self.authenticator.has_rescue() {
+            problems.push(Problem::RescuePassword);
+        }
+        if self.mode == AccessMode::On && self.unverified_peers == Some(UnverifiedPeers::Trusted) {
+            problems.push(Problem::PeersUnverified { variable: TRUST_VARIABLE });
+        }
     }
 
     /// Whether the copies of the rules are older than `access`.

@@ -5,17 +5,15 @@ use std::time::Duration;
 use raftkv_api::Reply;
 use raftkv_base::limits::ELECTION_TAKES_MAX;
 use raftkv_base::words::nodes;
-use raftkv_base::{
-    EntryId, LogIndex, Moment, NodeId, NodeOption, OptionNames, Role, Space, SpaceShortage, Worded, counted,
-};
+use raftkv_base::{LogIndex, Moment, NodeId, NodeOption, OptionNames, Role, Space, SpaceShortage, Worded, counted};
+use raftkv_health::Problem;
+use raftkv_health::wording::without_snapshot;
 use raftkv_raft::Health;
 
 use crate::cluster::{ClusterState, directory};
 use crate::limits::LEADER_AWAITED_MAX;
+use crate::limits::SILENCE_REPORT_AFTER;
 use crate::reply;
-
-pub const NOBODY_IS_INTACT: &str = "every voter has lost the end of its log, and the last acknowledged writes may be lost: \
-                               the cluster can't continue without a node whose disk is sound";
 
 /// Whether the cluster can't continue without a missing disk, or must not continue. Waiting does not help then.
 pub fn is_stuck(cluster: &ClusterState) -> bool {
@@ -76,18 +74,17 @@ pub fn why_no_member(cluster: &ClusterState) -> Option<String> {
 
 /// Why the first entry of this leader's term is not committed and reads have to wait, if the reason is a lack of
 /// space.
-pub fn why_term_uncommitted(cluster: &ClusterState, now: Moment) -> Option<String> {
+pub fn why_term_uncommitted(cluster: &ClusterState, now: Moment) -> Option<Problem> {
     if !cluster.raft().awaits_first_commit() || cluster.raft().usable_space(now) < Space::Exhausted {
         return None;
     }
     let full = cluster.raft().short_of_space().filter(|(_, space)| *space == Space::Exhausted);
-    let nodes = nodes(&full.map(|(node, _)| node).collect::<Vec<NodeId>>())?;
-    Some(format!(
-        "the first log entry of node {}'s term {} waits for space on the disks of {nodes}, and all reads and \
-         writes wait for this entry: make room there",
-        cluster.id(),
-        cluster.raft().view().term
-    ))
+    let full: Vec<NodeId> = full.map(|(node, _)| node).collect();
+    (!full.is_empty()).then(|| Problem::TermAwaitsSpace {
+        leader: cluster.id(),
+        term: cluster.raft().view().term,
+        full,
+    })
 }
 
 /// Why this node can't campaign although its log is complete: it has no space for the first entry of its term.
@@ -124,8 +121,8 @@ pub fn explain_no_leader(cluster: &ClusterState, names: OptionNames) -> String {
     let needed = "an election needs a majority of the members";
     let id = cluster.id();
     match lost {
-        Some(lost) => every_copy_is_bad(lost),
-        None if nobody_is_intact => NOBODY_IS_INTACT.to_string(),
+        Some(lost) => Problem::EntryLost(lost).to_string(),
+        None if nobody_is_intact => Problem::AllLogsIncomplete.to_string(),
         _ if directory::successor(cluster).is_some() => {
             format!("the cluster has replaced this data directory of node {id} by another one")
         }
@@ -171,7 +168,7 @@ pub fn no_leader_reply(cluster: &ClusterState, now: Moment) -> Reply {
         return reply::no_leader(cluster.id(), &why);
     }
     if cluster.lacks_snapshot() && view.role != Role::Uncounted {
-        return reply::no_leader(cluster.id(), &format!("{why}; {}", cluster.peers().describe_missing()));
+        return reply::no_leader(cluster.id(), &format!("{why}; {}", describe_missing_peers(cluster, now)));
     }
     let (members, missing) = (cluster.peers().iter().len() + 1, cluster.peers().missing().count());
     let needed = if view.last == LogIndex::ZERO { members } else { members / 2 + 1 };
@@ -191,7 +188,32 @@ pub fn no_leader_reply(cluster: &ClusterState, now: Moment) -> Reply {
         ),
         _ => "an election is under way, try again".to_string(),
     };
-    reply::no_leader(cluster.id(), &format!("{why}; {}; {way_out}", cluster.peers().describe_missing()))
+    reply::no_leader(cluster.id(), &format!("{why}; {}; {way_out}", describe_missing_peers(cluster, now)))
+}
+
+/// The peers that this node can't reach, with the reasons, in one line.
+///
+/// A cut cable leaves the connections open for a long time. The members send each other pre-votes while there is no leader, so their
+/// silence then shows the cut.
+pub fn describe_missing_peers(cluster: &ClusterState, now: Moment) -> String {
+    let peers = cluster.peers();
+    let mut missing =
+        Vec::from_iter(peers.missing().map(|(peer, address, why)| format!("node {peer} at {address}: {why}")));
+    if missing.is_empty() && !cluster.has_leader() {
+        missing.extend(peers.iter().filter_map(|(peer, link)| {
+            let silence = now.since(link.heard_at().max(link.up_since()));
+            (silence >= SILENCE_REPORT_AFTER).then(|| {
+                format!("node {peer} at {}: connected, but silent for {} s", link.address(), silence.as_secs())
+            })
+        }));
+    }
+    if peers.is_empty() {
+        "this node knows no other".to_string()
+    } else if missing.is_empty() {
+        "all peers are connected".to_string()
+    } else {
+        missing.join("; ")
+    }
 }
 
 pub fn no_space_reply(cluster: &ClusterState, now: Moment) -> Reply {
@@ -200,19 +222,4 @@ pub fn no_space_reply(cluster: &ClusterState, now: Moment) -> Reply {
     let short: Vec<NodeId> = short.map(|(node, _)| node).collect();
     let own = cluster.shortage().filter(|_| short.contains(&cluster.id()));
     reply::no_space(space, short, own, cluster.leader())
-}
-
-/// Describes a node that has no intact snapshot, and whose log does not go back to the first entry.
-pub fn without_snapshot(disk: &str) -> String {
-    format!(
-        "no snapshot on {disk} is sound: the node serves no client before another one has sent it the data; start all \
-         nodes, and if none has a sound snapshot, fill a new cluster from a backup (raftkv manual troubleshooting)"
-    )
-}
-
-pub fn every_copy_is_bad(EntryId { index, term }: EntryId) -> String {
-    format!(
-        "every copy of log entry {index} of term {term} is bad, and it may have been acknowledged: nothing goes on \
-         without it; bring back the disks of nodes that are down, or another disk that held the entry"
-    )
 }

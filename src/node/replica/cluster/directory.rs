@@ -2,7 +2,8 @@
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::REJOIN_LEVEL;
-use raftkv_base::{InstanceId, LogIndex, Members, NodeId, NodeOption, OptionNames};
+use raftkv_base::{InstanceId, LogIndex, Members, NodeId};
+use raftkv_health::DirectoryAdvice;
 
 use crate::cluster::ClusterState;
 use crate::cluster::levels::why_below_level;
@@ -52,56 +53,21 @@ pub fn successor(cluster: &ClusterState) -> Option<InstanceId> {
     cluster.directory().replaced_by.filter(|_| cluster.is_removed())
 }
 
-pub fn why_replaced(cluster: &ClusterState, names: OptionNames) -> Option<String> {
-    Some(format!(
-        "the cluster has replaced data directory {} of node {} by directory {}, so this node gets no data, and serves nobody; {}",
-        cluster.directory().instance,
-        cluster.id(),
-        successor(cluster)?,
-        advice_for_used_directory(names)
-    ))
-}
-
 /// The next step for a node that follows the leader from another directory than the cluster knows.
-pub fn advice(cluster: &ClusterState, names: OptionNames) -> String {
+pub fn advice(cluster: &ClusterState) -> DirectoryAdvice {
     if !is_new(cluster) {
-        return advice_for_used_directory(names);
+        DirectoryAdvice::UsedBefore
+    } else if !cluster.directory().may_rejoin {
+        DirectoryAdvice::RejoinIsOff
+    } else if !has_majority_without(cluster.raft().members(), cluster.id()) {
+        DirectoryAdvice::NoMajority
+    } else if !cluster.has_leader() {
+        DirectoryAdvice::NoLeader
+    } else if let Some(why) = why_below_level(cluster, REJOIN_LEVEL).filter(|_| cluster.level() < REJOIN_LEVEL) {
+        DirectoryAdvice::BelowLevel(why)
+    } else {
+        DirectoryAdvice::Rejoins { after_silence: REJOIN_SILENCE_MIN }
     }
-    let (id, auto_rejoin) = (cluster.id(), names.of(NodeOption::AutoRejoin));
-    if !cluster.directory().may_rejoin {
-        return format!(
-            "start it with its previous directory, not with an older copy of it. If that directory is lost for good, restart \
-             the node with {auto_rejoin}, and it gets its vote back by itself"
-        );
-    }
-    if !has_majority_without(cluster.raft().members(), id) {
-        return "it can't rejoin, because the other voters are no majority. Start it with its previous directory; if that \
-                directory is lost for good, see raftkv manual recovery"
-            .to_string();
-    }
-    if !cluster.has_leader() {
-        return "it can rejoin only if the other voters elect a leader; raftkv status names the next step".to_string();
-    }
-    if let Some(why) = why_below_level(cluster, REJOIN_LEVEL).filter(|_| cluster.level() < REJOIN_LEVEL) {
-        return format!(
-            "it can't rejoin yet, because {why}. Without an upgrade, stop the node, run raftkv member replace {id} \
-             NEW_ID=HOST:PORT --no-wait, and start the node under the new id, with an empty directory and {}",
-            names.of(NodeOption::Join)
-        );
-    }
-    format!(
-        "it rejoins by itself once it has caught up, and the old directory has been silent for \
-         {} s. If the volume of node {id} still exists, stop the node now, and mount that volume",
-        REJOIN_SILENCE_MIN.as_secs()
-    )
-}
-
-fn advice_for_used_directory(names: OptionNames) -> String {
-    format!(
-        "this directory never counts again. Stop the node, and start it with the directory that the cluster knows, which may \
-         lie beneath the mount point of this volume. If that one is gone, move this directory away, and start the node with {}",
-        names.of(NodeOption::AutoRejoin)
-    )
 }
 
 #[cfg(test)]

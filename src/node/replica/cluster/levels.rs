@@ -21,6 +21,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL};
 use raftkv_base::words::nodes;
 use raftkv_base::{EntryKind, Member, Moment, NodeId, Term};
+use raftkv_health::Problem;
 use raftkv_raft::Input;
 
 use crate::cluster::ClusterState;
@@ -155,6 +156,34 @@ pub fn compatibility(cluster: &ClusterState) -> Compatibility {
     }
 }
 
+/// Adds the notices about the members that hold back the feature level.
+pub fn add_level_notices(cluster: &ClusterState, state: &StateMachine, notices: &mut Vec<Problem>) {
+    let levels = cluster.levels();
+    if !levels.holds.is_empty() {
+        let compatibility = compatibility(cluster);
+        let oldest_reader = compatibility.oldest_reader;
+        let holds = compatibility.holders_by_release().into_iter();
+        notices.extend(holds.map(|(release, holders)| Problem::UpgradeHeld { release, holders, oldest_reader }));
+    }
+    if levels.applied >= levels.own {
+        return;
+    }
+    let mut behind = levels.below(levels.own, cluster.id(), deciding_members(cluster));
+    behind.sort();
+    behind.dedup();
+    let ids = |has_announced| {
+        Vec::from_iter(behind.iter().filter(|(_, level)| level.is_some() == has_announced).map(|(id, _)| *id))
+    };
+    let (older, unreached) = (ids(true), ids(false));
+    if !older.is_empty() {
+        notices.push(Problem::OlderMembers(older));
+    }
+    // Only the leader raises the level, and only after it has applied the levels in its log.
+    if !unreached.is_empty() && state.has_applied_own_entry(cluster) {
+        notices.push(Problem::UnreachedMembers(unreached));
+    }
+}
+
 /// Names the members whose holds keep the cluster below `level`.
 pub fn why_held_below(cluster: &ClusterState, level: u32) -> Option<String> {
     let mut by_member = member_holds(cluster);
@@ -256,6 +285,24 @@ mod tests {
             (2..=4).for_each(|peer| announce(&mut rig, peer, SNAPSHOTS_LEVEL));
             assert_eq!(appended(&mut rig).len(), expected, "its last level is {last}");
         }
+    }
+
+    #[test]
+    fn a_member_that_holds_back_the_level_is_a_notice_and_no_problem() {
+        let mut rig = Rig::start(0);
+        rig.lead();
+        for (peer, level) in [(2, PEER_PROTOCOL_LEVEL), (3, PEER_PROTOCOL_LEVEL), (4, OLD)] {
+            rig.on_net(link_up_with(peer, level, 0));
+        }
+        rig.tick();
+        assert_eq!(
+            rig.replica.known_problems(),
+            [
+                Problem::OlderMembers(vec![NodeId::new(4).unwrap()]),
+                Problem::UnreachedMembers(vec![NodeId::new(5).unwrap()])
+            ]
+        );
+        assert!(rig.problems().is_empty());
     }
 
     /// Announces this program's level, and a hold at `release` unless that is empty.

@@ -22,6 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_api::{Answer, Leader, Reply};
 use raftkv_base::{EntryKind, LogIndex, Moment, NodeId, OptionNames, Role, SpaceShortage, Term};
+use raftkv_raft::ReadId;
 use raftkv_raft::{Input, Outputs, ProposeRefused, Proposed, Raft, Recovered};
 
 use crate::cluster::directory::OwnDirectory;
@@ -29,7 +30,8 @@ use crate::cluster::levels::Levels;
 use crate::cluster::peers::Peers;
 use crate::cluster::wrong_cluster::WrongCluster;
 use crate::effects::Effects;
-use crate::limits::SILENCE_REPORT_AFTER;
+use crate::reads::ConfirmedBy;
+use crate::tick_plan::TickPlan;
 
 /// The stage of a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +61,7 @@ pub struct ClusterState {
     /// Why this node's disk can't take the next log entries.
     shortage: Option<SpaceShortage>,
     stopping: Stopping,
+    last_read_id: ReadId,
 }
 
 impl ClusterState {
@@ -89,6 +92,7 @@ impl ClusterState {
             wrong_cluster: None,
             shortage: None,
             stopping: Stopping::No,
+            last_read_id: ReadId(0),
         }
     }
 
@@ -147,6 +151,29 @@ impl ClusterState {
     #[inline]
     pub fn level(&self) -> u32 {
         self.levels.applied()
+    }
+
+    /// Asks Raft for the index that makes a read of this moment linearizable. The result arrives in a later `Outputs`.
+    #[inline]
+    pub fn request_read_index(&mut self, now: Moment, confirmed_by: ConfirmedBy, out: &mut Outputs) -> ReadId {
+        self.last_read_id.0 += 1;
+        let id = self.last_read_id;
+        let input = match confirmed_by {
+            ConfirmedBy::Majority => Input::Read { id },
+            ConfirmedBy::Leader => Input::ReadHere { id },
+        };
+        self.raft.step(now, input, out);
+        id
+    }
+
+    /// A candidate's timeout, and a leader's heartbeat.
+    #[inline]
+    pub fn plan_ticks(&self, now: Moment, plan: &mut TickPlan) {
+        plan.tick_at(self.raft.wakes_at(now));
+        match self.raft.idle_until() {
+            Some(heartbeat_at) => plan.wake_by(|| Some(heartbeat_at)),
+            None => plan.keep_ticking(),
+        }
     }
 
     pub fn shortage(&self) -> Option<&SpaceShortage> {
@@ -241,13 +268,6 @@ impl ClusterState {
     /// Whether this node leads and has a connection to `peer`.
     pub fn hears(&self, peer: NodeId) -> bool {
         self.raft.role() == Role::Leader && !self.peers.is_down(peer)
-    }
-
-    /// The peers that have been silent for `SILENCE_REPORT_AFTER`, and their addresses.
-    pub fn silent_peers(&self, now: Moment) -> impl Iterator<Item = (NodeId, &str)> {
-        let is_silent =
-            move |id: &NodeId| self.silence_of(*id, now).is_some_and(|silence| silence >= SILENCE_REPORT_AFTER);
-        self.peers.iter().filter(move |(id, _)| is_silent(id)).map(|(id, peer)| (*id, &**peer.address()))
     }
 
     /// Whether the member answers this leader, from the data directory that the cluster knows.

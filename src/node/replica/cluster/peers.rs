@@ -189,17 +189,6 @@ impl Peers {
         self.members.get(&peer).is_some_and(PeerLink::is_missing)
     }
 
-    /// The peers without a connection and the reasons, in one line.
-    pub fn describe_missing(&self) -> String {
-        let peers: Vec<String> =
-            self.missing().map(|(peer, address, why)| format!("node {peer} at {address}: {why}")).collect();
-        match peers.is_empty() {
-            _ if self.members.is_empty() => "this node knows no other".to_string(),
-            true => "all peers are connected".to_string(),
-            false => peers.join("; "),
-        }
-    }
-
     /// The directories of members are no longer new. So a node that is removed can't return with its directory, even if its
     /// connection has outlived the removal.
     pub fn note_directories(&mut self, members: &Members) {
@@ -263,11 +252,7 @@ mod tests {
         {
             let previous = (index - 1, if index == 2 { 1 } else { 2 });
             let effects = rig.append(2, 2, previous, vec![entry(index, 2, EntryKind::Members, with_own(own))], commit);
-            let said = rig
-                .replica
-                .problems(rig.now)
-                .into_iter()
-                .chain(effects.raft.role_changes.into_iter().map(|change| change.why));
+            let said = rig.problems().into_iter().chain(effects.raft.role_changes.into_iter().map(|change| change.why));
             assert_eq!(
                 said.filter(|text| text.contains("by data directory")).count() > 0,
                 is_reported,

@@ -116,6 +116,7 @@ impl Replica {
     }
 
     pub fn on_disk(&mut self, now: Moment, event: DiskEvent, effects: &mut Effects) {
+        self.known_problems.is_outdated |= !matches!(event, DiskEvent::Persisted { .. });
         self.cluster.raft_mut().step(now, Input::Disk(event), &mut effects.raft);
     }
 
@@ -133,6 +134,7 @@ impl Replica {
     }
 
     pub fn on_snapshot_damaged(&mut self, is_damaged: bool) {
+        self.known_problems.is_outdated = true;
         self.health.on_snapshot_damaged(is_damaged)
     }
 
@@ -207,7 +209,7 @@ impl Replica {
             self.scripts.on_results(&self.cluster, &self.state, &mut self.forwarder, now, results, effects);
         self.proposer.add_script_effects(proposals);
         for (recipient, answer) in unconfirmed {
-            self.reads.add_answer(recipient, answer);
+            self.verdicts.add_as_leader(recipient, answer);
         }
     }
 
@@ -220,6 +222,7 @@ impl Replica {
         let SnapshotAbout { last: EntryId { index, .. }, digest, .. } = state.about;
         effects.members = Some(Arc::clone(&state.about.members.1));
         self.restore(now, state);
+        self.known_problems.is_outdated = true;
         notify_of_gap(&self.state, effects);
         self.snapshots.on_installed(index);
         for recipient in self.writes.take_included(index) {

@@ -5,16 +5,24 @@
 //! | this one | the start, and the queries of the caller |
 //! | `events` | passes each event to the component that it concerns |
 //! | `turn` | the steps that end a turn, in their order |
+//! | `applying` | applies the committed entries |
+//! | `schedule` | when the next turn must follow |
+//! | `health` | the list of problems, and the reports for the operator |
 //! | `router` | passes each request to the component that serves it |
 //! | `serving` | serves the requests whose answers need several components |
 //! | `renewing` | answers the keep-alives that need no write |
 //! | `leader_change` | holds requests while the leader changes, and releases them |
+//! | `stopping` | the clean stop |
 
+mod applying;
 mod events;
+mod health;
 mod leader_change;
 mod renewing;
 mod router;
+mod schedule;
 mod serving;
+mod stopping;
 mod turn;
 
 use std::ops::Deref;
@@ -22,23 +30,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_api::release::UpgradeHold;
-use raftkv_api::{OperationProgress, Outcome, StoredData};
-use raftkv_base::{ClusterId, EntryId, EntryKind, LogIndex, Moment, NodeId, OptionNames, Revision, Role, Space, Term};
+use raftkv_base::{ClusterId, EntryId, LogIndex, Moment, NodeId, Revision, Role, Space, Term};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::users::login_gate::LoginDemand;
 use raftkv_kv::{LoadedState, Store};
-use raftkv_raft::{Fetch, Health, Outputs, Recovered, StateDigest};
+use raftkv_raft::{Fetch, Health, Recovered, StateDigest};
 
 use crate::access::auditing::Auditor;
 use crate::access::{AccessControl, AccessSettings};
 use crate::cluster::ClusterState;
-use crate::cluster::availability::{explain_no_leader, is_stuck};
-use crate::cluster::directory::{OwnDirectory, peer_with_data};
+use crate::cluster::directory::OwnDirectory;
+use crate::coordination::health::KnownProblems;
 use crate::defragmenter::Defragmenter;
-use crate::effects::{Effects, Recipient};
+use crate::effects::Recipient;
 use crate::forwarding::Forwarder;
 use crate::health::NodeHealth;
-use crate::health::problems::is_intact;
 use crate::login_demand::{LoginGate, RootPassword};
 use crate::members::profiles::MemberSettings;
 use crate::members::transfer::Transfers;
@@ -49,6 +55,7 @@ use crate::memory::enforcer::MemoryEnforcer;
 use crate::node_requests::NodeRequests;
 use crate::placement::LeaderPlacement;
 use crate::reads::PendingReads;
+use crate::reads::verdicts::PendingVerdicts;
 use crate::scripts::Scripts;
 use crate::snapshots::SnapshotScheduler;
 use crate::state_machine::StateMachine;
@@ -109,6 +116,7 @@ pub struct Replica {
     proposer: Proposer,
     writes: PendingWrites,
     reads: PendingReads,
+    verdicts: PendingVerdicts,
     forwarder: Forwarder,
     node_requests: NodeRequests,
     scripts: Scripts,
@@ -137,6 +145,7 @@ pub struct Replica {
     lease_budget: LeaseBudget,
     defragmenter: Defragmenter,
     health: NodeHealth,
+    known_problems: KnownProblems,
 }
 
 impl Replica {
@@ -161,6 +170,7 @@ impl Replica {
             proposer: Proposer::default(),
             writes: PendingWrites::new(request_timeout),
             reads: PendingReads::new(request_timeout),
+            verdicts: PendingVerdicts::new(request_timeout),
             forwarder,
             node_requests: NodeRequests::default(),
             scripts: Scripts::new(request_timeout),
@@ -185,6 +195,7 @@ impl Replica {
             lease_budget: LeaseBudget::default(),
             defragmenter: Defragmenter::default(),
             health: NodeHealth::new(now),
+            known_problems: KnownProblems::outdated(),
         };
         if let Some(loaded) = config.state {
             let digest = StateDigest { index: loaded.about.last.index, digest: loaded.about.digest };
@@ -304,83 +315,8 @@ impl Replica {
     pub fn on_pause(&mut self, pause: Duration) {
         self.cluster.on_pause(pause);
         self.reads.postpone(pause);
+        self.verdicts.postpone(pause);
     }
-
-    // ---- the schedule of the next turn ----------------------------------------------------------------------
-
-    /// Whether this node follows, and nothing waits for its state. Acknowledgements depend on the disk alone, so the caller
-    /// may then withhold committed entries from [`Replica::end_turn`].
-    #[inline]
-    pub fn may_apply_later(&self, effects: &Effects) -> bool {
-        let Outputs { role_changes, snapshot_is_due, adopted, committed, .. } = &effects.raft;
-        self.cluster.raft().role() == Role::Follower
-            && role_changes.is_empty()
-            && !snapshot_is_due
-            && adopted.is_none()
-            && committed.iter().all(|entry| entry.kind == EntryKind::Commands)
-            && !self.has_more_to_apply()
-            && !self.watched_entries.has_watched_entry(&self.state)
-            && self.is_idle()
-    }
-
-    /// See [`raftkv_raft::Raft::awaits_disk`].
-    #[inline]
-    pub fn awaits_disk(&self) -> bool {
-        self.cluster.raft().awaits_disk() || self.watched_entries.has_watched_entry(&self.state)
-    }
-
-    /// Whether no request waits for an answer.
-    #[inline]
-    pub fn is_idle(&self) -> bool {
-        self.proposer.is_idle()
-            && self.writes.is_idle()
-            && self.reads.is_idle()
-            && self.forwarder.is_idle()
-            && !self.scripts.is_busy()
-            && self.membership.is_idle()
-            && self.transfers.is_idle()
-            && !self.cluster.awaits_successor()
-    }
-
-    /// Whether the next turn must follow at once, because this turn has left work for it.
-    #[inline]
-    pub fn has_more_work(&self) -> bool {
-        self.has_more_to_apply()
-            || self.forwarder.has_more_to_release()
-            || self.proposer.has_more_to_propose(&self.state)
-    }
-
-    /// Whether the turn had no time for some committed entries. The next tick applies more of them.
-    #[inline]
-    pub fn has_more_to_apply(&self) -> bool {
-        self.cluster.raft().has_undelivered() || !self.state.is_settled()
-    }
-
-    /// See [`raftkv_raft::Raft::wakes_at`].
-    #[inline]
-    pub fn wakes_at(&self, now: Moment) -> Option<Moment> {
-        let Some(step_at) = self.defragmenter.step_at() else { return self.cluster.raft().wakes_at(now) };
-        Some(self.cluster.raft().wakes_at(now).map_or(step_at, |at| at.min(step_at)))
-    }
-
-    /// The next deadline of an idle replica, apart from [`Replica::wakes_at`]. `None`: the replica has work for each tick.
-    #[inline]
-    pub fn idle_until(&self, now: Moment) -> Option<Moment> {
-        if !self.is_idle() || self.access.has_logins() || self.refiller.is_running() || self.state.is_replaying() {
-            return None;
-        }
-        let heartbeat_at = self.cluster.raft().idle_until()?;
-        let timestamp_at = self.expiry.due_at(&self.cluster, &self.state, &self.time, now);
-        let lease_end_at = self.keep_alives.due_at(&self.time);
-        Some([timestamp_at, lease_end_at].into_iter().flatten().fold(heartbeat_at, Moment::min))
-    }
-
-    /// See [`raftkv_raft::Raft::on_tick_postponed`].
-    pub fn on_tick_postponed(&mut self, by: Duration) {
-        self.cluster.raft_mut().on_tick_postponed(by);
-    }
-
-    // ---- the log and the state ------------------------------------------------------------------------------
 
     pub fn id(&self) -> NodeId {
         self.cluster.id()
@@ -475,115 +411,6 @@ impl Replica {
             return Some(RequestLocation::InEntry { index, writes });
         }
         self.forwarder.pending().find(is_sought).map(|(to, id)| RequestLocation::Forwarded { to, id })
-    }
-
-    // ---- the problems, for the operator ---------------------------------------------------------------------
-
-    /// Whether this node knows no problem: not with its own disk and state, not with the free space and state of other
-    /// nodes, and not with its election.
-    pub fn is_healthy(&self) -> bool {
-        self.health.is_healthy(&self.cluster, &self.budget)
-    }
-
-    /// Whether this node's log is complete, and no node's state is known to be wrong.
-    pub fn is_intact(&self) -> bool {
-        is_intact(&self.cluster)
-    }
-
-    /// Whether the cluster can't continue without a missing disk, or must not continue. Waiting does not help then.
-    pub fn is_stuck(&self) -> bool {
-        is_stuck(&self.cluster)
-    }
-
-    /// Whether the cluster has removed this node.
-    pub fn is_removed(&self) -> bool {
-        self.cluster.is_removed()
-    }
-
-    /// Whether the data have nearly reached the budget.
-    pub fn is_nearly_full(&self) -> bool {
-        self.budget.is_nearly_full()
-    }
-
-    /// The names by which the node's log calls its options.
-    pub fn option_names(&self) -> OptionNames {
-        self.state.shared().option_names
-    }
-
-    /// For the log: the problems of this node's disk, state and membership, with their solutions.
-    pub fn problems(&self, now: Moment) -> Vec<String> {
-        self.health.problems(&self.cluster, &self.budget, &self.access, now, self.option_names())
-    }
-
-    /// A warning if the data have nearly reached the budget.
-    pub fn data_problem(&self) -> Option<String> {
-        self.budget.data_problem(&self.state)
-    }
-
-    /// For the log: why there may be no leader, as a part of a sentence.
-    pub fn why_no_leader(&self) -> String {
-        explain_no_leader(&self.cluster, self.option_names())
-    }
-
-    /// Whether this node has no data, and a peer has shown that the cluster exists already.
-    pub fn has_missed_formation(&self) -> bool {
-        peer_with_data(&self.cluster).is_some()
-    }
-
-    /// Whether this node leads and has a connection to `peer`.
-    pub fn hears(&self, peer: NodeId) -> bool {
-        self.cluster.hears(peer)
-    }
-
-    /// The peers that have been silent for `SILENCE_REPORT_AFTER`, and their addresses.
-    pub fn silent_peers(&self, now: Moment) -> impl Iterator<Item = (NodeId, &str)> {
-        self.cluster.silent_peers(now)
-    }
-
-    /// The address at which a peer answers.
-    pub fn peer_address(&self, peer: NodeId) -> Option<&str> {
-        self.cluster.peers().address_of(peer)
-    }
-
-    /// The peers without a connection and the reasons, in one line.
-    pub fn describe_missing_peers(&self) -> String {
-        self.cluster.peers().describe_missing()
-    }
-
-    fn answer_with_status(&self, now: Moment, recipient: Recipient, effects: &mut Effects) {
-        let mut problems = self.health.problems(&self.cluster, &self.budget, &self.access, now, OptionNames::OF_NODE);
-        problems.extend(self.budget.data_problem(&self.state));
-        problems.extend(self.trimmer.problem(&self.cluster, &self.state, &self.budget));
-        problems.extend(self.trimmer.loss_problem());
-        problems.extend(self.snapshots.install_problem(&self.cluster));
-        problems.extend(self.snapshots.join_problem(&self.cluster));
-        problems.extend(self.snapshots.space_problems());
-        problems.extend(self.login_demand.as_ref().and_then(|gate| gate.problem(&self.cluster, &self.state)));
-        let status = self.health.status(&self.cluster, &self.state, now, self.membership.cluster_label(), problems);
-        let status = self.access.redact_status(&self.state, recipient.caller(), status);
-        effects.reply(recipient, self.cluster.reply(Ok(Outcome::Status(Box::new(status)))));
-    }
-
-    pub(crate) fn data_in_memory(&self, now: Moment) -> StoredData {
-        // The client may read the published use of the quota next, which must then include its last write.
-        self.budget.publish_quota_usage(&self.state);
-        let mut stored = StoredData::default();
-        stored.data_bytes = self.state.data_bytes();
-        stored.data_bytes_max = self.budget.data_bytes_max();
-        stored.memory_bytes_max = self.budget.memory_bytes_max();
-        stored.history = self.trimmer.history_size(&self.state, &self.budget);
-        let auto_compaction = self.compactor.as_ref().map(AutoCompactor::mode);
-        stored.history_retention = self.trimmer.retention(&self.state, &self.budget, auto_compaction);
-        stored.quotas = Some(self.state.store().view().access().quotas().summary());
-        stored.compatibility = Some(crate::cluster::levels::compatibility(&self.cluster));
-        stored.progress.install =
-            self.snapshots.install_progress(&self.cluster).map(|(_, percent)| OperationProgress::percent(percent, 100));
-        stored.progress.defragmentation = self.defragmenter.percent_done(&self.state);
-        stored.continuous_backup = self.state.shared().status.continuous_backup(now);
-        stored.rejoins = self.state.shared().cluster_events.rejoins(now);
-        stored.leadership = self.placement.status(&self.cluster, now);
-        stored.quorum = Some(self.membership.quorum_facts(&self.cluster));
-        stored
     }
 }
 

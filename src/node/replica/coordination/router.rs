@@ -103,7 +103,7 @@ impl Replica {
         match self.access.refusal_at_arrival(&self.cluster, &self.state, now, recipient.caller(), refusal) {
             ArrivalRefusal::Final(refusal) => effects.reply(recipient, self.cluster.reply(Err(refusal))),
             ArrivalRefusal::Unconfirmed(refusal) => {
-                self.reads.refuse_when_current(&mut self.cluster, now, recipient, refusal, &mut effects.raft)
+                self.verdicts.refuse_when_current(&mut self.cluster, now, recipient, refusal, &mut effects.raft)
             }
         }
     }
@@ -421,7 +421,7 @@ impl Replica {
         if has_lease || served.access().is_unauthenticated(recipient.caller()) {
             effects.reply(recipient, self.cluster.reply(refusal));
         } else {
-            self.reads.add_answer(recipient, refusal);
+            self.verdicts.add_as_leader(recipient, refusal);
         }
     }
 

@@ -10,7 +10,7 @@ use crate::backups::{BackupStep, begin_image, read_log_page, warn_of_stale_image
 use crate::coordination::Replica;
 use crate::effects::{Effects, Recipient};
 use crate::jobs::{ImageFormat, NodeRequest};
-use crate::members::list::members_reply;
+use crate::members::list::{member_list, members_reply};
 use crate::members::transfer::choose_successor;
 use crate::reply;
 use crate::route::{BackupRoute, ClusterRoute, MembersRoute, NodeRoute, ReadRoute, StatusRoute};
@@ -72,6 +72,23 @@ impl Replica {
         self.node_requests.ask_background(recipient, for_background, deadline, effects);
     }
 
+    fn list_members(
+        &mut self,
+        now: Moment,
+        recipient: Recipient,
+        waits_to_stop: Option<NodeId>,
+        effects: &mut Effects,
+    ) {
+        // A false claim could end the wait of another member's stop hook. So it needs the rights of an operator.
+        let is_operator = || self.access.enforce(&self.state, recipient, &Request::Transfer { to: None }).is_ok();
+        if let Some(id) = waits_to_stop.filter(|_| is_operator()) {
+            self.membership.stop_waiters().add(&self.cluster, now, id);
+        }
+        let mut list = member_list(&self.cluster, &self.state, &self.budget, now);
+        self.membership.stop_waiters().mark(now, &mut list);
+        effects.reply(recipient, self.cluster.reply(Ok(Outcome::Members(Box::new(list)))));
+    }
+
     /// Serves a request about the members. This node leads.
     pub(super) fn serve_members(
         &mut self,
@@ -86,9 +103,7 @@ impl Replica {
         }
         self.auditor.on_members_request(&self.state, recipient, route);
         match route {
-            MembersRoute::List => {
-                effects.reply(recipient, members_reply(&self.cluster, &self.state, &self.budget, now))
-            }
+            MembersRoute::List { waits_to_stop } => self.list_members(now, recipient, waits_to_stop, effects),
             MembersRoute::Change { change, force } => {
                 if let Some(why) = self.why_foreign(change) {
                     return effects

@@ -1,39 +1,45 @@
-//! The steps of a turn that follow its events: the tick, proposing, applying and answering. Safety depends on their order
-//! in [`Replica::end_turn`].
+//! The two parts of a turn that follow its events: the periodic tick, and the end of the turn. Safety depends on the order of the
+//! phases in [`Replica::end_turn`]. The numbered steps are those of a put, in `src/README.md`.
 
-use std::sync::Arc;
-
-use raftkv_api::ErrorCode;
-use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{Entry, EntryId, Moment, NodeId, Space};
+use raftkv_base::{Moment, NodeId, Space};
 use raftkv_interthread::events::ToNet;
-use raftkv_kv::Store;
-use raftkv_kv::apply::{AppliedEntry, Results, begin_apply};
 use raftkv_raft::Input;
 
-use crate::access::auditing::AuditedCommands;
 use crate::cluster::availability::no_space_reply;
 use crate::cluster::levels::maybe_raise_level;
 use crate::coordination::Replica;
 use crate::effects::Effects;
-use crate::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
-use crate::members::transfer::any_successor;
-use crate::notifications::{notify_of_entry, notify_of_gap, tick_subscribers};
+use crate::notifications::tick_subscribers;
 use crate::reads::ReadClock;
 use crate::reply;
-use crate::state_machine::UnsettledEntry;
 use crate::watches::signal_watch_engines;
 
 impl Replica {
-    /// Does the periodic work of all components.
+    /// Does the periodic work of all components, in five phases. Only the order that a comment names matters within a phase.
     pub fn tick(&mut self, now: Moment, effects: &mut Effects) {
+        // All later phases need the present time and role.
         self.time.advance(now);
         self.cluster.raft_mut().step(now, Input::Tick, &mut effects.raft);
+
+        self.tick_cluster(now, effects);
+        self.tick_storage(now, effects);
+        self.tick_own_writes(now, effects);
+        self.tick_requests(now, effects);
+        // This phase comes last, because it reports the results of the others.
+        self.tick_health(now);
+    }
+
+    /// Raises the feature level, and changes the members. The level goes first, because most other entries need one.
+    fn tick_cluster(&mut self, now: Moment, effects: &mut Effects) {
         maybe_raise_level(&mut self.cluster, &self.state, now, effects);
         if let Some(first_revision) = &mut self.first_revision {
             first_revision.maybe_propose(&mut self.cluster, &self.state, &mut self.time, now, effects);
         }
         self.membership.tick(&mut self.cluster, &self.state, &self.budget, now, effects);
+    }
+
+    /// Keeps the data within the memory and the disk. The budget goes first, because the other components read it.
+    fn tick_storage(&mut self, now: Moment, effects: &mut Effects) {
         self.budget.update(&mut self.cluster, &self.state, &self.defragmenter, now);
         self.budget.update_alarms(&self.cluster, &self.state, now, effects);
         self.budget.update_history(&self.cluster, &self.state, now, effects);
@@ -41,25 +47,37 @@ impl Replica {
         self.defragmenter.tick(&self.state, now);
         self.snapshots.tick(&mut self.cluster, &self.state, &mut self.forwarder, now, effects);
         self.tick_history(now, effects);
+    }
+
+    /// Proposes the changes of keys and users that no client asks for.
+    fn tick_own_writes(&mut self, now: Moment, effects: &mut Effects) {
         self.propose_expiry(now, effects);
         self.urls.tick(&mut self.cluster, &self.state, &mut self.time, now, effects);
         if let Some(demand) = &mut self.login_demand {
             demand.tick(&mut self.cluster, &self.state, &mut self.time, now, effects);
         }
         self.access.tick(&mut self.cluster, &self.state, &mut self.time, &self.proposer, now, effects);
+    }
+
+    /// Moves the waiting clients on, or answers them. The time without a leader goes first, because it decides how long they wait.
+    fn tick_requests(&mut self, now: Moment, effects: &mut Effects) {
         self.cluster.update_leaderless_since(now);
         self.time.track_outage(&self.cluster, now);
         self.health.maybe_drain_clients(&self.cluster, &self.state, now, effects);
         self.forwarder.tick(&self.cluster, now, effects);
         signal_watch_engines(&self.cluster, &self.state, &self.budget, now, effects);
-        self.state.shared().read_samples.tick(now);
-        self.health.warn_of_refusals(&self.state, now);
-        self.health.observer().tick(&self.cluster, self.state.shared(), now);
         tick_subscribers(&self.cluster, &self.state, now, effects);
         self.tick_leadership(now, effects);
         self.expire_requests(now, now, "it did not answer in time", effects);
         self.snapshots.requests().expire(&self.cluster, &self.state, now, effects);
         self.node_requests.expire(&self.cluster, now, effects);
+    }
+
+    fn tick_health(&mut self, now: Moment) {
+        self.state.shared().read_samples.tick(now);
+        self.health.observer().tick(&self.cluster, self.state.shared(), now);
+        self.health.track_refusals(&self.state, now);
+        self.publish_problems(now);
     }
 
     /// Proposes the end of the keys and leases whose time is over.
@@ -103,17 +121,27 @@ impl Replica {
     }
 
     /// Answers the writes, reads and forwarded requests whose deadline is `cutoff` or earlier.
-    fn expire_requests(&mut self, now: Moment, cutoff: Moment, why: &str, effects: &mut Effects) {
+    pub(super) fn expire_requests(&mut self, now: Moment, cutoff: Moment, why: &str, effects: &mut Effects) {
         for recipient in self.writes.take_expired(cutoff) {
             effects.reply(recipient, reply::write_expired(self.cluster.leader()));
         }
         self.reads.expire(&self.cluster, now, cutoff, effects);
+        self.verdicts.expire(&self.cluster, cutoff, effects);
         self.forwarder.expire(&self.cluster, cutoff, why, effects);
     }
 
-    /// Ends a turn: proposes the collected writes, asks for the confirmation of reads, applies committed entries, and
-    /// answers requests.
+    /// Ends a turn, in five phases. Each needs the result of the one before.
     pub fn end_turn(&mut self, now: Moment, effects: &mut Effects) {
+        self.follow_raft(now, effects);
+        self.append_and_send(now, effects);
+        self.apply_committed(now, effects);
+        self.use_applied_state(now, effects);
+        self.publish_to_other_threads(now, effects);
+    }
+
+    /// Adapts the waiting requests to this turn's changes of the log and the leader, before anything new is proposed.
+    #[inline(always)]
+    fn follow_raft(&mut self, now: Moment, effects: &mut Effects) {
         // Within one turn, another leader may have replaced this node's entries, and this node may then have won an
         // election. Its new writes would get the indexes of the replaced writes. So those are set aside first.
         if let Some(from) = effects.raft.truncated_from.take() {
@@ -122,9 +150,14 @@ impl Replica {
             crate::mutants::refuse_truncated_writes(&self.cluster, &mut self.writes, effects);
         }
         self.membership.announce(&mut self.cluster, effects);
-        // If the leader has changed, the accepted requests go back to the router before anything is proposed.
+        // If the leader has changed, the accepted requests go back to the router.
         self.hold_stale(now, effects);
         self.maybe_release(now, effects);
+    }
+
+    /// Appends the entries of this turn, asks for the confirmation of its reads, and sends Raft's messages.
+    #[inline(always)]
+    fn append_and_send(&mut self, now: Moment, effects: &mut Effects) {
         // The leader's own entries go before the writes of clients, which could use up the capacity of the log.
         self.time.maybe_extend_leases(&mut self.cluster, &self.state, now, effects);
         if self.keep_alives.owes_removal() {
@@ -134,20 +167,29 @@ impl Replica {
         self.expiry.retry(&mut self.cluster, &self.state, &mut self.time, now, effects);
         self.propose_writes(now, effects);
         self.reads.confirm_admitted(&mut self.cluster, now, effects);
+        self.verdicts.confirm_admitted(&mut self.cluster, now, effects);
         self.watched_entries.ask_for_watched_commit(&mut self.cluster, &self.state, &mut self.reads, now, effects);
         effects.net.extend(effects.raft.send.drain(..).map(|message| ToNet::Send { message }));
-        // Reads and snapshots need the applied state, so they follow this step.
-        self.apply_committed(now, effects);
+    }
+
+    /// Serves the reads, logins and snapshots that have waited for the applied entries.
+    #[inline(always)]
+    fn use_applied_state(&mut self, now: Moment, effects: &mut Effects) {
         self.state.maybe_end_replay(&self.cluster);
         self.answer_reads(now, effects);
         self.access.authenticator().end_turn(&self.cluster, &self.state, &mut self.auditor, now, effects);
         self.snapshots.freeze_if_owed(&self.cluster, &self.state, effects);
+        // An adopted snapshot ends the present state, so its users above go first.
         if effects.raft.adopted.take().is_some() {
             self.discard_state(effects);
         }
         self.snapshots.requests().pass_on(&self.cluster, &self.state, effects);
         self.membership.maybe_record_cluster_id(&mut self.cluster, effects);
-        // Other threads may read by the leader lease only after this turn's entries are applied.
+    }
+
+    /// Lets the other threads work with the new state. They may read by the leader lease only now that this turn's entries are applied.
+    #[inline(always)]
+    fn publish_to_other_threads(&mut self, now: Moment, effects: &mut Effects) {
         self.state.publish_lease(&self.cluster, effects);
         self.state.shared().status.publish_cluster_time(self.time.now_ms());
         if self.state.shared().watch_index.has_sets() {
@@ -157,16 +199,37 @@ impl Replica {
             let clock = ReadClock { now, time: &mut self.time, keep_alives: &self.keep_alives };
             self.scripts.end_turn(&self.cluster, &self.state, clock, &mut self.forwarder, effects);
         }
+        if self.known_problems.is_outdated || effects.known_members.is_some() {
+            self.publish_problems(now);
+        }
     }
 
     /// Answers the reads that are confirmed, as far as the applied state is new enough for them.
     fn answer_reads(&mut self, now: Moment, effects: &mut Effects) {
-        self.reads.take_confirmations(&self.cluster, &mut self.forwarder, now, effects);
+        if !effects.raft.reads_ready.is_empty() || !effects.raft.reads_failed.is_empty() {
+            self.take_confirmations(now, effects);
+        }
+        if self.verdicts.has_confirmed() && self.state.is_settled() {
+            self.verdicts.send_confirmed(&self.cluster, &self.state, effects);
+        }
         if self.reads.has_confirmed() && self.state.is_settled() {
             let clock = ReadClock { now, time: &mut self.time, keep_alives: &self.keep_alives };
             for (recipient, request) in self.reads.answer_confirmed(&self.cluster, &self.state, clock, effects) {
                 self.serve_confirmed(now, recipient, &request, effects);
             }
+        }
+    }
+
+    /// Passes on Raft's result for each request of a read index. Each id belongs to one of the two components.
+    #[inline]
+    fn take_confirmations(&mut self, now: Moment, effects: &mut Effects) {
+        for ready in effects.raft.reads_ready.drain(..) {
+            self.reads.on_confirmed(ready.id, ready.index);
+            self.verdicts.on_confirmed(ready.id, ready.index);
+        }
+        for id in std::mem::take(&mut effects.raft.reads_failed) {
+            self.reads.on_failed(&self.cluster, &mut self.forwarder, now, id, effects);
+            self.verdicts.on_failed(&self.cluster, id, effects);
         }
     }
 
@@ -225,141 +288,8 @@ impl Replica {
         self.lease_budget.refuse_grants(&self.cluster, &self.state, space, &mut self.proposer, effects, &why_full)
     }
 
-    /// Step 7: applies the committed entries. It holds the lock of the state, so two limits protect the other work:
-    ///
-    /// - After each `APPLY_SLICE_BYTES` of entries, it lets the readers on other threads in.
-    /// - After the work of `TURN_APPLIED_KEYS_MAX` keys, it leaves the rest to the next turn, so that heartbeats go
-    ///   out.
-    ///
-    /// The second limit can interrupt a long entry. The state is then *unsettled* until a later turn has finished that
-    /// entry.
-    pub fn apply_committed(&mut self, now: Moment, effects: &mut Effects) {
-        if effects.raft.committed.is_empty() && self.state.is_settled() {
-            return;
-        }
-        if self.state.is_replaying() {
-            self.state.maybe_end_replay(&self.cluster);
-            self.state.publish_integrity(&self.cluster);
-        }
-        let mut committed = std::mem::take(&mut effects.raft.committed);
-        let shared = Arc::clone(self.state.shared());
-        let mut locked = shared.served.write();
-        let mut slice_bytes = 0;
-        let work_max = locked.store.hidden_work() + TURN_APPLIED_KEYS_MAX;
-        // To stop early, this function returns the other entries to Raft, which delivers them again in the next turn.
-        // After Raft has adopted a snapshot, it delivers no older entry again. So this turn must then apply all of
-        // them.
-        let may_stop = effects.raft.adopted.is_none() && holds(Guard::TurnKeysBounded);
-        let mut entries = committed.iter();
-        while effects.fatal.is_none() && (!self.state.is_settled() || entries.len() > 0) {
-            if locked.store.hidden_work() >= work_max && may_stop {
-                self.cluster.raft_mut().take_back(self.state.last_begun());
-                break;
-            }
-            if !self.state.is_settled() {
-                if let Some(UnsettledEntry { id, applied, audited }) = self.state.settle_some(&mut locked.store) {
-                    self.on_applied(now, &locked.store, id, applied, audited, effects);
-                }
-                continue;
-            }
-            let entry = entries.next().expect("the state is settled, so the loop's condition has found an entry");
-            self.apply(now, &mut locked.store, entry, effects);
-            slice_bytes += entry.cost_bytes();
-            if slice_bytes >= APPLY_SLICE_BYTES {
-                slice_bytes = 0;
-                locked.let_readers_in();
-            }
-        }
-        drop(locked); // readers must not wait while the entries are freed
-        committed.clear();
-        effects.raft.committed = committed;
-    }
-
-    /// Applies an entry. A long entry is only begun, and leaves the state unsettled.
-    fn apply(&mut self, now: Moment, store: &mut Store, entry: &Entry, effects: &mut Effects) {
-        assert_eq!(entry.index, self.state.applied().next(), "entries are applied in order, each once");
-        let audited = self.auditor.audited_commands(&self.state, store.view(), entry);
-        let is_awaited = self.writes.awaits(entry.index) || audited.is_some();
-        let applied = begin_apply(store, entry, if is_awaited { Results::Wanted } else { Results::Unwanted });
-        match applied {
-            Ok(applied) if store.is_settled() => self.on_applied(now, store, entry.id(), applied, audited, effects),
-            Ok(applied) => self.state.suspend_entry(UnsettledEntry { id: entry.id(), applied, audited }),
-            Err(error) => effects.fatal = Some(error),
-        }
-    }
-
-    /// Tells the components about the applied entry `id`, and answers the requests that waited for it.
-    fn on_applied(
-        &mut self,
-        now: Moment,
-        store: &Store,
-        id: EntryId,
-        mut applied: AppliedEntry,
-        audited: Option<AuditedCommands>,
-        effects: &mut Effects,
-    ) {
-        if let Some(audited) = audited {
-            audited.report(&applied.results, &mut effects.audit);
-        }
-        if self.state.shared().subscribers.has_subscribers() {
-            notify_of_entry(&self.state, store.view(), self.state.revision(), &mut applied, effects);
-        }
-        self.watched_entries.on_applied(&self.state, now, self.state.revision(), store.view());
-        let digest = self.state.advance(id.index, applied.cluster_time_ms.unwrap_or(0), store.view());
-        self.cluster.raft_mut().note_applied(digest);
-        if let Some(timestamp_ms) = applied.cluster_time_ms {
-            self.time.on_timestamp(&self.cluster, &self.state, now, id.term, timestamp_ms);
-        }
-        if self.access.is_behind(store.view().access()) {
-            // The subscribers have subscribed with the old key prefix, so they must connect again.
-            if self.access.redis_prefix() != store.view().access().redis_prefix() {
-                notify_of_gap(&self.state, effects);
-            }
-            effects.snapshot_wanted =
-                effects.snapshot_wanted.max(self.access.on_rules_changed(&self.state, store.view().access()));
-            // Each waiting poll gets its answer now, so that the watch's next poll is checked against the new rules.
-            self.state.shared().watch_index.lock().end_all_waits();
-        }
-        if let Some(members) = applied.members {
-            self.auditor.on_members_applied(&self.state, id.index, &members, &mut effects.audit);
-            self.membership.learn_cluster_id(id.index, &members);
-            self.cluster.peers_mut().note_directories(&members);
-            effects.members = Some(members);
-        }
-        if let Some(level) = applied.level {
-            self.cluster.levels_mut().on_applied(level);
-        }
-        self.writes.answer_entry(&mut self.cluster, id, applied.results, store.view(), effects);
-    }
-
-    /// The node is about to stop. If it leads, it hands over first, so that no client has to wait for an election timeout.
-    pub fn stop(&mut self, now: Moment, effects: &mut Effects) {
-        let successor = any_successor(&self.cluster, now, |peer| self.placement.priority_of(peer));
-        if let Some(to) = successor {
-            self.hand_over(now, to, effects);
-        }
-        self.cluster.begin_stop(successor);
-    }
-
     pub(super) fn hand_over(&mut self, now: Moment, to: NodeId, effects: &mut Effects) {
         self.propose_writes(now, effects); // the successor needs the writes that this node has accepted
         self.cluster.raft_mut().step(now, Input::Transfer { to }, &mut effects.raft);
-    }
-
-    /// Answers all waiting requests, because the node stops.
-    pub fn give_up(&mut self, now: Moment, effects: &mut Effects) {
-        self.state.shared().served.publish(None);
-        self.state.shared().status.publish_stopping();
-        self.expire_requests(now, Moment(u64::MAX), &format!("node {} is stopping", self.cluster.id()), effects);
-        self.forwarder.give_up_held(&self.cluster, effects);
-        self.transfers.give_up(effects);
-        self.membership.give_up(&self.cluster, effects);
-        self.access.authenticator().give_up(&self.cluster, &self.state, &mut self.auditor, now, effects);
-        self.scripts.give_up(&self.cluster, effects);
-        self.state.settle_all();
-        signal_watch_engines(&self.cluster, &self.state, &self.budget, now, effects);
-        let why = format!("node {} is stopping; ask another one", self.cluster.id());
-        self.snapshots.requests().refuse_all(&self.cluster, ErrorCode::ShuttingDown, &why, effects);
-        self.node_requests.refuse_if(&self.cluster, ErrorCode::ShuttingDown, &why, |_| true, effects);
     }
 }

@@ -30,6 +30,7 @@ use crate::forwarding::queue::{HeldForward, HeldRequest, LeaderlessQueue};
 use crate::limits::LEADER_AWAITED_MAX;
 use crate::reply;
 use crate::state_machine::StateMachine;
+use crate::tick_plan::TickPlan;
 
 #[derive(Debug)]
 pub struct Forwarder {
@@ -229,10 +230,10 @@ impl Forwarder {
         self.held.begin_pass();
     }
 
-    /// Whether the turn had no time for some of the held requests.
+    /// If the turn had no time for some of the held requests, the next turn follows at once.
     #[inline]
-    pub fn has_more_to_release(&self) -> bool {
-        self.release_due && !self.held.is_empty()
+    pub fn plan_ticks(&self, now: Moment, plan: &mut TickPlan) {
+        plan.tick_at((self.release_due && !self.held.is_empty()).then_some(now));
     }
 
     /// Answers the requests that have waited too long, and tries the others again.

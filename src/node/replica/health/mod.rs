@@ -1,4 +1,4 @@
-//! The problems of this node and their solutions. The status and the operator's log use these sentences.
+//! The health of this node. `coordination::health` collects the problems of all components, and the crate `health` words them.
 //!
 //! | file | content |
 //! |---|---|
@@ -18,21 +18,16 @@ use std::collections::BTreeMap;
 
 use raftkv_api::{PeerStatus, ScrubStatus, Status};
 use raftkv_base::limits::RIVAL_MEMORY;
-use raftkv_base::{Moment, NodeId, OptionNames, Worded};
+use raftkv_base::{Moment, NodeId};
+use raftkv_health::{Problem, status_sentences};
 use raftkv_interthread::events::ToNet;
 
-use crate::access::AccessControl;
 use crate::cluster::ClusterState;
-use crate::cluster::availability::why_term_uncommitted;
 use crate::effects::Effects;
 use crate::health::draining::update_drain_cause;
 use crate::health::observer::ClusterObserver;
-use crate::health::problems::{
-    data_loss_problem, describe_silence, disk_space_problem, is_intact, log_problems, uncounted_problem,
-};
 use crate::health::refusal_report::RefusalReport;
 use crate::state_machine::{StateMachine, StateSummary};
-use crate::writes::budget::DataBudget;
 
 /// Keeps the problems that other threads have reported.
 #[derive(Debug)]
@@ -88,8 +83,8 @@ impl NodeHealth {
         &mut self.observer
     }
 
-    pub fn warn_of_refusals(&mut self, state: &StateMachine, now: Moment) {
-        self.refusal_report.warn(now, &state.shared().refusals, state.shared().option_names);
+    pub fn track_refusals(&mut self, state: &StateMachine, now: Moment) {
+        self.refusal_report.tick(now, &state.shared().refusals, state.shared().option_names);
     }
 
     pub fn maybe_drain_clients(
@@ -107,83 +102,34 @@ impl NodeHealth {
         }
     }
 
-    /// Whether this node knows no problem: not with its own disk and state, not with the free space and state of other
-    /// nodes, and not with its election.
-    pub fn is_healthy(&self, cluster: &ClusterState, budget: &DataBudget) -> bool {
-        is_intact(cluster)
-            && cluster.raft().short_of_space().next().is_none()
-            && budget.has_memory()
-            && cluster.raft().elected_past().is_empty()
-            && cluster.raft().went_back().next().is_none()
-            && !self.snapshot_is_damaged
-            && self.snapshot_refused.is_none()
-    }
-
-    /// The problems of this node's disk, state and membership, with their solutions.
-    pub fn problems(
-        &self,
-        cluster: &ClusterState,
-        budget: &DataBudget,
-        access: &AccessControl,
-        now: Moment,
-        names: OptionNames,
-    ) -> Vec<String> {
-        let mut problems = log_problems(cluster);
-        problems.extend(cluster.wrong_cluster().map(|wrong| wrong.worded(names)));
-        problems.extend(data_loss_problem(cluster));
-        problems.extend(access.problems(names));
-        problems.extend(self.beyond_repair.iter().map(|what| {
-            format!(
-                "its log is damaged beyond repair, {what}: it works until it stops, but may not start again, so keep it \
-                 running, and save the data with raftkv backup"
-            )
-        }));
-        let refused = self.snapshot_refused.iter();
-        problems.extend(refused.map(|why| format!("it can't write a snapshot, so its log grows: {why}")));
+    /// Adds the problems that other threads have reported.
+    pub fn add_problems(&self, state: &StateMachine, now: Moment, problems: &mut Vec<Problem>) {
+        problems.extend(self.beyond_repair.clone().map(Problem::LogBeyondRepair));
+        problems.extend(self.snapshot_refused.clone().map(Problem::SnapshotFailed));
         if self.snapshot_is_damaged {
-            problems.push(
-                "a snapshot on its disk is damaged, or its history: the node replaces it by a new one, at the latest 30 s after the next \
-                 write, if the disk has room"
-                    .to_string(),
-            );
+            problems.push(Problem::SnapshotDamaged);
         }
-        problems.extend(uncounted_problem(cluster, names));
-        let is_recent = |(at, _): &&(Moment, String)| now.since(*at) < RIVAL_MEMORY;
-        problems.extend(self.duplicate_ids.values().filter(is_recent).map(|(_, text)| text.clone()));
-        problems.extend(cluster.raft().short_of_space().map(|(node, space)| disk_space_problem(cluster, node, space)));
-        problems.extend(budget.memory_problems(cluster, now));
-        problems.extend(why_term_uncommitted(cluster, now));
-        problems.extend(cluster.raft().went_back().map(|node| {
-            format!(
-                "node {node} had lost log entries that it had acknowledged, and got them again from this node: it was \
-                 probably started on an older copy of its data directory, which can cost acknowledged writes; keep only \
-                 its latest directory"
-            )
-        }));
-        if let Some(index) = cluster.raft().diverged() {
-            problems.push(format!(
-                "its state differs from the majority's after log entry {index}, so it can't lead; it gets the data from \
-                 another node, or from its disk after a restart (run the same version on all nodes, and test this \
-                 machine's memory)"
-            ));
+        for (&member, (reported_at, processes)) in &self.duplicate_ids {
+            if now.since(*reported_at) < RIVAL_MEMORY {
+                problems.push(Problem::DuplicateId { member, processes: processes.clone() });
+            }
         }
-        for (node, index) in cluster.raft().differing().iter().filter(|(node, _)| **node != cluster.id()) {
-            problems.push(format!("the state of node {node} differs from the majority's after log entry {index}"));
-        }
-        problems
+        self.refusal_report.add_problems(now, &state.shared().refusals, problems);
     }
 
-    /// Adds the problems that only the status shows to `problems`.
+    /// Whether the start or a scrub has found damage on the disk.
+    pub fn has_found_damage(&self) -> bool {
+        self.scrub.damaged > 0
+    }
+
     pub fn status(
         &self,
         cluster: &ClusterState,
         state: &StateMachine,
         now: Moment,
         label: String,
-        mut problems: Vec<String>,
+        problems: &[Problem],
     ) -> Status {
-        problems.extend(cluster.silent_peers(now).map(|(peer, address)| describe_silence(peer, address)));
-        problems.extend(self.refusal_report.problems(now, &state.shared().refusals));
         let view = cluster.raft().view();
         let progress = cluster.raft().progress();
         let peers = cluster.peers().iter().map(|(id, peer)| {
@@ -212,7 +158,7 @@ impl NodeHealth {
             keys,
             digest,
             peers: peers.collect(),
-            problems,
+            problems: status_sentences(problems).collect(),
             scrub: self.scrub,
             version: raftkv_base::VERSION.to_string(),
             uptime: cluster.uptime(now),

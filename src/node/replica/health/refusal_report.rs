@@ -1,76 +1,91 @@
-//! Reports the refusals at each [`CapacityLimit`] in the log and in the status. Pure.
+//! Reports the refusals at each [`CapacityLimit`] in the log, and as problems. Pure.
 
 use std::time::Duration;
 
 use raftkv_api::CapacityLimit;
 use raftkv_base::limits::WARNING_PAUSE;
-use raftkv_base::{Moment, NodeOption, OptionNames, counted};
+use raftkv_base::{Moment, OptionNames, Worded};
+use raftkv_health::Problem;
 use raftkv_interthread::counters::RefusalCounts;
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::node::replica::refusal_report";
 
-/// The status shows a limit for this time after its last warning.
+/// After this time without a refusal, the overload is over, and only a notice remains.
+const OVER_AFTER: Duration = Duration::from_secs(3);
+/// The notice ends this long after the last refusal.
 const SHOWN_FOR: Duration = Duration::from_secs(120);
 
-/// For each limit, the time of the last warning, and the total then.
+/// The total of one limit's refusals at some time.
+#[derive(Clone, Copy, Debug, Default)]
+struct Reading {
+    at: Moment,
+    total: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct LimitHistory {
+    last_rise: Reading,
+    last_warning: Reading,
+}
+
 #[derive(Debug, Default)]
-pub struct RefusalReport([Option<(Moment, u64)>; CapacityLimit::ALL.len()]);
+pub struct RefusalReport([LimitHistory; CapacityLimit::ALL.len()]);
 
 impl RefusalReport {
-    pub fn warn(&mut self, now: Moment, counts: &RefusalCounts, names: OptionNames) {
-        for (limit, last) in CapacityLimit::ALL.into_iter().zip(&mut self.0) {
+    pub fn tick(&mut self, now: Moment, counts: &RefusalCounts, names: OptionNames) {
+        for (limit, LimitHistory { last_rise, last_warning }) in CapacityLimit::ALL.into_iter().zip(&mut self.0) {
             let total = counts.total(limit);
-            if total > 0 && last.is_none_or(|(at, warned)| total > warned && now.since(at) >= WARNING_PAUSE) {
-                *last = Some((now, total));
-                log::warn!(target: LOG_TARGET, "{}", sentence(limit, total, names));
+            if total == last_warning.total {
+                continue;
+            }
+            if total > last_rise.total {
+                *last_rise = Reading { at: now, total };
+            }
+            if last_warning.total == 0 || now.since(last_warning.at) >= WARNING_PAUSE {
+                *last_warning = Reading { at: now, total };
+                log::warn!(target: LOG_TARGET, "{}", Problem::Refusals { limit, total, is_over: false }.worded(names));
             }
         }
     }
 
-    pub fn problems(&self, now: Moment, counts: &RefusalCounts) -> impl Iterator<Item = String> {
-        CapacityLimit::ALL.into_iter().zip(self.0).filter_map(move |(limit, last)| {
+    pub fn add_problems(&self, now: Moment, counts: &RefusalCounts, problems: &mut Vec<Problem>) {
+        for (limit, LimitHistory { last_rise, .. }) in CapacityLimit::ALL.into_iter().zip(&self.0) {
             let total = counts.total(limit);
-            let is_recent = total > 0 && last.is_none_or(|(at, warned)| total > warned || now.since(at) < SHOWN_FOR);
-            is_recent.then(|| sentence(limit, total, OptionNames::OF_NODE))
-        })
+            if total == 0 {
+                continue;
+            }
+            let age = if total > last_rise.total { Duration::ZERO } else { now.since(last_rise.at) };
+            if age < SHOWN_FOR {
+                problems.push(Problem::Refusals { limit, total, is_over: age >= OVER_AFTER });
+            }
+        }
     }
-}
-
-fn sentence(limit: CapacityLimit, total: u64, names: OptionNames) -> String {
-    let raise = |option| format!("raise {} and the limit on open files", names.of(option));
-    let more_connections = raise(NodeOption::ConnectionsMax);
-    let more_of_http = raise(NodeOption::HttpConnectionsMax);
-    let (subject, way_out) = match limit {
-        CapacityLimit::Connections => ("connections", more_connections.as_str()),
-        CapacityLimit::HttpConnections => ("connections of the HTTP port", more_of_http.as_str()),
-        CapacityLimit::HttpWatches => ("connections with watches at the HTTP port", more_of_http.as_str()),
-        CapacityLimit::Address => ("connections of one address before their handshake", "the log names the address"),
-        CapacityLimit::OpenFiles => ("open files", "raise it (ulimit -n)"),
-        CapacityLimit::Buffers => ("buffers", "find the clients that send much, or don't read their answers"),
-        CapacityLimit::Requests => ("requests in progress", "send fewer at once, or use more nodes"),
-        CapacityLimit::Watches => ("watches", "spread them over more connections and nodes"),
-        CapacityLimit::Queues => ("queued requests", "send fewer at once; raftkv slow names the bottleneck"),
-        CapacityLimit::Logins => ("waiting passwords", "let programs log in with tokens or certificates"),
-        CapacityLimit::UserRate => ("the rate of a user", "raftkv user list shows the rates"),
-    };
-    let times = counted(total, "time", "times");
-    format!("{} {subject}, {times} since its start: {way_out}", CapacityLimit::PROBLEM)
 }
 
 #[cfg(test)]
 mod tests {
+    use raftkv_health::ProblemKind::{Overloaded, RateLimited, WasOverloaded};
+
     use super::*;
 
     #[test]
-    fn a_refusal_is_a_problem_at_once_and_only_for_a_time() {
+    fn a_refusal_under_load_is_a_problem_while_it_lasts_and_a_rate_limit_is_only_a_notice() {
         let (mut report, counts, mut now) = (RefusalReport::default(), RefusalCounts::default(), Moment::ZERO);
+        let kinds = |report: &RefusalReport, now| {
+            let mut problems = Vec::new();
+            report.add_problems(now, &counts, &mut problems);
+            Vec::from_iter(problems.iter().map(Problem::kind))
+        };
         for limit in CapacityLimit::ALL.repeat(2) {
-            assert_eq!(report.problems(now, &counts).count(), 0);
+            let [at_once, later] =
+                if limit == CapacityLimit::UserRate { [RateLimited; 2] } else { [Overloaded, WasOverloaded] };
+            assert_eq!(kinds(&report, now), []);
             counts.count(limit);
-            assert_eq!(report.problems(now, &counts).count(), 1);
-            report.warn(now, &counts, OptionNames::OF_NODE);
-            assert_eq!(report.problems(now + WARNING_PAUSE, &counts).count(), 1);
+            assert_eq!(kinds(&report, now), [at_once]);
+            report.tick(now, &counts, OptionNames::OF_NODE);
+            assert_eq!(kinds(&report, now + OVER_AFTER / 2), [at_once]);
+            assert_eq!(kinds(&report, now + OVER_AFTER), [later]);
             now = now + SHOWN_FOR;
         }
     }

@@ -1,21 +1,51 @@
 //! Builds the list of members for clients, with the problem of each member.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use raftkv_api::{MemberList, MemberRole, MemberStatus, Outcome, Reply};
-use raftkv_base::{LogIndex, Member, Moment, NodeId, Space};
+use raftkv_base::{LogIndex, Member, Moment, NodeId};
+use raftkv_health::{Consequence, Problem};
 
 use crate::cluster::ClusterState;
+use crate::health::problems::add_member_problems;
 use crate::members::rules::{can_read_log, why_no_vote_yet};
 use crate::state_machine::StateMachine;
 use crate::writes::budget::DataBudget;
+
+/// A hook that waits for a safe stop repeats its request every second.
+const STOP_WAIT_LIFETIME: Duration = Duration::from_secs(5);
+
+/// The members that wait until they can be stopped, with the time of each last request. They learn here of each other.
+#[derive(Debug, Default)]
+pub struct StopWaiters(BTreeMap<NodeId, Moment>);
+
+impl StopWaiters {
+    pub fn add(&mut self, cluster: &ClusterState, now: Moment, id: NodeId) {
+        self.0.retain(|_, asked_at| now.since(*asked_at) < STOP_WAIT_LIFETIME);
+        if cluster.raft().members().get(id).is_some() {
+            self.0.insert(id, now);
+        }
+    }
+
+    pub fn mark(&self, now: Moment, list: &mut MemberList) {
+        for member in &mut list.members {
+            member.waits_to_stop =
+                self.0.get(&member.id).is_some_and(|asked_at| now.since(*asked_at) < STOP_WAIT_LIFETIME);
+        }
+    }
+}
 
 pub fn members_reply(cluster: &ClusterState, state: &StateMachine, budget: &DataBudget, now: Moment) -> Reply {
     cluster.reply(Ok(Outcome::Members(Box::new(member_list(cluster, state, budget, now)))))
 }
 
-fn member_list(cluster: &ClusterState, state: &StateMachine, budget: &DataBudget, now: Moment) -> MemberList {
+pub fn member_list(cluster: &ClusterState, state: &StateMachine, budget: &DataBudget, now: Moment) -> MemberList {
     let (view, progress) = (cluster.raft().view(), cluster.raft().progress());
     let members = &view.members;
     let is_in = |set: &[Member], id: NodeId| set.iter().any(|member| member.id == id);
+    let mut known_problems = Vec::new();
+    add_member_problems(cluster, now, &mut known_problems);
     let mut list = MemberList::default();
     for member in members.all() {
         if list.members.iter().any(|known| known.id == member.id) {
@@ -36,7 +66,12 @@ fn member_list(cluster: &ClusterState, state: &StateMachine, budget: &DataBudget
             None if member.id == cluster.id() => view.durable,
             None => LogIndex::ZERO,
         };
-        status.problem = member_problem(cluster, state, budget, now, member.id).unwrap_or_default();
+        let of_link = link_problem(cluster, state, budget, now, member.id);
+        let known = known_problems.iter().filter(|problem| problem.member().unwrap_or(cluster.id()) == member.id);
+        if let Some(problem) = of_link.iter().chain(known).find(|problem| problem.kind().has(Consequence::BlocksStop)) {
+            status.problem = problem.in_member_list();
+            status.problem_code = problem.kind().row().code.to_string();
+        }
         list.members.push(status);
     }
     list.members.sort_by_key(|member| member.id);
@@ -44,26 +79,14 @@ fn member_list(cluster: &ClusterState, state: &StateMachine, budget: &DataBudget
     list
 }
 
-fn member_problem(
-    cluster: &ClusterState,
-    state: &StateMachine,
-    budget: &DataBudget,
-    now: Moment,
-    id: NodeId,
-) -> Option<String> {
-    link_problem(cluster, state, budget, now, id).or_else(|| {
-        let (_, space) = cluster.raft().short_of_space().find(|(short, _)| *short == id)?;
-        Some(if space == Space::Low { "its disk is nearly full" } else { "its disk is full" }.to_string())
-    })
-}
-
+/// A problem of the member `id` that only this list shows.
 fn link_problem(
     cluster: &ClusterState,
     state: &StateMachine,
     budget: &DataBudget,
     now: Moment,
     id: NodeId,
-) -> Option<String> {
+) -> Option<Problem> {
     if id == cluster.id() {
         return None;
     }
@@ -72,22 +95,19 @@ fn link_problem(
     let members = cluster.raft().view().members;
     let new = members.get(id).filter(|member| member.instance.is_none());
     if let Some(silence) = cluster.silence_of(id, now) {
-        return Some(format!("silent for {:.1} s", silence.as_secs_f64()));
+        return Some(Problem::MemberSilent { member: id, address: peer.address().clone(), silence });
     }
     if !peer.missing_because().is_empty() {
-        return Some(peer.missing_because().to_string());
+        return Some(Problem::MemberDown { member: id, why: peer.missing_because().to_string() });
     }
     if new.is_some() && peer.directory().as_ref().is_some_and(is_foreign) {
-        return Some("its data directory was used before; start it with an empty one".to_string());
+        return Some(Problem::DirectoryUsedBefore);
     }
     if new.is_some_and(|member| !can_read_log(cluster, member)) {
-        return Some("its version of raftkv can't read the data of this cluster; update it".to_string());
+        return Some(Problem::VersionTooOld);
     }
     if cluster.raft().progress().get(&id).is_some_and(|progress| !progress.counted) {
-        return Some("it runs on another data directory than the cluster knows, and counts in no majority".to_string());
-    }
-    if cluster.raft().went_back().any(|node| node == id) {
-        return Some("it runs on an old copy of its data directory".to_string());
+        return Some(Problem::MemberUncounted);
     }
     let joining = members.joining.iter().find(|joining| joining.id == id)?;
     why_no_vote_yet(cluster, state, budget, now, &members, joining)

@@ -39,9 +39,9 @@ use raftkv_api::{ErrorCode, MemberChange, QuorumFacts, Reply, Status};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, PROFILES_LEVEL, RETIRED_IDS_LEVEL};
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, MemberProfile, Members, Moment, NodeId, Role, Term};
-use raftkv_interthread::SharedState;
+use raftkv_health::Problem;
 use raftkv_interthread::events::KnownMembers;
-use raftkv_interthread::status::{NodeCondition, NodeConditions};
+use raftkv_interthread::status::NodeCondition;
 use raftkv_raft::{Fetch, Input, ProposeRefused, Proposed, Recovered};
 
 use crate::cluster::availability::no_space_reply;
@@ -50,9 +50,9 @@ use crate::cluster::{ClusterState, directory};
 use crate::coordination::ReplicaConfig;
 use crate::effects::{Effects, Recipient};
 use crate::members::change::{changed, note_moves, retire_removed};
-use crate::members::list::members_reply;
+use crate::members::list::{StopWaiters, members_reply};
 use crate::members::profiles::{MemberSettings, ProfilePublisher};
-use crate::members::rejoin::{RejoinRequester, RejoinRequests};
+use crate::members::rejoin::{RejoinProgress, RejoinRequester, RejoinRequests};
 use crate::members::rules::{next_step, older_members, too_many_learners, vacated, why_no_promotion, why_unsafe};
 use crate::reply;
 use crate::state_machine::StateMachine;
@@ -81,9 +81,10 @@ pub struct MembershipManager {
     publisher: ProfilePublisher,
     rejoin_requester: RejoinRequester,
     rejoin_requests: RejoinRequests,
+    rejoin_progress: RejoinProgress,
+    stop_waiters: StopWaiters,
     retires_ids: bool,
     request_timeout: Duration,
-    shared: Arc<SharedState>,
 }
 
 impl MembershipManager {
@@ -98,9 +99,10 @@ impl MembershipManager {
             publisher: ProfilePublisher::default(),
             rejoin_requester: RejoinRequester::default(),
             rejoin_requests: RejoinRequests::default(),
+            rejoin_progress: RejoinProgress::default(),
+            stop_waiters: StopWaiters::default(),
             retires_ids: config.retires_ids,
             request_timeout: config.request_timeout,
-            shared: Arc::clone(&config.shared),
         }
     }
 
@@ -114,6 +116,14 @@ impl MembershipManager {
 
     pub fn rejoin_requests(&mut self) -> &mut RejoinRequests {
         &mut self.rejoin_requests
+    }
+
+    pub fn stop_waiters(&mut self) -> &mut StopWaiters {
+        &mut self.stop_waiters
+    }
+
+    pub fn rejoin_problem(&self, cluster: &ClusterState, now: Moment) -> Option<Problem> {
+        self.rejoin_progress.problem(cluster, now)
     }
 
     pub fn is_idle(&self) -> bool {
@@ -257,6 +267,7 @@ impl MembershipManager {
         }
         self.publisher.tick(cluster, self.settings.as_ref(), now, effects);
         self.rejoin_requester.tick(cluster, now, effects);
+        self.rejoin_progress.tick(cluster, state, now);
         if cluster.raft().role() != Role::Leader || !cluster.raft().may_change_members(now) {
             return;
         }
@@ -315,7 +326,6 @@ impl MembershipManager {
         if has_same_indexes && index == committed && Arc::ptr_eq(cluster.raft().members(), &self.known.members) {
             return;
         }
-        publish_own_vote(cluster, &self.shared.status.conditions);
         let members = connected_members(cluster);
         if has_same_indexes && members == self.known.members {
             return;
@@ -325,20 +335,6 @@ impl MembershipManager {
         self.known = KnownMembers { members, index, committed };
         effects.known_members = Some(self.known.clone());
     }
-}
-
-/// Tells the health checks whether this node has its vote. A joint entry is not enough, because it still needs a majority of the
-/// outgoing voters. A rolling replacement that went on then could lose the quorum.
-fn publish_own_vote(cluster: &ClusterState, conditions: &NodeConditions) {
-    let (raft, id) = (cluster.raft(), cluster.id());
-    let members = raft.members();
-    let is_listed = raft.members_index() > LogIndex::ZERO && raft.is_member() && !members.is_rejoining(id);
-    let is_in = |set: &[Member]| set.iter().any(|member| member.id == id);
-    let is_being_promoted = members.is_joint() && is_in(&members.voters) && !is_in(&members.outgoing);
-    let is_joining = is_being_promoted || members.joining.iter().any(|joining| joining.id == id);
-    // In this order, no reader takes a new learner for a voter.
-    conditions.publish(NodeCondition::Joining, is_joining);
-    conditions.publish(NodeCondition::Listed, is_listed);
 }
 
 /// A member with a profile takes its address from the log, and its process ends after its removal.
@@ -379,7 +375,7 @@ fn lacks_profiles_level(cluster: &ClusterState) -> Reply {
 }
 
 fn unknown_change(cluster: &ClusterState) -> Reply {
-    let message = "the change is not complete yet, and may still take effect; see raftkv member list";
+    let message = "the change is not complete yet, and may still take effect";
     Reply::refused(ErrorCode::OutcomeUnknown, message, cluster.leader())
 }
 

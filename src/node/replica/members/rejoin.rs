@@ -14,16 +14,20 @@ use raftkv_api::incident::PeerNote;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::REJOIN_LEVEL;
 use raftkv_base::{InstanceId, Members, Moment, NodeId, Role};
+use raftkv_health::{DirectoryAdvice, Problem};
 use raftkv_interthread::events::ToNet;
 
 use crate::cluster::{ClusterState, directory};
 use crate::effects::Effects;
 use crate::limits::REJOIN_SILENCE_MIN;
 use crate::members::change::identified;
+use crate::state_machine::StateMachine;
 
 const REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 /// A request that is not repeated ends after this time, because the node may have restarted without the option.
 const REQUEST_LIFETIME: Duration = Duration::from_secs(2);
+/// A rejoin takes [`REJOIN_SILENCE_MIN`] and a few round trips, once the node has caught up.
+const STALLED_AFTER: Duration = REJOIN_SILENCE_MIN.saturating_mul(2);
 
 /// The side of the node with the new directory.
 #[derive(Debug, Default)]
@@ -51,6 +55,42 @@ fn is_ready_to_rejoin(cluster: &ClusterState) -> bool {
         && directory::is_new(cluster)
         && raft.has_agreed_state()
         && !raft.is_suspect()
+}
+
+/// Notices a rejoin that does not end, on the node with the new directory.
+#[derive(Debug, Default)]
+pub struct RejoinProgress {
+    /// The fewest committed entries that the node has lacked during this rejoin, and since when. `None`: no rejoin can progress.
+    best: Option<(u64, Moment)>,
+}
+
+impl RejoinProgress {
+    pub fn tick(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) {
+        if !expects_rejoin(cluster) {
+            self.best = None;
+            return;
+        }
+        let lag = cluster.raft().leader_commit().0.saturating_sub(state.applied().0);
+        if self.best.is_none_or(|(least_lag, _)| lag < least_lag) {
+            self.best = Some((lag, now));
+        }
+    }
+
+    pub fn problem(&self, cluster: &ClusterState, now: Moment) -> Option<Problem> {
+        let (_, since) = self.best?;
+        (now.since(since) >= STALLED_AFTER).then_some(Problem::RejoinStalled { id: cluster.id(), after: STALLED_AFTER })
+    }
+}
+
+/// Whether this node has told its operator that it gets its vote by itself. Other problems name the other obstacles.
+fn expects_rejoin(cluster: &ClusterState) -> bool {
+    if !cluster.directory().may_rejoin || !cluster.has_leader() || cluster.awaits_data() {
+        return false;
+    }
+    cluster.raft().members().is_rejoining(cluster.id())
+        || (cluster.raft().role() == Role::Uncounted
+            && !cluster.is_removed()
+            && matches!(directory::advice(cluster), DirectoryAdvice::Rejoins { .. }))
 }
 
 /// The leader's side.

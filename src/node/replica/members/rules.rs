@@ -8,6 +8,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL};
 use raftkv_base::words::nodes;
 use raftkv_base::{Joining, Member, Members, Moment, NodeId, is_dialable, is_same_address};
+use raftkv_health::Problem;
 
 use crate::cluster::ClusterState;
 use crate::cluster::levels::level_in_log;
@@ -164,17 +165,17 @@ pub fn why_no_vote_yet(
     now: Moment,
     members: &Members,
     joining: &Joining,
-) -> Option<String> {
+) -> Option<Problem> {
     let id = joining.id;
     if !budget.has_memory_for_data(state, id) {
-        return Some("it has too little memory for the data; give it more, and see --data-mib".to_string());
+        return Some(Problem::TooLittleMemoryToVote);
     }
     if joining.replaces.is_some() {
         return None;
     }
     if members.voters.len() >= CLUSTER_MEMBERS_MAX {
-        return Some(format!("the cluster has {CLUSTER_MEMBERS_MAX} voters, which is the limit; remove one"));
+        return Some(Problem::TooManyVoters);
     }
     let missing = members.voters.iter().map(|voter| voter.id).find(|voter| !cluster.is_responsive(now, *voter))?;
-    Some(format!("it votes when node {missing} is back; if that one is lost, run raftkv member replace {missing} {id}"))
+    Some(Problem::VoteAwaitsVoter { joining: id, missing })
 }

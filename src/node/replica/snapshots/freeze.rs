@@ -2,11 +2,11 @@
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{ETCD_LEVEL, LEASES_MAX, ROUTINES_LEVEL, SNAPSHOTS_LEVEL};
+use raftkv_health::wording::without_snapshot;
 use raftkv_kv::{Frozen, Store};
 use raftkv_raft::EntryId;
 
 use crate::cluster::ClusterState;
-use crate::cluster::availability::without_snapshot;
 use crate::cluster::levels::why_no_level;
 use crate::jobs::{FrozenState, StateCopy};
 use crate::state_machine::StateMachine;

@@ -17,9 +17,10 @@ mod staggering;
 use raftkv_api::ErrorCode;
 use raftkv_api::incident::SnapshotPhase;
 use raftkv_base::{LogIndex, Moment, NodeId};
+use raftkv_health::{DataSource, Problem};
 
 use crate::cluster::ClusterState;
-use crate::cluster::availability::{why_no_leader, without_snapshot};
+use crate::cluster::availability::why_no_leader;
 use crate::effects::Effects;
 use crate::forwarding::Forwarder;
 use crate::snapshots::catching_up::{LogGrowth, PostponedSnapshot};
@@ -52,10 +53,6 @@ impl SnapshotScheduler {
 
     pub fn reclaimer(&mut self) -> &mut SpaceReclaimer {
         &mut self.reclaimer
-    }
-
-    pub fn space_problems(&self) -> impl Iterator<Item = String> {
-        self.reclaimer.problems()
     }
 
     pub fn on_log_grown(
@@ -175,30 +172,27 @@ impl SnapshotScheduler {
         log::info!(target: LOG_TARGET, "the data from {from} are complete up to entry {index}; the log after it follows");
     }
 
-    /// The wait for another node's snapshot, and its progress. The log has lines about the start without an intact snapshot,
-    /// and about the progress. So this is a problem only in the status.
-    pub fn install_problem(&self, cluster: &ClusterState) -> Option<String> {
-        if let Some((from, percent)) = self.install_progress(cluster) {
-            let stage = if cluster.is_loading_state() { "; they are on its disk, and it loads them" } else { "" };
-            return Some(format!("it gets its data from node {from}: {percent} %{stage}"));
+    /// Adds the wait for another node's snapshot or for a cluster, and the space that snapshots lack.
+    pub fn add_problems(&self, cluster: &ClusterState, problems: &mut Vec<Problem>) {
+        let source = self.data_source(cluster);
+        problems.extend(source.map(Problem::AwaitsData));
+        // A snapshot from a member shows that the cluster has taken this node in, although the node knows no members yet.
+        if cluster.awaits_a_cluster() && !matches!(source, Some(DataSource::Transfer { .. })) {
+            problems.push(Problem::AwaitsCluster(why_no_leader(cluster)));
         }
-        if cluster.lacks_snapshot() {
-            return Some(without_snapshot("its disk"));
-        }
-        if self.reclaimer.is_fetching() {
-            return Some(
-                "it waits for the data from another node, because its disk has no space for the log".to_string(),
-            );
-        }
-        let waits = cluster.raft().needs_snapshot() && cluster.raft().diverged().is_none();
-        waits.then(|| {
-            "it waits for the data from another node, because the others have removed log entries that it lacks"
-                .to_string()
-        })
+        problems.extend(self.reclaimer.problems());
     }
 
-    /// A snapshot from a member shows that the cluster has taken this node in, although the node knows no members yet.
-    pub fn join_problem(&self, cluster: &ClusterState) -> Option<String> {
-        (cluster.awaits_a_cluster() && self.install_progress(cluster).is_none()).then(|| why_no_leader(cluster))
+    /// `None`: this node has its data.
+    fn data_source(&self, cluster: &ClusterState) -> Option<DataSource> {
+        if let Some((from, percent)) = self.install_progress(cluster) {
+            Some(DataSource::Transfer { from, percent, is_loading: cluster.is_loading_state() })
+        } else if cluster.lacks_snapshot() {
+            Some(DataSource::NoSnapshot)
+        } else if self.reclaimer.is_fetching() {
+            Some(DataSource::NoSpaceForLog)
+        } else {
+            (cluster.raft().needs_snapshot() && cluster.raft().diverged().is_none()).then_some(DataSource::LogTruncated)
+        }
     }
 }

@@ -3,7 +3,7 @@
 //! | step | file |
 //! |---|---|
 //! | a request waits until this node has applied the entry that the snapshot must include | this file |
-//! | the background thread checks such a snapshot if it has one, or asks for a frozen state | `snapshotting.rs` |
+//! | the background thread checks such a snapshot if it has one, or asks for a frozen state | `snapshotting/mod.rs` |
 //! | it reports the intact and durable snapshot, and all requests that it satisfies get their answer | this file |
 //!
 //! A large snapshot takes longer than a request may wait. The client then gets `timeout`, and sends the request again. So
@@ -14,6 +14,7 @@ use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{LogIndex, Moment};
 
 use crate::cluster::ClusterState;
+use crate::cluster::availability::describe_missing_peers;
 use crate::effects::{Effects, Recipient};
 use crate::jobs::EndedSnapshot;
 use crate::snapshots::freeze::why_no_snapshot;
@@ -87,13 +88,18 @@ impl SnapshotRequests {
         let expired = self.0.extract_if(.., |request| request.deadline <= now);
         let expired: Vec<PendingSnapshot> = expired.collect();
         for request in expired {
-            let (code, why) = why_late(cluster, state, &request);
+            let (code, why) = why_late(cluster, state, now, &request);
             effects.reply(request.recipient, Reply::refused(code, why, cluster.leader()));
         }
     }
 }
 
-fn why_late(cluster: &ClusterState, state: &StateMachine, request: &PendingSnapshot) -> (ErrorCode, String) {
+fn why_late(
+    cluster: &ClusterState,
+    state: &StateMachine,
+    now: Moment,
+    request: &PendingSnapshot,
+) -> (ErrorCode, String) {
     let id = cluster.id();
     if let Some(shortage) = cluster.shortage() {
         // The log must be durable up to the end of the snapshot.
@@ -108,7 +114,7 @@ fn why_late(cluster: &ClusterState, state: &StateMachine, request: &PendingSnaps
     let why = if cluster.level() < SNAPSHOTS_LEVEL {
         format!(
             "the cluster has not agreed on the format of snapshots yet, which needs a leader: {}",
-            cluster.peers().describe_missing()
+            describe_missing_peers(cluster, now)
         )
     } else {
         format!(

@@ -9,6 +9,7 @@ pub(crate) mod replay;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use raftkv_base::Moment;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{EntryId, LogIndex, Revision, Role};
 use raftkv_interthread::SharedState;
@@ -23,6 +24,7 @@ use crate::cluster::ClusterState;
 use crate::cluster::availability::can_confirm_login;
 use crate::effects::Effects;
 use crate::state_machine::replay::StartupReplay;
+use crate::tick_plan::TickPlan;
 
 /// An entry whose last command takes several turns. It counts as applied only after them, and nobody reads the store meanwhile.
 pub struct UnsettledEntry {
@@ -179,6 +181,20 @@ impl StateMachine {
         // A read that is confirmed now must wait for the new state.
         self.applied = LogIndex::ZERO;
         old.freeze()
+    }
+
+    /// Whether the turn had no time for some committed entries. The next tick applies more of them.
+    #[inline]
+    pub fn has_more_to_apply(&self, cluster: &ClusterState) -> bool {
+        cluster.raft().has_undelivered() || !self.is_settled()
+    }
+
+    #[inline]
+    pub fn plan_ticks(&self, cluster: &ClusterState, now: Moment, plan: &mut TickPlan) {
+        plan.tick_at(self.has_more_to_apply(cluster).then_some(now));
+        if self.is_replaying() {
+            plan.keep_ticking();
+        }
     }
 
     /// Whether only a confirmed read may see the keys.

@@ -43,7 +43,7 @@ fn an_idle_leader_plans_to_wake_for_an_expiry_before_its_next_heartbeat() {
     let put_at = rig.now;
     rig.now = put_at + Duration::from_millis(80);
     assert!(envelopes(rig.tick()).is_empty());
-    rig.now = rig.replica.idle_until(rig.now).expect("nothing waits");
+    rig.now = rig.replica.plan_ticks(rig.now).idle_until.expect("nothing waits");
     assert_eq!(rig.now.since(put_at), Duration::from_millis(101));
     assert_eq!(envelopes(rig.tick())[0].commands, [CommandKind::Expire.into()]);
 }

@@ -141,7 +141,7 @@ fn an_idle_leader_plans_to_wake_for_the_end_of_a_lease_before_its_next_heartbeat
     let mut rig = leader_with_holder();
     let end = rig.now + Duration::from_millis(TTL_MS + 1);
     pass(&mut rig, TTL_MS);
-    assert_eq!(rig.replica.idle_until(rig.now), Some(end));
+    assert_eq!(rig.replica.plan_ticks(rig.now).idle_until, Some(end));
 }
 
 #[test]
@@ -253,7 +253,7 @@ fn a_keep_alive_beside_a_long_entry_gets_its_time_at_its_arrival() {
     pass(&mut rig, TTL_MS);
     rig.ask(Instruction::Clear(KeyRange::prefix("k")).into());
     commit_all(&mut rig);
-    assert!(rig.replica.has_more_to_apply());
+    assert_eq!(rig.replica.plan_ticks(rig.now).extra_tick_at, Some(rig.now));
     assert_eq!(rig.ask(KEEP).raft.persists.len(), 1);
     assert_eq!(remaining_ms(&mut rig), TTL_MS);
 }

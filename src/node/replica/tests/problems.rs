@@ -38,14 +38,14 @@ fn a_leader_short_of_space_refuses_puts_then_all_writes_and_names_the_disk() {
     assert_eq!(refusal(&rig.on_net(forward(put()))).as_deref(), Some(own));
     assert_eq!(refusal(&rig.ask(delete())), None);
     assert_eq!(refusal(&rig.on_net(forward(delete()))), None);
-    assert!(!rig.replica.is_healthy() && rig.replica.problems(rig.now)[0].contains("nearly full"));
+    assert!(rig.problems()[0].contains("nearly full"));
     rig.on_disk(DiskEvent::Space(Space::Exhausted));
     let full =
         "the disk of node 1 is full, and no write is accepted; nothing was done; make room there and send it again";
     assert_eq!(refusal(&rig.ask(delete())).as_deref(), Some(full));
     rig.on_disk(DiskEvent::Space(Space::Plenty));
     assert_eq!(refusal(&rig.ask(put())), None);
-    assert!(rig.replica.is_healthy() && rig.replica.problems(rig.now).is_empty());
+    assert!(rig.problems().is_empty());
 
     // The answer contains the missing space, or another problem of the disk.
     let shortage = |is_full, what: &str| Some(SpaceShortage { is_full, what: what.to_string() });
@@ -56,9 +56,9 @@ fn a_leader_short_of_space_refuses_puts_then_all_writes_and_names_the_disk() {
         why.starts_with("the disk of node 1 is nearly full (3 MiB free, and 48 MiB are needed), and only"),
         "{why}"
     );
-    assert!(rig.replica.problems(rig.now)[0].contains("(3 MiB free, and 48 MiB are needed)"));
+    assert!(rig.problems()[0].contains("(3 MiB free, and 48 MiB are needed)"));
     rig.replica.on_shortage(shortage(false, "permission denied"));
-    for said in [refusal(&rig.ask(put())).unwrap(), rig.replica.problems(rig.now).remove(0)] {
+    for said in [refusal(&rig.ask(put())).unwrap(), rig.problems().remove(0)] {
         assert!(said.contains("(permission denied)") && said.contains("fix that"), "{said}");
         assert!(!said.contains("full") && !said.contains("room"), "{said}");
     }
@@ -94,9 +94,9 @@ fn the_free_space_of_a_lost_peer_is_called_its_last_report() {
         2,
         Body::HeartbeatReply { round: 0, digest: None, space: Space::Low, promise_ms: 0, memory: Space::Plenty },
     );
-    assert_eq!(rig.replica.problems(rig.now), ["the disk of node 3 is nearly full (its own status says why)"]);
+    assert_eq!(rig.problems(), ["the disk of node 3 is nearly full (its own status says why)"]);
     rig.on_net(FromNet::LinkDown { peer: node(3), why: "refused".to_string() });
-    assert_eq!(rig.replica.problems(rig.now), ["the disk of node 3 was nearly full at its last report"]);
+    assert_eq!(rig.problems(), ["the disk of node 3 was nearly full at its last report"]);
 }
 
 /// The error for a write while the node knows no leader.
@@ -161,7 +161,7 @@ fn reads_that_wait_for_disk_space_for_the_first_entry_of_a_term_say_so() {
         );
     }
     let cause = "the first log entry of node 1's term 2 waits for space on the disks of nodes 2, 3 and 4";
-    assert!(rig.replica.problems(rig.now).iter().any(|problem| problem.starts_with(cause)));
+    assert!(rig.problems().iter().any(|problem| problem.starts_with(cause)));
     let refused = rig.ask(get());
     rig.now = rig.now + Duration::from_secs(5);
     (2..=4).for_each(|peer| {
@@ -186,14 +186,14 @@ fn reads_that_wait_for_disk_space_for_the_first_entry_of_a_term_say_so() {
     }
     rig.receive(2, 2, Body::AppendAccepted { matched: LogIndex(2), round: 1 });
     rig.receive(3, 2, Body::AppendAccepted { matched: LogIndex(2), round: 1 });
-    assert!(!rig.replica.problems(rig.now).iter().any(|problem| problem.starts_with(cause)));
+    assert!(!rig.problems().iter().any(|problem| problem.starts_with(cause)));
 }
 
 #[test]
 fn a_follower_on_an_older_copy_of_its_directory_gets_its_entries_again_and_the_leader_says_so() {
     let mut rig = Rig::start(0);
     rig.lead();
-    assert!(rig.replica.is_healthy());
+    assert!(rig.problems().is_empty());
     rig.on_net(FromNet::LinkDown { peer: node(2), why: "it has stopped".to_string() });
     // The leader asks with an empty append after entry 2. The older directory ends before that.
     rig.on_net(link_up(2));
@@ -211,23 +211,20 @@ fn a_follower_on_an_older_copy_of_its_directory_gets_its_entries_again_and_the_l
             if *to == node(2) && entries.first().is_some_and(|entry| entry.index == LogIndex(2)))
     };
     assert!(answer.net.iter().any(is_resent), "{:?}", answer.net);
-    assert!(rig.replica.problems(rig.now)[0].starts_with("node 2 had lost log entries") && !rig.replica.is_healthy());
+    assert!(rig.problems()[0].starts_with("node 2 had lost log entries"));
 }
 
 #[test]
 fn a_leader_that_was_elected_after_a_loss_reports_it_while_it_leads() {
     let mut rig = Rig::start(0);
     rig.win([(2, true), (3, true), (4, true), (5, false)]);
-    let problem = rig.replica.problems(rig.now).remove(0);
-    assert!(
-        problem.contains("may be lost if only nodes 2, 3 and 4 held them") && !rig.replica.is_healthy(),
-        "{problem}"
-    );
+    let problem = rig.problems().remove(0);
+    assert!(problem.contains("may be lost if only nodes 2, 3 and 4 held them"), "{problem}");
     rig.append(3, 3, (1, 1), vec![noop(2, 3)], 1);
-    assert!(rig.replica.problems(rig.now).is_empty() && rig.replica.is_healthy());
+    assert!(rig.problems().is_empty());
     rig = Rig::start(0);
     rig.win([(2, true), (3, false), (5, false)]);
-    assert!(rig.replica.problems(rig.now).is_empty() && rig.replica.is_healthy());
+    assert!(rig.problems().is_empty());
 }
 
 /// The node has the entry with the members, but has lost the next entry.
@@ -265,7 +262,7 @@ fn an_entry_without_an_intact_copy_is_named_and_no_client_is_told_to_try_again()
     let mut rig = with_a_lost_entry();
     let why = no_leader(&mut rig);
     assert!(why.contains("whose disk has lost 1 log entry, has no vote"), "{why}");
-    assert!(!rig.replica.is_stuck() && rig.replica.problems(rig.now)[0].contains("are fetched from the other nodes"));
+    assert!(!rig.replica.is_stuck() && rig.problems()[0].contains("are fetched from the other nodes"));
     // A majority is connected, but the vote of this node may not count.
     (2..=4).for_each(|peer| drop(rig.on_net(link_up(peer))));
     assert!(no_leader(&mut rig).ends_with("; start the missing nodes, and try again"));
@@ -276,7 +273,7 @@ fn an_entry_without_an_intact_copy_is_named_and_no_client_is_told_to_try_again()
     }
     let why = no_leader(&mut rig);
     assert!(why.contains("every copy of log entry 2 of term 1 is bad") && !why.contains("try again"), "{why}");
-    let problems = rig.replica.problems(rig.now).join("; ");
+    let problems = rig.problems().join("; ");
     assert!(rig.replica.is_stuck() && !problems.contains("fetched"), "{problems}");
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use raftkv_api::incident::PeerNote;
 use raftkv_base::limits::{HEARTBEAT_INTERVAL, PEER_PROTOCOL_LEVEL, REJOIN_LEVEL};
 use raftkv_base::{ClusterId, Entry, EntryKind, InstanceId, Joining, LogIndex, Members, Space, Term};
+use raftkv_health::ProblemKind;
 use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_raft::{Body, Message, Recovered, StateDigest};
 
@@ -144,9 +145,24 @@ fn only_a_new_directory_with_the_option_and_an_agreed_state_asks() {
         assert!(!asks(&mut rig), "no majority has confirmed its state");
         rig.confirm_entry_4();
         assert_eq!(asks(&mut rig), cluster.is_none() && may_rejoin);
-        let problems = rig.replica.problems(rig.now);
+        let problems = rig.problems();
         assert!(problems.iter().any(|problem| problem.contains(advice)), "{problems:?}");
     }
+}
+
+#[test]
+fn a_rejoin_that_the_leader_never_begins_becomes_a_problem() {
+    let mut rig = follower(None, true);
+    let mut is_stalled_after = |time: Duration| {
+        for _ in 0..time.as_millis() / HEARTBEAT_INTERVAL.as_millis() {
+            rig.now = rig.now + HEARTBEAT_INTERVAL;
+            rig.follow();
+            rig.tick();
+        }
+        rig.replica.known_problems().iter().any(|problem| problem.kind() == ProblemKind::RejoinStalled)
+    };
+    assert!(!is_stalled_after(REJOIN_SILENCE_MIN + 10 * SECOND));
+    assert!(is_stalled_after(REJOIN_SILENCE_MIN));
 }
 
 #[test]

@@ -80,7 +80,7 @@ fn many_committed_ranges_are_applied_in_several_turns() {
         rig.ask(Action::DeleteRange(KeyRange::prefix(prefix.to_string())).into_request(Vec::new()));
     }
     assert_eq!(are_committed(&commit(&mut rig)), [true; 2]);
-    assert!(rig.replica.has_more_to_apply());
+    assert_eq!(rig.replica.plan_ticks(rig.now).extra_tick_at, Some(rig.now));
     assert_eq!([(); 3].map(|()| are_committed(&rig.tick()).len()), [2, 1, 0]);
     assert!(rig.replica.store().view().is_empty());
 }

@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use raftkv_base::{LogIndex, Moment, Revision};
+use raftkv_health::{HistoryLoss, Problem};
 use raftkv_kv::{History, View};
 
 use crate::cluster::ClusterState;
@@ -88,29 +89,15 @@ impl HistoryGap {
         has_caught_up
     }
 
-    pub fn problem(&self) -> Option<String> {
-        if self.phase != Phase::Lost {
-            return None;
-        }
-        let oldest = self.oldest;
-        if self.is_evicted && self.is_alone {
-            return Some(format!(
-                "it has no memory for the history before revision {oldest}, and answers revision_compacted for it: the current \
-                 data are complete; a restart with more memory brings those revisions back, unless the node has trimmed them or \
-                 taken a snapshot by then"
-            ));
-        }
-        if self.awaits_memory {
-            return Some(format!(
-                "it has no memory for the history before revision {oldest}, and answers revision_compacted for it: the current \
-                 data are complete, and this ends when the cluster trims or compacts those revisions, or the node gets more memory \
-                 and fetches them from a member that has them"
-            ));
-        }
-        Some(format!(
-            "it has lost the history before revision {oldest}, and answers revision_compacted for it: the current data are \
-             complete, and this ends when it has fetched those revisions from another member, or the cluster trims them"
-        ))
+    pub fn problem(&self) -> Option<Problem> {
+        let loss = if self.is_evicted && self.is_alone {
+            HistoryLoss::EvictedAlone
+        } else if self.awaits_memory {
+            HistoryLoss::AwaitsMemory
+        } else {
+            HistoryLoss::AwaitsPeer
+        };
+        (self.phase == Phase::Lost).then_some(Problem::HistoryLost { before: self.oldest, loss })
     }
 }
 

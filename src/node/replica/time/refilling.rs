@@ -13,6 +13,7 @@ use crate::cluster::ClusterState;
 use crate::effects::Effects;
 use crate::snapshots::freeze::last_of_intact_state;
 use crate::state_machine::StateMachine;
+use crate::tick_plan::TickPlan;
 use crate::writes::budget::DataBudget;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,8 +64,10 @@ impl HistoryRefiller {
     }
 
     #[inline]
-    pub fn is_running(&self) -> bool {
-        self.refill.is_some()
+    pub fn plan_ticks(&self, plan: &mut TickPlan) {
+        if self.refill.is_some() {
+            plan.keep_ticking();
+        }
     }
 
     /// Runs with every tick, and after each answer.

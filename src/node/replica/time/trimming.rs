@@ -19,7 +19,8 @@ use std::time::Duration;
 use raftkv_api::{CommandKind, HistoryLimitKind, HistoryRetention, HistorySize};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{DATA_REPORT_INTERVAL, HISTORY_AGE, HISTORY_BYTES};
-use raftkv_base::{Moment, Revision, Term, mebibytes};
+use raftkv_base::{Moment, Revision, Term};
+use raftkv_health::Problem;
 use raftkv_kv::limits::TRIM_VERSIONS_MAX;
 use raftkv_kv::{History, HistoryLimits, View};
 
@@ -101,7 +102,7 @@ impl HistoryTrimmer {
         self.gap.is_some_and(|gap| gap.needs_refill())
     }
 
-    pub fn loss_problem(&self) -> Option<String> {
+    pub fn loss_problem(&self) -> Option<Problem> {
         self.gap?.problem()
     }
 
@@ -279,29 +280,21 @@ impl HistoryTrimmer {
     }
 
     /// Warns while the leader must soon drop revisions that a client has not compacted yet.
-    pub fn problem(&self, cluster: &ClusterState, state: &StateMachine, budget: &DataBudget) -> Option<String> {
+    pub fn problem(&self, cluster: &ClusterState, state: &StateMachine, budget: &DataBudget) -> Option<Problem> {
         if budget.has_quota() {
-            return self.forced_trim_problem(state);
+            let before = self.forced.filter(|forced| Some(*forced) > state.store().view().compacted())?;
+            return Some(Problem::HistoryDropped { before });
         }
         let compacted = state.store().view().compacted()?;
         let HistorySize { stored_bytes, stored_bytes_max, .. } = self.history_size(state, budget)?;
-        (state.has_applied_own_entry(cluster) && stored_bytes >= stored_bytes_max / 100 * DATA_WARNING_PERCENT).then(|| {
-            format!(
-                "the history since the compaction at revision {compacted} takes {} of {}, and beyond that the oldest \
-                 revisions are dropped early: compact more often, or {}",
-                mebibytes(stored_bytes),
-                mebibytes(stored_bytes_max),
-                budget.history().way_out()
-            )
+        let is_near =
+            state.has_applied_own_entry(cluster) && stored_bytes >= stored_bytes_max / 100 * DATA_WARNING_PERCENT;
+        is_near.then(|| Problem::HistoryNearLimit {
+            compacted,
+            bytes: stored_bytes,
+            bytes_max: stored_bytes_max,
+            way_out: budget.history().way_out(),
         })
-    }
-
-    fn forced_trim_problem(&self, state: &StateMachine) -> Option<String> {
-        let forced = self.forced.filter(|forced| Some(*forced) > state.store().view().compacted())?;
-        Some(format!(
-            "it has dropped the history before revision {forced} without a compaction, because a member had no memory for it: \
-             compact the history (etcdctl compact), or give the members more memory"
-        ))
     }
 
     fn maybe_warn(&mut self, cluster: &ClusterState, state: &StateMachine, budget: &DataBudget, now: Moment) {

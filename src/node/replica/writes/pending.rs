@@ -51,7 +51,7 @@ impl PendingWrite {
     #[inline]
     pub(super) fn answer(self, mut results: impl Iterator<Item = CommandResult>) -> Answer {
         match self.kind {
-            WriteKind::Single | WriteKind::LimitedRangeDelete => {
+            WriteKind::Single | WriteKind::LoneRangeDelete | WriteKind::LimitedRangeDelete => {
                 reply::of_command(results.next().expect("a request has a command"))
             }
             WriteKind::RangeDelete => range_deletes::answer(results.next().expect("a request has a command")),

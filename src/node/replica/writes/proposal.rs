@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use raftkv_api::access::limits::CALLER_BYTES_MAX;
 use raftkv_api::protobuf::{append_command, encode_envelope_with, encoded_bytes_max};
-use raftkv_api::{Command, CommandKind, EntryTimes, Error, Request, RunAdmission, Transaction, WriteRun};
+use raftkv_api::{Command, CommandKind, EntryTimes, Error, Request, RunAdmission, WriteRun};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     BATCH_BYTES_MAX, CALLERS_ENVELOPE_VERSION, ENTRY_DATA_BYTES_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION,
@@ -30,7 +30,10 @@ pub enum WriteKind {
     List,
     /// Each command gets its own answer.
     Run,
-    /// A single transaction, which `range_deletes` has turned into a routine.
+    /// A transaction that only deletes one range, before the leader has chosen its form. A write in a run does not count, because the
+    /// writes of a run share one entry.
+    LoneRangeDelete,
+    /// Such a transaction, which `range_deletes` has turned into a routine.
     RangeDelete,
     /// Such a transaction that keeps its limits, because the cluster's feature level is too low.
     LimitedRangeDelete,
@@ -63,8 +66,10 @@ impl Proposal {
     pub fn undivided(term: Term, recipient: Recipient, write: Request) -> Proposal {
         let refusals = Box::default();
         let Request::Run(run) = write else {
+            let kind =
+                if write.describe().is_lone_range_delete() { WriteKind::LoneRangeDelete } else { WriteKind::Single };
             let commands = SmallVec::from_buf([Command::of_write(write)]);
-            return Proposal { term, recipient, kind: WriteKind::Single, commands, run: None, refusals };
+            return Proposal { term, recipient, kind, commands, run: None, refusals };
         };
         let changes_leases = run.grants_lease() || run.revokes_lease();
         let mut proposal =
@@ -106,23 +111,21 @@ impl Proposal {
         &mut self.commands
     }
 
-    /// Whether this is a transaction that only deletes one range. A write in a run does not count, because the writes of a
-    /// run share one entry.
+    /// Whether this is a lone range delete that still has the limits of a transaction.
     #[inline]
-    pub fn is_lone_range_delete(&self) -> bool {
-        matches!(self.kind, WriteKind::Single | WriteKind::LimitedRangeDelete)
-            && self.commands[0].transaction().and_then(Transaction::lone_range_delete).is_some()
+    pub fn has_limited_range(&self) -> bool {
+        matches!(self.kind, WriteKind::LoneRangeDelete | WriteKind::LimitedRangeDelete)
     }
 
     /// See [`range_deletes::lift_limit`].
     pub fn lift_limit_of_range_delete(&mut self, state: &StateMachine) {
-        if self.is_lone_range_delete() && range_deletes::lift_limit(&mut self.commands[0], state) {
+        if self.has_limited_range() && range_deletes::lift_limit(&mut self.commands[0], state) {
             self.kind = WriteKind::RangeDelete;
         }
     }
 
     pub fn keep_limit_of_range_delete(&mut self) {
-        if self.is_lone_range_delete() {
+        if self.has_limited_range() {
             self.kind = WriteKind::LimitedRangeDelete;
         }
     }
@@ -223,7 +226,7 @@ impl Proposal {
     /// The reverse of [`Proposal::new`].
     pub fn into_request(mut self) -> Request {
         match self.kind {
-            WriteKind::Single | WriteKind::LimitedRangeDelete => {
+            WriteKind::Single | WriteKind::LoneRangeDelete | WriteKind::LimitedRangeDelete => {
                 self.commands.pop().expect("a write has a command").into_request()
             }
             WriteKind::RangeDelete => {

@@ -16,6 +16,7 @@
 //! level, so watches would miss any earlier write.
 
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use raftkv_api::access::Caller;
 use raftkv_api::{
@@ -36,6 +37,7 @@ use crate::effects::{Effects, Recipient};
 use crate::limits::LEADER_AWAITED_MAX;
 use crate::reply;
 use crate::state_machine::StateMachine;
+use crate::tick_plan::TickPlan;
 use crate::time::ClusterTime;
 use crate::writes::copies::UnappliedCopies;
 use crate::writes::pending::PendingWrites;
@@ -152,7 +154,7 @@ impl Proposer {
         self.queue.iter().flat_map(Proposal::commands)
     }
 
-    /// Checks that all members can apply the queued commands, as the table above says, and completes the commands.
+    /// Checks that all members can apply the queued commands, as the table above says, and gives them their ids.
     /// Returns `Break` if a command must wait. All other writes then wait too, so that they keep their order.
     pub fn prepare(
         &mut self,
@@ -163,24 +165,16 @@ impl Proposer {
         effects: &mut Effects,
     ) -> ControlFlow<()> {
         let waits_since = self.level_awaited_since.take().unwrap_or(now);
-        let Some(version) = self.queue.iter().map(Proposal::version).max() else { return ControlFlow::Continue(()) };
-        let begins_history = cluster.level() < TRANSACTIONS_LEVEL && all_know_level(cluster, TRANSACTIONS_LEVEL);
-        let least = if begins_history { TRANSACTIONS_LEVEL } else { 0 };
-        let needed = Envelope::level_of(version).max(least);
+        let needed = self.needed_level(cluster);
         if needed == 0 {
             return ControlFlow::Continue(());
         }
         if cluster.level() < needed {
             maybe_raise_level(cluster, state, now, effects);
         }
-        // Until this leader knows the cluster time, it can't use the levels whose commands need that time.
-        let usable = if time.may_timestamp(cluster, state) {
-            level_in_log(cluster)
-        } else {
-            level_in_log(cluster).min(EXPIRY_LEVEL - 1)
-        };
-        self.complete_commands(cluster);
-        if self.queue.iter().any(Proposal::is_lone_range_delete) {
+        let usable = usable_level(cluster, state, time);
+        self.set_id_bases(cluster);
+        if self.queue.iter().any(Proposal::has_limited_range) {
             self.prepare_range_deletes(cluster, state, waits_since, now, effects)?;
         }
         #[cfg(feature = "mutants")]
@@ -188,21 +182,22 @@ impl Proposer {
         if usable >= needed || !holds(Guard::CommandsAfterLevel) {
             return ControlFlow::Continue(());
         }
-        let refusal = if cluster.raft().usable_space(now) == Space::Exhausted {
-            no_space_reply(cluster, now)
-        } else if let Some(why) = why_below_level(cluster, needed).filter(|_| state.has_applied_own_entry(cluster)) {
-            let features = features_above(usable, needed);
-            let message = format!("{features} need this version on all members: {why}");
-            Reply::refused(ErrorCode::UpgradeNeeded, message, cluster.leader())
-        } else if now.since(waits_since) >= LEADER_AWAITED_MAX {
-            reply::busy(LOG_NOT_APPLIED, cluster.leader())
-        } else {
+        let Some(refusal) = refusal_below_level(cluster, state, (usable, needed), now.since(waits_since), now) else {
             self.level_awaited_since = Some(waits_since);
             return ControlFlow::Break(());
         };
         let is_too_new = |commands: &[Command]| commands.iter().any(|command| command.level() > usable);
         self.refuse_if(&refusal, effects, is_too_new);
         ControlFlow::Continue(())
+    }
+
+    /// The feature level that the queued commands need. 0: every version can apply them.
+    #[inline]
+    fn needed_level(&self, cluster: &ClusterState) -> u32 {
+        let Some(version) = self.queue.iter().map(Proposal::version).max() else { return 0 };
+        // If all members can keep a history, it must begin before the next write, or watches would miss that write.
+        let begins_history = cluster.level() < TRANSACTIONS_LEVEL && all_know_level(cluster, TRANSACTIONS_LEVEL);
+        Envelope::level_of(version).max(if begins_history { TRANSACTIONS_LEVEL } else { 0 })
     }
 
     /// Chooses the form of the lone range deletes. Returns `Break` if they must wait for that choice.
@@ -227,7 +222,7 @@ impl Proposer {
         } else {
             let Reply { result, leader } = reply::busy(LOG_NOT_APPLIED, cluster.leader());
             let error = result.expect_err("a refusal has an error");
-            self.remove_refused(&leader, effects, |proposal| proposal.is_lone_range_delete().then(|| error.clone()));
+            self.remove_refused(&leader, effects, |proposal| proposal.has_limited_range().then(|| error.clone()));
         }
         ControlFlow::Continue(())
     }
@@ -235,7 +230,7 @@ impl Proposer {
     /// Gives the commands that open a session or grant a lease the least id for it, which follows from the cluster's
     /// random id. Otherwise a restored cluster, or a new one at the same address, could take an old client's session
     /// for one of its own.
-    fn complete_commands(&mut self, cluster: &ClusterState) {
+    fn set_id_bases(&mut self, cluster: &ClusterState) {
         for command in self.queue.iter_mut().flat_map(Proposal::commands_mut) {
             if let CommandKind::OpenSession { after }
             | CommandKind::Lease { command: LeaseCommand::Grant { .. }, after } = &mut command.kind
@@ -266,10 +261,12 @@ impl Proposer {
         self.queue.append(&mut postponed);
     }
 
-    /// Whether this turn has applied routines, so that the limit on copies lets further queued writes pass.
+    /// Writes may wait for the limit on copied values in `copies`. If this turn has freed a part of it, they go on at once.
     #[inline]
-    pub fn has_more_to_propose(&self, state: &StateMachine) -> bool {
-        !self.queue.is_empty() && self.level_awaited_since.is_none() && self.copies.has_applied(state.applied())
+    pub fn plan_ticks(&self, state: &StateMachine, now: Moment, plan: &mut TickPlan) {
+        let has_more =
+            !self.queue.is_empty() && self.level_awaited_since.is_none() && self.copies.has_applied(state.applied());
+        plan.tick_at(has_more.then_some(now));
     }
 
     /// Encodes the queued writes, once, and appends them to the log. Returns the last new entry.
@@ -327,6 +324,33 @@ pub fn refused_reply(cluster: &ClusterState, state: &StateMachine, now: Moment, 
             state.shared().refusals.count(CapacityLimit::Queues);
             reply::busy("too many bytes wait to be committed", cluster.leader())
         }
+    }
+}
+
+/// The level at which this leader's next entry is applied. Until the leader knows the cluster time, it can't use the levels whose
+/// commands need that time.
+#[inline]
+fn usable_level(cluster: &ClusterState, state: &StateMachine, time: &ClusterTime) -> u32 {
+    let level = level_in_log(cluster);
+    if time.may_timestamp(cluster, state) { level } else { level.min(EXPIRY_LEVEL - 1) }
+}
+
+/// The answer to a command that needs a higher level than the usable one. `None`: the level may still rise, so the command waits.
+#[cold]
+fn refusal_below_level(
+    cluster: &ClusterState,
+    state: &StateMachine,
+    (usable, needed): (u32, u32),
+    waited: Duration,
+    now: Moment,
+) -> Option<Reply> {
+    if cluster.raft().usable_space(now) == Space::Exhausted {
+        Some(no_space_reply(cluster, now))
+    } else if let Some(why) = why_below_level(cluster, needed).filter(|_| state.has_applied_own_entry(cluster)) {
+        let message = format!("{} need this version on all members: {why}", features_above(usable, needed));
+        Some(Reply::refused(ErrorCode::UpgradeNeeded, message, cluster.leader()))
+    } else {
+        (waited >= LEADER_AWAITED_MAX).then(|| reply::busy(LOG_NOT_APPLIED, cluster.leader()))
     }
 }
 
@@ -452,7 +476,7 @@ mod tests {
         let mut proposer = Proposer::default();
         add(&mut proposer, Term(1), client(1), put(1));
         add(&mut proposer, Term(3), client(2), put(1));
-        let mut reads = PendingReads::default();
+        let mut reads = PendingReads::new(Duration::ZERO);
         reads.add_as_leader(client(3), get());
         assert_eq!(reads.take_stale(Some(Term(3))), []);
         assert_eq!(proposer.take_stale(Some(Term(3))), [(client(1), put(1))]);

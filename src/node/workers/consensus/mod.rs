@@ -9,6 +9,7 @@
 //! Every other kind of turn begins by applying the deferred entries, so no read, election or snapshot sees the delay.
 
 mod compression;
+mod events;
 mod incidents;
 mod passing_on;
 mod timer;
@@ -19,22 +20,19 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
-use raftkv_auth::logins::JobResult;
+use raftkv_api::ErrorCode;
 use raftkv_base::limits::TURN_REQUESTS_MAX;
-use raftkv_base::{Entry, Moment, NodeId, PersistSeq, Revision, SpaceShortage};
-use raftkv_disk::LoadedState;
+use raftkv_base::{Entry, Moment, NodeId, Revision};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{FromNet, PeerCredit, ToNet};
-use raftkv_interthread::script_jobs::ScriptResult;
 pub use raftkv_kv::CompressionPolicy;
 use raftkv_metrics::{ConsensusMeter, Stages};
-use raftkv_raft::{Body, DiskEvent};
-use raftkv_replica::jobs::{EndedSnapshot, ReclaimEvent};
-use raftkv_replica::{Effects, LogGrowth, MemoryLimits, MemoryUse, Replica};
+use raftkv_raft::DiskEvent;
+use raftkv_replica::{Effects, Replica};
 use raftkv_threads::{Gone, Inbox, TimeSlice, WokenBy};
 
 use self::compression::CompressionPacer;
+pub use self::events::ConsensusEvent;
 use self::incidents::IncidentDetector;
 use self::timer::TickTimer;
 use self::tracer::Tracer;
@@ -45,74 +43,6 @@ use crate::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_
 
 /// A tick that is this late shows that the process was stopped.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
-
-/// The inbox of the consensus thread.
-#[derive(Debug)]
-pub enum ConsensusEvent {
-    FromNet(FromNet),
-    FromDisk(DiskEvent),
-    /// All persists up to `seq` are durable. `at` is the time of the fsync, or zero in a node that does not measure.
-    Persisted {
-        seq: PersistSeq,
-        at: Moment,
-    },
-    /// Why the disk can't take the next data of the log, after the reason has changed. `None`: the disk can take it.
-    SpaceShortage(Option<SpaceShortage>),
-    /// A periodic sample of the memory of this process.
-    Memory(MemoryUse),
-    /// The limits in force: at the start, and after each change.
-    MemoryLimits(MemoryLimits),
-    /// A sample of the free space on the disk, in bytes.
-    DiskFree(u64),
-    /// The progress of the scrub. `beyond_repair` describes damage that no other node's copy can repair.
-    Scrubbed {
-        status: ScrubStatus,
-        beyond_repair: Option<String>,
-    },
-    /// A snapshot must begin now.
-    SnapshotDue,
-    /// The log has grown enough for a snapshot.
-    LogGrown(LogGrowth),
-    /// Whether the background thread is writing a snapshot.
-    SnapshotWriting(bool),
-    /// A snapshot for which clients may wait.
-    SnapshotEnded(Box<EndedSnapshot>),
-    /// The answer to a [`BackgroundEvent::Request`](super::background::BackgroundEvent::Request).
-    Answered {
-        request: u64,
-        result: Result<Outcome, Error>,
-    },
-    /// The result of the last job for the thread that hashes passwords.
-    PasswordResult(JobResult),
-    /// The results of the last job for the thread that runs scripts.
-    ScriptResults(Vec<ScriptResult>),
-    /// How much of another node's data is installed.
-    StateProgress {
-        percent: u64,
-    },
-    /// Whether a snapshot is damaged and has no replacement yet.
-    SnapshotDamaged(bool),
-    /// Why the disk has refused the last snapshot. `None`: it has accepted one.
-    SnapshotRefused(Option<String>),
-    /// A report for a node that frees its disk.
-    Reclaim(ReclaimEvent),
-    /// The state of an adopted snapshot.
-    StateLoaded(Box<LoadedState>),
-    /// Refuse new requests, answer the accepted ones, then end.
-    Stop,
-    /// End at once, as if killed.
-    Abandon,
-}
-
-impl ConsensusEvent {
-    /// Whether the event is an append or a completed fsync. Neither needs the applied state.
-    fn only_replicates(&self) -> bool {
-        match self {
-            ConsensusEvent::FromNet(FromNet::Raft { message }) => matches!(message.body, Body::Append { .. }),
-            other => matches!(other, ConsensusEvent::Persisted { .. }),
-        }
-    }
-}
 
 /// The state of the consensus thread, without its channels and its clock, so that the simulator can run it.
 pub struct Consensus {
@@ -326,7 +256,7 @@ impl Consensus {
         let has_tick = self.timer.is_due(now);
         let only_replicates =
             !has_tick && self.requests.is_empty() && events.iter().all(ConsensusEvent::only_replicates);
-        // Requests and completed fsyncs change none of the conditions that the operator's log reports.
+        // Requests and completed fsyncs change none of the conditions that the operator's log reports, nor the memory's state.
         let only_serves = !has_tick && events.iter().all(|event| matches!(event, ConsensusEvent::Persisted { .. }));
         if !only_replicates {
             self.replica.apply_committed(now, &mut self.effects);
@@ -372,10 +302,9 @@ impl Consensus {
         if !self.effects.raft.role_changes.is_empty() {
             self.timer.on_role_change(now);
         }
-        self.timer.plan_sleep(now, self.replica.idle_until(now));
-        if self.replica.has_more_work() {
-            self.timer.tick_by(now);
-        } else if let Some(at) = self.replica.wakes_at(now) {
+        let plan = self.replica.plan_ticks(now);
+        self.timer.plan_sleep(now, plan.idle_until);
+        if let Some(at) = plan.extra_tick_at {
             self.timer.tick_by(at);
         }
     }

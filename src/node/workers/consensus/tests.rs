@@ -9,7 +9,9 @@ use raftkv_base::limits::{
 use raftkv_base::{EntryKind, LogIndex, Space, Term};
 use raftkv_interthread::events::Origin;
 use raftkv_interthread::status::NodeCondition;
+use raftkv_raft::Body;
 use raftkv_raft::{Check, Fetch, Message};
+use raftkv_replica::MemoryUse;
 use raftkv_replica::testing::{CLIENT, Rig, config, entry, get, instance, node, put, put_entry};
 
 use super::timer::SETTLING_TIME;

@@ -1,19 +1,17 @@
 //! The log lines for the operator: changes of the role with the reason, connections to peers, problems, and the missing
 //! members while there is no leader. No line is about a single request.
 
-use std::collections::BTreeSet;
-
 use log::Level;
 use raftkv_api::release::{Release, why_hold_has_no_effect};
-use raftkv_base::limits::DATA_REPORT_INTERVAL;
 use raftkv_base::options::Advice;
-use raftkv_base::{LogIndex, Member, Moment, NodeId, NodeOption, Role, Worded};
+use raftkv_base::{LogIndex, Member, Moment, NodeOption, Role, Worded};
 use raftkv_interthread::events::FromNet;
 use raftkv_raft::RoleChange;
-use raftkv_replica::{Effects, Replica, describe_silence};
+use raftkv_replica::{Effects, Replica};
 
 use super::link_lines::LinkLines;
-use crate::limits::{NO_LEADER_REPORT_INTERVAL, PROBLEMS_REPORT_INTERVAL};
+use super::problem_lines::ProblemLines;
+use crate::limits::NO_LEADER_REPORT_INTERVAL;
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::node::logging::journal";
@@ -30,12 +28,7 @@ pub struct OperatorLog {
     /// The last logged feature level.
     level: u32,
     leaderless: Option<Leaderless>,
-    /// Peers whose silence is in the log.
-    silent: BTreeSet<NodeId>,
-    /// The last logged problems, and the time at which they were logged.
-    problems: (Vec<String>, Moment),
-    /// The time at which the log last said that the data have nearly reached their budget.
-    warned_of_data: Option<Moment>,
+    problems: ProblemLines,
 }
 
 /// A time during which this node knows no leader.
@@ -46,14 +39,7 @@ struct Leaderless {
 
 impl OperatorLog {
     pub fn new() -> OperatorLog {
-        OperatorLog {
-            links: LinkLines::default(),
-            level: 0,
-            leaderless: None,
-            silent: BTreeSet::new(),
-            problems: (Vec::new(), Moment::ZERO),
-            warned_of_data: None,
-        }
+        OperatorLog { links: LinkLines::default(), level: 0, leaderless: None, problems: ProblemLines::default() }
     }
 
     /// Call this before `replica` gets the event.
@@ -116,57 +102,9 @@ impl OperatorLog {
     pub fn report_conditions(&mut self, now: Moment, replica: &Replica) {
         self.links.on_turn(now).iter().for_each(|line| log::info!(target: LOG_TARGET, "{line}"));
         self.maybe_report_missing(now, replica);
-        self.report_silences(now, replica);
-        self.maybe_report_problems(now, replica);
-        if replica.is_nearly_full() && self.warned_of_data.is_none_or(|at| now.since(at) >= DATA_REPORT_INTERVAL) {
-            self.warned_of_data = Some(now);
-            replica.data_problem().iter().for_each(|problem| log::warn!(target: LOG_TARGET, "{problem}"));
-        }
-    }
-
-    /// Logs new problems at once, changed problems after an interval, and the end of all problems.
-    fn maybe_report_problems(&mut self, now: Moment, replica: &Replica) {
-        let (said, at) = &self.problems;
-        let is_counted = replica.role() != Role::Uncounted && !replica.is_removed();
-        if replica.is_healthy() && is_counted && said.is_empty() {
-            return;
-        }
-        let problems = replica.problems(now);
-        let is_new = problems.is_empty() || problems.len() > said.len();
-        if problems == *said || !(is_new || now.since(*at) >= PROBLEMS_REPORT_INTERVAL) {
-            return;
-        }
-        match problems.is_empty() {
-            true => log::info!(target: LOG_TARGET, "nothing is wrong with this node's disk and state any more"),
-            false => problems.iter().for_each(|problem| log::log!(target: LOG_TARGET, level(replica), "{problem}")),
-        }
-        self.problems = (problems, now);
-    }
-
-    fn report_silences(&mut self, now: Moment, replica: &Replica) {
-        for (level, line) in self.silences(now, replica) {
+        for (level, line) in self.problems.new_lines(now, replica) {
             log::log!(target: LOG_TARGET, level, "{line}");
         }
-    }
-
-    /// Returns a line for each new silence and for its end. No line is needed if the link breaks or another node leads,
-    /// because those events have their own lines.
-    fn silences(&mut self, now: Moment, replica: &Replica) -> Vec<(Level, String)> {
-        let mut lines = Vec::new();
-        let mut silent = BTreeSet::new();
-        for (peer, address) in replica.silent_peers(now) {
-            silent.insert(peer);
-            if !self.silent.contains(&peer) {
-                lines.push((Level::Warn, describe_silence(peer, address)));
-            }
-        }
-        if self.silent != silent {
-            for peer in self.silent.difference(&silent).filter(|peer| replica.hears(**peer)) {
-                lines.push((Level::Info, format!("node {peer} answers again")));
-            }
-            self.silent = silent;
-        }
-        lines
     }
 
     fn maybe_report_missing(&mut self, now: Moment, replica: &Replica) {
@@ -187,7 +125,7 @@ impl OperatorLog {
         }
         leaderless.reported = now;
         let seconds = now.since(leaderless.since).as_secs();
-        let (why, missing) = (replica.why_no_leader(), replica.describe_missing_peers());
+        let (why, missing) = (replica.why_no_leader(), replica.describe_missing_peers(now));
         let way_out =
             if waits_for_founders(replica) { WITHOUT_A_FOUNDER.worded(replica.option_names()) } else { String::new() };
         Some(format!("no leader for {seconds} s; {why}; {missing}{way_out}"))
@@ -215,9 +153,8 @@ fn level(replica: &Replica) -> Level {
 mod tests {
     use std::time::Duration;
 
-    use raftkv_base::Space;
-    use raftkv_raft::{Body, Recovered};
-    use raftkv_replica::testing::{Rig, link_up, link_up_to_founder, node};
+    use raftkv_raft::Recovered;
+    use raftkv_replica::testing::{Rig, link_up_to_founder, node};
 
     use super::*;
 
@@ -233,37 +170,6 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_falls_silent_and_one_that_answers_again_are_reported_once() {
-        let (mut operator_log, mut rig) = (OperatorLog::new(), Rig::start(0));
-        rig.lead();
-        (2..=5).for_each(|peer| drop(rig.on_net(link_up(peer))));
-        let mut answering = |rig: &mut Rig, peers: &[u32]| {
-            rig.now = rig.now + Duration::from_secs(1);
-            for peer in peers {
-                rig.receive(
-                    *peer,
-                    2,
-                    Body::HeartbeatReply {
-                        round: 0,
-                        digest: None,
-                        space: Space::Plenty,
-                        promise_ms: 0,
-                        memory: Space::Plenty,
-                    },
-                );
-            }
-            rig.tick();
-            operator_log.silences(rig.now, &rig.replica)
-        };
-        assert_eq!(answering(&mut rig, &[2, 3, 4]), []);
-        let lines = answering(&mut rig, &[2, 3, 4]);
-        assert!(matches!(&lines[..], [(Level::Warn, line)] if line.starts_with("node 5 at h:5 answers nothing")));
-        assert_eq!(answering(&mut rig, &[2, 3, 4]), []);
-        assert_eq!(answering(&mut rig, &[2, 3, 4, 5]), [(Level::Info, "node 5 answers again".to_string())]);
-        assert_eq!(answering(&mut rig, &[2, 3, 4, 5]), []);
-    }
-
-    #[test]
     fn every_five_seconds_without_a_leader_the_missing_peers_are_named_with_their_reasons() {
         let (mut operator_log, mut rig) = (OperatorLog::new(), Rig::recovered(Recovered::default(), 0));
         let at_ms = |ms| Moment::ZERO + Duration::from_millis(ms);
@@ -276,9 +182,12 @@ mod tests {
         assert!(report.starts_with("no leader for 5 s; a new cluster forms once all"), "{report}");
         assert!(report.contains("; node 2 at h:2: connection refused. To start without a member"), "{report}");
         assert_eq!(operator_log.missing(at_ms(10_999), &rig.replica), None);
-        hear(&mut rig, link_up_to_founder(2));
+        rig.now = at_ms(10_999);
+        (2..=5).for_each(|peer| hear(&mut rig, link_up_to_founder(peer)));
         let report = operator_log.missing(at_ms(11_000), &rig.replica).expect("it is time again");
         assert!(report.starts_with("no leader for 10 s; ") && report.contains("; all peers are connected"), "{report}");
+        let report = operator_log.missing(at_ms(16_000), &rig.replica).expect("it is time again");
+        assert!(report.contains("; node 2 at h:2: connected, but silent for 5 s; node 3"), "{report}");
 
         // A leader resets the count.
         rig.follow();

@@ -5,10 +5,8 @@
 //! | `user`, `role`, `quota`, `auth`, `redis` | the commands with these names |
 //! | `new_password` | reads and hashes a new password, so that it never leaves this process |
 //! | `own` | finds the command's own user |
-//! | `advisory_read` | a read that only serves a warning about the following write |
 //! | `key_args` | the options that name the keys of a rule |
 
-pub(crate) mod advisory_read;
 pub(crate) mod auth;
 mod key_args;
 mod new_password;
@@ -17,6 +15,8 @@ pub(crate) mod quota;
 pub(crate) mod redis;
 pub(crate) mod role;
 pub(crate) mod user;
+
+use std::time::Instant;
 
 use raftkv_api as api;
 use raftkv_api::access::{AccessChange, AccessQuery, AccessReport, check_name};
@@ -120,4 +120,58 @@ fn random<const BYTES: usize>() -> [u8; BYTES] {
     let mut bytes = [0; BYTES];
     aws_lc_rs::rand::fill(&mut bytes).expect("the system has random numbers");
     bytes
+}
+
+/// Runs a `read` that only serves a warning about the following write. It gets half of the client's timeout, and the write gets the rest.
+///
+/// A failed read returns `None`, because the write's own answer says more. Only a failed login is an error, so that a wrong
+/// password is not tried twice.
+pub(crate) fn read_for_warning<T>(
+    client: &mut Client,
+    read: impl FnOnce(&mut Client) -> Result<T, Error>,
+) -> Result<Option<T>, Error> {
+    let (began, timeout) = (Instant::now(), client.settings().timeout);
+    client.end_calls_by(began + timeout / 2);
+    let answer = read(client);
+    client.end_calls_by(began + timeout);
+    match answer {
+        Err(error) if error.is(ErrorCode::LoginFailed) => Err(error),
+        answer => Ok(answer.ok()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use std::time::Duration;
+
+    use raftkv_client::ClientSettings;
+
+    use super::*;
+
+    fn client(listener: &TcpListener, timeout: Duration) -> Client {
+        let address = listener.local_addr().unwrap().to_string();
+        Client::new(vec![address], ClientSettings { timeout, ..ClientSettings::default() })
+    }
+
+    #[test]
+    fn only_a_failed_login_prevents_the_write() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = client(&listener, Duration::from_secs(3600));
+        let mut fail =
+            |code| read_for_warning::<()>(&mut client, |_| Err(Error::Refused(raftkv_api::Error::new(code, "no"))));
+        for code in [ErrorCode::Busy, ErrorCode::RateLimited, ErrorCode::PermissionDenied] {
+            assert!(matches!(fail(code), Ok(None)), "{code}");
+        }
+        assert!(fail(ErrorCode::LoginFailed).is_err());
+    }
+
+    #[test]
+    fn a_call_ends_at_the_shared_deadline_although_its_own_timeout_is_long() {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = client(&silent, Duration::from_secs(3600));
+        client.end_calls_by(Instant::now() + Duration::from_millis(50));
+        assert!(matches!(client.key_time_left("k"), Err(Error::Timeout { .. } | Error::Unreachable { .. })));
+    }
 }

@@ -8,11 +8,11 @@ use raftkv_api::access::{AccessChange, AccessQuery, AccessReport, Quota, QuotaIn
 use raftkv_base::counted;
 use raftkv_base::words::shell_word;
 use raftkv_client::{Client, Error};
-use raftkv_http::json::quota_json;
+use raftkv_json::quota_json;
 use serde_json::json;
 
 use super::key_args::bytes_of;
-use super::{advisory_read, another_answer, change, done, fail, query_by, refused, send_by, show, word_text};
+use super::{another_answer, change, done, fail, query_by, read_for_warning, refused, send_by, show, word_text};
 use crate::Exit;
 use crate::arguments::client::{ServerArgs, number_within};
 use crate::arguments::pasted::warn_about_pattern;
@@ -121,7 +121,7 @@ fn find(client: &mut Client, prefix: &Bytes) -> Result<Option<QuotaInfo>, Error>
 fn set(target: &OneQuotaArgs, quota: Quota) -> Result<Exit, Error> {
     let mut client = target.server.client();
     let prefix = bytes_of(&target.prefix);
-    let found = advisory_read::before_write(&mut client, |reader| find(reader, &prefix))?.flatten();
+    let found = read_for_warning(&mut client, |reader| find(reader, &prefix))?.flatten();
     send_by(&mut client, AccessChange::SetQuota { prefix: prefix.clone(), quota }.into())?;
     warn_about_prefix(&prefix);
     let Some(QuotaInfo { quota: old, used, .. }) = found else { return Ok(done(&target.server)) };

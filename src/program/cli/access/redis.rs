@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use raftkv_api::access::{AccessChange, AccessQuery, AccessReport};
-use raftkv_http::json::bytes_json;
+use raftkv_json::bytes_json;
 use serde_json::json;
 
 use super::key_args::bytes_of;

@@ -4,12 +4,12 @@ use clap::{Args, Subcommand};
 use raftkv_api::access::{AccessChange, AccessQuery, AccessReport, Home, Permission, RoleInfo, Rule};
 use raftkv_auth::{BUILT_IN_ROLES, ROOT, keys_text};
 use raftkv_client::{Client, Error};
-use raftkv_http::json::bytes_json;
+use raftkv_json::bytes_json;
 use serde_json::{Value, json};
 
 use super::key_args::{RuleKeyArgs, permission};
 use super::{
-    advisory_read, another_answer, change, done, fail, misused, name_of, query, query_by, refused, send_by, show,
+    another_answer, change, done, fail, misused, name_of, query, query_by, read_for_warning, refused, send_by, show,
     word_text,
 };
 use crate::Exit;
@@ -105,7 +105,7 @@ pub fn run(args: RoleArgs) -> Exit {
 fn grant(OneRoleArgs { name, server }: &OneRoleArgs, rule: Rule) -> Result<Exit, Error> {
     let mut client = server.client();
     let read_role = |reader: &mut Client| query_by(reader, AccessQuery::Role(name.clone()));
-    let old_rules = match advisory_read::before_write(&mut client, read_role)? {
+    let old_rules = match read_for_warning(&mut client, read_role)? {
         Some(AccessReport::Roles(roles)) => roles.into_iter().flat_map(|role| role.rules).collect(),
         _ => Vec::new(),
     };

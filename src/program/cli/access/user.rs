@@ -8,7 +8,7 @@ use raftkv_api::Instruction;
 use raftkv_api::access::{AccessChange, AccessQuery, AccessRefusal, AccessReport, NewUser, UserInfo};
 use raftkv_auth::secrets::{new_token, token_digest};
 use raftkv_client::{Client, Error};
-use raftkv_http::json::user_json;
+use raftkv_json::user_json;
 use serde_json::json;
 
 use super::key_args::bytes_of;

@@ -20,7 +20,7 @@ use orion::aead::SecretKey;
 use orion::kdf::Password;
 use raftkv_backup::encryption::{DecryptionError, Encryption, EncryptionKey, KeyKind, KeyProvider, Keyring};
 use raftkv_base::text::{Decoder, UnknownEncoding, decode_file};
-use raftkv_http::json::hex;
+use raftkv_json::hex;
 
 use crate::input::invisible::{Invisible, warn_about_secret};
 use crate::output::complain;

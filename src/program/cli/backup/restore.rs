@@ -198,8 +198,8 @@ impl NewCluster {
     fn say(&self, args: &RestoreArgs) -> Exit {
         let Restored { cluster, revision, keys } = self.restored;
         let start = start_command(args.id, &args.address.to_string(), &args.data_dir, &self.name);
-        mention_service(&args.data_dir);
-        let complete = format!("the restore is complete; start its node: {start}");
+        let next_step = how_to_start(&start, &args.data_dir);
+        let complete = format!("the restore is complete; {next_step}");
         if args.json {
             let mut object = json!({
                 "cluster": self.name,
@@ -223,7 +223,7 @@ impl NewCluster {
             self.position.as_ref().map(|position| format!(" as of {}", point_text(position.point))).unwrap_or_default();
         let about =
             format!("{keys} restored{as_of}; the new cluster {name} ({cluster}) begins with revision {revision}");
-        confirm(emit(format!("{about}\nstart its node: {start}\n").as_bytes()), &complete)
+        confirm(emit(format!("{about}\n{next_step}\n").as_bytes()), &complete)
     }
 }
 
@@ -233,15 +233,20 @@ pub fn start_command(id: NodeId, address: &str, data_dir: &Path, cluster: &str) 
     format!("raftkv node --id {id} --listen {address} --data-dir {data_dir} --cluster {cluster}")
 }
 
-/// A directory of another user probably belongs to a service. The printed command would start its node without the service's
-/// configuration, and so without TLS.
-pub fn mention_service(data_dir: &Path) {
-    if data_dir.metadata().is_ok_and(|about| about.uid() != rustix::process::getuid().as_raw()) {
-        complain(
-            "the data directory belongs to another user. If a service runs this node, start the service instead of the \
-             printed command, as in systemctl start raftkv; see raftkv manual on-call",
-        );
+/// The next step for the owner of `data_dir`.
+pub fn how_to_start(command: &str, data_dir: &Path) -> String {
+    if is_of_service(data_dir) {
+        "start its node as the owner of the directory, for the packaged service with: systemctl start raftkv"
+            .to_string()
+    } else {
+        format!("start its node: {command}")
     }
+}
+
+/// A directory of another user probably belongs to a service. A printed command would start its node without the service's
+/// configuration, and so without TLS.
+pub fn is_of_service(data_dir: &Path) -> bool {
+    data_dir.metadata().is_ok_and(|about| about.uid() != rustix::process::getuid().as_raw())
 }
 
 fn fail(Refusal { code, message }: &Refusal, json: bool) -> Exit {

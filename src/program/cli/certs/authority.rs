@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime};
 
 use raftkv_backup::new_file::{IfExists, NewFile};
 use raftkv_base::text::decode_file;
-use raftkv_http::json::hex;
+use raftkv_json::hex;
 use raftkv_tls::{AUTHORITY_NAME, Block, BlockKind, RevocationList, pem_blocks, pem_text};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa,

@@ -4,9 +4,11 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use raftkv_api::{CapacityLimit, ErrorCode, Status};
+use raftkv_api::health::ProblemReport;
+use raftkv_api::{ErrorCode, Status};
 use raftkv_base::counted;
 use raftkv_client::{Client, Error, Seen};
+use raftkv_health::{Consequence, ProblemKind, reports_of};
 use serde_json::json;
 
 use crate::arguments::client::AllNodesArgs;
@@ -41,6 +43,13 @@ struct NodeScrub {
     answer: Result<Status, Error>,
 }
 
+struct ScrubResult {
+    status: Status,
+    /// The number of damaged locations that this check has found.
+    damaged: u64,
+    problems: Vec<ProblemReport>,
+}
+
 /// Why a node has given no result.
 enum ScrubFailure {
     Request(Error),
@@ -65,7 +74,11 @@ pub fn pass(client: &mut Client, until: Option<Instant>, json: bool) -> Exit {
     let client = &*client;
     let of_failures = if json { Style::Pipe } else { Style::of_stderr() };
     let report = |asked: &NodeScrub| match finish(client, asked, until, of_failures) {
-        Ok((status, damaged)) => say(json, asked, &status, damaged),
+        Ok((status, damaged)) => {
+            let mut problems = reports_of(&status, client.storage(&asked.address).ok().as_ref());
+            problems.retain(|problem| !problem.is_notice());
+            say(json, asked, &ScrubResult { status, damaged, problems })
+        }
         Err(failure) => fail(json, asked, failure),
     };
     asked.iter().map(report).max().unwrap_or(Exit::Usage)
@@ -105,37 +118,41 @@ fn finish(
     }
 }
 
-fn say(json: bool, asked: &NodeScrub, status: &Status, damaged: u64) -> Exit {
-    let said = match json {
-        true => emit_json(&json!({
+fn say(json: bool, asked: &NodeScrub, result: &ScrubResult) -> Exit {
+    let ScrubResult { status, damaged, problems } = result;
+    let messages = Vec::from_iter(problems.iter().map(|problem| &problem.message));
+    let said = if json {
+        emit_json(&json!({
             "id": status.id.get(),
             "address": asked.address,
             "bytes_read": status.scrub.bytes_total,
             "damaged": damaged,
-            "problems": status.problems,
-        })),
-        false => {
-            status.problems.iter().for_each(|problem| complain(&format!("node {}: {problem}", status.id)));
-            emit(line(status, damaged, Style::of_stdout()).as_bytes())
-        }
+            "problems": messages,
+        }))
+    } else {
+        messages.iter().for_each(|message| complain(&format!("node {}: {message}", status.id)));
+        emit(result.line(Style::of_stdout()).as_bytes())
     };
-    said.max(verdict(status, damaged))
+    said.max(result.verdict())
 }
 
-fn line(status: &Status, damaged: u64, style: Style) -> String {
-    let damage = match (damaged, status.problems.len()) {
-        (0, 0) => "no damage".to_string(),
-        (0, problems) => format!("no new damage, but {}", counted(problems as u64, "problem", "problems")),
-        (damaged, _) => format!("damage in {}", counted(damaged, "place", "places")),
-    };
-    format!("node {}: {} read, {damage}\n", status.id, style.exact_size(status.scrub.bytes_total))
-}
+impl ScrubResult {
+    fn line(&self, style: Style) -> String {
+        let damage = match (self.damaged, self.problems.len()) {
+            (0, 0) => "no damage".to_string(),
+            (0, problems) => format!("no new damage, but {}", counted(problems as u64, "problem", "problems")),
+            (damaged, _) => format!("damage in {}", counted(damaged, "place", "places")),
+        };
+        format!("node {}: {} read, {damage}\n", self.status.id, style.exact_size(self.status.scrub.bytes_total))
+    }
 
-/// The problems in the status count, too. A check does not report known damage again, such as an entry without any
-/// intact copy. Refused clients say nothing about the data.
-fn verdict(status: &Status, damaged: u64) -> Exit {
-    let is_intact = status.problems.iter().all(|problem| problem.starts_with(CapacityLimit::PROBLEM));
-    if damaged == 0 && is_intact { Exit::Done } else { Exit::Refused }
+    /// The problems count, too. A check does not report known damage again, such as an entry without any intact copy.
+    fn verdict(&self) -> Exit {
+        let passes = |problem: &ProblemReport| {
+            ProblemKind::of_code(&problem.code).is_some_and(|kind| kind.has(Consequence::PassesScrub))
+        };
+        if self.damaged == 0 && self.problems.iter().all(passes) { Exit::Done } else { Exit::Refused }
+    }
 }
 
 fn fail(json: bool, asked: &NodeScrub, failure: ScrubFailure) -> Exit {
@@ -165,16 +182,20 @@ mod tests {
 
     #[test]
     fn a_pass_that_finds_nothing_new_on_a_node_with_problems_is_no_success() {
-        let mut status = status(1);
-        status.scrub.bytes_total = 4096;
+        let mut result = ScrubResult { status: status(1), damaged: 0, problems: Vec::new() };
+        result.status.scrub.bytes_total = 4096;
         assert_eq!(
-            (line(&status, 0, Style::Pipe).as_str(), verdict(&status, 0)),
+            (result.line(Style::Pipe).as_str(), result.verdict()),
             ("node 1: 4096 bytes read, no damage\n", Exit::Done)
         );
-        assert_eq!(verdict(&status, 1), Exit::Refused);
-        assert!(line(&status, 1, Style::Pipe).ends_with("damage in 1 place\n"));
-        status.problems.push("every copy of log entry 7 is bad".to_string());
-        assert_eq!(verdict(&status, 0), Exit::Refused);
-        assert!(line(&status, 0, Style::Pipe).ends_with("no new damage, but 1 problem\n"));
+        result.problems.push(ProblemKind::Overloaded.report(String::new()));
+        assert_eq!(result.verdict(), Exit::Done);
+        result.damaged = 1;
+        assert_eq!(result.verdict(), Exit::Refused);
+        assert!(result.line(Style::Pipe).ends_with("damage in 1 place\n"));
+        result.damaged = 0;
+        result.problems = vec![ProblemKind::EntryLost.report(String::new())];
+        assert_eq!(result.verdict(), Exit::Refused);
+        assert!(result.line(Style::Pipe).ends_with("no new damage, but 1 problem\n"));
     }
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use raftkv_api::{ClientShare, PeakShare, SlowList, SlowRequest};
 use raftkv_base::{NodeId, brief, counted};
 use raftkv_client::{Client, Error, Seen};
-use raftkv_http::json::slow_json;
+use raftkv_json::slow_json;
 use raftkv_wire::{Quotes, key_text, sentence};
 use serde_json::{Value, json};
 

@@ -6,7 +6,7 @@ use clap::Args;
 use raftkv_api::Outcome;
 use raftkv_base::{LogIndex, counted};
 use raftkv_client::{Client, ClusterStatus, Error, Seen, TakenSnapshot};
-use raftkv_http::json::outcome_json;
+use raftkv_json::outcome_json;
 use serde_json::json;
 
 use crate::arguments::client::AllNodesArgs;

@@ -16,7 +16,7 @@ use raftkv_backup::new_file::IfExists;
 use raftkv_base::counted;
 use raftkv_client::{ClientSettings, ClusterStatus, Error, Seen};
 use raftkv_clock::unix_ms;
-use raftkv_http::json::{slow_json, stages_json, status_json, storage_json};
+use raftkv_json::{slow_json, stages_json, status_json, storage_json};
 use raftkv_workers::host::machine;
 use raftkv_workers::host::machine::Fact;
 use serde_json::{Value, json};

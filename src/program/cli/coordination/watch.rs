@@ -13,7 +13,7 @@ use raftkv_api as api;
 use raftkv_api::{Change, KeyRange, Watch};
 use raftkv_base::Revision;
 use raftkv_client::{ClientSettings, Error, Watcher};
-use raftkv_http::json::{event_of, hex};
+use raftkv_json::{event_of, hex};
 use rustix::event::{PollFd, PollFlags, poll};
 
 use super::supervision::series::CommandSeries;

@@ -21,7 +21,7 @@ use raftkv_workers::recovered_state::{LostEntries, RecoveredState};
 use super::image_workdir;
 use super::inspect::members_text;
 use crate::Exit;
-use crate::backup::restore::{RevisionArgs, finish, mention_service, start_command};
+use crate::backup::restore::{RevisionArgs, finish, how_to_start, is_of_service, start_command};
 use crate::input::confirmation;
 use crate::input::interrupt::Interrupt;
 use crate::output::progress::Progress;
@@ -264,17 +264,18 @@ fn say(directory: &ReplacedDirectory, data_dir: &Path) -> Result<Exit, String> {
     let (Identity { node, cluster_name, .. }, about) = directory.describe_new().map_err(explain)?;
     let (cluster, keys) = (about.members.1.cluster, counted(about.records, "key", "keys"));
     let address = address_of(&about.members.1, node);
-    let start = start_command(node, &address, data_dir, &cluster_name);
+    let start = how_to_start(&start_command(node, &address, data_dir, &cluster_name), data_dir);
     let join = format!("--cluster {} --join {address}", shell_word(&cluster_name));
     let [own_start, further_starts] = if is_fenced_against_etcd(data_dir) {
         [
             "start this member as etcd, with its usual flags".to_string(),
             "add others with etcdctl member add, each without its folder member".to_string(),
         ]
+    } else if is_of_service(data_dir) {
+        [start, "add others with raftkv member add; see raftkv manual on-call".to_string()]
     } else {
-        mention_service(data_dir);
         [
-            format!("start its node: {start}"),
+            start,
             format!(
                 "add others, each with an empty directory: raftkv node --id ID --listen HOST:PORT --data-dir DIR {join}"
             ),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftkv_api::{Lifetime, TimeLeft};
 use raftkv_client::{Client, Error};
 
-use crate::access::{advisory_read, own};
+use crate::access::{own, read_for_warning};
 use crate::output::readable::{self, Style};
 
 /// Call this before the put, and print the warning after its success.
@@ -15,7 +15,7 @@ pub fn warning_for_put(client: &mut Client, key: &Bytes, lifetime: Option<Lifeti
     if lifetime.is_some() || Style::of_stdout() == Style::Pipe || Style::of_stderr() == Style::Pipe {
         return Ok(None);
     }
-    Ok(advisory_read::before_write(client, |reader| time_left(reader, key))?.flatten().map(warning))
+    Ok(read_for_warning(client, |reader| time_left(reader, key))?.flatten().map(warning))
 }
 
 /// A user who may only write must not appear in the audit log with a refused read.

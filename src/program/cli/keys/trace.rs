@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use clap::Args;
 use raftkv_base::brief;
 use raftkv_client::Client;
-use raftkv_http::json::trace_json;
+use raftkv_json::trace_json;
 
 use crate::output::{Format, complain, emit};
 use crate::{Exit, output};

@@ -26,7 +26,7 @@ use bytes::{Bytes, BytesMut};
 use log::Level;
 use raftkv_api::{ErrorCode, MemberList, Outcome, Reply, ScanContent};
 use raftkv_client::{ClusterStatus, Error, Leading, Seen};
-use raftkv_http::json::{bytes_json, failure_json, outcome_json, status_json};
+use raftkv_json::{bytes_json, failure_json, outcome_json, status_json};
 use raftkv_wire::Purpose;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, Stat, fcntl_getfl, fstat, stat};

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use raftkv_api::{Change, Outcome, PagedScan, Reply, Request, ScanContent, ScanPage};
 use raftkv_base::Revision;
 use raftkv_client::{Client, Error};
-use raftkv_http::json::{change_json, transaction_json};
+use raftkv_json::{change_json, transaction_json};
 use raftkv_wire::LineForm;
 use serde_json::json;
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use bytes::{BufMut, BytesMut};
 use clap::Args;
 use raftkv_api::past::{Difference, KeyState, PastExpiry};
-use raftkv_http::json::bytes_json;
+use raftkv_json::bytes_json;
 use serde_json::{Value, json};
 
 use super::comparison::{OldState, StateComparison};

@@ -9,7 +9,7 @@ use raftkv_api::Outcome;
 use raftkv_api::past::{KeyVersion, PagedVersions};
 use raftkv_base::Revision;
 use raftkv_client::{Client, Error};
-use raftkv_http::json::version_json;
+use raftkv_json::version_json;
 
 use super::{Failure, unexpected};
 use crate::arguments::client::ServerArgs;

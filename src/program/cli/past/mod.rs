@@ -20,7 +20,7 @@ use raftkv_api as api;
 use raftkv_api::past::{DifferencePage, PastAnswer, PastQuery};
 use raftkv_api::{Applied, ErrorCode, Instruction, InstructionResult, KeyRange, Outcome, RoutineResult};
 use raftkv_client::{Client, Error};
-use raftkv_http::json::failure_json;
+use raftkv_json::failure_json;
 
 use crate::backup::file::Refusal;
 use crate::input::interrupt::Interrupt;

@@ -13,9 +13,9 @@ use std::time::{Duration, SystemTime};
 use raftkv_api::Request;
 use raftkv_base::{Moment, NodeId, whole_ms};
 use raftkv_interthread::cluster_events::{ClusterEvent, ClusterEventKind, RecentEvents};
-use raftkv_metrics::LatencySummary;
-use samples::{ActivitySample, SAMPLE_INTERVAL};
-pub use samples::{ActivitySamples, is_failure, spawn_sampler};
+use raftkv_interthread::load_samples::ActivitySample;
+use samples::SAMPLE_INTERVAL;
+pub use samples::{is_failure, spawn_sampler};
 use serde_json::{Value, json};
 
 use super::port::Site;
@@ -34,7 +34,7 @@ pub fn recent(request: &HttpRequest) -> Handled {
 }
 
 fn activity_json(site: &Site, after: u64) -> Value {
-    let (samples, cursor) = site.activity.after(after);
+    let (samples, cursor) = site.shared.load_samples.activity_after(after);
     let RecentEvents { events, down_since, .. } = site.shared.cluster_events.recent();
     let now = raftkv_clock::now();
     let date = SystemTime::now();
@@ -43,7 +43,7 @@ fn activity_json(site: &Site, after: u64) -> Value {
     json!({
         "id": site.roster.own().map(NodeId::get),
         "now_ms": unix_ms(now),
-        "started_ms": unix_ms(site.activity.started),
+        "started_ms": unix_ms(site.started),
         "interval_ms": whole_ms(SAMPLE_INTERVAL),
         "cursor": cursor,
         "samples": samples.iter().map(|sample| sample_json(sample, unix_ms(sample.at))).collect::<Value>(),
@@ -53,7 +53,7 @@ fn activity_json(site: &Site, after: u64) -> Value {
 }
 
 fn sample_json(sample: &ActivitySample, at_ms: u64) -> Value {
-    let LatencySummary { reads, writes } = sample.latency;
+    let (reads, writes) = (sample.read_latency, sample.write_latency);
     let micros = |time: Duration| (!time.is_zero()).then(|| time.as_nanos().div_ceil(1000) as u64);
     json!({
         "at_ms": at_ms,

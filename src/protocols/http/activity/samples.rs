@@ -1,15 +1,13 @@
 //! The thread `activity`: keeps the rates and latencies of the last hour. Only a node with an HTTP port runs it.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 use std::{io, thread};
 
-use parking_lot::Mutex;
 use raftkv_api::{ErrorCode, LoadSample};
 use raftkv_base::{Moment, Revision, whole_ms};
-use raftkv_interthread::load_samples::{KEPT_SAMPLES_MAX, sample_ms};
+use raftkv_interthread::load_samples::{ActivitySample, sample_ms};
 use raftkv_metrics::{LatencyCounts, LatencySummary};
 
 use crate::port::Site;
@@ -17,45 +15,6 @@ use crate::port::Site;
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// A shorter sample would turn one request into a high rate.
 const SAMPLE_DURATION_MIN: Duration = Duration::from_secs(1);
-
-/// Describes the interval that ends `at`, for `/v1/activity`. Unlike a [`LoadSample`], it includes the requests of live pages.
-#[derive(Clone, Copy, Default)]
-pub struct ActivitySample {
-    pub at: Moment,
-    pub reads_per_second: f64,
-    pub writes_per_second: f64,
-    pub errors_per_second: f64,
-    pub revisions_per_second: Option<f64>,
-    pub latency: LatencySummary,
-}
-
-#[derive(Default)]
-pub struct ActivitySamples {
-    pub(super) started: Moment,
-    ring: Mutex<VecDeque<ActivitySample>>,
-}
-
-impl ActivitySamples {
-    pub(crate) fn new(started: Moment) -> ActivitySamples {
-        ActivitySamples { started, ring: Mutex::default() }
-    }
-
-    fn add(&self, sample: ActivitySample) {
-        let mut ring = self.ring.lock();
-        if ring.len() == KEPT_SAMPLES_MAX {
-            ring.pop_front();
-        }
-        ring.push_back(sample);
-    }
-
-    /// The samples after `cursor`, and the next cursor. An unknown cursor, such as one from before a restart, gets all samples.
-    pub(super) fn after(&self, cursor: u64) -> (Vec<ActivitySample>, u64) {
-        let cursor_of = |sample: &ActivitySample| sample_ms(sample.at);
-        let ring = self.ring.lock();
-        let first = ring.binary_search_by_key(&cursor, cursor_of).map_or(0, |known| known + 1);
-        (ring.range(first..).copied().collect(), ring.back().map_or(0, cursor_of))
-    }
-}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct RequestCounts {
@@ -119,13 +78,15 @@ impl RequestTotals {
         let seconds = self.at.since(earlier.at).as_secs_f64();
         let rate = |count: u64| (10.0 * count as f64 / seconds).round() / 10.0;
         let all = self.all.without(earlier.all);
+        let LatencySummary { reads: read_latency, writes: write_latency } = latency.summary();
         ActivitySample {
             at: self.at,
             reads_per_second: rate(all.reads),
             writes_per_second: rate(all.writes),
             errors_per_second: rate(all.errors),
             revisions_per_second: self.revisions_since(earlier).map(rate),
-            latency: latency.summary(),
+            read_latency,
+            write_latency,
         }
     }
 
@@ -166,8 +127,7 @@ pub fn spawn_sampler(site: &Arc<Site>) -> io::Result<()> {
         let Some(site) = site.upgrade() else { return };
         let totals = RequestTotals::read(&site);
         let latency = site.stages.as_ref().map(|stages| stages.client_latency.take()).unwrap_or_default();
-        site.activity.add(totals.activity_since(&earlier, &latency));
-        site.shared.load_samples.add(totals.load_since(&earlier, &latency));
+        site.shared.load_samples.add(totals.load_since(&earlier, &latency), totals.activity_since(&earlier, &latency));
         earlier = totals;
     };
     thread::Builder::new().name("activity".into()).spawn(run).map(drop)
@@ -190,20 +150,5 @@ mod tests {
         let load = totals(3).load_since(&totals(2), &LatencyCounts::default());
         assert_eq!((load.reads, load.writes, load.errors, load.duration_ms), (120, 80, 40, 5000));
         assert_eq!(totals(3).activity_since(&totals(2), &LatencyCounts::default()).reads_per_second, 30.0);
-    }
-
-    #[test]
-    fn the_ring_keeps_an_hour_and_a_cursor_gets_only_newer_samples() {
-        let samples = ActivitySamples::default();
-        let add = |number: u32| {
-            samples.add(ActivitySample { at: Moment::ZERO + SAMPLE_INTERVAL * number, ..ActivitySample::default() })
-        };
-        (1..1000).for_each(add);
-        let (all, cursor) = samples.after(0);
-        assert_eq!(SAMPLE_INTERVAL * all.len() as u32, Duration::from_secs(3600));
-        assert!(samples.after(cursor).0.is_empty());
-        add(1000);
-        assert_eq!(samples.after(cursor).0.len(), 1);
-        assert_eq!(samples.after(u64::MAX).0.len(), KEPT_SAMPLES_MAX);
     }
 }

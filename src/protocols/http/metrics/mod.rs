@@ -14,15 +14,19 @@ mod exposition;
 mod process;
 mod quotas;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::time::SystemTime;
 
 pub use calls::CallMeter;
 use exposition::{Exposition, label};
 use raftkv_api::access::AccessMode;
+use raftkv_api::health::ProblemReport;
 use raftkv_api::release::Compatibility;
 use raftkv_api::{CapacityLimit, Cause, ClientShare, CloseReason, ErrorCode, Status, StoredData};
 use raftkv_base::{Members, Role};
+use raftkv_health::reports_of;
 use raftkv_metrics::slow::Recorder;
 use raftkv_metrics::{NetCounters, Stages};
 
@@ -31,6 +35,7 @@ use super::port::Site;
 pub fn text(status: &Status, stored: Option<&StoredData>, site: &Site) -> String {
     let mut out = Exposition::new("raftkv_");
     consensus(&mut out, status);
+    problems(&mut out, &reports_of(status, stored));
     let rejoins = site.shared.cluster_events.rejoins_total();
     out.one("member_rejoins_total", "Members that this node has seen return with a new data directory.", rejoins);
     clients(&mut out, site);
@@ -47,6 +52,17 @@ pub fn text(status: &Status, stored: Option<&StoredData>, site: &Site) -> String
         slow(&mut out, &stages.recorder);
     }
     [out.into_text(), process::text(), etcd::text(status, stored, site), calls::text(site)].concat()
+}
+
+fn problems(out: &mut Exposition, reports: &[ProblemReport]) {
+    let faults = reports.iter().filter(|report| !report.is_notice()).count();
+    out.one("problems", "Problems that raftkv status shows for this node.", faults as u64);
+    let mut counts = BTreeMap::new();
+    for report in reports {
+        let labels = [label("code", &report.code), label("severity", report.severity.as_str())].join(",");
+        *counts.entry(labels).or_default() += 1;
+    }
+    out.family("problems_by_code", "The problems and notices of this node.", counts);
 }
 
 fn compatibility(out: &mut Exposition, compatibility: Option<&Compatibility>) {
@@ -104,7 +120,6 @@ fn consensus(out: &mut Exposition, status: &Status) {
     out.one("has_leader", "1 if this node knows a leader.", u64::from(status.leader.is_some()));
     out.one("term", "The term. Each election raises it.", status.term.0);
     out.one("uptime_seconds", "Time since the start of this node.", status.uptime.as_secs());
-    out.one("problems", "Problems that raftkv status shows for this node.", status.problems.len() as u64);
     out.one("revision", "The revision of this node's data.", status.revision.0);
     out.one("keys", "Stored keys.", status.keys);
     out.one("commit_index", "The last committed log entry.", status.commit.0);
@@ -171,8 +186,12 @@ fn clients(out: &mut Exposition, site: &Site) {
 }
 
 fn continuous_backup(out: &mut Exposition, site: &Site) {
+    let backup = site.shared.status.continuous_backup(raftkv_clock::now());
+    let stopped_at = backup.filter(|backup| backup.is_stopped).map(|backup| SystemTime::now() - backup.since_poll);
+    let stopped_s = stopped_at.map(|date| raftkv_clock::unix_ms(date) / 1000);
+    out.one("backup_stop_timestamp_seconds", "When a continuous backup was stopped on purpose.", stopped_s);
     out.head("backup_lag_seconds", "gauge", "Age of the latest moment that a continuous backup has stored.");
-    if let Some(backup) = site.shared.status.continuous_backup(raftkv_clock::now()) {
+    if let Some(backup) = backup.filter(|backup| !backup.is_stopped) {
         out.sample("backup_lag_seconds", "", format_args!("{:.3}", backup.lag.as_secs_f64()));
     }
 }

@@ -12,12 +12,11 @@ import { announce, isRateLimited, on, poll } from "./poll.mjs";
 import { route } from "./route.mjs";
 import { showStages } from "./stages.mjs";
 
-const STATUS_AGE_MAX_MS = 4000;
+const ANSWER_AWAITED_MS = 4000;
+const WAIT_STEP_MS = 250;
 
 /** @type {Cluster | undefined} */
 let cluster;
-/** @type {ReturnType<typeof setTimeout> | undefined} */
-let staleTimer;
 
 const isStale = () => document.body.classList.contains("stale");
 
@@ -32,14 +31,11 @@ function showHealth({ headline, tone, problems }) {
 
 /** @param {string[]} problems */
 function showStale(...problems) {
-  clearTimeout(staleTimer);
   document.body.classList.add("stale");
   showHealth({ headline: "Not current", tone: "warning", problems });
 }
 
 function showCurrent() {
-  clearTimeout(staleTimer);
-  staleTimer = setTimeout(() => showStale("This node is slow to answer. The figures are out of date."), STATUS_AGE_MAX_MS);
   document.body.classList.remove("stale");
   show();
 }
@@ -68,6 +64,23 @@ function showError(error) {
   showStale();
   const advice = "Check this node, or open the page of another node. This page keeps trying.";
   showHealth({ headline: "Not connected", tone: "bad", problems: [`${describe(error)} ${advice}`] });
+}
+
+/**
+ * Warns if the node takes long for `work`. A busy browser merges the steps of the timer, so its own delays don't count.
+ * @param {() => Promise<void>} work
+ */
+async function warnIfSlow(work) {
+  let waitedMs = 0;
+  const timer = setInterval(() => {
+    waitedMs += WAIT_STEP_MS;
+    if (waitedMs === ANSWER_AWAITED_MS) showStale("This node is slow to answer. The figures are out of date.");
+  }, WAIT_STEP_MS);
+  try {
+    await work();
+  } finally {
+    clearInterval(timer);
+  }
 }
 
 /** @param {AbortSignal} signal */
@@ -125,7 +138,7 @@ export function startCluster() {
   on("route", () => cluster && showOverview(cluster));
   // A hidden tab does not poll, but its title stays visible.
   on("visibilitychange", () => document.hidden && showStale());
-  poll(1000, [], refreshStatus, showError);
+  poll(1000, [], (signal) => warnIfSlow(() => refreshStatus(signal)), showError);
   poll(2000, ["members"], refreshReports, showError);
   poll(2000, ["members"], refreshNextStep, showError);
   poll(2500, ["members", "route"], refreshCharts, showError);

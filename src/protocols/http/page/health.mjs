@@ -105,25 +105,43 @@ export function healthOf(cluster) {
 }
 
 /**
- * Judges the members and their backups.
+ * Judges the members, and a continuous backup that should be running.
  * @param {Cluster} cluster
  * @returns {Health}
  */
 function healthOfNodes(cluster) {
-  const { status, activity, reports } = cluster;
+  const { status, reports } = cluster;
   const problems = problemsOf(cluster);
   if (problems.length) return { headline: status.members ? "Needs attention" : "No leader", tone: "bad", problems };
   if (!status.peers.every(({ id }) => reports.has(id))) return { headline: "Checking the nodes", tone: "dim", problems };
 
-  const { last, continuous, hasAllReports } = backupsOf(cluster);
-  if (!continuous) {
-    if (!last) return backupWarning("no backup", "No node reports a backup. Take one with raftkv backup FILE.");
-    const ageMs = activity.now_ms - last.ended_ms;
-    if (ageMs > BACKUP_AGE_MAX_MS) return backupWarning("old backup", `The last backup is ${duration(ageMs)} old.`);
-  } else if (!continuous.running) {
-    return backupWarning("backup stopped", "The continuous backup has stopped. Start raftkv backup --follow again.");
-  } else if (continuous.lag_ms > BACKUP_LAG_MAX_MS) {
+  const { continuous, hasAllReports } = backupsOf(cluster);
+  if (continuous?.running && continuous.lag_ms > BACKUP_LAG_MAX_MS) {
     return backupWarning("backup lags", `The continuous backup is ${duration(continuous.lag_ms)} behind.`);
   }
+  if (continuous && !continuous.running && !continuous.stopped_on_purpose) {
+    return backupWarning("backup stopped", "The continuous backup has stopped. Start raftkv backup --follow again.");
+  }
   return { headline: hasAllReports ? "Healthy" : `Healthy, as node ${status.id} sees it`, tone: "good", problems };
+}
+
+/**
+ * The facts that an operator should know, but that are no fault of the cluster.
+ * @param {Cluster} cluster
+ */
+export function noticesOf(cluster) {
+  const { status, activity, reports } = cluster;
+  /** @type {Map<string, number[]>} */
+  const reporters = new Map();
+  for (const { id } of membersOf(cluster)) {
+    const notices = (id === status.id ? status : reports.get(id)?.status)?.notices ?? [];
+    for (const { message } of notices) reporters.set(message, [...(reporters.get(message) ?? []), id]);
+  }
+  const notices = [...reporters].map(([message, ids]) => `${ids.length > 1 ? "Nodes" : "Node"} ${ids.join(", ")}: ${message}`);
+  const { last, continuous, hasAllReports } = backupsOf(cluster);
+  if (continuous?.running || !hasAllReports) return notices;
+  const ageMs = last ? activity.now_ms - last.ended_ms : 0;
+  if (!last) notices.push("No node reports a backup. Take one with raftkv backup FILE.");
+  if (ageMs > BACKUP_AGE_MAX_MS) notices.push(`The last backup is ${duration(ageMs)} old. See raftkv manual backups.`);
+  return notices;
 }

@@ -1,9 +1,9 @@
-// Shows the overview's backups and sizes, nodes and events.
+// Shows the overview's nodes, sizes, backups, notices and events.
 
 /** @import { Activity, Cluster, NodeStatus, Report, Storage } from "./types.mjs" */
-import { element, fill } from "./dom.mjs";
+import { element, fill, find } from "./dom.mjs";
 import { capitalized, count, day, duration, moment, size } from "./format.mjs";
-import { backupsOf, membersOf } from "./health.mjs";
+import { backupsOf, membersOf, noticesOf } from "./health.mjs";
 import { showClientsAndSlowRequests } from "./slow.mjs";
 
 // An outage that a node notices this soon after its own start may be older.
@@ -12,7 +12,10 @@ const FIRST_CONTACT_MS = 5000;
 /** @param {Cluster} cluster */
 export function showOverview(cluster) {
   const { status, activity } = cluster;
-  fill("#facts", ...backupFacts(cluster), ...storageFacts(cluster), ...compatibilityFacts(status.storage));
+  fill("#facts", ...storageFacts(cluster), ...backupFacts(cluster), ...compatibilityFacts(status.storage));
+  const notices = noticesOf(cluster);
+  find("#notices").hidden = !notices.length;
+  fill("#notices ul", ...notices.map((notice) => element("li", {}, notice)));
   fill("#nodes", ...membersOf(cluster).map((member) => nodeCard(member, cluster)));
   showEvents(activity);
   showClientsAndSlowRequests(cluster);
@@ -38,7 +41,8 @@ function backupFacts(cluster) {
   const name = "Continuous backup";
   if (!continuous) return [taken, fact(name, hasAllReports ? "none seen" : absent, "since the nodes started", "dim")];
   if (continuous.running) return [taken, fact(name, `lag ${duration(continuous.lag_ms)}`, "running")];
-  return [taken, fact(name, "stopped", `${duration(continuous.since_poll_ms)} ago`, "warning")];
+  const tone = continuous.stopped_on_purpose ? "dim" : "warning";
+  return [taken, fact(name, "stopped", `${duration(continuous.since_poll_ms)} ago`, tone)];
 }
 
 /**

@@ -39,14 +39,26 @@ function clientCell({ user, address, protocol, usual_request }) {
   return element("span", {}, `${name} `, element("small", {}, habits));
 }
 
+/**
+ * The cost of all of a node's work, also of the clients that its list omits.
+ * @param {SlowList} list
+ */
+function totalCost({ shares }) {
+  const sum = (/** @type {number[]} */ numbers) => numbers.reduce((total, number) => total + number, 0);
+  const listedRatio = Math.min(1, sum(shares.map((share) => share.ratio)));
+  return listedRatio && sum(shares.map((share) => share.cost_bytes_per_second)) / listedRatio;
+}
+
 /** @param {SlowList[]} lists */
 function showClients(lists) {
+  const total = lists.reduce((sum, list) => sum + totalCost(list), 0);
+  const percent = (/** @type {Share} */ share) => (total ? (100 * share.cost_bytes_per_second) / total : 0).toFixed(1);
   const shares = lists.flatMap(({ id, shares }) => shares.map((share) => ({ ...share, id })));
   const rows = costliestClients(shares).map((share) =>
-    tableRow([clientCell(share), `${share.id}`, `${(100 * share.ratio).toFixed(1)} %`, `${size(share.cost_bytes_per_second)}/s`]),
+    tableRow([clientCell(share), `${share.id}`, `${percent(share)} %`, `${size(share.cost_bytes_per_second)}/s`]),
   );
   fillTable("#clients", rows);
-  const method = "Estimated shares of each node's work. Scans, scripts and TLS handshakes count as bytes too.";
+  const method = "Estimated shares of the chosen nodes' work. Scans, scripts and TLS handshakes count as bytes too.";
   const pageBytes = shares.filter(isPage).reduce((sum, share) => sum + share.cost_bytes_per_second, 0);
   const pages = pageBytes ? ` Live pages cost ${size(pageBytes)}/s.` : "";
   fill("#clients p", (rows.length ? method : "No client causes measurable load.") + pages);

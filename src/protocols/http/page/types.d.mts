@@ -29,6 +29,7 @@ export interface NodeStatus {
   uptime_ms: number;
   peers: { id: number; address: string; down_because: string }[];
   problems: string[];
+  notices: { message: string }[];
 }
 
 export interface Member {
@@ -53,7 +54,7 @@ export interface Storage {
   certificate_expires_ms: number | null;
   snapshot: { taken_ms: number | null } | null;
   backup: { revision: number; ended_ms: number } | null;
-  continuous_backup: { running: boolean; lag_ms: number; since_poll_ms: number } | null;
+  continuous_backup: { running: boolean; stopped_on_purpose: boolean; lag_ms: number; since_poll_ms: number } | null;
   progress: Record<string, number | null>;
   compatibility: { oldest_release: string; holds: { release: string; has_effect: boolean }[] } | null;
 }

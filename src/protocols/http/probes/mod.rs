@@ -1,5 +1,7 @@
 //! `/ready`, and in `etcd` the other probes. They need no user, and take any `Host`. Only strict probes need a
 //! certificate.
+//!
+//! The node's problems decide its conditions: see `raftkv_health::Consequence`.
 
 mod etcd;
 
@@ -70,11 +72,12 @@ fn check_reads(read: Result<Outcome, Error>, status: &Status, site: &Site) -> Re
         return refuse("uncounted", "counts in no majority");
     }
     // A node that waits for a snapshot forwards its reads. It does not know yet whether it counts.
-    if status.revision < revision {
+    let conditions = &site.shared.status.conditions;
+    if status.revision < revision || conditions.has(NodeCondition::AwaitsData) {
         return refuse("incomplete", "lacks a part of the data");
     }
     // The role changes as soon as a rejoin begins.
-    if !site.shared.status.conditions.has(NodeCondition::Listed) {
+    if !conditions.has(NodeCondition::Counted) {
         return refuse("uncounted", "counts in no majority yet");
     }
     Ok(())

@@ -11,7 +11,7 @@
 //! | the first poll is refused for its login, its rights or the version of the nodes | the service ends |
 //! | a later login fails | the service reads its secret again, and ends if the next login fails too |
 //! | any other failure | the log says why; the next attempt follows after a second |
-//! | the caller cancels the service | a half-written base is removed, and the service ends without an error |
+//! | the caller cancels the service | a half-written base is removed, the nodes learn of the stop, and the service ends without an error |
 
 use std::io;
 use std::path::Path;
@@ -300,6 +300,9 @@ impl FollowService {
             self.cancellation.sleep_until(next_turn);
         }
         self.finish_base();
+        if result.is_ok() && self.node_clock.is_some() {
+            self.log.announce_stop(self.next_poll());
+        }
         log::info!(target: LOG_TARGET, "stopped");
         result
     }
@@ -321,6 +324,11 @@ impl FollowService {
         Ok(())
     }
 
+    fn next_poll(&self) -> LogPoll {
+        let after = self.chain.as_ref().map_or(EntryId::default(), |chain| chain.journal.last());
+        LogPoll { after, lag: self.lag.0 + self.lag.1.elapsed(), is_last: false }
+    }
+
     /// Returns the time of the next turn.
     fn turn(&mut self) -> Result<Instant, BackupError> {
         if self.job.as_ref().is_some_and(BaseJob::is_finished) {
@@ -329,10 +337,8 @@ impl FollowService {
         // The polls go on without a directory, so that the nodes show a running service whose lag grows.
         let checked = self.check_files();
         let asked_at = Instant::now();
-        let journal = self.chain.as_ref().map(|chain| &chain.journal);
-        let (cluster, after) =
-            (journal.map(ChangesJournal::cluster), journal.map_or(EntryId::default(), ChangesJournal::last));
-        let page = self.log.poll(cluster, LogPoll { after, lag: self.lag.0 + self.lag.1.elapsed() })?;
+        let cluster = self.chain.as_ref().map(|chain| chain.journal.cluster());
+        let page = self.log.poll(cluster, self.next_poll())?;
         self.node_clock = Some((page.date_ms, Instant::now()));
         checked?;
         if self.chain.as_ref().is_none_or(|chain| chain.gap_before(&page).is_some()) {

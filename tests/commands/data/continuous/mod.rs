@@ -18,7 +18,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::common::site::Site;
-use crate::common::{Processes, RAFTKV, eventually, signal};
+use crate::common::{Processes, RAFTKV, eventually, require, signal};
 
 type Pairs = BTreeMap<String, String>;
 
@@ -156,4 +156,24 @@ fn assert_counted(site: &Site, options: &str, revisions: &[u64]) {
             &format!("PUT n {revision}\n"),
         );
     }
+}
+
+#[test]
+fn a_clean_stop_ends_the_lag_at_all_nodes_but_a_crash_does_not() {
+    require!("curl");
+    let site = site(3);
+    let metrics =
+        || String::from_iter((1..=3).map(|node| site.succeed(&format!("curl -f {}/metrics", site.http(node)))));
+    let crashing = Service::start(&site, "");
+    crashing.await_bases(1);
+    drop(crashing);
+    assert!(metrics().contains("\nraftkv_backup_lag_seconds "));
+
+    let service = Service::start(&site, "");
+    await_stored(&site, "", count(&mut site.cluster.client(), 1..=1));
+    service.stop();
+    let after_stop = metrics();
+    assert!(!after_stop.contains("\nraftkv_backup_lag_seconds "), "{after_stop}");
+    assert_eq!(after_stop.matches("\nraftkv_backup_stop_timestamp_seconds ").count(), 3);
+    site.expect("raftkv status", 0, "continuous backup: stopped on purpose");
 }

@@ -56,6 +56,7 @@ fn requests(Known { lease, session, revision, leader }: Known) -> Rows {
         ("", Request::Login(Box::new(Credentials::password("root", PASSWORD)))),
         ("login", Request::Status),
         ("login", Request::Members),
+        ("login", Request::MembersBeforeStop { node: id(1) }),
         ("login", Request::OpenSession),
         ("monitor", Request::Latency),
         ("monitor", Request::Load { after_ms: 0 }),

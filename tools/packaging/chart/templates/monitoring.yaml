@@ -35,6 +35,10 @@ spec:
   {{- range .rules }}
     {{- $limited := regexReplaceAll `\b(up|raftkv_\w+)\b(\{([^}]*)\})?` .expr (printf `${1}{job="%s",${3}}` $job) }}
     {{- $_ := set . "expr" (replace ",}" "}" $limited) }}
+    {{- /* The result of absent has no job, and would look the same for all releases. */}}
+    {{- if hasPrefix "absent" .expr }}
+      {{- $_ := set .labels "job" $job }}
+    {{- end }}
   {{- end }}
 {{- end }}
 apiVersion: monitoring.coreos.com/v1

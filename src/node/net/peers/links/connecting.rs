@@ -10,7 +10,8 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_api::{CloseReason, PeerStatus};
+use raftkv_api::CloseReason;
+use raftkv_api::sentences;
 use raftkv_base::limits::HELLO_BYTES_MAX;
 use raftkv_base::{LogIndex, Member, NodeId, is_dialable, is_same_address};
 use raftkv_interthread::events::{ConnectionId, Deliver, FromNet};
@@ -24,7 +25,7 @@ use crate::connections::transport::Transport;
 use crate::peers::dial::{Resolved, resolve};
 use crate::peers::duplicates::ProcessIdentity;
 use crate::peers::links::Link;
-use crate::peers::{Peers, duplicates, handshake};
+use crate::peers::{Peers, handshake};
 use crate::{LinkQueue, Urgency};
 
 /// Users' log filters rely on this name.
@@ -362,7 +363,7 @@ impl Peers {
             consensus.deliver(FromNet::Removed { at: reply.removed_at, replaced_by: reply.replaced_by });
         }
         let reason = handshake::reason(reply).unwrap_or_default();
-        match duplicates::fact(&reason) {
+        match sentences::two_processes(&reason) {
             None => self.lose_link(table, consensus, peer, CloseReason::HelloRefused, &why),
             Some(fact) => {
                 self.warn_of_duplicate(table, consensus, peer, &reason);
@@ -371,7 +372,7 @@ impl Peers {
                     consensus,
                     peer,
                     CloseReason::HelloRefused,
-                    &format!("{}: {fact}", PeerStatus::REFUSES),
+                    &format!("{}: {fact}", sentences::PEER_REFUSES),
                 );
             }
         }
@@ -390,7 +391,7 @@ impl Peers {
         let Some(reason) = handshake::reason(reply) else {
             return self.lose_link(table, consensus, peer, CloseReason::BadFrame, UNEXPECTED);
         };
-        let fact = duplicates::fact(&reason);
+        let fact = sentences::two_processes(&reason);
         // If the link was up for long, the operator may be moving the node. The new process has then started, and this
         // process is about to end. Such a move needs no warning.
         let was_steady = self.links.get(&peer).and_then(Link::up).is_some_and(|up| up.is_steady(now));

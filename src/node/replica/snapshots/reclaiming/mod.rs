@@ -43,7 +43,8 @@ use std::time::Duration;
 
 use raftkv_api::access::Caller;
 use raftkv_api::{Answer, Error, ErrorCode, Outcome, Request};
-use raftkv_base::{LogIndex, Moment, NodeId, Space, mebibytes};
+use raftkv_base::{LogIndex, Moment, NodeId, Space};
+use raftkv_health::Problem;
 use raftkv_interthread::events::ToNet;
 
 use self::attempts::{AttemptHistory, ReclaimAttempt};
@@ -453,19 +454,8 @@ impl SpaceReclaimer {
         matches!(self.phase, Phase::Fetching { .. })
     }
 
-    /// The log has a line for each refusal of the disk. So these are problems only in the status.
-    pub fn problems(&self) -> impl Iterator<Item = String> {
-        let blocked = self.lacking_bytes.map(|bytes| {
-            format!(
-                "a snapshot would free space on its disk, but needs about {} more: free that much space, or delete more keys",
-                mebibytes(bytes.next_multiple_of(1024 * 1024))
-            )
-        });
-        let unsaved = self.is_history_unsaved.then(|| {
-            "its history is only in memory, because its disk has no space for it: a restart would lose the past revisions, \
-             but no current data; free some space or compact the history, and it writes the history by itself"
-                .to_string()
-        });
-        blocked.into_iter().chain(unsaved)
+    pub fn problems(&self) -> impl Iterator<Item = Problem> {
+        let blocked = self.lacking_bytes.map(|bytes| Problem::SnapshotLacksSpace { bytes });
+        blocked.into_iter().chain(self.is_history_unsaved.then_some(Problem::HistoryUnsaved))
     }
 }

@@ -93,7 +93,6 @@ impl DataBudget {
             self.follow_alarm(cluster, state, now)
         };
         state.shared().status.conditions.publish(NodeCondition::Full, is_full);
-        state.shared().status.conditions.publish(NodeCondition::Diverged, cluster.raft().diverged().is_some());
     }
 
     /// The size of a write that this leader would refuse. `None`: there is no reason for an alarm.

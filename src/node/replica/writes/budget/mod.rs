@@ -28,13 +28,15 @@ pub(crate) mod growth;
 pub(crate) mod history;
 mod lock_reserve;
 mod quota;
+mod reporting;
 
 use std::collections::BTreeMap;
 
 use raftkv_api::{Command, ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::WATCH_SETS_BYTES_MIN;
-use raftkv_base::{LogIndex, Members, Moment, NodeId, Space, mebibytes};
+use raftkv_base::{LogIndex, Members, Moment, NodeId, Space};
+use raftkv_health::DataLimit;
 use raftkv_interthread::status::NodeCondition;
 
 use crate::cluster::ClusterState;
@@ -50,7 +52,7 @@ use crate::writes::budget::alarm::SpaceAlarm;
 use crate::writes::budget::growth::{DataGrowth, Headroom, Reserved};
 use crate::writes::budget::history::HistorySpace;
 use crate::writes::budget::lock_reserve::{AssuredLockKeys, lock_keys, reserve_bytes};
-use crate::writes::budget::quota::{COMPACTION_ADVICE, QuotaBalance};
+use crate::writes::budget::quota::QuotaBalance;
 use crate::writes::proposer::Proposer;
 
 /// The memory of this process, in bytes.
@@ -87,7 +89,7 @@ pub struct DataBudget {
     /// The limit that each peer has announced last. 0: the peer runs an older version, which announces none.
     announced: BTreeMap<NodeId, u64>,
     /// The smallest limit of all voters.
-    smallest: Option<SmallestLimit>,
+    smallest: Option<DataLimit>,
     /// This node's memory, if it is nearly full.
     memory: Option<MemoryUse>,
     /// `None`: no member is short of memory.
@@ -130,14 +132,6 @@ pub struct FreeSpace {
     pub limit_bytes: u64,
     /// The part of the limit that neither the data nor the admitted writes take.
     pub free_bytes: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct SmallestLimit {
-    bytes: u64,
-    node: NodeId,
-    /// All members have announced the same limit.
-    is_shared: bool,
 }
 
 impl DataBudget {
@@ -205,10 +199,10 @@ impl DataBudget {
         &mut self.history
     }
 
-    fn find_smallest(&self, me: NodeId, members: &Members) -> Option<SmallestLimit> {
+    fn find_smallest(&self, me: NodeId, members: &Members) -> Option<DataLimit> {
         let of = |id: NodeId| if id == me { self.own } else { self.announced.get(&id).copied().filter(|max| *max > 0) };
         let (bytes, node) = members.voting().filter_map(|member| Some((of(member.id)?, member.id))).min()?;
-        Some(SmallestLimit { bytes, node, is_shared: members.voting().all(|member| of(member.id) == Some(bytes)) })
+        Some(DataLimit { bytes, node, is_shared: members.voting().all(|member| of(member.id) == Some(bytes)) })
     }
 
     /// Whether a learner has memory for the present data. Once it votes, its limit holds for the whole cluster.
@@ -278,7 +272,7 @@ impl DataBudget {
         }
         let limits = [self.smallest.map(|smallest| smallest.bytes), self.shortage.map(|shortage| shortage.data_bytes)];
         let limit = limits.into_iter().flatten().min();
-        let is_nearly_full = |smallest: SmallestLimit| bytes >= smallest.bytes / 100 * DATA_WARNING_PERCENT;
+        let is_nearly_full = |smallest: DataLimit| bytes >= smallest.bytes / 100 * DATA_WARNING_PERCENT;
         self.is_nearly_full = self.smallest.is_some_and(is_nearly_full);
         self.check = match limit {
             Some(limit) if bytes.saturating_add(DATA_NEAR_BYTES) > limit => GrowthCheck::DataLimit(limit),
@@ -298,14 +292,6 @@ impl DataBudget {
         FreeSpace {
             limit_bytes: memory_bytes.min(self.quota_bytes.unwrap_or(u64::MAX)),
             free_bytes: available_bytes.saturating_sub(self.reserved.bytes + puts_bytes),
-        }
-    }
-
-    /// Names the limit that leaves no [`FreeSpace`], and the way out, as a part of a refusal.
-    pub fn why_full(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> String {
-        match self.quota_balance(state).filter(|_| self.has_memory()) {
-            Some(balance) => format!("{}; nothing was done; {}", balance.described(), balance.way_out()),
-            None => self.why_no_memory(cluster, state, now),
         }
     }
 
@@ -380,7 +366,8 @@ impl DataBudget {
         if bytes_max <= free_bytes && !self.alarm.has_refusal() {
             return bytes_max;
         }
-        let why = format!("a put has found no room: {}; nothing was done; {}", balance.described(), balance.way_out());
+        let used = balance.nearer_use();
+        let why = format!("a put has found no room: {used}; nothing was done; {}", used.way_out());
         let mut taken_bytes = 0;
         proposer.refuse_if(&refusal(why), effects, |commands| {
             let bytes = growth_of(commands);
@@ -409,31 +396,6 @@ impl DataBudget {
         self.lock_keys.on_proposed(last);
     }
 
-    fn why_no_memory(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> String {
-        let worst = cluster.raft().short_of_memory(now).max_by_key(|(_, memory)| *memory);
-        match (worst, self.smallest) {
-            (Some((node, _)), _) if self.has_quota() => format!(
-                "the memory of node {node} is nearly full, and puts are refused; nothing was done; {COMPACTION_ADVICE}, or \
-                 give that node more memory"
-            ),
-            (Some((node, Space::Exhausted)), _) => format!(
-                "the memory of node {node} is nearly full, and only deletes are accepted; nothing was done; delete keys, \
-                 or give that node more memory"
-            ),
-            (Some((node, _)), _) => format!(
-                "the memory of node {node} is nearly full, and only writes that add no data are accepted; nothing was \
-                 done; delete keys, or give that node more memory"
-            ),
-            (None, Some(smallest)) => format!(
-                "there is no room for what the write adds: the data take {}, and the limit is {}; nothing was done; {}",
-                mebibytes(state.data_bytes()),
-                smallest.described(),
-                smallest.way_out()
-            ),
-            (None, None) => "the memory is nearly full; nothing was done; try again".to_string(),
-        }
-    }
-
     /// The limit on the data of the cluster, as far as this node knows it. 0: there is none.
     pub fn data_bytes_max(&self) -> u64 {
         self.smallest.map_or(0, |smallest| smallest.bytes)
@@ -449,41 +411,6 @@ impl DataBudget {
         self.is_nearly_full
     }
 
-    /// A warning if the data have nearly reached the budget.
-    pub fn data_problem(&self, state: &StateMachine) -> Option<String> {
-        if let Some(balance) = self.quota_balance(state) {
-            return self.quota_problem(&balance);
-        }
-        let smallest = self.smallest.filter(|_| self.is_nearly_full())?;
-        let (data, limit, way_out) = (state.data_bytes(), smallest.described(), smallest.way_out());
-        let taken = mebibytes(data);
-        Some(match smallest.bytes.checked_sub(data) {
-            None | Some(0) => format!(
-                "the data take {taken} and have reached their limit, {limit}: writes that add data get no_space; {way_out}"
-            ),
-            // Another problem says that the memory limits the writes.
-            Some(_) if !self.has_memory() => format!("the data take {taken} of {limit}; {way_out}"),
-            Some(free_bytes) => format!(
-                "the data take {taken}, {} % of {limit}: there is room for {} more, and a write that adds more than that \
-                 gets no_space; {way_out}",
-                u128::from(data) * 100 / u128::from(smallest.bytes),
-                mebibytes(free_bytes)
-            ),
-        })
-    }
-
-    fn quota_problem(&self, balance: &QuotaBalance) -> Option<String> {
-        if balance.is_nearly_full() {
-            return Some(format!(
-                "{}, and puts get no_space at that limit; {}",
-                balance.described(),
-                balance.way_out()
-            ));
-        }
-        let advice = "once its cause is gone, etcdctl alarm disarm ends it";
-        self.alarm.has_refusal().then(|| format!("the alarm NOSPACE is raised, and {}; {advice}", balance.described()))
-    }
-
     /// Whether no member is short of memory.
     pub fn has_memory(&self) -> bool {
         self.shortage.is_none()
@@ -491,39 +418,6 @@ impl DataBudget {
 
     fn refuses_all_puts(&self) -> bool {
         self.shortage.is_some_and(|shortage| shortage.refuses_all_puts)
-    }
-
-    /// The members that are short of memory.
-    pub fn memory_problems(&self, cluster: &ClusterState, now: Moment) -> impl Iterator<Item = String> {
-        cluster.raft().short_of_memory(now).map(|(node, memory)| {
-            let what = match memory {
-                Space::Exhausted => "only deletes are accepted",
-                _ if self.has_quota() => "puts are refused",
-                _ => "writes that add data are refused",
-            };
-            let advice = if self.has_quota() { COMPACTION_ADVICE } else { "delete keys" };
-            match self.memory.filter(|_| node == cluster.id()) {
-                Some(MemoryUse { limit, .. }) => format!(
-                    "its memory is nearly full (the limit is {}), and {what}: {advice}, or give it more memory",
-                    mebibytes(limit)
-                ),
-                None => format!("the memory of node {node} is nearly full, and {what}"),
-            }
-        })
-    }
-}
-
-impl SmallestLimit {
-    fn described(&self) -> String {
-        format!("the {} for which {} has memory", mebibytes(self.bytes), self.owner())
-    }
-
-    fn owner(&self) -> String {
-        if self.is_shared { "every node".to_string() } else { format!("node {}", self.node) }
-    }
-
-    fn way_out(&self) -> String {
-        format!("delete keys, or give {} more memory and a larger --data-mib", self.owner())
     }
 }
 

@@ -7,12 +7,11 @@
 //! | the quota | the plain history since the last compaction, so the result does not depend on the compressor |
 //! | the limit on the data, which follows from the memory | the stored history |
 
-use raftkv_base::mebibytes;
+use raftkv_health::{DataLimit, QuotaUse};
 use raftkv_interthread::quota::QuotaUsage;
 use raftkv_kv::View;
 
 use crate::limits::DATA_WARNING_PERCENT;
-use crate::writes::budget::SmallestLimit;
 use crate::writes::budget::lock_reserve::reserve_bytes;
 
 /// The quota and the memory, with their use at one moment.
@@ -21,7 +20,7 @@ pub(super) struct QuotaBalance {
     plain_bytes: u64,
     quota_bytes: u64,
     stored_bytes: u64,
-    memory: Option<SmallestLimit>,
+    memory: Option<DataLimit>,
 }
 
 fn is_most_of(bytes: u64, limit: u64) -> bool {
@@ -29,7 +28,7 @@ fn is_most_of(bytes: u64, limit: u64) -> bool {
 }
 
 impl QuotaBalance {
-    pub fn of(view: View<'_>, quota_bytes: u64, memory: Option<SmallestLimit>) -> QuotaBalance {
+    pub fn of(view: View<'_>, quota_bytes: u64, memory: Option<DataLimit>) -> QuotaBalance {
         let history = view.history();
         QuotaBalance {
             plain_bytes: view.bytes()
@@ -45,7 +44,7 @@ impl QuotaBalance {
     }
 
     /// The limit of the memory, if it leaves less space than the quota.
-    fn nearer_memory(&self) -> Option<SmallestLimit> {
+    fn nearer_memory(&self) -> Option<DataLimit> {
         self.memory.filter(|memory| memory.bytes.saturating_sub(self.stored_bytes) < self.quota_available_bytes())
     }
 
@@ -87,22 +86,10 @@ impl QuotaBalance {
         QuotaUsage { used_bytes: self.plain_bytes, limit_bytes }
     }
 
-    /// The use of the nearer limit, as a part of a sentence.
-    pub fn described(&self) -> String {
-        let (used_bytes, limit) = match self.nearer_memory() {
-            Some(memory) => (self.stored_bytes, memory.described()),
-            None => (self.plain_bytes, format!("the quota of {} bytes", self.quota_bytes)),
-        };
-        format!("the data and the history take {} of {limit}", mebibytes(used_bytes))
-    }
-
-    pub fn way_out(&self) -> String {
+    pub fn nearer_use(&self) -> QuotaUse {
         match self.nearer_memory() {
-            Some(memory) => format!("{COMPACTION_ADVICE}, or give {} more memory", memory.owner()),
-            None => format!("{COMPACTION_ADVICE}, or raise --quota-backend-bytes on all members"),
+            Some(limit) => QuotaUse::Memory { used_bytes: self.stored_bytes, limit },
+            None => QuotaUse::Quota { used_bytes: self.plain_bytes, quota_bytes: self.quota_bytes },
         }
     }
 }
-
-/// A delete alone frees nothing, because the history keeps the value.
-pub(super) const COMPACTION_ADVICE: &str = "delete unneeded keys and compact the history (etcdctl compact)";

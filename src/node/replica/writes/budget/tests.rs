@@ -159,13 +159,13 @@ fn one_member_without_memory_stops_the_growth_whatever_the_budget_says() {
     let why = refusal(&mut rig, Request::Write(put("c", 128))).expect("node 5 has no memory");
     assert!(why.starts_with("the memory of node 5 is nearly full, and only writes that add no data"), "{why}");
     assert!(is_taken(&mut rig, put("a", 128)) && is_taken(&mut rig, delete("b")));
-    assert!(!rig.replica.is_healthy());
+    assert!(!rig.problems().is_empty());
     commit(&mut rig);
     assert!(is_taken(&mut rig, put("c", 128)), "the delete made room");
     report(&mut rig, 5, Space::Exhausted);
     assert!(!is_taken(&mut rig, put("a", 128)) && is_taken(&mut rig, delete("a")));
     report(&mut rig, 5, Space::Plenty);
-    assert!(is_taken(&mut rig, put("d", 128)) && rig.replica.is_healthy());
+    assert!(is_taken(&mut rig, put("d", 128)) && rig.problems().is_empty());
 }
 
 #[test]
@@ -185,11 +185,12 @@ fn near_its_limit_a_node_takes_no_put_while_a_frozen_copy_exists() {
     rig.replica.on_memory(Some(MemoryUse { resident: 95_000, limit: 100_000 }));
     rig.tick();
     assert!(!is_taken(&mut rig, put("a", 128)));
-    let problems = rig.replica.problems(rig.now);
-    assert!(problems[0].starts_with("its memory is nearly full") && problems.len() == 1, "{problems:?}");
+    let problems = rig.problems();
+    let [memory, alarm] = &problems[..] else { panic!("{problems:?}") };
+    assert!(memory.starts_with("its memory is nearly full") && alarm.contains("NOSPACE"), "{problems:?}");
     rig.replica.on_memory(None);
     rig.tick();
-    assert!(is_taken(&mut rig, put("b", 128)) && rig.replica.problems(rig.now).is_empty());
+    assert!(is_taken(&mut rig, put("b", 128)) && rig.problems().is_empty());
 }
 
 #[test]
@@ -199,10 +200,10 @@ fn the_status_warns_from_four_fifths_of_the_budget_on_also_on_a_follower() {
         assert!(is_taken(&mut rig, put(&key.to_string(), 128)));
     }
     commit(&mut rig);
-    assert_eq!(rig.replica.data_problem(), None);
+    assert!(rig.problems().is_empty());
     assert!(is_taken(&mut rig, put("8", 128)));
     commit(&mut rig);
-    let problem = |rig: &Rig| rig.replica.data_problem().expect("a warning");
+    let problem = |rig: &Rig| rig.problems().remove(0);
     let said = problem(&rig);
     assert!(said.contains(", 80 % of the") && said.contains("there is room for less than 0.1 MiB more"), "{said}");
     rig.replica.on_memory(Some(MemoryUse { resident: 95_000, limit: 100_000 }));

@@ -30,6 +30,9 @@ mod promotion;
 use listing::Listing;
 use promotion::{Ended, await_vote};
 
+const WITHOUT_QUORUM: &str = "A change of the members needs a quorum. Only if too many nodes are lost for good, raftkv recover makes a new \
+                              cluster from a survivor; see raftkv manual recovery";
+
 /// Shows or changes the members of the cluster
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -281,6 +284,9 @@ impl ChangeArgs {
         match change(&mut client, wanted, self.force) {
             // The answer of a leader that has removed itself lacks the progress of the others.
             Ok(answer) => show(&Listing::ask(&mut client).unwrap_or_else(|_| Listing::of(&client, answer)), json),
+            Err(error) if error.is(ErrorCode::NoLeader) => {
+                output::fail(&error, &format!("{}. {WITHOUT_QUORUM}", sentence(&error)), json)
+            }
             Err(error) => fail(&error, json),
         }
     }
@@ -340,8 +346,6 @@ fn sentence(error: &Error) -> String {
              later one",
             *VERSION
         ),
-        // The leader's own sentence names the command.
-        Error::OutcomeUnknown { address, why } if why.contains("raftkv member list") => format!("{address}: {why}"),
         Error::OutcomeUnknown { address, why } => {
             format!("{address}: {why}; raftkv member list shows whether the change takes effect")
         }

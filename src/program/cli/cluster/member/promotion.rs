@@ -33,7 +33,8 @@ pub fn await_vote(client: &mut Client, new: NodeId, old: Option<NodeId>, until: 
             Ok(list) => {
                 answered_at = Instant::now();
                 let member = joining(&list, new)?;
-                if member.role == MemberRole::Voter && !list.members.iter().any(|member| Some(member.id) == old) {
+                let has_old_left = !list.members.iter().any(|member| Some(member.id) == old);
+                if member.role == MemberRole::Voter && has_old_left && !list.is_changing {
                     return Ok(());
                 }
                 if is_late {
@@ -72,9 +73,9 @@ fn state(client: &Client, member: &MemberStatus, commit: LogIndex) -> String {
     let MemberStatus { id, address, problem, matched, .. } = member;
     let behind = counted(commit.0.saturating_sub(matched.0), "entry", "entries");
     let what = match client.status(address) {
-        Err(_) if !problem.is_empty() => format!("{problem}; start it with --join if it does not run"),
+        Err(_) if !problem.is_empty() => format!("{problem}; start it with an empty directory if it does not run"),
         _ if !problem.is_empty() => problem.clone(),
-        Ok(status) if !status.problems.is_empty() => status.problems.join("; "),
+        Ok(status) if !status.problems.is_empty() => format!("{}; {behind} behind", status.problems.join("; ")),
         _ => format!("{behind} behind"),
     };
     format!("node {id} at {address} ({what})")

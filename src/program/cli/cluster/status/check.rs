@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use raftkv_api::{ErrorCode, MemberList, Status};
+use raftkv_api::health::ProblemReport;
+use raftkv_api::{ErrorCode, MemberList, Status, StoredData};
 use raftkv_base::{LogIndex, NodeId, Role, counted};
 use raftkv_client::{Client, ClusterStatus, Deadline, Error, Leading, Seen};
+use raftkv_health::{Consequence, Problem, ProblemKind, reports_of};
 use serde_json::{Value, json};
 
-use super::{CATCH_UP, LOOK_AGAIN, broken_links, login_refusal, members, mixed_clusters, verdict};
+use super::{CATCH_UP, LOOK_AGAIN, broken_links, login_refusal, members, mixed_clusters, storage, verdict};
 use crate::arguments::client::ServerArgs;
 use crate::output::{complain, emit, emit_json};
 use crate::{Exit, output};
@@ -26,31 +28,20 @@ pub enum Patience {
 struct Fault {
     /// `None`: the fault concerns no single node, or the node's id is unknown.
     node: Option<NodeId>,
-    reason: String,
-    /// The node works, and only lacks entries that it may get soon.
-    is_lag: bool,
+    problem: ProblemReport,
 }
 
 impl Fault {
-    fn new(node: Option<NodeId>, reason: String) -> Fault {
-        Fault { node, reason, is_lag: false }
-    }
-
-    fn of_storage_error(node: Option<NodeId>, error: &Error) -> Fault {
-        if error.is(ErrorCode::PermissionDenied) {
-            Fault::new(
-                None,
-                "the problems of the nodes can't be checked, because that needs the role monitor".to_string(),
-            )
-        } else {
-            Fault::new(node, format!("it does not report its storage: {}", error.why()))
-        }
+    fn new(node: Option<NodeId>, problem: &Problem) -> Fault {
+        Fault { node, problem: problem.report() }
     }
 }
 
 /// One round of questions to all nodes.
 struct Round {
     cluster_status: ClusterStatus,
+    /// The storage report of each node, which has the codes of its problems.
+    storage: Vec<Option<Result<StoredData, Error>>>,
     leading: Option<Leading>,
     /// `None`: there is no leader, or its version can't list the members.
     members: Option<MemberList>,
@@ -60,14 +51,8 @@ pub fn run(server: &ServerArgs, patience: Patience) -> Exit {
     let mut client = server.client();
     let until = Instant::now() + client.settings().timeout;
     let (round, faults) = loop {
-        let (round, mut faults) = await_catch_up(&mut client, until);
-        let mut is_denied = login_refusal(&round.cluster_status).is_some();
-        if faults.is_empty()
-            && let Some((node, error)) = storage_error(&client, &round)
-        {
-            is_denied = error.is(ErrorCode::PermissionDenied);
-            faults.push(Fault::of_storage_error(node, &error));
-        }
+        let (round, faults) = await_catch_up(&mut client, until);
+        let is_denied = login_refusal(&round.cluster_status).is_some() || round.lacks_monitor_role();
         if faults.is_empty() || is_denied || patience == Patience::CatchUp || Instant::now() >= until {
             break (round, faults);
         }
@@ -87,23 +72,16 @@ fn await_catch_up(client: &mut Client, timeout_at: Instant) -> (Round, Vec<Fault
     loop {
         let round = Round::ask(client);
         let faults = round.faults(*goal.get_or_insert(round.commit()));
-        if faults.is_empty() || faults.iter().any(|fault| !fault.is_lag) || Instant::now() >= until {
+        if faults.is_empty() || faults.iter().any(|fault| !is_awaited(&fault.problem)) || Instant::now() >= until {
             return (round, faults);
         }
         Deadline::until(until).pause(LOOK_AGAIN);
     }
 }
 
-/// A node shows a user without the role monitor an empty list of problems. The request for the storage needs the same role.
-fn storage_error(client: &Client, round: &Round) -> Option<(Option<NodeId>, Error)> {
-    let seen = round.cluster_status.nodes.iter().find(|seen| seen.status.is_ok())?;
-    let error = client.storage(&seen.address).err().filter(|error| !output::is_from_older_node(error))?;
-    Some((seen.id, error))
-}
-
 fn print(round: &Round, faults: &[Fault], server: &ServerArgs) -> Exit {
     if server.answers.json {
-        let reason = |fault: &Fault| json!({ "node": fault.node.map(NodeId::get), "reason": fault.reason });
+        let reason = |fault: &Fault| json!({ "node": fault.node.map(NodeId::get), "code": fault.problem.code, "reason": fault.problem.message });
         return emit_json(
             &json!({ "well": faults.is_empty(), "reasons": faults.iter().map(reason).collect::<Value>() }),
         );
@@ -111,8 +89,8 @@ fn print(round: &Round, faults: &[Fault], server: &ServerArgs) -> Exit {
     if faults.is_empty() {
         return emit(format!("{} well\n", counted(round.statuses().count() as u64, "node is", "nodes are")).as_bytes());
     }
-    for Fault { node, reason, .. } in faults {
-        complain(&node.map_or(reason.clone(), |node| format!("node {node}: {reason}")));
+    for Fault { node, problem } in faults {
+        complain(&node.map_or(problem.message.clone(), |node| format!("node {node}: {}", problem.message)));
     }
     Exit::Done
 }
@@ -121,7 +99,16 @@ impl Round {
     fn ask(client: &mut Client) -> Round {
         let cluster_status = client.cluster_status();
         let leading = client.leading(&cluster_status);
-        Round { members: members(client, leading.as_ref()), cluster_status, leading }
+        let storage = storage::ask_each(client, &cluster_status);
+        Round { members: members(client, leading.as_ref()), cluster_status, storage, leading }
+    }
+
+    /// A node shows a user without that role an empty list of problems, and refuses the request for its storage.
+    fn lacks_monitor_role(&self) -> bool {
+        self.storage
+            .iter()
+            .flatten()
+            .any(|answer| answer.as_ref().is_err_and(|error| error.is(ErrorCode::PermissionDenied)))
     }
 
     fn statuses(&self) -> impl Iterator<Item = &Status> {
@@ -144,73 +131,86 @@ impl Round {
     /// Each node must have applied the log up to `goal`.
     fn faults(&self, goal: LogIndex) -> Vec<Fault> {
         if self.statuses().next().is_none() {
-            let fault = |seen: &Seen| Some(Fault::new(seen.id, why_silent(seen)?));
-            return self.cluster_status.nodes.iter().filter_map(fault).collect();
+            return self
+                .cluster_status
+                .nodes
+                .iter()
+                .map(|seen| Fault::new(seen.id, &unreachable(Some(seen))))
+                .collect();
         }
-        let mut faults = Vec::new();
-        if let Some(reason) = mixed_clusters(&self.cluster_status) {
-            faults.push(Fault::new(None, reason));
-        }
-        if self.leading.is_none() {
-            faults.push(Fault::new(None, "the cluster has no leader; raftkv status names the next step".to_string()));
-        }
+        let of_cluster = [
+            mixed_clusters(&self.cluster_status),
+            self.leading.is_none().then_some(Problem::NoLeader),
+            self.lacks_monitor_role().then_some(Problem::Unchecked),
+        ];
+        let mut faults = Vec::from_iter(of_cluster.iter().flatten().map(|problem| Fault::new(None, problem)));
         // An address without an answer counts only if a member has it. `--server` may still name a removed node.
-        let member_ids = self.member_ids();
-        for id in member_ids.iter().copied().filter(|id| self.statuses().all(|status| status.id != *id)) {
+        for id in self.member_ids().into_iter().filter(|id| self.statuses().all(|status| status.id != *id)) {
             let seen = self.cluster_status.nodes.iter().find(|seen| seen.id == Some(id));
-            faults.push(Fault::new(Some(id), seen.and_then(why_silent).unwrap_or("it does not answer".to_string())));
+            faults.push(Fault::new(Some(id), &unreachable(seen)));
         }
-        for status in self.statuses() {
-            let mut reasons = self.reasons_of(status);
-            if !member_ids.contains(&status.id) {
-                reasons.push("it is no member of the cluster".to_string());
-            }
-            if reasons.is_empty() && status.applied < goal {
-                let entries = counted(goal.0 - status.applied.0, "committed log entry", "committed log entries");
-                faults.push(Fault {
-                    node: Some(status.id),
-                    reason: format!("it has not applied {entries}"),
-                    is_lag: true,
-                });
-            }
-            faults.extend(reasons.into_iter().map(|reason| Fault::new(Some(status.id), reason)));
+        for (seen, storage) in self.cluster_status.nodes.iter().zip(&self.storage) {
+            let (Ok(status), Some(storage)) = (&seen.status, storage) else { continue };
+            let problems = self.problems_of(status, storage, goal);
+            faults.extend(problems.into_iter().map(|problem| Fault { node: Some(status.id), problem }));
         }
         faults
     }
 
-    /// The faults of a node that has answered, apart from its lag.
-    fn reasons_of(&self, status: &Status) -> Vec<String> {
-        let mut reasons = status.problems.clone();
-        reasons.extend(broken_links(status, &self.cluster_status));
+    /// The problems that a node reports, and those that the answers of the others show.
+    fn problems_of(&self, status: &Status, storage: &Result<StoredData, Error>, goal: LogIndex) -> Vec<ProblemReport> {
+        let mut problems = reports_of(status, storage.as_ref().ok());
+        problems.retain(|problem| !problem.is_notice());
+        let mut found = broken_links(status, &self.cluster_status);
         match (&self.leading, &status.leader) {
-            (Some(_), None) => reasons.push("it knows no leader".to_string()),
+            (Some(_), None) => found.push(Problem::KnowsNoLeader),
             (Some(leading), Some(known)) if known.id != leading.id => {
-                reasons.push(format!("it takes node {} for the leader, but node {} leads", known.id, leading.id));
+                found.push(Problem::FollowsOtherLeader { known: known.id, leader: leading.id });
             }
             _ => {}
         }
-        // The remaining signs mostly repeat a problem that the node has named itself.
-        let listed = self.members.iter().flat_map(|list| &list.members).find(|member| member.id == status.id);
-        if let Some(member) = listed
-            && reasons.is_empty()
-            && !member.problem.is_empty()
+        if !self.member_ids().contains(&status.id) {
+            found.push(Problem::NoMember);
+        }
+        if let Err(error) = storage
+            && !output::is_from_older_node(error)
+            && !self.lacks_monitor_role()
         {
-            reasons.push(member.problem.clone());
+            found.push(Problem::NoStorageReport(error.why()));
         }
-        if reasons.is_empty() && status.role == Role::Uncounted {
-            reasons.push("it counts in no quorum".to_string());
+        problems.extend(found.iter().map(Problem::report));
+        // The remaining signs mostly repeat a lasting problem that the node has named itself.
+        if problems.iter().all(is_awaited) {
+            problems.extend(self.further_sign(status, goal));
         }
-        reasons
+        problems
+    }
+
+    fn further_sign(&self, status: &Status, goal: LogIndex) -> Option<ProblemReport> {
+        let listed = self.members.iter().flat_map(|list| &list.members).find(|member| member.id == status.id);
+        if let Some(member) = listed.filter(|member| !member.problem.is_empty()) {
+            let kind = ProblemKind::of_code(&member.problem_code).unwrap_or(ProblemKind::Unclassified);
+            Some(kind.report(member.problem.clone()))
+        } else if status.role == Role::Uncounted {
+            Some(Problem::MemberUncounted.report())
+        } else {
+            (status.applied < goal).then(|| Problem::Lagging { entries: goal.0 - status.applied.0 }.report())
+        }
     }
 }
 
-fn why_silent(seen: &Seen) -> Option<String> {
-    Some(format!("no status from {}: {}", seen.address, seen.status.as_ref().err()?.why()))
+/// Whether the problem usually ends within a moment.
+fn is_awaited(problem: &ProblemReport) -> bool {
+    ProblemKind::of_code(&problem.code).is_some_and(|kind| kind.has(Consequence::AwaitedByCheck))
+}
+
+fn unreachable(seen: Option<&Seen>) -> Problem {
+    Problem::Unreachable(seen.and_then(|seen| Some((seen.address.clone(), seen.status.as_ref().err()?.why()))))
 }
 
 #[cfg(test)]
 mod tests {
-    use raftkv_api::{MemberRole, MemberStatus};
+    use raftkv_api::{CapacityLimit, MemberRole, MemberStatus};
 
     use super::*;
     use crate::cluster::status::tests::{id, node, silent};
@@ -225,7 +225,7 @@ mod tests {
         let mut members = MemberList::default();
         members.members =
             (1..=3).map(|number| MemberStatus::new(id(number), "h:1".into(), MemberRole::Voter)).collect();
-        Round { cluster_status, leading, members: Some(members) }
+        Round { cluster_status, storage: vec![Some(Ok(StoredData::default())); 3], leading, members: Some(members) }
     }
 
     fn second(round: &mut Round) -> &mut Status {
@@ -238,8 +238,8 @@ mod tests {
         change(&mut round);
         let faults = round.faults(LogIndex(11));
         let [fault] = &faults[..] else { panic!("{faults:?}") };
-        assert!(fault.node == node.map(id) && fault.reason.contains(part), "{fault:?}");
-        assert_eq!(fault.is_lag, part.contains("not applied"));
+        assert!(fault.node == node.map(id) && fault.problem.message.contains(part), "{fault:?}");
+        assert_eq!(is_awaited(&fault.problem), part.contains("not applied"));
     }
 
     #[test]
@@ -248,11 +248,24 @@ mod tests {
         assert_only_fault(|round| second(round).leader = None, Some(2), "knows no leader");
         assert_only_fault(|round| second(round).leader.as_mut().unwrap().id = id(3), Some(2), "but node 1 leads");
         assert_only_fault(|round| second(round).applied = LogIndex(4), Some(2), "not applied 7 committed");
-        assert_only_fault(|round| second(round).role = Role::Uncounted, Some(2), "no quorum");
+        assert_only_fault(|round| second(round).role = Role::Uncounted, Some(2), "no majority");
         assert_only_fault(|round| second(round).peers[0].down_because = "reset".into(), Some(2), "node 3: reset");
         assert_only_fault(|round| round.members.as_mut().unwrap().members[1].problem = "old".into(), Some(2), "old");
         assert_only_fault(|round| round.members.as_mut().unwrap().members.truncate(2), Some(3), "no member");
         assert_only_fault(|round| round.leading = None, None, "no leader");
+    }
+
+    #[test]
+    fn the_rate_limit_of_an_older_node_is_only_a_notice_but_its_overload_fails_the_check() {
+        let refusals = |limit| Problem::Refusals { limit, total: 1, is_over: false }.to_string();
+        let mut round = well();
+        second(&mut round).problems.push(refusals(CapacityLimit::UserRate));
+        assert_eq!(round.faults(LogIndex(11)), []);
+        assert_only_fault(
+            |round| second(round).problems.push(refusals(CapacityLimit::Queues)),
+            Some(2),
+            "queued requests",
+        );
     }
 
     #[test]

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use raftkv_api::{Latency, Percentiles, StageLatency};
 use raftkv_base::{Role, brief};
 use raftkv_client::{Client, ClusterStatus, Error, Seen};
-use raftkv_http::json::stages_json;
+use raftkv_json::stages_json;
 use serde_json::{Value, json};
 
 use crate::output::{complain, emit};

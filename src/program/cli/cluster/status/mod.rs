@@ -5,6 +5,7 @@ mod compatibility;
 mod history;
 pub(crate) mod latency;
 mod leadership;
+mod notices;
 pub(crate) mod quorum;
 mod quotas;
 mod rejoins;
@@ -16,9 +17,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::BytesMut;
 use clap::Args;
+use raftkv_api::sentences::names_expired_certificate;
 use raftkv_api::{ErrorCode, MemberList, Status};
 use raftkv_base::{NodeId, Role, counted};
 use raftkv_client::{Client, ClientSettings, ClusterStatus, Deadline, Error, Leading, Seen};
+use raftkv_health::Problem;
 
 use self::check::Patience;
 use self::safe_to_stop::Wait;
@@ -73,8 +76,8 @@ Columns of the second table, which nodes of older versions lack:
   HISTORY     the uncompressed size of the past versions, and the limit at which the oldest ones are compacted
   MEMORY MAX  the memory that the process may use; it follows the limit of the control group
 
-Further lines say how far back an undo reaches, which versions can read the data, and who holds an upgrade. They \
-also name each quota that is nearly full.
+Further lines say how far back an undo reaches, and which versions can read the data. They also name each quota that \
+is nearly full, and each notice: a fact that is no fault of a node, such as a held upgrade or a rate limit at work.
 
 Stages that --latency shows:
   decode              the network thread receives a request, and passes it on
@@ -102,7 +105,7 @@ pub struct StatusArgs {
     #[arg(long)]
     wait: bool,
     /// Check that each member answers, follows the leader, has applied the committed log, and reports no problem.
-    /// A full quota does not fail the check, because it is no problem of a node. Prints the reasons instead of the tables.
+    /// A notice or a full quota does not fail the check, because it is no fault of a node. Prints the reasons instead of the tables.
     /// With authentication, it needs the role monitor
     #[arg(long, conflicts_with_all = ["latency", "only", "safe_to_stop", "while_needed"])]
     check: bool,
@@ -117,8 +120,9 @@ pub struct StatusArgs {
     #[arg(long, value_name = "ID", conflicts_with = "latency")]
     #[arg(value_parser = |text: &str| id_or_hostname(text.trim()))]
     safe_to_stop: Option<NodeId>,
-    /// With --safe-to-stop: wait without a time limit while the cluster needs the node. The wait also ends if the node is no
-    /// member, or if no leader answers a new connection within --timeout-ms
+    /// With --safe-to-stop: wait without a time limit while the cluster needs the node. The wait also ends if it can't
+    /// help: the node is no member, the cluster needs all its voters, all running voters wait to stop, or no leader answers a new
+    /// connection within --timeout-ms
     #[arg(long, requires = "safe_to_stop", conflicts_with_all = ["wait", "latency"])]
     while_needed: bool,
 }
@@ -221,26 +225,21 @@ pub fn login_refusal(cluster_status: &ClusterStatus) -> Option<&Error> {
 }
 
 fn one_cluster(cluster_status: &ClusterStatus) -> Exit {
-    let Some(why) = mixed_clusters(cluster_status) else { return Exit::Done };
-    complain(&why);
+    let Some(problem) = mixed_clusters(cluster_status) else { return Exit::Done };
+    complain(&problem.to_string());
     Exit::Refused
 }
 
 /// After a recovery, an old node may run beside the new cluster, and take a part of its clients.
-fn mixed_clusters(cluster_status: &ClusterStatus) -> Option<String> {
-    let mut clusters: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+fn mixed_clusters(cluster_status: &ClusterStatus) -> Option<Problem> {
+    let mut clusters: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
     for status in cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().ok()) {
         // A node that belongs to no cluster yet may join this one.
         if status.cluster_name_and_id().1.is_some() {
-            clusters.entry(&status.cluster).or_default().push(status.id.to_string());
+            clusters.entry(status.cluster.clone()).or_default().push(status.id);
         }
     }
-    if clusters.len() <= 1 {
-        return None;
-    }
-    let named: Vec<String> =
-        clusters.iter().map(|(cluster, nodes)| format!("nodes {} in {cluster}", nodes.join(", "))).collect();
-    Some(format!("these nodes belong to different clusters: {}; stop those that were left behind", named.join("; ")))
+    (clusters.len() > 1).then(|| Problem::MixedClusters(clusters.into_iter().collect()))
 }
 
 /// The exit status for the state of the cluster. If there is no leader, or this program can't reach it, a message on
@@ -293,11 +292,9 @@ pub fn verdict(cluster_status: &ClusterStatus, leading: Option<&Leading>) -> Exi
 
 fn why_none_is_reached(cluster_status: &ClusterStatus) -> &'static str {
     let errors = || cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().err());
-    // The client reports a failed handshake only as text.
-    let is_expiry = |why: &str| why.contains("certificate") && why.contains("has expired");
     if errors().any(|error| matches!(error, Error::Refused(_))) {
         "no node has room for this client; try again, or raise --connections-max"
-    } else if errors().any(|error| is_expiry(&error.why())) {
+    } else if errors().any(|error| names_expired_certificate(&error.why())) {
         "no node can be reached, and a certificate has expired; next step: renew the certificates; see raftkv manual on-call"
     } else {
         "no node can be reached; is one running, and does --server name it?"
@@ -356,15 +353,15 @@ fn note(status: &Status, cluster_status: &ClusterStatus) -> String {
     if behind > 0 {
         notes.push(format!("{} not applied yet", counted(behind, "entry", "entries")));
     }
-    notes.extend(broken_links(status, cluster_status));
+    notes.extend(broken_links(status, cluster_status).iter().map(Problem::to_string));
     notes.join("; ")
 }
 
 /// The node's missing links to nodes that run. The row of an unreachable node shows its fault already.
-fn broken_links(status: &Status, cluster_status: &ClusterStatus) -> Vec<String> {
+fn broken_links(status: &Status, cluster_status: &ClusterStatus) -> Vec<Problem> {
     let reached = |id: NodeId| cluster_status.nodes.iter().any(|seen| seen.id == Some(id) && seen.status.is_ok());
     let broken = status.peers.iter().filter(|peer| !peer.down_because.is_empty() && reached(peer.id));
-    broken.map(|peer| format!("no connection to node {}: {}", peer.id, peer.down_because)).collect()
+    broken.map(|peer| Problem::MemberDown { member: peer.id, why: peer.down_because.clone() }).collect()
 }
 
 #[cfg(test)]

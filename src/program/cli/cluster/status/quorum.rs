@@ -3,7 +3,7 @@
 use raftkv_api::Status;
 use raftkv_base::{Revision, Role};
 use raftkv_client::{Error, Seen};
-use raftkv_http::next_step::{LAST_RESORT, NextStep, NodeAnswer, has_data};
+use raftkv_health::next_step::{LAST_RESORT, NextStep, NodeAnswer, has_data};
 use serde_json::Value;
 
 use super::storage::Stored;
@@ -32,7 +32,7 @@ pub fn next_step(stored: &Stored<'_>) -> Option<NextStep> {
 }
 
 pub fn add_to(cluster_status: &mut Value, step: Option<&NextStep>) {
-    cluster_status["next_step"] = step.map_or(Value::Null, NextStep::to_json);
+    cluster_status["next_step"] = step.map_or(Value::Null, raftkv_json::next_step_json);
 }
 
 pub fn tell(step: Option<&NextStep>) {

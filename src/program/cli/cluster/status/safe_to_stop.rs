@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use raftkv_api::{MemberList, MemberRole, MemberStatus};
 use raftkv_base::{LogIndex, NodeId, counted};
 use raftkv_client::{Client, Deadline, Error};
+use raftkv_health::ProblemKind;
 use serde_json::json;
 
 use super::{CATCH_UP, LOOK_AGAIN};
@@ -14,6 +15,11 @@ use crate::output::{complain, emit, emit_json};
 use crate::{Exit, output};
 
 const CONNECT_AGAIN: Duration = Duration::from_secs(1);
+/// A wait ends only if it has been useless for this long. The leader remembers for 5 s that a member has waited, also if that member has
+/// restarted since. And a growing cluster has two voters for a moment.
+const NEVER_SAFE_MIN: Duration = Duration::from_secs(10);
+/// Each waiting member asks again within this time.
+const OTHERS_ASK_WITHIN: Duration = Duration::from_secs(3);
 
 /// The answer, and its reason.
 #[derive(Debug, PartialEq, Eq)]
@@ -23,6 +29,8 @@ enum StopSafety {
     /// Members work, but lack entries that they may get soon.
     NotYet(String),
     NoMember(String),
+    /// Stopping is unsafe, and no wait will change that.
+    NeverSafe(String),
 }
 
 /// How long the command waits while the cluster needs the node.
@@ -37,17 +45,35 @@ pub enum Wait {
 pub fn run(server: &ServerArgs, id: NodeId, wait: Wait) -> Exit {
     let json = server.answers.json;
     let mut has_explained = false;
+    let mut never_safe_since = None;
     let (is_safe, why) = loop {
         // Each round connects anew. An open connection would hide that the nodes' names are gone with their Service.
-        match ask(&mut server.client(), id, wait) {
+        let safety = ask(&mut server.client(), id, wait);
+        let is_never_safe = matches!(safety, Ok(StopSafety::NeverSafe(_)));
+        never_safe_since = is_never_safe.then(|| never_safe_since.unwrap_or_else(Instant::now));
+        match safety {
             Ok(StopSafety::Safe(why)) => break (true, why),
-            Ok(StopSafety::Unsafe(why) | StopSafety::NotYet(why)) if wait == Wait::WhileNeeded => {
+            Ok(StopSafety::NeverSafe(why))
+                if never_safe_since.is_some_and(|since| since.elapsed() >= NEVER_SAFE_MIN) =>
+            {
+                // The stop of this node may end the quorum. The other waiting members must reach the same verdict before that.
+                thread::sleep(OTHERS_ASK_WITHIN);
+                break (false, why);
+            }
+            Ok(StopSafety::Unsafe(why) | StopSafety::NotYet(why) | StopSafety::NeverSafe(why))
+                if wait == Wait::WhileNeeded =>
+            {
                 if !std::mem::replace(&mut has_explained, true) {
                     complain(&format!("waiting: {why}"));
                 }
                 thread::sleep(CONNECT_AGAIN);
             }
-            Ok(StopSafety::Unsafe(why) | StopSafety::NotYet(why) | StopSafety::NoMember(why)) => break (false, why),
+            Ok(
+                StopSafety::Unsafe(why)
+                | StopSafety::NotYet(why)
+                | StopSafety::NoMember(why)
+                | StopSafety::NeverSafe(why),
+            ) => break (false, why),
             Err(error) if output::is_from_older_node(&error) => {
                 let said = "the leader runs an older version of raftkv, which can't tell; raftkv status shows whether all nodes \
                             are up and have applied the same entries";
@@ -74,12 +100,12 @@ fn ask(client: &mut Client, id: NodeId, wait: Wait) -> Result<StopSafety, Error>
     let until = Instant::now() + if waits { timeout } else { CATCH_UP.min(timeout / 2) };
     let mut goal = None;
     loop {
-        let list = client.members()?;
+        let list = if wait == Wait::WhileNeeded { client.members_before_stop(id)? } else { client.members()? };
         let safety = assess(&list, id, *goal.get_or_insert(list.commit));
         let asks_again = match safety {
             StopSafety::Safe(_) => false,
             StopSafety::NotYet(_) => true,
-            StopSafety::Unsafe(_) | StopSafety::NoMember(_) => waits,
+            StopSafety::Unsafe(_) | StopSafety::NoMember(_) | StopSafety::NeverSafe(_) => waits,
         };
         if !asks_again || Instant::now() >= until {
             return Ok(safety);
@@ -105,10 +131,10 @@ fn assess(list: &MemberList, id: NodeId, goal: LogIndex) -> StopSafety {
     let (count, others) = (voters.clone().count(), voters.filter(|member| member.id != id));
     let needed = count / 2 + 1;
     if count - 1 < needed {
-        return StopSafety::Unsafe(format!(
-            "keep node {id} running: the cluster has {}, and can write only with {needed}",
-            counted(count as u64, "voter", "voters")
-        ));
+        let voters = counted(count as u64, "voter", "voters");
+        let why = format!("keep node {id} running: the cluster has {voters}, and can write only with {needed}");
+        let gets_voter = list.members.iter().any(may_add_a_vote);
+        return if gets_voter { StopSafety::Unsafe(why) } else { StopSafety::NeverSafe(why) };
     }
     let (intact, broken): (Vec<_>, Vec<_>) = others.partition(|member| member.problem.is_empty());
     let (ready, late): (Vec<_>, Vec<_>) = intact.into_iter().partition(|member| member.matched >= goal);
@@ -123,7 +149,35 @@ fn assess(list: &MemberList, id: NodeId, goal: LogIndex) -> StopSafety {
     let reasons = broken.iter().map(|member| format!("node {}: {}", member.id, member.problem));
     let reasons: Vec<String> = reasons.chain(late.iter().map(lacks)).collect();
     let why = format!("keep node {id} running: {}", reasons.join("; "));
-    if ready.len() + late.len() >= needed { StopSafety::NotYet(why) } else { StopSafety::Unsafe(why) }
+    if ready.len() + late.len() >= needed {
+        StopSafety::NotYet(why)
+    } else if is_shutting_down(list) {
+        StopSafety::NeverSafe(format!("{why}; all voters that run wait to stop, so the wait can't save the quorum"))
+    } else {
+        StopSafety::Unsafe(why)
+    }
+}
+
+/// An operator who follows etcd's runbooks promotes a learner by hand.
+fn may_add_a_vote(member: &MemberStatus) -> bool {
+    match member.role {
+        MemberRole::Joining => member.replaces.is_none(),
+        MemberRole::Learner => member.problem.is_empty(),
+        _ => false,
+    }
+}
+
+/// Whether somebody stops the whole cluster, as the deletion of a namespace does. If a missing voter returned, all waiting voters would
+/// stop at once, and the quorum would be lost too.
+fn is_shutting_down(list: &MemberList) -> bool {
+    let is_down = |member: &MemberStatus| {
+        ProblemKind::of_code(&member.problem_code)
+            .is_some_and(|kind| matches!(kind, ProblemKind::MemberDown | ProblemKind::MemberSilent))
+    };
+    list.members
+        .iter()
+        .filter(|member| member.role == MemberRole::Voter)
+        .all(|voter| voter.waits_to_stop || is_down(voter))
 }
 
 #[cfg(test)]
@@ -165,10 +219,26 @@ mod tests {
     }
 
     #[test]
+    fn a_wait_for_a_missing_voter_ends_only_if_all_other_voters_wait_too() {
+        let mut list = list(&[9, 9, 9]);
+        list.members[2].problem = "connection refused".to_string();
+        list.members[2].problem_code = ProblemKind::MemberDown.row().code.to_string();
+        list.members[0].waits_to_stop = true;
+        assert!(matches!(judged(&list, 1), StopSafety::Unsafe(_)));
+        list.members[1].waits_to_stop = true;
+        assert!(matches!(judged(&list, 1), StopSafety::NeverSafe(_)));
+        list.members[2].problem_code = ProblemKind::DiskFull.row().code.to_string();
+        assert!(matches!(judged(&list, 1), StopSafety::Unsafe(_)), "node 3 runs, and is not being stopped");
+    }
+
+    #[test]
     fn small_clusters_need_all_nodes_and_learners_are_never_needed() {
         let two = "keep node 1 running: the cluster has 2 voters, and can write only with 2";
-        assert_eq!(judged(&list(&[9, 9]), 1), StopSafety::Unsafe(two.to_string()));
-        assert!(matches!(judged(&list(&[9]), 1), StopSafety::Unsafe(_)));
+        assert_eq!(judged(&list(&[9, 9]), 1), StopSafety::NeverSafe(two.to_string()));
+        assert!(matches!(judged(&list(&[9]), 1), StopSafety::NeverSafe(_)));
+        let mut growing = list(&[9, 9, 0]);
+        growing.members[2].role = MemberRole::Joining;
+        assert_eq!(judged(&growing, 1), StopSafety::Unsafe(two.to_string()));
         let mut with_learner = list(&[9, 9]);
         with_learner.members[1].role = MemberRole::Learner;
         assert_eq!(judged(&with_learner, 2), StopSafety::Safe("node 2 can be stopped: it has no vote".to_string()));

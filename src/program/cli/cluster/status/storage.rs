@@ -8,12 +8,13 @@ use raftkv_api::{
     ContinuousBackup, ErrorCode, HistoryRetention, QuotaSummary, StoredData, StoredSnapshot, TakenBackup,
 };
 use raftkv_base::{NodeId, Role};
-use raftkv_client::{Client, ClusterStatus, Seen};
-use raftkv_http::json::{backup_json, compatibility_json, continuous_backup_json, quota_summary_json, storage_json};
+use raftkv_client::{Client, ClusterStatus, Error, Seen};
+use raftkv_health::reports_of;
+use raftkv_json::{backup_json, compatibility_json, continuous_backup_json, quota_summary_json, storage_json};
 use serde_json::{Value, json};
 
 use super::rejoins::Rejoins;
-use super::{compatibility, history, leadership};
+use super::{compatibility, history, leadership, notices};
 use crate::output::complain;
 use crate::output::readable::Style;
 use crate::output::table::aligned;
@@ -28,30 +29,31 @@ pub struct Stored<'a> {
     pub is_denied: bool,
 }
 
-/// Asks all nodes that answered the cluster status, at the same time. Nodes of older versions don't know these figures, so they are
-/// shown without them. The same holds for nodes that don't answer in time.
+/// Nodes of older versions don't know these figures, so they are shown without them. The same holds for nodes that don't answer in
+/// time.
 pub fn ask<'a>(client: &Client, cluster_status: &'a ClusterStatus) -> Stored<'a> {
+    let answers = ask_each(client, cluster_status);
+    let is_denied =
+        answers.iter().any(|answer| matches!(answer, Some(Err(error)) if error.is(ErrorCode::PermissionDenied)));
+    let nodes =
+        cluster_status.nodes.iter().zip(answers).map(|(seen, answer)| (seen, answer.and_then(Result::ok))).collect();
+    Stored { nodes, is_denied }
+}
+
+/// Asks all nodes at the same time. The answers have the order of the nodes. `None`: the node has sent no status.
+pub fn ask_each(client: &Client, cluster_status: &ClusterStatus) -> Vec<Option<Result<StoredData, Error>>> {
     std::thread::scope(|scope| {
-        let ask = |seen: &'a Seen| {
-            let is_reached = seen.status.is_ok();
-            is_reached.then(|| scope.spawn(move || client.storage(&seen.address)))
-        };
-        let asked: Vec<_> = cluster_status.nodes.iter().map(|seen| (seen, ask(seen))).collect();
-        let answers = asked.into_iter().map(|(seen, thread)| {
-            (seen, thread.map(|thread| thread.join().expect("asking for the storage does not panic")))
-        });
-        let answers: Vec<_> = answers.collect();
-        let is_denied = answers
-            .iter()
-            .any(|(_, answer)| matches!(answer, Some(Err(error)) if error.is(ErrorCode::PermissionDenied)));
-        let nodes = answers.into_iter().map(|(seen, answer)| (seen, answer.and_then(Result::ok))).collect();
-        Stored { nodes, is_denied }
+        let nodes = cluster_status.nodes.iter();
+        let threads = Vec::from_iter(
+            nodes.map(|seen| seen.status.is_ok().then(|| scope.spawn(|| client.storage(&seen.address)))),
+        );
+        threads.into_iter().map(|thread| Some(thread?.join().expect("asking for the storage does not panic"))).collect()
     })
 }
 
 /// Replaces the empty parts of a status, which a reader would take for facts.
 pub fn mark_withheld(status: &mut Value) {
-    for field in ["keys", "digest", "problems", "scrub"] {
+    for field in ["keys", "digest", "problems", "problem_details", "notices", "scrub"] {
         if let Some(value) = status.get_mut(field) {
             *value = Value::Null;
         }
@@ -118,7 +120,9 @@ impl Stored<'_> {
             let size = self.by_authority().next_back().and_then(|leader| leader.history);
             lines += size.and_then(|size| history::line_about_excess(size, retention)).unwrap_or_default();
         }
-        lines.extend(self.compatibility().as_ref().map(compatibility::lines));
+        lines.extend(
+            self.compatibility().map(|known| format!("data readable by: raftkv {} and later\n", known.oldest_reader)),
+        );
         lines += &format!("continuous backup: {}\n", self.continuous_backup_text(style));
         lines += &format!("last backup: {}\n", self.last_backup_text(now, style));
         lines.extend(self.known().filter_map(|(seen, storage)| {
@@ -130,7 +134,7 @@ impl Stored<'_> {
             self.known()
                 .filter_map(|(seen, storage)| Some(leadership::lines(seen.id?, storage.leadership.as_ref()?, style))),
         );
-        lines + &self.rejoins().lines(style)
+        lines + &self.rejoins().lines(style) + &notices::lines(self.known().map(|(_, storage)| storage))
     }
 
     fn last_backup_text(&self, now: SystemTime, style: Style) -> String {
@@ -138,6 +142,9 @@ impl Stored<'_> {
             Some((node, TakenBackup { revision, ended_ms, .. })) => {
                 let node = node.map_or_else(String::new, |node| format!(", from node {node}"));
                 format!("{}, revision {revision}{node}", style.ago(ended_ms, now))
+            }
+            None if self.continuous_backup().is_some_and(|(_, backup)| backup.is_running()) => {
+                "the continuous one".to_string()
             }
             None if self.known().count() == self.nodes.len() => "none".to_string(),
             None if style == Style::Terminal => {
@@ -150,7 +157,9 @@ impl Stored<'_> {
     fn continuous_backup_text(&self, style: Style) -> String {
         let Some((_, backup)) = self.continuous_backup() else { return "none that these nodes know of".to_string() };
         let lag = style.duration(backup.lag);
-        if !backup.is_running() {
+        if backup.is_stopped {
+            format!("stopped on purpose {} ago", style.duration(backup.since_poll))
+        } else if !backup.is_running() {
             format!("not running, last seen {} ago, lag {lag}", style.duration(backup.since_poll))
         } else if backup.lag >= BACKUP_LAG_WARNING {
             format!("running, lag {lag}; it is behind or has lost its files, so read its log")
@@ -166,7 +175,10 @@ impl Stored<'_> {
     /// Adds the same facts to the JSON of the cluster status.
     pub fn add_to(&self, cluster_status: &mut Value) {
         let nodes = cluster_status["nodes"].as_array_mut().into_iter().flatten();
-        for (node, (_, storage)) in nodes.zip(&self.nodes) {
+        for (node, (seen, storage)) in nodes.zip(&self.nodes) {
+            if let Ok(status) = &seen.status {
+                raftkv_json::add_health(node, &reports_of(status, storage.as_ref()));
+            }
             if self.is_denied {
                 mark_withheld(node);
             }
@@ -336,7 +348,10 @@ last backup: 12s ago, revision 1500, from node 2
                 Some(ContinuousBackup::new(Duration::from_secs(seconds), Duration::from_secs(seconds + 2)));
             Some(stored)
         };
-        for (seconds, expected) in [(1, ": running, lag 3s\n"), (9, ": not running, last seen 9s ago, lag 11s\n")] {
+        for (seconds, expected) in [
+            (1, ": running, lag 3s\nlast backup: the continuous one\n"),
+            (9, ": not running, last seen 9s ago, lag 11s\nlast backup: none\n"),
+        ] {
             let stored = Stored { nodes: vec![(&seen[0], polled(50)), (&seen[1], polled(seconds))], is_denied: false };
             assert!(stored.lines(at_ms(0), Style::Pipe).contains(expected), "{}", stored.lines(at_ms(0), Style::Pipe));
         }

@@ -8,7 +8,7 @@ use raftkv_api::views::OperationView;
 use raftkv_api::{Command, CommandKind, Operation};
 use raftkv_base::{EntryId, EntryKind, LogIndex, Members, decode_level};
 use raftkv_disk::{InspectedEntry, Inspection, OpenError, StoppedDir};
-use raftkv_http::json::bytes_json;
+use raftkv_json::bytes_json;
 use serde_json::{Value, json};
 
 use super::{InspectArgs, members_json, members_text};

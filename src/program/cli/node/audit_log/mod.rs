@@ -16,8 +16,8 @@ use bytes::BytesMut;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use jiff::Timestamp;
 use raftkv_base::{LogIndex, NodeId};
-use raftkv_http::json::bytes_json;
 use raftkv_interthread::audit::{AuditEvent, AuditSink, Detail, EventTime};
+use raftkv_json::bytes_json;
 use serde_json::{Value, json};
 
 use self::file::RotatedFile;

@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 use raftkv_api::past::{Difference, KeyState, PastExpiry};
 use raftkv_base::counted;
-use raftkv_http::json::bytes_json;
+use raftkv_json::bytes_json;
 use raftkv_wire::{Quotes, key_text};
 use serde_json::json;
 

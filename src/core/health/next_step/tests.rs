@@ -90,8 +90,8 @@ impl Cluster {
     }
 
     fn action_and_nodes(&self) -> serde_json::Value {
-        let step = self.step().to_json();
-        json!([step["action"], step["nodes"]])
+        let (action, nodes) = self.step().action();
+        json!([action, Vec::from_iter(nodes.into_iter().map(NodeId::get))])
     }
 }
 

@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use raftkv_base::{InstanceId, NodeId, words};
-use serde_json::{Value, json};
 
 use super::{NextStep, Survivor};
 
 pub const LAST_RESORT: &str = "Only if too many data directories are lost for good, see raftkv manual recovery";
 
 impl NextStep {
-    /// The words in `action` are a promise to programs. `message` is for people.
-    pub fn to_json(&self) -> Value {
+    /// A word for the step, which is a promise to programs, and the nodes that the step concerns.
+    pub fn action(&self) -> (&'static str, Vec<NodeId>) {
         let (action, mut nodes) = match self {
             NextStep::Start { missing, .. } => ("start", missing.clone()),
             NextStep::ChangeDirectories { successors, .. } => {
@@ -30,7 +29,7 @@ impl NextStep {
         };
         nodes.sort();
         nodes.dedup();
-        json!({ "action": action, "nodes": nodes.into_iter().map(NodeId::get).collect::<Value>(), "message": self.to_string() })
+        (action, nodes)
     }
 }
 

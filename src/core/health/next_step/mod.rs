@@ -8,7 +8,7 @@
 //! |---|---|
 //! | this one | chooses the step |
 //! | `member_states` | the state of each member, according to all answers |
-//! | `wording` | the step as a sentence, and as JSON |
+//! | `wording` | the step as a sentence, and as a word for programs |
 
 mod member_states;
 #[cfg(test)]

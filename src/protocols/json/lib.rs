@@ -1,11 +1,13 @@
 //! Answers as JSON, for the command line and for HTTP. The names of the fields are a promise to programs. Pure.
 
 mod access;
+mod health;
 pub mod hex;
 mod reports;
 mod slow;
 
 pub use access::{quota_json, quota_summary_json, user_json};
+pub use health::{add_health, next_step_json};
 use raftkv_api::past::{Author, KeyVersion};
 use raftkv_api::views::{ActionResultView, LeaseResultView, OutcomeView, ScanContentView};
 use raftkv_api::{

@@ -10,7 +10,7 @@ use raftkv_api::{
 use raftkv_base::{NodeId, whole_ms};
 use serde_json::{Value, json};
 
-use crate::next_step::has_data;
+use raftkv_health::next_step::has_data;
 
 pub fn status_json(status: &Status) -> Value {
     let peers: Vec<Value> = status
@@ -126,7 +126,12 @@ fn retention_json(retention: &HistoryRetention) -> Value {
 }
 
 pub fn continuous_backup_json(backup: &ContinuousBackup) -> Value {
-    json!({ "running": backup.is_running(), "lag_ms": whole_ms(backup.lag), "since_poll_ms": whole_ms(backup.since_poll) })
+    json!({
+        "running": backup.is_running(),
+        "stopped_on_purpose": backup.is_stopped,
+        "lag_ms": whole_ms(backup.lag),
+        "since_poll_ms": whole_ms(backup.since_poll),
+    })
 }
 
 pub fn backup_json(TakenBackup { index, revision, ended_ms, .. }: &TakenBackup) -> Value {

@@ -1,0 +1,26 @@
+//! The health of a cluster: its problems, their consequences, and the operator's next step. Pure.
+//!
+//! A node keeps one list of [`Problem`]s. Its status, its probes, its log and its metrics all derive from that list, and so do
+//! `raftkv status` and `raftkv scrub`. The live page shows its messages. The table in `kinds` says what each problem means for them.
+//!
+//! To add a problem, give it a variant in `problem`, a sentence in `wording`, and a row in `kinds` unless a row fits.
+//!
+//! | file | content |
+//! |---|---|
+//! | `kinds` | the table: the code, the severity, the consequences and the next step of each kind |
+//! | `problem` | the facts of each problem |
+//! | `wording` | the sentences |
+//! | `reports` | the problems as clients get them |
+//! | `next_step` | the advice for a cluster without a leader, from the answers of all nodes |
+
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
+mod kinds;
+pub mod next_step;
+mod problem;
+mod reports;
+pub mod wording;
+
+pub use kinds::{Consequence, KindRow, Logging, ProblemKind};
+pub use problem::{DataLimit, DataSource, DirectoryAdvice, HistoryLoss, LogDamage, Problem, QuotaUse};
+pub use reports::{reports_of, status_sentences};

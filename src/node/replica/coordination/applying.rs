@@ -1,0 +1,124 @@
+//! Applies the committed entries, and tells the components about each of them.
+
+use std::sync::Arc;
+
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{Entry, EntryId, Moment};
+use raftkv_kv::Store;
+use raftkv_kv::apply::{AppliedEntry, Results, begin_apply};
+
+use crate::access::auditing::AuditedCommands;
+use crate::coordination::Replica;
+use crate::effects::Effects;
+use crate::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
+use crate::notifications::{notify_of_entry, notify_of_gap};
+use crate::state_machine::UnsettledEntry;
+
+impl Replica {
+    /// Step 7: applies the committed entries. It holds the lock of the state, so two limits protect the other work:
+    ///
+    /// - After each `APPLY_SLICE_BYTES` of entries, it lets the readers on other threads in.
+    /// - After the work of `TURN_APPLIED_KEYS_MAX` keys, it leaves the rest to the next turn, so that heartbeats go
+    ///   out.
+    ///
+    /// The second limit can interrupt a long entry. The state is then *unsettled* until a later turn has finished that
+    /// entry.
+    pub fn apply_committed(&mut self, now: Moment, effects: &mut Effects) {
+        if effects.raft.committed.is_empty() && self.state.is_settled() {
+            return;
+        }
+        if self.state.is_replaying() {
+            self.state.maybe_end_replay(&self.cluster);
+            self.state.publish_integrity(&self.cluster);
+        }
+        let mut committed = std::mem::take(&mut effects.raft.committed);
+        let shared = Arc::clone(self.state.shared());
+        let mut locked = shared.served.write();
+        let mut slice_bytes = 0;
+        let work_max = locked.store.hidden_work() + TURN_APPLIED_KEYS_MAX;
+        // To stop early, this function returns the other entries to Raft, which delivers them again in the next turn.
+        // After Raft has adopted a snapshot, it delivers no older entry again. So this turn must then apply all of
+        // them.
+        let may_stop = effects.raft.adopted.is_none() && holds(Guard::TurnKeysBounded);
+        let mut entries = committed.iter();
+        while effects.fatal.is_none() && (!self.state.is_settled() || entries.len() > 0) {
+            if locked.store.hidden_work() >= work_max && may_stop {
+                self.cluster.raft_mut().take_back(self.state.last_begun());
+                break;
+            }
+            if !self.state.is_settled() {
+                if let Some(UnsettledEntry { id, applied, audited }) = self.state.settle_some(&mut locked.store) {
+                    self.on_applied(now, &locked.store, id, applied, audited, effects);
+                }
+                continue;
+            }
+            let entry = entries.next().expect("the state is settled, so the loop's condition has found an entry");
+            self.apply(now, &mut locked.store, entry, effects);
+            slice_bytes += entry.cost_bytes();
+            if slice_bytes >= APPLY_SLICE_BYTES {
+                slice_bytes = 0;
+                locked.let_readers_in();
+            }
+        }
+        drop(locked); // readers must not wait while the entries are freed
+        committed.clear();
+        effects.raft.committed = committed;
+    }
+
+    /// Applies an entry. A long entry is only begun, and leaves the state unsettled.
+    fn apply(&mut self, now: Moment, store: &mut Store, entry: &Entry, effects: &mut Effects) {
+        assert_eq!(entry.index, self.state.applied().next(), "entries are applied in order, each once");
+        let audited = self.auditor.audited_commands(&self.state, store.view(), entry);
+        let is_awaited = self.writes.awaits(entry.index) || audited.is_some();
+        let applied = begin_apply(store, entry, if is_awaited { Results::Wanted } else { Results::Unwanted });
+        match applied {
+            Ok(applied) if store.is_settled() => self.on_applied(now, store, entry.id(), applied, audited, effects),
+            Ok(applied) => self.state.suspend_entry(UnsettledEntry { id: entry.id(), applied, audited }),
+            Err(error) => effects.fatal = Some(error),
+        }
+    }
+
+    /// Tells the components about the applied entry `id`, and answers the requests that waited for it.
+    fn on_applied(
+        &mut self,
+        now: Moment,
+        store: &Store,
+        id: EntryId,
+        mut applied: AppliedEntry,
+        audited: Option<AuditedCommands>,
+        effects: &mut Effects,
+    ) {
+        if let Some(audited) = audited {
+            audited.report(&applied.results, &mut effects.audit);
+        }
+        if self.state.shared().subscribers.has_subscribers() {
+            notify_of_entry(&self.state, store.view(), self.state.revision(), &mut applied, effects);
+        }
+        self.watched_entries.on_applied(&self.state, now, self.state.revision(), store.view());
+        let digest = self.state.advance(id.index, applied.cluster_time_ms.unwrap_or(0), store.view());
+        self.cluster.raft_mut().note_applied(digest);
+        if let Some(timestamp_ms) = applied.cluster_time_ms {
+            self.time.on_timestamp(&self.cluster, &self.state, now, id.term, timestamp_ms);
+        }
+        if self.access.is_behind(store.view().access()) {
+            // The subscribers have subscribed with the old key prefix, so they must connect again.
+            if self.access.redis_prefix() != store.view().access().redis_prefix() {
+                notify_of_gap(&self.state, effects);
+            }
+            effects.snapshot_wanted =
+                effects.snapshot_wanted.max(self.access.on_rules_changed(&self.state, store.view().access()));
+            // Each waiting poll gets its answer now, so that the watch's next poll is checked against the new rules.
+            self.state.shared().watch_index.lock().end_all_waits();
+        }
+        if let Some(members) = applied.members {
+            self.auditor.on_members_applied(&self.state, id.index, &members, &mut effects.audit);
+            self.membership.learn_cluster_id(id.index, &members);
+            self.cluster.peers_mut().note_directories(&members);
+            effects.members = Some(members);
+        }
+        if let Some(level) = applied.level {
+            self.cluster.levels_mut().on_applied(level);
+        }
+        self.writes.answer_entry(&mut self.cluster, id, applied.results, store.view(), effects);
+    }
+}

@@ -1,0 +1,109 @@
+//! Tells the caller when the replica needs its next turn, and which work may wait until then.
+
+use std::time::Duration;
+
+use raftkv_base::{EntryKind, Moment, Role};
+use raftkv_raft::Outputs;
+
+use crate::coordination::Replica;
+use crate::effects::Effects;
+use crate::tick_plan::TickPlan;
+
+impl Replica {
+    /// Asks each component for its next deadline. The pattern names all fields, so that nobody forgets a new component.
+    #[inline]
+    pub fn plan_ticks(&self, now: Moment) -> TickPlan {
+        let Replica {
+            cluster,
+            state,
+            time,
+            proposer,
+            forwarder,
+            access,
+            expiry,
+            keep_alives,
+            refiller,
+            defragmenter,
+            // `is_idle` asks these for their requests.
+            writes: _,
+            reads: _,
+            verdicts: _,
+            scripts: _,
+            membership: _,
+            transfers: _,
+            // An idle replica still gets a tick with each heartbeat, which is often enough for these.
+            node_requests: _,
+            login_demand: _,
+            placement: _,
+            urls: _,
+            snapshots: _,
+            trimmer: _,
+            compactor: _,
+            first_revision: _,
+            budget: _,
+            limit_announcer: _,
+            memory_enforcer: _,
+            health: _,
+            known_problems: _,
+            // These have no timer.
+            watched_entries: _,
+            request_timeout: _,
+            auditor: _,
+            lease_budget: _,
+        } = self;
+        let mut plan = TickPlan::default();
+        if !self.is_idle() {
+            plan.keep_ticking();
+        }
+        cluster.plan_ticks(now, &mut plan);
+        state.plan_ticks(cluster, now, &mut plan);
+        proposer.plan_ticks(state, now, &mut plan);
+        forwarder.plan_ticks(now, &mut plan);
+        access.plan_ticks(&mut plan);
+        refiller.plan_ticks(&mut plan);
+        plan.tick_at(defragmenter.step_at());
+        plan.wake_by(|| expiry.due_at(cluster, state, time, now));
+        plan.wake_by(|| keep_alives.due_at(time));
+        plan
+    }
+
+    /// Whether no request waits for an answer.
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        self.proposer.is_idle()
+            && self.writes.is_idle()
+            && self.reads.is_idle()
+            && self.verdicts.is_idle()
+            && self.forwarder.is_idle()
+            && !self.scripts.is_busy()
+            && self.membership.is_idle()
+            && self.transfers.is_idle()
+            && !self.cluster.awaits_successor()
+    }
+
+    /// Whether this node is a follower, and nothing waits for its state. Acknowledgements depend on the disk alone, so the caller
+    /// may then withhold committed entries from [`Replica::end_turn`].
+    #[inline]
+    pub fn may_apply_later(&self, effects: &Effects) -> bool {
+        let Outputs { role_changes, snapshot_is_due, adopted, committed, .. } = &effects.raft;
+        self.cluster.raft().role() == Role::Follower
+            && role_changes.is_empty()
+            && !snapshot_is_due
+            && adopted.is_none()
+            && committed.iter().all(|entry| entry.kind == EntryKind::Commands)
+            && !self.state.has_more_to_apply(&self.cluster)
+            && !self.watched_entries.has_watched_entry(&self.state)
+            && self.is_idle()
+    }
+
+    /// See [`raftkv_raft::Raft::awaits_disk`].
+    #[inline]
+    pub fn awaits_disk(&self) -> bool {
+        self.cluster.raft().awaits_disk() || self.watched_entries.has_watched_entry(&self.state)
+    }
+
+    /// See [`raftkv_raft::Raft::on_tick_postponed`].
+    pub fn on_tick_postponed(&mut self, by: Duration) {
+        self.cluster.raft_mut().on_tick_postponed(by);
+    }
+}

@@ -1,0 +1,76 @@
+//! Computes the answer to a confirmed read from the applied state.
+
+use raftkv_api::{Answer, Instruction, InstructionResult, Leader, Outcome, Reply, Request, RoutineResult, TimeLeft};
+use raftkv_base::Moment;
+use raftkv_interthread::reads::{Permit, of_routine};
+use raftkv_kv::{LeaseEnds, View};
+
+use crate::cluster::ClusterState;
+use crate::cluster::levels::why_no_history;
+use crate::route::{ReadRoute, Route};
+use crate::state_machine::StateMachine;
+use crate::time::ClusterTime;
+use crate::time::keep_alives::KeepAlives;
+
+/// The sources for reads of the time that a key or a lease has left.
+pub struct ReadClock<'a> {
+    pub now: Moment,
+    pub time: &'a mut ClusterTime,
+    pub keep_alives: &'a KeepAlives,
+}
+
+impl ReadClock<'_> {
+    /// The cluster time, and the ends of the leases. The time of the last tick would report more time than is left.
+    fn sample(&mut self) -> (u64, impl LeaseEnds) {
+        let now_ms = self.time.advance(self.now);
+        (now_ms, self.keep_alives.ends_at(now_ms))
+    }
+
+    /// `logged` finds the time left by the log alone, at the given cluster time.
+    fn time_left(&mut self, view: View<'_>, logged: impl FnOnce(u64) -> Option<TimeLeft>) -> Answer {
+        let (now_ms, ends) = self.sample();
+        let left = logged(now_ms).map(|logged| view.time_left_by(&ends, logged, now_ms));
+        Ok(Outcome::TimeLeft { revision: view.revision(), left })
+    }
+}
+
+/// Answers a confirmed read. `None`: the answer needs more than the state and the cluster time.
+pub(super) fn read(
+    cluster: &ClusterState,
+    state: &StateMachine,
+    clock: &mut ReadClock<'_>,
+    permit: &Permit<'_, Request>,
+    leader: Option<Leader>,
+) -> Option<Reply> {
+    let route = Route::of(permit.read()).as_read()?;
+    let view = permit.view();
+    let result = match route {
+        ReadRoute::Keys => return Some(raftkv_interthread::reads::answer(permit, leader)),
+        ReadRoute::Changes => {
+            return why_no_history(cluster).or_else(|| Some(raftkv_interthread::reads::answer(permit, leader)));
+        }
+        ReadRoute::KeyTimeLeft(key) => clock.time_left(view, |now_ms| view.key_time_left(key, now_ms)),
+        ReadRoute::LeaseTimeLeft(lease) => clock.time_left(view, |now_ms| view.lease_time_left(lease, now_ms)),
+        ReadRoute::Routine(routine) => of_routine(match routine.root() {
+            Instruction::Survey(prefix) => Ok(survey(state, view, prefix)),
+            _ => {
+                let (now_ms, ends) = clock.sample();
+                view.read_routine_by(&ends, routine, now_ms, permit.listed_owner())
+            }
+        }),
+        // The watch engine takes this answer as the confirmation, and then serves the call.
+        ReadRoute::WatchSet => match why_no_history(cluster) {
+            Some(refusal) => return Some(refusal),
+            None => Ok(Outcome::WatchSet { revision: view.revision(), page: Box::default() }),
+        },
+        ReadRoute::Login(_) | ReadRoute::Backup(_) => return None,
+    };
+    Some(Reply { result, leader })
+}
+
+/// Answers the survey of the busiest prefixes. It needs this node's samples of reads, which are no part of the store.
+fn survey(state: &StateMachine, view: View<'_>, prefix: &[u8]) -> RoutineResult {
+    let reads = state.shared().read_samples.look();
+    let survey = view.survey(prefix, reads.iter().map(Vec::as_slice));
+    view.routine_result(view.revision(), InstructionResult::Survey(Box::new(survey)))
+}

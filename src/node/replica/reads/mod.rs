@@ -1,0 +1,200 @@
+//! Gets each read confirmed, and answers it when the state is new enough. The reads of a turn share one confirmation.
+//!
+//! | a read is | until |
+//! |---|---|
+//! | admitted | the turn ends |
+//! | unconfirmed | a majority or the leader names its read index |
+//! | confirmed | this node has applied that index |
+//!
+//! | file | content |
+//! |---|---|
+//! | `queue` | the wait for the read index, and for the applied state |
+//! | `answering` | the answer to a confirmed read |
+//! | `verdicts` | other answers that need the same confirmation |
+
+mod answering;
+mod queue;
+pub(crate) mod verdicts;
+
+use std::time::Duration;
+
+use raftkv_api::{Reply, Request};
+use raftkv_base::{LogIndex, Moment, Term};
+use raftkv_interthread::reads::Permit;
+use raftkv_raft::{Outputs, ReadId};
+
+pub use self::answering::ReadClock;
+pub use self::queue::ConfirmedBy;
+use self::queue::{Batch, ConfirmationQueue};
+use crate::cluster::ClusterState;
+use crate::cluster::availability::why_term_uncommitted;
+use crate::effects::{Effects, Recipient};
+use crate::forwarding::Forwarder;
+use crate::reply;
+use crate::route::Route;
+use crate::state_machine::StateMachine;
+
+/// All reads that wait in this replica.
+#[derive(Debug)]
+pub struct PendingReads {
+    /// The reads that this node has admitted in this turn as the leader.
+    leader_reads: Vec<(Recipient, Request)>,
+    /// The reads that this node has admitted in this turn as a follower.
+    follower_reads: Vec<(Recipient, Request)>,
+    queue: ConfirmationQueue<Request>,
+}
+
+impl PendingReads {
+    pub fn new(request_timeout: Duration) -> PendingReads {
+        PendingReads {
+            leader_reads: Vec::new(),
+            follower_reads: Vec::new(),
+            queue: ConfirmationQueue::new(request_timeout),
+        }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.leader_reads.is_empty() && self.follower_reads.is_empty() && self.queue.is_empty()
+    }
+
+    pub fn add_as_leader(&mut self, recipient: Recipient, read: Request) {
+        self.leader_reads.push((recipient, read));
+    }
+
+    pub fn add_as_follower(&mut self, recipient: Recipient, read: Request) {
+        self.follower_reads.push((recipient, read));
+    }
+
+    /// Sends a ReadIndex request without reads, so that this follower learns the commit index early.
+    pub fn request_commit_index(&mut self, cluster: &mut ClusterState, now: Moment, out: &mut Outputs) {
+        self.queue.add(cluster, now, Vec::new(), ConfirmedBy::Leader, out);
+    }
+
+    /// Asks for the confirmation of the reads that this turn has admitted.
+    #[inline]
+    pub fn confirm_admitted(&mut self, cluster: &mut ClusterState, now: Moment, effects: &mut Effects) {
+        if !self.leader_reads.is_empty() {
+            let reads = std::mem::take(&mut self.leader_reads);
+            if let Some(problem) = why_term_uncommitted(cluster, now) {
+                let why = problem.to_string();
+                for (recipient, _) in reads {
+                    effects.reply(recipient, reply::read_without_space(&why, cluster.leader()));
+                }
+            } else {
+                self.queue.add(cluster, now, reads, ConfirmedBy::Majority, &mut effects.raft);
+            }
+        }
+        // This node may have become the leader since it admitted these reads. Raft confirms them in that case too.
+        if !self.follower_reads.is_empty() {
+            let reads = std::mem::take(&mut self.follower_reads);
+            self.queue.add(cluster, now, reads, ConfirmedBy::Leader, &mut effects.raft);
+        }
+    }
+
+    #[inline]
+    pub fn on_confirmed(&mut self, id: ReadId, index: LogIndex) {
+        self.queue.confirm(id, index);
+    }
+
+    /// Handles the reads whose confirmation has failed. Usually the leader has changed, and they wait for the next leader.
+    /// But if this follower still knows a leader, that leader has not answered. The clients then get an error at once.
+    pub fn on_failed(
+        &mut self,
+        cluster: &ClusterState,
+        forwarder: &mut Forwarder,
+        now: Moment,
+        id: ReadId,
+        effects: &mut Effects,
+    ) {
+        let Some(Batch { items, confirmed_by, deadline }) = self.queue.take_unconfirmed(id) else { return };
+        let is_leader_silent = confirmed_by == ConfirmedBy::Leader && cluster.has_leader();
+        for (recipient, request) in items {
+            if recipient.waits_for_leader() && !is_leader_silent && !cluster.is_draining() {
+                // The next leader may be known already, so the read need not wait for a change.
+                forwarder.hold(cluster, now, recipient, request, deadline, effects);
+                forwarder.release_held();
+            } else {
+                effects.reply(recipient, reply::read_failed(cluster.id(), confirmed_by, cluster.leader()));
+            }
+        }
+    }
+
+    pub fn has_confirmed(&self) -> bool {
+        self.queue.has_confirmed()
+    }
+
+    /// Answers the confirmed reads whose index is applied, after the check of their rights. Returns the permitted
+    /// logins, backups and keep-alives, which other components must answer.
+    pub fn answer_confirmed(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        mut clock: ReadClock<'_>,
+        effects: &mut Effects,
+    ) -> Vec<(Recipient, Request)> {
+        let readable = self.queue.take_readable(cluster, state);
+        let mut unanswered = Vec::new();
+        if readable.is_empty() {
+            return unanswered;
+        }
+        let leader = cluster.leader();
+        let has_diverged = cluster.raft().diverged().is_some();
+        let store = state.store();
+        for (recipient, request) in readable.into_iter().flat_map(|batch| batch.items) {
+            let reply = match Permit::new(store.view(), recipient.caller(), &request) {
+                _ if has_diverged => Some(reply::read_of_wrong_state(cluster.id(), leader.clone())),
+                Err(refusal) => Some(Reply { result: Err(refusal), leader: leader.clone() }),
+                Ok(permit) => answering::read(cluster, state, &mut clock, &permit, leader.clone()),
+            };
+            match reply {
+                Some(reply) => effects.reply(recipient, reply),
+                None => unanswered.push((recipient, request)),
+            }
+        }
+        unanswered
+    }
+
+    /// Removes the reads that this turn has admitted as the leader, unless this node still leads.
+    #[inline]
+    pub fn take_stale(&mut self, leads_in: Option<Term>) -> Vec<(Recipient, Request)> {
+        if leads_in.is_some() { Vec::new() } else { std::mem::take(&mut self.leader_reads) }
+    }
+
+    pub fn has_leader_reads(&self) -> bool {
+        !self.leader_reads.is_empty()
+    }
+
+    /// Removes the reads that this node has taken as the leader, confirmed or not. [`PendingReads::take_stale`] takes those
+    /// of this turn.
+    pub fn take_leader_reads(&mut self) -> Vec<(Recipient, Request)> {
+        self.take_reads_by(ConfirmedBy::Majority)
+    }
+
+    /// Removes the reads that this node has taken as a follower, confirmed or not.
+    pub fn take_follower_reads(&mut self) -> Vec<(Recipient, Request)> {
+        let mut reads = self.take_reads_by(ConfirmedBy::Leader);
+        reads.append(&mut self.follower_reads);
+        reads
+    }
+
+    /// Removes the reads that `confirmed_by` confirms, oldest first, so that another node can answer them. Backups
+    /// stay, because they must show the state of this node.
+    fn take_reads_by(&mut self, confirmed_by: ConfirmedBy) -> Vec<(Recipient, Request)> {
+        let batches = self.queue.batches().filter(|batch| batch.confirmed_by == confirmed_by);
+        let is_movable = |(_, request): &mut (Recipient, Request)| !Route::of(request).exports_data();
+        batches.flat_map(|batch| batch.items.extract_if(.., is_movable)).collect()
+    }
+
+    /// Moves the deadlines of all waiting reads.
+    pub fn postpone(&mut self, time: Duration) {
+        self.queue.postpone(time);
+    }
+
+    /// Refuses the reads whose deadline is `cutoff` or earlier.
+    pub fn expire(&mut self, cluster: &ClusterState, now: Moment, cutoff: Moment, effects: &mut Effects) {
+        for recipient in self.queue.take_expired(cutoff) {
+            let why = why_term_uncommitted(cluster, now).map(|problem| problem.to_string());
+            effects.reply(recipient, reply::read_expired(why.as_deref(), cluster.leader()));
+        }
+    }
+}

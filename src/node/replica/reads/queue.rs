@@ -1,0 +1,135 @@
+//! Holds batches of requests until Raft has named their read index, and this node has applied that index.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::{LogIndex, Moment};
+use raftkv_raft::{Outputs, ReadId};
+
+use crate::cluster::ClusterState;
+use crate::effects::Recipient;
+use crate::state_machine::StateMachine;
+
+/// The source of the proof that a read is linearizable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConfirmedBy {
+    /// This node leads, and a majority confirms that it still does.
+    Majority,
+    /// Another node leads, and names the index up to which this node must apply the log.
+    Leader,
+}
+
+/// The requests that wait for the same confirmation.
+#[derive(Debug)]
+pub struct Batch<T> {
+    pub items: Vec<(Recipient, T)>,
+    pub confirmed_by: ConfirmedBy,
+    pub deadline: Moment,
+}
+
+/// It needs no limit of its own, because the net thread limits the number of requests.
+#[derive(Debug)]
+pub struct ConfirmationQueue<T> {
+    unconfirmed: BTreeMap<ReadId, Batch<T>>,
+    /// By the index that must be applied first.
+    confirmed: BTreeMap<LogIndex, Vec<Batch<T>>>,
+    request_timeout: Duration,
+}
+
+impl<T> ConfirmationQueue<T> {
+    pub fn new(request_timeout: Duration) -> ConfirmationQueue<T> {
+        ConfirmationQueue { unconfirmed: BTreeMap::new(), confirmed: BTreeMap::new(), request_timeout }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.unconfirmed.is_empty() && self.confirmed.is_empty()
+    }
+
+    pub fn has_confirmed(&self) -> bool {
+        !self.confirmed.is_empty()
+    }
+
+    /// Asks Raft for the read index of `items`.
+    pub fn add(
+        &mut self,
+        cluster: &mut ClusterState,
+        now: Moment,
+        items: Vec<(Recipient, T)>,
+        confirmed_by: ConfirmedBy,
+        out: &mut Outputs,
+    ) {
+        let id = cluster.request_read_index(now, confirmed_by, out);
+        self.unconfirmed.insert(id, Batch { items, confirmed_by, deadline: now + self.request_timeout });
+    }
+
+    /// The batch `id` is linearizable once `index` is applied.
+    #[inline]
+    pub fn confirm(&mut self, id: ReadId, index: LogIndex) {
+        if let Some(batch) = self.unconfirmed.remove(&id) {
+            self.confirmed.entry(index).or_default().push(batch);
+        }
+    }
+
+    pub fn take_unconfirmed(&mut self, id: ReadId) -> Option<Batch<T>> {
+        self.unconfirmed.remove(&id)
+    }
+
+    /// Removes the confirmed batches whose index is applied.
+    pub fn take_readable(&mut self, cluster: &ClusterState, state: &StateMachine) -> Vec<Batch<T>> {
+        let readable_to = if holds(Guard::ReadAfterApplied) { state.applied() } else { cluster.raft().view().commit };
+        let mut readable = Vec::new();
+        while let Some(entry) = self.confirmed.first_entry().filter(|entry| *entry.key() <= readable_to) {
+            readable.extend(entry.remove());
+        }
+        readable
+    }
+
+    /// Removes the batches whose deadline is `cutoff` or earlier, and returns their clients.
+    pub fn take_expired(&mut self, cutoff: Moment) -> Vec<Recipient> {
+        if self.is_empty() {
+            return Vec::new();
+        }
+        let is_late = |batch: &Batch<T>| batch.deadline <= cutoff;
+        let unconfirmed = self.unconfirmed.extract_if(.., |_, batch| is_late(batch)).map(|(_, batch)| batch);
+        let confirmed = self.confirmed.values_mut().flat_map(|batches| batches.extract_if(.., |batch| is_late(batch)));
+        let expired =
+            unconfirmed.chain(confirmed).flat_map(|batch| batch.items).map(|(recipient, _)| recipient).collect();
+        self.confirmed.retain(|_, batches| !batches.is_empty());
+        expired
+    }
+
+    /// All batches, the oldest first.
+    pub fn batches(&mut self) -> impl Iterator<Item = &mut Batch<T>> {
+        self.confirmed.values_mut().flatten().chain(self.unconfirmed.values_mut())
+    }
+
+    /// Moves all deadlines.
+    pub fn postpone(&mut self, time: Duration) {
+        self.batches().for_each(|batch| batch.deadline = batch.deadline + time);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Rig, client};
+
+    #[test]
+    fn a_batch_waits_for_its_confirmation_and_then_for_its_index() {
+        let mut rig = Rig::start(0);
+        let (_, cluster, state) = rig.replica.budget();
+        let mut queue = ConfirmationQueue::new(Duration::ZERO);
+        for id in [1, 2].map(ReadId) {
+            let batch =
+                Batch { items: vec![(client(id.0), ())], confirmed_by: ConfirmedBy::Majority, deadline: Moment(9) };
+            queue.unconfirmed.insert(id, batch);
+        }
+        assert!(queue.take_readable(cluster, state).is_empty());
+        queue.confirm(ReadId(1), state.applied());
+        queue.confirm(ReadId(2), state.applied().next());
+        assert_eq!(queue.take_readable(cluster, state).len(), 1);
+        assert_eq!(queue.take_expired(Moment(9)), [client(2)]);
+        assert!(queue.is_empty());
+    }
+}

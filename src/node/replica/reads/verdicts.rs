@@ -1,0 +1,89 @@
+//! Holds back *verdicts*: answers that this node has computed from its own state, without a log entry.
+//!
+//! The refusal of a write that lacks a right is a verdict, and so is the answer of a script that has only read. A verdict is right
+//! only if the state was current. So it waits for the same confirmation as a read. Without that confirmation, the client learns
+//! that nothing was done, and sends its request again.
+
+use std::time::Duration;
+
+use raftkv_api::{Answer, Error};
+use raftkv_base::{LogIndex, Moment};
+use raftkv_raft::{Outputs, ReadId};
+
+use crate::cluster::ClusterState;
+use crate::effects::{Effects, Recipient};
+use crate::reads::queue::{ConfirmationQueue, ConfirmedBy};
+use crate::reply;
+use crate::state_machine::StateMachine;
+
+#[derive(Debug)]
+pub struct PendingVerdicts {
+    /// The verdicts that this node has reached in this turn as the leader.
+    admitted: Vec<(Recipient, Answer)>,
+    queue: ConfirmationQueue<Answer>,
+}
+
+impl PendingVerdicts {
+    pub fn new(request_timeout: Duration) -> PendingVerdicts {
+        PendingVerdicts { admitted: Vec::new(), queue: ConfirmationQueue::new(request_timeout) }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.admitted.is_empty() && self.queue.is_empty()
+    }
+
+    /// Sends `answer` after a majority has confirmed that this node still leads.
+    pub fn add_as_leader(&mut self, recipient: Recipient, answer: Answer) {
+        self.admitted.push((recipient, answer));
+    }
+
+    /// Sends `refusal` after this node has applied the leader's read index.
+    pub fn refuse_when_current(
+        &mut self,
+        cluster: &mut ClusterState,
+        now: Moment,
+        recipient: Recipient,
+        refusal: Error,
+        out: &mut Outputs,
+    ) {
+        self.queue.add(cluster, now, vec![(recipient, Err(refusal))], ConfirmedBy::Leader, out);
+    }
+
+    #[inline]
+    pub fn confirm_admitted(&mut self, cluster: &mut ClusterState, now: Moment, effects: &mut Effects) {
+        if !self.admitted.is_empty() {
+            self.queue.add(cluster, now, std::mem::take(&mut self.admitted), ConfirmedBy::Majority, &mut effects.raft);
+        }
+    }
+
+    #[inline]
+    pub fn on_confirmed(&mut self, id: ReadId, index: LogIndex) {
+        self.queue.confirm(id, index);
+    }
+
+    pub fn on_failed(&mut self, cluster: &ClusterState, id: ReadId, effects: &mut Effects) {
+        for (recipient, _) in self.queue.take_unconfirmed(id).into_iter().flat_map(|batch| batch.items) {
+            effects.reply(recipient, reply::write_replaced(cluster.id(), cluster.leader()));
+        }
+    }
+
+    pub fn has_confirmed(&self) -> bool {
+        self.queue.has_confirmed()
+    }
+
+    pub fn send_confirmed(&mut self, cluster: &ClusterState, state: &StateMachine, effects: &mut Effects) {
+        for (recipient, answer) in self.queue.take_readable(cluster, state).into_iter().flat_map(|batch| batch.items) {
+            effects.reply(recipient, cluster.reply(answer));
+        }
+    }
+
+    pub fn postpone(&mut self, time: Duration) {
+        self.queue.postpone(time);
+    }
+
+    pub fn expire(&mut self, cluster: &ClusterState, cutoff: Moment, effects: &mut Effects) {
+        for recipient in self.queue.take_expired(cutoff) {
+            effects.reply(recipient, reply::write_replaced(cluster.id(), cluster.leader()));
+        }
+    }
+}

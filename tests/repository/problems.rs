@@ -1,0 +1,70 @@
+//! Generates the manual's page `problems` from the table of the crate `health`.
+
+use raftkv::api::health::Severity;
+use raftkv_health::{Consequence, KindRow, ProblemKind};
+
+use crate::generated_code::assert_checked_in;
+
+const INTRODUCTION: &str = "\
+# Problems and notices
+
+Each node keeps one list of problems and notices. `raftkv status`, the [probes, the metrics](monitoring.md), the log and the
+[live page](live-page.md) all derive from that list. Scripts should compare the code, because a message may change.
+
+```console
+$ raftkv status --json | jq -r '.nodes[].problem_details[]?.code'
+disk_nearly_full
+```
+
+In `status --json` and `/v1/status`, each node has the lists `problem_details` and `notices`. Each item has `code`, `severity`, `message`
+and `next_step`. Its field `member` names the other member that it concerns, if there is one. The list `problems` has only the messages.
+
+A node without a working disk can't report its codes. Its problems then appear as `unclassified`, like those of older versions.
+";
+
+const PROBLEMS: &str = "
+## Problems
+
+Each problem fails `raftkv status --check` and `raftkv scrub`, unless the table says otherwise. A node counts its own problems in the
+metric `raftkv_problems`. Some problems appear only in `status --check` or `member list`, because no node finds them in itself.
+
+| code | severity | meaning | next step | further effects |
+|---|---|---|---|---|
+";
+
+const NOTICES: &str = "
+## Notices
+
+A notice is no fault of a node. It fails no check and no probe, and does not count in `raftkv_problems`.
+
+| code | meaning | next step |
+|---|---|---|
+";
+
+fn effect(consequence: &Consequence) -> &'static str {
+    match consequence {
+        Consequence::BlocksStop => "`--safe-to-stop` does not count on the member",
+        Consequence::Unready | Consequence::Incomplete => "`/ready` and `/readyz` fail",
+        Consequence::NoVote => "etcd's health checks fail",
+        Consequence::NoSpaceAlarm => "the alarm `NOSPACE`; `/ready?write` fails",
+        Consequence::CorruptAlarm => "the alarm `CORRUPT`; `/readyz` fails",
+        Consequence::PassesScrub => "`scrub` passes",
+        Consequence::AwaitedByCheck => "`--check` waits 2 s for its end",
+    }
+}
+
+#[test]
+fn the_list_of_problems_matches_the_code() {
+    let (mut problems, mut notices) = (PROBLEMS.to_string(), NOTICES.to_string());
+    for KindRow { code, severity, consequences, meaning, next_step, .. } in
+        ProblemKind::ALL.iter().map(|kind| kind.row())
+    {
+        if *severity == Severity::Notice {
+            notices += &format!("| `{code}` | {meaning} | {next_step} |\n");
+        } else {
+            let effects = Vec::from_iter(consequences.iter().map(effect)).join("; ");
+            problems += &format!("| `{code}` | {} | {meaning} | {next_step} | {effects} |\n", severity.as_str());
+        }
+    }
+    assert_checked_in("src/manual/problems.md", [INTRODUCTION, &problems, &notices].concat().as_bytes());
+}
