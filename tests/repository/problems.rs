@@ -26,7 +26,10 @@ const PROBLEMS: &str = "
 ## Problems
 
 Each problem fails `raftkv status --check` and `raftkv scrub`, unless the table says otherwise. A node counts its own problems in the
-metric `raftkv_problems`. Some problems appear only in `status --check` or `member list`, because no node finds them in itself.
+metric `raftkv_problems`. These problems are not in a node's own list:
+
+- The leader's `member list` shows `member_down` and `join_blocked`. In the metrics, `raftkv_peer_up` shows a member that is down.
+- Only `status --check` finds the problems from `unreachable` to `unchecked`. In the metrics, `raftkv_has_leader` shows a missing leader.
 
 | code | severity | meaning | next step | further effects |
 |---|---|---|---|---|

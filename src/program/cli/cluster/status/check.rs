@@ -81,7 +81,10 @@ fn await_catch_up(client: &mut Client, timeout_at: Instant) -> (Round, Vec<Fault
 
 fn print(round: &Round, faults: &[Fault], server: &ServerArgs) -> Exit {
     if server.answers.json {
-        let reason = |fault: &Fault| json!({ "node": fault.node.map(NodeId::get), "code": fault.problem.code, "reason": fault.problem.message });
+        let reason = |Fault { node, problem }: &Fault| {
+            let ProblemReport { code, message, next_step, .. } = problem;
+            json!({ "node": node.map(NodeId::get), "code": code, "reason": message, "next_step": next_step })
+        };
         return emit_json(
             &json!({ "well": faults.is_empty(), "reasons": faults.iter().map(reason).collect::<Value>() }),
         );
