@@ -133,7 +133,7 @@ spec:
             - { name: http, containerPort: 8001 }
           # A rolling update ignores the disruption budget, and deletes the highest pod even while a lower one is down. So a deleted
           # pod keeps running while the cluster needs its member. The wait ends after 30 s without a leader, or without the members'
-          # names in DNS. So it holds neither a pod without a quorum nor the pods of a deleted Service.
+          # names in DNS. It also ends if it can't save the quorum: if the cluster needs all voters, or all running voters wait.
           lifecycle:
             preStop:
               exec:
