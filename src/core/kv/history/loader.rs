@@ -9,6 +9,7 @@ use raftkv_base::Revision;
 use super::block::{BlockVersion, HistoryBlock};
 use super::index_page::{IndexEntry, PageWriter};
 use super::{History, PastVersions};
+use crate::auxiliary::version_digest;
 use crate::digest::Digest;
 
 /// The versions that a node had when it froze its state.
@@ -57,6 +58,9 @@ impl HistoryLoader {
                     Some(record) => history.push_compressed(record, replacement),
                     None => history.push(parts, hash, replacement, || maker.restore(parts)),
                 }
+            } else if history.versions.is_empty() {
+                // The version is left out. The next file may begin some revisions later, and must not look like a gap.
+                history.versions = PastVersions::following(total_before.plus(version_digest(replacement, hash)));
             }
             previous = replacement.revision;
         }

@@ -197,6 +197,22 @@ fn a_load_that_skips_the_versions_of_a_later_trim_is_whole_after_that_trim() {
 }
 
 #[test]
+fn a_load_that_skips_all_versions_of_a_file_keeps_the_creations_at_its_end() {
+    let mut whole = store();
+    whole.on_level(LEAN_STORAGE_LEVEL);
+    for key in ["a", "a", "a", "b", "c"] {
+        whole.apply(&put(key, "1"));
+    }
+    let mut files = blocks(&whole);
+    whole.apply(&put("a", "2"));
+    let mut later = whole.freeze().take_history().unwrap();
+    later.skip_until(Revision(5));
+    files.extend(later.next_block());
+    let loaded = load_with(&whole, &files, |builder| builder.skip_history_until(Revision(3)));
+    assert_eq!(loaded.view().oldest_revision(), Revision(3));
+}
+
+#[test]
 fn a_history_whose_digest_needs_each_version_evicts_none() {
     let mut old = store();
     (0..3).for_each(|_| drop(old.apply(&put("key", "value"))));
