@@ -147,3 +147,14 @@ fn a_node_without_space_cancels_its_refill() {
     assert!((0..9).all(|_| request_after(&mut rig, Duration::from_secs(1)).is_none()));
     assert!(shows_loss(&mut rig));
 }
+
+#[test]
+fn a_refill_that_had_no_space_to_begin_begins_soon_after_the_shortage() {
+    let mut rig = leader_without_history();
+    rig.replica = rig.replica.limited(Some(1));
+    rig.ask(Request::Write(Operation::Delete { key: "absent".into() }));
+    commit(&mut rig);
+    assert!(fetch_note(rig.tick()).is_none() && shows_loss(&mut rig));
+    rig.replica = rig.replica.limited(None);
+    assert!((0..5).any(|_| request_after(&mut rig, Duration::from_secs(1)).is_some()));
+}

@@ -21,6 +21,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The pause after a cancelled refill. The next one fetches all blocks again.
 const RESTART_PAUSE: Duration = Duration::from_secs(600);
+/// The pause after a refill that had no space to begin. A full disk or short memory has often caused the loss, and then ends.
+const SPACE_PAUSE: Duration = Duration::from_secs(2);
 const STEP_ITEMS: usize = 2048;
 
 #[derive(Debug, Default)]
@@ -81,7 +83,8 @@ impl HistoryRefiller {
     ) {
         let Some(refill) = self.refill.as_ref().filter(|_| state.is_settled()) else { return };
         if !budget.has_space_for_history(cluster, state, refill.added_bytes()) {
-            self.cancel(now + RESTART_PAUSE);
+            let pause = if refill.added_bytes() == 0 { SPACE_PAUSE } else { RESTART_PAUSE };
+            self.cancel(now + pause);
         }
         self.maybe_end_request(state, now);
         let Some(refill) = self.refill.as_mut().filter(|_| self.request.is_none()) else { return };
