@@ -16,6 +16,9 @@
 //!   that this one can take, and no order was found from there.
 //! - **Values that no remaining get finds count as one value.** A delete that needs its key to exist uses an open put
 //!   of such a value, if there is one, because no other operation needs that put.
+//!
+//! If only some answers have a revision, a first search keeps the writes in the order of their revisions. Any order that it
+//! finds is valid. If it finds none, the complete search decides.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -23,7 +26,7 @@ use bytes::Bytes;
 
 use crate::Limits;
 use crate::history::{History, Operation, Record};
-use crate::model::{ABSENT, Kind, Page, Partition, UNREAD, Value};
+use crate::model::{ABSENT, Kind, Page, Partition, SearchStep, UNREAD, Value};
 use crate::violation::{Stuck, Violation};
 use crate::window::{Packed, Window};
 
@@ -32,6 +35,13 @@ const LAST_SHOWN: usize = 12;
 
 /// Places all operations of the partition, or reports why that is not possible. `steps` is the count of all partitions.
 pub fn run(history: &History, partition: &Partition, limits: Limits, steps: &mut u64) -> Result<(), Violation> {
+    if let Some(revisions) = partial_revisions(history, partition) {
+        let mut guided_steps = *steps;
+        if let End::Found = (Search { revisions, ..Search::new(partition, limits) }).run(&mut guided_steps) {
+            *steps = guided_steps;
+            return Ok(());
+        }
+    }
     let mut search = Search::new(partition, limits);
     let end = search.run(steps);
     let mut stuck = || Box::new(search.stuck(history));
@@ -40,6 +50,14 @@ pub fn run(history: &History, partition: &Partition, limits: Limits, steps: &mut
         End::None => Err(Violation::NotLinearizable(stuck())),
         End::Limit(limit) => Err(Violation::Undecided { limit, stuck: stuck() }),
     }
+}
+
+/// The revision of each write, if only some steps have one. With all of them, the ranks already lead the way.
+fn partial_revisions(history: &History, partition: &Partition) -> Option<Vec<Option<u64>>> {
+    let revision = |step: &SearchStep| history.records()[step.record].revision;
+    let known = partition.steps.iter().filter_map(revision).count();
+    let of_writes = partition.steps.iter().map(|step| revision(step).filter(|_| step.kind.is_write()));
+    (0 < known && known < partition.steps.len()).then(|| of_writes.collect())
 }
 
 enum End {
@@ -84,6 +102,8 @@ struct Tried {
 struct Search<'a> {
     partition: &'a Partition,
     limits: Limits,
+    /// Writes with a revision are placed only in the order of their revisions. Empty: the search tries all orders.
+    revisions: Vec<Option<u64>>,
     /// The steps that are not placed yet, as a linked ring in the order of invocation. The last index is the ring's
     /// head.
     after: Vec<usize>,
@@ -112,6 +132,7 @@ impl<'a> Search<'a> {
         Search {
             partition,
             limits,
+            revisions: Vec::new(),
             after: (1..=head).chain([0]).collect(),
             before: [head].into_iter().chain(0..head).collect(),
             writes: Window::new(partition.writes),
@@ -296,6 +317,9 @@ impl<'a> Search<'a> {
         let mut candidates = Vec::new();
         let Some(blocker) = self.candidates(|at| candidates.push(at)) else { return Vec::new() };
         self.keep_dependent(blocker, &mut candidates);
+        let revision = |at: &usize| self.revisions.get(*at).copied().flatten();
+        let lowest = candidates.iter().filter_map(revision).min();
+        candidates.retain(|at| revision(at).is_none() || revision(at) == lowest);
         candidates.sort_by_key(|at| (self.partition.steps[*at].rank, *at));
         candidates.iter().flat_map(|at| self.moves_to(*at)).collect()
     }

@@ -218,6 +218,22 @@ fn revisions_must_be_unique_agree_with_time_and_explain_the_values() {
 }
 
 #[test]
+fn revisions_guide_the_search_although_one_answer_has_none() {
+    // All writes overlap, and their answers come in the opposite order of their revisions.
+    let put = |revision: u64| {
+        format!("{revision} 0 {} put \"k{}\" \"{revision}\" -> ok @{revision}\n", 100 - revision, revision % 4)
+    };
+    let mut text: String = (2..40).map(put).collect();
+    text += "50 0 100 delete \"k0\" -> existed\n51 200 201 list \"\" - 0 -> keys \"k1\" \"k2\" \"k3\" end @40\n";
+    for (key, revision) in [(1, 37), (2, 38), (3, 39)] {
+        text += &format!("52 300 301 get \"k{key}\" -> \"{revision}\" @40\n");
+    }
+    let history = read(text.as_bytes()).unwrap();
+    let checked = check(&history, Limits { steps_max: 200, ..Limits::default() });
+    assert!(checked.is_ok(), "{checked:?}");
+}
+
+#[test]
 fn a_limit_that_is_reached_is_a_failure() {
     let history =
         read(&b"1 0 9 put \"k\" \"a\" -> ok\n2 0 9 put \"k\" \"b\" -> ok\n3 0 9 get \"k\" -> \"a\""[..]).unwrap();
