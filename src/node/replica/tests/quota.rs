@@ -7,7 +7,7 @@ use raftkv_interthread::quota::QuotaUsage;
 use raftkv_interthread::status::NodeCondition;
 
 use super::*;
-use crate::limits::LOCK_KEYS_ASSURED;
+use crate::limits::{LOCK_KEYS_ASSURED, TURN_APPLIED_KEYS_MAX};
 use crate::{AutoCompaction, HistoryBudget, MemoryUse, RetentionPolicy};
 
 /// Space for eleven and a half of the values in [`fill`].
@@ -95,6 +95,26 @@ fn a_compaction_at_the_revision_of_a_delete_frees_the_quota_and_the_memory() {
         compact(&mut rig);
         assert!(usage(&rig).used_bytes < 100 && refusal(&mut rig, "k", 50_000).is_none());
     }
+}
+
+#[test]
+fn a_compaction_after_a_long_delete_frees_the_quota_although_the_delete_holds_its_values_for_watches() {
+    let mut rig = leader(4 << 20, 64 << 20);
+    let put = |key| Operation::Put { key: format!("k{key}").into(), value: vec![0; 100].into() };
+    for list in Vec::from_iter((0..2 * TURN_APPLIED_KEYS_MAX).map(put)).chunks(limits::WRITES_MAX) {
+        rig.ask(Request::Writes(list.to_vec()));
+        commit(&mut rig);
+    }
+    while refusal(&mut rig, "large", 100_000).is_none() {
+        settle(&mut rig);
+    }
+    rig.ask(Instruction::Clear(KeyRange::prefix("k")).into());
+    settle(&mut rig);
+    rig.ask(Instruction::Clear(KeyRange::prefix("large")).into());
+    settle(&mut rig);
+    compact(&mut rig);
+    settle(&mut rig);
+    assert!(usage(&rig).used_bytes < 200_000, "{:?}", usage(&rig));
 }
 
 #[test]

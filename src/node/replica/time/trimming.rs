@@ -342,12 +342,13 @@ fn due_trim_with_quota(
 /// The trim that the last compaction allows.
 fn unneeded_until(view: View<'_>, time: &ClusterTime, budget: &DataBudget) -> Option<Revision> {
     let (history, compacted, kept) = (view.history()?, view.compacted()?, view.kept_for_compaction()?);
-    // Operators delete a prefix, and compact at that revision. Its values stay only for watches, and must not block the puts.
+    let kept = view.held_from(time.now_ms()).map_or(kept, |held| held.min(kept));
+    // Operators delete a prefix, and compact. Its values stay only for watches, and must not block the puts.
     if budget.is_nearly_full() || !budget.has_memory() {
         let kept_bytes = history.stored_bytes_after(kept).saturating_sub(history.stored_bytes_after(compacted));
         if budget.is_much_memory(kept_bytes) {
             return Some(compacted);
         }
     }
-    Some(view.held_from(time.now_ms()).map_or(kept, |held| held.min(kept)))
+    Some(kept)
 }
