@@ -5,14 +5,17 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_api::Transaction;
 use raftkv_api::access::Caller;
 use raftkv_api::{Command, CommandKind};
 use raftkv_base::limits::{KEPT_GRACE_LEVEL, MARKED_LEASES_LEVEL, TRANSACTIONS_LEVEL};
-use raftkv_base::{Entry, EntryKind, LogIndex, Members, PersistSeq, Term};
+use raftkv_base::{Entry, EntryKind, LogIndex, Members, NodeId, PersistSeq, Revision, Term};
 
+use super::checkers::bulk::Bulk;
 use super::checkers::commit::Commit;
 use super::checkers::durable::{self, Shadow};
 use super::checkers::early::Early;
+use super::checkers::holders::Holders;
 use super::checkers::keep_alives::KeepAliveHistory;
 use super::checkers::late::Late;
 use super::checkers::leaders::Leaders;
@@ -22,12 +25,16 @@ use super::checkers::matching::Matching;
 use super::checkers::members::Roster;
 use super::checkers::model::Model;
 use super::checkers::past::Past;
+use super::checkers::reconnections::Reconnections;
+use super::checkers::refusals::Refusals;
 use super::checkers::replies::Replies;
-use super::checkers::rights::Rights;
+use super::checkers::rights::{Rights, SharedModel};
 use super::checkers::scripts::{Scripts, effects_of};
+use super::checkers::sessions::SessionModel;
 use super::checkers::state::States;
 use super::checkers::transactions::{CommitPosition, Transactions};
 use super::checkers::{Verdict, Violation, ensure, levels};
+use super::features::Feature;
 use super::plan::Plan;
 use super::world::Time;
 
@@ -55,8 +62,16 @@ pub struct Checks {
     pub late: Late,
     pub keep_alives: KeepAliveHistory,
     pub locks: Locks,
-    /// In a run with users, this checker takes the commands in place of `model`.
+    pub holders: Holders,
+    pub refusals: Refusals,
+    pub reconnections: Reconnections,
+    pub bulk: Bulk,
+    /// In a run with users, this checker takes the commands of the limited users.
     pub rights: Option<Rights>,
+    /// Whether the history stays until a compaction.
+    has_retention: bool,
+    /// The revision after each committed entry with commands.
+    revisions: BTreeMap<LogIndex, Revision>,
     /// The cluster time after each committed entry with commands.
     times_ms: BTreeMap<LogIndex, u64>,
     /// Values of puts that were certainly not applied, according to the answers.
@@ -65,12 +80,14 @@ pub struct Checks {
 
 impl Checks {
     pub fn new(plan: &Plan) -> Checks {
-        let rights = plan.has_users.then(Rights::default);
         Checks {
-            shadows: vec![Shadow::default(); plan.nodes],
-            queued_seq: vec![None; plan.nodes],
+            shadows: vec![Shadow::default(); plan.slots()],
+            queued_seq: vec![None; plan.slots()],
             roster: Roster::new(plan.changes.is_none()),
-            rights,
+            transactions: Transactions::new(SessionModel::new(plan.sessions_max)),
+            refusals: Refusals::new(plan),
+            rights: plan.has(Feature::Users).then(Rights::default),
+            has_retention: plan.retention.is_some(),
             ..Checks::default()
         }
     }
@@ -79,6 +96,9 @@ impl Checks {
     pub fn on_queued(&mut self, entry: &Entry, before: Term) -> Verdict {
         if self.matching.entry(entry.index, entry.term).is_none() {
             self.roster.on_appended(entry, &self.shadows)?;
+            if let Some(oldest) = trim_of(entry) {
+                self.past.on_trim_proposed(oldest);
+            }
         }
         self.matching.on_entry(entry, before)
     }
@@ -146,16 +166,8 @@ impl Checks {
             }
             EntryKind::Commands => {
                 let envelope = raftkv_wire::decode_envelope(entry.data.clone()).map_err(wrong)?;
-                if let Some(rights) = &mut self.rights {
-                    for command in &envelope.commands {
-                        if let CommandKind::Trim { oldest } = command.kind {
-                            self.past.on_trim(self.model.revision(), oldest);
-                        }
-                    }
-                    return rights.on_committed(index, &envelope.commands).map(|()| kind);
-                }
                 self.on_stamp(now, index, term, envelope.cluster_time_ms)?;
-                envelope.commands.into_iter().try_for_each(|command| self.on_command(command, position))?;
+                self.on_commands(envelope.commands, position)?;
                 // The removal of a mark ends its lease without a further stamp.
                 self.early.on_time(now, &self.model.lifetimes)?;
             }
@@ -177,8 +189,43 @@ impl Checks {
         self.times_ms.range(..=applied).next_back().map_or(0, |(_, time_ms)| *time_ms)
     }
 
+    fn on_commands(&mut self, commands: Vec<Command>, position: CommitPosition) -> Verdict {
+        let mut caller = Caller::ANONYMOUS;
+        for command in commands {
+            if let CommandKind::Caller(named) = command.kind {
+                caller = named;
+                continue;
+            }
+            // A node sends this to get a new entry for its next snapshot.
+            if command.session == 0
+                && matches!(&command.kind, CommandKind::Transaction(transaction) if **transaction == Transaction::default())
+            {
+                continue;
+            }
+            let mut store = SharedModel { model: &mut self.model, sessions: &mut self.transactions.sessions };
+            if let Some(rights) = &mut self.rights
+                && rights.on_committed(&mut store, position.index, caller, &command)?
+            {
+                continue;
+            }
+            if !self.bulk.on_committed(&mut self.model, position.index, &command) {
+                self.on_command(command, position)?;
+            }
+        }
+        self.revisions.insert(position.index, self.model.revision());
+        Ok(())
+    }
+
+    /// Each write with an effect makes a revision, also if its client never gets an answer.
+    pub fn on_applied(&self, id: NodeId, applied: LogIndex, revision: Revision) -> Verdict {
+        let expected = self.revisions.range(..=applied).next_back().map_or(Revision::ZERO, |(_, revision)| *revision);
+        ensure("each entry has the effect that it has in the model", revision == expected, || {
+            format!("after entry {applied}, node {id} has revision {revision}, and the model has {expected}")
+        })
+    }
+
     fn on_command(&mut self, command: Command, position: CommitPosition) -> Verdict {
-        if command.kind == CommandKind::Plain && command.session == 0 {
+        if matches!(command.kind, CommandKind::Plain | CommandKind::List) && command.session == 0 {
             return command.operations.into_iter().try_for_each(|write| self.replies.on_write(&mut self.model, write));
         }
         ensure("a new kind of command follows its feature level", self.past.has_begun(), || {
@@ -186,11 +233,7 @@ impl Checks {
         })?;
         if let CommandKind::Trim { oldest } = command.kind {
             self.past.on_trim(self.model.revision(), oldest);
-            return Ok(());
-        }
-        // The leader names itself before a removal of marks.
-        if command.kind == CommandKind::Caller(Caller::NODE) {
-            return Ok(());
+            return if self.has_retention { self.past.check_retention(oldest, self.model.compacted) } else { Ok(()) };
         }
         if command.kind == CommandKind::Expire {
             self.late.on_expiry(&self.model.lifetimes);
@@ -215,4 +258,13 @@ impl Checks {
     pub fn finish(&self) -> Verdict {
         self.refused.iter().try_for_each(|value| self.replies.check_refused(value))
     }
+}
+
+/// The revision up to which `entry` trims the history.
+fn trim_of(entry: &Entry) -> Option<Revision> {
+    let data = (entry.kind == EntryKind::Commands).then(|| entry.data.clone())?;
+    let commands = raftkv_wire::decode_envelope(data).ok()?.commands;
+    commands
+        .into_iter()
+        .find_map(|command| if let CommandKind::Trim { oldest } = command.kind { Some(oldest) } else { None })
 }

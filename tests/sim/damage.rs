@@ -50,7 +50,7 @@ impl World {
         if voters < 3 || !self.nodes.iter_mut().all(is_intact) {
             return; // a majority must be right
         }
-        if self.nodes.iter().any(|node| node.level < SNAPSHOTS_LEVEL) {
+        if self.nodes.iter().any(|node| node.program.level < SNAPSHOTS_LEVEL) {
             return; // without snapshots, only a restart replaces a wrong state
         }
         if self.random.below(2) == 0 {
@@ -59,6 +59,9 @@ impl World {
         }
         let Some(running) = self.nodes[at].running() else { return };
         let mut state = running.actors.net.shared.served.write();
+        if !state.store.is_settled() {
+            return;
+        }
         let frozen = state.store.freeze();
         let time_ms = self.checks.cluster_time_ms(running.replica().applied());
         let mut builder = StoreBuilder::new(frozen.revision()).level_and_time(running.replica().level(), time_ms);

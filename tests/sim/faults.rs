@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use super::plan::Load;
-
 macro_rules! faults {
     ($($name:ident $text:literal,)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -145,7 +143,32 @@ faults! {
     ReturnedUnnamed "directory returned that is no member, and was not replaced",
     ReturnedToUnaware "replaced directories returned to a member that has missed their rejoins",
     MajorityLost "cluster stopped by lost volumes, until they returned",
-    // The faults from here on need `Load::Users`.
+    SecondProcess "second process started under a member's id",
+    ProcessHung "process hung, and its successor started at another address",
+    DuplicateReported "two processes with one id reported",
+    MoveFollowed "peer reached at a new address",
+    UnstartedAdded "member added that never starts",
+    MemberNamed "members with names and URLs committed",
+    DistantNodeCommitted "commit learned by a distant node",
+    OlderVersionCommitted "commit learned by an older version",
+    LevelHeld "feature level kept down by a hold",
+    StoppedCleanly "clean stop completed",
+    Damaged "durable data damaged",
+    MemoryResized "limit on the memory changed",
+    MemoryShort "memory nearly filled by buffers",
+    StoreFull "write refused by the limit that follows from the memory",
+    EtcdQuotaReached "write refused by etcd's quota",
+    Compacted "history compacted",
+    DeletedInSlices "delete applied in several turns",
+    SessionEvicted "session evicted",
+    RateLimited "request refused by a rate limit",
+    SteadyHolderKept "lease kept alive for a whole TTL under a steady leader",
+    CheckFailedWithoutVote "status --check failed while a voter lacked its vote",
+    SafeStop "node stopped after --safe-to-stop agreed",
+    NodeReplaced "next step taken: node replaced",
+    DirectoryBroughtBack "next step taken: node started with its directory",
+    UpgradeFinished "next step taken: upgrade finished",
+    Healed "whole cluster healed",
     RightsChanged "users or roles changed",
     PasswordAccepted "password accepted",
     ReadDenied "read denied",
@@ -177,6 +200,10 @@ impl Tally {
         self.0[fault as usize] += times;
     }
 
+    pub fn times(&self, fault: Fault) -> u64 {
+        self.0[fault as usize]
+    }
+
     pub fn merge(&mut self, other: &Tally) {
         for (own, other) in self.0.iter_mut().zip(&other.0) {
             *own += other;
@@ -196,11 +223,10 @@ impl Tally {
         (self.0[Fault::VolumeLost as usize], self.0[Fault::VoterRejoined as usize], returns)
     }
 
-    pub fn never(&self, load: Load) -> Vec<Fault> {
+    pub fn never(&self) -> Vec<Fault> {
         // `EntryNamedLost` is not a fault, and a run may be without it.
-        let fired = |fault: &Fault| *fault == Fault::EntryNamedLost || self.0[*fault as usize] > 0;
-        let is_expected = |fault: &Fault| (*fault >= Fault::RightsChanged) == (load == Load::Users);
-        Fault::ALL.iter().copied().filter(is_expected).filter(|fault| !fired(fault)).collect()
+        let fired = |fault: &Fault| *fault == Fault::EntryNamedLost || self.times(*fault) > 0;
+        Fault::ALL.iter().copied().filter(|fault| !fired(fault)).collect()
     }
 }
 

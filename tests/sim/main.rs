@@ -1,28 +1,29 @@
 //! The simulator runs whole clusters of production code in a simulated world: thousands of simulated hours a day. One
 //! number, the seed, determines a whole run.
 //!
-//! It runs the production code of the consensus, wal and background threads, of sessions, handshakes, queues and
-//! codecs, and of the log with its recovery. The network, the disks, the clocks and the processes are simulated.
+//! It builds each node's core as the server does, and runs the production code of its threads, links, sessions and
+//! storage. The network, the disks, the memory, the clocks and the processes are simulated.
 //! Nothing takes real time, and the seed decides in which order work completes. The simulator looks for bugs that no
 //! test of a single part can find: those that need several faults at once.
 //!
 //! | file | content |
 //! |---|---|
 //! | `plan`, `nemesis`, `drills`, `faults` | the plan of a seed; random and planned faults; how often each occurred |
+//! | `features` | the features that a seed may draw, and how often each pair has acted |
 //! | `world` | time, the order of events, the phases of a run |
-//! | `slow_election` | the last phase of some runs: an election with slow disks and links |
-//! | `node` | the threads of a node, as actors around the production code |
-//! | `network`, `client` | links and connections as bytes; the clients, their transactions and their resends; the greedy client |
-//! | `agents` | the clients that use leases, watches, locks, scripts and etcd's interface; root and the limited users |
+//! | `liveness`, `slow_election`, `healing` | the phases after the faults: a majority serves; a slow election; the whole cluster heals |
+//! | `node` | the settings and the memory of a node; its threads, as actors around the production code |
+//! | `network`, `client` | sockets and connections as bytes; the clients, the greedy client, and the monitor that checks the status |
+//! | `agents` | the clients that use leases, watches, locks, scripts and etcd's interface, or fill the store; root and the limited users |
 //! | `disk`, `clock` | the locations on a disk that damage can hit; the clocks of the nodes, which can fail |
 //! | `operator` | changes of the members, and new nodes |
-//! | `rejoins` | volumes that are lost, and old directories that return |
+//! | `rejoins` | volumes that are lost, old directories that return, and two processes with one id |
 //! | `damage` | the data that a disk may lose for good |
 //! | `checks`, `checkers` | the properties that must hold, one in each file; a naive model of the store |
 //! | `trace` | what happened in a run, as a hash and as text |
 //! | `runs`, `shrink`, `mutants` | runs seeds; reduces a failing seed; runs seeds without a guard |
 //!
-//! As a test, the simulator runs a fixed number of seeds, each of them twice. It fails if a seed breaks a property, if
+//! As a test, the simulator runs a fixed number of seeds, some of them twice. It fails if a seed breaks a property, if
 //! two runs of one seed differ, or if some fault never occurred. `tools/sim` runs one seed, or any number. Sockets,
 //! threads and system calls are not simulated; tests with real processes cover them.
 
@@ -36,6 +37,9 @@ mod damage;
 mod disk;
 mod drills;
 mod faults;
+mod features;
+mod healing;
+mod liveness;
 mod mutants;
 mod nemesis;
 mod network;
@@ -52,6 +56,7 @@ mod world;
 use std::process::ExitCode;
 
 use plan::Load;
+use runs::Mode;
 use shrink::Cuts;
 
 /// The allocator of the program `raftkv`. It is faster than the system's at the many small allocations of a run.
@@ -59,11 +64,11 @@ use shrink::Cuts;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str = "\
-usage: sim [--seed S [--without FAULT,...] [--clients N] | --seeds N [--from S]] [--busy | --users]
+usage: sim [--seed S [--without FAULT,...] [--clients N] | --seeds N [--from S] [--brief]] [--busy | --users]
        sim --mutants [--guard NAME] [--starts K] [--seeds N] [--from S] [--without-assertions]";
 
 /// The options, and whether each takes a value.
-const OPTIONS: [(&str, bool); 11] = [
+const OPTIONS: [(&str, bool); 12] = [
     ("--seed", true),
     ("--without", true),
     ("--clients", true),
@@ -71,6 +76,7 @@ const OPTIONS: [(&str, bool); 11] = [
     ("--from", true),
     ("--guard", true),
     ("--starts", true),
+    ("--brief", false),
     ("--busy", false),
     ("--users", false),
     ("--mutants", false),
@@ -107,9 +113,12 @@ fn main() -> ExitCode {
     });
     match Wanted::read(&arguments) {
         Ok(Wanted::One(seed, cuts)) => runs::one(seed, load, &cuts),
-        Ok(Wanted::Many { seeds, from, twice: false }) => runs::many(seeds, from, load, false),
-        Ok(Wanted::Many { seeds, from, twice: true }) => {
-            let passes = |seeds, load| runs::many(seeds, from, load, true) == ExitCode::SUCCESS;
+        Ok(Wanted::Many { seeds, from, is_test: false }) => {
+            let is_brief = arguments.iter().any(|argument| argument == "--brief");
+            runs::many(seeds, from, load, if is_brief { Mode::Brief } else { Mode::Once })
+        }
+        Ok(Wanted::Many { seeds, from, is_test: true }) => {
+            let passes = |seeds, load| runs::many(seeds, from, load, Mode::Test) == ExitCode::SUCCESS;
             let has_passed = (load == Load::Users || passes(seeds, load)) && passes(TEST_SEEDS_WITH_USERS, Load::Users);
             if has_passed { mutants::sample() } else { ExitCode::FAILURE }
         }
@@ -148,7 +157,7 @@ enum Wanted {
     Many {
         seeds: u64,
         from: u64,
-        twice: bool,
+        is_test: bool,
     },
     /// Removes each guard in turn. From each of `starts` starting seeds, it runs up to `seeds` seeds until one notices.
     Mutants {
@@ -177,12 +186,12 @@ impl Wanted {
         }
         let from = number("--from")?.unwrap_or(0);
         if arguments.iter().any(|argument| argument == "--mutants") {
-            let (seeds, starts) = (number("--seeds")?.unwrap_or(400), number("--starts")?.unwrap_or(5).max(1));
+            let (seeds, starts) = (number("--seeds")?.unwrap_or(2000), number("--starts")?.unwrap_or(1).max(1));
             return Ok(Wanted::Mutants { seeds, from, starts });
         }
         Ok(match number("--seeds")? {
-            Some(seeds) => Wanted::Many { seeds, from, twice: false },
-            None => Wanted::Many { seeds: TEST_SEEDS, from, twice: true },
+            Some(seeds) => Wanted::Many { seeds, from, is_test: false },
+            None => Wanted::Many { seeds: TEST_SEEDS, from, is_test: true },
         })
     }
 }

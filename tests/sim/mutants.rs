@@ -1,8 +1,8 @@
 //! Removes guards (`raftkv_base::guard`), one at a time, and runs seeds until one notices. This shows which bugs the
 //! simulator finds.
 //!
-//! The number of seeds until then depends on chance. So each guard is removed in runs from several starting seeds, and
-//! the median counts. `tests/MUTANTS.md` says which guards the simulator must notice. Its figures come from here.
+//! The number of seeds until then depends on chance. With several starting seeds, the median counts. `tests/MUTANTS.md` says which
+//! guards the simulator must notice. Its figures come from here.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -171,7 +171,10 @@ fn report(guard: Guard, caught: &mut [Caught], wanted: &Wanted) -> bool {
     let mut figures = |after: fn(&Caught) -> Option<u64>| {
         caught.sort_by_key(|caught| after(caught).unwrap_or(u64::MAX));
         let at = |rank: usize| after(&caught[rank]).unwrap_or(u64::MAX);
-        let range = format!("{} ({} to {})", shown(at(median)), shown(at(0)), shown(at(caught.len() - 1)));
+        let range = match caught.len() {
+            1 => shown(at(0)),
+            starts => format!("{} ({} to {})", shown(at(median)), shown(at(0)), shown(at(starts - 1))),
+        };
         (range, at(median) <= wanted.seeds)
     };
     let (without, is_caught_without) = figures(|caught| caught.after_without);

@@ -14,6 +14,7 @@ use super::chance::Chance;
 use super::checkers::Verdict;
 use super::disk::Location;
 use super::faults::Fault;
+use super::features::Feature;
 use super::node::Actor;
 use super::plan::{Damages, MILLI, Nemesis, SECOND};
 use super::trace::Kind;
@@ -26,6 +27,8 @@ const _: () = assert!((1_000_000 - DRIFT_PPM) * 100 >= (1_000_000 + DRIFT_PPM) *
 
 /// Longest time that a node is down while the others go on without it.
 const ABSENCE_MAX: Time = 25 * SECOND;
+
+const RECURRING_PAUSE_MAX: Time = 16 * SECOND;
 
 /// Size of an identity or a suspect mark.
 const SMALL_FILE_BYTES: u64 = 256;
@@ -42,6 +45,9 @@ pub enum Healing {
         to: usize,
     },
     DiskIsFine {
+        at: usize,
+    },
+    BuffersFreed {
         at: usize,
     },
 }
@@ -77,6 +83,23 @@ impl World {
     /// Causes one of the faults in the plan.
     pub fn strike_at_random(&mut self) {
         let nemesis = self.plan.nemeses[self.random.index(self.plan.nemeses.len())];
+        self.strike(nemesis);
+    }
+
+    /// Plans the next fault of a kind that a feature needs.
+    pub fn schedule_recurring(&mut self, nemesis: Nemesis) {
+        let pause = self.random.within(SECOND, RECURRING_PAUSE_MAX);
+        self.schedule(pause, Event::Recurring(nemesis));
+    }
+
+    pub fn on_recurring(&mut self, nemesis: Nemesis) {
+        if self.faults_are_on {
+            self.schedule_recurring(nemesis);
+            self.strike(nemesis);
+        }
+    }
+
+    fn strike(&mut self, nemesis: Nemesis) {
         let number = nemesis as u64;
         self.trace.note(self.now, 0, Kind::Nemesis, number, format_args!("{nemesis:?}"));
         let at = self.random.index(self.plan.nodes);
@@ -97,6 +120,10 @@ impl World {
             Nemesis::Transfer => self.transfer(),
             Nemesis::Absence => self.leave_for_long(at),
             Nemesis::Move => self.move_some(),
+            Nemesis::SecondProcess => self.start_second_process(at),
+            Nemesis::Hang => self.hang_any_process(),
+            Nemesis::ResizeMemory => self.resize_memory(at),
+            Nemesis::FillMemory => self.fill_memory(at),
             Nemesis::Pause => self.pause(at),
             Nemesis::Drift => {
                 let drift = self.random.below(2 * DRIFT_PPM as u64 + 1) as i64 - DRIFT_PPM;
@@ -145,7 +172,7 @@ impl World {
         }
     }
 
-    fn heal_after(&mut self, delay: Time, healing: Healing) {
+    pub fn heal_after(&mut self, delay: Time, healing: Healing) {
         self.schedule(delay, Event::Heal(Box::new(healing)));
     }
 
@@ -158,6 +185,7 @@ impl World {
             Healing::Roll { next } => self.roll(next),
             Healing::Unclog { from, to } => return self.unclog(from, to),
             Healing::DiskIsFine { at } => self.nodes[at].mend_disk(),
+            Healing::BuffersFreed { at } => self.nodes[at].memory.change(|figures| figures.filled_percent = 0),
         }
         Ok(())
     }
@@ -238,7 +266,7 @@ impl World {
 
     /// An operator's request to each node that believes that it leads. The answer goes nowhere.
     pub fn transfer(&mut self) {
-        let caller = if self.plan.has_users { Caller::RESCUE } else { Caller::ANONYMOUS };
+        let caller = if self.plan.has(Feature::Users) { Caller::RESCUE } else { Caller::ANONYMOUS };
         let origin =
             Origin::new(ReplyAddress::Multiplexed(LoopId::FIRST, RequestHandle { slot: u32::MAX, generation: 0 }), 0);
         let origin = Origin { requester: Requester::local(caller), ..origin };
@@ -254,10 +282,13 @@ impl World {
         }
     }
 
-    /// Each node sees its memory grow far beyond its data, and so defragments it.
+    /// Each node sees its memory grow far beyond its data, and so defragments it. Such holes need ample memory.
     fn show_holes(&mut self) {
+        if self.plan.memory_bytes_min.is_some() {
+            return;
+        }
         for at in 0..self.plan.nodes {
-            for resident in [0, 0, 1 << 40] {
+            for resident in [0, 0, 1 << 32] {
                 self.tell_consensus(at, ConsensusEvent::Memory(MemoryUse { resident, limit: u64::MAX }));
             }
         }
@@ -372,12 +403,17 @@ impl World {
         disk.set_capacity(disk.used_bytes() + free);
         disk.set_copies_on_write(free % 2 == 1);
         self.checks.past.on_disk_fault();
+        self.checks.refusals.on_disk_full(self.now + lasts);
         self.heal_after(lasts, Healing::DiskIsFine { at });
     }
 
     fn disk_fails(&mut self, at: usize, rates: DiskRates) {
         self.nodes[at].disk.set_rates(rates);
         let lasts = self.random.skewed(200 * MILLI, 5 * SECOND);
+        if rates.sync_error > 0 {
+            // A node that can't create a segment refuses writes as with a full disk.
+            self.checks.refusals.on_disk_full(self.now + lasts);
+        }
         self.heal_after(lasts, Healing::DiskIsFine { at });
     }
 
@@ -412,6 +448,7 @@ impl World {
 
     pub fn note_damage(&mut self, at: usize, what: &str) {
         self.nodes[at].is_damaged = true;
+        self.tally.count(Fault::Damaged);
         self.checks.past.on_disk_fault();
         self.trace.note(self.now, at + 1, Kind::Nemesis, 0, format_args!("{what}"));
         let damaged = self.nodes.iter().filter(|node| node.is_damaged).count();

@@ -21,10 +21,11 @@ use super::chance::Chance;
 use super::checkers::members::{Change, is_quorum};
 use super::client::Parcel;
 use super::faults::Fault;
-use super::node::ProcessState;
-use super::plan::{MILLI, NEVER, SECOND};
+use super::features::Feature;
+use super::node::{ProcessState, url_of};
+use super::plan::{MILLI, NEVER, Program, SECOND};
 use super::trace::Kind;
-use super::world::{Event, Time, World};
+use super::world::{Event, Phase, Time, World};
 
 /// How long the operator waits for an answer, and a new node.
 const WAIT_MAX: Time = 5 * SECOND;
@@ -47,10 +48,8 @@ pub struct Operator {
     askers: Vec<Asker>,
     /// The voters that a request without a clear answer may still take away.
     leaving: BTreeSet<NodeId>,
-}
-
-fn address(at: usize) -> std::sync::Arc<str> {
-    format!("sim:{}", at + 1).into()
+    /// The next request, if a problem has called for one.
+    ordered: Option<MemberChange>,
 }
 
 pub fn slot_of(id: NodeId) -> usize {
@@ -81,7 +80,7 @@ fn counted(change: &Change) -> Fault {
 impl Operator {
     pub fn new(seed: u64, nodes: usize) -> Operator {
         let askers = (0..=nodes).map(|_| Asker::default()).collect();
-        Operator { random: Random::new(seed), askers, leaving: BTreeSet::new() }
+        Operator { random: Random::new(seed), askers, leaving: BTreeSet::new(), ordered: None }
     }
 
     fn pick<T: Copy>(&mut self, some: &[T]) -> Option<T> {
@@ -95,7 +94,10 @@ impl World {
         let Some(changes) = self.plan.changes else { return };
         for at in changes.founders..self.plan.nodes {
             (self.nodes[at].joins, self.nodes[at].is_absent) = (true, true);
-            if changes.every < NEVER {
+            if self.plan.unstarted == Some(at) {
+                let delay = self.operator.random.skewed(SECOND, 10 * SECOND);
+                self.ask_after(1 + at, delay);
+            } else if changes.every < NEVER {
                 self.leave_absent(at, SECOND / 2, 10 * SECOND);
             }
         }
@@ -152,8 +154,20 @@ impl World {
         );
         let is_voter = |id: &NodeId| change.after.voters.iter().any(|voter| voter.id == *id);
         self.operator.leaving.retain(is_voter);
+        self.tally
+            .add(Fault::MemberNamed, u64::from(change.after.profiles.values().any(|profile| !profile.name.is_empty())));
+        if let Some(id) = self.plan.unstarted.map(|at| self.nodes[at].id) {
+            self.tally.add(
+                Fault::UnstartedAdded,
+                u64::from(change.before.get(id).is_none() && change.after.get(id).is_some()),
+            );
+        }
         for member in change.before.all().filter(|member| change.after.get(member.id).is_none()) {
             let at = slot_of(member.id);
+            if self.plan.unstarted == Some(at) {
+                self.ask_after(1 + at, SECOND);
+                continue;
+            }
             self.nodes[at].removed = self.checks.shadows[at].instance;
             let delay = self.operator.random.skewed(10 * MILLI, 10 * SECOND);
             self.schedule(delay, Event::Retire { at });
@@ -173,13 +187,21 @@ impl World {
         }
         self.trace.note(self.now, at + 1, Kind::Members, 0, format_args!("its directory is deleted"));
         self.tally.count(Fault::Returned);
+        self.clear_slot(at);
+        self.leave_absent(at, 50 * MILLI, 5 * SECOND);
+    }
+
+    /// The next process in this slot is a new node, which joins the cluster.
+    pub fn clear_slot(&mut self, at: usize) {
         self.empty(at);
         let node = &mut self.nodes[at];
         (node.is_damaged, node.is_wiped, node.is_wrong, node.spoils_snapshot) = (false, false, false, false);
         node.lost.clear();
         node.disk.set_rates(DiskRates::default()); // the new node has an intact disk, until it fails
-        (node.joins, node.level) = (true, self.plan.level());
-        self.leave_absent(at, 50 * MILLI, 5 * SECOND);
+        node.joins = true;
+        if node.program != Program::NEWEST {
+            self.upgrade(at);
+        }
     }
 
     // ---- requests ------------------------------------------------------------------------------------------
@@ -194,21 +216,59 @@ impl World {
     /// A node with an empty directory has started. It asks until the cluster takes it in, like `node::start::joining`.
     /// Some nodes wait for the operator.
     pub fn ask_to_join(&mut self, at: usize) {
-        if self.operator.random.below(4) > 0 {
+        let is_listed = self.checks.roster.members().is_some_and(|members| members.get(self.nodes[at].id).is_some());
+        if self.operator.random.below(4) > 0 || is_listed || self.phase == Phase::Healing {
             self.ask_after(1 + at, MILLI);
         }
     }
 
+    /// The operator asks for `change` once, unless it waits for an answer.
+    pub fn order_change(&mut self, change: MemberChange) {
+        if self.operator.askers[OPERATOR].asked.is_none() {
+            self.checks.roster.allow_changes();
+            self.operator.ordered = Some(change);
+            self.ask_after(OPERATOR, 0);
+        }
+    }
+
+    /// As with etcdctl, a member with URLs may stay a learner.
+    fn addition_of_unstarted(&mut self, at: usize) -> MemberChange {
+        let (id, address) = (self.nodes[at].id, self.nodes[at].address());
+        if self.plan.has(Feature::EtcdNames) {
+            MemberChange::AddByUrls {
+                id,
+                peer_urls: [url_of(&address)].into(),
+                stays_learner: self.operator.random.below(2) == 0,
+            }
+        } else {
+            MemberChange::Add { id, address }
+        }
+    }
+
     pub fn on_ask(&mut self, who: usize, wake: u64) {
-        if !self.faults_are_on || self.operator.askers[who].wake != wake {
+        if self.operator.askers[who].wake != wake {
             return;
         }
         self.end_question(who);
         let change = match who.checked_sub(1) {
-            None => self.draw_change(),
+            None if self.operator.ordered.is_some() => self.operator.ordered.take(),
+            None if self.faults_are_on => self.draw_change(),
+            None => return,
+            Some(at) if self.plan.unstarted == Some(at) => {
+                if !self.faults_are_on
+                    || self.checks.roster.members().is_some_and(|members| members.get(self.nodes[at].id).is_some())
+                {
+                    return;
+                }
+                Some(self.addition_of_unstarted(at))
+            }
             Some(at) if !self.nodes[at].is_up() => return, // its next start asks again
             Some(at) => {
-                let join = |instance| MemberChange::Join { id: self.nodes[at].id, address: address(at), instance };
+                let join = |instance| MemberChange::Join {
+                    id: self.nodes[at].id,
+                    address: self.nodes[at].address(),
+                    instance,
+                };
                 self.checks.shadows[at].instance.map(join)
             }
         };
@@ -241,7 +301,11 @@ impl World {
     pub fn on_parcel_for_asker(&mut self, who: usize, conn: u32, parcel: &Parcel) {
         let asker = &mut self.operator.askers[who];
         let Some((_, change)) = asker.asked.clone().filter(|(open, _)| *open == conn) else { return };
-        let pause = if who == OPERATOR { self.plan.changes.map_or(SECOND, |changes| changes.every) } else { SECOND };
+        let pause = if who == OPERATOR {
+            self.plan.changes.map_or(SECOND, |changes| changes.every.min(SECOND))
+        } else {
+            SECOND
+        };
         let reply = match parcel {
             Parcel::Opened => return,
             Parcel::Closed => return self.ask_after(who, pause),
@@ -263,6 +327,9 @@ impl World {
         if who == OPERATOR || refusal.is_some() {
             let delay = self.operator.random.within(pause / 2, pause * 3 / 2);
             self.ask_after(who, delay);
+        } else if !self.faults_are_on {
+            // Until then, the node repeats its request, like a late copy of it.
+            self.operator.askers[who].wake += 1;
         }
     }
 
@@ -285,7 +352,7 @@ impl World {
         let (voters, learners) = (ids(&members.voters), ids(&members.learners));
         let is_spare = |at: &usize| self.nodes[*at].is_up() && members.get(self.nodes[*at].id).is_none();
         let spare: Vec<NodeId> = (0..self.plan.nodes).filter(is_spare).map(|at| self.nodes[at].id).collect();
-        let operator = &mut self.operator;
+        let (operator, address) = (&mut self.operator, |at: usize| self.nodes[at].address());
         let may_lose_voter = voters.len() > changes.voters_min + operator.leaving.len();
         match operator.random.below(12) {
             0..2 => operator.pick(&spare).map(|id| MemberChange::Add { id, address: address(slot_of(id)) }),

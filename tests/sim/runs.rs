@@ -8,13 +8,16 @@ use std::time::{Duration, Instant};
 
 use super::checkers::{Verdict, Violation};
 use super::faults::Tally;
+use super::features::{Features, PairCounts};
 use super::plan::Load;
 use super::shrink::{Cuts, shrink};
-use super::trace::Readers;
+use super::trace::{Readers, show_log};
 use super::world::World;
 
-/// Most failing seeds that are shrunk. Each takes about thirty runs, and nobody reads more.
-const SHRUNK_MAX: usize = 3;
+/// Most failing seeds that are shrunk and shown with their events. Each takes about fifty runs, and nobody reads more.
+const SHRUNK_MAX: usize = 1;
+/// The test command repeats one seed in so many. A cause of chance outside the seed would show in nearly every run.
+const REPEATED_EVERY: u64 = 4;
 
 /// The result of one run.
 pub struct Ran {
@@ -54,6 +57,7 @@ fn run_with_less(seed: u64, load: Load, readers: Readers, cuts: &Cuts) -> Ran {
 /// Shows every event of `seed`. The last line is the hash of the trace.
 pub fn one(seed: u64, load: Load, cuts: &Cuts) -> ExitCode {
     keep_panics();
+    show_log();
     let Ran { world, verdict } = run_with_less(seed, load, Readers::Console, cuts);
     println!("{:#?}", world.plan);
     print!("{}", world.tally);
@@ -75,11 +79,21 @@ struct Total {
     events: u64,
     elections: u64,
     tally: Tally,
+    pairs: PairCounts,
     hash: u64,
 }
 
-/// Runs `seeds` seeds, beginning with `from`. If `twice` is true, each seed runs again and must do the same.
-pub fn many(seeds: u64, from: u64, load: Load, twice: bool) -> ExitCode {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// A failing seed is only named, and not shrunk.
+    Brief,
+    Once,
+    /// Some seeds run again, and must do the same. Each fault must occur.
+    Test,
+}
+
+/// Runs `seeds` seeds, beginning with `from`.
+pub fn many(seeds: u64, from: u64, load: Load, mode: Mode) -> ExitCode {
     keep_panics();
     let begun = Instant::now();
     let next = AtomicU64::new(from);
@@ -93,19 +107,19 @@ pub fn many(seeds: u64, from: u64, load: Load, twice: bool) -> ExitCode {
                     if seed >= from + seeds {
                         return;
                     }
-                    run_seed(seed, load, twice, &total);
+                    run_seed(seed, load, mode, &total);
                 }
             });
         }
     });
     let total = total.into_inner().expect("no thread has panicked");
-    report(&total, begun.elapsed(), cores, load, twice)
+    report(&total, begun.elapsed(), cores, load, mode == Mode::Test)
 }
 
-fn run_seed(seed: u64, load: Load, twice: bool, total: &Mutex<Total>) {
+fn run_seed(seed: u64, load: Load, mode: Mode, total: &Mutex<Total>) {
     let ran = run(seed, load, Readers::None);
     let mut verdict = ran.verdict;
-    if twice && verdict.is_ok() {
+    if mode == Mode::Test && seed.is_multiple_of(REPEATED_EVERY) && verdict.is_ok() {
         let again = run(seed, load, Readers::None).world.trace.hash();
         if again != ran.world.trace.hash() {
             let what = format!("the first trace is {:016x}, the second {again:016x}", ran.world.trace.hash());
@@ -113,7 +127,7 @@ fn run_seed(seed: u64, load: Load, twice: bool, total: &Mutex<Total>) {
         }
     }
     if let Err(violation) = &verdict {
-        let is_shrunk = total.lock().expect("no thread has panicked").failed.len() < SHRUNK_MAX;
+        let is_shrunk = mode != Mode::Brief && total.lock().expect("no thread has panicked").failed.len() < SHRUNK_MAX;
         show_failure(seed, load, violation, is_shrunk);
     }
     let mut total = total.lock().expect("no thread has panicked");
@@ -124,6 +138,7 @@ fn run_seed(seed: u64, load: Load, twice: bool, total: &Mutex<Total>) {
     total.events += ran.world.trace.events();
     total.elections += ran.world.checks.leaders.count() as u64;
     total.tally.merge(&ran.world.tally);
+    total.pairs.add_seed(Features::acted(&ran.world.tally));
     // The order in which the seeds finish does not matter here.
     total.hash ^= ran.world.trace.hash().rotate_left((seed % 64) as u32);
     if verdict.is_err() {
@@ -138,17 +153,20 @@ fn show_failure(seed: u64, load: Load, violation: &Violation, is_shrunk: bool) {
         Load::Users => " --users",
     };
     let mut text = format!("\nseed {seed} FAILED: {violation}\nto repeat it: tools/sim --seed {seed}{option}\n");
+    if !is_shrunk {
+        return print!("{text}");
+    }
     let mut again = run(seed, load, Readers::OfAFailure);
     let is_it = |ran: &Ran| ran.verdict.as_ref().is_err_and(|other| other.property == violation.property);
-    if is_shrunk && is_it(&again) {
+    if is_it(&again) {
         let fails = |cuts: &Cuts| is_it(&run_with_less(seed, load, Readers::None, cuts));
         let cuts = shrink(&again.world.plan, fails);
         again = run_with_less(seed, load, Readers::OfAFailure, &cuts);
         let plan = &again.world.plan;
         text += &format!("with fewer faults: tools/sim --seed {seed}{option}{cuts}\n");
         text += &format!(
-            "what is left: {} nodes, {} clients, {:?}, {:?}\n",
-            plan.nodes, plan.clients, plan.nemeses, plan.network
+            "what is left: {} nodes, {} clients, {:?}, {:?}, {:?}\n",
+            plan.nodes, plan.clients, plan.features, plan.nemeses, plan.network
         );
         text +=
             &again.verdict.as_ref().map_or_else(|violation| format!("it fails with: {violation}\n"), |_| String::new());
@@ -161,11 +179,10 @@ fn show_failure(seed: u64, load: Load, violation: &Violation, is_shrunk: bool) {
     print!("{text}");
 }
 
-fn report(total: &Total, elapsed: Duration, cores: usize, load: Load, twice: bool) -> ExitCode {
-    let runs = if twice { 2 } else { 1 };
-    let simulated = total.simulated * runs;
+fn report(total: &Total, elapsed: Duration, cores: usize, load: Load, is_test: bool) -> ExitCode {
+    let simulated = total.simulated;
     let ratio = simulated.as_secs_f64() / elapsed.as_secs_f64();
-    println!("faults:\n{}", total.tally);
+    println!("faults:\n{}\n{}", total.tally, total.pairs);
     println!(
         "{} seeds, {:.1} simulated hours, {} of {} operations answered ({:.1} a simulated second), \
          {} elections, {} events",
@@ -184,24 +201,27 @@ fn report(total: &Total, elapsed: Duration, cores: usize, load: Load, twice: boo
     // Processor time gives the same figure on a machine that is busy with other work.
     let spent = processor_seconds();
     println!(
-        "{:.1} s on {cores} cores{}: {ratio:.0} times real time; {spent:.1} s of a processor: \
+        "{:.1} s on {cores} cores: {ratio:.0} times real time; {spent:.1} s of a processor: \
          {:.0} times real time a core",
         elapsed.as_secs_f64(),
-        if twice { ", each seed twice" } else { "" },
         simulated.as_secs_f64() / spent
     );
-    let never = total.tally.never(load);
-    let complete = !twice || never.is_empty();
-    if !complete {
+    let never = total.tally.never();
+    let lacks_faults = is_test && load != Load::Users && !never.is_empty();
+    if lacks_faults {
         let names: Vec<&str> = never.iter().map(|fault| fault.name()).collect();
         println!("FAILED: never happened: {}", names.join(", "));
+    }
+    let lacks_pairs = load != Load::Users && !total.pairs.are_enough();
+    if lacks_pairs {
+        println!("FAILED: a pair of features has acted in too few seeds");
     }
     let failed = total.failed.len() as u64;
     if failed > 0 {
         println!("FAILED seeds: {:?}", total.failed);
     }
     println!("{} passed, {failed} failed, trace {:016x}", total.seeds - failed, total.hash);
-    if failed == 0 && complete { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if failed == 0 && !lacks_faults && !lacks_pairs { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Processor time that all threads of this process have used so far.

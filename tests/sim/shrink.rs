@@ -1,17 +1,19 @@
 //! Runs a failing seed again with fewer faults and clients, as long as the same property breaks. The remaining faults
 //! are enough for the failure.
 //!
-//! First it leaves out one kind of fault after the other, then clients. Each run takes another course, since faults
+//! First it leaves out the features, then the kinds of faults, then clients. Each run takes another course, since faults
 //! that are left out draw no random numbers. So the result is not the smallest failing plan, but mostly much smaller
 //! than the original one.
 
 use std::fmt;
 
+use super::features::{Feature, Features};
 use super::plan::{NEVER, Nemesis, Plan};
 
-/// A kind of fault that can be left out of a plan.
+/// A feature or a kind of fault that can be left out of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
+    Feature(Feature),
     Nemesis(Nemesis),
     Lose,
     Overtake,
@@ -35,11 +37,13 @@ impl Part {
             Part::ChangeMembers,
             Part::LoseVolumes,
         ];
-        Nemesis::ALL.into_iter().map(Part::Nemesis).chain(others)
+        let features = Feature::ALL.iter().rev().copied().map(Part::Feature);
+        features.chain(Nemesis::ALL.into_iter().map(Part::Nemesis)).chain(others)
     }
 
     fn is_in(self, plan: &Plan) -> bool {
         match self {
+            Part::Feature(feature) => plan.has(feature),
             Part::Nemesis(nemesis) => plan.nemeses.contains(&nemesis),
             Part::Lose => plan.network.lose > 0,
             Part::Overtake => plan.network.overtake > 0,
@@ -54,6 +58,7 @@ impl Part {
 
     fn take_from(self, plan: &mut Plan) {
         match self {
+            Part::Feature(_) => {} // the plan was drawn without it
             Part::Nemesis(nemesis) => plan.nemeses.retain(|other| *other != nemesis),
             Part::Lose => plan.network.lose = 0,
             Part::Overtake => plan.network.overtake = 0,
@@ -70,6 +75,7 @@ impl Part {
 impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Part::Feature(feature) => write!(f, "{feature:?}"),
             Part::Nemesis(nemesis) => write!(f, "{nemesis:?}"),
             other => write!(f, "{other:?}"),
         }
@@ -89,11 +95,19 @@ impl Cuts {
         let named = |name: &str| Part::all().find(|part| part.to_string() == name);
         let unknown = |name: &str| {
             let all: Vec<String> = Part::all().map(|part| part.to_string()).collect();
-            format!("no fault is called {name:?}; there are {}", all.join(", "))
+            format!("no feature or fault is called {name:?}; there are {}", all.join(", "))
         };
         let names = without.into_iter().flat_map(|names| names.split(','));
         let without = names.map(|name| named(name).ok_or_else(|| unknown(name))).collect::<Result<_, _>>()?;
         Ok(Cuts { without, clients })
+    }
+
+    pub fn features(&self) -> Features {
+        Features::of(
+            self.without
+                .iter()
+                .filter_map(|part| if let Part::Feature(feature) = part { Some(*feature) } else { None }),
+        )
     }
 
     pub fn apply(&self, plan: &mut Plan) {

@@ -1,4 +1,4 @@
-//! The last check of liveness in a run: the converged nodes lose their leader while their disks and links are slow.
+//! A further check of liveness in half of the runs: the converged nodes lose their leader while their disks and links are slow.
 //!
 //! Most clients of a run give up sooner than such a disk answers. So this check looks at the nodes instead.
 
@@ -8,9 +8,9 @@ use raftkv_raft::Persist;
 use super::chance::{Chance, Delay};
 use super::checkers::{Verdict, Violation};
 use super::faults::Fault;
-use super::plan::{MILLI, SECOND};
+use super::plan::{DistantNode, MILLI, SECOND};
 use super::trace::Kind;
-use super::world::{Event, Phase, Time, World};
+use super::world::{Event, Time, World};
 
 const FSYNC_MIN: Time = 150 * MILLI;
 const FSYNC_MAX: Time = SECOND;
@@ -27,6 +27,9 @@ pub struct SlowElection {
     deadline: Time,
     /// The term of the working leader, and since when it works.
     leader: Option<(Term, Time)>,
+    /// The delays of the links before this phase.
+    usual_delay: Delay,
+    distant: Option<DistantNode>,
 }
 
 impl SlowElection {
@@ -45,6 +48,7 @@ pub fn fsyncs_for(batch: &[Persist]) -> u64 {
 impl World {
     pub fn begin_slow_election(&mut self) {
         let fsyncs = self.draw_fsyncs();
+        let (usual_delay, distant) = (self.plan.network.delay, self.plan.distant.take());
         if self.random.below(2) == 0 {
             let high = self.random.within(20 * MILLI, LINK_DELAY_MAX);
             self.plan.network.delay = Delay { low: high * 9 / 10, high, tail_rate: 0, tail_high: 0 };
@@ -52,7 +56,8 @@ impl World {
         let link = self.plan.network.delay.high;
         self.trace.note(self.now, 0, Kind::Phase, 2, format_args!("fsyncs take {fsyncs:?} ns, links {link} ns"));
         self.tally.count(Fault::SlowElection);
-        self.slow_election = Some(SlowElection { fsyncs, deadline: self.now + ELECTION_MAX, leader: None });
+        self.slow_election =
+            Some(SlowElection { fsyncs, deadline: self.now + ELECTION_MAX, leader: None, usual_delay, distant });
 
         let restarts_all = self.random.below(2) == 0;
         for at in self.majority.clone() {
@@ -88,7 +93,12 @@ impl World {
             election.leader = term.map(|term| (term, self.now));
         }
         match election.leader {
-            Some((_, since)) if self.now >= since + LEAD_MIN => self.phase = Phase::Over,
+            Some((_, since)) if self.now >= since + LEAD_MIN => {
+                self.plan.network.delay = election.usual_delay;
+                self.plan.distant = election.distant;
+                self.slow_election = None;
+                return self.begin_healing();
+            }
             None if self.now >= election.deadline => {
                 let property = "a majority with slow disks and links elects a leader";
                 return Err(Violation { property, what: self.describe_nodes() });

@@ -98,3 +98,23 @@ impl Trace {
         self.lines.iter().map(String::as_str)
     }
 }
+
+/// Prints the nodes' log among the events. Each line belongs to the turn that the next event names.
+pub fn show_log() {
+    struct Console;
+
+    impl log::Log for Console {
+        fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+            true
+        }
+
+        fn log(&self, record: &log::Record<'_>) {
+            println!("{:13} {:<8} {}", "", record.level(), record.args());
+        }
+
+        fn flush(&self) {}
+    }
+
+    log::set_logger(&Console).expect("nobody else sets a logger");
+    log::set_max_level(log::LevelFilter::Info);
+}

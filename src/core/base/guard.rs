@@ -158,6 +158,8 @@ guards! {
     MovedCopyRefused,
     /// A node also tries the address at which another node reaches a peer.
     AddressesPassedOn,
+    /// A link stays when the log notes the address that the link leads to.
+    FollowedMoveKeepsLink,
     /// A node that has formed a cluster alone stops serving when a member of another cluster lists it.
     WrongClusterWithdraws,
     /// A node with TLS believes in another cluster only if a node's certificate vouches for it.
@@ -192,6 +194,10 @@ guards! {
     OnlyNewDirectoryRejoins,
     /// A rejoin waits until the old directory has been silent for a while.
     RejoinAfterSilence,
+    /// A leader tells the distance of a node that waits for a vote from a backlog.
+    DistanceAllowed,
+    /// A node dials a new directory that has met the old process under its id.
+    SuccessorDialed,
     /// When a change of the members is cut from the log, the members before it count again.
     CutMembersForgotten,
     /// A leader that is no longer a voter leads until that change is committed, and not longer.
@@ -376,6 +382,8 @@ guards! {
     // ---- snapshots and levels ----------------------------------------------------------------------------------
     /// A leader raises the feature level only after every member has announced that it can read it.
     LevelByAll,
+    /// A learner that has never started holds back no feature level.
+    UnstartedLearnerSkipped,
     /// A data directory gets its new format before the first entry that older versions can't read.
     FormatRaisedFirst,
     /// A restored backup is a cluster of its own.
@@ -444,6 +452,8 @@ guards! {
     KeepAliveConfirmed,
     /// A keep-alive without a write needs the same permission as a keep-alive in the log.
     KeepAlivePermitted,
+    /// A user's other requests don't use up the rate of its keep-alives.
+    KeepAliveRateApart,
     /// A connection's keep-alives and its other writes are never in flight together.
     KeepAliveOrdered,
     /// The leader renews a lease without a write only if the log has marked that lease.
@@ -466,6 +476,8 @@ guards! {
     InheritedLeaseGetsTtl,
     /// Below `KEPT_GRACE_LEVEL`, that extension uses up the lease's grace period.
     InheritedLeaseExtendedOnce,
+    /// From `KEPT_GRACE_LEVEL` on, the lease keeps its grace period.
+    GraceKeptAtFailover,
     /// A backup gives a marked lease its full TTL.
     BackupRenewsMarkedLease,
     /// A poll for trimmed revisions is refused.

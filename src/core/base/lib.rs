@@ -13,6 +13,7 @@
 //! | `quantity`, `text`, `words` | durations, sizes and files as people write them; numbers, ids and paths in sentences |
 //! | `options` | the options that messages name, and each front end's names for them |
 //! | `limits`, `guard` | the constants of formats; the safety rules that tests can remove |
+//! | `lowered_limits` | the limits that the simulator can lower |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -22,6 +23,8 @@ pub mod entry;
 pub mod guard;
 pub mod ids;
 pub mod limits;
+#[doc(hidden)]
+pub mod lowered_limits;
 pub mod members;
 pub mod moment;
 pub mod options;

@@ -23,6 +23,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     RESULT_OVERHEAD_BYTES, SESSION_BYTES_MAX, SESSION_RESULTS_MAX, SESSIONS_BYTES_MAX, SESSIONS_MAX,
 };
+use raftkv_base::lowered_limits::{LoweredLimit, lowered};
 
 use super::auxiliary::{self, AuxiliaryItem};
 use super::digest::Digest;
@@ -317,7 +318,7 @@ impl Sessions {
     }
 
     fn evict_excess(&mut self) {
-        while self.table.len() > SESSIONS_MAX {
+        while self.table.len() as u64 > lowered(LoweredLimit::Sessions, SESSIONS_MAX as u64) {
             let (_, &id) = self.by_use.first_key_value().expect("a session exceeds the limit");
             self.remove(id);
         }

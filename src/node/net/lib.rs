@@ -99,6 +99,8 @@ pub use peers::addresses::PeerAddresses;
 pub use peers::dial::Backoff;
 pub use peers::handshake::Me;
 pub use peers::link_queue::{LinkQueue, QueueFull, Urgency};
+#[doc(hidden)]
+pub use peers::links::{ForwardedRequest, HelloSource, Link, LinkIo, LinkSettings, Links};
 pub use peers::query::{MemberQuery, QueryAnswer, QueryError};
 pub use pipeline::request_queue::{PendingRequest, RequestQueue};
 pub use pipeline::{OtherSide, RequestPipeline};

@@ -12,6 +12,7 @@
 //! | module | content |
 //! |---|---|
 //! | `consensus`, `wal`, `background` | the three threads in the table above |
+//! | `assembly` | builds their structs from the settings, for the server and for the simulator |
 //! | `passwords`, `scripts` | the threads that hash passwords and run Redis's scripts |
 //! | `event_sink`, `end` | the ways from a thread to the others; the reason why a node ends |
 //! | `logging` | the log lines for the operator |
@@ -19,6 +20,7 @@
 //! | `recovered_state` | loads everything that a stopped node has, for `raftkv recover` |
 //! | `limits` | the limits of this crate |
 
+pub mod assembly;
 pub mod background;
 pub mod consensus;
 pub mod end;

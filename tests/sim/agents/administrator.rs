@@ -14,10 +14,11 @@ use super::super::checkers::rights::Rights;
 use super::super::checkers::users::Users;
 use super::super::checkers::{Verdict, Violation};
 use super::super::faults::Fault;
-use super::super::plan::MILLI;
+use super::super::features::Feature;
+use super::super::plan::{MILLI, Plan};
 use super::super::world::{Time, World};
 use super::user::{HOME, KEYS, NAMES, home_of, rights_in};
-use super::{Behaviour, Call};
+use super::{AGENTS_USER, Behaviour, Call};
 
 const ROLES: [&str; 2] = ["one", "two"];
 
@@ -40,10 +41,14 @@ fn add_user(name: &str, roles: &[&str]) -> AccessChange {
 }
 
 /// The next step that the cluster lacks, at the start or after a removal.
-fn repair(users: &Users) -> Option<AccessChange> {
+fn repair(plan: &Plan, users: &Users) -> Option<AccessChange> {
     let Some(root) = users.users.get(ROOT) else { return Some(add_user(ROOT, &[ROOT])) };
     if root.credentials.is_empty() {
         return Some(add_token(ROOT, "own".into(), &root_token()));
+    }
+    if !users.users.contains_key(AGENTS_USER) {
+        let (name, requests_per_second) = (AGENTS_USER.into(), plan.requests_per_second.unwrap_or(0));
+        return Some(AddUser(NewUser { name, requests_per_second, roles: vec![ROOT.into()], ..NewUser::default() }));
     }
     if !users.is_on {
         return Some(SetMode(AccessMode::On));
@@ -51,8 +56,14 @@ fn repair(users: &Users) -> Option<AccessChange> {
     if let Some(role) = ROLES.into_iter().find(|role| !users.roles.contains_key(*role)) {
         return Some(AddRole { role: role.into() });
     }
-    let absent = NAMES.into_iter().find(|name| !users.users.contains_key(*name));
-    absent.map(|name| add_user(name, &ROLES))
+    if let Some(name) = NAMES.into_iter().find(|name| !users.users.contains_key(*name)) {
+        return Some(add_user(name, &[ROLES[0], ROLES[1], "home"]));
+    }
+    (plan.has(Feature::Quotas) && users.quota.is_none()).then(|| set_quota(1))
+}
+
+fn set_quota(keys: u64) -> AccessChange {
+    SetQuota { prefix: HOME.into(), quota: Quota { bytes: 0, keys } }
 }
 
 /// A token, or sometimes a password. `number` is unique in the run.
@@ -80,7 +91,7 @@ fn draw_change(rights: &mut Rights, random: &mut Random, number: u64) -> AccessC
     match (random.below(32), token, users.roles[&role].first()) {
         (0, ..) => RemoveUser { user },
         (1, ..) => RemoveRole { role },
-        (2, ..) => SetQuota { prefix: HOME.into(), quota: Quota { bytes: 0, keys: random.within(1, 2) } },
+        (2, ..) if users.quota.is_some() => set_quota(random.within(1, 2)),
         (3..5, ..) => issue(rights, random, name, number),
         (5..8, Some(label), _) => RemoveToken { user, label },
         (8..11, ..) if model.roles.contains(&held) => RevokeRole { user, role: held },
@@ -100,7 +111,8 @@ impl Behaviour for Administrator {
         if !self.is_logged_in && rights.users().is_on {
             return Request::Login(Box::new(Credentials::token(root_token())));
         }
-        let change = repair(rights.users()).unwrap_or_else(|| draw_change(rights, &mut world.random, world.asked));
+        let change =
+            repair(&world.plan, rights.users()).unwrap_or_else(|| draw_change(rights, &mut world.random, world.asked));
         Instruction::from(change).into()
     }
 
@@ -115,7 +127,16 @@ impl Behaviour for Administrator {
             }
             _ => {}
         }
-        Ok(world.random.skewed(MILLI, 600 * MILLI))
+        let is_set_up = repair(&world.plan, rights_in(&mut world.checks).users()).is_none();
+        Ok(if is_set_up { world.random.skewed(MILLI, 600 * MILLI) } else { MILLI })
+    }
+
+    fn has_work(&self, world: &mut World) -> bool {
+        world.faults_are_on
+    }
+
+    fn certificate(&self) -> Option<&'static str> {
+        None
     }
 
     fn on_connected(&mut self) {

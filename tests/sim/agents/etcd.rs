@@ -157,6 +157,9 @@ impl EtcdAgent {
         if wake != self.wake || !world.faults_are_on {
             return;
         }
+        if !world.has_its_users() {
+            return self.rest(world);
+        }
         if self.asked.is_some() || world.random.below(8) == 0 {
             self.hang_up(world);
         }
@@ -191,10 +194,12 @@ impl EtcdAgent {
         if let Some(sentence) = answer["error"].as_str() {
             world.refused += 1;
             let is_trimmed = matches!(asked, Asked::Range(_)) && sentence.ends_with("has been compacted");
+            // A node that lags does not know the user of the certificate.
+            let lacks_user = world.root_certificate().is_some() && sentence.ends_with("user name is empty");
             // The other two codes are those of gRPC for a lack of space, and for an unavailable node.
             return ensure(
                 "an answer fits its request",
-                is_trimmed || answer["code"] == 8 || answer["code"] == 14,
+                is_trimmed || lacks_user || answer["code"] == 8 || answer["code"] == 14,
                 told,
             );
         }

@@ -1,14 +1,16 @@
 //! *Agents* are the clients that use leases, watches, locks, routines and scripts. Each answer decides an agent's next request.
 //!
 //! This file has their connections, and passes their writes to the checkers. An agent speaks frames, and has one open
-//! request at most. Only the agents in `etcd` speak HTTP, and have connections of their own. The agents stop when the faults end.
+//! request at most. Only the agents in `etcd` speak HTTP, and have connections of their own. Most agents stop when the faults end.
 
 mod administrator;
 mod candidate;
 mod counter;
 mod etcd;
+mod filler;
 mod holder;
 mod scripter;
+mod steady_holder;
 mod tenant;
 mod user;
 mod watcher;
@@ -23,8 +25,10 @@ use self::administrator::Administrator;
 use self::candidate::LockCandidate;
 use self::counter::Counter;
 pub use self::etcd::{ETCD_PREFIX, EtcdAgent, FIRST_ETCD_AGENT};
+use self::filler::Filler;
 use self::holder::Holder;
 use self::scripter::Scripter;
+use self::steady_holder::SteadyHolder;
 use self::tenant::Tenant;
 use self::user::User;
 use self::watcher::Watcher;
@@ -36,6 +40,7 @@ use super::checkers::transactions::TAG_PREFIX;
 use super::checkers::{Verdict, Violation, ensure};
 use super::client::{Parcel, is_about_cluster};
 use super::faults::Fault;
+use super::features::Feature;
 use super::plan::{MILLI, SECOND};
 use super::trace::Kind;
 use super::world::{Event, Time, World};
@@ -44,6 +49,10 @@ use super::world::{Event, Time, World};
 pub const FIRST_AGENT: usize = 100;
 /// An agent leaves a node whose answer is this late.
 const WAIT_MAX: Time = SECOND;
+/// An agent without work looks again after this time.
+const IDLE_PAUSE: Time = 250 * MILLI;
+/// In a run with users, most agents have the certificate of this user. It has all rights, but may have a rate limit.
+const AGENTS_USER: &str = "shop";
 
 trait Behaviour {
     fn request(&mut self, world: &mut World) -> Request;
@@ -56,7 +65,18 @@ trait Behaviour {
         None
     }
 
+    fn has_work(&self, world: &mut World) -> bool {
+        world.faults_are_on && world.has_its_users()
+    }
+
+    /// The user that the agent's certificate names in a run with users. `None`: the agent logs in by itself.
+    fn certificate(&self) -> Option<&'static str> {
+        Some(AGENTS_USER)
+    }
+
     fn on_connected(&mut self) {}
+
+    fn on_no_space(&mut self) {}
 
     fn on_sent(&self, world: &mut World, request: &Request) {
         if request.is_write() {
@@ -77,6 +97,8 @@ trait Behaviour {
 /// A request, and the state of the world when the agent sent it.
 struct Call {
     request: Request,
+    conn: u32,
+    sent_at: Time,
     floor: Revision,
     committed: LogIndex,
     by_fastest_clock: Time,
@@ -130,11 +152,15 @@ impl Agent {
             self.behaviour.on_connected();
             let allowed = world.reachable();
             let at = wanted.unwrap_or_else(|| allowed[world.random.index(allowed.len())]);
-            world.open_connection(FIRST_AGENT + self.who, at)
+            let certificate = world.root_certificate().and(self.behaviour.certificate());
+            world.open_connection_as(FIRST_AGENT + self.who, at, certificate)
         })
     }
 
     fn ask(&mut self, world: &mut World) {
+        if !self.behaviour.has_work(world) {
+            return self.sleep(world, IDLE_PAUSE);
+        }
         let (conn, request) = (self.connect(world), self.behaviour.request(world));
         let (who, node) = (self.who, world.conns[conn as usize].at + 1);
         world.trace.note(world.now, 0, Kind::Ask, who as u64, format_args!("agent {who} to n{node}: {request:?}"));
@@ -147,6 +173,8 @@ impl Agent {
         self.sleep(world, wait + WAIT_MAX);
         self.call = Some(Call {
             request,
+            conn,
+            sent_at: world.now,
             floor: world.checks.linear.floor(),
             committed: world.checks.commit.last(),
             by_fastest_clock: world.clocks.fastest(world.now),
@@ -175,9 +203,17 @@ impl Agent {
     fn on_answer(&mut self, world: &mut World, answer: &Answer) -> Verdict {
         let (who, call) = (self.who, self.call.take().expect("a node answers each request once"));
         world.trace.note(world.now, 0, Kind::Answer, who as u64, format_args!("agent {who}: {answer:?}"));
+        let has_certificate = self.behaviour.certificate().is_some();
         match *answer {
             Err(ErrorCode::OutcomeUnknown) => self.retry_later(world),
-            Err(code) if is_about_cluster(code) => {
+            Err(code)
+                if is_about_cluster(code) || (has_certificate && world.is_about_cluster_with_certificate(code)) =>
+            {
+                if code == ErrorCode::NoSpace {
+                    world.on_no_space(&call.request, call.sent_at)?;
+                    self.behaviour.on_no_space();
+                }
+                world.tally.add(Fault::RateLimited, u64::from(code == ErrorCode::RateLimited));
                 world.refused += 1;
                 world.tally.add(Fault::ExpiryAfterUpgrade, u64::from(code == ErrorCode::UpgradeNeeded));
                 self.behaviour.on_refused(world, &call.request)?;
@@ -245,34 +281,41 @@ impl Call {
 
 impl World {
     pub fn start_agents(&mut self) {
-        let behaviours: [Box<dyn Behaviour>; 14] = [
-            Box::<Counter>::default(),
-            Box::new(Scripter),
-            Box::new(Scripter),
-            Box::<Tenant>::default(),
-            Box::<Tenant>::default(),
-            Box::<Holder>::default(),
-            Box::<Watcher>::default(),
-            Box::new(Watcher::of_laggards()),
-            Box::new(Watcher::in_crowd()),
-            Box::new(Watcher::in_crowd()),
-            Box::new(Watcher::in_crowd()),
-            Box::<LockCandidate>::default(),
-            Box::<LockCandidate>::default(),
-            Box::<LockCandidate>::default(),
-        ];
-        self.add_agents(behaviours);
-        self.etcd_agents = (FIRST_ETCD_AGENT..FIRST_ETCD_AGENT + 2).map(|who| EtcdAgent::start(who, self)).collect();
+        if self.plan.has(Feature::Users) {
+            self.add_agents([Administrator::default()]);
+            self.add_agents(user::ALL.map(|(name, job)| User::new(name, job)));
+        }
+        if self.plan.has(Feature::Routines) {
+            self.add_agents([Counter::default()]);
+            self.add_agents([Scripter, Scripter]);
+            self.etcd_agents =
+                (FIRST_ETCD_AGENT..FIRST_ETCD_AGENT + 2).map(|who| EtcdAgent::start(who, self)).collect();
+        }
+        if self.plan.has(Feature::KeptLeases) {
+            self.add_agents([Tenant::default(), Tenant::default()]);
+            self.add_agents([Holder::default()]);
+            self.add_agents([SteadyHolder::default()]);
+        }
+        if self.plan.has(Feature::Watches) {
+            self.add_agents([
+                Watcher::default(),
+                Watcher::of_laggards(),
+                Watcher::in_crowd(),
+                Watcher::in_crowd(),
+                Watcher::in_crowd(),
+            ]);
+        }
+        if self.plan.has(Feature::Locks) {
+            self.add_agents([(); 3].map(|()| LockCandidate::default()));
+        }
+        if self.plan.features.has_any(&Filler::FEATURES) {
+            self.add_agents([Filler::default()]);
+        }
     }
 
-    pub fn start_users(&mut self) {
-        self.add_agents([Box::<Administrator>::default() as Box<dyn Behaviour>]);
-        self.add_agents(user::ALL.map(|(name, job)| Box::new(User::new(name, job)) as Box<dyn Behaviour>));
-    }
-
-    fn add_agents(&mut self, behaviours: impl IntoIterator<Item = Box<dyn Behaviour>>) {
+    fn add_agents(&mut self, behaviours: impl IntoIterator<Item = impl Behaviour + 'static>) {
         for behaviour in behaviours {
-            let who = self.agents.len();
+            let (who, behaviour) = (self.agents.len(), Box::new(behaviour));
             let mut agent = Agent { who, behaviour, conn: None, input: BytesMut::new(), call: None, wake: 0 };
             agent.retry_later(self);
             self.agents.push(agent);
@@ -282,7 +325,7 @@ impl World {
     pub fn on_agent_wake(&mut self, who: usize, wake: u64) {
         if who >= FIRST_ETCD_AGENT {
             self.with_etcd_agent(who, |agent, world| agent.on_wake(world, wake));
-        } else if self.agents[who].wake == wake && self.faults_are_on {
+        } else if self.agents[who].wake == wake {
             self.with_agent(who, Agent::ask);
         }
     }

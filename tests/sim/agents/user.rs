@@ -246,10 +246,14 @@ impl Behaviour for User {
 
     fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
         let rights = rights_in(&mut world.checks);
-        let owner = || rights.owner_of(&self.credential).expect("the user has logged in");
+        let owner = rights.owner_of(&self.credential);
+        let owner = || owner.expect("the user has logged in");
         match answer {
             Ok(Outcome::LoggedIn(identity)) => {
                 self.is_logged_in = identity.user == self.name;
+                if self.is_logged_in {
+                    rights.callers.insert(world.conns[call.conn as usize].caller.0, self.credential.clone());
+                }
                 let by_password = matches!(&call.request, Request::Login(credentials) if !credentials.user.is_empty());
                 world.tally.add(Fault::PasswordAccepted, by_password.into());
             }
@@ -265,6 +269,14 @@ impl Behaviour for User {
             Ok(_) => {}
         }
         Ok(world.random.skewed(5 * MILLI, 600 * MILLI))
+    }
+
+    fn has_work(&self, world: &mut World) -> bool {
+        world.faults_are_on
+    }
+
+    fn certificate(&self) -> Option<&'static str> {
+        None
     }
 
     fn on_connected(&mut self) {

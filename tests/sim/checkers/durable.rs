@@ -58,6 +58,13 @@ impl Shadow {
         std::mem::replace(self, Shadow { former, ..other })
     }
 
+    /// A second process has used a directory of this node, whose log `other` has followed. Returns the shadow of that directory.
+    pub fn take_back(&mut self, mut other: Shadow) -> Shadow {
+        self.former.append(&mut other.former);
+        self.former.extend(other.instance.map(|instance| (instance, other.durable.clone())));
+        other
+    }
+
     /// The term of the entry before `index`, in the log that the wal got.
     pub fn term_before(&self, index: LogIndex) -> Option<Term> {
         match index.0 as usize {
@@ -121,8 +128,7 @@ pub fn on_persisted(id: NodeId, unsynced: Option<String>) -> Verdict {
 /// have counted by any of `deciding`.
 pub fn on_committed(index: LogIndex, term: Term, deciding: &[Arc<Members>], shadows: &[Shadow]) -> Verdict {
     let holds = |member: &Member| {
-        let shadow = &shadows[member.id.get() as usize - 1];
-        member.instance.is_some_and(|instance| shadow.holds(instance, index, term))
+        member.instance.is_some_and(|instance| shadows.iter().any(|shadow| shadow.holds(instance, index, term)))
     };
     ensure(PROPERTY, deciding.iter().any(|members| is_quorum(members, holds)), || {
         let members = deciding.last().into_iter().flat_map(|members| members.all());

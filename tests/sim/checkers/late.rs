@@ -1,18 +1,17 @@
 //! While a leader runs undisturbed, no key or lease lasts longer than twice its time to live.
 //!
-//! A leader is *undisturbed* while it can propose, and neither its next turn nor its next commit is late.
-//!
 //! A marked lease counts from the last keep-alive that any node has taken, and may last one more time to live. A failover may
 //! add that time, and so may the wait for the confirmation of that keep-alive.
 
 use std::collections::BTreeMap;
 
-use raftkv_base::{LeaseId, LogIndex, Term};
+use raftkv_base::LeaseId;
 use raftkv_replica::Replica;
 
 use super::super::plan::MILLI;
 use super::super::world::Time;
 use super::lifetimes::{CountdownState, Lifetimes, Mortal};
+use super::steadiness::Steadiness;
 use super::{Verdict, ensure};
 
 /// A longer wait for a turn or a commit is a disturbance.
@@ -22,10 +21,7 @@ pub const TTL_MIN_MS: u64 = 5 * DELAY_MAX / MILLI;
 
 #[derive(Default)]
 pub struct Late {
-    term: Term,
-    undisturbed_from: Time,
-    /// The leader's last entry at some time. The mark moves on after the leader has applied that entry.
-    mark: (LogIndex, Time),
+    steadiness: Steadiness<DELAY_MAX>,
     /// The start of each countdown, as a stamp and in simulated time.
     began: BTreeMap<Mortal, (u64, Time)>,
     /// The expiries of lifetimes without any disturbance.
@@ -45,29 +41,19 @@ impl Late {
     /// Call this before the model runs an expiry.
     pub fn on_expiry(&mut self, lifetimes: &Lifetimes) {
         let began = lifetimes.overdue().filter_map(|mortal| self.began.remove(mortal));
-        self.ends_checked += began.filter(|(_, at)| *at >= self.undisturbed_from).count() as u64;
+        self.ends_checked += began.filter(|(_, at)| *at >= self.steadiness.since()).count() as u64;
     }
 
     pub fn on_leader_turn(&mut self, now: Time, leader: &Replica, lifetimes: &Lifetimes) -> Verdict {
-        let view = leader.view();
-        if view.term < self.term {
+        if !self.steadiness.on_leader_turn(now, leader) {
             return Ok(());
-        }
-        // A leader that hands over names no leader.
-        let can_propose = view.leader.is_some() && leader.is_intact() && leader.short_of_space().next().is_none();
-        let is_new = std::mem::replace(&mut self.term, view.term) < view.term;
-        if is_new || now > self.mark.1 + DELAY_MAX || !can_propose {
-            self.undisturbed_from = now;
-        }
-        if is_new || leader.applied() >= self.mark.0 {
-            self.mark = (view.last, now);
         }
         lifetimes.countdowns.iter().try_for_each(|(mortal, countdown)| {
             let began = self.began.entry(mortal.clone()).or_insert((countdown.from_ms, now));
             if began.0 != countdown.from_ms {
                 *began = (countdown.from_ms, now);
             }
-            let age = now.saturating_sub(began.1.max(self.undisturbed_from));
+            let age = now.saturating_sub(began.1.max(self.steadiness.since()));
             let ttls_max = if countdown.state == CountdownState::Marked { 3 } else { 2 };
             ensure(
                 "an undisturbed leader ends lifetimes in time",

@@ -1,5 +1,6 @@
 //! No node gets an entry that its program can't read, and no older program opens a directory with such an entry.
 
+use raftkv_api::release::UpgradeHold;
 use raftkv_base::limits::{
     ACCESS_ENVELOPE_VERSION, ACCESS_LEVEL, CALLERS_ENVELOPE_VERSION, COMPARISONS_ENVELOPE_VERSION, COMPARISONS_LEVEL,
     ENVELOPE_VERSION, ETCD_ENVELOPE_VERSION, ETCD_LEVEL, EXPIRY_ENVELOPE_VERSION, EXPIRY_LEVEL,
@@ -16,7 +17,7 @@ use super::{Verdict, ensure};
 pub fn on_entry(id: NodeId, level: u32, entry: &Entry) -> Verdict {
     let needed = match entry.kind {
         EntryKind::Level => announced_by(entry).max(SNAPSHOTS_LEVEL),
-        EntryKind::Commands if level < WRITE_ORDER_LEVEL => level_of_envelope(entry),
+        EntryKind::Commands if level < LOGGED_RENEWALS_LEVEL => level_of_envelope(entry),
         EntryKind::Members if Members::decode(&entry.data).is_ok_and(|members| is_rejoin(&members)) => REJOIN_LEVEL,
         // Older programs can read the entry if it names no joining nodes.
         EntryKind::Members if Members::decode(&entry.data).is_ok_and(|members| !members.joining.is_empty()) => {
@@ -26,6 +27,13 @@ pub fn on_entry(id: NodeId, level: u32, entry: &Entry) -> Verdict {
     };
     ensure("every member can read what is in the log", level >= needed, || {
         format!("node {id} knows feature levels up to {level}, and gets entry {} of level {needed}", entry.index)
+    })
+}
+
+/// The cluster has committed `level` while its member `id` has this hold.
+pub fn on_raised(level: u32, id: NodeId, hold: UpgradeHold) -> Verdict {
+    ensure("a hold keeps the feature level down", level <= hold.level, || {
+        format!("level {level} is committed, and node {id} holds the upgrade at {}", hold.release)
     })
 }
 

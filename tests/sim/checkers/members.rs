@@ -52,6 +52,13 @@ pub fn is_quorum(members: &Members, is_in: impl Fn(&Member) -> bool) -> bool {
     is_majority(&members.voters) && (!members.is_joint() || is_majority(&members.outgoing))
 }
 
+/// The outgoing voters leave, with their profiles.
+fn after_joint_entry(joint: &Members) -> Members {
+    let mut members = Members { outgoing: Vec::new(), ..joint.clone() };
+    members.profiles.retain(|id, _| joint.voters.iter().chain(&joint.learners).any(|member| member.id == *id));
+    members
+}
+
 fn votes(set: &[Member]) -> Vec<(u32, Option<InstanceId>)> {
     set.iter().map(|member| (member.id.get(), member.instance)).collect()
 }
@@ -75,7 +82,7 @@ impl Change {
 }
 
 /// Node `id` was elected with these members in its log. Two leaders in one term would take two processes with that id at once,
-/// which no run has. So this checks the rule itself, and not its consequences.
+/// which is rare. So this checks the rule itself, and not its consequences.
 pub fn on_leader(id: NodeId, term: Term, members: &Members) -> Verdict {
     ensure("no directory is elected while its rejoin is joint", !members.is_rejoining(id), || {
         format!("node {id} leads term {term} with {members:?}")
@@ -85,6 +92,11 @@ pub fn on_leader(id: NodeId, term: Term, members: &Members) -> Verdict {
 impl Roster {
     pub fn new(has_fixed_ids: bool) -> Roster {
         Roster { has_fixed_ids, ..Roster::default() }
+    }
+
+    /// The operator begins to ask for changes.
+    pub fn allow_changes(&mut self) {
+        self.has_fixed_ids = false;
     }
 
     pub fn has_named(&self, instance: InstanceId) -> bool {
@@ -115,7 +127,7 @@ impl Roster {
         let members = Arc::new(members);
         if let Some(before) = self.committed.replace(Arc::clone(&members)) {
             let is_next = match (before.is_joint(), members.is_joint()) {
-                (true, _) => *members == Members { outgoing: Vec::new(), ..Members::clone(&before) },
+                (true, _) => *members == after_joint_entry(&before),
                 (false, true) => votes(&members.outgoing) == votes(&before.voters),
                 (false, false) => votes(&members.voters) == votes(&before.voters),
             };
@@ -153,8 +165,9 @@ impl Roster {
         let is_new =
             |voter: &&Member| members.is_joint() && !members.outgoing.iter().any(|old| old.instance == voter.instance);
         members.voters.iter().filter(is_new).try_for_each(|voter| {
-            let shadow = &shadows[voter.id.get() as usize - 1];
-            let has_log = voter.instance.is_some_and(|instance| shadow.holds_term(instance, entry.term));
+            let has_log = voter
+                .instance
+                .is_some_and(|instance| shadows.iter().any(|shadow| shadow.holds_term(instance, entry.term)));
             ensure("a new voter has got the log", has_log, || {
                 format!(
                     "entry {} makes node {} a voter, and its log has no entry of term {}",

@@ -17,3 +17,10 @@ pub fn on_log(id: NodeId, (held, none_may_go): (usize, bool), bound: usize) -> V
         format!("node {id} holds {held} bytes of entries, the limit is {bound}, and some could be dropped")
     })
 }
+
+/// The data and the history fit into the node's memory.
+pub fn on_state(id: NodeId, state_bytes: u64, limit_bytes: u64) -> Verdict {
+    ensure("no node outgrows its memory", state_bytes <= limit_bytes, || {
+        format!("the state of node {id} takes {state_bytes} bytes, and its memory has {limit_bytes}")
+    })
+}

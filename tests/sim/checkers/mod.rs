@@ -3,10 +3,12 @@
 //! Each checker is told what has happened, and returns a violation if that breaks its property. The first violation
 //! ends the run.
 
+pub mod bulk;
 pub mod commit;
 pub mod completeness;
 pub mod durable;
 pub mod early;
+pub mod holders;
 pub mod keep_alives;
 pub mod late;
 pub mod leaders;
@@ -21,13 +23,16 @@ pub mod memory;
 pub mod model;
 pub mod order;
 pub mod past;
+pub mod reconnections;
 pub mod recovery;
+pub mod refusals;
 pub mod replies;
 pub mod rights;
 pub mod scripts;
 pub mod sessions;
 pub mod shares;
 pub mod state;
+pub mod steadiness;
 pub mod transactions;
 pub mod users;
 pub mod watches;

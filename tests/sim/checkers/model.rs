@@ -32,6 +32,8 @@ pub struct Model {
     pub lifetimes: Lifetimes,
     /// Sessions and leases share one series of ids.
     last_id: u64,
+    /// The revision of the last compaction.
+    pub compacted: Option<Revision>,
 }
 
 impl Model {
@@ -95,11 +97,21 @@ impl Model {
     /// Deletes the keys of `ended` at one revision, and returns their number.
     fn end(&mut self, ended: &[Mortal]) -> u64 {
         let keys = self.lifetimes.end(ended);
+        self.delete_keys(&keys);
+        keys.len() as u64
+    }
+
+    /// Deletes present keys at one revision.
+    pub fn delete_keys(&mut self, keys: &[Bytes]) {
         self.revision.0 += u64::from(!keys.is_empty());
-        for key in &keys {
+        for key in keys {
             self.keys.entry(key.clone()).or_default().push((self.revision, None));
         }
-        keys.len() as u64
+    }
+
+    /// A write changes keys that this model does not keep.
+    pub fn skip_revision(&mut self) {
+        self.revision = self.revision.next();
     }
 
     fn run_lease(&mut self, command: LeaseCommand, after: SessionId) -> Result<LeaseResult, ErrorCode> {
@@ -152,10 +164,14 @@ impl Model {
         })
     }
 
-    /// Runs a routine that a node has made: the leader by itself, or the gateway for a client. Returns false for any other.
+    /// Runs a routine that no checker has seen before: a compaction, or one that the leader or the gateway has made. Returns false for any other.
     pub fn run_unsent(&mut self, root: &Instruction) -> bool {
         match root {
             Instruction::BeginRevisions => self.revision = self.revision.max(Revision(1)),
+            Instruction::Compact(revision) if *revision <= self.revision => {
+                self.compacted = self.compacted.max(Some(*revision))
+            }
+            Instruction::Compact(_) => {}
             Instruction::ExtendLeases { now_ms } => self.lifetimes.extend_leases(*now_ms),
             Instruction::RemoveMarks(leases) => self.lifetimes.remove_marks(leases),
             Instruction::RemoveAllMarks => self.lifetimes.remove_all_marks(),
@@ -269,6 +285,7 @@ impl WorkingCopy {
                 InstructionResult::Number(self.delete(|key| part.keys.contains(key)) as i64)
             }
             Instruction::HoldHistory
+            | Instruction::RequireRead(_)
             | Instruction::CompareInSlices
             | Instruction::KeepWriteOrder
             | Instruction::DeleteList(_) => InstructionResult::Done,

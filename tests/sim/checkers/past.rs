@@ -1,5 +1,5 @@
 //! A read of a past revision finds the model's state at that revision. Only a committed trim makes a revision
-//! unreadable, or a damaged or full disk that costs a node its history files. A crash or an install alone loses no history.
+//! unreadable, a damaged or full disk that costs a node its history files, or a shortage of memory. A crash or an install alone loses no history.
 
 use raftkv_api::{ErrorCode, Request};
 use raftkv_base::Revision;
@@ -14,10 +14,14 @@ const PROPERTY: &str = "a past revision reads as it was, until an entry trims it
 pub struct Past {
     /// For the start of the history and each trim: the revision at that time, and the oldest revision left.
     trims: Vec<(Revision, Revision)>,
-    /// Some disk was damaged or full. Its node may pass a loss on to others with a snapshot.
-    has_disk_fault: bool,
+    /// Some disk was damaged or full, or some memory was short. That node may pass a loss on to others with a snapshot.
+    may_have_loss: bool,
     /// Some node has lost the history before this revision.
     lost_before: Revision,
+    /// The highest trim in any log, whether it is committed or not.
+    proposed_trim: Revision,
+    /// A start has left out the history before this revision.
+    skipped_before: Revision,
 }
 
 /// The revision that a read asks for.
@@ -45,6 +49,18 @@ impl Past {
         self.trims.push((revision, oldest.max(self.oldest(revision))));
     }
 
+    pub fn on_trim_proposed(&mut self, oldest: Revision) {
+        self.proposed_trim = self.proposed_trim.max(oldest);
+    }
+
+    /// A start does not load the versions that a trim in its log will drop. It can't know yet whether that trim is committed.
+    pub fn on_start(&mut self, replica: &Replica) {
+        let oldest = replica.store().view().oldest_revision();
+        if oldest < self.proposed_trim {
+            self.skipped_before = self.skipped_before.max(oldest);
+        }
+    }
+
     pub fn trims(&self) -> u64 {
         self.trims.len().saturating_sub(1) as u64
     }
@@ -62,14 +78,25 @@ impl Past {
     }
 
     pub fn on_disk_fault(&mut self) {
-        self.has_disk_fault = true;
+        self.may_have_loss = true;
+    }
+
+    pub fn on_memory_short(&mut self) {
+        self.may_have_loss = true;
+    }
+
+    /// A cluster that keeps its history as etcd does trims up to `oldest`.
+    pub fn check_retention(&self, oldest: Revision, compacted: Option<Revision>) -> Verdict {
+        ensure("etcd's history stays until a compaction", self.may_have_loss || Some(oldest) <= compacted, || {
+            format!("the history is trimmed up to revision {oldest}, and the last compaction is {compacted:?}")
+        })
     }
 
     pub fn has_loss(&self) -> bool {
         self.lost_before > Revision::ZERO
     }
 
-    /// A node has loaded a state, or applied entries. It may lack revisions whose committed trim it has not applied yet.
+    /// A node has loaded a state, or ended a turn. It may lack revisions whose committed trim it has not applied yet.
     pub fn on_state(&mut self, model: &Model, replica: &Replica) -> Verdict {
         let store = replica.store();
         let oldest = store.view().oldest_revision();
@@ -78,9 +105,11 @@ impl Past {
             return Ok(());
         }
         self.lost_before = self.lost_before.max(oldest);
-        ensure("only a damaged or full disk loses history", self.has_disk_fault, || {
-            format!("the history of node {} begins at {oldest}, and that of the cluster at {trimmed}", replica.id())
-        })
+        ensure(
+            "only a bad disk or little memory loses history",
+            self.may_have_loss || oldest <= self.skipped_before,
+            || format!("the history of node {} begins at {oldest}, and that of the cluster at {trimmed}", replica.id()),
+        )
     }
 
     /// `floor`: the highest revision that any client knew when the read began.

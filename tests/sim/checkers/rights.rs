@@ -2,17 +2,21 @@
 //!
 //! The committed log gives only the order. The model judges each write for the credential of its sender, and not for the caller
 //! that the log names. An *era* is the time between two changes of the users.
+//!
+//! The limited users have keys and leases of their own. They share the revisions, the ids and the sessions with all other clients.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftkv_api::access::{AccessChange, Caller, Credentials, Permission};
 use raftkv_api::{Command, CommandKind, Instruction, LeaseCommand, Operation};
-use raftkv_base::{LeaseId, LogIndex, NodeId, Revision, SessionId};
+use raftkv_base::{LeaseId, LogIndex, Revision, SessionId};
 
+use super::model::Model;
+use super::sessions::SessionModel;
 use super::transactions::tag_of;
 use super::users::{Credential, Users};
-use super::{Verdict, ensure};
+use super::{Verdict, Violation, ensure};
 
 const REMOVED: &str = "no answer uses a right after its acknowledged removal";
 const GRANTED: &str = "an acknowledged right is not refused";
@@ -63,15 +67,14 @@ pub struct Rights {
     /// The leases and sessions that their clients know, each with the id of its user.
     pub leases: BTreeMap<LeaseId, u64>,
     pub sessions: BTreeMap<SessionId, u64>,
+    /// The credential behind the number by which the log names a limited user.
+    pub callers: BTreeMap<u64, Credential>,
     pub denied_at_apply: u64,
     /// By their tags.
     sent: BTreeMap<Bytes, Sent>,
     /// The present keys, each with its lease.
     keys: BTreeMap<Bytes, Option<LeaseId>>,
     values: BTreeMap<(Bytes, Revision), Option<Bytes>>,
-    revision: Revision,
-    /// The revision after each entry with commands.
-    revisions: BTreeMap<LogIndex, Revision>,
 }
 
 impl Default for Rights {
@@ -86,9 +89,23 @@ impl Default for Rights {
             sent: BTreeMap::new(),
             keys: BTreeMap::new(),
             values: BTreeMap::new(),
-            revision: Revision::ZERO,
-            revisions: BTreeMap::new(),
+            callers: BTreeMap::new(),
         }
+    }
+}
+
+/// The parts of the model that all clients share.
+pub struct SharedModel<'a> {
+    pub model: &'a mut Model,
+    pub sessions: &'a mut SessionModel,
+}
+
+/// A new session or lease of a limited user takes the next id.
+fn take_id(store: &mut SharedModel<'_>, kind: &CommandKind) {
+    match kind {
+        CommandKind::OpenSession { after } => _ = store.sessions.open(SessionId(store.model.next_id(*after))),
+        CommandKind::Lease { command: LeaseCommand::Grant { .. }, after } => _ = store.model.next_id(*after),
+        _ => {}
     }
 }
 
@@ -123,36 +140,46 @@ impl Rights {
 
     // ---- the log -----------------------------------------------------------------------------------------------
 
-    pub fn on_committed(&mut self, index: LogIndex, commands: &[Command]) -> Verdict {
-        let mut caller = Caller::ANONYMOUS;
-        for command in commands {
-            match (&command.kind, command.routine().map(|routine| routine.root())) {
-                (CommandKind::Caller(named), _) => caller = *named,
-                // Root sends its first changes without a user, and one of them may come late.
-                (_, Some(Instruction::ChangeAccess(_))) if caller.is_anonymous() && self.users().is_on => {}
-                (_, Some(Instruction::ChangeAccess(change))) => self.change(index, change),
-                _ => tag_in(command).map_or(Ok(()), |tag| self.commit(&tag))?,
-            }
+    /// Returns false if the command belongs to another checker, because the leader or a user with all rights has sent it.
+    pub fn on_committed(
+        &mut self,
+        store: &mut SharedModel<'_>,
+        index: LogIndex,
+        caller: Caller,
+        command: &Command,
+    ) -> Result<bool, Violation> {
+        if let Some(tag) = tag_in(command).filter(|tag| self.sent.contains_key(tag)) {
+            return self.commit(store, &tag).map(|()| true);
         }
-        self.revisions.insert(index, self.revision);
-        Ok(())
+        match (&command.kind, command.routine().map(|routine| routine.root())) {
+            (CommandKind::Trim { .. } | CommandKind::Expire, _) => return Ok(false),
+            // A request without a user may come late, or through a node that knows no users yet.
+            _ if caller.is_anonymous() && self.users().is_on => {}
+            (_, Some(Instruction::ChangeAccess(change))) => self.change(store.model.revision(), index, change),
+            (kind, _) => match self.callers.get(&caller.0) {
+                Some(credential) if self.users().user_of(credential).is_some() => take_id(store, kind),
+                Some(_) => {}
+                None => return Ok(false),
+            },
+        }
+        Ok(true)
     }
 
     /// The removal of a user ends its leases without keys.
-    fn change(&mut self, began: LogIndex, change: &AccessChange) {
+    fn change(&mut self, revision: Revision, began: LogIndex, change: &AccessChange) {
         let Some(users) = self.users().clone().after(change) else { return };
         if let AccessChange::RemoveUser { user } = change {
             let removed = self.users().users[user].id;
             self.leases.retain(|id, owner| *owner != removed || self.keys.values().any(|lease| *lease == Some(*id)));
         }
-        self.eras.last_mut().expect("the first era has no change").until = self.revision;
+        self.eras.last_mut().expect("the first era has no change").until = revision;
         self.eras.push(Era { users, began, until: Revision(u64::MAX), change: Some(change.clone()) });
     }
 
-    fn commit(&mut self, tag: &Bytes) -> Verdict {
+    fn commit(&mut self, store: &mut SharedModel<'_>, tag: &Bytes) -> Verdict {
         let mut sent = self.sent.remove(tag).expect("only the agents write");
         ensure(REFUSED, !sent.is_refused && sent.committed.is_none(), || format!("the log has {tag:?}: {sent:?}"))?;
-        let fate = self.run(&sent, tag);
+        let fate = self.run(store, &sent, tag);
         self.denied_at_apply += u64::from(fate == Fate::Denied);
         sent.committed = Some(fate);
         self.sent.insert(tag.clone(), sent);
@@ -163,7 +190,7 @@ impl Rights {
         self.keys.iter().filter(|(_, lease)| **lease == Some(id)).map(|(key, _)| key.clone()).collect()
     }
 
-    fn run(&mut self, Sent { credential, write, .. }: &Sent, tag: &Bytes) -> Fate {
+    fn run(&mut self, store: &mut SharedModel<'_>, Sent { credential, write, .. }: &Sent, tag: &Bytes) -> Fate {
         let users = self.users();
         let Some(user) = users.user_of(credential).map(|user| user.id) else { return Fate::Denied };
         let may_write = |key: &Bytes| users.allows(credential, Permission::writes, key);
@@ -176,18 +203,24 @@ impl Rights {
             Write::PutInLease(_, id) | Write::EndLease(id) if !self.leases.contains_key(id) => Fate::Failed,
             Write::PutInLease(_, id) | Write::EndLease(id) if self.leases[id] != user => Fate::Denied,
             Write::EndLease(id) if !self.keys_of(*id).iter().all(may_write) => Fate::Denied,
-            Write::PutInSession(_, id) if self.sessions[id] != user => Fate::Failed,
-            Write::Put(key) | Write::PutInSession(key, _) => self.put(key, tag, None),
-            Write::PutInLease(key, id) => self.put(key, tag, Some(*id)),
-            Write::Delete(key) => self.delete(Vec::from_iter(self.keys.contains_key(key).then(|| key.clone()))),
+            Write::PutInSession(_, id) if self.sessions[id] != user || !store.sessions.is_open(*id) => Fate::Failed,
+            Write::PutInSession(key, id) => {
+                store.sessions.note_use(*id);
+                self.put(store.model, key, tag, None)
+            }
+            Write::Put(key) => self.put(store.model, key, tag, None),
+            Write::PutInLease(key, id) => self.put(store.model, key, tag, Some(*id)),
+            Write::Delete(key) => {
+                self.delete(store.model, Vec::from_iter(self.keys.contains_key(key).then(|| key.clone())))
+            }
             Write::EndLease(id) => {
                 self.leases.remove(id);
-                self.delete(self.keys_of(*id))
+                self.delete(store.model, self.keys_of(*id))
             }
         }
     }
 
-    fn put(&mut self, key: &Bytes, value: &Bytes, lease: Option<LeaseId>) -> Fate {
+    fn put(&mut self, model: &mut Model, key: &Bytes, value: &Bytes, lease: Option<LeaseId>) -> Fate {
         if let Some((prefix, keys_max)) = &self.users().quota
             && key.starts_with(prefix)
             && !self.keys.contains_key(key)
@@ -195,27 +228,19 @@ impl Rights {
         {
             return Fate::Failed;
         }
-        self.revision = self.revision.next();
+        model.write(&Operation::Put { key: key.clone(), value: value.clone() });
         self.keys.insert(key.clone(), lease);
-        self.values.insert((key.clone(), self.revision), Some(value.clone()));
-        Fate::Done(self.revision)
+        self.values.insert((key.clone(), model.revision()), Some(value.clone()));
+        Fate::Done(model.revision())
     }
 
-    fn delete(&mut self, keys: Vec<Bytes>) -> Fate {
-        self.revision.0 += u64::from(!keys.is_empty());
+    fn delete(&mut self, model: &mut Model, keys: Vec<Bytes>) -> Fate {
+        model.delete_keys(&keys);
         for key in keys {
             self.keys.remove(&key);
-            self.values.insert((key, self.revision), None);
+            self.values.insert((key, model.revision()), None);
         }
-        Fate::Done(self.revision)
-    }
-
-    /// Each write with an effect makes a revision, also if its client never gets an answer.
-    pub fn on_applied(&self, id: NodeId, applied: LogIndex, revision: Revision) -> Verdict {
-        let expected = self.revisions.range(..=applied).next_back().map_or(Revision::ZERO, |(_, revision)| *revision);
-        ensure(JUDGED, revision == expected, || {
-            format!("after entry {applied}, node {id} has revision {revision}, and the model has {expected}")
-        })
+        Fate::Done(model.revision())
     }
 
     // ---- answers -----------------------------------------------------------------------------------------------

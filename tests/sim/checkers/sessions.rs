@@ -1,7 +1,7 @@
 //! Each numbered write takes effect at most once, and all its copies get the first answer until the client confirms it.
 //!
-//! This is the model of that rule; `transactions` compares the answers with it. No session expires here, because a run
-//! stays far below the limits on sessions.
+//! This is the model of that rule; `transactions` compares the answers with it. Above the limit on sessions, the one
+//! that was used least recently expires. A run stays far below the limits on their results.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,11 @@ use super::model::Answer;
 
 #[derive(Default)]
 pub struct SessionModel {
+    /// `None`: no run reaches the limit.
+    sessions_max: Option<u64>,
+    /// The open sessions, the one with the oldest use first.
+    by_use: Vec<SessionId>,
+    pub evictions: u64,
     /// The highest confirmed number of each session.
     confirmed: BTreeMap<SessionId, u64>,
     /// The entry in which each write took effect, and its answer.
@@ -31,9 +36,28 @@ pub enum Handling {
 }
 
 impl SessionModel {
+    pub fn new(sessions_max: Option<u64>) -> SessionModel {
+        SessionModel { sessions_max, ..SessionModel::default() }
+    }
+
     pub fn open(&mut self, id: SessionId) -> SessionId {
         self.confirmed.insert(id, 0);
+        self.by_use.push(id);
+        if self.sessions_max.is_some_and(|max| self.by_use.len() as u64 > max) {
+            self.confirmed.remove(&self.by_use.remove(0));
+            self.evictions += 1;
+        }
         id
+    }
+
+    pub fn is_open(&self, id: SessionId) -> bool {
+        self.confirmed.contains_key(&id)
+    }
+
+    /// A write of the open session `id` runs.
+    pub fn note_use(&mut self, id: SessionId) {
+        self.by_use.retain(|other| *other != id);
+        self.by_use.push(id);
     }
 
     /// The entry at `index` has a copy of the write `id`. Only the first copy calls `execute`.
@@ -48,6 +72,7 @@ impl SessionModel {
             return (Handling::Recognized { first: *first }, answer.clone());
         }
         *confirmed = id.confirmed.max(*confirmed);
+        self.note_use(id.session);
         let answer = execute();
         self.done.insert((id.session, id.number), (index, answer.clone()));
         (Handling::Executed, answer)

@@ -108,10 +108,14 @@ impl Copies {
 #[derive(Default)]
 pub struct Transactions {
     sent: BTreeMap<WriteName, Copies>,
-    sessions: SessionModel,
+    pub sessions: SessionModel,
 }
 
 impl Transactions {
+    pub fn new(sessions: SessionModel) -> Transactions {
+        Transactions { sent: BTreeMap::new(), sessions }
+    }
+
     pub fn on_sent(&mut self, request: &Request) {
         let new = || Copies { request: request.clone(), possible: 0, committed: Vec::new() };
         self.sent.entry(WriteName::of_request(request)).or_insert_with(new).possible += 1;

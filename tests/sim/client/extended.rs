@@ -11,6 +11,7 @@ use super::super::checkers::replies::revision_of;
 use super::super::checkers::sessions::Handling;
 use super::super::checkers::transactions::Effect;
 use super::super::faults::Fault;
+use super::super::features::Feature;
 use super::super::world::World;
 use super::workload::Workload;
 use super::{Asked, Speech, Wants};
@@ -25,17 +26,11 @@ pub fn is_extended(request: &Request) -> bool {
     )
 }
 
-/// Whether the state of the cluster is the reason for this error. The model must explain all other errors.
-pub fn is_about_cluster(code: ErrorCode) -> bool {
-    use ErrorCode::*;
-    matches!(code, NoLeader | NotLeader | Busy | Timeout | NoSpace | ShuttingDown | UpgradeNeeded)
-}
-
 impl World {
     /// `None`: the client sends a plain request.
     pub(super) fn draw_extended(&mut self, who: usize, wants: Wants) -> Option<Request> {
         let client = &mut self.clients[who];
-        if !self.plan.has_transactions || client.speech == Speech::Lines || wants == Wants::Writes {
+        if !self.plan.has(Feature::Transactions) || client.speech == Speech::Lines || wants == Wants::Writes {
             return None;
         }
         // A cluster with an older member refuses most extended requests, and needs plain writes for its log.
@@ -48,7 +43,7 @@ impl World {
             checks: &self.checks,
             plain_keys: &self.keys,
             value_bytes_max: self.plan.value_bytes_max,
-            has_expiry: self.plan.has_expiry,
+            has_expiry: self.plan.has_expiry(),
             client: who,
             number: client.next,
         };
@@ -63,7 +58,7 @@ impl World {
     pub(super) fn on_extended_answer(&mut self, who: usize, asked: Asked, answer: &Answer) -> Verdict {
         match *answer {
             Err(ErrorCode::OutcomeUnknown) => {}
-            Err(code) if is_about_cluster(code) => {
+            Err(code) if self.is_about_cluster_with_certificate(code) => {
                 self.refused += 1;
                 self.tally.add(Fault::UpgradeNeeded, u64::from(code == ErrorCode::UpgradeNeeded));
                 if asked.request.is_write() {

@@ -85,7 +85,7 @@ impl World {
 
     fn draw_greedy_request(&mut self, number: u64) -> Request {
         match self.random.below(8) {
-            0 if self.plan.has_expiry => {
+            0 if self.plan.has_expiry() => {
                 let keep_alive = Request::Lease(LeaseCommand::Keep(UNKNOWN_LEASE));
                 self.checks.transactions.on_sent(&keep_alive);
                 keep_alive

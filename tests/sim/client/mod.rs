@@ -4,8 +4,12 @@
 //! parts, as a network would split them. A request without an answer stays open for ever, because it may have been
 //! applied. Only a write with a number in a session is sent again.
 
+mod connections;
+mod encoding;
 mod extended;
 pub mod greedy;
+pub mod monitor;
+mod refusals;
 mod resends;
 mod workload;
 
@@ -15,12 +19,12 @@ use bytes::{Bytes, BytesMut};
 use linearizability::{self as history, Id};
 use raftkv_api::{Applied, ErrorCode, IfNotLeading, Operation, Outcome, ReadBy, Request, Written};
 use raftkv_base::{LogIndex, Random, Revision, Role};
-use raftkv_interthread::events::ConnectionId;
 
-pub use self::extended::is_about_cluster;
+pub use self::connections::{Conn, Parcel};
 use self::extended::is_extended;
+pub use self::refusals::is_about_cluster;
 use self::resends::Resends;
-use super::agents::{FIRST_AGENT, FIRST_ETCD_AGENT};
+use super::agents::FIRST_AGENT;
 use super::chance::Chance;
 use super::checkers::model::Answer;
 use super::checkers::order::Order;
@@ -67,7 +71,7 @@ pub struct Client {
     listed: Vec<Bytes>,
     /// The number of the current wake. Earlier wakes do nothing.
     wake: u64,
-    /// In the liveness phase: the client's write has succeeded.
+    /// After the faults: the client's write has succeeded.
     pub is_content: bool,
 }
 
@@ -81,25 +85,6 @@ struct Asked {
     /// The last committed entry when the request was sent.
     committed: LogIndex,
     at: Time,
-}
-
-/// A connection between a client and a node.
-pub struct Conn {
-    pub client: usize,
-    pub at: usize,
-    pub is_open: bool,
-    /// The process that has accepted the connection, and the connection's id there.
-    pub server: Option<(u32, ConnectionId)>,
-    to_server_due: Time,
-    to_client_due: Time,
-}
-
-/// A message on a client's connection.
-#[derive(Debug)]
-pub enum Parcel {
-    Opened,
-    Bytes(Bytes),
-    Closed,
 }
 
 impl Client {
@@ -188,87 +173,6 @@ impl Client {
             _ => IfNotLeading::Forward,
         }
     }
-
-    fn encode(&self, number: u64, request: &Request, if_not_leading: IfNotLeading, out: &mut BytesMut) {
-        match self.speech {
-            Speech::Frames => raftkv_wire::encode_request(number, request, if_not_leading, out),
-            Speech::Lines => {
-                if if_not_leading == IfNotLeading::Read {
-                    out.extend_from_slice(b"ANY ");
-                }
-                write_line(request, out);
-            }
-        }
-    }
-
-    /// The next complete answer, if there is one, and in frames the number of its request.
-    fn take_answer(&mut self) -> Option<(Option<u64>, Answer)> {
-        match self.speech {
-            Speech::Frames => {
-                let answer = raftkv_wire::take_reply(&mut self.input, &mut None).expect("a node sends intact answers");
-                let (number, reply) = answer?;
-                Some((Some(number), reply.result.map_err(|error| error.code)))
-            }
-            Speech::Lines => self.take_line_answer().map(|answer| (None, answer)),
-        }
-    }
-
-    fn take_line_answer(&mut self) -> Option<Answer> {
-        loop {
-            let end = self.input.iter().position(|byte| *byte == b'\n')?;
-            let line = self.input.split_to(end + 1).freeze();
-            let line = line.slice(..end);
-            let request = &self.asked.front()?.request;
-            if let Some(rest) = line.strip_prefix(b"ERR ") {
-                let word = rest.split(|byte| *byte == b' ').next().unwrap_or_default();
-                let code = ErrorCode::ALL.iter().find(|code| code.as_str().as_bytes() == word);
-                self.listed.clear();
-                return Some(Err(*code.expect("a node answers with its codes")));
-            }
-            let revision = Revision::ZERO;
-            return Some(Ok(match request {
-                Request::Write(Operation::Put { .. }) => Outcome::Put { revision },
-                Request::Write(Operation::Delete { .. }) => Outcome::Deleted { revision, existed: &line[..] == b"OK" },
-                Request::Get { .. } => {
-                    let value = (&line[..] != b"(nil)").then_some(line);
-                    Outcome::Value { revision, found: value.map(found) }
-                }
-                Request::List { .. } if &line[..] == b"END" => {
-                    Outcome::Keys { revision, keys: std::mem::take(&mut self.listed), more: true }
-                }
-                Request::List { .. } => {
-                    self.listed.push(line);
-                    continue;
-                }
-                other => unreachable!("no client asks for {other:?} on a line"),
-            }));
-        }
-    }
-}
-
-fn found(value: Bytes) -> raftkv_api::Found {
-    raftkv_api::Found { value: value.into(), create_revision: Revision::ZERO, mod_revision: Revision::ZERO, version: 0 }
-}
-
-/// Writes the request as a line. The simulator's keys and values need no quotes.
-fn write_line(request: &Request, out: &mut BytesMut) {
-    let mut words: Vec<&[u8]> = Vec::new();
-    let limit;
-    match request {
-        Request::Write(Operation::Put { key, value }) => words.extend([&b"PUT"[..], key, value]),
-        Request::Write(Operation::Delete { key }) => words.extend([&b"DELETE"[..], key]),
-        Request::Get { key, .. } => words.extend([&b"GET"[..], key]),
-        Request::List { prefix, after, limit: most, .. } => {
-            limit = most.to_string();
-            words.extend([&b"LIST"[..], prefix, b"LIMIT", limit.as_bytes()]);
-            if let Some(after) = after {
-                words.extend([&b"AFTER"[..], after]);
-            }
-        }
-        other => unreachable!("no client asks for {other:?} on a line"),
-    }
-    out.extend_from_slice(&words.join(&b' '));
-    out.extend_from_slice(b"\n");
 }
 
 fn recorded(request: &Request) -> history::Operation {
@@ -313,8 +217,6 @@ fn recorded_outcome(outcome: Outcome) -> history::Outcome {
 }
 
 impl World {
-    // ---- the client's side ---------------------------------------------------------------------------------
-
     fn wake_client(&mut self, who: usize, delay: Time) {
         self.clients[who].wake += 1;
         let wake = self.clients[who].wake;
@@ -335,10 +237,10 @@ impl World {
         if overdue {
             return self.hang_up(who);
         }
-        let is_live = self.phase == Phase::Liveness;
+        let is_live = matches!(self.phase, Phase::Liveness | Phase::Healing);
         let pipelined_max = if is_live { 1 } else { self.pipelined_max_of(who) };
         let has_space = self.clients[who].open_operations() < pipelined_max;
-        if has_space && self.phase != Phase::Quiet && !self.clients[who].is_content {
+        if has_space && self.phase != Phase::Quiet && self.has_its_users() {
             let wants = match self.plan.drill {
                 _ if is_live => Wants::Writes,
                 Some(Drill::LateForward) => Wants::Writes, // in this drill, one write overtakes another
@@ -446,6 +348,9 @@ impl World {
         if who == greedy::GREEDY_CLIENT {
             return self.on_parcel_for_greedy(conn, &parcel);
         }
+        if who == monitor::MONITOR {
+            return self.on_parcel_for_monitor(conn, &parcel);
+        }
         if let Some(agent) = who.checked_sub(FIRST_AGENT) {
             return self.on_parcel_for_agent(agent, conn, &parcel);
         }
@@ -490,7 +395,10 @@ impl World {
         );
         // This node may be no member. The client goes to another one.
         let is_last = self.clients[who].asked.is_empty();
-        let is_lost = answer == Err(ErrorCode::NoLeader) && is_last && self.plan.has_operator();
+        let is_lost = answer == Err(ErrorCode::NoLeader) && is_last && self.has_operator();
+        if answer == Err(ErrorCode::NoSpace) {
+            self.on_no_space(&asked.request, asked.at)?;
+        }
         if is_extended(&asked.request) {
             self.on_extended_answer(who, asked, &answer)?;
         } else {
@@ -569,70 +477,5 @@ impl World {
         let Some(conn) = self.clients[who].conn else { return false };
         let at = self.conns[conn as usize].at;
         self.nodes[at].running().is_some_and(|running| running.replica().view().role == Role::Leader)
-    }
-
-    // ---- between client and node ---------------------------------------------------------------------------
-
-    fn client_trip(&mut self) -> Time {
-        self.now + self.plan.network.delay.draw(&mut self.random)
-    }
-
-    /// Connects a client to the node in place `at`. The numbers after those of the clients belong to the operator, to new
-    /// nodes and to agents.
-    pub fn open_connection(&mut self, client: usize, at: usize) -> u32 {
-        let conn = self.conns.len() as u32;
-        self.conns.push(Conn { client, at, is_open: true, server: None, to_server_due: 0, to_client_due: 0 });
-        self.send_to_server(conn, Parcel::Opened);
-        conn
-    }
-
-    /// The client closes the connection, if the node has not.
-    pub fn close_to_server(&mut self, conn: u32) {
-        if std::mem::take(&mut self.conns[conn as usize].is_open) {
-            self.send_to_server(conn, Parcel::Closed);
-        }
-    }
-
-    pub fn send_to_server(&mut self, conn: u32, parcel: Parcel) {
-        let due = self.client_trip();
-        let way = &mut self.conns[conn as usize].to_server_due;
-        *way = due.max(*way + 1);
-        self.queue.push(*way, Event::ToServer { conn, parcel });
-    }
-
-    pub fn send_to_client(&mut self, conn: u32, bytes: Bytes) {
-        self.push_to_client(conn, Parcel::Bytes(bytes));
-    }
-
-    fn push_to_client(&mut self, conn: u32, parcel: Parcel) {
-        let due = self.client_trip();
-        let way = &mut self.conns[conn as usize].to_client_due;
-        *way = due.max(*way + 1);
-        self.queue.push(*way, Event::ToClient { conn, parcel });
-    }
-
-    /// The node has closed its end, or there is no node.
-    pub fn close_to_client(&mut self, conn: u32) {
-        self.conns[conn as usize].is_open = false;
-        self.push_to_client(conn, Parcel::Closed);
-    }
-
-    pub fn on_parcel_for_server(&mut self, conn: u32, parcel: Parcel) -> Verdict {
-        let at = self.conns[conn as usize].at;
-        if self.nodes[at].paused_until > self.now {
-            let again = self.after_pause(at);
-            self.schedule_at(again, Event::ToServer { conn, parcel });
-            return Ok(());
-        }
-        let is_http = self.conns[conn as usize].client >= FIRST_AGENT + FIRST_ETCD_AGENT;
-        match parcel {
-            Parcel::Opened if is_http => self.on_http_opened(conn),
-            Parcel::Bytes(bytes) if is_http => self.on_http_input(conn, Some(bytes)),
-            Parcel::Closed if is_http => self.on_http_input(conn, None),
-            Parcel::Opened => self.on_connect(conn),
-            Parcel::Bytes(bytes) => return self.on_client_bytes(conn, &bytes),
-            Parcel::Closed => self.on_client_gone(conn),
-        }
-        Ok(())
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use raftkv_api::{Outcome, Request, WriteId};
+use raftkv_api::{ErrorCode, Outcome, Request, WriteId};
 use raftkv_base::{Random, SessionId};
 
 use super::super::chance::Chance;
@@ -79,7 +79,10 @@ impl Resends {
     /// The store has answered the request.
     pub fn on_settled(&mut self, request: &Request, answer: &Answer) {
         if let Request::Once { id, .. } = request {
-            self.unsettled.remove(&(id.session, id.number));
+            let was_unsettled = self.unsettled.remove(&(id.session, id.number));
+            if was_unsettled && *answer == Err(ErrorCode::SessionExpired) {
+                self.last.take_if(|last| last.session == id.session);
+            }
         }
         if let Ok(Outcome::Session { id, .. }) = answer {
             self.left_behind.extend(self.sent.last().cloned());

@@ -11,7 +11,9 @@ use raftkv_base::limits::{ETCD_LEVEL, REQUESTS_MAX};
 use raftkv_http::{Site, open_connection};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, LoopId, Origin};
-use raftkv_net::{CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, PortState, Recipients, RequestContext};
+use raftkv_net::{
+    CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, PortState, Recipients, Remote, RequestContext,
+};
 
 use super::super::world::{Event, World};
 
@@ -91,6 +93,8 @@ impl World {
     /// Runs each protocol until it waits. Sends its requests to consensus, and its answers to the client.
     pub fn run_http_connections(&mut self, at: usize) {
         let (now, epoch) = (self.nodes[at].clock.now(self.now), self.nodes[at].epoch);
+        let certificate = self.root_certificate();
+        let certificate_name = &|| certificate.map(String::from);
         let Some(net) = self.net(at) else { return };
         let (HttpPort { dispatcher, connections, .. }, clock) = (&mut net.http, || now);
         let (mut outputs, mut wakes) = (Vec::new(), Vec::new());
@@ -100,7 +104,7 @@ impl World {
                 id_of(conn),
                 PortState { now, ..PortState::default() },
                 &clock,
-                raftkv_net::Remote::LOCAL,
+                Remote { certificate_name, ..Remote::LOCAL },
             );
             let (mut output, mut is_due) = (BytesMut::new(), wake.take_if(|wake| *wake <= now).is_some());
             while std::mem::take(&mut is_due) || protocol.has_work() {

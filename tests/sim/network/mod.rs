@@ -1,58 +1,50 @@
 //! Links between nodes, and connections of clients. Their bytes may be late, lost, repeated, reordered, or never
 //! arrive.
 //!
-//! The production code makes the handshakes of a link, and queues and encodes everything that the link carries. The
+//! The production code decides about the links, and queues and encodes everything that they carry. The
 //! simulated network carries only whole frames. What can happen to a frame depends on its content. Consensus tolerates
 //! any network, so its messages are lost, repeated and reordered at random. Forwarded requests and their answers rely
 //! on TCP: they arrive once and in order, or the link breaks.
 
+mod handshakes;
 mod http;
-mod links;
 mod moves;
 mod serving;
 mod shown;
+mod sockets;
 mod thread;
 mod traffic;
 mod watches;
 
-use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_base::NodeId;
 use raftkv_interthread::events::FromNet;
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::event_sink::EventSink;
 
+pub use self::handshakes::WireEvent;
 pub use self::serving::Stage;
 pub use self::shown::Brief;
+use self::sockets::{Hosts, Wire};
+pub use self::sockets::{ProcessId, WireId};
 pub use self::thread::NodeNet;
 use super::chance::Chance;
 use super::checkers::Verdict;
+use super::faults::Fault;
 use super::node::Actor;
 use super::plan::SECOND;
-use super::world::{Event, Time, World};
-
-/// The number of a dialed connection, from its first packet to its end.
-pub type WireId = u32;
-
-/// A connection between two nodes, as the network sees it.
-pub struct Wire {
-    pub from: usize,
-    pub to: usize,
-    from_epoch: u32,
-    /// The process that has accepted the handshake.
-    to_epoch: Option<u32>,
-    is_open: bool,
-    /// When the last frame that keeps its order arrives.
-    last_due: Time,
-    /// Frames that TCP sends again until the path is free.
-    held: VecDeque<Bytes>,
-}
+use super::world::{Time, World};
 
 /// The network between the nodes.
 pub struct Network {
     nodes: usize,
-    pub wires: Vec<Wire>,
+    wires: Vec<Wire>,
+    /// For each slot, the wires that its processes have dialed and not closed.
+    open: Vec<Vec<WireId>>,
+    hosts: Hosts,
+    /// The processes that hang for good, with their addresses. Their kernels still accept connections and data.
+    pub hung: Vec<(Arc<str>, ProcessId)>,
     /// For each sender and receiver, how many partitions block the path.
     blocked: Vec<u32>,
     /// For each sender and receiver, whether all frames stay in the sender's queue.
@@ -61,7 +53,15 @@ pub struct Network {
 
 impl Network {
     pub fn new(nodes: usize) -> Network {
-        Network { nodes, wires: Vec::new(), blocked: vec![0; nodes * nodes], clogged: vec![false; nodes * nodes] }
+        Network {
+            nodes,
+            wires: Vec::new(),
+            open: vec![Vec::new(); nodes],
+            hosts: Hosts::default(),
+            hung: Vec::new(),
+            blocked: vec![0; nodes * nodes],
+            clogged: vec![false; nodes * nodes],
+        }
     }
 
     fn path_index(&self, from: usize, to: usize) -> usize {
@@ -72,13 +72,14 @@ impl Network {
         self.blocked[self.path_index(from, to)] > 0
     }
 
+    fn wires_between(&self, from: usize, to: usize) -> Vec<WireId> {
+        let leads_there = |id: &WireId| self.wires[*id as usize].to.is_some_and(|process| process.at == to);
+        self.open[from].iter().copied().filter(leads_there).collect()
+    }
+
     fn is_clogged(&self, from: usize, to: usize) -> bool {
         self.clogged[self.path_index(from, to)]
     }
-}
-
-fn index_of(id: NodeId) -> usize {
-    id.get() as usize - 1
 }
 
 /// Splits the bytes into frames, and removes the length of each.
@@ -103,6 +104,19 @@ impl World {
         self.nodes[at].running().map(|running| &mut running.actors.net)
     }
 
+    /// The time of a packet from one node to another.
+    fn trip(&mut self, from: usize, to: usize) -> Time {
+        let distant = self.plan.distant.filter(|distant| distant.at == from || distant.at == to);
+        self.plan.network.delay.draw(&mut self.random) + distant.map_or(0, |distant| distant.delay)
+    }
+
+    pub fn break_link(&mut self, from: usize, to: usize) {
+        for wire in self.network.wires_between(from, to) {
+            self.tally.count(Fault::LinkBroken);
+            self.break_wire(wire, "connection reset");
+        }
+    }
+
     // ---- partitions ----------------------------------------------------------------------------------------
 
     pub fn block(&mut self, pairs: &[(usize, usize)]) {
@@ -115,19 +129,9 @@ impl World {
 
     /// A link that carries nothing for long enough is closed, unless its path is free again by then.
     fn doom(&mut self, from: usize, to: usize) {
-        let peer = self.nodes[to].id;
-        if let Some(wire) = self.net(from).and_then(|net| net.links.get(&peer)?.wire) {
-            let delay = self.random.within(SECOND / 2, 3 * SECOND);
-            self.schedule(delay, Event::Doomed { wire });
-        }
-    }
-
-    pub fn on_doomed(&mut self, id: WireId) {
-        let wire = &self.network.wires[id as usize];
-        let (from, to) = (wire.from, wire.to);
-        let in_the_way = self.network.is_blocked(from, to) || self.network.is_blocked(to, from);
-        if wire.is_open && (in_the_way || self.network.is_clogged(from, to)) {
-            self.on_wire_gone(id, "it accepts no data");
+        for wire in self.network.wires_between(from, to) {
+            let due = self.now + self.random.within(SECOND / 2, 3 * SECOND);
+            self.schedule_on_wire(due, wire, WireEvent::Unanswered);
         }
     }
 
@@ -142,23 +146,24 @@ impl World {
     }
 
     pub fn send_held(&mut self, from: usize, to: usize) {
-        let peer = self.nodes[to].id;
-        let Some(id) = self.net(from).and_then(|net| net.links.get(&peer)?.wire) else { return };
-        for frame in std::mem::take(&mut self.network.wires[id as usize].held) {
-            self.send_frame(id, frame);
+        for id in self.network.wires_between(from, to) {
+            for frame in std::mem::take(&mut self.network.wires[id as usize].held) {
+                self.send_frame(id, frame);
+            }
         }
     }
 
     pub fn clog(&mut self, from: usize, to: usize) {
         let path = self.network.path_index(from, to);
         self.network.clogged[path] = true;
-        self.doom(from, to);
     }
 
     pub fn unclog(&mut self, from: usize, to: usize) -> Verdict {
         let path = self.network.path_index(from, to);
         self.network.clogged[path] = false;
-        self.finish_net(from)
+        self.finish_net(from)?;
+        self.arm(from);
+        Ok(())
     }
 
     /// Opens all paths.
@@ -170,6 +175,7 @@ impl World {
                 self.send_held(from, to);
             }
             self.finish_net(from)?;
+            self.arm(from);
         }
         Ok(())
     }

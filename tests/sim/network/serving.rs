@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_api::Reply;
+use raftkv_api::{Outcome, Reply};
 use raftkv_base::Moment;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_interthread::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester};
@@ -23,24 +23,22 @@ impl World {
     pub fn on_connect(&mut self, conn: u32) {
         let at = self.conns[conn as usize].at;
         let epoch = self.nodes[at].epoch;
+        let certificate = self.conns[conn as usize].certificate;
         let is_greedy = self.conns[conn as usize].client == GREEDY_CLIENT;
         let address = if is_greedy { GREEDY_ADDRESS } else { Requester::ANONYMOUS.address() };
         let Some(net) = self.net(at) else { return self.close_to_client(conn) };
         let slot = net.free_slot();
         let generation = net.generations[slot as usize];
         net.generations[slot as usize] += 1;
-        let pipeline = RequestPipeline::new(
-            net.me.id,
-            Arc::clone(&net.limits),
-            raftkv_net::resp_host(Default::default(), || 0),
-            0,
-        );
+        let pipeline =
+            RequestPipeline::new(net.id, Arc::clone(&net.limits), raftkv_net::resp_host(Default::default(), || 0), 0);
         let id = ConnectionId { slot, generation };
         let client = OrderedClient::new(net.loop_of(id), id, address, pipeline);
         let open = OrderedConnection {
             generation,
             client,
             conn,
+            certificate,
             is_reading: false,
             pending: Vec::new(),
             held: BytesMut::new(),
@@ -117,6 +115,11 @@ impl World {
     }
 
     pub(super) fn on_reply(&mut self, at: usize, origin: Origin, reply: Reply) {
+        if let (Ok(Outcome::LoggedIn(identity)), ReplyAddress::Connection(_, id)) = (&reply.result, origin.address)
+            && let Some(conn) = self.net(at).and_then(|net| net.clients.get_mut(id)).map(|open| open.conn)
+        {
+            self.conns[conn as usize].caller = identity.caller;
+        }
         let Some(net) = self.net(at) else { return };
         match origin.address {
             _ if net.watches.takes_reply(&origin, &reply) => {}
@@ -143,7 +146,7 @@ impl World {
         if open.is_reading {
             return true;
         }
-        dispatcher.refresh_user(&mut open.client, || None);
+        dispatcher.refresh_user(&mut open.client, || open.certificate.map(String::from));
         let Some(batch) = dispatcher.read_batch(&mut open.client, &open.pending) else { return false };
         open.is_reading = true;
         let delay = stands.draw(exits.random);
@@ -164,7 +167,7 @@ impl World {
     fn decode_and_answer(&mut self, at: usize, connection: ConnectionId) -> Verdict {
         self.submit(at, connection);
         let Some(net) = self.net(at) else { return Ok(()) };
-        let (me, bound) = (net.me.id, 2 * net.limits.connection_buffered_bytes_max);
+        let (me, bound) = (net.id, 2 * net.limits.connection_buffered_bytes_max);
         let Some((open, dispatcher)) = net.connection(connection) else { return Ok(()) };
         let mut output = BytesMut::new();
         loop {

@@ -1,39 +1,35 @@
 //! The simulated part of a node's network thread: the production code for each of its connections.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_base::limits::REQUESTS_MAX;
-use raftkv_base::{ClusterId, InstanceId, Moment, NodeId, Random};
+use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::SharedState;
-use raftkv_interthread::events::{ConnectionId, KnownMembers, LoopId, PeerCredit};
+use raftkv_interthread::events::{ConnectionId, LoopId, PeerCredit};
 use raftkv_interthread::watch_index::EngineId;
 use raftkv_net::{
-    Backoff, BudgetShare, Dispatcher, LinkQueue, Me, MemoryPressure, NetLimits, OrderedClient, Outgoing, PeerAddresses,
-    PendingRequest, Recipients, UnreadAnswer,
+    BudgetShare, Dispatcher, LinkSettings, Links, Me, MemoryPressure, NetLimits, OrderedClient, Outgoing,
+    PendingRequest, Recipients, SharedRoster, UnreadAnswer,
 };
 use raftkv_watch::WatchEngine;
 
 use super::super::checkers::shares::Shares;
-use super::super::node::CLUSTER_NAME;
-use super::WireId;
 use super::http::HttpPort;
 
 /// The network thread of a node.
 pub struct NodeNet {
-    pub me: Me,
+    pub id: NodeId,
     pub limits: Arc<NetLimits>,
     /// One for each loop of clients on the node's own port.
     pub dispatchers: Vec<Dispatcher>,
     pub clients: OrderedConnections,
     /// For each slot, the generation of its next connection.
     pub generations: Vec<u32>,
-    pub links: BTreeMap<NodeId, Link>,
-    pub inbound: BTreeMap<NodeId, Inbound>,
+    pub links: Links,
     pub credit: PeerCredit,
-    pub random: Random,
-
     pub shared: Arc<SharedState>,
     pub http: HttpPort,
     pub watches: WatchEngine,
@@ -83,6 +79,8 @@ pub struct OrderedConnection {
     pub generation: u32,
     pub client: OrderedClient,
     pub conn: u32,
+    /// The user that the client's certificate names.
+    pub certificate: Option<&'static str>,
     /// The thread has read a batch, and has not answered it yet.
     pub is_reading: bool,
     /// The socket's buffer. Input waits here during such a batch, and while the pipeline wants none.
@@ -103,60 +101,26 @@ impl OrderedConnection {
     }
 }
 
-pub struct Link {
-    pub addresses: PeerAddresses,
-    /// The address of the last attempt, and the address that consensus knows.
-    pub dialed: Arc<str>,
-    pub reported: Arc<str>,
-    pub queue: LinkQueue,
-    pub backoff: Backoff,
-    pub wire: Option<WireId>,
-    pub is_up: bool,
-    pub cluster: Option<ClusterId>,
-}
-
-pub struct Inbound {
-    pub wire: WireId,
-    pub instance: InstanceId,
-    pub cluster: Option<ClusterId>,
-}
-
 impl NodeNet {
-    pub fn new(
-        id: NodeId,
-        instance: InstanceId,
-        cluster: Option<ClusterId>,
-        known: KnownMembers,
-        limits: NetLimits,
-        random: Random,
-        shared: Arc<SharedState>,
-    ) -> NodeNet {
-        let advertise = format!("sim:{id}").into();
-        let cluster_name = CLUSTER_NAME.to_string();
-        let me = Me {
-            id,
-            instance,
-            cluster_name,
-            cluster,
-            advertise,
-            http_url: String::new(),
-            hold: None,
-            data_bytes_max: 0,
-            known,
-        };
-        let limits = Arc::new(limits);
-        let links = me.peers().map(|peer| (peer.id, Link::new(&peer.address, &limits))).collect();
-        NodeNet {
+    pub fn new(me: Me, limits: NetLimits, seed: u64, shared: Arc<SharedState>, now: Moment) -> NodeNet {
+        let (id, limits) = (me.id, Arc::new(limits));
+        let settings = LinkSettings {
             me,
+            limits: Arc::clone(&limits),
+            shared: Arc::clone(&shared),
+            redis: Arc::default(),
+            roster: SharedRoster::default(),
+            process: NonZeroU64::MIN | seed,
+            seed,
+        };
+        NodeNet {
+            id,
             dispatchers: vec![Dispatcher::new(LoopId::FIRST, Arc::clone(&shared), Arc::default(), limits.requests_max)],
             limits,
             clients: OrderedConnections::default(),
             generations: Vec::new(),
-            links,
-            inbound: BTreeMap::new(),
+            links: Links::new(settings, now),
             credit: PeerCredit::default(),
-            random,
-
             http: HttpPort::new(Arc::clone(&shared)),
             watches: WatchEngine::new(EngineId(0), Arc::clone(&shared)),
             shared,
@@ -220,20 +184,5 @@ impl NodeNet {
             outgoing.extend(dispatcher.take_outgoing());
         }
         outgoing
-    }
-}
-
-impl Link {
-    pub fn new(address: &Arc<str>, limits: &NetLimits) -> Link {
-        Link {
-            addresses: PeerAddresses::new(Arc::clone(address)),
-            dialed: Arc::clone(address),
-            reported: Arc::clone(address),
-            queue: LinkQueue::new(limits.link_queue_bytes_max),
-            backoff: Backoff::new(limits.dial_backoff_min, limits.dial_backoff_max),
-            wire: None,
-            is_up: false,
-            cluster: None,
-        }
     }
 }

@@ -1,98 +1,111 @@
 //! The frames on the links. Chance decides whether a frame is lost, repeated, late or overtaken.
 
-use std::io;
+use std::io::{self, ErrorKind};
 
 use bytes::{Bytes, BytesMut};
-use raftkv_api::incident::PeerNote;
-use raftkv_api::{ErrorCode, Reply};
-use raftkv_base::NodeId;
-use raftkv_interthread::events::{FromNet, ToNet};
-use raftkv_net::Urgency;
-use raftkv_wire::PeerFrame;
+use raftkv_interthread::events::ToNet;
+use raftkv_net::ForwardedRequest;
 
-use super::super::chance::Chance;
-use super::super::checkers::{Verdict, Violation, memory};
-use super::super::faults::Fault;
-use super::super::node::ProcessState;
-use super::super::trace::Kind;
-use super::super::world::{Event, Time, World};
 use super::shown::Shown;
-use super::{WireId, frames_of, index_of, is_consensus};
+use super::sockets::dialing_end;
+use super::{WireEvent, WireId, frames_of, is_consensus};
+use crate::chance::Chance;
+use crate::checkers::{Verdict, Violation, memory};
+use crate::faults::Fault;
+use crate::node::ProcessState;
+use crate::trace::Kind;
+use crate::world::{Event, Time, World};
 
 impl World {
     pub fn on_net_event(&mut self, at: usize, event: ToNet) {
         match event {
             ToNet::Reply { origin, reply, .. } => self.on_reply(at, origin, reply),
-            ToNet::Send { message } => {
-                let urgency = Urgency::of(&message);
-                self.queue_for(at, message.to, urgency, &PeerFrame::Raft(message));
-            }
+            ToNet::WatchSignal(_) => self.on_watch_signal(at),
+            ToNet::Send { message } => _ = self.with_links(at, |links, io| links.on_send(io, message)),
             ToNet::Forward { to, id, term, caller, request } => {
-                let link = self.net(at).and_then(|net| net.links.get(&to));
-                if link.is_none_or(|link| !link.is_up) {
-                    let reply = Reply::refused(ErrorCode::NoLeader, "the link to the leader is down", None);
-                    return self.deliver(at, FromNet::Unsent { to, id, reply });
-                }
-                self.queue_for(at, to, Urgency::Data, &PeerFrame::Forward { id, term, caller, request });
+                self.with_links(at, |links, io| {
+                    links.on_forward(io, to, ForwardedRequest { id, term, caller, request })
+                });
             }
             ToNet::ForwardReply { to, id, reply } => {
-                self.queue_for(at, to, Urgency::Data, &PeerFrame::ForwardReply { id, reply });
+                self.with_links(at, |links, io| links.on_forward_reply(io, to, id, reply));
             }
-            ToNet::WatchSignal(_) => self.on_watch_signal(at),
-            ToNet::Tell { to: Some(to), note: note @ (PeerNote::FitnessReport(_) | PeerNote::Rejoin(_)) } => {
-                self.queue_for(at, to, Urgency::Control, &PeerFrame::Note(note));
+            ToNet::Tell { to, note } => _ = self.with_links(at, |links, io| links.on_tell(io, to, note)),
+            ToNet::ExchangeCounts => _ = self.with_links(at, |links, io| links.exchange_counts(io)),
+            ToNet::SetMembers { members } => {
+                self.checks.reconnections.on_new_members();
+                self.with_links(at, |links, io| links.on_set_members(io, members));
             }
-            ToNet::DrainClients(_) => {}
-            ToNet::SetMembers { members } => self.on_set_members(at, members),
-            ToNet::Notifications(_) | ToNet::ExchangeCounts | ToNet::Tell { .. } | ToNet::Stop => {}
-            ToNet::SetClusterId { cluster } => self.on_set_cluster_id(at, cluster),
+            ToNet::SetClusterId { cluster } => {
+                let instance = self.with_links(at, |links, io| {
+                    links.on_set_cluster_id(io, cluster);
+                    links.me().instance
+                });
+                self.checks.roster.on_directory(instance.expect("a running node has sent the event"), true);
+            }
+            ToNet::DrainClients(_) | ToNet::Notifications(_) | ToNet::Stop => {}
         }
     }
 
-    pub(super) fn queue_for(&mut self, at: usize, to: NodeId, urgency: Urgency, frame: &PeerFrame) {
-        let Some(net) = self.net(at) else { return };
-        let Some(link) = net.links.get_mut(&to).filter(|link| link.is_up) else { return };
-        if link.queue.push(urgency, |out| raftkv_wire::encode_peer(frame, out)).is_err() {
-            self.lose_link(at, to, "too much data is queued for it");
+    /// Sends the queue of each link whose socket takes data.
+    fn write_links(&mut self, at: usize) -> Verdict {
+        let (process, now) = (self.process_in(at), self.nodes[at].clock.now(self.now));
+        let ProcessState::Up(running) = &mut self.nodes[at].process_state else { return Ok(()) };
+        let net = &mut running.actors.net;
+        let mut written: Vec<(WireId, BytesMut)> = Vec::new();
+        for &id in &self.network.open[at] {
+            let wire = &self.network.wires[id as usize];
+            let Some(to) = wire.to.filter(|_| wire.from == process) else { continue };
+            let Some(link) = net.links.writable(wire.peer, dialing_end(id)).filter(|link| link.queued_bytes() > 0)
+            else {
+                continue;
+            };
+            memory::on_held(net.id, "bytes queued for a peer", link.queued_bytes(), net.limits.link_queue_bytes_max)?;
+            // The buffer of a new socket always takes the hello.
+            let is_clogged = self.network.is_clogged(at, to.at) && wire.has_sent_hello;
+            let mut bytes = BytesMut::new();
+            let write = |slices: &[io::IoSlice<'_>]| {
+                if is_clogged {
+                    return Err(ErrorKind::WouldBlock.into());
+                }
+                slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
+                Ok(slices.iter().map(|slice| slice.len()).sum())
+            };
+            if link.write_to(usize::MAX, || now, write).is_ok() {
+                written.push((id, bytes));
+            }
         }
+        for (id, bytes) in written {
+            self.send_bytes(id, bytes);
+        }
+        Ok(())
+    }
+
+    fn send_bytes(&mut self, id: WireId, bytes: BytesMut) {
+        let wire = &mut self.network.wires[id as usize];
+        if std::mem::replace(&mut wire.has_sent_hello, true) {
+            return frames_of(bytes).for_each(|frame| self.send_frame(id, frame));
+        }
+        let (from, to) = (wire.from.at, wire.to.expect("only a connected wire is written").at);
+        let due = self.now + self.trip(from, to);
+        self.network.wires[id as usize].last_due = due;
+        self.schedule_on_wire(due, id, WireEvent::Hello(bytes.freeze()));
     }
 
     /// Sends everything that is queued for peers and clients.
     pub fn finish_net(&mut self, at: usize) -> Verdict {
         self.serve_watchers(at);
+        self.with_links(at, |links, io| links.handle_due(io));
+        self.checks.reconnections.verdict()?;
+        self.write_links(at)?;
         let ProcessState::Up(running) = &mut self.nodes[at].process_state else { return Ok(()) };
         let net = &mut running.actors.net;
-        let id = net.me.id;
-        let mut out: Vec<(WireId, BytesMut)> = Vec::new();
-        for (peer, link) in &mut net.links {
-            if link.queue.is_empty() {
-                continue;
-            }
-            memory::on_held(id, "bytes queued for a peer", link.queue.bytes(), net.limits.link_queue_bytes_max)?;
-            if self.network.is_clogged(at, index_of(*peer)) {
-                continue;
-            }
-            let Some(wire) = link.wire.filter(|_| link.is_up) else { continue };
-            let mut bytes = BytesMut::new();
-            let (_, result) = link.queue.write_to(usize::MAX, |slices: &[io::IoSlice<'_>]| {
-                let before = bytes.len();
-                slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
-                Ok(bytes.len() - before)
-            });
-            result.expect("memory takes everything");
-            out.push((wire, bytes));
-        }
+        let id = net.id;
         let requests = net.dispatchers.iter().map(|dispatcher| dispatcher.admission().requests()).sum();
-        // Polls and keep-alives may exceed the limit. Lost volumes cause long outages, in which they outnumber the smallest limits.
-        let requests_max =
-            if self.plan.rejoins.is_some() { net.limits.requests_max.max(16) } else { net.limits.requests_max };
-        memory::on_held(id, "requests under way", requests, 2 * requests_max)?;
+        // The polls, keep-alives and logins of the agents may exceed the limit.
+        let reserve = 2 * (self.agents.len() + self.etcd_agents.len());
+        memory::on_held(id, "requests under way", requests, 2 * net.limits.requests_max + reserve)?;
         net.shares.verdict()?;
-        for (wire, bytes) in out {
-            for frame in frames_of(bytes) {
-                self.send_frame(wire, frame);
-            }
-        }
         self.advance_marked(at)?;
         self.run_http_connections(at);
         self.advance_marked(at)
@@ -101,9 +114,9 @@ impl World {
     /// Sends one frame from a node. Chance decides what happens to the frame.
     pub(super) fn send_frame(&mut self, id: WireId, frame: Bytes) {
         let wire = &self.network.wires[id as usize];
-        let (from, to, last_due) = (wire.from, wire.to, wire.last_due);
+        let (from, to, last_due) = (wire.from.at, wire.to.expect("only a connected wire is written").at, wire.last_due);
         let is_blocked = self.network.is_blocked(from, to);
-        let mut due = self.now + self.plan.network.delay.draw(&mut self.random);
+        let mut due = self.now + self.trip(from, to);
         if !is_consensus(&frame) {
             if is_blocked || self.course.holds(from, to) {
                 return self.network.wires[id as usize].held.push_back(frame);
@@ -143,43 +156,27 @@ impl World {
 
     pub fn on_frame(&mut self, id: WireId, frame: Bytes) -> Verdict {
         let wire = &self.network.wires[id as usize];
-        let (from, to) = (wire.from, wire.to);
-        let (from_id, epoch) = (self.nodes[from].id, wire.to_epoch);
-        let node = &self.nodes[to];
-        if Some(node.epoch) != epoch {
+        let Some((receiver, (from_id, instance))) = wire.to.zip(wire.accepted) else { return Ok(()) };
+        let (from, to) = (wire.from.at, receiver.at);
+        if self.process_in(to) != receiver {
             return Ok(());
         }
-        if node.paused_until > self.now {
+        if self.nodes[to].paused_until > self.now {
             let again = self.after_pause(to);
             self.schedule_at(again, Event::Frame { wire: id, frame });
             return Ok(());
         }
-        let Some(net) = self.net(to) else { return Ok(()) };
-        let Some(inbound) = net.inbound.get(&from_id).filter(|inbound| inbound.wire == id) else { return Ok(()) };
-        let instance = inbound.instance;
-        let me = net.me.id;
-        let length = frame.len();
-        let event = match raftkv_wire::decode_peer(frame, from_id, me, instance) {
-            Ok(PeerFrame::Raft(message)) => FromNet::Raft { message },
-            Ok(PeerFrame::Forward { id, term, caller, request }) => {
-                FromNet::Forwarded { from: from_id, id, term, caller, request }
-            }
-            Ok(PeerFrame::ForwardReply { id, reply }) => FromNet::ForwardReply { from: from_id, id, reply },
-            Ok(PeerFrame::Note(note)) => FromNet::Told { from: from_id, note },
-            Ok(PeerFrame::Subscribers(_)) => unreachable!("no simulated client subscribes"),
-            Ok(PeerFrame::Reached(peers)) => {
-                for (peer, address) in peers {
-                    net.links.entry(peer).and_modify(|link| link.addresses.pass_on(address));
-                }
-                return Ok(());
-            }
-            Err(error) => {
-                return Err(Violation {
-                    property: "a node understands what its peers say",
-                    what: format!("node {me} can't read a frame of node {from_id}: {error}"),
-                });
-            }
-        };
+        let (me, length) = (self.nodes[to].id, frame.len());
+        let frame = raftkv_wire::decode_peer(frame, from_id, me, instance).map_err(|error| Violation {
+            property: "a node understands what its peers say",
+            what: format!("node {me} can't read a frame of node {from_id}: {error}"),
+        })?;
+        let now = self.nodes[to].clock.now(self.now);
+        let event = self.with_links(to, |links, io| {
+            links.on_input(now, from_id, length);
+            links.on_frame(io, from_id, frame)
+        });
+        let Some((event, net)) = event.flatten().zip(self.net(to)) else { return Ok(()) };
         net.credit.take(event.credit_bytes());
         self.trace.note(
             self.now,

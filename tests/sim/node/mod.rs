@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! actor       inbox (channels)                  runs                              then
-//! net         from consensus, from wal       Conversation, Admission, LinkQueue     bytes to clients and peers
+//! net         from consensus, from wal       RequestPipeline, Dispatcher, Links     bytes to clients and peers
 //! consensus   from net, wal, background      node::consensus::Consensus::turn  channels to all others
 //! wal         from consensus, background     node::wal::WalWork                takes a random time; then channels
 //! background  from consensus, from wal       node::background::Background      takes a random time; then channels
@@ -15,15 +15,16 @@
 
 mod channels;
 mod end;
+mod memory;
 mod observe;
 mod scripts;
+mod settings;
 mod start;
 mod turns;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{InstanceId, LogIndex, Moment, NodeId, Random, Role, Term};
 use raftkv_disk::{DiskRates, MemoryDisk};
 use raftkv_redis::ScriptWork;
@@ -33,11 +34,13 @@ use raftkv_workers::consensus::Consensus;
 use raftkv_workers::wal::WalWork;
 
 pub use self::channels::{Channels, SimEventSink};
+use self::memory::{AMPLE_MEMORY_BYTES, ModelledMemory};
+pub use self::settings::url_of;
 use super::chance::Chance;
 use super::checkers::commit::Commit;
 use super::clock::Clock;
 use super::network::NodeNet;
-use super::plan::SECOND;
+use super::plan::{Plan, Program, SECOND};
 use super::rejoins::Directory;
 use super::world::{Time, World};
 
@@ -65,9 +68,9 @@ pub struct Node {
     /// Counts the processes of this node. Events for an earlier process are dropped.
     pub epoch: u32,
     pub process_state: ProcessState,
-    /// The highest feature level that the node's program can read. Some nodes begin with an older program, and get the
-    /// new one at a later start.
-    pub level: u32,
+    /// Some nodes begin with an older program or a hold, and get the newest one at a later start.
+    pub program: Program,
+    pub memory: Arc<ModelledMemory>,
     /// The last entry of the last snapshot that the node has installed from another node.
     pub installed: LogIndex,
     pub paused_until: Time,
@@ -154,7 +157,7 @@ struct Seen {
 }
 
 impl Node {
-    pub fn new(at: usize, random: &mut Random) -> Node {
+    pub fn new(at: usize, plan: &Plan, random: &mut Random) -> Node {
         Node {
             id: NodeId::new(at as u32 + 1).expect("it is not 0"),
             addresses: vec![format!("sim:{}", at + 1).into()],
@@ -162,7 +165,8 @@ impl Node {
             clock: Clock::new(random.below(1000 * SECOND)),
             epoch: 0,
             process_state: ProcessState::Down,
-            level: SNAPSHOTS_LEVEL,
+            program: plan.programs.get(at).copied().unwrap_or(Program::NEWEST),
+            memory: Arc::new(ModelledMemory::new(plan.memory_bytes_min.unwrap_or(AMPLE_MEMORY_BYTES))),
             installed: LogIndex::ZERO,
             paused_until: 0,
             consensus_paused_until: 0,
@@ -173,7 +177,7 @@ impl Node {
             spoils_snapshot: false,
             is_wiped: false,
             stalled_until: 0,
-            is_absent: false,
+            is_absent: at >= plan.nodes,
             joins: false,
             removed: None,
             kept: Vec::new(),
@@ -182,6 +186,11 @@ impl Node {
 
     pub fn address(&self) -> Arc<str> {
         Arc::clone(self.addresses.last().expect("a node has an address"))
+    }
+
+    /// An address that no node has had.
+    pub fn unused_address(&self) -> Arc<str> {
+        format!("sim{}:{}", self.addresses.len(), self.id).into()
     }
 
     pub fn running(&mut self) -> Option<&mut Running> {

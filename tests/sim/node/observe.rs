@@ -1,5 +1,6 @@
 //! Passes the result of each turn of consensus to the checkers.
 
+use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{EntryKind, LogIndex, Members, Role};
 use raftkv_workers::wal::WalEvent;
 
@@ -7,9 +8,14 @@ use super::super::checkers::lease::Lease;
 use super::super::checkers::transactions::CommitPosition;
 use super::super::checkers::{Verdict, completeness, levels, members, memory, state};
 use super::super::faults::Fault;
+use super::super::features::Feature;
+use super::super::operator::slot_of;
 use super::super::trace::Kind;
 use super::super::world::World;
 use super::{ProcessState, Seen};
+
+/// Below this share of its memory, not even a large delete makes a node evict history.
+const EVICTION_PERCENT_MIN: u64 = 60;
 
 impl World {
     /// Checks the entries that consensus has just handed to the wal.
@@ -28,8 +34,8 @@ impl World {
                 self.checks.shadows[at].on_install(&install, &terms);
             }
             for entry in &persist.entries {
-                levels::on_entry(self.nodes[at].id, self.nodes[at].level, entry)?;
-                if self.plan.has_expiry {
+                levels::on_entry(self.nodes[at].id, self.nodes[at].program.level, entry)?;
+                if self.plan.has_expiry() {
                     self.checks.early.on_queued(self.clocks.fastest(self.now), entry);
                 }
                 if entry.kind == EntryKind::Members && self.checks.matching.entry(entry.index, entry.term).is_none() {
@@ -53,7 +59,12 @@ impl World {
         let replica = running.actors.consensus.replica();
         let view = replica.view();
         let (id, seen) = (replica.id(), running.seen);
-        let (applied, start) = (replica.applied(), replica.log_start().index);
+        // Nobody may see the state in the middle of a long command.
+        let is_settled = replica.store().is_settled();
+        let (applied, start) = (if is_settled { replica.applied() } else { seen.applied }, replica.log_start().index);
+        if !is_settled && self.checks.bulk.is_delete(replica.applied().next()) {
+            self.tally.count(Fault::DeletedInSlices);
+        }
         running.seen = Seen { role: view.role, term: view.term, commit: view.commit, applied };
         let is_elected = view.role == Role::Leader && (seen.role, seen.term) != (Role::Leader, view.term);
         if is_elected {
@@ -64,23 +75,28 @@ impl World {
             let term_at = |index| replica.term_at(index);
             completeness::on_leader(id, view.term, &self.checks.commit, start, term_at)?;
         }
+        let mut has_raised_level = false;
         if view.commit != seen.commit {
             let moved = (seen.commit, view.commit);
             let new = self.checks.commit.on_commit(id, view.term, moved, start, |index| replica.term_at(index))?;
             self.trace.note(self.now, at + 1, Kind::Commit, view.commit.0, format_args!("up to {}", view.commit));
+            self.tally.add(Fault::OlderVersionCommitted, u64::from(node.program.level < PEER_PROTOCOL_LEVEL));
+            self.tally
+                .add(Fault::DistantNodeCommitted, u64::from(self.plan.distant.is_some_and(|distant| distant.at == at)));
             let new = view.commit.0 + 1 - new..=view.commit.0;
             let deciding = if new.is_empty() { Vec::new() } else { self.checks.deciding(new.clone(), &view.members) };
             for index in new.map(LogIndex) {
                 let position = CommitPosition { index, installed: node.installed };
                 let kind = self.checks.on_committed(self.clocks.fastest(self.now), position, &deciding)?;
-                self.tally.add(Fault::LevelRaised, u64::from(kind == EntryKind::Level));
+                has_raised_level |= kind == EntryKind::Level;
             }
         }
-        if applied != seen.applied {
+        // A node that is short of memory also evicts history between two entries.
+        if is_settled {
             self.checks.past.on_state(&self.checks.model, replica)?;
-            if let Some(rights) = &self.checks.rights {
-                rights.on_applied(id, applied, replica.store().view().revision())?;
-            }
+        }
+        if applied != seen.applied {
+            self.checks.on_applied(id, applied, replica.store().view().revision())?;
             let keys = self.keys.iter().map(|key| &key[..]);
             let digest = state::digest(replica, keys);
             if node.is_wrong || self.checks.states.wrong_snapshots.contains(&applied) {
@@ -91,13 +107,22 @@ impl World {
                 self.checks.states.on_applied(id, applied, digest)?;
             }
         }
-        if self.plan.has_expiry && view.role == Role::Leader {
+        if self.plan.has_expiry() && view.role == Role::Leader {
             self.checks.late.on_leader_turn(self.now, replica, &self.checks.model.lifetimes)?;
+        }
+        if self.plan.has(Feature::KeptLeases) && view.role == Role::Leader {
+            self.checks.holders.on_leader_turn(self.clocks.fastest(self.now), at, replica);
         }
         memory::on_log(id, replica.log_bytes(), self.plan.log_memory_bytes_max)?;
         self.checks.roster.end_turn(&self.checks.commit)?;
         for change in std::mem::take(&mut self.checks.roster.completed) {
             self.on_members_changed(&change);
+        }
+        if has_raised_level {
+            self.check_holds()?;
+        }
+        if is_settled {
+            self.observe_memory(at)?;
         }
         self.check_lease(at)?;
         if is_elected {
@@ -105,6 +130,45 @@ impl World {
             self.on_drill_leader(at);
         }
         Ok(())
+    }
+
+    /// A hold that a member has had since the cluster has formed keeps the feature level down.
+    fn check_holds(&mut self) -> Verdict {
+        self.tally.count(Fault::LevelRaised);
+        let members = self.checks.roster.members().expect("the first entry names the members");
+        // A new learner under the id of a held node has told nobody of its hold before it starts.
+        let started = members.all().filter(|member| member.instance.is_some() || members.is_voter(member.id));
+        for node in started.map(|member| &self.nodes[slot_of(member.id)]) {
+            let Some(hold) = node.program.hold else { continue };
+            levels::on_raised(self.checks.level, node.id, hold)?;
+            self.tally.add(Fault::LevelHeld, u64::from(self.checks.level == hold.level));
+        }
+        Ok(())
+    }
+
+    /// Updates the model of the node's memory, and tells the checkers how full its store is.
+    fn observe_memory(&mut self, at: usize) -> Verdict {
+        let node = &self.nodes[at];
+        let ProcessState::Up(running) = &node.process_state else { return Ok(()) };
+        let replica = running.replica();
+        let store = replica.store();
+        let (data_bytes, history) = (store.view().bytes(), store.view().history());
+        let state_bytes = data_bytes + history.map_or(0, |history| history.stored_bytes());
+        let limit_bytes = node.memory.change(|figures| {
+            figures.state_bytes = state_bytes;
+            figures.limit_bytes
+        });
+        if state_bytes + replica.log_bytes().0 as u64 >= limit_bytes / 100 * EVICTION_PERCENT_MIN {
+            self.checks.past.on_memory_short();
+        }
+        if running.seen.role == Role::Leader {
+            let kept = history.filter(|_| self.plan.retention.is_some());
+            let kept_bytes =
+                kept.map_or(0, |history| history.plain_bytes_after(history.oldest()).max(history.stored_bytes()));
+            let unapplied_entries = replica.view().last.0 - replica.applied().0;
+            self.checks.refusals.on_leader_turn(self.now, data_bytes + kept_bytes, unapplied_entries);
+        }
+        memory::on_state(node.id, state_bytes, limit_bytes)
     }
 
     fn check_lease(&self, at: usize) -> Verdict {

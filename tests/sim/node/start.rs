@@ -2,32 +2,25 @@
 //! compare the result with what was durable.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use raftkv_api::access::Secret;
-use raftkv_base::limits::PROMISE_MAX;
-use raftkv_base::{InstanceId, LogIndex, Member, Members, NodeId};
-use raftkv_disk::{DataDir, OpenError, OpenedLog, Pace, RecoveryReport, WalSettings, Wanted};
+use raftkv_base::{InstanceId, Members, Moment};
+use raftkv_disk::{DataDir, OpenError, OpenedLog, RecoveryReport, WalSettings, Wanted};
 use raftkv_interthread::SharedState;
-use raftkv_interthread::events::KnownMembers;
-use raftkv_net::NetLimits;
+use raftkv_kv::History;
+use raftkv_net::Me;
 use raftkv_redis::ScriptWork;
-use raftkv_replica::{AccessSettings, Replica, ReplicaConfig};
-use raftkv_workers::background::Background;
-use raftkv_workers::background::scrubbing::Scrubber;
-use raftkv_workers::background::snapshotting::Snapshotter;
-use raftkv_workers::consensus::{CompressionPolicy, Consensus};
-use raftkv_workers::wal::WalWork;
+use raftkv_workers::assembly::{AssembledCore, assemble, members_at_start};
+use raftkv_workers::host::memory_watch::MemoryWatch;
 
-use super::super::chance::Chance;
-use super::super::checkers::{Verdict, Violation, ensure, levels, recovery};
-use super::super::faults::Fault;
-use super::super::network::NodeNet;
-use super::super::plan::SECOND;
-use super::super::trace::Kind;
-use super::super::world::{Event, World};
 use super::scripts::NoLua;
 use super::{Actors, CLUSTER_NAME, Channels, ProcessState, Running, Seen, log_terms};
+use crate::chance::Chance;
+use crate::checkers::{Verdict, Violation, ensure, levels, recovery};
+use crate::faults::Fault;
+use crate::network::NodeNet;
+use crate::plan::{Program, SECOND};
+use crate::trace::Kind;
+use crate::world::{Event, World};
 
 impl World {
     pub fn start(&mut self, at: usize) {
@@ -41,20 +34,28 @@ impl World {
         self.schedule(delay, Event::Started { at, epoch });
     }
 
-    /// Gives the node the new program at one start in three.
+    /// Gives the node the newest program, without a hold, at one start in three.
     pub fn maybe_upgrade(&mut self, at: usize) {
-        if self.nodes[at].level < self.plan.level() && self.random.below(3) == 0 {
-            self.nodes[at].level = self.plan.level();
+        if self.faults_are_on && self.nodes[at].program != Program::NEWEST && self.random.below(3) == 0 {
+            self.upgrade(at);
+        }
+    }
+
+    /// Two processes with one id keep the same program, because their peers can't tell their announcements apart.
+    pub fn upgrade(&mut self, at: usize) {
+        if self.second_process_of() != Some(crate::operator::slot_of(self.nodes[at].id)) {
+            self.nodes[at].program = Program::NEWEST;
             self.tally.count(Fault::Upgraded);
         }
     }
 
-    pub(super) fn open(&mut self, at: usize) -> Result<(DataDir, OpenedLog), OpenError> {
+    pub(super) fn open(&mut self, at: usize, memory_watch: &MemoryWatch) -> Result<(DataDir, OpenedLog), OpenError> {
         let node = &self.nodes[at];
         let wanted = Wanted { node: node.id, cluster_name: CLUSTER_NAME.to_string() };
         let fresh = InstanceId(u128::from(self.random.next()) << 64 | u128::from(self.random.next()));
         let data_dir = DataDir::on(node.disk.attach(), &wanted, fresh)?;
-        let opened = data_dir.open_log(self.wal_settings(), &mut |_| {})?;
+        let load_budget = memory_watch.load_budget().map(|budget| budget as _);
+        let opened = data_dir.open_log(WalSettings { load_budget, ..self.wal_settings() }, &mut |_| {})?;
         Ok((data_dir, opened))
     }
 
@@ -68,20 +69,65 @@ impl World {
     }
 
     pub fn on_started(&mut self, at: usize) -> Verdict {
-        let (data_dir, opened) = match self.open(at) {
+        self.nodes[at].memory.change(|figures| figures.state_bytes = 0);
+        let memory_watch = self.memory_watch(at);
+        let (data_dir, mut log) = match self.open(at, &memory_watch) {
             Ok(opened) => opened,
             Err(error) => return self.on_start_failed(at, error),
         };
-        let OpenedLog { wal, recovered, reader, repairer, mut snapshots, state, report } = opened;
-        if recovered.lacks_state() && recovered.members.is_empty() && self.nodes[at].joins {
+        if log.recovered.lacks_state() && log.recovered.members.is_empty() && self.nodes[at].joins {
             return self.refuse_start(at, "it knows no other node that could send it the data");
         }
-        snapshots.part_bytes = self.plan.snapshots.part_bytes;
-        self.count_found(&recovered, &report);
-        let (id, now) = (self.nodes[at].id, self.nodes[at].clock.now(self.now));
+        log.snapshots.part_bytes = self.plan.snapshots.part_bytes;
+        self.check_recovery(at, &data_dir, &log)?;
+
+        let (seed, now) = (self.random.next(), self.nodes[at].clock.now(self.now));
+        let bootstrap = self.bootstrap(at, data_dir.cluster_id().is_some());
+        let asks = self.nodes[at].joins && data_dir.cluster_id().is_none();
+        let net = self.start_net(at, &data_dir, &log, &bootstrap, now);
+        let settings = self.core_settings(at, &data_dir, bootstrap, memory_watch, seed);
+        let AssembledCore { consensus, wal, background, first_event } =
+            assemble(settings, data_dir, log, &net.shared, net.credit.clone(), now);
+
+        let replica = consensus.replica();
+        if self.plan.memory_bytes_min.is_some() && replica.store().view().history().is_some_and(History::has_evicted) {
+            self.checks.past.on_memory_short();
+        }
+        self.checks.past.on_start(replica);
+        self.checks.past.on_state(&self.checks.model, replica)?;
+        let view = replica.view();
+        let seen = Seen { role: view.role, term: view.term, commit: view.commit, applied: replica.applied() };
+        let scripts = ScriptWork::new(Arc::clone(&net.shared), Arc::default(), Box::new(NoLua));
+        let actors = Actors {
+            consensus,
+            wal,
+            wal_busy_until: None,
+            background,
+            background_busy: None,
+            scripts,
+            net,
+            stood_since: None,
+        };
+        let running = Running { actors, channels: Channels::new(), wakes: Default::default(), seen };
+        self.nodes[at].process_state = ProcessState::Up(Box::new(running));
+        if let Some(event) = first_event {
+            self.tell_consensus(at, event);
+        }
+        // Before its first sleep, the wal asks for another segment.
+        self.run_wal(at)?;
+        self.arm(at);
+        if asks && at < self.plan.nodes {
+            self.ask_to_join(at);
+        }
+        Ok(())
+    }
+
+    /// Compares the recovered log with what was durable.
+    fn check_recovery(&mut self, at: usize, data_dir: &DataDir, opened: &OpenedLog) -> Verdict {
+        let (recovered, instance) = (&opened.recovered, data_dir.instance());
+        self.count_found(recovered, &opened.report);
+        let (id, is_damaged) = (self.nodes[at].id, self.nodes[at].is_damaged);
         let log = log_terms(&recovered.log, &self.checks.commit);
-        let instance = data_dir.instance();
-        let is_damaged = self.nodes[at].is_damaged;
         levels::on_start(id, data_dir.format(), &recovered.log.entries)?;
         recovery::on_start(id, is_damaged, recovered.hard_state, &log, &self.checks.shadows[at])?;
         self.checks.shadows[at].restart(instance, recovered.hard_state, log);
@@ -94,83 +140,36 @@ impl World {
             recovered.log.last_index.0,
             format_args!("with {} entries, {:?}", recovered.log.last_index, recovered.hard_state),
         );
-        let seed = self.random.next();
-        let bootstrap = self.bootstrap(at, data_dir.cluster_id().is_some());
-        let members =
-            recovered.members.last().map_or_else(|| Arc::new(bootstrap.clone()), |(_, members)| members.clone());
-        let index = recovered.members.last().map_or(LogIndex::ZERO, |(index, _)| *index);
-        let known = KnownMembers { members, index, committed: LogIndex::ZERO };
-        let asks = self.nodes[at].joins && data_dir.cluster_id().is_none();
-        let shared = Arc::<SharedState>::default();
-        let mut net = NodeNet::new(
-            id,
-            instance,
-            data_dir.cluster_id(),
-            known,
-            self.net_limits(),
-            self.random.split(),
-            shared.clone(),
-        );
+        Ok(())
+    }
+
+    fn start_net(
+        &mut self,
+        at: usize,
+        data_dir: &DataDir,
+        log: &OpenedLog,
+        bootstrap: &Members,
+        now: Moment,
+    ) -> NodeNet {
+        let node = &self.nodes[at];
+        let me = Me {
+            id: node.id,
+            instance: data_dir.instance(),
+            cluster_name: CLUSTER_NAME.to_string(),
+            cluster: data_dir.cluster_id(),
+            advertise: node.address(),
+            data_bytes_max: node.memory.limits().data_bytes,
+            known: members_at_start(&log.recovered, bootstrap),
+            http_url: String::new(),
+            hold: self.hold_of(at, data_dir),
+        };
+        let mut net = NodeNet::new(me, self.net_limits(), self.random.next(), Arc::<SharedState>::default(), now);
+        net.links.add_optional_addresses(self.peers_in_options(at));
         net.use_loops(self.plan.net_threads);
         if let Some(bytes) = self.plan.work_bytes_min {
             net.set_work_min(bytes);
         }
-        net.me.advertise = self.nodes[at].address();
-        let scripts = ScriptWork::new(Arc::clone(&shared), Arc::default(), Box::new(NoLua));
-        let config = ReplicaConfig {
-            retires_ids: false,
-            raft: self.raft_config(id, instance, bootstrap, seed),
-            cluster_name: CLUSTER_NAME.to_string(),
-            cluster: data_dir.cluster_id(),
-            request_timeout: self.plan.request_timeout,
-            level: self.nodes[at].level,
-            state,
-            shared: Arc::clone(&shared),
-        };
-        let access =
-            AccessSettings { secret: Secret::new(seed.to_be_bytes()), certifies_peers: true, ..Default::default() };
-        let replica = Replica::new(config, recovered, now).keeping_history(self.plan.histories[at]).guarded(access);
-        let mut replica = replica.running_scripts(true);
-        if self.plan.has_priorities && self.nodes[at].level >= raftkv_base::limits::CHANGE_METADATA_LEVEL {
-            replica = replica.placing_leader((seed % 3) as u32);
-        }
-        if let Some(rejoins) = self.plan.rejoins {
-            replica = replica.rejoining(true).replacing_directories_after(Duration::from_nanos(rejoins.silence));
-        }
-        self.checks.past.on_state(&self.checks.model, &replica)?;
-        let view = replica.view();
-        let seen = Seen { role: view.role, term: view.term, commit: view.commit, applied: replica.applied() };
-        let snapshotting = Snapshotter::new(snapshots, Some(self.plan.snapshots.log_bytes_min), Pace::AtOnce);
-        let scrubbing = Scrubber::new(Some(self.plan.scrub_interval), now);
-        // Each incarnation of each node compresses its history at another pace.
-        let mut pace = raftkv_base::Random::new(seed);
-        let compression = CompressionPolicy {
-            plain_age_s: pace.below(3),
-            short_history_bytes: pace.below(2) * 32 * 1024,
-            plain_tail_bytes: pace.below(3) * 2048,
-            step_bytes: 1 + pace.below(8192) as usize,
-        };
-        let actors = Actors {
-            consensus: Consensus::new(replica, net.credit.clone(), self.plan.heartbeat / 5, now)
-                .compressing(shared, compression),
-            wal: WalWork::new(wal),
-            wal_busy_until: None,
-            background: Background::new(data_dir, reader, repairer, scrubbing, snapshotting, Pace::AtOnce),
-            background_busy: None,
-            scripts,
-            net,
-            stood_since: None,
-        };
-        let running = Running { actors, channels: Channels::new(), wakes: Default::default(), seen };
-        self.nodes[at].process_state = ProcessState::Up(Box::new(running));
-        // Before its first sleep, the wal asks for another segment.
-        self.run_wal(at)?;
-        self.dial_all(at);
-        self.arm(at);
-        if asks {
-            self.ask_to_join(at);
-        }
-        Ok(())
+        net
     }
 
     /// Counts the damage to snapshots that a start has found.
@@ -215,51 +214,5 @@ impl World {
         node.process_state = ProcessState::Refused;
         self.tally.count(Fault::StartRefused);
         ensure("an intact directory opens", node.is_damaged, || format!("node {} refuses to start: {why}", node.id))
-    }
-
-    /// The members according to the operator's options. A node that joins a cluster has no vote before that (`node::start`).
-    fn bootstrap(&mut self, at: usize, knows_cluster: bool) -> Members {
-        let cluster = raftkv_base::ClusterId(u128::from(self.random.next()));
-        let member = |place: usize| Member {
-            id: self.nodes[place].id,
-            instance: None,
-            address: if place == at { self.nodes[at].address() } else { self.nodes[place].addresses[0].clone() },
-        };
-        match self.nodes[at].joins {
-            false => Members::of(cluster, (0..self.plan.founders()).map(member).collect()),
-            true if knows_cluster => Members::of(cluster, vec![member(at)]),
-            true => Members { learners: vec![member(at)], ..Members::of(cluster, Vec::new()) },
-        }
-    }
-
-    fn raft_config(&self, id: NodeId, instance: InstanceId, bootstrap: Members, seed: u64) -> raftkv_raft::Config {
-        let plan = &self.plan;
-        raftkv_raft::Config {
-            id,
-            instance,
-            bootstrap,
-            election_timeout_min: plan.election_timeout_min,
-            election_timeout_max: plan.election_timeout_max,
-            heartbeat: plan.heartbeat,
-            lease: plan.leases[id.get() as usize - 1],
-            promise_max: PROMISE_MAX,
-            persist_stall: plan.persist_stall,
-            append_bytes_max: plan.append_bytes_max,
-            window_bytes_max: plan.window_bytes_max,
-            window_messages_max: plan.window_messages_max,
-            log_memory_bytes_max: plan.log_memory_bytes_max,
-            uncommitted_bytes_max: plan.uncommitted_bytes_max,
-            seed,
-        }
-    }
-
-    fn net_limits(&self) -> NetLimits {
-        NetLimits {
-            requests_max: self.plan.requests_max,
-            connection_requests_max: 16,
-            page_keys: 3,
-            link_queue_bytes_max: 1024 * 1024,
-            ..NetLimits::default()
-        }
     }
 }

@@ -57,7 +57,8 @@ impl World {
                 }
                 Actor::Net if actors.net.watches.has_work() => Some(self.now),
                 Actor::Net => {
-                    let by_clock = actors.net.watches.deadline().map(|moment| node.clock.when(moment));
+                    let deadline = actors.net.watches.deadline().into_iter().chain(actors.net.links.deadline()).min();
+                    let by_clock = deadline.map(|moment| node.clock.when(moment));
                     channels.into_iter().chain(by_clock).min()
                 }
                 Actor::Scripts => channels,
@@ -128,6 +129,7 @@ impl World {
             AfterTurn::Another => Ok(()),
             AfterTurn::Abandoned => unreachable!("a simulated thread is never abandoned"),
             AfterTurn::End(End::Stopped) => {
+                self.tally.count(Fault::StoppedCleanly);
                 self.end(at, "stopped");
                 Ok(())
             }

@@ -9,21 +9,36 @@ use raftkv_disk::MemoryDisk;
 use super::super::chance::Chance;
 use super::super::checkers::durable::Shadow;
 use super::super::faults::Fault;
+use super::super::features::Feature;
 use super::super::node::ProcessState;
 use super::super::operator::slot_of;
-use super::super::plan::{MILLI, Nemesis, SECOND};
+use super::super::plan::{MILLI, SECOND};
 use super::super::trace::Kind;
 use super::super::world::World;
 
 /// A directory that no process uses. The fields are those of `Node`.
 pub struct Directory {
     pub disk: MemoryDisk,
-    shadow: Shadow,
+    pub(super) shadow: Shadow,
     installed: LogIndex,
     is_damaged: bool,
     lost: BTreeSet<(LogIndex, Term)>,
     pub is_wrong: bool,
     joins: bool,
+}
+
+impl Directory {
+    pub(super) fn empty(disk: MemoryDisk, joins: bool) -> Directory {
+        Directory {
+            disk,
+            shadow: Shadow::default(),
+            installed: LogIndex::ZERO,
+            is_damaged: false,
+            lost: BTreeSet::new(),
+            is_wrong: false,
+            joins,
+        }
+    }
 }
 
 /// The relation between the directory in a slot and the committed members.
@@ -65,12 +80,12 @@ impl World {
     }
 
     /// Whether the operator has taken away the directory by which the cluster knows this slot.
-    pub(super) fn is_seat_kept(&self, at: usize) -> bool {
+    pub fn is_seat_kept(&self, at: usize) -> bool {
         self.seat(at).is_some_and(|seat| self.kept_position(seat).is_some())
     }
 
     /// Restarts the node with the directory by which the cluster knows it.
-    pub(super) fn return_seat(&mut self, at: usize) {
+    pub fn return_seat(&mut self, at: usize) {
         if let Some(seat) = self.seat(at).cloned() {
             self.return_member(&seat);
         }
@@ -103,34 +118,29 @@ impl World {
 
     /// Restarts the node with an empty directory.
     pub(super) fn lose_volume(&mut self, at: usize) {
-        // Nodes that have moved find each other only through the node that stays.
-        let is_anchor = at == 0 && self.plan.nemeses.contains(&Nemesis::Move);
-        if is_anchor || !self.is_log_elsewhere(at) {
+        if !self.may_lose_volume(at) {
             return;
         }
-        let directory = Directory {
-            disk: MemoryDisk::seeded(self.volumes.random.split()),
-            shadow: Shadow::default(),
-            installed: LogIndex::ZERO,
-            is_damaged: false,
-            lost: BTreeSet::new(),
-            is_wrong: false,
-            joins: self.draw_joins(),
-        };
+        let directory = Directory::empty(MemoryDisk::seeded(self.volumes.random.split()), self.draw_joins(at));
         self.mount(at, directory);
         self.note_mount(at, Fault::VolumeLost);
     }
 
+    pub(super) fn may_lose_volume(&self, at: usize) -> bool {
+        (at > 0 || !self.plan.has_anchor) && self.is_log_elsewhere(at)
+    }
+
     /// Whether another member runs on a directory with a log. If all directories are empty, the nodes rightly form a new cluster.
-    fn is_log_elsewhere(&self, at: usize) -> bool {
-        let has_log = |other: usize| !self.checks.shadows[other].durable.is_empty();
+    pub(super) fn is_log_elsewhere(&self, at: usize) -> bool {
+        let has_log =
+            |other: usize| !self.checks.shadows[other].durable.is_empty() && self.second_process_of() != Some(other);
         (0..self.plan.nodes).any(|other| other != at && self.standing(other) == Standing::Seated && has_log(other))
     }
 
-    /// Whether an empty node starts with `--join`, or with the founders as its peers. Only the latter dials, so a node that has
-    /// moved needs it. The founders may be no members any more if the members change.
-    fn draw_joins(&mut self) -> bool {
-        self.plan.changes.is_some() || (!self.plan.nemeses.contains(&Nemesis::Move) && self.volumes.one_in(2))
+    /// Whether an empty node starts with `--join`, or with the voters as its peers. Only the latter dials, so a node that has moved
+    /// needs it.
+    fn draw_joins(&mut self, at: usize) -> bool {
+        self.nodes[at].addresses.len() == 1 && !self.plan.has(Feature::Moves) && self.volumes.one_in(2)
     }
 
     fn note_mount(&mut self, at: usize, fault: Fault) {
@@ -141,6 +151,20 @@ impl World {
 
     /// Kills the node, keeps its directory, and restarts it with `directory`.
     fn mount(&mut self, at: usize, directory: Directory) {
+        let kept = self.exchange_directory(at, directory);
+        self.keep(at, kept);
+        self.restart_after(at, MILLI, SECOND / 2);
+    }
+
+    /// A directory without a completed start has no content that could matter.
+    pub(super) fn keep(&mut self, at: usize, directory: Directory) {
+        if directory.shadow.instance.is_some() {
+            self.nodes[at].kept.push(directory);
+        }
+    }
+
+    /// Kills the node, gives it `directory`, and returns the directory that it had.
+    pub(super) fn exchange_directory(&mut self, at: usize, directory: Directory) -> Directory {
         self.kill(at);
         let node = &mut self.nodes[at];
         node.mend_disk();
@@ -149,7 +173,7 @@ impl World {
         }
         node.process_state = ProcessState::Down;
         node.spoils_snapshot = false;
-        let kept = Directory {
+        Directory {
             disk: replace(&mut node.disk, directory.disk),
             shadow: self.checks.shadows[at].exchange(directory.shadow),
             installed: replace(&mut node.installed, directory.installed),
@@ -157,11 +181,6 @@ impl World {
             lost: replace(&mut node.lost, directory.lost),
             is_wrong: replace(&mut node.is_wrong, directory.is_wrong),
             joins: replace(&mut node.joins, directory.joins),
-        };
-        // A directory without a completed start has no content that could matter.
-        if kept.shadow.instance.is_some() {
-            node.kept.push(kept);
         }
-        self.restart_after(at, MILLI, SECOND / 2);
     }
 }

@@ -10,6 +10,7 @@ use super::super::chance::Chance;
 use super::super::checkers::members::is_quorum;
 use super::super::checkers::{Verdict, ensure};
 use super::super::faults::Fault;
+use super::super::features::Feature;
 use super::super::operator::slot_of;
 use super::super::plan::SECOND;
 use super::super::trace::Kind;
@@ -30,14 +31,18 @@ impl World {
         }
     }
 
-    /// Some seeds lose further volumes at the last moment. Then the outage or the check of liveness begins.
+    /// Some seeds lose further volumes or machines at the last moment. Then the outage or the check of liveness begins.
     pub fn end_faults_with_rejoins(&mut self) -> Verdict {
         let Some(rejoins) = self.plan.rejoins.filter(|_| self.wipes_volumes()) else { return self.end_faults() };
         // A leader may be about to promote a learner, and could not know that its volume has just gone.
         let losses = if self.plan.changes.is_some() { 0 } else { [0, 0, 0, 1, 1, 2][self.volumes.random.index(6)] };
         for _ in 0..losses {
             let seated = self.slots_where(|world, at| world.standing(at) == Standing::Seated);
-            self.volumes.pick(&seated).into_iter().for_each(|at| self.lose_volume(at));
+            match self.volumes.pick(&seated) {
+                Some(at) if self.plan.has(Feature::TwoProcesses) && self.may_hang(at) => self.replace_hung_process(at),
+                Some(at) => self.lose_volume(at),
+                None => {}
+            }
         }
         if !self.has_lost_majority() {
             return self.end_faults();

@@ -1,16 +1,18 @@
 //! The operator of volumes, in the seeds whose nodes run with `--auto-rejoin`. All other faults go on meanwhile.
 //!
 //! The operator starts a node with an empty directory, and keeps the old one. Any kept directory may return at any time:
-//! before, during or after the rejoin of its successor. A slot has one process, so two directories of one id never run at once.
+//! before, during or after the rejoin of its successor.
 //!
 //! | file | content |
 //! |---|---|
 //! | `directories` | the kept directories, and the standing of each in the cluster |
 //! | `window` | the faults that are aimed at the two entries of a rejoin |
+//! | `two_processes` | two directories of one id that run at once |
 //! | `ending` | the demands after the faults: pending rejoins complete, and a cluster without a majority stays stopped |
 
 mod directories;
 mod ending;
+mod two_processes;
 mod window;
 
 use raftkv_base::{LogIndex, Member, Random};
@@ -20,6 +22,7 @@ use super::chance::Chance;
 use super::checkers::Verdict;
 use super::checkers::members::is_quorum;
 use super::faults::Fault;
+use super::network::ProcessId;
 use super::operator::slot_of;
 use super::plan::{MILLI, NEVER, SECOND};
 use super::world::{Event, Time, World};
@@ -44,6 +47,9 @@ pub enum VolumeEvent {
     Crash {
         at: usize,
     },
+    EndSecondProcess,
+    /// The machine of a hung process is turned off.
+    TurnOff(ProcessId),
     /// The last moment at which directories return.
     Settle,
     /// The cluster has been without a majority since its longest log ended at `last`.
@@ -89,6 +95,8 @@ impl World {
     pub fn on_volume_event(&mut self, event: VolumeEvent) -> Verdict {
         match event {
             VolumeEvent::EndOutage { last } => return self.end_outage(last),
+            VolumeEvent::EndSecondProcess => self.end_second_process(),
+            VolumeEvent::TurnOff(process) => self.turn_off(process),
             _ if self.volumes.rests => {}
             VolumeEvent::Act => self.change_a_volume(),
             VolumeEvent::Strike { leader, rejoiner } => self.strike_rejoin(leader, rejoiner),

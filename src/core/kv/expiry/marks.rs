@@ -91,7 +91,8 @@ impl Expiries {
         work.add_keys(1);
         let deadline_ms =
             if holds(Guard::InheritedLeaseGetsTtl) { head.latest_end_ms(context.time_ms()) } else { head.deadline_ms };
-        let uses_grace = context.level() < KEPT_GRACE_LEVEL && holds(Guard::InheritedLeaseExtendedOnce);
+        let keeps_grace = context.level() >= KEPT_GRACE_LEVEL && holds(Guard::GraceKeptAtFailover);
+        let uses_grace = !keeps_grace && holds(Guard::InheritedLeaseExtendedOnce);
         let state = if uses_grace { LeaseState::Extended } else { LeaseState::Plain };
         self.set_lease(LeaseHead { deadline_ms, state, ..head });
         true

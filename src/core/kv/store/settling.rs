@@ -4,6 +4,7 @@ use super::Store;
 use crate::backlog::Backlog;
 use crate::comparisons::PendingRoutine;
 use crate::result::CommandResult;
+use raftkv_base::lowered_limits::{LoweredLimit, lowered};
 
 /// The work of one slice, in the unit of [`Store::hidden_work`].
 const SLICE_KEYS: u64 = 4096;
@@ -22,7 +23,7 @@ impl Store {
     /// Like [`Store::settle_some`]. The last slice completes the `result` of the command that has left the backlog.
     pub fn settle_some_of(&mut self, result: Option<&mut CommandResult>) {
         let Some(mut backlog) = self.backlog.take() else { return };
-        let work_max = self.work.keys() + SLICE_KEYS;
+        let work_max = self.work.keys() + lowered(LoweredLimit::AppliedKeys, SLICE_KEYS);
         while self.step(&mut backlog) {
             if self.work.keys() >= work_max {
                 self.backlog = Some(backlog);

@@ -13,7 +13,7 @@ use std::time::Instant;
 use bytes::BytesMut;
 use raftkv_api::CloseReason;
 use raftkv_api::access::Caller;
-use raftkv_base::{ClusterId, Moment, NodeId, Step};
+use raftkv_base::{InstanceId, Moment, NodeId, Step};
 use raftkv_interthread::events::Requester;
 use raftkv_metrics::Unwritten;
 use raftkv_wire::input;
@@ -23,7 +23,6 @@ use crate::clients::multiplexed::MultiplexedClient;
 use crate::connections::deadlines::OutputDeadline;
 use crate::connections::transport::Transport;
 use crate::listening::ConnectionPool;
-use crate::peers::duplicates::ProcessIdentity;
 use crate::{OrderedClient, UnreadAnswer};
 
 #[derive(Debug)]
@@ -107,13 +106,7 @@ pub enum ConnectionRole {
 #[derive(Debug)]
 pub struct PeerInput {
     pub from: NodeId,
-    /// The cluster id from the peer's handshake.
-    pub cluster: Option<ClusterId>,
-    pub process: ProcessIdentity,
-    /// Identifies the hello, so that a delayed older hello of the same process can't replace this connection.
-    pub attempt: Option<raftkv_wire::HelloId>,
-    /// The time of the last input.
-    pub heard_at: Instant,
+    pub instance: InstanceId,
     pub input: BytesMut,
     /// The answer to the peer's handshake.
     pub output: BytesMut,

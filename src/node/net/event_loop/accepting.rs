@@ -41,7 +41,7 @@ impl Net {
     /// to close an idle connection.
     fn may_take_another(&self) -> bool {
         let reserve = match (self.port.kind, &self.group) {
-            (PortKind::Ordered, _) => 2 * self.peers.count().max(1),
+            (PortKind::Ordered, _) => 2 * self.peers.links.count().max(1),
             (PortKind::Multiplexed, Some(_)) => 1,
             (PortKind::Multiplexed, None) => {
                 return self.port.counts.clients() < self.port.limits.connections_max

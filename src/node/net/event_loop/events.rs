@@ -11,9 +11,9 @@ use raftkv_api::CloseReason;
 use raftkv_interthread::events::{ConnectionId, ToNet};
 
 use super::{FIRST_LISTENER, Net, WAKER};
-use crate::LoopMessage;
 use crate::connections::id_of;
-use crate::peers::ForwardedRequest;
+use crate::peers::dial::Resolved;
+use crate::{ForwardedRequest, LoopMessage};
 
 impl Net {
     /// Notes the socket events that mio has reported. Later steps of the turn read and write the sockets.
@@ -65,8 +65,9 @@ impl Net {
                 LoopMessage::Drain => self.clients.begin_port_drain(&mut self.table),
                 LoopMessage::FromGroup(message) => self.on_group_message(message),
                 LoopMessage::Resolved(_) if self.stopping.is_some() => {}
-                LoopMessage::Resolved(resolved) => {
-                    self.peers.on_resolved(&mut self.table, &mut *self.consensus, resolved)
+                LoopMessage::Resolved(Resolved { peer, dial, addresses }) => {
+                    let (links, mut io) = self.peers.with_sockets(&mut self.table, &mut *self.consensus);
+                    links.on_resolved(&mut io, peer, dial, addresses.map_err(|error| error.to_string()));
                 }
             }
         }
@@ -84,15 +85,31 @@ impl Net {
             ToNet::WatchSignal(_) => clients.on_watch_signal(),
             ToNet::Notifications(notifications) => clients.add_notifications(notifications),
             ToNet::DrainClients(cause) => clients.drain_connections(table, cause),
-            ToNet::Send { message } => peers.on_send(table, consensus, message),
-            ToNet::Forward { to, id, term, caller, request } => {
-                peers.on_forward(table, consensus, to, ForwardedRequest { id, term, caller, request })
+            ToNet::Send { message } => {
+                let (links, mut io) = peers.with_sockets(table, consensus);
+                links.on_send(&mut io, message);
             }
-            ToNet::ForwardReply { to, id, reply } => peers.on_forward_reply(table, consensus, to, id, reply),
-            ToNet::Tell { to, note } => peers.on_tell(table, consensus, to, note),
-            ToNet::ExchangeCounts => peers.exchange_counts(table, consensus),
+            ToNet::Forward { to, id, term, caller, request } => {
+                let (links, mut io) = peers.with_sockets(table, consensus);
+                links.on_forward(&mut io, to, ForwardedRequest { id, term, caller, request });
+            }
+            ToNet::ForwardReply { to, id, reply } => {
+                let (links, mut io) = peers.with_sockets(table, consensus);
+                links.on_forward_reply(&mut io, to, id, reply);
+            }
+            ToNet::Tell { to, note } => {
+                let (links, mut io) = peers.with_sockets(table, consensus);
+                links.on_tell(&mut io, to, note);
+            }
+            ToNet::ExchangeCounts => {
+                let (links, mut io) = peers.with_sockets(table, consensus);
+                links.exchange_counts(&mut io);
+            }
             ToNet::SetMembers { members } => peers.on_set_members(table, consensus, members),
-            ToNet::SetClusterId { cluster } => peers.on_set_cluster_id(table, consensus, cluster),
+            ToNet::SetClusterId { cluster } => {
+                let (links, mut io) = peers.with_sockets(table, consensus);
+                links.on_set_cluster_id(&mut io, cluster);
+            }
             ToNet::Stop => self.on_stop(),
         }
     }

@@ -301,7 +301,8 @@ impl Net {
 
     fn is_stopped(&self) -> bool {
         let Some(by) = self.stopping else { return false };
-        let writing = self.table.iter().any(|(_, connection)| connection.delays_stop()) || self.peers.has_output();
+        let writing =
+            self.table.iter().any(|(_, connection)| connection.delays_stop()) || self.peers.links.has_output();
         by <= self.table.now() || (!writing && self.inbox.is_empty() && self.table.is_idle())
     }
 }

@@ -20,8 +20,9 @@ impl Net {
         for _ in 0..self.table.ready_count(QueueKind::Peers) {
             self.read_next(QueueKind::Peers);
         }
-        if self.stopping.is_none() && self.peers.count() > 0 {
-            self.peers.handle_due_links(&mut self.table, &mut *self.consensus);
+        if self.stopping.is_none() && self.peers.links.count() > 0 {
+            let (links, mut io) = self.peers.with_sockets(&mut self.table, &mut *self.consensus);
+            links.handle_due(&mut io);
         }
         for _ in 0..self.table.to_write_count(QueueKind::Peers) {
             self.write_next(QueueKind::Peers);

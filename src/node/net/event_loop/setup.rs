@@ -59,7 +59,7 @@ impl Net {
         let clients = ClientPort::Ordered(OrderedPort::new(&port, resp_host(parts, || unix_ms(SystemTime::now()))));
         let settings = LoopSettings { id: LoopId::FIRST, me, listeners, spin, seed, counters, clients, peer_credit };
         let (mut net, mailbox) = Net::build(port, settings, consensus)?;
-        net.peers.add_optional_addresses(optional_addresses);
+        net.peers.links.add_optional_addresses(optional_addresses);
         Ok((net, mailbox))
     }
 
@@ -163,7 +163,7 @@ impl Net {
     fn further_loop(&self, id: LoopId, role: LoopRole, consensus: Box<dyn Deliver>) -> io::Result<(Net, Mailbox)> {
         let settings = LoopSettings {
             id,
-            me: Me { known: KnownMembers::default(), ..self.peers.me().clone() },
+            me: Me { known: KnownMembers::default(), ..self.peers.links.me().clone() },
             listeners: Vec::new(),
             spin: if role == LoopRole::Clients { self.spinner.spin() } else { Spin::OFF },
             seed: 0,

@@ -26,14 +26,16 @@
 //!
 //! If the process with the link closes its connection, the next process that connects gets the link.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
 use std::cmp::Ordering;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv_api::sentences::TWO_PROCESSES;
 use raftkv_base::limits::RIVAL_MEMORY;
-use raftkv_base::{InstanceId, NodeId};
+use raftkv_base::{InstanceId, Moment, NodeId};
 
 use crate::limits::{RIVAL_RETURNS_MIN, RIVAL_RETURNS_TIME, RIVAL_SILENCE_MAX};
 
@@ -95,11 +97,13 @@ pub struct DuplicateDetector {
     displaced: Option<ProcessIdentity>,
     /// How often a process has taken the link back since `counted_since`.
     returns: u32,
-    counted_since: Option<Instant>,
+    counted_since: Option<Moment>,
     /// The time of the last request for the link.
-    asked_at: Option<Instant>,
+    asked_at: Option<Moment>,
     /// The known directory has taken the link back. So its silence may be normal, and counts only after [`RIVAL_SILENCE_MAX`].
     has_known_returned: bool,
+    /// A process has returned while another one with the same data directory had the link.
+    has_copy_returned: bool,
 }
 
 impl DuplicateDetector {
@@ -107,7 +111,7 @@ impl DuplicateDetector {
     /// dials the peer's address. `known` is the peer's data directory according to the log.
     pub fn choose_owner(
         &mut self,
-        now: Instant,
+        now: Moment,
         holder: &Holder,
         newcomer: &ProcessIdentity,
         reached: Option<&ProcessIdentity>,
@@ -127,6 +131,7 @@ impl DuplicateDetector {
         let is_known = |process: &ProcessIdentity| known == Some(process.instance);
         let holds_against_other_directory = is_known(&holder.process) && !is_known(newcomer);
         self.has_known_returned |= is_displaced && is_known(newcomer);
+        self.has_copy_returned |= is_displaced && newcomer.instance == holder.process.instance;
         let hung_after = if self.has_known_returned { RIVAL_SILENCE_MAX } else { KNOWN_SILENCE_MAX };
         let may_replace = match newcomer.fit(reached).cmp(&holder.process.fit(reached)) {
             _ if is_known(newcomer) && !is_known(&holder.process) => true,
@@ -143,7 +148,7 @@ impl DuplicateDetector {
     }
 
     /// Whether the last conflict is so old that one of the processes has probably ended.
-    pub fn is_outdated(&self, now: Instant) -> bool {
+    pub fn is_outdated(&self, now: Moment) -> bool {
         self.asked_at.is_none_or(|at| now >= at + RIVAL_MEMORY)
     }
 
@@ -152,9 +157,14 @@ impl DuplicateDetector {
         self.returns >= RIVAL_RETURNS_MIN
     }
 
+    /// Whether two living processes may have copies of one data directory. Otherwise the directory tells them apart.
+    pub fn has_copy(&self) -> bool {
+        self.has_duplicate() && self.has_copy_returned
+    }
+
     /// Counts a request for the link. `is_return` is true if the request comes from the process that was displaced
     /// last.
-    fn count(&mut self, now: Instant, is_return: bool) {
+    fn count(&mut self, now: Moment, is_return: bool) {
         let is_in_time = self.counted_since.is_some_and(|since| now < since + RIVAL_RETURNS_TIME);
         if is_return && is_in_time {
             self.returns += 1;
@@ -202,7 +212,7 @@ mod tests {
     /// A peer to which processes connect.
     struct Peer {
         detector: DuplicateDetector,
-        now: Instant,
+        now: Moment,
         holder: ProcessIdentity,
         reached: Option<ProcessIdentity>,
         known: Option<InstanceId>,
@@ -211,12 +221,12 @@ mod tests {
     impl Peer {
         fn new(holder: &ProcessIdentity, reached: Option<&ProcessIdentity>) -> Peer {
             let detector = DuplicateDetector::default();
-            Peer { detector, now: Instant::now(), holder: holder.clone(), reached: reached.cloned(), known: None }
+            Peer { detector, now: Moment::ZERO, holder: holder.clone(), reached: reached.cloned(), known: None }
         }
 
         /// After `pause_ms`, `newcomer` connects. The holder has been silent for `silence`.
         fn ask(&mut self, pause_ms: u64, newcomer: &ProcessIdentity, silence: Duration) -> LinkOwner {
-            self.now += Duration::from_millis(pause_ms);
+            self.now = self.now + Duration::from_millis(pause_ms);
             let holder = Holder { process: self.holder.clone(), silence };
             let owner = self.detector.choose_owner(self.now, &holder, newcomer, self.reached.as_ref(), self.known);
             if owner == LinkOwner::Newcomer {

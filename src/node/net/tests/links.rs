@@ -421,6 +421,21 @@ fn a_link_stays_when_the_log_notes_the_address_that_it_leads_to() {
     assert_eq!(three.message(), heartbeat(1, 3, 7));
 }
 
+#[test]
+fn a_member_that_moves_while_another_directory_claims_its_id_is_dialed_at_its_new_address() {
+    let (node, moved) = (alone_with_peers(quick()), listener());
+    let nowhere = listener().local_addr().unwrap();
+    node.send(ToNet::SetMembers { members: known(vec![member(2, nowhere.to_string())]) });
+    let mistake = Hello::new(Identity { instance: InstanceId(7), ..identity(2) }, node_id(1));
+    let (original, _) = node.greet(&node.hello_from(2));
+    for _ in 0..=crate::limits::RIVAL_RETURNS_MIN {
+        assert!(node.greet(&mistake).1.refusal.is_some());
+    }
+    drop(original);
+    let _two = Node::start(config(2, moved, &[(1, node.address)], quick()));
+    assert_eq!(node.link_up(), node_id(2));
+}
+
 /// The copy would otherwise stand in for the node during each restart, with old data.
 #[test]
 fn a_copy_that_was_refused_is_not_dialed_when_the_link_to_its_original_breaks() {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use raftkv_api::{Error, Instruction, LeaseCommand, Request};
 use raftkv_auth::{Rates, Rights};
 use raftkv_base::Moment;
+use raftkv_base::guard::{Guard, holds};
 use raftkv_interthread::events::{Origin, ReplyAddress};
 use raftkv_kv::View;
 
@@ -23,7 +24,9 @@ pub fn admit(
     request: &Request,
 ) -> Result<(), Error> {
     let unnumbered = request.unnumbered();
-    if let Request::Lease(LeaseCommand::Keep(id)) = *unnumbered {
+    if let Request::Lease(LeaseCommand::Keep(id)) = *unnumbered
+        && holds(Guard::KeepAliveRateApart)
+    {
         let may_keep = || view.authorizer(origin.requester.caller).enforce(unnumbered).is_ok();
         let find_ttl =
             || view.live_lease(id).ok().filter(|_| may_keep()).map(|lease| Duration::from_millis(lease.ttl_ms));

@@ -109,7 +109,11 @@ impl Levels {
 
 /// The members that must know a level before the cluster uses it.
 fn deciding_members(cluster: &ClusterState) -> impl Iterator<Item = &Member> {
-    cluster.raft().members().all().filter(|member| !is_unstarted_learner(cluster, member))
+    cluster
+        .raft()
+        .members()
+        .all()
+        .filter(|member| !is_unstarted_learner(cluster, member) || !holds(Guard::UnstartedLearnerSkipped))
 }
 
 /// Whether `member` is a learner without a data directory, which has announced no level.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, holds};
+use raftkv_base::lowered_limits::{LoweredLimit, lowered};
 use raftkv_base::{Entry, EntryId, Moment};
 use raftkv_kv::Store;
 use raftkv_kv::apply::{AppliedEntry, Results, begin_apply};
@@ -35,7 +36,7 @@ impl Replica {
         let shared = Arc::clone(self.state.shared());
         let mut locked = shared.served.write();
         let mut slice_bytes = 0;
-        let work_max = locked.store.hidden_work() + TURN_APPLIED_KEYS_MAX;
+        let work_max = locked.store.hidden_work() + lowered(LoweredLimit::AppliedKeys, TURN_APPLIED_KEYS_MAX);
         // To stop early, this function returns the other entries to Raft, which delivers them again in the next turn.
         // After Raft has adopted a snapshot, it delivers no older entry again. So this turn must then apply all of
         // them.

@@ -277,7 +277,7 @@ impl Replica {
         self
     }
 
-    /// For tests: as a leader, this node replaces a directory after this `silence`. Safety depends on no value.
+    /// As a leader, this node replaces a directory after this `silence`. Safety depends on no value.
     pub fn replacing_directories_after(mut self, silence: Duration) -> Replica {
         self.membership.rejoin_requests().set_silence_min(silence);
         self

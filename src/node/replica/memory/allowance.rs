@@ -7,7 +7,7 @@ use raftkv_kv::History;
 
 use crate::memory::{MemoryLimits, allocator_overhead};
 use crate::state_machine::StateMachine;
-use crate::time::trimming::RETAINED_BYTES_MIN;
+use crate::time::trimming::retained_bytes_min;
 
 /// Deletes may fill the memory up to this share, in percent. It lies above the target of a long history, so that such a history
 /// leaves room for deletes. From `MEMORY_SHORT_PERCENT` on, the leader would trim the deleted values anyway.
@@ -44,7 +44,7 @@ impl DeleteAllowances {
     }
 
     fn grant(&self, state: &StateMachine, limits: MemoryLimits) {
-        state.shared().served.write().store.allow_deletes(self.bytes(limits.usable_bytes), RETAINED_BYTES_MIN);
+        state.shared().served.write().store.allow_deletes(self.bytes(limits.usable_bytes), retained_bytes_min());
     }
 
     fn bytes(&self, usable_bytes: u64) -> u64 {

@@ -17,7 +17,7 @@ use raftkv_base::limits::HISTORY_DATA_PERCENT;
 use raftkv_base::{NodeOption, OptionNames, mebibytes};
 
 use crate::limits::MEMORY_FULL_PERCENT;
-use crate::time::trimming::RETAINED_BYTES_MIN;
+use crate::time::trimming::retained_bytes_min;
 use crate::writes::budget::history::capacity::MEMORY_TARGET_PERCENT;
 
 const MIB: u64 = 1024 * 1024;
@@ -68,7 +68,7 @@ impl MemoryLimits {
         let reserve_bytes = STARTUP_RESERVE_BYTES.min(self.usable_bytes / 8);
         let free_bytes =
             (self.usable_bytes / 100 * MEMORY_TARGET_PERCENT).saturating_sub(reserve_bytes + resident_bytes);
-        RETAINED_BYTES_MIN.max(free_bytes - allocator_overhead(free_bytes))
+        retained_bytes_min().max(free_bytes - allocator_overhead(free_bytes))
     }
 
     /// The space that the default limits promise to the history beside `data_bytes`.

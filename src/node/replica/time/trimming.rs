@@ -19,6 +19,7 @@ use std::time::Duration;
 use raftkv_api::{CommandKind, HistoryLimitKind, HistoryRetention, HistorySize};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{DATA_REPORT_INTERVAL, HISTORY_AGE, HISTORY_BYTES};
+use raftkv_base::lowered_limits::{LoweredLimit, lowered};
 use raftkv_base::{Moment, Revision, Term};
 use raftkv_health::Problem;
 use raftkv_kv::limits::TRIM_VERSIONS_MAX;
@@ -53,9 +54,14 @@ impl Default for HistoryBudget {
 }
 
 /// The budget for etcd's clients while a member is short of memory. The answer to a delete may need the deleted version.
-pub(crate) const RETAINED_BYTES_MIN: u64 = 4 * 1024 * 1024;
+const RETAINED_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// The same in a cluster whose data have no limit.
 const RETAINED_BYTES_WITHOUT_LIMIT: u64 = 1024 * 1024 * 1024;
+
+/// See [`RETAINED_BYTES_MIN`].
+pub(crate) fn retained_bytes_min() -> u64 {
+    lowered(LoweredLimit::RetainedBytes, RETAINED_BYTES_MIN)
+}
 
 #[derive(Debug, Default)]
 pub struct HistoryTrimmer {
@@ -168,7 +174,7 @@ impl HistoryTrimmer {
     /// The plain size up to which the history needs no space beside the data.
     fn share_bytes(&self, budget: &DataBudget) -> u64 {
         if !budget.has_memory() {
-            return RETAINED_BYTES_MIN;
+            return retained_bytes_min();
         }
         budget.history_share_bytes().unwrap_or(self.limits.bytes_max.max(RETAINED_BYTES_WITHOUT_LIMIT))
     }
@@ -333,7 +339,7 @@ fn due_trim_with_quota(
     let for_loss = (oldest > trimmed && must_close_gap(cluster, view, budget)).then_some(oldest);
     let for_memory = || {
         let limit = Some(budget.data_bytes_max()).filter(|limit| *limit > 0 && !budget.has_memory())?;
-        let stored_bytes = limit.saturating_sub(view.bytes()).max(RETAINED_BYTES_MIN);
+        let stored_bytes = limit.saturating_sub(view.bytes()).max(retained_bytes_min());
         history.trim_for(HistoryLimits { plain_bytes: u64::MAX, stored_bytes }, 0, oldest)
     };
     for_compaction.or(for_loss).or_else(for_memory)

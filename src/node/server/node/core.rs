@@ -9,31 +9,29 @@ use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 use raftkv_api::access::Secret;
+use raftkv_base::Members;
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
-use raftkv_base::{LogIndex, Members, Moment, Random};
-use raftkv_disk::{DataDir, LoadedState, OpenError, OpenedLog, Pace, ReadSoFar, RecoveryReport, WalSettings};
+use raftkv_disk::{DataDir, OpenError, OpenedLog, Pace, ReadSoFar, RecoveryReport, WalSettings};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{KnownMembers, Outbox, PeerCredit};
 use raftkv_metrics::Stages;
-use raftkv_raft::Recovered;
 use raftkv_redis::SharedRedis;
-use raftkv_replica::{AccessSettings, Replica, ReplicaConfig, RootPassword};
+use raftkv_replica::limits::REJOIN_SILENCE_MIN;
+use raftkv_replica::{AccessSettings, RootPassword};
 use raftkv_threads::{Inbox, InboxSender, Spin, inbox, wake_cost};
 use raftkv_tls::TlsMode;
-use raftkv_workers::background::images::Images;
-use raftkv_workers::background::report::Reporter;
-use raftkv_workers::background::scrubbing::Scrubber;
-use raftkv_workers::background::slow_log::SlowLog;
-use raftkv_workers::background::snapshotting::Snapshotter;
-use raftkv_workers::background::{Background, BackgroundEvent, BackgroundLoop};
-use raftkv_workers::consensus::{CompressionPolicy, Consensus, ConsensusEvent, ConsensusLoop};
+use raftkv_workers::assembly::{
+    AssembledCore, CoreSettings, ReplicaSettings, RequiredLogins, assemble, members_at_start,
+};
+use raftkv_workers::background::{BackgroundEvent, BackgroundLoop};
+use raftkv_workers::consensus::{CompressionPolicy, ConsensusEvent, ConsensusLoop};
 use raftkv_workers::end::{End, ShutdownHandle, spawn};
 use raftkv_workers::event_sink::Channels;
 use raftkv_workers::host::machine::Fact;
 use raftkv_workers::host::memory_watch::MemoryWatch;
 use raftkv_workers::passwords::{PasswordWorker, random_bytes};
 use raftkv_workers::scripts::ScriptWorker;
-use raftkv_workers::wal::{WalEvent, WalLoop, WalWork};
+use raftkv_workers::wal::{WalEvent, WalLoop};
 
 use super::settings::facts::settings_of;
 use super::settings::{MoreSettings, Tuning};
@@ -61,54 +59,48 @@ pub struct CoreParts {
 }
 
 impl CoreParts {
-    /// The state of the consensus thread, from the recovered log and the loaded snapshot.
-    fn consensus(
-        &self,
-        recovered: Recovered,
-        state: Option<LoadedState>,
-        shared: Arc<SharedState>,
-        peer_credit: PeerCredit,
-        now: Moment,
-    ) -> Consensus {
+    fn replica_settings(&self) -> ReplicaSettings {
         let CoreParts { tuning, more, data_dir, .. } = self;
-        let config = ReplicaConfig {
+        ReplicaSettings {
+            raft: tuning.raft_config(data_dir.node(), data_dir.instance(), self.bootstrap.clone(), self.seed),
+            level: PEER_PROTOCOL_LEVEL,
+            hold: more.hold,
+            request_timeout: tuning.request_timeout,
+            wall_clock: |_| raftkv_clock::unix_ms(std::time::SystemTime::now()),
+            data_bytes_max: more.data_bytes_max,
+            history: more.history,
+            retention: more.retention,
+            begins_at_revision_one: more.begins_at_revision_one,
+            runs_scripts: more.interpreter.is_some(),
+            member: more.named_member.as_ref().map(|member| member.settings.clone()),
             retires_ids: more.tls.is_some()
                 || more.split_tls.as_ref().is_some_and(|tls| tls.has_node_names(data_dir.node())),
-            raft: tuning.raft_config(data_dir.node(), data_dir.instance(), self.bootstrap.clone(), self.seed),
-            cluster_name: data_dir.cluster_name(),
-            cluster: data_dir.cluster_id(),
-            request_timeout: tuning.request_timeout,
-            level: PEER_PROTOCOL_LEVEL,
-            state,
-            shared: Arc::clone(&shared),
-        };
-        let replica = Replica::new(config, recovered, now).limited(more.data_bytes_max).keeping_history(more.history);
-        let replica = replica.retaining(more.retention).beginning_at_revision_one(more.begins_at_revision_one);
-        let replica = replica.running_scripts(more.interpreter.is_some()).placing_leader(more.leader_priority);
-        let replica = replica.dated_by(|_| raftkv_clock::unix_ms(std::time::SystemTime::now()));
-        let replica = replica.named(more.named_member.as_ref().map(|member| member.settings.clone()));
-        let replica = replica.rejoining(more.auto_rejoin).holding(more.hold);
-        let replica = replica.awaiting_peers(now + self.peers_awaited).guarded(AccessSettings {
-            secret: Secret::new(random_bytes::<32>()),
-            rescue_password: more.rescue_password.clone(),
-            certifies_peers: match &more.split_tls {
-                Some(tls) => tls.certifies_peers(),
-                None => more.tls.is_some() && more.tls_mode != TlsMode::Optional,
+            auto_rejoin: more.auto_rejoin,
+            rejoin_silence: REJOIN_SILENCE_MIN,
+            leader_priority: Some(more.leader_priority),
+            peers_awaited: self.peers_awaited,
+            access: access_settings(more),
+            logins: match &more.root_password {
+                Some(password) => RequiredLogins::Always(RootPassword::hashed(password, random_bytes())),
+                None if more.tls.is_some() && more.tls_mode == TlsMode::Login => RequiredLogins::WhileNew,
+                None => RequiredLogins::Never,
             },
-            unverified_peers: more.split_tls.as_ref().map(|tls| tls.unverified_peers).unwrap_or_default(),
-            certifies_users: more.split_tls.as_ref().is_some_and(|tls| tls.certifies_users()),
-            audit: more.audit_scope,
-            audited_last: more.audit_sink.as_ref().map(|sink| sink.last_index()).unwrap_or_default(),
-        });
-        let replica = match &more.root_password {
-            Some(password) => replica.requiring_authentication(RootPassword::hashed(password, random_bytes())),
-            None if more.tls.is_some() && more.tls_mode == TlsMode::Login => replica.hiding_while_new(),
-            None => replica,
-        };
-        let history_bytes_max = if more.retention.is_some() { u64::MAX } else { more.history.bytes_max };
-        Consensus::new(replica, peer_credit, tuning.heartbeat / 5, now)
-            .volatile(self.is_volatile)
-            .compressing(shared, CompressionPolicy::for_history_of(history_bytes_max))
+        }
+    }
+}
+
+fn access_settings(more: &MoreSettings) -> AccessSettings {
+    AccessSettings {
+        secret: Secret::new(random_bytes::<32>()),
+        rescue_password: more.rescue_password.clone(),
+        certifies_peers: match &more.split_tls {
+            Some(tls) => tls.certifies_peers(),
+            None => more.tls.is_some() && more.tls_mode != TlsMode::Optional,
+        },
+        unverified_peers: more.split_tls.as_ref().map(|tls| tls.unverified_peers).unwrap_or_default(),
+        certifies_users: more.split_tls.as_ref().is_some_and(|tls| tls.certifies_users()),
+        audit: more.audit_scope,
+        audited_last: more.audit_sink.as_ref().map(|sink| sink.last_index()).unwrap_or_default(),
     }
 }
 
@@ -130,10 +122,10 @@ pub struct OpenedCore {
 impl OpenedCore {
     /// Recovers the log, and makes everything in it durable again. Calls `progress` for each batch that it has read.
     pub fn open(parts: CoreParts, progress: &mut dyn FnMut(ReadSoFar)) -> Result<OpenedCore, OpenError> {
-        let CoreParts { tuning, more, memory_watch, data_dir, .. } = &parts;
+        let CoreParts { tuning, memory_watch, data_dir, .. } = &parts;
         let wakes = wake_cost::choose(tuning.spin);
         let stages = tuning.measure_stages.then(|| Arc::new(Stages::new(raftkv_clock::now)));
-        let load_budget = memory_watch.load_budget(more.option_names).map(|budget| budget as _);
+        let load_budget = memory_watch.load_budget().map(|budget| budget as _);
         let log = data_dir.open_log(WalSettings { load_budget, ..tuning.wal_settings() }, progress)?;
         let (inbox, receiver) = inbox(wakes.spin());
         let MoreSettings { call_limits, option_names, .. } = parts.more;
@@ -153,28 +145,34 @@ impl OpenedCore {
 
     /// The members with which the node starts. Those in the options count only if the log names none.
     pub fn known_members(&self) -> KnownMembers {
-        let (index, members) = match self.log.recovered.members.last() {
-            Some((index, members)) => (*index, Arc::clone(members)),
-            None => (LogIndex::ZERO, Arc::new(self.parts.bootstrap.clone())),
-        };
-        let recovered = &self.log.recovered;
-        let committed = recovered.members.iter().rfind(|(index, _)| *index <= recovered.applied);
-        KnownMembers { members, index, committed: committed.map_or(LogIndex::ZERO, |(index, _)| *index) }
+        members_at_start(&self.log.recovered, &self.parts.bootstrap)
     }
 
     /// Starts the threads.
     pub fn start(self, to_net: Arc<dyn Outbox>, peer_credit: PeerCredit) -> std::io::Result<Core> {
         let OpenedCore { parts, log, wakes, inbox: to_consensus, receiver, shared, redis, stages } = self;
-        let OpenedLog { wal, recovered, reader, repairer, snapshots, state, report } = log;
-        let (id, now) = (parts.data_dir.node(), raftkv_clock::now());
-        let consensus = parts.consensus(recovered, state, Arc::clone(&shared), peer_credit, now);
-        let CoreParts { tuning, more, memory_watch, data_dir, seed, is_volatile, on_role_change, network, .. } = parts;
+        let (id, replica) = (parts.data_dir.node(), parts.replica_settings());
+        let CoreParts { tuning, more, memory_watch, data_dir, is_volatile, on_role_change, network, .. } = parts;
+        let history_bytes_max = if more.retention.is_some() { u64::MAX } else { more.history.bytes_max };
+        let settings = CoreSettings {
+            replica,
+            compression: CompressionPolicy::for_history_of(history_bytes_max),
+            is_volatile,
+            scrub_interval: tuning.scrub_interval,
+            snapshot_log_bytes_min: more.snapshot_log_bytes_min,
+            pace: Pace::WithRests,
+            memory_watch,
+            stages: stages.clone(),
+            slow_threshold: more.slow_threshold,
+            facts: [network, settings_of(&tuning, &more)].concat(),
+        };
+        let AssembledCore { consensus, wal, background, first_event } =
+            assemble(settings, data_dir, log, &shared, peer_credit, raftkv_clock::now());
         let (to_wal, wal_inbox) = inbox(wakes.spin());
         let (to_background, background_inbox) = inbox(Spin::OFF);
         let (shutdown, ended) = ShutdownHandle::new();
-        let scrubber = Scrubber::new(tuning.scrub_interval, now).after(report.damaged.len());
-        if !report.damaged.is_empty() {
-            to_consensus.send(ConsensusEvent::Scrubbed { status: scrubber.status(), beyond_repair: None });
+        if let Some(event) = first_event {
+            to_consensus.send(event);
         }
         let exits = |on_role_change| Channels {
             to_consensus: to_consensus.clone(),
@@ -188,20 +186,10 @@ impl OpenedCore {
             audit: more.audit_sink.clone(),
             on_role_change,
         };
-        let consensus = ConsensusLoop {
-            consensus: consensus.measured(stages.clone()),
-            inbox: receiver,
-            exits: exits(on_role_change),
-            shutdown: shutdown.clone(),
-        };
-        let reporter = Reporter::new(&data_dir, [network, settings_of(&tuning, &more)].concat(), now);
-        let images = Images::numbered_after(Random::new(seed.rotate_left(16)).next() >> 1);
-        let snapshotter = Snapshotter::new(snapshots, more.snapshot_log_bytes_min, Pace::WithRests);
-        let background = Background::new(data_dir, reader, repairer, scrubber, snapshotter, Pace::WithRests);
-        let slow_log = stages.clone().map(|stages| SlowLog::new(id, stages, shared.clone(), more.slow_threshold));
-        let background = background.explaining(slow_log).loading_within(memory_watch.load_budget(more.option_names));
+        let consensus =
+            ConsensusLoop { consensus, inbox: receiver, exits: exits(on_role_change), shutdown: shutdown.clone() };
         let background = BackgroundLoop {
-            background: background.watching(memory_watch).answering(images, reporter),
+            background,
             inbox: background_inbox,
             exits: exits(Box::new(|| {})),
             shutdown: shutdown.clone(),
@@ -211,12 +199,8 @@ impl OpenedCore {
             spawn(format!("consensus-{id}"), shutdown.clone(), move || consensus.run())?,
         ];
         if !is_volatile {
-            let wal = WalLoop {
-                work: WalWork::new(wal).measured(stages.clone()),
-                inbox: wal_inbox,
-                exits: exits(Box::new(|| {})),
-                shutdown: shutdown.clone(),
-            };
+            let wal =
+                WalLoop { work: wal, inbox: wal_inbox, exits: exits(Box::new(|| {})), shutdown: shutdown.clone() };
             threads.push(spawn(format!("wal-{id}"), shutdown.clone(), move || wal.run())?);
         }
         Ok(Core { inbox: to_consensus, to_wal, to_background, shutdown, ended, threads, stages })

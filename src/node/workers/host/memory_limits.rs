@@ -17,7 +17,8 @@ use raftkv_base::Moment;
 use raftkv_disk::FilesInMemory;
 use raftkv_replica::MemoryLimits;
 
-use super::memory::{LimitDetector, data_share, obtainable};
+use super::memory::{LimitDetector, data_share, obtainable, resident};
+use super::memory_gauge::MemoryGauge;
 use crate::limits::MEMORY_RESERVE_BYTES;
 
 /// The control groups are read at most this often.
@@ -95,8 +96,6 @@ struct Detection {
     detector: LimitDetector,
     limits: Option<MemoryLimits>,
     due_at: Moment,
-    /// The limits within which a load has chosen its history.
-    of_load: Option<MemoryLimits>,
 }
 
 impl LimitTracker {
@@ -108,7 +107,7 @@ impl LimitTracker {
     pub fn beside_files(options: MemoryOptions, files: Option<Arc<FilesInMemory>>) -> LimitTracker {
         let mut detector = LimitDetector::default();
         let detected_at_start = detector.detect();
-        let detection = Mutex::new(Detection { detector, limits: None, due_at: Moment::ZERO, of_load: None });
+        let detection = Mutex::new(Detection { detector, limits: None, due_at: Moment::ZERO });
         let mut tracker = LimitTracker { options, detected_at_start, at_start: None, files, detection };
         tracker.at_start = tracker.divide(detected_at_start);
         tracker
@@ -127,22 +126,18 @@ impl LimitTracker {
         let options = MemoryOptions { memory_bytes: None, data_bytes: self.options.data_bytes.or(fitting_bytes) };
         options.in_force(None, Some(memory_bytes))
     }
+}
 
-    /// `None`: the memory has no limit.
-    pub fn at_start(&self) -> Option<MemoryLimits> {
+impl MemoryGauge for LimitTracker {
+    fn at_start(&self) -> Option<MemoryLimits> {
         self.at_start
     }
 
-    pub(super) fn note_load(&self, limits: MemoryLimits) {
-        self.detection.lock().of_load = Some(limits);
+    fn resident_bytes(&self) -> Option<u64> {
+        resident()
     }
 
-    /// `None`: the node has loaded no snapshot.
-    pub(super) fn of_load(&self) -> Option<MemoryLimits> {
-        self.detection.lock().of_load
-    }
-
-    pub fn current(&self, now: Moment) -> Option<MemoryLimits> {
+    fn current(&self, now: Moment) -> Option<MemoryLimits> {
         let detection = &mut *self.detection.lock();
         if now >= detection.due_at {
             detection.due_at = now + DETECTION_INTERVAL;

@@ -11,7 +11,7 @@ use raftkv_replica::{AMPLE_HEADROOM_BYTES, MemoryLimits, MemoryUse};
 use super::allocator;
 use super::load_budget::ProcessBudget;
 use super::memory::resident;
-use super::memory_limits::LimitTracker;
+use super::memory_gauge::MemoryGauge;
 use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
 use crate::limits::MEMORY_CHECK_INTERVAL;
@@ -25,7 +25,7 @@ pub struct MemoryWatch {
     /// `None`: the watch does nothing.
     limit: Option<u64>,
     /// `None`: the limit never changes.
-    tracker: Option<Arc<LimitTracker>>,
+    budget: Option<Arc<ProcessBudget>>,
     due_at: Moment,
     /// The last reports.
     told: Option<MemoryUse>,
@@ -38,14 +38,15 @@ impl MemoryWatch {
         MemoryWatch { limit, ..MemoryWatch::default() }
     }
 
-    pub fn tracking(tracker: LimitTracker) -> MemoryWatch {
-        let limit = tracker.at_start().map(|limits| limits.memory_bytes);
-        MemoryWatch { tracker: Some(Arc::new(tracker)), ..MemoryWatch::new(limit) }
+    /// Follows the limits of `gauge`. The error of a load that does not fit calls the options by `option_names`.
+    pub fn tracking(gauge: Arc<dyn MemoryGauge>, option_names: OptionNames) -> MemoryWatch {
+        let limit = gauge.at_start().map(|limits| limits.memory_bytes);
+        MemoryWatch { budget: Some(Arc::new(ProcessBudget::new(gauge, option_names))), ..MemoryWatch::new(limit) }
     }
 
     /// `None`: a load has no limit, because the node shares its process with the other nodes of an embedded cluster.
-    pub fn load_budget(&self, option_names: OptionNames) -> Option<Arc<ProcessBudget>> {
-        self.tracker.clone().map(|tracker| Arc::new(ProcessBudget::new(tracker, option_names)))
+    pub fn load_budget(&self) -> Option<Arc<ProcessBudget>> {
+        self.budget.clone()
     }
 
     pub fn due_at(&self) -> Option<Moment> {
@@ -68,7 +69,8 @@ impl MemoryWatch {
         if self.is_short() {
             allocator::purge();
         }
-        let (Some(limit), Some(resident)) = (self.limit, resident()) else { return };
+        let resident = self.budget.as_ref().map_or_else(resident, |budget| budget.gauge().resident_bytes());
+        let (Some(limit), Some(resident)) = (self.limit, resident) else { return };
         let memory = MemoryUse { resident, limit };
         self.told = Some(memory);
         let usable_bytes = self.told_limits.map_or(limit, |limits| limits.usable_bytes);
@@ -79,12 +81,12 @@ impl MemoryWatch {
     }
 
     fn report_limits(&mut self, now: Moment, exits: &mut impl EventSink) {
-        let Some(tracker) = &self.tracker else { return };
+        let Some(budget) = &self.budget else { return };
         // The memory may have risen since the load at the start. Consensus must see that rise, to refill the history.
-        if let Some(limits) = tracker.of_load().filter(|_| self.told_limits.is_none()) {
+        if let Some(limits) = budget.of_load().filter(|_| self.told_limits.is_none()) {
             exits.to_consensus(ConsensusEvent::MemoryLimits(limits));
         }
-        let current = tracker.current(now);
+        let current = budget.gauge().current(now);
         let Some(limits) = current.filter(|limits| self.told_limits != Some(*limits)) else { return };
         if let Some(before) = self.limit.filter(|before| *before != limits.memory_bytes) {
             let [before, memory, data] = [before, limits.memory_bytes, limits.data_bytes].map(mebibytes);

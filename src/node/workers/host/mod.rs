@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `control_groups` | the folders of the process's control groups |
 //! | `memory` | the limit on memory, and the used memory |
+//! | `memory_gauge` | the trait through which a node reads its limits and its used memory |
 //! | `memory_limits` | the limits in force, from the options and from a detected limit that may change |
 //! | `memory_watch` | reports the limits and the used memory to consensus; times these samples, and those of the disk |
 //! | `allocator` | makes the allocator return its empty pages |
@@ -18,6 +19,7 @@ mod control_groups;
 pub mod load_budget;
 pub mod machine;
 pub mod memory;
+pub mod memory_gauge;
 pub mod memory_limits;
 pub mod memory_watch;
 pub mod monitor;

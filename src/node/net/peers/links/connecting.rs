@@ -1,44 +1,34 @@
-//! Opens the *links*: the connections on which this node sends to its peers. The first event loop runs this code.
+//! Opens the links on which this node sends to its peers.
 //!
-//! The loop looks up the peer's name, connects, and sends a *hello*, which identifies this node. The link is up when
-//! the peer accepts the hello. After a failure, the loop pauses and opens the link again.
-//!
-//! [`resolve`] looks up names on separate threads, because the event loop must never wait for a name server. This file
-//! sends no messages of consensus: see [`super::sending`].
+//! The node looks up the peer's name, connects, and sends a *hello*, which identifies this node. The link is up when
+//! the peer accepts the hello. After a failure, the node pauses and opens the link again.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
-use bytes::{Bytes, BytesMut};
-use raftkv_api::CloseReason;
-use raftkv_api::sentences;
-use raftkv_base::limits::HELLO_BYTES_MAX;
+use bytes::Bytes;
+use raftkv_api::{CloseReason, sentences};
+use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{LogIndex, Member, NodeId, is_dialable, is_same_address};
-use raftkv_interthread::events::{ConnectionId, Deliver, FromNet};
+use raftkv_interthread::events::FromNet;
 use raftkv_wire::{BadFrame, Hello, HelloReply, Identity};
 
-use super::{LinkState, Up};
-use crate::connections::ConnectionTable;
-use crate::connections::connection::{ConnectionRole, OpenConnection};
-use crate::connections::socket::Socket;
-use crate::connections::transport::Transport;
-use crate::peers::dial::{Resolved, resolve};
+use super::link::{Link, LinkState, Up};
+use super::{LinkIo, Links};
 use crate::peers::duplicates::ProcessIdentity;
-use crate::peers::links::Link;
-use crate::peers::{Peers, handshake};
+use crate::peers::handshake;
 use crate::{LinkQueue, Urgency};
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::peers::links::connecting";
 
-const UNEXPECTED: &str = "it sent unexpected data";
+pub const UNEXPECTED: &str = "it sent unexpected data";
 
-impl Peers {
+impl Links {
     /// Sets the address of `member`. Adds a link if the member has no link yet.
-    pub fn set_link(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, member: Member) {
-        let now = table.now();
+    pub(super) fn set_link(&mut self, io: &mut impl LinkIo, member: Member) {
+        let now = io.now();
         let peer = member.id;
-        self.certify_again(table, consensus, peer, &member.address);
         let mut new = Link::new(member.clone(), &self.limits, now);
         if let Some(link) = self.links.get_mut(&peer) {
             if is_same_address(link.addresses.listed(), &member.address) {
@@ -48,7 +38,10 @@ impl Peers {
                 return;
             }
             new.addresses = link.addresses.relisted(member.address.clone(), &link.dialed_address);
-            if link.is_up() && is_same_address(&link.dialed_address, &member.address) {
+            if link.is_up()
+                && is_same_address(&link.dialed_address, &member.address)
+                && holds(Guard::FollowedMoveKeepsLink)
+            {
                 // The log notes a move that this link has followed already. A new connection would only lose the
                 // messages in flight.
                 link.addresses = new.addresses;
@@ -58,63 +51,62 @@ impl Peers {
             let old =
                 self.shared.peer_suffix.as_ref().map_or_else(|| listed.clone(), |own| own.address_of(peer, listed));
             let why = format!("its address has changed; until now it was {old}");
-            self.lose_link(table, consensus, peer, CloseReason::NotAPeer, &why);
+            self.lose_link(io, peer, CloseReason::NotAPeer, &why);
         }
         self.links.insert(peer, new);
     }
 
     /// Handles the discovery that two processes use the id `peer`. The link returns to the address that the operator
     /// has named, in the options or in the member list. Every node does so, and thus all nodes choose the same process.
-    pub fn on_duplicate(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, peer: NodeId) {
+    pub(super) fn on_duplicate(&mut self, io: &mut impl LinkIo, peer: NodeId) {
         let Some(link) = self.links.get_mut(&peer) else { return };
         link.addresses.reset();
         if !is_same_address(&link.dialed_address, link.addresses.next()) {
             let why = format!("two processes run as this node; this address counts: {}", link.addresses.next());
-            self.lose_link(table, consensus, peer, CloseReason::NotAPeer, &why);
+            self.lose_link(io, peer, CloseReason::NotAPeer, &why);
         }
     }
 
     /// Two processes use the id `peer`, and `known` has the data directory that the cluster knows. Makes the link lead to that
     /// process, because the answers of the other process count for nothing.
-    pub fn dial_known_process(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        peer: NodeId,
-        known: &ProcessIdentity,
-    ) {
+    pub(super) fn dial_known_process(&mut self, io: &mut impl LinkIo, peer: NodeId, known: &ProcessIdentity) {
         let Some(link) = self.links.get_mut(&peer) else { return };
         if link.reached().is_some_and(|reached| reached.instance != known.instance) && is_dialable(&known.address) {
             link.addresses.add(known.address.clone());
-            self.on_duplicate(table, consensus, peer);
+            self.on_duplicate(io, peer);
         }
     }
 
     /// Handles all links whose deadline has passed.
-    pub fn handle_due_links(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
-        let now = table.now();
+    #[inline]
+    pub fn handle_due(&mut self, io: &mut impl LinkIo) {
+        if self.deadline().is_some() {
+            self.handle_links_with_deadlines(io);
+        }
+    }
 
+    #[inline(never)]
+    fn handle_links_with_deadlines(&mut self, io: &mut impl LinkIo) {
+        let now = io.now();
         let due = |(id, link): (&NodeId, &Link)| (link.deadline(&self.limits)? <= now).then_some(*id);
         let due: Vec<NodeId> = self.links.iter().filter_map(due).collect();
         for peer in due {
             let Some(link) = self.links.get_mut(&peer) else { continue };
             match link.state {
-                LinkState::Waiting { .. } => self.dial(table, consensus, peer),
+                LinkState::Waiting { .. } => self.dial(io, peer),
                 LinkState::Resolving => {}
-                LinkState::Connecting { .. } => {
-                    self.on_connect_failed(table, consensus, peer, "no answer to the connection request")
-                }
+                LinkState::Connecting { .. } => self.on_connect_failed(io, peer, "no answer to the connection request"),
                 LinkState::Handshaking { .. } => {
-                    self.lose_link(table, consensus, peer, CloseReason::TooSlow, "no answer to the handshake")
+                    self.lose_link(io, peer, CloseReason::TooSlow, "no answer to the handshake")
                 }
                 LinkState::Up(_) => {
-                    self.lose_link(table, consensus, peer, CloseReason::Unread, "it has accepted no data for too long");
+                    self.lose_link(io, peer, CloseReason::Unread, "it has accepted no data for too long");
                 }
             }
         }
     }
 
-    fn dial(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, peer: NodeId) {
+    fn dial(&mut self, io: &mut impl LinkIo, peer: NodeId) {
         let Some(link) = self.links.get_mut(&peer) else { return };
         if let Some(suffix) = &self.shared.peer_suffix {
             link.addresses.confine(peer, suffix);
@@ -123,49 +115,40 @@ impl Peers {
                     "its address in the log does not end with {suffix} (--peer-suffix); start it at such an address, or name \
                      that address with --peer"
                 );
-                return self.lose_link(table, consensus, peer, CloseReason::NotAPeer, &why);
+                return self.lose_link(io, peer, CloseReason::NotAPeer, &why);
             }
         }
         link.dial += 1;
         link.state = LinkState::Resolving;
         link.dialed_address = link.addresses.next().clone();
-        resolve(peer, link.dial, &link.dialed_address, &self.mailbox);
+        io.look_up(peer, link.dial, &link.dialed_address);
     }
 
-    pub fn on_resolved(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, resolved: Resolved) {
-        let Some(link) = self.links.get(&resolved.peer) else { return };
-        if link.dial != resolved.dial || !matches!(link.state, LinkState::Resolving) {
+    /// Takes the result of [`LinkIo::look_up`].
+    pub fn on_resolved(
+        &mut self,
+        io: &mut impl LinkIo,
+        peer: NodeId,
+        dial: u64,
+        addresses: Result<Vec<SocketAddr>, String>,
+    ) {
+        let Some(link) = self.links.get(&peer) else { return };
+        if link.dial != dial || !matches!(link.state, LinkState::Resolving) {
             return;
         }
-        match resolved.addresses {
-            Ok(addresses) => {
-                self.connect_next(table, consensus, resolved.peer, addresses.into(), "its name has no address")
-            }
-            Err(error) => self.lose_link(table, consensus, resolved.peer, CloseReason::Broken, &error.to_string()),
+        match addresses {
+            Ok(addresses) => self.connect_next(io, peer, addresses.into(), "its name has no address"),
+            Err(why) => self.lose_link(io, peer, CloseReason::Broken, &why),
         }
     }
 
     /// Starts connecting to the next of `addresses`, and skips addresses that fail at once. If no address is left, the
     /// link fails with the last error. `why` is the error of the previous address.
-    fn connect_next(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        peer: NodeId,
-        mut addresses: VecDeque<SocketAddr>,
-        why: &str,
-    ) {
-        let now = table.now();
+    fn connect_next(&mut self, io: &mut impl LinkIo, peer: NodeId, mut addresses: VecDeque<SocketAddr>, why: &str) {
+        let now = io.now();
         let mut why = why.to_string();
         while let Some(address) = addresses.pop_front() {
-            let connecting = Socket::connect(address).and_then(|socket| {
-                let role = ConnectionRole::Dialed { peer, input: BytesMut::new() };
-                let mut connection = OpenConnection::new(Transport::plain(socket), address, role);
-                connection.readable = false;
-                connection.writable = false;
-                table.add_dialed(connection)
-            });
-            match connecting {
+            match io.connect(peer, address) {
                 Ok(connection) => {
                     let until = now + self.limits.dial_deadline;
                     if let Some(link) = self.links.get_mut(&peer) {
@@ -176,29 +159,22 @@ impl Peers {
                 Err(error) => why = error.to_string(),
             }
         }
-        self.lose_link(table, consensus, peer, CloseReason::Broken, &why);
+        self.lose_link(io, peer, CloseReason::Broken, &why);
     }
 
     /// Handles a failed attempt to connect, and tries the peer's next address.
-    fn on_connect_failed(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, peer: NodeId, why: &str) {
+    pub fn on_connect_failed(&mut self, io: &mut impl LinkIo, peer: NodeId, why: &str) {
         let Some(link) = self.links.get_mut(&peer) else { return };
         if let LinkState::Connecting { connection, rest, .. } = &mut link.state {
             let (connection, rest) = (*connection, std::mem::take(rest));
-            table.close(connection, CloseReason::Broken);
-            self.connect_next(table, consensus, peer, rest, why);
+            io.close(connection, CloseReason::Broken);
+            self.connect_next(io, peer, rest, why);
         }
     }
 
     /// Closes a link that has failed or never came up, and tells consensus. After a pause, the node connects again.
-    pub fn lose_link(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        peer: NodeId,
-        reason: CloseReason,
-        why: &str,
-    ) {
-        let now = table.now();
+    pub fn lose_link(&mut self, io: &mut impl LinkIo, peer: NodeId, reason: CloseReason, why: &str) {
+        let now = io.now();
         let Some(link) = self.links.get_mut(&peer) else { return };
         let connection = link.connection();
         if !link.is_up() && link.dialed_address == *link.addresses.next() {
@@ -226,119 +202,42 @@ impl Peers {
             );
         }
         if let Some(connection) = connection {
-            table.close(connection, reason);
+            io.close(connection, reason);
         }
-        consensus.deliver(FromNet::LinkDown { peer, why: why.to_string() });
+        io.deliver(FromNet::LinkDown { peer, why: why.to_string() });
     }
 
     // ---- the handshake, and other input --------------------------------------------------------------------
 
-    /// Handles an event of a link's socket: the end of the attempt to connect, or input from the peer.
-    pub fn read_dialed(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        id: ConnectionId,
-        peer: NodeId,
-    ) {
+    /// The socket of the link to `peer` has connected. Queues the hello.
+    pub fn on_connected(&mut self, io: &mut impl LinkIo, peer: NodeId, is_encrypted: bool) {
         let Some(link) = self.links.get_mut(&peer) else { return };
-        if let LinkState::Connecting { .. } = link.state {
-            self.maybe_send_hello(table, consensus, id, peer);
-        }
-        // One read in each pass of the event loop is enough, because the peer sends hardly anything on this connection.
-        // If input is left, the loop reads the connection again in its next pass.
-        let Some(connection) = table.get_mut(id) else { return };
-        if !connection.readable {
-            return;
-        }
-        match connection.read(&mut self.chunk) {
-            Ok(None) if connection.readable => table.make_ready(id),
-            Ok(None) => {}
-            Ok(Some(0)) => self.lose_link(table, consensus, peer, CloseReason::Broken, "it closed the connection"),
-            Ok(Some(length)) => {
-                self.on_dialed_input(table, consensus, id, peer, length);
-                table.make_ready(id);
-            }
-            Err(error) => self.lose_link(table, consensus, peer, CloseReason::Broken, &error.to_string()),
-        }
+        let LinkState::Connecting { connection, .. } = link.state else { return };
+        self.attempt.number += 1;
+        let expects_directory = self.me.expects_directory(peer, &link.dialed_address);
+        let hello = Hello { expects_directory, attempt: Some(self.attempt), ..self.me.hello(peer) };
+        let until = io.now() + self.limits.hello_deadline;
+        link.state = LinkState::Handshaking { connection, until, is_encrypted };
+        let queued = link.queue.push(Urgency::Control, |out| raftkv_wire::encode_hello(&hello, out));
+        queued.expect("a hello fits an empty queue");
     }
 
-    fn maybe_send_hello(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        id: ConnectionId,
-        peer: NodeId,
-    ) {
-        let now = table.now();
-        let Some(connection) = table.get_mut(id) else { return };
-        match connection.transport.socket.connected(self.limits.link_write_deadline) {
-            Ok(false) => {
-                connection.readable = false;
-                connection.writable = false;
-            }
-            Ok(true) => {
-                connection.writable = true;
-                if let Err(error) = self.maybe_encrypt(&mut connection.transport, peer) {
-                    return self.on_connect_failed(table, consensus, peer, &error.to_string());
-                }
-                let Some(link) = self.links.get_mut(&peer) else { return };
-                self.attempt.number += 1;
-                let expects_directory = self.me.expects_directory(peer, &link.dialed_address);
-                let hello = Hello { expects_directory, attempt: Some(self.attempt), ..self.me.hello(peer) };
-                let until = now + self.limits.hello_deadline;
-                link.state = LinkState::Handshaking { connection: id, until };
-                let queued = link.queue.push(Urgency::Control, |out| raftkv_wire::encode_hello(&hello, out));
-                queued.expect("a hello fits an empty queue");
-            }
-            Err(error) => self.on_connect_failed(table, consensus, peer, &error.to_string()),
-        }
-    }
-
-    /// Handles input on a link. The first frame is the peer's reply to the hello. Later, the peer may send its reason
-    /// for ending the link. All other input breaks the link.
-    fn on_dialed_input(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        id: ConnectionId,
-        peer: NodeId,
-        length: usize,
-    ) {
-        let Some(connection) = table.get_mut(id) else { return };
-        let ConnectionRole::Dialed { input, .. } = &mut connection.role else { return };
-        if input.len() + length > 2 * HELLO_BYTES_MAX {
-            return self.lose_link(table, consensus, peer, CloseReason::BadFrame, UNEXPECTED);
-        }
-        raftkv_wire::input::append(input, &self.chunk[..length], 0);
-        // `lose_link` removes the connection, which ends this loop.
-        while let Some(frame) = self.take_dialed_frame(table, id) {
-            let is_up = self.links.get(&peer).is_some_and(Link::is_up);
-            match frame.and_then(raftkv_wire::decode_hello_reply) {
-                Ok(reply) if is_up => self.on_link_ended(table, consensus, peer, &reply),
-                Ok(reply) => self.on_hello_reply(table, consensus, id, peer, &reply),
-                Err(_) if is_up => self.lose_link(table, consensus, peer, CloseReason::BadFrame, UNEXPECTED),
-                Err(why) => {
-                    let why = format!("its answer to the handshake is not valid ({why}): is it a raftkv node?");
-                    self.lose_link(table, consensus, peer, CloseReason::BadFrame, &why);
-                }
+    /// Handles a frame that `peer` has sent back from `host`. The first frame is the peer's reply to the hello. Later, the peer may
+    /// send its reason for ending the link. All other input breaks the link.
+    pub fn on_reply_frame(&mut self, io: &mut impl LinkIo, peer: NodeId, host: IpAddr, frame: Result<Bytes, BadFrame>) {
+        let is_up = self.links.get(&peer).is_some_and(Link::is_up);
+        match frame.and_then(raftkv_wire::decode_hello_reply) {
+            Ok(reply) if is_up => self.on_link_ended(io, peer, &reply),
+            Ok(reply) => self.on_hello_reply(io, peer, host, &reply),
+            Err(_) if is_up => self.lose_link(io, peer, CloseReason::BadFrame, UNEXPECTED),
+            Err(why) => {
+                let why = format!("its answer to the handshake is not valid ({why}): is it a raftkv node?");
+                self.lose_link(io, peer, CloseReason::BadFrame, &why);
             }
         }
     }
 
-    fn take_dialed_frame(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> Option<Result<Bytes, BadFrame>> {
-        let ConnectionRole::Dialed { input, .. } = &mut table.get_mut(id)?.role else { return None };
-        raftkv_wire::input::take_frame(input, HELLO_BYTES_MAX).transpose()
-    }
-
-    fn on_hello_reply(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        id: ConnectionId,
-        peer: NodeId,
-        reply: &HelloReply,
-    ) {
+    fn on_hello_reply(&mut self, io: &mut impl LinkIo, peer: NodeId, host: IpAddr, reply: &HelloReply) {
         // A stale name can lead to the other copy of this cluster. Nothing in its reply counts, above all no removal. The refusal
         // of a certificate has no address, and no facts either.
         let is_anonymous_refusal = reply.refusal.is_some() && reply.from.address.is_empty();
@@ -348,7 +247,7 @@ impl Peers {
         {
             let why =
                 format!("the node that answers there has an address that does not end with {suffix} (--peer-suffix)");
-            return self.lose_link(table, consensus, peer, CloseReason::HelloRefused, &why);
+            return self.lose_link(io, peer, CloseReason::HelloRefused, &why);
         }
         if let Some(link) = self.links.get_mut(&peer) {
             // The peer may have formed a cluster alone. Its member list then comes from log entry 1, and its cluster id
@@ -357,62 +256,44 @@ impl Peers {
             link.has_own_cluster = is_alone && self.me.another_cluster(peer, reply.from.cluster).is_some();
         }
         let Err(why) = self.me.check_reply(reply, peer) else {
-            return self.on_hello_accepted(table, consensus, id, peer, &reply.from);
+            return self.on_hello_accepted(io, peer, host, &reply.from);
         };
         if reply.removed_at > LogIndex::ZERO && reply.from.cluster == self.me.cluster {
-            consensus.deliver(FromNet::Removed { at: reply.removed_at, replaced_by: reply.replaced_by });
+            io.deliver(FromNet::Removed { at: reply.removed_at, replaced_by: reply.replaced_by });
         }
         let reason = handshake::reason(reply).unwrap_or_default();
         match sentences::two_processes(&reason) {
-            None => self.lose_link(table, consensus, peer, CloseReason::HelloRefused, &why),
+            None => self.lose_link(io, peer, CloseReason::HelloRefused, &why),
             Some(fact) => {
-                self.warn_of_duplicate(table, consensus, peer, &reason);
-                self.lose_link(
-                    table,
-                    consensus,
-                    peer,
-                    CloseReason::HelloRefused,
-                    &format!("{}: {fact}", sentences::PEER_REFUSES),
-                );
+                self.warn_of_duplicate(io, peer, &reason);
+                self.lose_link(io, peer, CloseReason::HelloRefused, &format!("{}: {fact}", sentences::PEER_REFUSES));
             }
         }
     }
 
     /// Handles the peer's notice that it closes this link. The peer sends this notice after it has accepted a second
     /// link with this node's id. This process has opened only one link, so another process uses the same id.
-    fn on_link_ended(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        peer: NodeId,
-        reply: &HelloReply,
-    ) {
-        let now = table.now();
+    fn on_link_ended(&mut self, io: &mut impl LinkIo, peer: NodeId, reply: &HelloReply) {
+        let now = io.now();
         let Some(reason) = handshake::reason(reply) else {
-            return self.lose_link(table, consensus, peer, CloseReason::BadFrame, UNEXPECTED);
+            return self.lose_link(io, peer, CloseReason::BadFrame, UNEXPECTED);
         };
         let fact = sentences::two_processes(&reason);
         // If the link was up for long, the operator may be moving the node. The new process has then started, and this
         // process is about to end. Such a move needs no warning.
         let was_steady = self.links.get(&peer).and_then(Link::up).is_some_and(|up| up.is_steady(now));
         if fact.is_some() && !was_steady {
-            self.warn_of_duplicate(table, consensus, peer, &reason);
+            self.warn_of_duplicate(io, peer, &reason);
         }
         let why = format!("it has ended the link: {}", fact.unwrap_or(&reason));
-        self.lose_link(table, consensus, peer, CloseReason::Superseded, &why);
+        self.lose_link(io, peer, CloseReason::Superseded, &why);
     }
 
     /// Warns that another process runs with this node's id. Both processes warn, because an operator may read only one
     /// of the two logs.
-    fn warn_of_duplicate(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        peer: NodeId,
-        reason: &str,
-    ) {
-        let now = table.now();
-        consensus.deliver(FromNet::DuplicateId { node: self.me.id, text: reason.to_string() });
+    fn warn_of_duplicate(&mut self, io: &mut impl LinkIo, peer: NodeId, reason: &str) {
+        let now = io.now();
+        io.deliver(FromNet::DuplicateId { node: self.me.id, text: reason.to_string() });
         if self.duplicate_warnings.allows(now) {
             log::warn!(target: LOG_TARGET, "net: node {peer} tells this process: {reason}");
         }
@@ -420,22 +301,13 @@ impl Peers {
 
     /// Marks the link as up, because the peer has accepted the hello. Tells consensus, and updates the shared member
     /// list (the roster).
-    fn on_hello_accepted(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        id: ConnectionId,
-        peer: NodeId,
-        from: &Identity,
-    ) {
-        let now = table.now();
-        let Some(host) = table.get(id).map(|connection| connection.remote.ip().to_canonical()) else {
-            return;
-        };
+    fn on_hello_accepted(&mut self, io: &mut impl LinkIo, peer: NodeId, host: IpAddr, from: &Identity) {
+        let now = io.now();
         let Some(link) = self.links.get_mut(&peer) else { return };
+        let LinkState::Handshaking { connection, is_encrypted, .. } = link.state else { return };
         let process = ProcessIdentity { instance: from.instance, address: from.address.clone(), host };
         link.on_up(Up {
-            connection: id,
+            connection,
             cluster: from.cluster,
             level: from.level,
             takes_addresses: from.takes_addresses,
@@ -446,24 +318,22 @@ impl Peers {
         if !is_same_address(&link.reported, &link.dialed_address) {
             link.reported = link.dialed_address.clone();
             let is_announced = is_same_address(&from.address, &link.dialed_address);
-            consensus.deliver(FromNet::Moved { peer, address: link.dialed_address.clone(), is_announced });
+            io.deliver(FromNet::Moved { peer, address: link.dialed_address.clone(), is_announced });
         }
         let (level, data_bytes_max, instance) = (from.level, from.data_bytes_max, from.instance);
-        let connection = self.links.get(&peer).and_then(|link| table.get(link.up_connection()?));
-        let is_plain = connection.is_some_and(|connection| !connection.transport.is_encrypted());
         self.roster.change(|roster| {
             roster.http_urls.insert(peer, from.http_url.clone());
             roster.plain_links.remove(&peer);
-            roster.plain_links.extend(is_plain.then_some(peer));
+            roster.plain_links.extend((!is_encrypted).then_some(peer));
         });
         if !from.http_url.is_empty() {
-            consensus.deliver(FromNet::HttpUrl { node: peer, url: from.http_url.clone() });
+            io.deliver(FromNet::HttpUrl { node: peer, url: from.http_url.clone() });
         }
         let is_new = from.cluster.is_none();
-        consensus.deliver(FromNet::LinkUp { peer, level, hold: from.hold, data_bytes_max, instance, is_new });
+        io.deliver(FromNet::LinkUp { peer, level, hold: from.hold, data_bytes_max, instance, is_new });
         if !self.inbound.contains_key(&peer) {
-            consensus.deliver(FromNet::InboundDown { peer });
+            io.deliver(FromNet::InboundDown { peer });
         }
-        self.pass_on_addresses(table, consensus);
+        self.pass_on_addresses(io);
     }
 }

@@ -1,289 +1,265 @@
-//! The state of the *links*: the connections on which this node sends to its peers. The first event loop runs this
-//! code.
+//! All decisions about the *links*, the connections between this node and its peers. Pure.
 //!
-//! The file `connecting` opens the links, `sending` writes messages to them, and `certification` has their TLS rules.
-//! This file itself touches no socket.
+//! Events of sockets and of consensus go into [`Links`]. Dials, writes and closes come out through [`LinkIo`]. The first event loop
+//! implements that trait with sockets, and the simulator with its own network.
 //!
 //! Two nodes have two connections, one for each direction. Each node connects to every peer, and *sends* on this
-//! connection. The node *receives* on the connections that its peers have opened (see [`crate::peers`]). So after a
-//! failure, only the sender has to connect again. And two nodes that connect at the same time need not agree on which
-//! connection to keep.
+//! connection. The node *receives* on the connections that its peers have opened. So after a failure, only the sender has to
+//! connect again. And two nodes that connect at the same time need not agree on which connection to keep.
 //!
-//! ```text
-//! Waiting --pause is over--> Resolving --addresses--> Connecting --connected, hello sent--> Handshaking --welcome--> Up
-//! ```
-//!
-//! The *hello* identifies this node, and the *welcome* is the peer's positive reply. When a link is up, consensus gets
-//! `LinkUp`. After any failure, consensus gets `LinkDown`, and the link returns to `Waiting`. But if only one address
-//! of the peer fails, `Connecting` first tries the next address.
+//! | file | content |
+//! |---|---|
+//! | this one | changes of the members and of the cluster id |
+//! | `link` | the state of one link on which this node sends |
+//! | `connecting`, `sending` | opens these links; queues their messages |
+//! | `accepting`, `receiving` | accepts the links of peers; takes their messages |
+//! | `report` | answers a query for the members |
 
-mod certification;
+#![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
+
+mod accepting;
 mod connecting;
+mod link;
+mod receiving;
+mod report;
 mod sending;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::sync::Arc;
-use std::time::Instant;
 
+use bytes::BytesMut;
+use raftkv_api::CloseReason;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, READ_INDEX_LEVEL, SNAPSHOTS_LEVEL};
-use raftkv_base::url::Url;
-use raftkv_base::{ClusterId, Member};
-use raftkv_interthread::events::ConnectionId;
-use raftkv_metrics::PeerCounters;
-use raftkv_raft::{Body, Message};
-use raftkv_redis::CountCursor;
+use raftkv_base::{ClusterId, Member, Moment, NodeId, Random};
+use raftkv_interthread::SharedState;
+use raftkv_interthread::events::{ConnectionId, FromNet, KnownMembers};
+use raftkv_redis::SharedRedis;
+use raftkv_wire::{HelloId, Identity};
 
-use crate::limits::{LINK_FLAPS_MAX, LINK_STEADY_AFTER};
-use crate::peers::duplicates::ProcessIdentity;
-use crate::{Backoff, LinkQueue, NetLimits, PeerAddresses};
+pub use self::accepting::HelloSource;
+pub(super) use self::connecting::UNEXPECTED;
+pub use self::link::Link;
+pub use self::sending::ForwardedRequest;
+use crate::peers::duplicates::{DuplicateDetector, ProcessIdentity};
+use crate::warning_limit::WarningLimit;
+use crate::{Me, NetLimits, SharedRoster};
 
-/// The link on which this node sends to one peer.
-pub struct Link {
-    addresses: PeerAddresses,
-    /// The address of the latest attempt to connect.
-    dialed_address: Arc<str>,
-    /// The last address of the peer that consensus has learned. If the link comes up at another address, consensus gets
-    /// `Moved`.
-    reported: Arc<str>,
-    state: LinkState,
-    queue: LinkQueue,
-    backoff: Backoff,
-    /// The number of the present attempt to connect. Each name look-up carries the number of its attempt, so the loop
-    /// can ignore outdated results.
-    dial: u64,
-    /// The time at which the socket stopped accepting queued bytes.
-    stalled_since: Option<Instant>,
-    /// How often in a row the link has ended soon after it came up.
-    flaps: u32,
-    /// True if the last attempt used TLS and the link did not come up. If TLS is optional, the next attempt uses no
-    /// TLS.
-    has_tried_tls: bool,
-    /// True if the peer's last reply showed that the peer has formed a cluster of its own. This node must reach such a
-    /// peer soon after each start of the peer, so the pauses between attempts stay short.
-    has_own_cluster: bool,
-    /// This node reports the subscriber counts of its Redis channels to the peer. The cursor marks the progress of that
-    /// report on the present connection.
-    counts: CountCursor,
-    pub counters: Arc<PeerCounters>,
+/// Users' log filters rely on this name.
+pub(super) const LOG_TARGET: &str = "raftkv_server::net::peers";
+
+/// The effects of the decisions about links. No method may block, or call [`Links`] again.
+pub trait LinkIo {
+    /// The time of the present event, on the clock of [`Links::deadline`].
+    fn now(&self) -> Moment;
+
+    /// Reads the clock of consensus.
+    fn clock(&self) -> Moment;
+
+    /// Passes an event to consensus.
+    fn deliver(&mut self, event: FromNet);
+
+    /// Looks up `HOST:PORT`. The caller later passes the result to [`Links::on_resolved`], with the same `dial`.
+    fn look_up(&mut self, peer: NodeId, dial: u64, address: &Arc<str>);
+
+    /// Begins to connect. The caller later calls [`Links::on_connected`] and writes the link, or calls [`Links::on_connect_failed`].
+    fn connect(&mut self, peer: NodeId, address: SocketAddr) -> io::Result<ConnectionId>;
+
+    /// The link on this connection has queued bytes: see [`Links::writable`].
+    fn schedule_write(&mut self, id: ConnectionId);
+
+    /// Sends the `welcome`. The further frames of this connection then come from the peer `from`.
+    fn accept(&mut self, id: ConnectionId, from: &Identity, welcome: BytesMut);
+
+    /// Sends a last `output` on a connection that another process has opened, and drops its further input.
+    fn end_with(&mut self, id: ConnectionId, output: BytesMut, reason: CloseReason);
+
+    /// Closes a connection at once. It must cause no further event.
+    fn close(&mut self, id: ConnectionId, reason: CloseReason);
 }
 
-enum LinkState {
-    Waiting { until: Instant },
-    Resolving,
-    Connecting { connection: ConnectionId, rest: VecDeque<SocketAddr>, until: Instant },
-    Handshaking { connection: ConnectionId, until: Instant },
-    Up(Up),
+/// Everything that the links need at their start.
+pub struct LinkSettings {
+    pub me: Me,
+    pub limits: Arc<NetLimits>,
+    pub shared: Arc<SharedState>,
+    pub redis: Arc<SharedRedis>,
+    pub roster: SharedRoster,
+    /// Must differ between all processes.
+    pub process: NonZeroU64,
+    /// For the jitter of the pauses between attempts.
+    pub seed: u64,
 }
 
-/// A link that the peer has accepted.
-struct Up {
+pub struct Links {
+    me: Me,
+    limits: Arc<NetLimits>,
+    shared: Arc<SharedState>,
+    redis: Arc<SharedRedis>,
+    roster: SharedRoster,
+    /// The links on which this node sends.
+    links: BTreeMap<NodeId, Link>,
+    /// Identifies the last hello that this node has sent. It consists of a random id of this process and a counter.
+    attempt: HelloId,
+    /// The newest accepted connection of each peer.
+    inbound: BTreeMap<NodeId, InboundLink>,
+    /// The process id in the last accepted hello of each peer. A different id means that the peer has restarted.
+    processes: BTreeMap<NodeId, NonZeroU64>,
+    /// The reasons for refused handshakes that have been logged already.
+    refusals: BTreeSet<String>,
+    /// Detects two processes that run under one peer's id. A peer gets a detector when it connects again while its
+    /// older connection is still open.
+    duplicates: BTreeMap<NodeId, DuplicateDetector>,
+    duplicate_warnings: WarningLimit<Moment>,
+    flap_warnings: WarningLimit<Moment>,
+    random: Random,
+}
+
+/// A connection on which a peer sends to this node.
+struct InboundLink {
     connection: ConnectionId,
+    /// The cluster id from the peer's handshake.
     cluster: Option<ClusterId>,
-    level: u32,
-    takes_addresses: bool,
-    /// Describes the process at the other end.
     process: ProcessIdentity,
-    since: Instant,
+    /// Identifies the hello, so that a delayed older hello of the same process can't replace this connection.
+    attempt: Option<HelloId>,
+    /// The time of the last input.
+    heard_at: Moment,
 }
 
-impl Up {
-    fn is_steady(&self, now: Instant) -> bool {
-        now >= self.since + LINK_STEADY_AFTER
+impl Links {
+    pub fn new(settings: LinkSettings, now: Moment) -> Links {
+        let LinkSettings { me, limits, shared, redis, roster, process, seed } = settings;
+        let link = |peer: &Member| {
+            let mut link = Link::new(peer.clone(), &limits, now);
+            link.set_peer_urls(me.peer_urls(peer.id));
+            (peer.id, link)
+        };
+        let links = Links {
+            links: me.peers().map(link).collect(),
+            me,
+            limits,
+            shared,
+            redis,
+            roster,
+            attempt: HelloId { process, number: 0 },
+            inbound: BTreeMap::new(),
+            processes: BTreeMap::new(),
+            refusals: BTreeSet::new(),
+            duplicates: BTreeMap::new(),
+            duplicate_warnings: WarningLimit::default(),
+            flap_warnings: WarningLimit::default(),
+            random: Random::new(seed),
+        };
+        links.publish_counters();
+        links
     }
-}
 
-impl Link {
-    pub fn up_connection(&self) -> Option<ConnectionId> {
-        self.up().map(|up| up.connection)
+    /// Adds the counters of the links to the roster, the member list that other threads read. The loops without peers
+    /// share the roster and call this function too. So the function must keep the roster's existing counters.
+    fn publish_counters(&self) {
+        let counters = self.links.iter().map(|(id, link)| (*id, Arc::clone(&link.counters)));
+        self.roster.change(|roster| roster.peer_counters.extend(counters));
     }
 
-    pub fn new(peer: Member, limits: &NetLimits, now: Instant) -> Link {
-        Link {
-            addresses: PeerAddresses::new(peer.address.clone()),
-            dialed_address: peer.address.clone(),
-            reported: peer.address,
-            state: LinkState::Waiting { until: now },
-            queue: LinkQueue::new(limits.link_queue_bytes_max),
-            backoff: Backoff::new(limits.dial_backoff_min, limits.dial_backoff_max),
-            dial: 0,
-            stalled_since: None,
-            flaps: 0,
-            has_tried_tls: false,
-            has_own_cluster: false,
-            counts: CountCursor::default(),
-            counters: Arc::default(),
+    /// See [`crate::NetConfig::optional_addresses`].
+    pub fn add_optional_addresses(&mut self, addresses: Vec<(NodeId, Arc<str>)>) {
+        for (id, address) in addresses {
+            if let Some(link) = self.links.get_mut(&id) {
+                link.set_configured_address(address);
+            }
         }
     }
 
-    /// Sets the address from the options. It is tried before the address in the log.
-    pub fn set_configured_address(&mut self, address: Arc<str>) {
-        self.addresses.add(address);
+    pub fn me(&self) -> &Me {
+        &self.me
     }
 
-    /// Sets the peer URLs from the log. An open connection stays, because operators change the URLs before they restart
-    /// a member.
-    pub fn set_peer_urls(&mut self, urls: &[Url]) {
-        let mut addresses = urls.iter().map(|url| Arc::from(url.address.as_str()));
-        if let Some(first) = addresses.next().filter(|first| first != self.addresses.listed()) {
-            self.addresses = self.addresses.relisted(first, &self.dialed_address);
-        }
-        self.addresses.set_further(addresses.collect());
+    pub fn count(&self) -> usize {
+        self.links.len()
     }
 
-    /// Notes the address that the peer has announced for itself.
-    pub fn on_announced_address(&mut self, address: &Arc<str>) {
-        self.addresses.announce(address);
+    pub fn get_mut(&mut self, peer: NodeId) -> Option<&mut Link> {
+        self.links.get_mut(&peer)
     }
 
-    /// Notes the address at which another node reaches the peer.
-    pub fn on_passed_on_address(&mut self, address: Arc<str>) {
-        self.addresses.pass_on(address);
+    /// The link to `peer`, if the connection `id` may carry its queue now.
+    #[inline]
+    pub fn writable(&mut self, peer: NodeId, id: ConnectionId) -> Option<&mut Link> {
+        self.links.get_mut(&peer).filter(|link| link.connection() == Some(id) && !link.is_connecting())
     }
 
-    /// Ends the pause before the next attempt, because the peer has connected to this node and so is running. A
-    /// restarted follower would otherwise get no messages until the pause ends.
-    pub fn on_inbound_hello(&mut self, now: Instant) {
-        if let LinkState::Waiting { until } = &mut self.state
-            && self.flaps < LINK_FLAPS_MAX
-        {
-            *until = now;
-        }
+    pub fn inbound_connection(&self, peer: NodeId) -> Option<ConnectionId> {
+        self.inbound.get(&peer).map(|inbound| inbound.connection)
     }
 
-    fn connection(&self) -> Option<ConnectionId> {
-        match self.state {
-            LinkState::Waiting { .. } | LinkState::Resolving => None,
-            LinkState::Connecting { connection, .. } | LinkState::Handshaking { connection, .. } => Some(connection),
-            LinkState::Up(Up { connection, .. }) => Some(connection),
-        }
+    /// Whether any link is up and has messages in its queue.
+    pub fn has_output(&self) -> bool {
+        self.links.values().any(Link::has_output)
     }
 
-    fn up(&self) -> Option<&Up> {
-        if let LinkState::Up(up) = &self.state { Some(up) } else { None }
+    /// The next time at which the caller must call [`Links::handle_due`].
+    #[inline]
+    pub fn deadline(&self) -> Option<Moment> {
+        self.links.values().filter_map(|link| link.deadline(&self.limits)).min()
     }
 
-    pub fn is_up(&self) -> bool {
-        self.up().is_some()
-    }
+    // ---- changes of the peers and of the cluster id --------------------------------------------------------
 
-    fn on_up(&mut self, up: Up) {
-        self.state = LinkState::Up(up);
-        self.has_tried_tls = false;
-        self.counts = CountCursor::default();
-        if self.flaps < LINK_FLAPS_MAX {
-            self.backoff.reset();
-        }
-    }
-
-    /// Counts the loss of a link. Returns true if the link *flaps*: it has ended soon after it came up, several times
-    /// in a row. The pauses of a flapping link grow. A peer that restarts only once gets a new connection soon.
-    fn note_loss(&mut self, now: Instant) -> bool {
-        self.counters.count_failure();
-        let Some(up) = self.up() else { return false };
-        if up.is_steady(now) {
-            self.flaps = 0;
-            self.backoff.reset();
+    /// Ends the links to former members, and adds or updates the links to the present members. Returns whether the members have
+    /// changed.
+    pub fn on_set_members(&mut self, io: &mut impl LinkIo, known: KnownMembers) -> bool {
+        self.roster.change(|roster| roster.known = known.clone());
+        let before = self.me.set_known(known);
+        if (before.index, &before.members) == (self.me.known.index, &self.me.known.members) {
+            // The members are unchanged, so all links stay. A link stays even if this node's log does not list its peer
+            // yet.
             return false;
         }
-        self.flaps += 1;
-        self.flaps >= LINK_FLAPS_MAX
-    }
-
-    /// The process that answers at the peer's address, while the link is up.
-    pub fn reached(&self) -> Option<&ProcessIdentity> {
-        Some(&self.up()?.process)
-    }
-
-    /// The cluster id that the peer has named. Returns `None` if the peer has named no id, or if the link is down.
-    pub fn cluster(&self) -> Option<ClusterId> {
-        self.up()?.cluster
-    }
-
-    /// Whether the peer's version knows this kind of message.
-    fn knows(&self, message: &Message) -> bool {
-        match (&message.body, &self.state) {
-            (Body::ReadIndex { .. } | Body::ReadIndexReply { .. }, LinkState::Up(up)) => up.level >= READ_INDEX_LEVEL,
-            (Body::LogDropped { .. } | Body::SnapshotWanted { .. } | Body::SnapshotPart(_), LinkState::Up(up)) => {
-                up.level >= SNAPSHOTS_LEVEL
-            }
-            (Body::TakeOver { .. }, LinkState::Up(up)) => up.level >= MEMBER_CHANGES_LEVEL,
-            _ => true,
-        }
-    }
-
-    /// Whether the link is up, and the peer's version knows this feature level.
-    fn has_level(&self, level: u32) -> bool {
-        self.up().is_some_and(|up| up.level >= level)
-    }
-
-    /// Whether messages wait and the link is up.
-    pub fn has_output(&self) -> bool {
-        self.is_up() && !self.queue.is_empty()
-    }
-
-    /// The next time at which `Peers::handle_due_links` must handle this link.
-    pub fn deadline(&self, limits: &NetLimits) -> Option<Instant> {
-        match self.state {
-            LinkState::Waiting { until }
-            | LinkState::Connecting { until, .. }
-            | LinkState::Handshaking { until, .. } => Some(until),
-            LinkState::Resolving => None,
-            LinkState::Up(_) if !holds(Guard::StalledLinkClosed) => None,
-            LinkState::Up(_) => self.stalled_since.map(|since| since + limits.link_write_deadline),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use raftkv_base::{InstanceId, NodeId, Random};
-
-    use super::*;
-
-    #[test]
-    fn a_peer_that_connects_ends_the_pause_unless_its_link_flaps() {
-        let (limits, now) = (NetLimits::default(), Instant::now());
-        let (peer, later) =
-            (Member { id: NodeId::new(2).unwrap(), instance: None, address: "h:2".into() }, now + LINK_STEADY_AFTER);
-        for (flaps, expected) in [(0, now), (LINK_FLAPS_MAX, later)] {
-            let mut link = Link { flaps, ..Link::new(peer.clone(), &limits, later) };
-            link.on_inbound_hello(now);
-            assert_eq!(link.deadline(&limits), Some(expected));
-        }
-    }
-
-    #[test]
-    fn pauses_grow_while_links_end_as_soon_as_they_are_up_and_not_after_a_steady_link() {
-        let (limits, mut now, mut random) = (NetLimits::default(), Instant::now(), Random::new(1));
-        let peer = Member { id: NodeId::new(2).unwrap(), instance: None, address: "h:2".into() };
-        let mut link = Link::new(peer, &limits, now);
-        let mut pause_after = |uptime: Duration| {
-            let process =
-                ProcessIdentity { instance: InstanceId(2), address: "h:2".into(), host: [127, 0, 0, 1].into() };
-            link.on_up(Up {
-                connection: ConnectionId { slot: 0, generation: 0 },
-                cluster: None,
-                level: 1,
-                takes_addresses: true,
-                process,
-                since: now,
+        let peers: Vec<Member> = self.me.peers().cloned().collect();
+        let former_peers = self.links.keys().filter(|id| peers.iter().all(|peer| peer.id != **id));
+        for id in former_peers.copied().collect::<Vec<_>>() {
+            self.lose_link(io, id, CloseReason::NotAPeer, "it is no longer a peer");
+            self.links.remove(&id);
+            self.processes.remove(&id);
+            self.roster.change(|roster| {
+                roster.http_urls.remove(&id);
+                roster.plain_links.remove(&id);
+                roster.peer_counters.remove(&id);
             });
-            now += uptime;
-            (link.note_loss(now), link.backoff.pause(&mut random))
-        };
-        let (soon, first) = (Duration::from_millis(50), limits.dial_backoff_min * 3 / 2);
-        for _ in 1..LINK_FLAPS_MAX {
-            let (is_flapping, pause) = pause_after(soon);
-            assert!(!is_flapping && pause <= first, "{pause:?}");
+            if let Some(inbound) = self.inbound_connection(id)
+                && holds(Guard::FormerPeerIgnored)
+            {
+                self.close_inbound(io, inbound, CloseReason::NotAPeer);
+            }
         }
-        let pauses: Vec<_> = (0..10).map(|_| pause_after(soon)).collect();
-        assert!(pauses.iter().all(|(is_flapping, _)| *is_flapping));
-        assert!(pauses[9].1 >= limits.dial_backoff_max / 2, "{pauses:?}");
-        let (is_flapping, pause) = pause_after(LINK_STEADY_AFTER);
-        assert!(!is_flapping && pause <= first, "{pause:?}");
+        // While the voters change, some nodes are listed twice, always with the same address.
+        for peer in peers {
+            let link = self.links.entry(peer.id).or_insert_with(|| Link::new(peer.clone(), &self.limits, io.now()));
+            link.set_peer_urls(self.me.peer_urls(peer.id));
+            self.set_link(io, peer);
+        }
+        self.publish_counters();
+        true
+    }
+
+    /// Sets this node's cluster id, and ends the links to nodes that have named another id. A peer may have named no
+    /// cluster id yet. Such a peer keeps its link, because it will learn the id from the log.
+    pub fn on_set_cluster_id(&mut self, io: &mut impl LinkIo, cluster: ClusterId) {
+        self.me.cluster = Some(cluster);
+        let foreign = |(id, inbound): (&NodeId, &InboundLink)| {
+            Some((inbound.connection, self.me.another_cluster(*id, inbound.cluster)?))
+        };
+        for (connection, why) in Vec::from_iter(self.inbound.iter().filter_map(foreign)) {
+            log::warn!(target: LOG_TARGET, "net: {why}");
+            self.close_inbound(io, connection, CloseReason::NotAPeer);
+        }
+        let other = |(id, link): (&NodeId, &Link)| Some((*id, self.me.another_cluster(*id, link.cluster())?));
+        let others: Vec<(NodeId, String)> = self.links.iter().filter_map(other).collect();
+        for (id, why) in others {
+            self.lose_link(io, id, CloseReason::NotAPeer, &why);
+        }
     }
 }

@@ -1,55 +1,54 @@
-//! Sends messages to peers: the messages of consensus, forwarded requests, and the answers to them. The first event
-//! loop runs this code.
+//! Queues the messages for peers: those of consensus, forwarded requests, and the answers to them.
 //!
-//! This node sends to each peer on one connection, called a *link*. Each message goes into the queue of its link, and
-//! the loop writes the queues to the sockets. If the link is down, the message is dropped, because consensus tolerates
-//! lost messages. This file opens no connection: see [`super::connecting`].
+//! Each message goes into the queue of its link, and the caller writes the queues to the sockets. If the link is down, the
+//! message is dropped, because consensus tolerates lost messages.
 
+use raftkv_api::access::Caller;
 use raftkv_api::incident::PeerNote;
 use raftkv_api::{CapacityLimit, CloseReason, ErrorCode, LeaseResult, Outcome, Reply, Request};
-use raftkv_base::NodeId;
 use raftkv_base::limits::{
     CHANGE_METADATA_LEVEL, COUNTED_AT_ONCE_BYTES, MEMBER_CHANGES_LEVEL, SUBSCRIBER_COUNTS_LEVEL, WRITE_LISTS_LEVEL,
 };
-use raftkv_interthread::events::{ConnectionId, Deliver, FromNet, no_link_to_leader, reply_cost_bytes};
+use raftkv_base::{NodeId, Term};
+use raftkv_interthread::events::{FromNet, no_link_to_leader, reply_cost_bytes};
 use raftkv_raft::Message;
 use raftkv_redis::CountCursor;
 use raftkv_wire::{PeerFrame, REACHED_PEERS_MAX};
 
-use super::LinkState;
+use super::{LinkIo, Links};
 use crate::Urgency;
-use crate::connections::ConnectionTable;
-use crate::peers::{ForwardedRequest, Peers};
 
-impl Peers {
+/// A client's request for the leader of `term`.
+pub struct ForwardedRequest {
+    pub id: u64,
+    pub term: Term,
+    pub caller: Caller,
+    pub request: Request,
+}
+
+impl Links {
     /// Queues a message of consensus. Drops it if the peer's version does not know this kind of message.
-    pub fn on_send(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, message: Message) {
+    pub fn on_send(&mut self, io: &mut impl LinkIo, message: Message) {
         let (to, urgency) = (message.to, Urgency::of(&message));
         if !self.links.get(&to).is_some_and(|link| link.knows(&message)) {
             return;
         }
-        self.queue_for(table, consensus, to, urgency, &PeerFrame::Raft(message));
+        self.queue_for(io, to, urgency, &PeerFrame::Raft(message));
     }
 
     /// Forwards a client's request to the leader. If the request can't be sent, refuses it at once. No other node has
     /// received a refused request, so the cluster has certainly not applied it.
-    pub fn on_forward(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        to: NodeId,
-        forward: ForwardedRequest,
-    ) {
+    pub fn on_forward(&mut self, io: &mut impl LinkIo, to: NodeId, forward: ForwardedRequest) {
         let ForwardedRequest { id, term, caller, request } = forward;
         match self.why_not_forwarded(to, &request) {
             Some((code, message)) => {
                 let reply = Reply::refused(code, message, None);
-                consensus.deliver(FromNet::Unsent { to, id, reply });
+                io.deliver(FromNet::Unsent { to, id, reply });
             }
             None => {
                 let urgency =
                     if request.is_unnumbered_keep_alive() { self.keep_alive_urgency(to) } else { Urgency::Data };
-                self.queue_for(table, consensus, to, urgency, &PeerFrame::Forward { id, term, caller, request })
+                self.queue_for(io, to, urgency, &PeerFrame::Forward { id, term, caller, request })
             }
         }
     }
@@ -96,14 +95,7 @@ impl Peers {
     /// too. So if the result of a read would take the queue above half of its limit, the client gets `busy` instead. A
     /// transaction or command may also return much data. If such a result would exceed the same bound, the client gets
     /// `outcome_unknown`. The result of any other write is always sent.
-    pub fn on_forward_reply(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        to: NodeId,
-        id: u64,
-        mut reply: Reply,
-    ) {
+    pub fn on_forward_reply(&mut self, io: &mut impl LinkIo, to: NodeId, id: u64, mut reply: Reply) {
         let queued = self.links.get(&to).map_or(0, |link| link.queue.bytes());
         let mut urgency = Urgency::Data;
         let refusal = match &reply.result {
@@ -129,18 +121,12 @@ impl Peers {
             let message = format!("{queued} bytes wait to be sent from the leader to node {to}; {way_out}");
             reply = Reply::refused(code, message, reply.leader);
         }
-        self.queue_for(table, consensus, to, urgency, &PeerFrame::ForwardReply { id, reply });
+        self.queue_for(io, to, urgency, &PeerFrame::ForwardReply { id, reply });
     }
 
     /// Sends a *note*, a message outside of Raft, to the peer `to`. If `to` is `None`, all peers get the note. A note
     /// about a forwarded request has the same urgency as that request, so the two keep their order.
-    pub fn on_tell(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        to: Option<NodeId>,
-        note: PeerNote,
-    ) {
+    pub fn on_tell(&mut self, io: &mut impl LinkIo, to: Option<NodeId>, note: PeerNote) {
         if let PeerNote::DataLimit { bytes, .. } = note {
             // A later handshake must not announce the old limit again.
             self.me.data_bytes_max = bytes;
@@ -172,14 +158,14 @@ impl Peers {
             .iter()
             .filter(|(id, link)| to.is_none_or(|to| to == **id) && link.has_level(CHANGE_METADATA_LEVEL));
         for to in receivers.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.queue_for(table, consensus, to, urgency, &frame);
+            self.queue_for(io, to, urgency, &frame);
         }
     }
 
     /// Tells the peers how many subscribers the Redis channels have on this node. Also detects the peers that have
     /// stopped reporting their own counts.
     #[inline(never)]
-    pub fn exchange_counts(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
+    pub fn exchange_counts(&mut self, io: &mut impl LinkIo) {
         let mut reports = Vec::new();
         self.redis.change_channels(&self.shared.subscribers, |channels| {
             channels.peers_mut().on_round(|peer| self.inbound.contains_key(&peer));
@@ -195,71 +181,32 @@ impl Peers {
             }
         });
         for (to, report) in reports {
-            self.queue_for(table, consensus, to, Urgency::Data, &PeerFrame::Subscribers(report));
+            self.queue_for(io, to, Urgency::Data, &PeerFrame::Subscribers(report));
         }
     }
 
     /// Tells all peers the addresses at which this node reaches its other peers. Call this whenever a link comes up.
-    pub(super) fn pass_on_addresses(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
+    pub(super) fn pass_on_addresses(&mut self, io: &mut impl LinkIo) {
         let reached =
             self.links.iter().filter(|(_, link)| link.is_up()).map(|(id, link)| (*id, link.dialed_address.clone()));
         let frame = PeerFrame::Reached(reached.take(REACHED_PEERS_MAX).collect());
         let receivers = self.links.iter().filter(|(_, link)| link.up().is_some_and(|up| up.takes_addresses));
         for to in receivers.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.queue_for(table, consensus, to, Urgency::Control, &frame);
+            self.queue_for(io, to, Urgency::Control, &frame);
         }
     }
 
     /// Queues `frame`, or drops it if the link is down. `FromNet::LinkDown` has already told consensus that the link is
     /// down.
-    fn queue_for(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        to: NodeId,
-        urgency: Urgency,
-        frame: &PeerFrame,
-    ) {
+    fn queue_for(&mut self, io: &mut impl LinkIo, to: NodeId, urgency: Urgency, frame: &PeerFrame) {
         let Some(link) = self.links.get_mut(&to) else { return };
         let Some(connection) = link.up().map(|up| up.connection) else { return };
         match link.queue.push(urgency, |out| raftkv_wire::encode_peer(frame, out)) {
-            Ok(()) => table.schedule_write(connection),
+            Ok(()) => io.schedule_write(connection),
             Err(_) => {
                 let why = format!("more than {} bytes wait to be sent to it", self.limits.link_queue_bytes_max);
-                self.lose_link(table, consensus, to, CloseReason::QueueFull, &why);
+                self.lose_link(io, to, CloseReason::QueueFull, &why);
             }
-        }
-    }
-
-    /// Writes queued messages to the peer, up to the limit for one pass of the event loop. The next pass writes the
-    /// rest.
-    pub fn write_dialed(
-        &mut self,
-        table: &mut ConnectionTable,
-        consensus: &mut dyn Deliver,
-        id: ConnectionId,
-        peer: NodeId,
-    ) {
-        let now = table.now();
-        let Some(link) = self.links.get_mut(&peer).filter(|link| link.connection() == Some(id)) else { return };
-        let Some(connection) = table.get_mut(id) else { return };
-        if !connection.writable || matches!(link.state, LinkState::Connecting { .. }) {
-            return;
-        }
-        let bytes_max = self.limits.turn_peer_bytes_max;
-        let (written, result) = link.queue.write_to(bytes_max, |slices| connection.transport.write(slices));
-        link.counters.count_sent(written);
-        if written > 0 || link.queue.is_empty() {
-            link.stalled_since = None;
-        }
-        match result {
-            Ok(()) if link.queue.is_empty() => {}
-            Ok(()) => table.schedule_write(id),
-            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                connection.writable = false;
-                link.stalled_since.get_or_insert(now);
-            }
-            Err(error) => self.lose_link(table, consensus, peer, CloseReason::Broken, &error.to_string()),
         }
     }
 }

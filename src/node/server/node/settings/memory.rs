@@ -1,6 +1,9 @@
 //! Completes the settings for memory from the limits of the machine.
 
+use std::sync::Arc;
+
 use raftkv_base::mebibytes;
+use raftkv_workers::host::memory_gauge::MemoryGauge;
 use raftkv_workers::host::memory_limits::{LimitTracker, MemoryOptions};
 use raftkv_workers::host::memory_watch::MemoryWatch;
 
@@ -20,7 +23,7 @@ pub(crate) fn with_watched_limits(settings: &MoreSettings) -> (MoreSettings, Mem
         completed.memory_bytes_max = Some(limits.memory_bytes);
         completed.data_bytes_max = Some(limits.data_bytes);
     }
-    (completed, MemoryWatch::tracking(tracker))
+    (completed, MemoryWatch::tracking(Arc::new(tracker), settings.option_names))
 }
 
 /// The limits, for the log.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use raftkv_base::mebibytes;
 use raftkv_disk::{DataDir, FilesInMemory};
+use raftkv_workers::host::memory_gauge::MemoryGauge;
 use raftkv_workers::host::memory_limits::{LimitTracker, MemoryOptions};
 use raftkv_workers::host::memory_watch::MemoryWatch;
 
@@ -24,7 +25,7 @@ pub(super) fn watch_memory(
         completed.data_bytes_max = Some(limits.data_bytes);
     }
     warnings.push(warning(&files));
-    (completed, MemoryWatch::tracking(tracker))
+    (completed, MemoryWatch::tracking(Arc::new(tracker), settings.option_names))
 }
 
 fn warning(files: &FilesInMemory) -> String {

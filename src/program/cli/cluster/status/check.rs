@@ -1,16 +1,15 @@
-//! `raftkv status --check`: whether all nodes are well. It needs only requests that every released version knows.
+//! `raftkv status --check`: whether all nodes are well. This file asks the nodes, and [`Answers`] has the verdict.
 
-use std::collections::BTreeSet;
 use std::time::Instant;
 
 use raftkv_api::health::ProblemReport;
 use raftkv_api::{ErrorCode, MemberList, Status, StoredData};
-use raftkv_base::{LogIndex, NodeId, Role, counted};
-use raftkv_client::{Client, ClusterStatus, Deadline, Error, Leading, Seen};
-use raftkv_health::{Consequence, Problem, ProblemKind, reports_of};
+use raftkv_base::{LogIndex, NodeId, counted};
+use raftkv_client::{Client, ClusterStatus, Deadline, Error, Leading};
+use raftkv_health::check::{Answers, AskedNode, Fault, StorageAnswer};
 use serde_json::{Value, json};
 
-use super::{CATCH_UP, LOOK_AGAIN, broken_links, login_refusal, members, mixed_clusters, storage, verdict};
+use super::{CATCH_UP, LOOK_AGAIN, login_refusal, members, storage, verdict};
 use crate::arguments::client::ServerArgs;
 use crate::output::{complain, emit, emit_json};
 use crate::{Exit, output};
@@ -21,20 +20,6 @@ pub enum Patience {
     /// Only nodes that lack the last entries get some time.
     CatchUp,
     UntilTimeout,
-}
-
-/// One reason why the cluster is not well.
-#[derive(Debug, PartialEq, Eq)]
-struct Fault {
-    /// `None`: the fault concerns no single node, or the node's id is unknown.
-    node: Option<NodeId>,
-    problem: ProblemReport,
-}
-
-impl Fault {
-    fn new(node: Option<NodeId>, problem: &Problem) -> Fault {
-        Fault { node, problem: problem.report() }
-    }
 }
 
 /// One round of questions to all nodes.
@@ -72,7 +57,7 @@ fn await_catch_up(client: &mut Client, timeout_at: Instant) -> (Round, Vec<Fault
     loop {
         let round = Round::ask(client);
         let faults = round.faults(*goal.get_or_insert(round.commit()));
-        if faults.is_empty() || faults.iter().any(|fault| !is_awaited(&fault.problem)) || Instant::now() >= until {
+        if faults.is_empty() || faults.iter().any(|fault| !fault.is_awaited()) || Instant::now() >= until {
             return (round, faults);
         }
         Deadline::until(until).pause(LOOK_AGAIN);
@@ -122,98 +107,31 @@ impl Round {
         self.statuses().map(|status| status.commit).max().unwrap_or_default()
     }
 
-    fn member_ids(&self) -> BTreeSet<NodeId> {
-        match &self.members {
-            Some(list) => list.members.iter().map(|member| member.id).collect(),
-            None => {
-                self.statuses().flat_map(|status| status.peers.iter().map(|peer| peer.id).chain([status.id])).collect()
-            }
-        }
-    }
-
     /// Each node must have applied the log up to `goal`.
     fn faults(&self, goal: LogIndex) -> Vec<Fault> {
-        if self.statuses().next().is_none() {
-            return self
-                .cluster_status
-                .nodes
-                .iter()
-                .map(|seen| Fault::new(seen.id, &unreachable(Some(seen))))
-                .collect();
-        }
-        let of_cluster = [
-            mixed_clusters(&self.cluster_status),
-            self.leading.is_none().then_some(Problem::NoLeader),
-            self.lacks_monitor_role().then_some(Problem::Unchecked),
-        ];
-        let mut faults = Vec::from_iter(of_cluster.iter().flatten().map(|problem| Fault::new(None, problem)));
-        // An address without an answer counts only if a member has it. `--server` may still name a removed node.
-        for id in self.member_ids().into_iter().filter(|id| self.statuses().all(|status| status.id != *id)) {
-            let seen = self.cluster_status.nodes.iter().find(|seen| seen.id == Some(id));
-            faults.push(Fault::new(Some(id), &unreachable(seen)));
-        }
-        for (seen, storage) in self.cluster_status.nodes.iter().zip(&self.storage) {
-            let (Ok(status), Some(storage)) = (&seen.status, storage) else { continue };
-            let problems = self.problems_of(status, storage, goal);
-            faults.extend(problems.into_iter().map(|problem| Fault { node: Some(status.id), problem }));
-        }
-        faults
+        let nodes = self.cluster_status.nodes.iter().zip(&self.storage).map(|(seen, storage)| AskedNode {
+            id: seen.id,
+            address: &seen.address,
+            status: seen.status.as_ref().map_err(Error::why),
+            storage: match storage {
+                Some(Ok(stored)) => StorageAnswer::Report(stored),
+                Some(Err(error)) if error.is(ErrorCode::PermissionDenied) => StorageAnswer::Denied,
+                Some(Err(error)) if !output::is_from_older_node(error) => StorageAnswer::Failed(error.why()),
+                Some(Err(_)) | None => StorageAnswer::Unavailable,
+            },
+        });
+        let leader = self.leading.as_ref().map(|leading| leading.id);
+        Answers { nodes: nodes.collect(), leader, members: self.members.as_ref() }.faults(goal)
     }
-
-    /// The problems that a node reports, and those that the answers of the others show.
-    fn problems_of(&self, status: &Status, storage: &Result<StoredData, Error>, goal: LogIndex) -> Vec<ProblemReport> {
-        let mut problems = reports_of(status, storage.as_ref().ok());
-        problems.retain(|problem| !problem.is_notice());
-        let mut found = broken_links(status, &self.cluster_status);
-        match (&self.leading, &status.leader) {
-            (Some(_), None) => found.push(Problem::KnowsNoLeader),
-            (Some(leading), Some(known)) if known.id != leading.id => {
-                found.push(Problem::FollowsOtherLeader { known: known.id, leader: leading.id });
-            }
-            _ => {}
-        }
-        if !self.member_ids().contains(&status.id) {
-            found.push(Problem::NoMember);
-        }
-        if let Err(error) = storage
-            && !output::is_from_older_node(error)
-            && !self.lacks_monitor_role()
-        {
-            found.push(Problem::NoStorageReport(error.why()));
-        }
-        problems.extend(found.iter().map(Problem::report));
-        // The remaining signs mostly repeat a lasting problem that the node has named itself.
-        if problems.iter().all(is_awaited) {
-            problems.extend(self.further_sign(status, goal));
-        }
-        problems
-    }
-
-    fn further_sign(&self, status: &Status, goal: LogIndex) -> Option<ProblemReport> {
-        let listed = self.members.iter().flat_map(|list| &list.members).find(|member| member.id == status.id);
-        if let Some(member) = listed.filter(|member| !member.problem.is_empty()) {
-            let kind = ProblemKind::of_code(&member.problem_code).unwrap_or(ProblemKind::Unclassified);
-            Some(kind.report(member.problem.clone()))
-        } else if status.role == Role::Uncounted {
-            Some(Problem::MemberUncounted.report())
-        } else {
-            (status.applied < goal).then(|| Problem::Lagging { entries: goal.0 - status.applied.0 }.report())
-        }
-    }
-}
-
-/// Whether the problem usually ends within a moment.
-fn is_awaited(problem: &ProblemReport) -> bool {
-    ProblemKind::of_code(&problem.code).is_some_and(|kind| kind.has(Consequence::AwaitedByCheck))
-}
-
-fn unreachable(seen: Option<&Seen>) -> Problem {
-    Problem::Unreachable(seen.and_then(|seen| Some((seen.address.clone(), seen.status.as_ref().err()?.why()))))
 }
 
 #[cfg(test)]
 mod tests {
+    use raftkv_api::health::HealthReport;
     use raftkv_api::{CapacityLimit, MemberRole, MemberStatus};
+    use raftkv_base::Role;
+    use raftkv_client::Seen;
+    use raftkv_health::Problem;
 
     use super::*;
     use crate::cluster::status::tests::{id, node, silent};
@@ -242,7 +160,7 @@ mod tests {
         let faults = round.faults(LogIndex(11));
         let [fault] = &faults[..] else { panic!("{faults:?}") };
         assert!(fault.node == node.map(id) && fault.problem.message.contains(part), "{fault:?}");
-        assert_eq!(is_awaited(&fault.problem), part.contains("not applied"));
+        assert_eq!(fault.is_awaited(), part.contains("not applied"));
     }
 
     #[test]
@@ -256,6 +174,27 @@ mod tests {
         assert_only_fault(|round| round.members.as_mut().unwrap().members[1].problem = "old".into(), Some(2), "old");
         assert_only_fault(|round| round.members.as_mut().unwrap().members.truncate(2), Some(3), "no member");
         assert_only_fault(|round| round.leading = None, None, "no leader");
+    }
+
+    #[test]
+    fn a_new_node_that_reads_the_entries_of_its_predecessor_is_only_awaited() {
+        let mut round = well();
+        second(&mut round).role = Role::Uncounted;
+        let mut stored = StoredData::default();
+        stored.health = Some(HealthReport { node: id(2), problems: vec![Problem::Unlisted.report()] });
+        round.storage[1] = Some(Ok(stored));
+        let faults = round.faults(LogIndex(11));
+        assert!(matches!(&faults[..], [fault] if fault.is_awaited()), "{faults:?}");
+    }
+
+    #[test]
+    fn the_leader_s_reason_for_a_blocked_join_is_shown_beside_the_node_s_own_problems() {
+        let mut round = well();
+        second(&mut round).problems.push("it belongs to no cluster yet".into());
+        let member = &mut round.members.as_mut().unwrap().members[1];
+        (member.problem, member.problem_code) = ("its version is too old".into(), "join_blocked".into());
+        let messages = Vec::from_iter(round.faults(LogIndex(11)).into_iter().map(|fault| fault.problem.message));
+        assert_eq!(messages, ["it belongs to no cluster yet", "its version is too old"]);
     }
 
     #[test]

@@ -12,7 +12,6 @@ mod rejoins;
 pub(crate) mod safe_to_stop;
 pub(crate) mod storage;
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::BytesMut;
@@ -22,6 +21,7 @@ use raftkv_api::{ErrorCode, MemberList, Status};
 use raftkv_base::{NodeId, Role, counted};
 use raftkv_client::{Client, ClientSettings, ClusterStatus, Deadline, Error, Leading, Seen};
 use raftkv_health::Problem;
+use raftkv_health::check::{broken_links, mixed_clusters};
 
 use self::check::Patience;
 use self::safe_to_stop::Wait;
@@ -225,21 +225,10 @@ pub fn login_refusal(cluster_status: &ClusterStatus) -> Option<&Error> {
 }
 
 fn one_cluster(cluster_status: &ClusterStatus) -> Exit {
-    let Some(problem) = mixed_clusters(cluster_status) else { return Exit::Done };
+    let statuses = cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().ok());
+    let Some(problem) = mixed_clusters(statuses) else { return Exit::Done };
     complain(&problem.to_string());
     Exit::Refused
-}
-
-/// After a recovery, an old node may run beside the new cluster, and take a part of its clients.
-fn mixed_clusters(cluster_status: &ClusterStatus) -> Option<Problem> {
-    let mut clusters: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
-    for status in cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().ok()) {
-        // A node that belongs to no cluster yet may join this one.
-        if status.cluster_name_and_id().1.is_some() {
-            clusters.entry(status.cluster.clone()).or_default().push(status.id);
-        }
-    }
-    (clusters.len() > 1).then(|| Problem::MixedClusters(clusters.into_iter().collect()))
 }
 
 /// The exit status for the state of the cluster. If there is no leader, or this program can't reach it, a message on
@@ -353,15 +342,9 @@ fn note(status: &Status, cluster_status: &ClusterStatus) -> String {
     if behind > 0 {
         notes.push(format!("{} not applied yet", counted(behind, "entry", "entries")));
     }
-    notes.extend(broken_links(status, cluster_status).iter().map(Problem::to_string));
+    let has_answered = |id: NodeId| cluster_status.nodes.iter().any(|seen| seen.id == Some(id) && seen.status.is_ok());
+    notes.extend(broken_links(status, has_answered).iter().map(Problem::to_string));
     notes.join("; ")
-}
-
-/// The node's missing links to nodes that run. The row of an unreachable node shows its fault already.
-fn broken_links(status: &Status, cluster_status: &ClusterStatus) -> Vec<Problem> {
-    let reached = |id: NodeId| cluster_status.nodes.iter().any(|seen| seen.id == Some(id) && seen.status.is_ok());
-    let broken = status.peers.iter().filter(|peer| !peer.down_because.is_empty() && reached(peer.id));
-    broken.map(|peer| Problem::MemberDown { member: peer.id, why: peer.down_because.clone() }).collect()
 }
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! Answers a query for the members of the cluster. The first event loop runs this code, and the file `query` has the
-//! asking side.
+//! Answers a query for the members of the cluster. The file `peers/query.rs` has the asking side.
 //!
 //! The query is a special form of the *hello*, the message that begins a handshake between peers. The asking process
 //! has already passed the TLS checks for peers. It gets the report, but does not become a peer: its connection then
@@ -13,12 +12,11 @@ use raftkv_base::{LogIndex, Member, Revision};
 use raftkv_interthread::events::{ConnectionId, KnownMembers};
 use raftkv_wire::ClusterReport;
 
-use crate::connections::ConnectionTable;
-use crate::peers::Peers;
-use crate::peers::links::Link;
+use super::link::Link;
+use super::{LinkIo, Links};
 
-impl Peers {
-    pub(super) fn report_members(&self, table: &mut ConnectionTable, id: ConnectionId) {
+impl Links {
+    pub(super) fn report_members(&self, io: &mut impl LinkIo, id: ConnectionId) {
         let KnownMembers { members, index, .. } = &self.me.known;
         let is_connected =
             |voter: &&Member| voter.id == self.me.id || self.links.get(&voter.id).is_some_and(Link::is_up);
@@ -32,6 +30,6 @@ impl Peers {
         let mut output = BytesMut::new();
         raftkv_wire::encode_hello_reply(&self.me.welcome(), &mut output);
         raftkv_wire::encode_cluster_report(&report, &mut output);
-        table.linger(id, output, CloseReason::Finished);
+        io.end_with(id, output, CloseReason::Finished);
     }
 }

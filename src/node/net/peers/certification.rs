@@ -37,11 +37,11 @@ impl Peers {
         if split.encrypts_peers() && !transport.is_encrypted() {
             return Err(format!("node {peer} has connected without TLS, which this peer URL requires"));
         }
-        let mut addresses: Vec<&str> = self.me.peer_urls(peer).iter().map(|url| url.address.as_str()).collect();
+        let mut addresses: Vec<&str> = self.links.me().peer_urls(peer).iter().map(|url| url.address.as_str()).collect();
         if addresses.is_empty() {
-            addresses.push(self.me.known.members.get(peer).map_or(announced, |member| &member.address));
+            addresses.push(self.links.me().known.members.get(peer).map_or(announced, |member| &member.address));
         }
-        transport.admit_peer(peer, peer_name(split, self.me.id, peer, &addresses))
+        transport.admit_peer(peer, peer_name(split, self.links.me().id, peer, &addresses))
     }
 
     /// Returns the reason for refusing a peer without a certificate, if authentication is on. A peer forwards requests,
@@ -60,7 +60,8 @@ impl Peers {
     /// because a single member needs no peer to catch up.
     pub fn why_too_early(&self, peer: &OpenConnection) -> Option<String> {
         let rule = self.tls.unverified_peers();
-        let is_early = rule.exempts(&self.me.known.members, self.me.id) && !self.shared.served.has_caught_up();
+        let is_early =
+            rule.exempts(&self.links.me().known.members, self.links.me().id) && !self.shared.served.has_caught_up();
         (is_early && self.needs_certificate(peer)).then(|| {
             format!(
                 "this single member takes no peer without a certificate until it has applied its log; {}",
@@ -72,7 +73,8 @@ impl Peers {
     fn needs_certificate(&self, peer: &OpenConnection) -> bool {
         let rule = self.tls.unverified_peers();
         !peer.transport.has_certificate()
-            && (rule.closes_port(&self.me.known.members, self.me.id) || !is_trusted_source(rule, peer.remote.ip()))
+            && (rule.closes_port(&self.links.me().known.members, self.links.me().id)
+                || !is_trusted_source(rule, peer.remote.ip()))
     }
 
     /// Checks the certificate of a peer's inbound connection again, after the members have changed. The member list may
@@ -84,7 +86,7 @@ impl Peers {
         peer: NodeId,
         address: &str,
     ) {
-        let Some(&id) = self.inbound.get(&peer).filter(|_| self.tls.split().is_some()) else { return };
+        let Some(id) = self.links.inbound_connection(peer).filter(|_| self.tls.split().is_some()) else { return };
         let Some(connection) = table.get_mut(id) else { return };
         if let Err(why) = self.certify(&mut connection.transport, peer, address) {
             self.tls.report(connection.remote, &io::Error::other(why));
@@ -94,21 +96,21 @@ impl Peers {
 
     /// Begins TLS on the new connection to `peer`, if the link needs it.
     pub(super) fn maybe_encrypt(&mut self, transport: &mut Transport, peer: NodeId) -> io::Result<()> {
-        let link = self.links.get_mut(&peer).ok_or(io::ErrorKind::NotFound)?;
+        let link = self.links.get_mut(peer).ok_or(io::ErrorKind::NotFound)?;
         let Some(split) = self.tls.split() else {
-            let tls = self.tls.settings().filter(|tls| tls.mode != TlsMode::Optional || !link.has_tried_tls);
-            link.has_tried_tls = tls.is_some();
+            let tls = self.tls.settings().filter(|tls| tls.mode != TlsMode::Optional || link.alternate_tls());
             return tls.map_or(Ok(()), |tls| transport.encrypt(tls, PeerName::Node(peer)));
         };
-        let url = dialed_url(self.me.peer_urls(peer), &link.dialed_address);
+        let (dialed, listed) = (link.dialed_address().clone(), link.listed_address().clone());
+        let url = dialed_url(self.links.me().peer_urls(peer), &dialed);
         if !url.map_or(split.encrypts_peers(), |url| url.scheme.has_tls()) {
             return Ok(());
         }
         let Some(tls) = &split.peers else {
             return Err(io::Error::other("its URL needs TLS, and this node has no certificate for peers"));
         };
-        let address = url.map_or(&**link.addresses.listed(), |url| &url.address);
-        transport.encrypt(tls, peer_name(split, self.me.id, peer, &[address]))
+        let address = url.map_or(&*listed, |url| &url.address);
+        transport.encrypt(tls, peer_name(split, self.links.me().id, peer, &[address]))
     }
 }
 

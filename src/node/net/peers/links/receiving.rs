@@ -1,0 +1,82 @@
+//! Takes the input of the inbound links, on which the peers send.
+
+use std::sync::Arc;
+
+use raftkv_api::CloseReason;
+use raftkv_api::incident::PeerNote;
+use raftkv_base::{Moment, NodeId};
+use raftkv_interthread::events::{ConnectionId, FromNet};
+use raftkv_wire::PeerFrame;
+
+use super::{LinkIo, Links};
+use crate::peers::duplicates::DuplicateDetector;
+
+impl Links {
+    /// The inbound link of `from` has brought so many `bytes`.
+    #[inline]
+    pub fn on_input(&mut self, now: Moment, from: NodeId, bytes: usize) {
+        if let Some(inbound) = self.inbound.get_mut(&from) {
+            inbound.heard_at = now;
+        }
+        if let Some(link) = self.links.get(&from) {
+            link.counters.count_received(bytes);
+        }
+    }
+
+    /// Returns the event for consensus, if the frame is meant for it. The caller must take credit for that event.
+    #[inline]
+    pub fn on_frame(&mut self, io: &impl LinkIo, from: NodeId, frame: PeerFrame) -> Option<FromNet> {
+        match frame {
+            PeerFrame::Raft(message) => Some(FromNet::Raft { message }),
+            PeerFrame::Forward { id, term, caller, request } => {
+                Some(FromNet::Forwarded { from, id, term, caller, request })
+            }
+            PeerFrame::ForwardReply { id, reply } => Some(FromNet::ForwardReply { from, id, reply }),
+            PeerFrame::Note(note) => {
+                self.measure_round_trip(io, from, &note);
+                Some(FromNet::Told { from, note })
+            }
+            PeerFrame::Reached(peers) => {
+                self.on_reached(peers);
+                None
+            }
+            PeerFrame::Subscribers(report) => {
+                self.redis
+                    .change_channels(&self.shared.subscribers, |channels| channels.peers_mut().on_report(from, report));
+                None
+            }
+        }
+    }
+
+    /// Measures the round-trip time to a peer. The peer's *fitness report*, which carries measurements for leader
+    /// placement, echoes a timestamp of this node. A peer sends only a few reports a second, so reading the clock here
+    /// slows down no request.
+    fn measure_round_trip(&self, io: &impl LinkIo, from: NodeId, note: &PeerNote) {
+        if let PeerNote::FitnessReport(report) = note
+            && let Some(echo) = report.echo
+            && let Some(link) = self.links.get(&from)
+        {
+            link.counters.round_trips.record(io.clock().since(echo));
+        }
+    }
+
+    /// Notes the addresses at which another node reaches its peers.
+    fn on_reached(&mut self, peers: Vec<(NodeId, Arc<str>)>) {
+        for (peer, address) in peers {
+            if let Some(link) = self.links.get_mut(&peer)
+                && !self.duplicates.get(&peer).is_some_and(DuplicateDetector::has_duplicate)
+            {
+                link.on_passed_on_address(address);
+            }
+        }
+    }
+
+    /// Closes a connection that a peer has opened. If it is the peer's inbound link, consensus learns of the loss.
+    pub fn close_inbound(&mut self, io: &mut impl LinkIo, id: ConnectionId, reason: CloseReason) {
+        if let Some((&peer, _)) = self.inbound.iter().find(|(_, inbound)| inbound.connection == id) {
+            self.inbound.remove(&peer);
+            io.deliver(FromNet::InboundDown { peer });
+        }
+        io.close(id, reason);
+    }
+}

@@ -1,0 +1,117 @@
+//! An agent that fills the store with many keys, leaves it full for a while, and then deletes them at once.
+//!
+//! After the faults, it takes the next step for a store that is reported as full: it deletes its keys, and compacts the history.
+
+use bytes::Bytes;
+use raftkv_api::{Action, ActionResult, Instruction, KeyRange, Outcome, Request, Transaction};
+use raftkv_health::ProblemKind;
+
+use super::{Behaviour, Call};
+use crate::checkers::bulk::{BULK_PREFIX, BulkEffect};
+use crate::checkers::model::Answer;
+use crate::checkers::{Verdict, Violation};
+use crate::features::Feature;
+use crate::node::Node;
+use crate::plan::{MILLI, SECOND};
+use crate::world::{Time, World};
+
+/// With this many small keys, a delete takes several turns.
+const SMALL_KEYS: usize = 300;
+const SMALL_KEYS_AT_ONCE: usize = 50;
+const LARGE_VALUE_BYTES: usize = 6 * 1024;
+/// The store stays full for so many attempts.
+const REFUSALS_MAX: u32 = 6;
+
+#[derive(Default)]
+pub struct Filler {
+    refusals: u32,
+    /// The last request has deleted the keys.
+    has_deleted: bool,
+}
+
+impl Filler {
+    pub const FEATURES: [Feature; 4] =
+        [Feature::LargeDeletes, Feature::FullStore, Feature::EtcdQuota, Feature::EtcdCompaction];
+}
+
+fn puts(first: usize, count: usize, value: Bytes) -> Request {
+    let put = |number| Action::Put { key: format!("{BULK_PREFIX}{number}").into(), value: value.clone() };
+    (first..first + count).map(put).fold(Transaction::new(), Transaction::then).into()
+}
+
+fn is_store_reported_full(world: &mut World) -> bool {
+    use ProblemKind::{DataNearLimit, HistoryNearLimit, MemoryNearlyFull, NoSpace};
+    let mut problems =
+        world.nodes.iter_mut().filter_map(Node::running).flat_map(|running| running.replica().known_problems());
+    problems.any(|problem| matches!(problem.kind(), NoSpace | DataNearLimit | HistoryNearLimit | MemoryNearlyFull))
+}
+
+impl Behaviour for Filler {
+    fn request(&mut self, world: &mut World) -> Request {
+        let (plan, keys) = (&world.plan, world.checks.bulk.key_count());
+        let compacts = plan.features.has_any(&[Feature::EtcdQuota, Feature::EtcdCompaction]);
+        if std::mem::take(&mut self.has_deleted) && compacts {
+            return Instruction::Compact(world.checks.model.revision()).into();
+        }
+        let may_fill = world.faults_are_on && self.refusals < REFUSALS_MAX;
+        if may_fill && plan.has(Feature::LargeDeletes) && keys < SMALL_KEYS {
+            return puts(keys, SMALL_KEYS_AT_ONCE, Bytes::new());
+        }
+        if may_fill && plan.features.has_any(&[Feature::FullStore, Feature::EtcdQuota]) {
+            // A value that can't be compressed.
+            return puts(keys, 1, (0..LARGE_VALUE_BYTES / 8).flat_map(|_| world.random.next().to_be_bytes()).collect());
+        }
+        Transaction::new().then(Action::DeleteRange(KeyRange::prefix(BULK_PREFIX))).into()
+    }
+
+    fn on_answer(&mut self, world: &mut World, call: &Call, _: &Answer) -> Result<Time, Violation> {
+        Ok(match &call.request {
+            Request::Transaction(transaction) if transaction.lone_range_delete().is_none() => {
+                world.random.below(100 * MILLI)
+            }
+            Request::Transaction(_) => {
+                *self = Filler { refusals: 0, has_deleted: true };
+                world.random.below(if world.faults_are_on { 4 * SECOND } else { MILLI })
+            }
+            _ => world.random.below(2 * SECOND),
+        })
+    }
+
+    fn has_work(&self, world: &mut World) -> bool {
+        if world.faults_are_on { world.has_its_users() } else { is_store_reported_full(world) }
+    }
+
+    fn certificate(&self) -> Option<&'static str> {
+        Some(raftkv_auth::ROOT)
+    }
+
+    fn on_no_space(&mut self) {
+        self.refusals += 1;
+    }
+
+    fn on_sent(&self, _: &mut World, _: &Request) {}
+
+    fn on_refused(&self, _: &mut World, _: &Request) -> Verdict {
+        Ok(())
+    }
+
+    fn check(&self, world: &mut World, call: &Call, answer: &Answer) -> Verdict {
+        let result = match (&call.request, answer) {
+            (Request::Transaction(_), Ok(Outcome::Transaction(result))) => result,
+            // Another compaction may have come first.
+            (Request::Routine(_), _) => return Ok(()),
+            _ => {
+                return Err(Violation {
+                    property: "an answer fits its request",
+                    what: format!("the filler got {answer:?}"),
+                });
+            }
+        };
+        let effect = match result.results[..] {
+            [ActionResult::DeletedRange { count }] => BulkEffect::Deleted(count as usize),
+            _ => BulkEffect::Put(result.results.len()),
+        };
+        world.checks.bulk.on_answer(call.committed, result.revision, effect)?;
+        world.checks.linear.on_answer(call.floor, result.revision, effect != BulkEffect::Deleted(0))
+    }
+}

@@ -1,0 +1,201 @@
+//! The monitor asks all nodes as `raftkv status --check` does, and the production code gives the verdict.
+//!
+//! The check must never pass while a voter lacks its vote. After the faults, `healing` also acts on the answers.
+
+use bytes::BytesMut;
+use raftkv_api::{IfNotLeading, MemberList, Outcome, Request, Status, StoredData};
+use raftkv_base::{LogIndex, NodeId, Role};
+use raftkv_health::check::{Answers, AskedNode, Fault as CheckFault, StorageAnswer};
+
+use super::Parcel;
+use crate::agents::FIRST_AGENT;
+use crate::checkers::{Verdict, ensure};
+use crate::faults::Fault;
+use crate::network::ProcessId;
+use crate::operator::slot_of;
+use crate::plan::{MILLI, SECOND};
+use crate::trace::Kind;
+use crate::world::{Event, Phase, Time, World};
+
+/// Its number among the owners of connections.
+pub const MONITOR: usize = FIRST_AGENT - 2;
+
+const QUESTIONS: [Request; 3] = [Request::Status, Request::Storage, Request::Members];
+const ANSWERS_WITHIN: Time = 2 * SECOND;
+const PAUSE_DURING_FAULTS: Time = 4 * SECOND;
+const PAUSE_WHILE_HEALING: Time = 500 * MILLI;
+
+#[derive(Default)]
+pub struct Monitor {
+    /// Empty between two rounds.
+    nodes: Vec<NodeAnswers>,
+    /// The last committed entry when the previous round began, and when this one began. Under steady writes, no node has the latest one.
+    goal: LogIndex,
+    next_goal: LogIndex,
+    /// The processes that ran in the place of a voter without its directory, when the round began.
+    without_vote: Vec<ProcessId>,
+    /// The number of the current wake. Earlier wakes do nothing.
+    wake: u64,
+}
+
+struct NodeAnswers {
+    id: NodeId,
+    conn: u32,
+    input: BytesMut,
+    unanswered: usize,
+    status: Option<Box<Status>>,
+    storage: Option<StoredData>,
+    members: Option<Box<MemberList>>,
+}
+
+/// The result of one round.
+pub struct Findings {
+    pub faults: Vec<CheckFault>,
+    /// Each node should have applied the log up to here.
+    pub goal: LogIndex,
+    /// According to the leader.
+    pub members: Option<Box<MemberList>>,
+}
+
+impl NodeAnswers {
+    fn take_answers(&mut self) {
+        while let Some((_, reply)) =
+            raftkv_wire::take_reply(&mut self.input, &mut None).expect("a node sends intact answers")
+        {
+            self.unanswered -= 1;
+            match reply.result {
+                Ok(Outcome::Status(status)) => self.status = Some(status),
+                Ok(Outcome::Storage(storage)) => self.storage = Some(*storage),
+                Ok(Outcome::Members(members)) => self.members = Some(members),
+                _ => {}
+            }
+        }
+    }
+
+    fn asked(&self) -> AskedNode<'_> {
+        let no_answer = || "no answer".to_string();
+        AskedNode {
+            id: Some(self.id),
+            address: "",
+            status: self.status.as_deref().ok_or_else(no_answer),
+            storage: self.storage.as_ref().map_or_else(|| StorageAnswer::Failed(no_answer()), StorageAnswer::Report),
+        }
+    }
+}
+
+fn findings_of(nodes: &[NodeAnswers], goal: LogIndex) -> Findings {
+    let highest_term = nodes.iter().filter_map(|node| Some(node.status.as_ref()?.term)).max();
+    let leads = |status: &Status| status.role == Role::Leader && Some(status.term) == highest_term;
+    let leader = nodes.iter().find(|node| node.status.as_deref().is_some_and(leads));
+    let members = leader.and_then(|leader| leader.members.clone());
+    let answers = Answers {
+        nodes: nodes.iter().map(NodeAnswers::asked).collect(),
+        leader: leader.map(|leader| leader.id),
+        members: members.as_deref(),
+    };
+    Findings { faults: answers.faults(goal), goal, members }
+}
+
+impl World {
+    /// The first round comes after `pause`, and demands all entries that are committed now.
+    pub fn start_monitor(&mut self, pause: Time) {
+        self.monitor.next_goal = self.checks.commit.last();
+        self.monitor_after(pause);
+    }
+
+    /// Drops the present round, and begins another one after `pause`.
+    fn monitor_after(&mut self, pause: Time) {
+        for node in std::mem::take(&mut self.monitor.nodes) {
+            self.close_to_server(node.conn);
+        }
+        self.wake_monitor(pause);
+    }
+
+    fn wake_monitor(&mut self, delay: Time) {
+        self.monitor.wake += 1;
+        self.schedule(delay, Event::MonitorWake { wake: self.monitor.wake });
+    }
+
+    pub fn on_monitor_wake(&mut self, wake: u64) -> Verdict {
+        if wake != self.monitor.wake || !matches!(self.phase, Phase::Safety | Phase::Healing) {
+            return Ok(());
+        }
+        if !self.monitor.nodes.is_empty() {
+            return self.end_monitor_round();
+        }
+        self.monitor.goal = std::mem::replace(&mut self.monitor.next_goal, self.checks.commit.last());
+        self.monitor.without_vote = self.processes_without_vote();
+        for at in 0..self.plan.nodes {
+            let (conn, mut out) = (self.open_connection(MONITOR, at), BytesMut::new());
+            for (number, question) in (0..).zip(&QUESTIONS) {
+                raftkv_wire::encode_request(number, question, IfNotLeading::Refuse, &mut out);
+            }
+            self.send_to_server(conn, Parcel::Bytes(out.freeze()));
+            let (id, input, unanswered) = (self.nodes[at].id, BytesMut::new(), QUESTIONS.len());
+            self.monitor.nodes.push(NodeAnswers {
+                id,
+                conn,
+                input,
+                unanswered,
+                status: None,
+                storage: None,
+                members: None,
+            });
+        }
+        self.wake_monitor(ANSWERS_WITHIN);
+        Ok(())
+    }
+
+    /// A second process may have the voter's directory.
+    fn processes_without_vote(&self) -> Vec<ProcessId> {
+        let voters = self.checks.roster.members().map_or(&[][..], |members| &members.voters);
+        let slots = voters.iter().filter(|voter| !self.is_mounted(voter)).map(|voter| slot_of(voter.id));
+        slots.filter(|at| self.second_process_of() != Some(*at)).map(|at| self.process_in(at)).collect()
+    }
+
+    pub(super) fn on_parcel_for_monitor(&mut self, conn: u32, parcel: &Parcel) -> Verdict {
+        let Some(node) = self.monitor.nodes.iter_mut().find(|node| node.conn == conn && node.unanswered > 0) else {
+            return Ok(());
+        };
+        if let Parcel::Bytes(bytes) = parcel {
+            node.input.extend_from_slice(bytes);
+            node.take_answers();
+        } else {
+            node.unanswered = 0;
+        }
+        if self.monitor.nodes.iter().all(|node| node.unanswered == 0) { self.end_monitor_round() } else { Ok(()) }
+    }
+
+    fn end_monitor_round(&mut self) -> Verdict {
+        let findings = findings_of(&self.monitor.nodes, self.monitor.goal);
+        let faults = &findings.faults;
+        self.trace.note(
+            self.now,
+            0,
+            Kind::Answer,
+            faults.len() as u64,
+            format_args!("status --check: {}", describe(faults)),
+        );
+        if let Some(process) =
+            self.processes_without_vote().iter().find(|process| self.monitor.without_vote.contains(process))
+        {
+            ensure("status --check fails while a voter lacks its vote", !faults.is_empty(), || {
+                format!("all nodes are well, although node {} runs without its directory", process.at + 1)
+            })?;
+            self.tally.count(Fault::CheckFailedWithoutVote);
+        }
+        if self.phase == Phase::Healing {
+            self.monitor_after(PAUSE_WHILE_HEALING);
+            return self.on_findings(&findings);
+        }
+        self.monitor_after(PAUSE_DURING_FAULTS);
+        Ok(())
+    }
+}
+
+pub fn describe(faults: &[CheckFault]) -> String {
+    let line = |CheckFault { node, problem }: &CheckFault| {
+        format!("[node {}, {}: {}]", node.map_or(0, NodeId::get), problem.code, problem.message)
+    };
+    faults.iter().map(line).collect()
+}

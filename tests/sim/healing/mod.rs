@@ -1,0 +1,154 @@
+//! The last phase of a run: all members run again while the clients go on writing, and the whole cluster must heal.
+//!
+//! The cluster is *whole* if each member has caught up, each voter votes, and the feature level is the highest that the versions and
+//! the holds allow. It must be whole, and pass `status --check`, within [`HEALING_MAX`]. If a fault does not end by itself, a node must
+//! report it. The operator then takes the next step of that problem, and the time begins again.
+//!
+//! | file | content |
+//! |---|---|
+//! | `next_steps` | the operator's step for each problem |
+//! | `safe_stop` | stops a node for which `--safe-to-stop` agrees |
+
+mod next_steps;
+mod safe_stop;
+
+use std::collections::BTreeSet;
+
+use raftkv_base::limits::SNAPSHOTS_LEVEL;
+use raftkv_base::{LogIndex, Members, Role};
+use raftkv_health::ProblemKind;
+use raftkv_health::check::Fault as CheckFault;
+
+use self::safe_stop::SafeStop;
+use crate::checkers::{Verdict, Violation, ensure};
+use crate::client::monitor::{Findings, describe};
+use crate::faults::Fault;
+use crate::operator::slot_of;
+use crate::plan::{MILLI, Program, SECOND};
+use crate::rejoins::Standing;
+use crate::trace::Kind;
+use crate::world::{Phase, Time, World};
+
+/// Longer than the time after which a node reports that its rejoin has stalled.
+const HEALING_MAX: Time = 60 * SECOND;
+/// The operator's steps must not go on for ever.
+const ALL_STEPS_MAX: Time = 5 * HEALING_MAX;
+
+#[derive(Default)]
+pub struct HealingState {
+    began_at: Time,
+    /// The time of the operator's last step.
+    stepped_at: Time,
+    /// The slots whose member the operator removes, and those whose new node has not joined yet.
+    removing: BTreeSet<usize>,
+    adding: BTreeSet<usize>,
+    safe_stop: SafeStop,
+}
+
+impl World {
+    pub fn begin_healing(&mut self) -> Verdict {
+        self.phase = Phase::Healing;
+        self.trace.note(self.now, 0, Kind::Phase, 4, format_args!("all members run again"));
+        self.healing = HealingState { began_at: self.now, stepped_at: self.now, ..HealingState::default() };
+        self.majority.clear();
+        // With the smallest parts and appends, a slow disk would send them more slowly than the clients write.
+        let background = &mut self.plan.delays.background;
+        (background.low, background.high) = (background.low.min(MILLI), background.high.min(10 * MILLI));
+        for at in self.started_members() {
+            self.nodes[at].is_absent = false;
+            if self.nodes[at].is_up() && self.nodes[at].joins && self.standing(at) != Standing::Seated {
+                self.ask_to_join(at);
+            }
+            self.start(at);
+        }
+        self.start_monitor(SECOND);
+        (0..self.plan.clients).try_for_each(|who| self.connect_anew(who))
+    }
+
+    fn committed_members(&self) -> &Members {
+        self.checks.roster.members().expect("the cluster has served its clients")
+    }
+
+    /// The slots of all members, except the one that never starts.
+    fn started_members(&self) -> Vec<usize> {
+        let slots = self.committed_members().all().map(|member| slot_of(member.id));
+        BTreeSet::from_iter(slots.filter(|at| self.plan.unstarted != Some(*at))).into_iter().collect()
+    }
+
+    /// Follows each round of the monitor.
+    pub fn on_findings(&mut self, findings: &Findings) -> Verdict {
+        if self.continue_safe_stop(findings)? {
+            return Ok(());
+        }
+        let (shortfall, faults) = (self.describe_shortfall(findings.goal), self.lasting_faults(findings));
+        if shortfall.is_none() && faults.is_empty() {
+            if !self.maybe_finish_upgrade() {
+                self.tally.count(Fault::Healed);
+                self.phase = Phase::Over;
+            }
+            return Ok(());
+        }
+        self.take_next_steps(findings);
+        if self.now < (self.healing.stepped_at + HEALING_MAX).min(self.healing.began_at + ALL_STEPS_MAX) {
+            return Ok(());
+        }
+        if self.names_a_lost_entry() {
+            self.tally.count(Fault::EntryNamedLost);
+            self.phase = Phase::Over;
+            return Ok(());
+        }
+        ensure("a whole cluster passes status --check", shortfall.is_some(), || describe(&findings.faults))?;
+        let what = format!(
+            "{}; status --check: {}; {}",
+            shortfall.unwrap_or_default(),
+            describe(&findings.faults),
+            self.describe_nodes()
+        );
+        Err(Violation { property: "the cluster heals", what })
+    }
+
+    /// Leaves out the faults that are true of a whole cluster, too.
+    fn lasting_faults<'a>(&self, findings: &'a Findings) -> Vec<&'a CheckFault> {
+        let is_expected = |fault: &CheckFault| match ProblemKind::of_code(&fault.problem.code) {
+            Some(ProblemKind::Unreachable) => fault.node.map(slot_of) == self.plan.unstarted,
+            // A leader reports this until its term ends.
+            Some(ProblemKind::WritesMayBeLost) => self.tally.times(Fault::Damaged) > 0,
+            _ => false,
+        };
+        findings.faults.iter().filter(|fault| !is_expected(fault)).collect()
+    }
+
+    /// Why the cluster is not whole. The facts come from the simulated world, and not from the nodes' reports.
+    fn describe_shortfall(&mut self, goal: LogIndex) -> Option<String> {
+        let (members, slots) = (self.committed_members().clone(), self.started_members());
+        if members.is_joint() || !self.healing.adding.is_empty() {
+            return Some("a change of the members is not complete".to_string());
+        }
+        for &at in &slots {
+            let (id, has_seat, is_wrong) = (self.nodes[at].id, self.has_seat(at, &members), self.nodes[at].is_wrong);
+            let why = match self.nodes[at].running().map(|running| running.replica()) {
+                None => "does not run",
+                Some(replica) if !has_seat || replica.role() == Role::Uncounted => "does not count",
+                Some(_) if members.joining.iter().any(|joining| joining.id == id) => "has no vote yet",
+                Some(replica) if replica.applied() < goal => "has not caught up",
+                Some(replica) if !replica.is_intact() || is_wrong => "is not intact",
+                Some(_) => continue,
+            };
+            return Some(format!("node {id} {why}"));
+        }
+        let allowed = slots.iter().map(|at| self.nodes[*at].program.agreed_level()).min()?;
+        let level = self.checks.level;
+        (allowed >= SNAPSHOTS_LEVEL && level < allowed)
+            .then(|| format!("the level is {level}, and all members agree to {allowed}"))
+    }
+
+    /// Takes the next step for an older member and for a hold. They are only notices, so the operator first waits for all else.
+    fn maybe_finish_upgrade(&mut self) -> bool {
+        let mut older = self.started_members();
+        older.retain(|at| self.nodes[*at].program != Program::NEWEST);
+        for &at in &older {
+            self.restart_with_newest_program(at);
+        }
+        !older.is_empty()
+    }
+}

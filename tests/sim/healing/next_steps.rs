@@ -1,0 +1,149 @@
+//! The operator takes the next step of each problem that will not end by itself. It acts only on what the nodes report.
+//!
+//! | report | step |
+//! |---|---|
+//! | a start is refused; a node has formed a cluster of its own, or has a log beyond repair | replace the node |
+//! | a node runs on another directory than the cluster knows, and will not rejoin | start it with that directory, or replace it |
+//! | a new member has a directory that was used before | replace the node |
+//! | a new member's version is too old | upgrade it |
+//! | a new member would be one voter too many | remove it |
+//! | a node is no member | stop it |
+//! | a store is full | `agents::filler` deletes keys and compacts |
+//!
+//! A stalled rejoin has no step here. The old process has ended, and the other voters are sound, so nothing may stall it.
+
+use raftkv_api::MemberChange;
+use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL};
+use raftkv_health::{DirectoryAdvice, Problem, ProblemKind};
+
+use crate::client::monitor::Findings;
+use crate::faults::Fault;
+use crate::node::ProcessState;
+use crate::operator::slot_of;
+use crate::plan::{MILLI, SECOND};
+use crate::rejoins::Standing;
+use crate::trace::Kind;
+use crate::world::{Time, World};
+
+/// The operator leaves the nodes this time after each step, so that it acts on no passing state.
+const PATIENCE: Time = 4 * SECOND;
+
+#[derive(Clone, Copy, Debug)]
+enum NextStep {
+    Replace,
+    BringDirectoryBack,
+    Upgrade,
+    Remove,
+    Stop,
+}
+
+impl World {
+    pub(super) fn take_next_steps(&mut self, findings: &Findings) {
+        self.continue_replacements();
+        if self.now < self.healing.stepped_at + PATIENCE {
+            return;
+        }
+        for fault in &findings.faults {
+            let Some((id, kind)) = fault.node.zip(ProblemKind::of_code(&fault.problem.code)) else { continue };
+            let at = slot_of(id);
+            if !self.healing.removing.contains(&at)
+                && let Some(step) = self.choose_step(at, kind)
+            {
+                self.trace.note(self.now, at + 1, Kind::Members, step as u64, format_args!("next step: {step:?}"));
+                self.healing.stepped_at = self.now;
+                return self.take_step(at, step);
+            }
+        }
+    }
+
+    fn choose_step(&mut self, at: usize, kind: ProblemKind) -> Option<NextStep> {
+        let is_member = self.started_members().contains(&at);
+        match kind {
+            ProblemKind::NoMember => (!self.healing.adding.contains(&at)).then_some(NextStep::Stop),
+            _ if !is_member => None,
+            ProblemKind::Unreachable => {
+                matches!(self.nodes[at].process_state, ProcessState::Refused).then_some(NextStep::Replace)
+            }
+            ProblemKind::WrongCluster | ProblemKind::LogBeyondRepair => Some(NextStep::Replace),
+            ProblemKind::Uncounted if self.will_rejoin(at) => None,
+            ProblemKind::Uncounted if self.is_seat_kept(at) => Some(NextStep::BringDirectoryBack),
+            ProblemKind::Uncounted => Some(NextStep::Replace),
+            ProblemKind::JoinBlocked => self.step_for_new_member(at),
+            _ => None,
+        }
+    }
+
+    /// Whether the node tells its operator to wait.
+    fn will_rejoin(&mut self, at: usize) -> bool {
+        let waits = |problem: &Problem| {
+            matches!(problem, Problem::ForeignDirectory { advice: DirectoryAdvice::Rejoins { .. }, .. })
+        };
+        self.nodes[at].running().is_some_and(|running| running.replica().known_problems().iter().any(waits))
+    }
+
+    fn step_for_new_member(&self, at: usize) -> Option<NextStep> {
+        if self.nodes[at].program.level < self.checks.level {
+            Some(NextStep::Upgrade)
+        } else if self.standing(at) == Standing::Outside {
+            Some(NextStep::Replace)
+        } else {
+            (self.committed_members().voters.len() >= CLUSTER_MEMBERS_MAX).then_some(NextStep::Remove)
+        }
+    }
+
+    fn take_step(&mut self, at: usize, step: NextStep) {
+        match step {
+            NextStep::Replace => {
+                self.tally.count(Fault::NodeReplaced);
+                self.healing.adding.insert(at);
+                self.begin_removal(at);
+            }
+            NextStep::Remove => self.begin_removal(at),
+            NextStep::BringDirectoryBack => {
+                self.tally.count(Fault::DirectoryBroughtBack);
+                self.return_seat(at);
+            }
+            NextStep::Upgrade => self.restart_with_newest_program(at),
+            NextStep::Stop => self.kill(at),
+        }
+    }
+
+    pub(super) fn restart_with_newest_program(&mut self, at: usize) {
+        self.tally.count(Fault::UpgradeFinished);
+        self.healing.stepped_at = self.now;
+        self.kill(at);
+        self.upgrade(at);
+        self.restart_after(at, MILLI, SECOND);
+    }
+
+    /// An older version refuses the removal, and says that it needs an upgrade.
+    fn begin_removal(&mut self, at: usize) {
+        for other in self.started_members() {
+            if self.nodes[other].program.level < MEMBER_CHANGES_LEVEL {
+                self.restart_with_newest_program(other);
+            }
+        }
+        self.healing.removing.insert(at);
+    }
+
+    /// Removes the old members, starts a new node in the place of each, and notices when it has joined.
+    fn continue_replacements(&mut self) {
+        for at in self.healing.adding.clone() {
+            if !self.healing.removing.contains(&at) && self.standing(at) == Standing::Seated {
+                self.healing.adding.remove(&at);
+            }
+        }
+        for at in self.healing.removing.clone() {
+            let id = self.nodes[at].id;
+            if self.committed_members().get(id).is_some() {
+                self.order_change(MemberChange::Remove { id });
+                continue;
+            }
+            self.healing.removing.remove(&at);
+            self.clear_slot(at);
+            if self.healing.adding.contains(&at) {
+                self.start(at);
+            }
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! If `--safe-to-stop` agrees and nothing else fails, the stop costs no quorum.
+//!
+//! Half of the runs stop one voter as soon as the production code agrees, which is often before the cluster is whole. The others
+//! must then commit a new entry without it.
+
+use raftkv_api::MemberRole;
+use raftkv_base::LogIndex;
+use raftkv_health::stop_safety::{StopSafety, assess};
+use raftkv_workers::consensus::ConsensusEvent;
+
+use crate::chance::Chance;
+use crate::checkers::Violation;
+use crate::client::monitor::Findings;
+use crate::faults::Fault;
+use crate::operator::slot_of;
+use crate::plan::SECOND;
+use crate::trace::Kind;
+use crate::world::{Time, World};
+
+const COMMIT_WITHIN: Time = 30 * SECOND;
+
+#[derive(Clone, Copy, Default)]
+pub enum SafeStop {
+    #[default]
+    Undecided,
+    Wanted,
+    Stopping {
+        at: usize,
+    },
+    /// The node was down when the longest log ended at `last`.
+    Stopped {
+        at: usize,
+        last: LogIndex,
+        deadline: Time,
+    },
+    Over,
+}
+
+impl World {
+    /// Returns whether a node is stopped.
+    pub(super) fn continue_safe_stop(&mut self, findings: &Findings) -> Result<bool, Violation> {
+        self.healing.safe_stop = match self.healing.safe_stop {
+            SafeStop::Undecided if self.random.below(2) == 0 => SafeStop::Over,
+            SafeStop::Undecided | SafeStop::Wanted => self.maybe_stop(findings),
+            SafeStop::Stopping { at } if !self.nodes[at].is_up() => {
+                SafeStop::Stopped { at, last: self.checks.matching.last_index(), deadline: self.now + COMMIT_WITHIN }
+            }
+            SafeStop::Stopped { at, last, .. } if self.checks.commit.last() > last => {
+                self.tally.count(Fault::SafeStop);
+                self.healing.stepped_at = self.now;
+                self.nodes[at].is_absent = false;
+                self.start(at);
+                SafeStop::Over
+            }
+            SafeStop::Stopped { at, deadline, .. } if self.now >= deadline => {
+                let what = format!("nothing is committed without node {}; {}", at + 1, self.describe_nodes());
+                return Err(Violation { property: "a stop to which --safe-to-stop agrees costs no quorum", what });
+            }
+            unchanged => unchanged,
+        };
+        Ok(matches!(self.healing.safe_stop, SafeStop::Stopping { .. } | SafeStop::Stopped { .. }))
+    }
+
+    /// The operator's own steps restart and remove nodes, so they must not overlap with the stop.
+    fn maybe_stop(&mut self, findings: &Findings) -> SafeStop {
+        if self.healing.stepped_at > self.healing.began_at {
+            return SafeStop::Over;
+        }
+        let Some(list) = &findings.members else { return SafeStop::Wanted };
+        let voters = list.members.iter().filter(|member| member.role == MemberRole::Voter);
+        let safe = voters.filter(|voter| matches!(assess(list, voter.id, list.commit), StopSafety::Safe(_)));
+        let slots = Vec::from_iter(safe.map(|voter| slot_of(voter.id)).filter(|at| self.nodes[*at].is_up()));
+        if slots.is_empty() {
+            return SafeStop::Wanted;
+        }
+        let at = slots[self.random.index(slots.len())];
+        self.trace.note(self.now, at + 1, Kind::Kill, 3, format_args!("is safe to stop"));
+        self.nodes[at].is_absent = true;
+        self.tell_consensus(at, ConsensusEvent::Stop);
+        SafeStop::Stopping { at }
+    }
+}

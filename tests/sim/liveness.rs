@@ -1,0 +1,224 @@
+//! The first phase after the faults. They end only for a majority of the nodes, which must serve every client and converge.
+
+use raftkv_base::{NodeId, Role};
+
+use super::chance::Chance;
+use super::checkers::{Verdict, Violation, state};
+use super::disk::reliable_copy;
+use super::drills::Course;
+use super::faults::Fault;
+use super::node::{Node, ProcessState};
+use super::plan::{Damages, MILLI, SECOND};
+use super::rejoins::Standing;
+use super::trace::Kind;
+use super::world::{Event, Phase, Time, World};
+
+/// When the faults have ended, a majority must elect a leader, commit a write of each client, and converge within this
+/// many ticks of consensus.
+const LIVENESS_TICKS: u64 = 1500;
+/// They have at least this time: a node waits for 20 s if the sender of its snapshot is gone.
+const LIVENESS_MIN: Time = 40 * SECOND;
+
+impl World {
+    /// The faults end for a majority of intact nodes. The other members stay down.
+    pub fn end_faults(&mut self) -> Verdict {
+        self.faults_are_on = false;
+        self.healed_at = self.now;
+        self.course = Course::default();
+        self.phase = Phase::Liveness;
+        // The node whose disk may have any fault is allowed to refuse a start, now or later.
+        let is_given_up = |at: usize| self.plan.damages == Damages::One(at) && self.nodes[at].is_damaged;
+        let is_gone = |at: &usize| {
+            let node = &self.nodes[*at];
+            let members = self.checks.roster.members().filter(|_| self.plan.has_operator());
+            let has_slot = members.map_or(*at < self.plan.founders(), |members| self.has_seat(*at, members));
+            let is_wiped = node.is_wiped && self.plan.changes.is_none();
+            is_wiped || !has_slot || is_given_up(*at) || matches!(node.process_state, ProcessState::Refused)
+        };
+        let intact: Vec<usize> = (0..self.plan.nodes).filter(|at| !is_gone(at)).collect();
+        let may_run = |at: &usize| !is_given_up(*at) && !matches!(self.nodes[*at].process_state, ProcessState::Refused);
+        let rejoining: Vec<usize> = (0..self.plan.nodes).filter(|at| self.awaits_rejoin(*at) && may_run(at)).collect();
+        let is_damaged = self.nodes.iter().any(|node| node.is_damaged);
+        if !self.are_enough(&intact) {
+            self.trace.note(self.now, 0, Kind::Phase, 0, format_args!("no majority is intact"));
+            self.phase = Phase::Over;
+            return Ok(());
+        }
+        let right: Vec<usize> = intact.iter().copied().filter(|at| !self.nodes[*at].is_wrong).collect();
+        let is_any_wrong = self.nodes.iter().any(|node| node.is_wrong);
+        if is_any_wrong && !self.are_enough(&right) {
+            self.trace.note(self.now, 0, Kind::Phase, 0, format_args!("no majority has the right state"));
+            self.phase = Phase::Over;
+            return Ok(());
+        }
+        // What one disk has lost may exist on only one other disk, so all intact nodes take part.
+        let mut majority = intact;
+        while !is_damaged && !is_any_wrong && self.may_lose_any(&majority) && self.random.below(2) == 0 {
+            let gone = self.random.index(majority.len());
+            // Nodes that have moved find each other only through the node that stays.
+            if majority[gone] != 0 || !self.plan.has_anchor {
+                majority.remove(gone);
+            }
+        }
+        self.tally.add(Fault::RejoinAfterFaults, rejoining.len() as u64);
+        majority.extend(rejoining);
+        self.trace.note(self.now, 0, Kind::Phase, majority.len() as u64, format_args!("faults end for {majority:?}"));
+        for at in 0..self.plan.nodes {
+            // A replaced directory must not keep the majority from its work.
+            let disturbs = self.plan.rejoins.is_some() && self.standing(at) == Standing::Replaced;
+            self.end_faults_of(at, majority.contains(&at) || disturbs);
+        }
+        self.majority = majority;
+        self.heal()?;
+        for who in 0..self.plan.clients {
+            self.connect_anew(who)?;
+        }
+        self.schedule(100 * MILLI, Event::Converged);
+        Ok(())
+    }
+
+    /// Whether a majority is left without any one of these nodes.
+    fn may_lose_any(&self, some: &[usize]) -> bool {
+        let without = |gone: &usize| some.iter().copied().filter(|at| at != gone).collect::<Vec<_>>();
+        some.iter().all(|at| self.are_enough(&without(at)))
+    }
+
+    fn end_faults_of(&mut self, at: usize, is_in: bool) {
+        let now = self.now;
+        let node = &mut self.nodes[at];
+        node.mend_disk();
+        node.memory.change(|figures| figures.filled_percent = 0);
+        node.stalled_until = 0;
+        node.clock.drift(now, 0);
+        if !is_in {
+            return self.kill(at);
+        }
+        node.end_pause();
+        // A node without a log accepts only the peers in its options, so the operator restarts it with the present members.
+        if self.plan.changes.is_some() && !node.joins && self.checks.shadows[at].queued.is_empty() {
+            self.kill(at);
+        }
+        let node = &self.nodes[at];
+        if node.is_up() { self.arm(at) } else { self.start(at) }
+    }
+
+    pub fn check_converged(&mut self) -> Verdict {
+        let tick = self.plan.heartbeat.as_nanos() as Time / 5;
+        let late = self.now >= self.healed_at + LIVENESS_MIN.max(LIVENESS_TICKS * tick);
+        let unanswered = self.clients.iter().filter(|client| !client.is_content).count();
+        // A rejoin must not need a pause in the writes.
+        let has_rejoin = self.majority.iter().any(|at| self.awaits_rejoin(*at));
+        if self.phase == Phase::Liveness && unanswered == 0 && !has_rejoin {
+            self.phase = Phase::Quiet;
+            self.trace.note(self.now, 0, Kind::Phase, 1, format_args!("every client was served"));
+        }
+        let backlog = if self.phase == Phase::Quiet { self.describe_backlog() } else { None };
+        if self.phase == Phase::Quiet && backlog.is_none() && self.are_equal() {
+            if self.random.below(2) == 0 {
+                self.begin_slow_election();
+                return Ok(());
+            }
+            return self.begin_healing();
+        }
+        if late && self.names_a_lost_entry() {
+            self.tally.count(Fault::EntryNamedLost);
+            self.phase = Phase::Over;
+            return Ok(());
+        }
+        if let Some(what) = backlog.filter(|_| late) {
+            return Err(Violation { property: "each request gets its turn, and returns its charge", what });
+        }
+        if late {
+            return Err(Violation {
+                property: "a majority without faults serves and converges",
+                what: format!(
+                    "{LIVENESS_TICKS} ticks after the faults, {unanswered} clients have written nothing; {}",
+                    self.describe_nodes()
+                ),
+            });
+        }
+        self.schedule(100 * MILLI, Event::Converged);
+        Ok(())
+    }
+
+    /// The agents never stop, so it is enough that each node has been drained at one of these calls.
+    fn describe_backlog(&mut self) -> Option<String> {
+        let mut backlog = None;
+        for net in self.nodes.iter_mut().filter_map(Node::running).map(|running| &mut running.actors.net) {
+            net.was_drained |= net.is_drained();
+            if !net.was_drained {
+                backlog = Some(format!("the windows and queues of node {} never become empty", net.id));
+            }
+        }
+        let open = self.greedy.open_connections();
+        backlog.or_else(|| (open > 0).then(|| format!("{open} connections of the greedy client lack answers")))
+    }
+
+    fn are_equal(&mut self) -> bool {
+        let last = self.checks.commit.last();
+        let mut digests = Vec::new();
+        let members = self.checks.roster.members().cloned().filter(|_| self.plan.has_operator());
+        for at in self.majority.clone() {
+            if self.awaits_rejoin(at) {
+                return false;
+            }
+            if members.as_ref().is_some_and(|members| !self.has_seat(at, members)) {
+                continue; // a change that was in progress has removed it
+            }
+            let keys = self.keys.iter().map(|key| &key[..]);
+            let Some(running) = self.nodes[at].running() else { return false };
+            let replica = running.replica();
+            // The leader may still report the full disk of a node that is down.
+            let is_in = |id: NodeId| self.majority.iter().any(|at| *at as u32 + 1 == id.get());
+            let has_space = !replica.short_of_space().any(|(id, _)| is_in(id));
+            // Without new entries, a leader does not learn that another node's state was replaced.
+            let is_intact = replica.is_intact() || replica.view().role == Role::Leader && !replica.health().suspect;
+            if replica.applied() != last
+                || !replica.store().is_settled()
+                || replica.view().commit != last
+                || !is_intact
+                || !has_space
+            {
+                return false;
+            }
+            digests.push(state::digest(replica, keys));
+        }
+        digests.windows(2).all(|pair| pair[0] == pair[1])
+    }
+
+    /// Whether a node reports that no node is intact, or names a lost entry of which no disk has a copy.
+    pub fn names_a_lost_entry(&mut self) -> bool {
+        let health = |node: &mut Node| Some(node.running()?.replica().health());
+        if self.nodes.iter_mut().filter_map(health).any(|health| health.nobody_is_intact) {
+            return true;
+        }
+        let lost = |node: &mut Node| health(node)?.lost;
+        let Some(lost) = self.nodes.iter_mut().find_map(lost) else { return false };
+        let disks: Vec<_> = self.nodes.iter().map(|node| reliable_copy(&node.disk)).collect();
+        !disks.iter().any(|disk| self.held_by(disk).is_some_and(|held| held.has(lost.index, lost.term)))
+    }
+
+    pub fn describe_nodes(&mut self) -> String {
+        let mut words = Vec::new();
+        for at in 0..self.plan.nodes {
+            let is_in = self.majority.contains(&at);
+            let word = match self.nodes[at].running() {
+                None => "down".to_string(),
+                Some(running) => {
+                    let (view, applied) = (running.replica().view(), running.replica().applied());
+                    format!(
+                        "{} term {} commit {} last {} durable {} applied {applied} {:?}",
+                        view.role.as_str(),
+                        view.term,
+                        view.commit,
+                        view.last,
+                        view.durable,
+                        running.replica().known_problems()
+                    )
+                }
+            };
+            words.push(format!("n{}{}: {word}", at + 1, if is_in { "" } else { " (out)" }));
+        }
+        words.join("; ")
+    }
+}

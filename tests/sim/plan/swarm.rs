@@ -1,0 +1,253 @@
+//! Draws the cluster of a seed, its settings, and the kinds of its faults.
+
+use std::time::Duration;
+
+use raftkv_base::Random;
+use raftkv_base::limits::{LEASE_DRIFT_PERCENT, PROMISE_MAX, SNAPSHOT_PART_BYTES};
+use raftkv_raft::LeaderLeaseConfig;
+use raftkv_replica::HistoryBudget;
+
+use super::{Damages, Delays, Load, MICRO, MILLI, Nemesis, NetworkPlan, Plan, SECOND, SnapshotPlan};
+use crate::chance::{Chance, Delay, PerMillion};
+use crate::drills::Drill;
+use crate::features::Feature;
+use crate::features::Features;
+
+impl Plan {
+    pub(super) fn draw_swarm(random: &mut Random, load: Load) -> Plan {
+        let nodes = [1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7][random.index(13)];
+        let heartbeat_ms = [50, 100, 150, 200][random.index(4)];
+        let election_ms = heartbeat_ms * random.within(3, 5);
+        // If the timeouts are close together, votes are often split.
+        let election_max_ms = if random.below(4) == 0 { election_ms * 11 / 10 } else { 2 * election_ms };
+        let clients = random.within(5, 8) as usize;
+        let think_mean = clients as u64 * SECOND / random.within(20, 30);
+        let think_mean = if load == Load::Busy { think_mean * 2 / 5 } else { think_mean };
+        let nemeses = draw_nemeses(random);
+        let damages = nemeses.iter().any(|nemesis| nemesis.damages());
+        Plan {
+            features: Features::default(),
+            load,
+            nodes,
+            changes: None,
+            rejoins: None,
+            clients,
+            readers: 4,
+            keys: random.within(2, 5) as usize,
+            pipelined_max: random.skewed(1, 8) as usize,
+            reads_pipelined_max: None,
+            think: Delay { low: think_mean / 2, high: think_mean * 3 / 2, tail_rate: 0, tail_high: 0 },
+            value_bytes_max: [40, 200, 2000][random.index(3)],
+            client_timeout: random.within(500, 4000) * MILLI,
+            heartbeat: Duration::from_millis(heartbeat_ms),
+            election_timeout_min: Duration::from_millis(election_ms),
+            election_timeout_max: Duration::from_millis(election_max_ms),
+            persist_stall: Duration::from_millis(random.within(800, 2000)),
+            request_timeout: Duration::from_millis(random.within(400, 3000)),
+            segment_bytes: [64, 64, 128][random.index(3)] * 1024,
+            snapshots: SnapshotPlan::default(),
+            log_memory_bytes_max: random.skewed(16 * 1024, 512 * 1024) as usize,
+            uncommitted_bytes_max: random.skewed(4 * 1024, 1024 * 1024) as usize,
+            append_bytes_max: random.skewed(1024, 128 * 1024) as usize,
+            window_bytes_max: random.skewed(4 * 1024, 1024 * 1024) as usize,
+            window_messages_max: random.skewed(2, 64) as usize,
+            requests_max: random.skewed(8, 1024) as usize,
+            network: draw_network(random, !nemeses.is_empty()),
+            delays: draw_delays(random),
+            // In some seeds, the next fault comes before the cluster has recovered.
+            nemesis_every: random.skewed(SECOND / 4, 6 * SECOND),
+            lasts_max: random.skewed(SECOND / 4, 8 * SECOND),
+            dies_voting: if nemeses.is_empty() { 0 } else { [0, 0, 50_000, 300_000][random.index(4)] },
+            damages: if damages { draw_damages(random, nodes) } else { Damages::None },
+            scrub_interval: Duration::from_millis(random.skewed(2000, 60_000)),
+            leases: Vec::new(),
+            recurring: Vec::new(),
+            programs: Vec::new(),
+            named: Vec::new(),
+            unstarted: None,
+            distant: None,
+            has_anchor: false,
+            memory_bytes_min: None,
+            retention: None,
+            sessions_max: None,
+            requests_per_second: None,
+            histories: Vec::new(),
+            read_stands: Delay { low: 0, high: 20 * MICRO, tail_rate: 20_000, tail_high: SECOND },
+            net_threads: 1,
+            has_priorities: false,
+            work_bytes_min: None,
+            drill: None,
+            nemeses,
+        }
+    }
+
+    /// The plan of a drill has no other faults that could disturb it, and its clients ask all the time.
+    pub(super) fn for_drill(self, drill: Drill) -> Plan {
+        let ms = Duration::from_millis;
+        Plan {
+            nodes: drill.nodes(),
+            clients: 8,
+            // In most drills, writes wait for a long time, so clients send fewer of them. The search for a linearizable
+            // order has to try all orders of the requests that are open at the same time.
+            pipelined_max: if drill == Drill::LateForward { 12 } else { 4 },
+            think: Delay { low: 40 * MILLI, high: 160 * MILLI, tail_rate: 0, tail_high: 0 },
+            client_timeout: 4 * SECOND,
+            heartbeat: ms(50),
+            election_timeout_min: ms(200),
+            election_timeout_max: ms(300),
+            persist_stall: ms(1500),
+            request_timeout: ms(3000),
+            requests_max: 1024,
+            network: NetworkPlan {
+                delay: Delay { low: 50 * MICRO, high: 500 * MICRO, tail_rate: 0, tail_high: 0 },
+                ..self.network.without_faults()
+            },
+            delays: Delays {
+                wake: Delay { low: 10 * MICRO, high: 100 * MICRO, tail_rate: 0, tail_high: 0 },
+                persist: Delay { low: MILLI, high: 4 * MILLI, tail_rate: 0, tail_high: 0 },
+                background: Delay { low: MILLI, high: 20 * MILLI, tail_rate: 0, tail_high: 0 },
+                start: Delay { low: MILLI, high: 2 * MILLI, tail_rate: 0, tail_high: 0 },
+            },
+            nemeses: Vec::new(),
+            dies_voting: 0,
+            damages: if matches!(drill, Drill::BlindPair | Drill::Lease) { Damages::Many } else { Damages::None },
+            drill: Some(drill),
+            ..self
+        }
+        .for_leases(drill)
+    }
+
+    /// In drills about leases, the leader must not step down before its lease has run out. The other nodes must wait
+    /// for nothing but their promise. Some clients always read from the node that holds, or held, the lease.
+    fn for_leases(self, drill: Drill) -> Plan {
+        if drill != Drill::Lease {
+            return self;
+        }
+        let ms = Duration::from_millis;
+        Plan {
+            election_timeout_min: ms(150),
+            election_timeout_max: ms(1000),
+            think: Delay { low: 80 * MILLI, high: 320 * MILLI, tail_rate: 0, tail_high: 0 },
+            reads_pipelined_max: Some(14),
+            readers: 2,
+            ..self
+        }
+    }
+
+    /// Call this when the number of nodes is known.
+    pub(super) fn with_node_settings(self, random: &mut Random) -> Plan {
+        Plan {
+            leases: draw_leases(&self, random),
+            snapshots: draw_snapshots(&self, random),
+            histories: (0..self.nodes).map(|_| draw_history(random)).collect(),
+            net_threads: [1, 1, 2, 4][random.index(4)],
+            has_priorities: self.drill.is_none() && random.below(4) == 0,
+            work_bytes_min: draw_work_min(random).filter(|_| self.drill.is_none()),
+            ..self
+        }
+    }
+}
+
+/// A third of the seeds get one of these sizes. The first fits the express allowance, and two of the second share a turn. The third
+/// makes windows grow. With the last, each window takes three requests.
+fn draw_work_min(random: &mut Random) -> Option<usize> {
+    [7 << 10, 15 << 10, 96 << 10, 4 << 20, 4 << 20].get(random.index(15)).copied()
+}
+
+/// Mostly all nodes have the same lease settings. Sometimes a few nodes promise less, or nothing. In some seeds no node
+/// uses leases.
+fn draw_leases(plan: &Plan, random: &mut Random) -> Vec<Option<LeaderLeaseConfig>> {
+    let lease = |promise_ms: u64| {
+        let promise = Duration::from_millis(promise_ms).min(PROMISE_MAX);
+        Some(LeaderLeaseConfig { promise, drift_percent: LEASE_DRIFT_PERCENT })
+    };
+    let longest_ms = PROMISE_MAX.as_millis() as u64;
+    let election_ms = plan.election_timeout_min.as_millis() as u64;
+    match plan.drill {
+        // The clock jumps in this drill, so it shows more time than has passed.
+        Some(Drill::LateForward) => return vec![None; plan.nodes],
+        Some(Drill::Lease) => return vec![lease(longest_ms); plan.nodes],
+        _ => {}
+    }
+    let most = match random.below(8) {
+        0 => return vec![None; plan.nodes],
+        1 | 2 => longest_ms, // then an election waits only for the promise
+        _ => election_ms * random.within(50, 95) / 100,
+    };
+    let of_one = |_| match random.below(8) {
+        0 => None,
+        1 => lease(random.within(10, longest_ms)),
+        _ => lease(most),
+    };
+    (0..plan.nodes).map(of_one).collect()
+}
+
+/// A history at its limit of bytes needs a trim for nearly every write, which slows the run. So on most nodes, the limit on
+/// the age comes first.
+fn draw_history(random: &mut Random) -> HistoryBudget {
+    let bytes_max = if random.below(6) == 0 { random.below(8) * 1024 } else { 64 * 1024 };
+    let mut budget = HistoryBudget::default();
+    (budget.bytes_max, budget.age_max) = (bytes_max, Duration::from_millis(random.skewed(500, 10_000)));
+    budget
+}
+
+fn draw_snapshots(plan: &Plan, random: &mut Random) -> SnapshotPlan {
+    let in_drill = plan.drill == Some(Drill::Laggard);
+    let is_mild = plan.nemeses.is_empty() && !in_drill;
+    let dies_saving = if is_mild { 0 } else { [0, 2_000, 20_000][random.index(3)] };
+    SnapshotPlan {
+        log_bytes_min: if in_drill { 0 } else { [0, 0, 0, 256 * 1024][random.index(4)] },
+        // With one small part in each long round trip, a snapshot would travel more slowly than the log grows.
+        part_bytes: [SNAPSHOT_PART_BYTES, 4096, 8192][random.index(if plan.has(Feature::DistantNode) { 1 } else { 3 })],
+        dies_saving,
+        dies_installing: 10 * dies_saving,
+    }
+}
+
+fn draw_nemeses(random: &mut Random) -> Vec<Nemesis> {
+    match random.below(16) {
+        0 => Vec::new(),
+        1..=4 => Nemesis::ALL.to_vec(),
+        // Only faults that often change the leader.
+        5..=7 => {
+            use Nemesis::*;
+            vec![Split, OneWay, Bridge, Clog, Kill, Stop, Transfer, Transfer, Pause]
+        }
+        _ => Nemesis::ALL.into_iter().filter(|_| random.below(5) < 2).collect(),
+    }
+}
+
+fn draw_network(random: &mut Random, faults: bool) -> NetworkPlan {
+    let low = random.skewed(50 * MICRO, 5 * MILLI);
+    let mut rate = |max: u64| -> PerMillion {
+        match random.below(3) {
+            _ if !faults => 0,
+            0 => 0,
+            _ => random.skewed(100, max) as PerMillion,
+        }
+    };
+    let (lose, overtake, repeat, delay_long) = (rate(100_000), rate(100_000), rate(50_000), rate(50_000));
+    let high = low * random.within(2, 4);
+    let delay = Delay { low, high, tail_rate: 5_000, tail_high: high * 10 };
+    NetworkPlan { delay, lose, overtake, repeat, delay_long }
+}
+
+fn draw_delays(random: &mut Random) -> Delays {
+    let persist = random.skewed(200 * MICRO, 8 * MILLI);
+    let tail_rate = random.skewed(10, 10_000) as PerMillion;
+    Delays {
+        wake: Delay { low: 10 * MICRO, high: 200 * MICRO, tail_rate, tail_high: 20 * MILLI },
+        persist: Delay { low: persist, high: 4 * persist, tail_rate, tail_high: 100 * MILLI },
+        background: Delay { low: persist, high: 20 * persist, tail_rate, tail_high: 500 * MILLI },
+        start: Delay { low: MILLI, high: random.skewed(2 * MILLI, 200 * MILLI), tail_rate: 0, tail_high: 0 },
+    }
+}
+
+pub(super) fn draw_damages(random: &mut Random, nodes: usize) -> Damages {
+    match random.below(10) {
+        0..=6 if nodes >= 2 => Damages::Many,
+        7 | 8 if nodes >= 3 => Damages::One(random.index(nodes)),
+        _ if nodes >= 3 => Damages::Wipes((0..(nodes - 1) / 2).map(|_| random.index(nodes)).collect()),
+        _ => Damages::None,
+    }
+}
