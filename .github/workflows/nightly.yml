@@ -1,0 +1,28 @@
+# Runs the simulator with fresh seeds, and removes each guard. actionlint has checked this file, but it has not run on GitHub yet.
+name: Nightly
+
+"on":
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    strategy:
+      fail-fast: false
+      matrix:
+        check: [seeds, mutants]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    container:
+      image: rust:1.95-bookworm
+      # Reaps the orphans of killed processes, which would otherwise seem to live on.
+      options: --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: tools/release/check ${{ matrix.check }}
