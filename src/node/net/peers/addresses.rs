@@ -12,6 +12,7 @@
 //! | this node starts | the address in the options |
 //! | an attempt fails | the next address in this order: from the options, listed, announced, passed on |
 //! | two processes run as this peer | the address in the options, which is the operator's choice |
+//! | only one of them has the member's data directory, and this node reaches the other | the address of the former |
 //!
 //! A node with a [`PeerSuffix`] skips each address without that suffix.
 //!
@@ -36,6 +37,8 @@ pub struct PeerAddresses {
     listed: Arc<str>,
     /// The addresses of the member's further peer URLs in the log.
     further: Vec<Arc<str>>,
+    /// The address of the process with the member's data directory, while a process with another directory answers too.
+    preferred: Option<Arc<str>>,
     /// The address in the options.
     given: Option<Arc<str>>,
     /// The address that the peer has announced in its handshake.
@@ -52,6 +55,7 @@ impl PeerAddresses {
         PeerAddresses {
             listed,
             further: Vec::new(),
+            preferred: None,
             given: None,
             announced: None,
             passed_on: None,
@@ -94,7 +98,7 @@ impl PeerAddresses {
     /// The address for the next attempt. If no address has the suffix, this is the listed one, which the caller must not dial.
     pub fn next(&self) -> &Arc<str> {
         let mut different: Vec<&Arc<str>> = Vec::new();
-        let configured = self.given.iter().chain([&self.listed]).chain(&self.further);
+        let configured = self.preferred.iter().chain(&self.given).chain([&self.listed]).chain(&self.further);
         for address in configured.chain(&self.announced).chain(&self.passed_on) {
             let is_own = self.suffix.as_ref().is_none_or(|suffix| suffix.covers(address));
             if is_own && !different.iter().any(|known| is_same_address(known, address)) {
@@ -131,10 +135,16 @@ impl PeerAddresses {
         self.failures += 1;
     }
 
-    /// Forgets the announced and passed-on addresses, so that the next attempt goes to the address that the operator
+    /// Makes `address` the first one, until a [`PeerAddresses::reset`]. The process there may yet turn out to run on a copy.
+    pub fn prefer(&mut self, address: Arc<str>) {
+        self.preferred = Some(address);
+    }
+
+    /// Forgets the addresses that processes have named, so that the next attempt goes to the address that the operator
     /// has named. Call this when two processes run under the peer's id.
     pub fn reset(&mut self) {
         self.failures = 0;
+        self.preferred = None;
         self.announced = None;
         self.passed_on = None;
     }
@@ -143,6 +153,16 @@ impl PeerAddresses {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_preferred_address_comes_first_and_does_not_replace_the_operators_choice() {
+        let mut addresses = PeerAddresses::new("listed:1".into());
+        addresses.add("given:1".into());
+        addresses.prefer("copy:1".into());
+        assert_eq!(&**addresses.next(), "copy:1");
+        addresses.reset();
+        assert_eq!(&**addresses.next(), "given:1");
+    }
 
     #[test]
     fn the_address_in_the_options_is_dialed_first_and_each_failure_changes_the_address() {

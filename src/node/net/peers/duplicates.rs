@@ -95,6 +95,10 @@ pub enum LinkOwner {
 pub struct DuplicateDetector {
     /// The loser of the last conflict. That process has lost the link, or this node has refused its handshake.
     displaced: Option<ProcessIdentity>,
+    /// The loser of the last conflict between two processes with the same data directory. A third process must not hide its return.
+    displaced_copy: Option<ProcessIdentity>,
+    /// The time of the last conflict between two connections with the same data directory.
+    same_directory_at: Option<Moment>,
     /// How often a process has taken the link back since `counted_since`.
     returns: u32,
     counted_since: Option<Moment>,
@@ -131,7 +135,14 @@ impl DuplicateDetector {
         let is_known = |process: &ProcessIdentity| known == Some(process.instance);
         let holds_against_other_directory = is_known(&holder.process) && !is_known(newcomer);
         self.has_known_returned |= is_displaced && is_known(newcomer);
-        self.has_copy_returned |= is_displaced && newcomer.instance == holder.process.instance;
+        let has_same_directory = newcomer.instance == holder.process.instance;
+        if has_same_directory {
+            // After a move, the link of the ended process may still look open. Only a holder that speaks is a second process.
+            let has_holder_spoken =
+                self.same_directory_at.replace(now).is_some_and(|at| holder.silence <= now.since(at));
+            self.has_copy_returned |=
+                has_holder_spoken && (is_displaced || self.displaced_copy.as_ref() == Some(newcomer));
+        }
         let hung_after = if self.has_known_returned { RIVAL_SILENCE_MAX } else { KNOWN_SILENCE_MAX };
         let may_replace = match newcomer.fit(reached).cmp(&holder.process.fit(reached)) {
             _ if is_known(newcomer) && !is_known(&holder.process) => true,
@@ -144,6 +155,9 @@ impl DuplicateDetector {
         };
         let loser = if may_replace { &holder.process } else { newcomer };
         self.displaced = Some(loser.clone());
+        if has_same_directory && *newcomer != holder.process {
+            self.displaced_copy = Some(loser.clone());
+        }
         if may_replace { LinkOwner::Newcomer } else { LinkOwner::Holder }
     }
 
@@ -255,6 +269,20 @@ mod tests {
             assert_eq!(peer.ask(100, newcomer, Duration::ZERO), LinkOwner::Newcomer);
             assert!(!peer.detector.has_duplicate());
         }
+    }
+
+    #[test]
+    fn a_member_that_moves_beside_another_directory_is_a_copy_only_if_its_old_process_speaks() {
+        let (old, moved, mistake) = (process(2, "h:2", 2), process(2, "h:9", 9), process(7, "h:7", 7));
+        let mut peer = Peer { known: Some(old.instance), ..Peer::new(&old, Some(&old)) };
+        peer.contest(&mistake, &mistake);
+        for silence_ms in [100, 200, 300] {
+            peer.ask(100, &moved, Duration::from_millis(silence_ms + 1));
+        }
+        assert!(!peer.detector.has_copy());
+        peer.ask(100, &mistake, Duration::ZERO);
+        peer.ask(100, &moved, Duration::ZERO);
+        assert!(peer.detector.has_copy());
     }
 
     /// If no packet reports the end of a connection, it takes seconds to notice.

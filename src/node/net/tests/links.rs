@@ -436,38 +436,63 @@ fn a_member_that_moves_while_another_directory_claims_its_id_is_dialed_at_its_ne
     assert_eq!(node.link_up(), node_id(2));
 }
 
+/// A hello of node 2 that announces the address of `listener`.
+fn hello_at(listener: &TcpListener) -> Hello {
+    let address = listener.local_addr().unwrap().to_string().into();
+    Hello::new(Identity { address, ..identity(2) }, node_id(1))
+}
+
+/// Accepts the link of `node` as node 2.
+fn welcome(node: &Node, listener: &TcpListener) -> Client {
+    let mut dialed = Client(listener.accept().unwrap().0);
+    dialed.frame();
+    let (from, mut welcome) = (hello_at(listener).from, BytesMut::new());
+    let reply = HelloReply { from, refusal: None, removed_at: LogIndex::ZERO, replaced_by: None };
+    raftkv_wire::encode_hello_reply(&reply, &mut welcome);
+    dialed.write(&welcome);
+    node.link_up();
+    dialed
+}
+
 /// The copy would otherwise stand in for the node during each restart, with old data.
 #[test]
 fn a_copy_that_was_refused_is_not_dialed_when_the_link_to_its_original_breaks() {
     let (original, copy) = (listener(), listener());
     let node = Node::start(config(1, listener(), &[(2, original.local_addr().unwrap())], quick()));
-    let hello = |listener: &TcpListener| {
-        let address = listener.local_addr().unwrap().to_string().into();
-        Hello::new(Identity { address, ..identity(2) }, node_id(1))
-    };
-    let accept = || {
-        let mut dialed = Client(original.accept().unwrap().0);
-        dialed.frame();
-        let (from, mut welcome) = (hello(&original).from, BytesMut::new());
-        raftkv_wire::encode_hello_reply(
-            &HelloReply { from, refusal: None, removed_at: LogIndex::ZERO, replaced_by: None },
-            &mut welcome,
-        );
-        dialed.write(&welcome);
-        node.link_up();
-        dialed
-    };
-    let link = accept();
+    let link = welcome(&node, &original);
     let mut connections = Vec::new();
     while connections.last().is_none_or(|(_, reply): &(Client, HelloReply)| reply.refusal.is_none()) {
-        connections.push(node.greet(&hello(&original)));
-        connections.push(node.greet(&hello(&copy)));
+        connections.push(node.greet(&hello_at(&original)));
+        connections.push(node.greet(&hello_at(&copy)));
     }
     drop((link, connections));
-    node.greet(&hello(&copy));
-    accept();
+    node.greet(&hello_at(&copy));
+    welcome(&node, &original);
     copy.set_nonblocking(true).unwrap();
     assert!(copy.accept().is_err(), "the copy was dialed");
+}
+
+#[test]
+fn a_link_leaves_a_copy_when_its_original_returns_although_a_third_process_claims_the_id() {
+    let (node, original, copy) = (alone_with_peers(quick()), listener(), listener());
+    let of_original = hello_at(&original);
+    node.send(ToNet::SetMembers { members: known(vec![member(2, of_original.from.address.to_string())]) });
+    let mistake = Hello::new(Identity { instance: InstanceId(7), ..identity(2) }, node_id(1));
+    let (link, _) = node.greet(&of_original);
+    for _ in 0..=crate::limits::RIVAL_RETURNS_MIN {
+        assert!(node.greet(&mistake).1.refusal.is_some());
+    }
+    drop((link, original));
+    node.expect("the end of the link", |event| matches!(event, FromNet::InboundDown { .. }).then_some(()));
+
+    // While the original is down, the copy looks like the member after a move.
+    let ((mut from_copy, _), _to_copy) = (node.greet(&hello_at(&copy)), welcome(&node, &copy));
+    node.greet(&of_original);
+    from_copy.says(&PeerFrame::Raft(heartbeat(2, 1, 1)));
+    node.message();
+    node.greet(&mistake);
+    node.greet(&of_original);
+    node.link_down(&format!("this address counts: {}", of_original.from.address));
 }
 
 #[test]

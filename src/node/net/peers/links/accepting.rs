@@ -193,7 +193,7 @@ impl Links {
         let known = self.me.known_directory(identity);
         let reached = self.links.get(&peer).and_then(Link::reached);
         let detector = self.duplicates.entry(peer).or_default();
-        let was_known = detector.has_duplicate();
+        let detected_before = (detector.has_duplicate(), detector.has_copy());
         let owner = detector.choose_owner(now, holder, newcomer, reached, known);
         if !detector.has_duplicate() {
             return owner;
@@ -209,11 +209,11 @@ impl Links {
         };
         io.deliver(FromNet::DuplicateId { node: peer, text });
         let may_dial_kept = may_dial(detector, kept.instance, known);
-        if !was_known {
+        if detected_before != (true, detector.has_copy()) {
             self.on_duplicate(io, peer);
         }
         if known == Some(kept.instance) {
-            self.dial_known_process(io, peer, kept);
+            self.dial_known_process(io, peer, kept, may_dial_kept);
         }
         if may_dial_kept && let Some(link) = self.links.get_mut(&peer) {
             // `on_duplicate` has dropped this address, and the holder of the link would never announce it again.

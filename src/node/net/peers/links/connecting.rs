@@ -61,6 +61,11 @@ impl Links {
     pub(super) fn on_duplicate(&mut self, io: &mut impl LinkIo, peer: NodeId) {
         let Some(link) = self.links.get_mut(&peer) else { return };
         link.addresses.reset();
+        self.dial_first_address(io, peer);
+    }
+
+    fn dial_first_address(&mut self, io: &mut impl LinkIo, peer: NodeId) {
+        let Some(link) = self.links.get_mut(&peer) else { return };
         if !is_same_address(&link.dialed_address, link.addresses.next()) {
             let why = format!("two processes run as this node; this address counts: {}", link.addresses.next());
             self.lose_link(io, peer, CloseReason::NotAPeer, &why);
@@ -68,12 +73,22 @@ impl Links {
     }
 
     /// Two processes use the id `peer`, and `known` has the data directory that the cluster knows. Makes the link lead to that
-    /// process, because the answers of the other process count for nothing.
-    pub(super) fn dial_known_process(&mut self, io: &mut impl LinkIo, peer: NodeId, known: &ProcessIdentity) {
+    /// process, because the answers of the other process count for nothing. Unless `is_only_one`, that process may run on a copy, and the
+    /// operator's address decides.
+    pub(super) fn dial_known_process(
+        &mut self,
+        io: &mut impl LinkIo,
+        peer: NodeId,
+        known: &ProcessIdentity,
+        is_only_one: bool,
+    ) {
         let Some(link) = self.links.get_mut(&peer) else { return };
         if link.reached().is_some_and(|reached| reached.instance != known.instance) && is_dialable(&known.address) {
-            link.addresses.add(known.address.clone());
-            self.on_duplicate(io, peer);
+            link.addresses.reset();
+            if is_only_one {
+                link.addresses.prefer(known.address.clone());
+            }
+            self.dial_first_address(io, peer);
         }
     }
 
