@@ -12,16 +12,37 @@ use super::digest::Digest;
 use super::store::view::{RevisionError, View};
 
 /// The time for the reads of a transaction, in seconds.
-pub(super) const READS_HOLD_S: u64 = 10;
+const READS_HOLD_S: u64 = 10;
 /// The time for the watchers of a large delete, in seconds.
-pub(super) const DELETE_HOLD_S: u64 = 60;
+const DELETE_HOLD_S: u64 = 60;
 
 #[derive(Debug, Default)]
 pub(super) struct Retention {
     /// The revision of the last compaction by a client.
     compacted: Option<Revision>,
-    /// Revisions, each with the cluster time in seconds until which it is held. They are no part of the state.
-    holds: VecDeque<(Revision, u64)>,
+    /// The holds are no part of the state.
+    for_reads: Holds,
+    for_watchers: Holds,
+}
+
+/// Revisions, each with the cluster time in seconds until which it is held.
+#[derive(Debug, Default)]
+struct Holds(VecDeque<(Revision, u64)>);
+
+impl Holds {
+    fn add(&mut self, revision: Revision, time_ms: u64, for_s: u64) {
+        let now_s = time_ms / 1000;
+        let until_s = now_s + for_s;
+        // An earlier revision with a hold as long covers this one.
+        if self.0.back().is_none_or(|(_, other_s)| *other_s < until_s) {
+            self.0.retain(|(_, until_s)| *until_s >= now_s);
+            self.0.push_back((revision, until_s));
+        }
+    }
+
+    fn oldest(&self, now_ms: u64) -> Option<Revision> {
+        self.0.iter().find(|(_, until_s)| *until_s >= now_ms / 1000).map(|(revision, _)| *revision)
+    }
 }
 
 impl Retention {
@@ -46,14 +67,12 @@ impl Retention {
         self.item().map(|item| auxiliary::item_digest(&item)).unwrap_or_default()
     }
 
-    pub fn hold(&mut self, revision: Revision, time_ms: u64, for_s: u64) {
-        let now_s = time_ms / 1000;
-        let until_s = now_s + for_s;
-        // An earlier revision with a hold as long covers this one.
-        if !self.holds.iter().rev().any(|(_, other_s)| *other_s >= until_s) {
-            self.holds.retain(|(_, until_s)| *until_s >= now_s);
-            self.holds.push_back((revision, until_s));
-        }
+    pub fn hold_for_reads(&mut self, revision: Revision, time_ms: u64) {
+        self.for_reads.add(revision, time_ms, READS_HOLD_S);
+    }
+
+    pub fn hold_for_watchers(&mut self, revision: Revision, time_ms: u64) {
+        self.for_watchers.add(revision, time_ms, DELETE_HOLD_S);
     }
 }
 
@@ -82,7 +101,11 @@ impl View<'_> {
 
     /// The oldest revision with a hold at the cluster time `now_ms`.
     pub fn held_from(self, now_ms: u64) -> Option<Revision> {
-        let holds = self.retention().holds.iter();
-        holds.filter(|(_, until_s)| *until_s >= now_ms / 1000).map(|(revision, _)| *revision).next()
+        self.held_for_reads_from(now_ms).into_iter().chain(self.retention().for_watchers.oldest(now_ms)).min()
+    }
+
+    /// The same without the holds of large deletes.
+    pub fn held_for_reads_from(self, now_ms: u64) -> Option<Revision> {
+        self.retention().for_reads.oldest(now_ms)
     }
 }

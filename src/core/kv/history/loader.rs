@@ -58,8 +58,8 @@ impl HistoryLoader {
                     Some(record) => history.push_compressed(record, replacement),
                     None => history.push(parts, hash, replacement, || maker.restore(parts)),
                 }
-            } else if history.versions.is_empty() {
-                // The version is left out. The next file may begin some revisions later, and must not look like a gap.
+            } else if history.versions.is_empty() && replacement.revision > self.extent.oldest {
+                // The load skips this version. The next file may begin some revisions later, and must not look like a gap.
                 history.versions = PastVersions::following(total_before.plus(version_digest(replacement, hash)));
             }
             previous = replacement.revision;

@@ -24,7 +24,6 @@ use crate::expiry::{Extension, OrphanCleanup};
 use crate::key_lists::{StagedLists, Staging};
 use crate::quotas::Measurement;
 use crate::result::{CommandResult, TransactionError};
-use crate::retention::{DELETE_HOLD_S, READS_HOLD_S};
 use crate::routine::{DeferredEffect, RoutineEffects, RoutineError};
 use crate::transaction::{SortedWrites, independent_writes, sum, unmet_by};
 use crate::tree::PREFETCHED_MAX;
@@ -260,7 +259,7 @@ impl Store {
             self.expiries.begin_lease(id, ttl_ms, self.access.current().owner, time_ms);
         }
         if !self.is_settled() {
-            self.retention.hold(began, time_ms, DELETE_HOLD_S);
+            self.retention.hold_for_watchers(began, time_ms);
         }
         deferred.into_iter().for_each(|effect| self.apply_deferred(effect, began));
         if let Some(oldest) = trim {
@@ -271,7 +270,7 @@ impl Store {
 
     fn apply_deferred(&mut self, effect: DeferredEffect, began: Revision) {
         match effect {
-            DeferredEffect::HoldHistory => self.retention.hold(began, self.context.time_ms(), READS_HOLD_S),
+            DeferredEffect::HoldHistory => self.retention.hold_for_reads(began, self.context.time_ms()),
             DeferredEffect::Compact(revision) => self.retention.compact(revision),
             DeferredEffect::BeginRevisions => self.revisions.advance_to(Revision(1)),
             DeferredEffect::ExtendLeases { now_ms } => {
@@ -325,7 +324,7 @@ impl Store {
         self.revisions.advance();
         self.begin_backlog(Backlog::Deletion(deletion));
         if !self.is_settled() {
-            self.retention.hold(began, self.context.time_ms(), DELETE_HOLD_S);
+            self.retention.hold_for_watchers(began, self.context.time_ms());
         }
         InstructionResult::Number((keys_before - self.view().len()) as i64)
     }

@@ -108,6 +108,18 @@ fn only_a_compaction_extends_the_history_beyond_the_options() {
 }
 
 #[test]
+fn a_full_history_is_no_problem_if_its_revisions_are_compacted() {
+    let mut rig = full_leader();
+    let mut warns_after_compaction_at = |revision| {
+        rig.ask(Instruction::Compact(Revision(revision)).into());
+        commit(&mut rig);
+        format!("{:?}", replies(&rig.ask(Request::Status))).contains("compact more often")
+    };
+    assert!(warns_after_compaction_at(1));
+    assert!(!warns_after_compaction_at(3000));
+}
+
+#[test]
 fn a_member_without_a_report_counts_with_its_announced_limit() {
     let mut rig = full_leader();
     rig.on_net(link_up_with(5, LEAN_STORAGE_LEVEL, DATA_LIMIT / 2));

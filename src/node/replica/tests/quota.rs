@@ -118,6 +118,25 @@ fn a_compaction_after_a_long_delete_frees_the_quota_although_the_delete_holds_it
 }
 
 #[test]
+fn a_compaction_in_a_full_store_leaves_a_transaction_the_history_for_its_reads() {
+    let mut rig = leader(4 << 20, 64 << 20);
+    let held = rig.replica.store().view().revision();
+    let put = Instruction::Put { key: "small".into(), value: "v".into(), expiry: Expiry::Never };
+    let then = vec![Instruction::HoldHistory, put];
+    rig.ask(Instruction::If { conditions: Vec::new(), then, otherwise: Vec::new() }.into());
+    settle(&mut rig);
+    while refusal(&mut rig, "large", 100_000).is_none() {
+        settle(&mut rig);
+    }
+    for key in ["large", "small"] {
+        rig.ask(Request::Write(Operation::Delete { key: key.into() }));
+        settle(&mut rig);
+    }
+    compact(&mut rig);
+    assert_eq!(oldest(&rig), held);
+}
+
+#[test]
 fn a_disarm_at_the_leader_or_at_a_follower_lasts_until_the_next_refusal() {
     let mut follower = Rig::start(0);
     follower.replica = follower.replica.retaining(Some(RetentionPolicy::default()));

@@ -293,6 +293,11 @@ impl HistoryTrimmer {
         }
         let compacted = state.store().view().compacted()?;
         let HistorySize { stored_bytes, stored_bytes_max, .. } = self.history_size(state, budget)?;
+        // The options may keep older revisions, too. No client needs those.
+        let stored_bytes = match state.store().view().history() {
+            Some(history) if compacted > history.oldest() => history.stored_bytes_after(compacted),
+            _ => stored_bytes,
+        };
         let is_near =
             state.has_applied_own_entry(cluster) && stored_bytes >= stored_bytes_max / 100 * DATA_WARNING_PERCENT;
         is_near.then(|| Problem::HistoryNearLimit {
@@ -348,13 +353,20 @@ fn due_trim_with_quota(
 /// The trim that the last compaction allows.
 fn unneeded_until(view: View<'_>, time: &ClusterTime, budget: &DataBudget) -> Option<Revision> {
     let (history, compacted, kept) = (view.history()?, view.compacted()?, view.kept_for_compaction()?);
-    let kept = view.held_from(time.now_ms()).map_or(kept, |held| held.min(kept));
+    let with_hold = |held: Option<Revision>| held.map_or(kept, |held| held.min(kept));
+    let for_all = with_hold(view.held_from(time.now_ms()));
     // Operators delete a prefix, and compact. Its values stay only for watches, and must not block the puts.
     if budget.is_nearly_full() || !budget.has_memory() {
-        let kept_bytes = history.stored_bytes_after(kept).saturating_sub(history.stored_bytes_after(compacted));
-        if budget.is_much_memory(kept_bytes) {
+        let frees_much = |from, to| {
+            budget.is_much_memory(history.stored_bytes_after(from).saturating_sub(history.stored_bytes_after(to)))
+        };
+        if frees_much(kept, compacted) {
             return Some(compacted);
         }
+        let for_reads = with_hold(view.held_for_reads_from(time.now_ms()));
+        if frees_much(for_all, for_reads) {
+            return Some(for_reads);
+        }
     }
-    Some(kept)
+    Some(for_all)
 }
