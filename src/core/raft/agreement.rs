@@ -159,6 +159,10 @@ impl Raft {
         agreement.asked = index;
         agreement.rounds = 0;
         agreement.answers = BTreeMap::from([(self.config.id, digest)]);
+        // The only voter may get no answer that counts. A learner with a new directory still needs an agreed state for its rejoin.
+        if quorum::reached(self.membership.current(), |member| (member.id == self.config.id).then_some(())).is_some() {
+            agreement.agreed = Some(StateDigest { index, digest });
+        }
     }
 
     pub(super) fn check(&self) -> Check {

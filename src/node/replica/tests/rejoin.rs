@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use raftkv_api::incident::PeerNote;
 use raftkv_base::limits::{HEARTBEAT_INTERVAL, PEER_PROTOCOL_LEVEL, REJOIN_LEVEL};
-use raftkv_base::{ClusterId, Entry, EntryKind, InstanceId, Joining, LogIndex, Members, Space, Term};
+use raftkv_base::{ClusterId, Entry, EntryKind, HardState, InstanceId, Joining, LogIndex, Members, Space, Term};
 use raftkv_health::ProblemKind;
 use raftkv_interthread::events::{FromNet, ToNet};
-use raftkv_raft::{Body, Message, Recovered, StateDigest};
+use raftkv_raft::{Body, LogTail, Message, Recovered, StateDigest};
 
 use crate::limits::REJOIN_SILENCE_MIN;
 use crate::testing::{Rig, config, entry, instance, link_up_with, members, node, noop};
@@ -107,6 +107,25 @@ fn a_directory_gets_no_vote_if_it_lags_or_does_not_ask_or_a_member_is_too_old() 
     ] {
         assert_eq!(run(&mut leader_at(level), REJOIN_SILENCE_MIN + 2 * SECOND, five), []);
     }
+}
+
+#[test]
+fn the_only_voter_announces_an_agreed_state_to_a_learner_whose_answers_do_not_count() {
+    let mut members = members();
+    members.learners = members.voters.split_off(1);
+    let entries = vec![entry(1, 1, EntryKind::Members, members.encode())];
+    let log =
+        LogTail { term_runs: vec![(LogIndex(1), Term(1))], last_index: LogIndex(1), entries, ..LogTail::default() };
+    let (hard_state, members) = (HardState { term: Term(1), vote: None }, vec![(LogIndex(1), Arc::new(members))]);
+    let mut rig = Rig::recovered(Recovered { hard_state, log, members, ..Recovered::default() }, 0);
+    let is_announced = (0..40).any(|_| {
+        rig.now = rig.now + HEARTBEAT_INTERVAL;
+        rig.tick().net.iter().any(|event| match event {
+            ToNet::Send { message: Message { body: Body::Heartbeat { check, .. }, .. } } => check.agreed.is_some(),
+            _ => false,
+        })
+    });
+    assert!(is_announced);
 }
 
 /// The members as they were before node 1 lost its directory.
