@@ -81,6 +81,11 @@ impl PeerLink {
         if self.down_because.is_empty() && !self.connects_back { ONE_WAY } else { &self.down_because }
     }
 
+    /// Whether this node's own link to the peer is up.
+    pub fn is_reached(&self) -> bool {
+        self.down_because.is_empty()
+    }
+
     pub fn is_missing(&self) -> bool {
         !self.missing_because().is_empty()
     }

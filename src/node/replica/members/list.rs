@@ -94,14 +94,15 @@ fn link_problem(
     let is_foreign = |(_, is_new): &(_, bool)| !is_new;
     let members = cluster.raft().view().members;
     let new = members.get(id).filter(|member| member.instance.is_none());
+    // The members refuse the links of a removed directory, so it also seems silent or down.
+    if new.is_some() && peer.is_reached() && peer.directory().as_ref().is_some_and(is_foreign) {
+        return Some(Problem::DirectoryUsedBefore);
+    }
     if let Some(silence) = cluster.silence_of(id, now) {
         return Some(Problem::MemberSilent { member: id, address: peer.address().clone(), silence });
     }
     if !peer.missing_because().is_empty() {
         return Some(Problem::MemberDown { member: id, why: peer.missing_because().to_string() });
-    }
-    if new.is_some() && peer.directory().as_ref().is_some_and(is_foreign) {
-        return Some(Problem::DirectoryUsedBefore);
     }
     if new.is_some_and(|member| !can_read_log(cluster, member)) {
         return Some(Problem::VersionTooOld);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_api::{MemberChange, Request};
+use raftkv_api::{MemberChange, Outcome, Request};
 use raftkv_base::limits::{HEARTBEAT_INTERVAL, PEER_PROTOCOL_LEVEL};
 use raftkv_base::{EntryKind, InstanceId, Member, Space, Term};
 use raftkv_interthread::events::{FromNet, ToNet};
@@ -40,6 +40,17 @@ fn commit_all(rig: &mut Rig) {
     for voter in [2, 3] {
         rig.receive(voter, 2, Body::AppendAccepted { matched, round: 0 });
     }
+}
+
+#[test]
+fn the_list_names_a_used_directory_as_the_reason_although_its_node_gets_no_link() {
+    let (mut rig, _) = with_learner();
+    commit_all(&mut rig);
+    assert_eq!(accepted(&mut rig, PEER_PROTOCOL_LEVEL, false), None);
+    rig.on_net(FromNet::InboundDown { peer: node(6) });
+    let effects = rig.ask(Request::Members);
+    let Ok(Outcome::Members(list)) = &super::replies(&effects)[0].1.result else { panic!("{effects:?}") };
+    assert_eq!(list.members[5].problem_code, "join_blocked", "{list:?}");
 }
 
 #[test]
