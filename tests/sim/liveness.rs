@@ -1,6 +1,7 @@
 //! The first phase after the faults. They end only for a majority of the nodes, which must serve every client and converge.
 
 use raftkv_base::{NodeId, Role};
+use raftkv_health::Problem;
 
 use super::chance::Chance;
 use super::checkers::{Verdict, Violation, state};
@@ -23,7 +24,7 @@ impl World {
     /// The faults end for a majority of intact nodes. The other members stay down.
     pub fn end_faults(&mut self) -> Verdict {
         self.faults_are_on = false;
-        self.healed_at = self.now;
+        self.faults_ended_at = self.now;
         self.course = Course::default();
         self.phase = Phase::Liveness;
         // The node whose disk may have any fault is allowed to refuse a start, now or later.
@@ -36,7 +37,10 @@ impl World {
             is_wiped || !has_slot || is_given_up(*at) || matches!(node.process_state, ProcessState::Refused)
         };
         let intact: Vec<usize> = (0..self.plan.nodes).filter(|at| !is_gone(at)).collect();
-        let may_run = |at: &usize| !is_given_up(*at) && !matches!(self.nodes[*at].process_state, ProcessState::Refused);
+        let may_run = |at: &usize| {
+            let node = &self.nodes[*at];
+            !is_given_up(*at) && !node.is_absent && !matches!(node.process_state, ProcessState::Refused)
+        };
         let rejoining: Vec<usize> = (0..self.plan.nodes).filter(|at| self.awaits_rejoin(*at) && may_run(at)).collect();
         let is_damaged = self.nodes.iter().any(|node| node.is_damaged);
         if !self.are_enough(&intact) {
@@ -44,8 +48,8 @@ impl World {
             self.phase = Phase::Over;
             return Ok(());
         }
-        let right: Vec<usize> = intact.iter().copied().filter(|at| !self.nodes[*at].is_wrong).collect();
-        let is_any_wrong = self.nodes.iter().any(|node| node.is_wrong);
+        let right: Vec<usize> = intact.iter().copied().filter(|at| !self.needs_right_state(*at)).collect();
+        let is_any_wrong = (0..self.nodes.len()).any(|at| self.needs_right_state(at));
         if is_any_wrong && !self.are_enough(&right) {
             self.trace.note(self.now, 0, Kind::Phase, 0, format_args!("no majority has the right state"));
             self.phase = Phase::Over;
@@ -56,7 +60,7 @@ impl World {
         while !is_damaged && !is_any_wrong && self.may_lose_any(&majority) && self.random.below(2) == 0 {
             let gone = self.random.index(majority.len());
             // Nodes that have moved find each other only through the node that stays.
-            if majority[gone] != 0 || !self.plan.has_anchor {
+            if majority[gone] != 0 || !self.plan.first_node_stays {
                 majority.remove(gone);
             }
         }
@@ -75,6 +79,15 @@ impl World {
         }
         self.schedule(100 * MILLI, Event::Converged);
         Ok(())
+    }
+
+    /// Such a node gets another state only if a majority of the others agrees on it.
+    fn needs_right_state(&mut self, at: usize) -> bool {
+        let node = &mut self.nodes[at];
+        let differs = |problem: &Problem| matches!(problem, Problem::StateDiffers { .. });
+        node.is_wrong
+            || node.spoils_snapshot
+            || node.running().is_some_and(|running| running.replica().known_problems().iter().any(differs))
     }
 
     /// Whether a majority is left without any one of these nodes.
@@ -104,7 +117,7 @@ impl World {
 
     pub fn check_converged(&mut self) -> Verdict {
         let tick = self.plan.heartbeat.as_nanos() as Time / 5;
-        let late = self.now >= self.healed_at + LIVENESS_MIN.max(LIVENESS_TICKS * tick);
+        let late = self.now >= self.faults_ended_at + LIVENESS_MIN.max(LIVENESS_TICKS * tick);
         let unanswered = self.clients.iter().filter(|client| !client.is_content).count();
         // A rejoin must not need a pause in the writes.
         let has_rejoin = self.majority.iter().any(|at| self.awaits_rejoin(*at));

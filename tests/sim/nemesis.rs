@@ -34,7 +34,7 @@ const RECURRING_PAUSE_MAX: Time = 16 * SECOND;
 const SMALL_FILE_BYTES: u64 = 256;
 
 /// How a fault ends.
-pub enum Healing {
+pub enum FaultEnd {
     Unblock(Vec<(usize, usize)>),
     /// The rolling partition moves on to the next node.
     Roll {
@@ -172,20 +172,20 @@ impl World {
         }
     }
 
-    pub fn heal_after(&mut self, delay: Time, healing: Healing) {
-        self.schedule(delay, Event::Heal(Box::new(healing)));
+    pub fn heal_after(&mut self, delay: Time, end: FaultEnd) {
+        self.schedule(delay, Event::Heal(Box::new(end)));
     }
 
-    pub fn on_heal(&mut self, healing: Healing) -> Verdict {
+    pub fn on_heal(&mut self, end: FaultEnd) -> Verdict {
         if !self.faults_are_on {
             return Ok(());
         }
-        match healing {
-            Healing::Unblock(pairs) => self.unblock(&pairs),
-            Healing::Roll { next } => self.roll(next),
-            Healing::Unclog { from, to } => return self.unclog(from, to),
-            Healing::DiskIsFine { at } => self.nodes[at].mend_disk(),
-            Healing::BuffersFreed { at } => self.nodes[at].memory.change(|figures| figures.filled_percent = 0),
+        match end {
+            FaultEnd::Unblock(pairs) => self.unblock(&pairs),
+            FaultEnd::Roll { next } => self.roll(next),
+            FaultEnd::Unclog { from, to } => return self.unclog(from, to),
+            FaultEnd::DiskIsFine { at } => self.nodes[at].mend_disk(),
+            FaultEnd::BuffersFreed { at } => self.nodes[at].memory.change(|figures| figures.filled_percent = 0),
         }
         Ok(())
     }
@@ -222,7 +222,7 @@ impl World {
             _ => return,
         };
         self.block(&pairs);
-        self.heal_after(lasts, Healing::Unblock(pairs));
+        self.heal_after(lasts, FaultEnd::Unblock(pairs));
     }
 
     /// For a while, the nodes of `side` reach only each other.
@@ -230,7 +230,7 @@ impl World {
         let others: Vec<usize> = (0..self.plan.nodes).filter(|other| !side.contains(other)).collect();
         let pairs = across(side, &others);
         self.block(&pairs);
-        self.heal_after(lasts, Healing::Unblock(pairs));
+        self.heal_after(lasts, FaultEnd::Unblock(pairs));
     }
 
     /// Cuts off one node, then the next, until each node has been cut off once.
@@ -238,7 +238,7 @@ impl World {
         let lasts = self.random.skewed(100 * MILLI, self.plan.lasts_max.min(2 * SECOND));
         self.cut_off(&[at], lasts);
         if at + 1 < self.plan.nodes {
-            self.heal_after(lasts, Healing::Roll { next: at + 1 });
+            self.heal_after(lasts, FaultEnd::Roll { next: at + 1 });
         }
     }
 
@@ -252,7 +252,7 @@ impl World {
                 self.tally.count(Fault::Clogged);
                 self.clog(from, to);
                 let lasts = self.random.skewed(50 * MILLI, self.plan.lasts_max);
-                self.heal_after(lasts, Healing::Unclog { from, to });
+                self.heal_after(lasts, FaultEnd::Unclog { from, to });
             }
         }
     }
@@ -404,7 +404,7 @@ impl World {
         disk.set_copies_on_write(free % 2 == 1);
         self.checks.past.on_disk_fault();
         self.checks.refusals.on_disk_full(self.now + lasts);
-        self.heal_after(lasts, Healing::DiskIsFine { at });
+        self.heal_after(lasts, FaultEnd::DiskIsFine { at });
     }
 
     fn disk_fails(&mut self, at: usize, rates: DiskRates) {
@@ -414,7 +414,7 @@ impl World {
             // A node that can't create a segment refuses writes as with a full disk.
             self.checks.refusals.on_disk_full(self.now + lasts);
         }
-        self.heal_after(lasts, Healing::DiskIsFine { at });
+        self.heal_after(lasts, FaultEnd::DiskIsFine { at });
     }
 
     fn damage(&mut self, nemesis: Nemesis) {

@@ -27,7 +27,7 @@ use super::drills::Course;
 use super::faults::{Fault, Tally};
 use super::features::Feature;
 use super::healing::HealingState;
-use super::nemesis::Healing;
+use super::nemesis::FaultEnd;
 use super::network::{Network, Stage, WireEvent, WireId};
 use super::node::{Actor, Node};
 use super::operator::Operator;
@@ -135,7 +135,7 @@ pub enum Event {
         at: usize,
         by: Time,
     },
-    Heal(Box<Healing>),
+    Heal(Box<FaultEnd>),
     FaultsEnd,
     Converged,
     /// Looks at the progress of the election with slow disks.
@@ -233,7 +233,7 @@ pub struct World {
     pub volumes: VolumeOperator,
     pub faults_are_on: bool,
     /// When the liveness phase began.
-    pub healed_at: Time,
+    pub faults_ended_at: Time,
     /// In the liveness phase: the nodes without faults.
     pub majority: Vec<usize>,
     /// Counted at most once in each seed.
@@ -278,7 +278,7 @@ impl World {
             operator: Operator::new(seed ^ 0x6f70_6572_6174, plan.nodes),
             volumes: VolumeOperator::new(seed ^ 0x766f_6c75_6d65),
             faults_are_on: true,
-            healed_at: 0,
+            faults_ended_at: 0,
             majority: Vec::new(),
             majority_was_damaged: false,
             asked: 0,
@@ -307,14 +307,14 @@ impl World {
     }
 
     /// Whether the operator may change the members or the directories now.
-    pub fn has_operator(&self) -> bool {
+    pub fn may_change_members(&self) -> bool {
         self.plan.has_operator() || self.phase == Phase::Healing
     }
 
     /// The nodes to which a client may connect.
     pub fn reachable(&self) -> Vec<usize> {
         let some = if self.majority.is_empty() { (0..self.plan.nodes).collect() } else { self.majority.clone() };
-        let Some(members) = self.checks.roster.members().filter(|_| self.has_operator()) else { return some };
+        let Some(members) = self.checks.roster.members().filter(|_| self.may_change_members()) else { return some };
         let is_asked = |at: &usize| match self.phase {
             Phase::Safety => !self.nodes[*at].is_absent,
             _ => self.has_seat(*at, members),

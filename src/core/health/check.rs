@@ -37,15 +37,15 @@ pub enum StorageAnswer<'a> {
 
 /// One reason why the cluster is not well.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct CheckFault {
     /// `None`: the fault concerns no single node, or the node's id is unknown.
     pub node: Option<NodeId>,
     pub problem: ProblemReport,
 }
 
-impl Fault {
-    fn new(node: Option<NodeId>, problem: &Problem) -> Fault {
-        Fault { node, problem: problem.report() }
+impl CheckFault {
+    fn new(node: Option<NodeId>, problem: &Problem) -> CheckFault {
+        CheckFault { node, problem: problem.report() }
     }
 
     /// Whether the fault usually ends within a moment.
@@ -73,25 +73,25 @@ impl Answers<'_> {
     }
 
     /// Each node must have applied the log up to `goal`.
-    pub fn faults(&self, goal: LogIndex) -> Vec<Fault> {
+    pub fn faults(&self, goal: LogIndex) -> Vec<CheckFault> {
         if self.statuses().next().is_none() {
-            return self.nodes.iter().map(|node| Fault::new(node.id, &unreachable(Some(node)))).collect();
+            return self.nodes.iter().map(|node| CheckFault::new(node.id, &unreachable(Some(node)))).collect();
         }
         let of_cluster = [
             mixed_clusters(self.statuses()),
             self.leader.is_none().then_some(Problem::NoLeader),
             self.lacks_monitor_role().then_some(Problem::Unchecked),
         ];
-        let mut faults = Vec::from_iter(of_cluster.iter().flatten().map(|problem| Fault::new(None, problem)));
+        let mut faults = Vec::from_iter(of_cluster.iter().flatten().map(|problem| CheckFault::new(None, problem)));
         // An address without an answer counts only if a member has it. `--server` may still name a removed node.
         for id in self.member_ids().into_iter().filter(|id| self.statuses().all(|status| status.id != *id)) {
             let node = self.nodes.iter().find(|node| node.id == Some(id));
-            faults.push(Fault::new(Some(id), &unreachable(node)));
+            faults.push(CheckFault::new(Some(id), &unreachable(node)));
         }
         for node in &self.nodes {
             let Ok(status) = node.status else { continue };
             let problems = self.problems_of(status, &node.storage, goal);
-            faults.extend(problems.into_iter().map(|problem| Fault { node: Some(status.id), problem }));
+            faults.extend(problems.into_iter().map(|problem| CheckFault { node: Some(status.id), problem }));
         }
         faults
     }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::super::chance::Chance;
 use super::super::checkers::model::Model;
+use super::super::checkers::refusals::Refused;
 use super::super::checkers::{Verdict, ensure};
 use super::super::client::Parcel;
 use super::super::faults::Fault;
@@ -28,6 +29,7 @@ pub struct EtcdAgent {
     conn: Option<u32>,
     /// The open request, and the highest revision that any client knew before it.
     asked: Option<(Asked, Revision)>,
+    asked_at: Time,
     wake: u64,
 }
 
@@ -133,7 +135,7 @@ impl Asked {
 
 impl EtcdAgent {
     pub fn start(who: usize, world: &mut World) -> EtcdAgent {
-        let mut agent = EtcdAgent { who, conn: None, asked: None, wake: 0 };
+        let mut agent = EtcdAgent { who, conn: None, asked: None, asked_at: 0, wake: 0 };
         agent.rest(world);
         agent
     }
@@ -173,6 +175,7 @@ impl EtcdAgent {
         world.asked += 1;
         world.send_to_server(conn, Parcel::Bytes(asked.in_http().into()));
         self.asked = Some((asked, world.checks.linear.floor()));
+        self.asked_at = world.now;
         self.sleep(world, WAIT_MAX);
     }
 
@@ -196,7 +199,11 @@ impl EtcdAgent {
             let is_trimmed = matches!(asked, Asked::Range(_)) && sentence.ends_with("has been compacted");
             // A node that lags does not know the user of the certificate.
             let lacks_user = world.root_certificate().is_some() && sentence.ends_with("user name is empty");
-            // The other two codes are those of gRPC for a lack of space, and for an unavailable node.
+            if sentence.ends_with("database space exceeded") {
+                let refused = if matches!(asked, Asked::DeleteAll) { Refused::Delete } else { Refused::OtherWrite };
+                return world.checks.refusals.on_no_space(refused, self.asked_at);
+            }
+            // The other two codes are those of gRPC for too many requests, and for an unavailable node.
             return ensure(
                 "an answer fits its request",
                 is_trimmed || lacks_user || answer["code"] == 8 || answer["code"] == 14,

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use raftkv_api::{Action, ActionResult, Instruction, KeyRange, Outcome, Request, Transaction};
-use raftkv_health::ProblemKind;
+use raftkv_health::{Problem, ProblemKind};
 
 use super::{Behaviour, Call};
 use crate::checkers::bulk::{BULK_PREFIX, BulkEffect};
@@ -46,6 +46,16 @@ fn is_store_reported_full(world: &mut World) -> bool {
     problems.any(|problem| matches!(problem.kind(), NoSpace | DataNearLimit | HistoryNearLimit | MemoryNearlyFull))
 }
 
+/// Then no node can fetch that part, and only a trim ends the problem.
+fn have_all_lost_history(world: &mut World) -> bool {
+    let is_loss = |problem: &Problem| problem.kind() == ProblemKind::HistoryLost;
+    world
+        .nodes
+        .iter_mut()
+        .filter_map(Node::running)
+        .all(|running| running.replica().known_problems().iter().any(is_loss))
+}
+
 impl Behaviour for Filler {
     fn request(&mut self, world: &mut World) -> Request {
         let (plan, keys) = (&world.plan, world.checks.bulk.key_count());
@@ -78,7 +88,11 @@ impl Behaviour for Filler {
     }
 
     fn has_work(&self, world: &mut World) -> bool {
-        if world.faults_are_on { world.has_its_users() } else { is_store_reported_full(world) }
+        if world.faults_are_on {
+            world.has_its_users()
+        } else {
+            is_store_reported_full(world) || have_all_lost_history(world)
+        }
     }
 
     fn certificate(&self) -> Option<&'static str> {

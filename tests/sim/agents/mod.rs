@@ -203,12 +203,16 @@ impl Agent {
     fn on_answer(&mut self, world: &mut World, answer: &Answer) -> Verdict {
         let (who, call) = (self.who, self.call.take().expect("a node answers each request once"));
         world.trace.note(world.now, 0, Kind::Answer, who as u64, format_args!("agent {who}: {answer:?}"));
-        let has_certificate = self.behaviour.certificate().is_some();
+        let certificate = self.behaviour.certificate();
+        let has_rate_limit = certificate == Some(AGENTS_USER) && world.plan.requests_per_second.is_some();
+        let has_outside_reason = |code| match certificate {
+            _ if code == ErrorCode::RateLimited => has_rate_limit,
+            Some(_) => world.is_about_cluster_with_certificate(code),
+            None => is_about_cluster(code),
+        };
         match *answer {
             Err(ErrorCode::OutcomeUnknown) => self.retry_later(world),
-            Err(code)
-                if is_about_cluster(code) || (has_certificate && world.is_about_cluster_with_certificate(code)) =>
-            {
+            Err(code) if has_outside_reason(code) => {
                 if code == ErrorCode::NoSpace {
                     world.on_no_space(&call.request, call.sent_at)?;
                     self.behaviour.on_no_space();

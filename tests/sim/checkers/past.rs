@@ -1,5 +1,6 @@
 //! A read of a past revision finds the model's state at that revision. Only a committed trim makes a revision
-//! unreadable, a damaged or full disk that costs a node its history files, or a shortage of memory. A crash or an install alone loses no history.
+//! unreadable, a damaged or full disk that costs a node its history files, or a shortage of memory. A crash or an install alone loses no
+//! history, with one exception: to save memory, a start anticipates the trims in its log, and one of them may never be committed.
 
 use raftkv_api::{ErrorCode, Request};
 use raftkv_base::Revision;

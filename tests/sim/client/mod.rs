@@ -395,7 +395,7 @@ impl World {
         );
         // This node may be no member. The client goes to another one.
         let is_last = self.clients[who].asked.is_empty();
-        let is_lost = answer == Err(ErrorCode::NoLeader) && is_last && self.has_operator();
+        let is_lost = answer == Err(ErrorCode::NoLeader) && is_last && self.may_change_members();
         if answer == Err(ErrorCode::NoSpace) {
             self.on_no_space(&asked.request, asked.at)?;
         }
@@ -465,7 +465,7 @@ impl World {
                 return Ok(());
             }
         }
-        if self.phase == Phase::Liveness && asked.is_write() {
+        if matches!(self.phase, Phase::Liveness | Phase::Healing) && asked.is_write() {
             self.clients[who].is_content = true;
         }
         self.history.complete(id, self.now, recorded_outcome(outcome), revision);

@@ -5,7 +5,7 @@
 use bytes::BytesMut;
 use raftkv_api::{IfNotLeading, MemberList, Outcome, Request, Status, StoredData};
 use raftkv_base::{LogIndex, NodeId, Role};
-use raftkv_health::check::{Answers, AskedNode, Fault as CheckFault, StorageAnswer};
+use raftkv_health::check::{Answers, AskedNode, CheckFault, StorageAnswer};
 
 use super::Parcel;
 use crate::agents::FIRST_AGENT;
@@ -179,8 +179,11 @@ impl World {
         if let Some(process) =
             self.processes_without_vote().iter().find(|process| self.monitor.without_vote.contains(process))
         {
-            ensure("status --check fails while a voter lacks its vote", !faults.is_empty(), || {
-                format!("all nodes are well, although node {} runs without its directory", process.at + 1)
+            // The member that never starts would fail each check.
+            let has_fault =
+                faults.iter().any(|fault| fault.node.is_none_or(|id| Some(slot_of(id)) != self.plan.unstarted));
+            ensure("status --check fails while a voter lacks its vote", has_fault, || {
+                format!("all started nodes are well, although node {} runs without its directory", process.at + 1)
             })?;
             self.tally.count(Fault::CheckFailedWithoutVote);
         }

@@ -1,6 +1,6 @@
 //! The refusals whose reason lies outside the model of the store.
 
-use raftkv_api::{ErrorCode, Operation, Request};
+use raftkv_api::{ErrorCode, LeaseCommand, Operation, Request};
 use raftkv_health::{Problem, QuotaUse};
 
 use crate::checkers::Verdict;
@@ -12,7 +12,7 @@ use crate::world::{Time, World};
 /// Whether the state of the cluster is the reason for this error. The model must explain all other errors.
 pub fn is_about_cluster(code: ErrorCode) -> bool {
     use ErrorCode::*;
-    matches!(code, NoLeader | NotLeader | Busy | Timeout | NoSpace | ShuttingDown | UpgradeNeeded | RateLimited)
+    matches!(code, NoLeader | NotLeader | Busy | Timeout | NoSpace | ShuttingDown | UpgradeNeeded)
 }
 
 fn only_deletes(request: &Request) -> bool {
@@ -21,6 +21,7 @@ fn only_deletes(request: &Request) -> bool {
         Request::Write(operation) => is_delete(operation),
         Request::Writes(operations) => operations.iter().all(is_delete),
         Request::Transaction(transaction) => transaction.lone_range_delete().is_some(),
+        Request::Lease(command) => matches!(command, LeaseCommand::End(_)),
         _ => false,
     }
 }

@@ -31,7 +31,7 @@ use raftkv_workers::event_sink::EventSink;
 
 use super::super::chance::Chance;
 use super::super::faults::Fault;
-use super::super::nemesis::{DRIFT_PPM, Healing, across};
+use super::super::nemesis::{DRIFT_PPM, FaultEnd, across};
 use super::super::node::Actor;
 use super::super::plan::{MILLI, Nemesis, SECOND};
 use super::super::trace::Kind;
@@ -229,7 +229,7 @@ impl World {
     fn let_late_promises_through(&mut self) {
         let [leader, first, second] = self.lease_cast();
         for from in [first, second] {
-            self.schedule(0, Event::Heal(Box::new(Healing::Unclog { from, to: leader })));
+            self.schedule(0, Event::Heal(Box::new(FaultEnd::Unclog { from, to: leader })));
         }
         self.stage_in(3, 5 * MILLI);
     }

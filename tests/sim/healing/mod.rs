@@ -1,8 +1,8 @@
 //! The last phase of a run: all members run again while the clients go on writing, and the whole cluster must heal.
 //!
-//! The cluster is *whole* if each member has caught up, each voter votes, and the feature level is the highest that the versions and
-//! the holds allow. It must be whole, and pass `status --check`, within [`HEALING_MAX`]. If a fault does not end by itself, a node must
-//! report it. The operator then takes the next step of that problem, and the time begins again.
+//! The cluster is *whole* if each client has written, each member has caught up, each voter votes, and the feature level is the highest
+//! that the versions and the holds allow. It must be whole, and pass `status --check`, within [`HEALING_MAX`]. If a fault does not end by
+//! itself, a node must report it. The operator then takes the next step of that problem, and the time begins again.
 //!
 //! | file | content |
 //! |---|---|
@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_base::{LogIndex, Members, Role};
 use raftkv_health::ProblemKind;
-use raftkv_health::check::Fault as CheckFault;
+use raftkv_health::check::CheckFault;
 
 use self::safe_stop::SafeStop;
 use crate::checkers::{Verdict, Violation, ensure};
@@ -61,6 +61,7 @@ impl World {
             }
             self.start(at);
         }
+        self.clients.iter_mut().for_each(|client| client.is_content = false);
         self.start_monitor(SECOND);
         (0..self.plan.clients).try_for_each(|who| self.connect_anew(who))
     }
@@ -113,6 +114,10 @@ impl World {
             Some(ProblemKind::Unreachable) => fault.node.map(slot_of) == self.plan.unstarted,
             // A leader reports this until its term ends.
             Some(ProblemKind::WritesMayBeLost) => self.tally.times(Fault::Damaged) > 0,
+            // Unlike TCP, the simulated network may deliver a follower's refusal after its later acknowledgement.
+            Some(ProblemKind::OldDirectory) => {
+                [Fault::Delayed, Fault::Reordered, Fault::Repeated].iter().any(|fault| self.tally.times(*fault) > 0)
+            }
             _ => false,
         };
         findings.faults.iter().filter(|fault| !is_expected(fault)).collect()
@@ -123,6 +128,9 @@ impl World {
         let (members, slots) = (self.committed_members().clone(), self.started_members());
         if members.is_joint() || !self.healing.adding.is_empty() {
             return Some("a change of the members is not complete".to_string());
+        }
+        if let Some(who) = self.clients.iter().position(|client| !client.is_content) {
+            return Some(format!("client {who} has written nothing"));
         }
         for &at in &slots {
             let (id, has_seat, is_wrong) = (self.nodes[at].id, self.has_seat(at, &members), self.nodes[at].is_wrong);

@@ -1,4 +1,6 @@
-//! The operator takes the next step of each problem that will not end by itself. It acts only on what the nodes report.
+//! The operator takes the next step of each problem that will not end by itself. Only a node's report makes it act.
+//!
+//! The kind of the problem names the step. For details, such as whether the old directory still exists, it asks the simulated world.
 //!
 //! | report | step |
 //! |---|---|
@@ -141,6 +143,11 @@ impl World {
             }
             self.healing.removing.remove(&at);
             self.clear_slot(at);
+            // The member that never starts may have the last place for a voter.
+            let members = self.committed_members();
+            if members.voters.len() + members.joining.len() >= CLUSTER_MEMBERS_MAX {
+                self.healing.adding.remove(&at);
+            }
             if self.healing.adding.contains(&at) {
                 self.start(at);
             }

@@ -1,6 +1,6 @@
 //! If `--safe-to-stop` agrees and nothing else fails, the stop costs no quorum.
 //!
-//! Half of the runs stop one voter as soon as the production code agrees, which is often before the cluster is whole. The others
+//! Up to half of the runs stop one voter as soon as the production code agrees, which is often before the cluster is whole. The others
 //! must then commit a new entry without it.
 
 use raftkv_api::MemberRole;
@@ -17,6 +17,7 @@ use crate::plan::SECOND;
 use crate::trace::Kind;
 use crate::world::{Time, World};
 
+const STOP_WITHIN: Time = 30 * SECOND;
 const COMMIT_WITHIN: Time = 30 * SECOND;
 
 #[derive(Clone, Copy, Default)]
@@ -26,6 +27,7 @@ pub enum SafeStop {
     Wanted,
     Stopping {
         at: usize,
+        deadline: Time,
     },
     /// The node was down when the longest log ended at `last`.
     Stopped {
@@ -42,8 +44,12 @@ impl World {
         self.healing.safe_stop = match self.healing.safe_stop {
             SafeStop::Undecided if self.random.below(2) == 0 => SafeStop::Over,
             SafeStop::Undecided | SafeStop::Wanted => self.maybe_stop(findings),
-            SafeStop::Stopping { at } if !self.nodes[at].is_up() => {
+            SafeStop::Stopping { at, .. } if !self.nodes[at].is_up() => {
                 SafeStop::Stopped { at, last: self.checks.matching.last_index(), deadline: self.now + COMMIT_WITHIN }
+            }
+            SafeStop::Stopping { at, deadline } if self.now >= deadline => {
+                let what = format!("node {} still runs; {}", at + 1, self.describe_nodes());
+                return Err(Violation { property: "a clean stop ends", what });
             }
             SafeStop::Stopped { at, last, .. } if self.checks.commit.last() > last => {
                 self.tally.count(Fault::SafeStop);
@@ -77,6 +83,6 @@ impl World {
         self.trace.note(self.now, at + 1, Kind::Kill, 3, format_args!("is safe to stop"));
         self.nodes[at].is_absent = true;
         self.tell_consensus(at, ConsensusEvent::Stop);
-        SafeStop::Stopping { at }
+        SafeStop::Stopping { at, deadline: self.now + STOP_WITHIN }
     }
 }

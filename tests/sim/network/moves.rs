@@ -14,7 +14,7 @@ use super::super::world::World;
 impl World {
     /// Only an operator changes the URLs of a named member.
     pub fn may_move(&self, at: usize) -> bool {
-        !self.plan.named[at] && (at > 0 || !self.plan.has_anchor)
+        !self.plan.named[at] && (at > 0 || !self.plan.first_node_stays)
     }
 
     /// Stops some nodes at once, and starts them at new addresses, or at each other's.

@@ -8,7 +8,7 @@ use raftkv_workers::host::memory_gauge::MemoryGauge;
 
 use crate::chance::Chance;
 use crate::faults::Fault;
-use crate::nemesis::Healing;
+use crate::nemesis::FaultEnd;
 use crate::plan::SECOND;
 use crate::world::World;
 
@@ -26,13 +26,15 @@ pub struct MemoryFigures {
     pub limit_bytes: u64,
     /// The data and the stored history.
     pub state_bytes: u64,
+    /// The state at the node's last sample, and all growth since. A node does not count on memory that it has freed since then.
+    pub touched_bytes: u64,
     /// Buffers fill the memory up to this share of the limit, in percent.
     pub filled_percent: u64,
 }
 
 impl ModelledMemory {
     pub fn new(limit_bytes: u64) -> ModelledMemory {
-        ModelledMemory(Mutex::new(MemoryFigures { limit_bytes, state_bytes: 0, filled_percent: 0 }))
+        ModelledMemory(Mutex::new(MemoryFigures { limit_bytes, state_bytes: 0, touched_bytes: 0, filled_percent: 0 }))
     }
 
     pub fn change<T>(&self, change: impl FnOnce(&mut MemoryFigures) -> T) -> T {
@@ -56,8 +58,9 @@ impl MemoryGauge for ModelledMemory {
     }
 
     fn resident_bytes(&self) -> Option<u64> {
-        let MemoryFigures { limit_bytes, state_bytes, filled_percent } = *self.0.lock();
-        Some(state_bytes.max(limit_bytes / 100 * filled_percent))
+        let mut figures = self.0.lock();
+        figures.touched_bytes = figures.state_bytes;
+        Some(figures.state_bytes.max(figures.limit_bytes / 100 * figures.filled_percent))
     }
 }
 
@@ -79,6 +82,6 @@ impl World {
         self.checks.refusals.on_memory_short(self.now + lasts);
         self.checks.past.on_memory_short();
         self.tally.count(Fault::MemoryShort);
-        self.heal_after(lasts, Healing::BuffersFreed { at });
+        self.heal_after(lasts, FaultEnd::BuffersFreed { at });
     }
 }

@@ -84,6 +84,8 @@ pub struct Node {
     pub lost: BTreeSet<(LogIndex, Term)>,
     /// The state in memory has a wrong value, or a snapshot had it.
     pub is_wrong: bool,
+    /// The last state of a node that may be wrong. A leader applies each entry first, so only a later turn can show that it is right.
+    pub doubted_state: Option<(LogIndex, u64)>,
     /// A part of the state changes in memory just before the next snapshot, and its digest does not.
     pub spoils_snapshot: bool,
     /// The data directory was emptied, so this node counts in no quorum.
@@ -174,6 +176,7 @@ impl Node {
             is_damaged: false,
             lost: BTreeSet::new(),
             is_wrong: false,
+            doubted_state: None,
             spoils_snapshot: false,
             is_wiped: false,
             stalled_until: 0,

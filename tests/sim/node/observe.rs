@@ -14,8 +14,8 @@ use super::super::trace::Kind;
 use super::super::world::World;
 use super::{ProcessState, Seen};
 
-/// Below this share of its memory, not even a large delete makes a node evict history.
-const EVICTION_PERCENT_MIN: u64 = 60;
+/// A node evicts no history if it would stay below this share of its memory, even with a delete that copies all data into the history.
+const EVICTION_PERCENT_MIN: u64 = 75;
 
 impl World {
     /// Checks the entries that consensus has just handed to the wal.
@@ -53,14 +53,14 @@ impl World {
     }
 
     /// Compares the node with everything that the checkers know.
-    pub(super) fn observe(&mut self, at: usize) -> Verdict {
+    pub(super) fn observe(&mut self, at: usize, has_ended: bool) -> Verdict {
         let node = &mut self.nodes[at];
         let ProcessState::Up(running) = &mut node.process_state else { return Ok(()) };
         let replica = running.actors.consensus.replica();
         let view = replica.view();
         let (id, seen) = (replica.id(), running.seen);
-        // Nobody may see the state in the middle of a long command.
-        let is_settled = replica.store().is_settled();
+        // Nobody may see the state in the middle of a long command. A node that ends finishes that command, and does not count its entry.
+        let is_settled = replica.store().is_settled() && !has_ended;
         let (applied, start) = (if is_settled { replica.applied() } else { seen.applied }, replica.log_start().index);
         if !is_settled && self.checks.bulk.is_delete(replica.applied().next()) {
             self.tally.count(Fault::DeletedInSlices);
@@ -101,7 +101,11 @@ impl World {
             let digest = state::digest(replica, keys);
             if node.is_wrong || self.checks.states.wrong_snapshots.contains(&applied) {
                 let was_wrong = node.is_wrong;
-                node.is_wrong = !self.checks.states.is_known(applied, digest);
+                let states = &self.checks.states;
+                let was_right = node.doubted_state.is_some_and(|(applied, digest)| states.is_known(applied, digest));
+                let is_right = was_right && !states.wrong_snapshots.contains(&applied);
+                node.is_wrong = !is_right && !states.is_known(applied, digest);
+                node.doubted_state = node.is_wrong.then_some((applied, digest));
                 self.tally.add(Fault::StateRepaired, u64::from(was_wrong && !node.is_wrong));
             } else {
                 self.checks.states.on_applied(id, applied, digest)?;
@@ -154,11 +158,12 @@ impl World {
         let store = replica.store();
         let (data_bytes, history) = (store.view().bytes(), store.view().history());
         let state_bytes = data_bytes + history.map_or(0, |history| history.stored_bytes());
-        let limit_bytes = node.memory.change(|figures| {
+        let (limit_bytes, touched_bytes) = node.memory.change(|figures| {
+            figures.touched_bytes += state_bytes.saturating_sub(figures.state_bytes);
             figures.state_bytes = state_bytes;
-            figures.limit_bytes
+            (figures.limit_bytes, figures.touched_bytes)
         });
-        if state_bytes + replica.log_bytes().0 as u64 >= limit_bytes / 100 * EVICTION_PERCENT_MIN {
+        if touched_bytes + data_bytes + replica.log_bytes().0 as u64 >= limit_bytes / 100 * EVICTION_PERCENT_MIN {
             self.checks.past.on_memory_short();
         }
         if running.seen.role == Role::Leader {

@@ -7,7 +7,7 @@ use raftkv_api::access::Secret;
 use raftkv_api::release::UpgradeHold;
 use raftkv_base::limits::{CHANGE_METADATA_LEVEL, CLUSTER_MEMBERS_MAX, PROMISE_MAX};
 use raftkv_base::url::{Scheme, Url};
-use raftkv_base::{ClusterId, InstanceId, Member, MemberProfile, Members, NodeId, OptionNames, Random};
+use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, MemberProfile, Members, NodeId, OptionNames, Random};
 use raftkv_disk::{DataDir, Pace};
 use raftkv_net::NetLimits;
 use raftkv_replica::limits::REJOIN_SILENCE_MIN;
@@ -94,8 +94,12 @@ impl World {
             peers_awaited: PEERS_AWAITED,
             access: AccessSettings {
                 secret: Secret::new(seed.to_be_bytes()),
+                rescue_password: None,
                 certifies_peers: true,
-                ..Default::default()
+                unverified_peers: Default::default(),
+                certifies_users: false,
+                audit: Default::default(),
+                audited_last: LogIndex::ZERO,
             },
             logins: RequiredLogins::Never,
         }
@@ -111,7 +115,9 @@ impl World {
     pub(super) fn peers_in_options(&self, at: usize) -> Vec<(NodeId, Arc<str>)> {
         let others = self.nodes[..self.plan.nodes].iter().filter(|other| other.id != self.nodes[at].id);
         others
-            .map(|other| (other.id, if self.plan.has_anchor { other.addresses[0].clone() } else { other.address() }))
+            .map(|other| {
+                (other.id, if self.plan.first_node_stays { other.addresses[0].clone() } else { other.address() })
+            })
             .collect()
     }
 

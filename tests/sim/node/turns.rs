@@ -124,13 +124,18 @@ impl World {
             self.checks.late.on_keep_alive(self.now, id, &self.checks.model.lifetimes);
         }
         self.observe_queued(at)?;
-        self.observe(at)?;
+        self.observe(at, matches!(after, AfterTurn::End(_)))?;
         match after {
             AfterTurn::Another => Ok(()),
             AfterTurn::Abandoned => unreachable!("a simulated thread is never abandoned"),
             AfterTurn::End(End::Stopped) => {
                 self.tally.count(Fault::StoppedCleanly);
                 self.end(at, "stopped");
+                Ok(())
+            }
+            // A node that replays its log or has no vote stops before its memory runs out.
+            AfterTurn::End(End::Io(why)) if self.checks.refusals.has_short_memory(self.now) => {
+                self.end(at, &why);
                 Ok(())
             }
             AfterTurn::End(end) => Err(Violation {

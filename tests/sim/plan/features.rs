@@ -130,7 +130,7 @@ impl Plan {
             distant: Some(DistantNode { at: random.index(self.nodes), delay: random.within(50, 250) * MILLI }),
             client_timeout: 4 * SECOND,
             request_timeout: Duration::from_secs(3),
-            window_bytes_max: if self.memory_bytes_min.is_some() { SMALL_WINDOW_BYTES } else { WINDOW_BYTES_MAX },
+            window_bytes_max: WINDOW_BYTES_MAX,
             window_messages_max: WINDOW_MESSAGES_MAX,
             ..self
         }
@@ -154,8 +154,8 @@ impl Plan {
     }
 
     fn with_moves(self, _: &mut Random) -> Plan {
-        let has_anchor = self.changes.is_none() && self.damages == Damages::None && !self.has(TwoProcesses);
-        Plan { has_anchor, ..self.recurring(Nemesis::Move) }
+        let first_node_stays = self.changes.is_none() && self.damages == Damages::None && !self.has(TwoProcesses);
+        Plan { first_node_stays, ..self.recurring(Nemesis::Move) }
     }
 
     /// Some founders begin with an older program. It knows the settings of the other features, but may lack their requests.
@@ -202,7 +202,9 @@ impl Plan {
     }
 
     fn with_little_memory(self, random: &mut Random) -> Plan {
-        let plan = self.with_small_log().recurring(Nemesis::ResizeMemory).recurring(Nemesis::FillMemory);
+        let plan = self.with_small_log().recurring(Nemesis::ResizeMemory);
+        // Full buffers are a reason for nearly any refusal, so the other seeds test whether a write clearly fits.
+        let plan = if random.below(2) == 0 { plan.recurring(Nemesis::FillMemory) } else { plan };
         let window_bytes_max = plan.window_bytes_max.min(SMALL_WINDOW_BYTES);
         Plan { memory_bytes_min: Some(random.within(256, 384) * KIB), window_bytes_max, ..plan }
     }

@@ -274,14 +274,14 @@ pub struct Plan {
     pub unstarted: Option<usize>,
     pub distant: Option<DistantNode>,
     /// No operator tells a node of a move. So the first node stays where it is, and the others find each other through it.
-    pub has_anchor: bool,
+    pub first_node_stays: bool,
     /// The least memory that a node ever has. `None`: the memory is ample.
     pub memory_bytes_min: Option<u64>,
     /// `Some`: the history stays until a compaction, as in etcd.
     pub retention: Option<RetentionPolicy>,
     /// `None`: the usual limit, which no run reaches.
     pub sessions_max: Option<u64>,
-    /// The rate limit of the user as whom the agents log in.
+    /// The rate limit of the user that the agents' certificates name.
     pub requests_per_second: Option<u64>,
     /// For each node.
     pub histories: Vec<HistoryBudget>,

@@ -66,7 +66,7 @@ impl Plan {
             named: Vec::new(),
             unstarted: None,
             distant: None,
-            has_anchor: false,
+            first_node_stays: false,
             memory_bytes_min: None,
             retention: None,
             sessions_max: None,

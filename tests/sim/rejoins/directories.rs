@@ -127,7 +127,7 @@ impl World {
     }
 
     pub(super) fn may_lose_volume(&self, at: usize) -> bool {
-        (at > 0 || !self.plan.has_anchor) && self.is_log_elsewhere(at)
+        (at > 0 || !self.plan.first_node_stays) && self.is_log_elsewhere(at)
     }
 
     /// Whether another member runs on a directory with a log. If all directories are empty, the nodes rightly form a new cluster.

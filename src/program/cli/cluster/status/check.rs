@@ -6,7 +6,7 @@ use raftkv_api::health::ProblemReport;
 use raftkv_api::{ErrorCode, MemberList, Status, StoredData};
 use raftkv_base::{LogIndex, NodeId, counted};
 use raftkv_client::{Client, ClusterStatus, Deadline, Error, Leading};
-use raftkv_health::check::{Answers, AskedNode, Fault, StorageAnswer};
+use raftkv_health::check::{Answers, AskedNode, CheckFault, StorageAnswer};
 use serde_json::{Value, json};
 
 use super::{CATCH_UP, LOOK_AGAIN, login_refusal, members, storage, verdict};
@@ -51,7 +51,7 @@ pub fn run(server: &ServerArgs, patience: Patience) -> Exit {
 }
 
 /// Asks again while nodes only lag. The goal stays the first round's commit index, because under load no node ever has the latest entry.
-fn await_catch_up(client: &mut Client, timeout_at: Instant) -> (Round, Vec<Fault>) {
+fn await_catch_up(client: &mut Client, timeout_at: Instant) -> (Round, Vec<CheckFault>) {
     let until = timeout_at.min(Instant::now() + CATCH_UP);
     let mut goal = None;
     loop {
@@ -64,9 +64,9 @@ fn await_catch_up(client: &mut Client, timeout_at: Instant) -> (Round, Vec<Fault
     }
 }
 
-fn print(round: &Round, faults: &[Fault], server: &ServerArgs) -> Exit {
+fn print(round: &Round, faults: &[CheckFault], server: &ServerArgs) -> Exit {
     if server.answers.json {
-        let reason = |Fault { node, problem }: &Fault| {
+        let reason = |CheckFault { node, problem }: &CheckFault| {
             let ProblemReport { code, message, next_step, .. } = problem;
             json!({ "node": node.map(NodeId::get), "code": code, "reason": message, "next_step": next_step })
         };
@@ -77,7 +77,7 @@ fn print(round: &Round, faults: &[Fault], server: &ServerArgs) -> Exit {
     if faults.is_empty() {
         return emit(format!("{} well\n", counted(round.statuses().count() as u64, "node is", "nodes are")).as_bytes());
     }
-    for Fault { node, problem } in faults {
+    for CheckFault { node, problem } in faults {
         complain(&node.map_or(problem.message.clone(), |node| format!("node {node}: {}", problem.message)));
     }
     Exit::Done
@@ -108,7 +108,7 @@ impl Round {
     }
 
     /// Each node must have applied the log up to `goal`.
-    fn faults(&self, goal: LogIndex) -> Vec<Fault> {
+    fn faults(&self, goal: LogIndex) -> Vec<CheckFault> {
         let nodes = self.cluster_status.nodes.iter().zip(&self.storage).map(|(seen, storage)| AskedNode {
             id: seen.id,
             address: &seen.address,
