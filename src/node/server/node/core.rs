@@ -45,7 +45,7 @@ pub struct CoreParts {
     pub data_dir: DataDir,
     /// See [`raftkv_raft::Config::bootstrap`].
     pub bootstrap: Members,
-    /// Must differ between the starts of a node: see [`ReplicaConfig::raft`].
+    /// Must differ between the starts of a node: see [`raftkv_replica::ReplicaConfig::raft`].
     pub seed: u64,
     /// The data is lost when the node ends. The core then has no wal thread, which triples the rate of writes compared
     /// with a log on a disk in memory.
