@@ -116,14 +116,3 @@ fn an_unknown_version_stops_the_start_and_leaves_no_directory() {
     assert_eq!(cluster.log(1).matches("the known versions are 0.3.1, 0.3.2, 0.3.3").count(), 3, "{}", cluster.log(1));
     assert!(!cluster.data_dir(1).exists());
 }
-
-#[test]
-fn a_misspelt_variable_stops_the_start_and_the_option_gets_a_warning() {
-    let site = Site::prepare(1);
-    for name in ["RAFTKV_NODE_COMPATIBLE_WIHT", "RAFTKV_COMPATIBLE_WITH", "RAFTKV_ETCD_COMPATIBLE_WITH"] {
-        let script = format!("export {name}=0.3.2; raftkv config check --id 1");
-        site.expect(&script, 10, "name it RAFTKV_NODE_COMPATIBLE_WITH");
-    }
-    let script = "echo 'compatible-with = \"0.3.2\"' >node.toml; raftkv config check --id 1 --config node.toml";
-    site.expect(script, 0, "older versions refuse compatible-with");
-}

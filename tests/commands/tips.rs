@@ -232,37 +232,8 @@ fn a_suggested_change_of_rights_leaves_the_same_users_and_roles() {
 }
 
 #[test]
-fn the_tip_says_that_the_locks_are_separate_as_they_are() {
+fn the_locks_are_separate_from_etcdctls_as_the_tip_says() {
     let Some(site) = start() else { return };
-    for line in ["lock job", "lock job echo mine", "lock job -w json -- echo", "LOCK job -- echo", "elect job me"] {
-        site.expect(&format!("raftkv {line}"), 2, "separate from");
-    }
     let etcdctl = Program::Etcdctl.command(&site);
     site.expect(&format!("{etcdctl} lock job -- \"$RAFTKV\" lock --wait 0s job -- echo inside"), 0, "inside");
-}
-
-#[test]
-fn each_command_that_takes_a_lease_names_the_decimal_form_of_a_hexadecimal_id() {
-    let site = Site::prepare(1).start(&[]);
-    for (id, decimal) in
-        [("1f", 31), ("ff", 255), ("0000000000000010", 16), ("694d71ddacfda227", 0x694d_71dd_acfd_a227_u64)]
-    {
-        let advice = format!("in decimal: {decimal}");
-        for command in ["lease end", "lease revoke", "lease keep", "lease show", "put k v --lease"] {
-            site.expect(&format!("raftkv {command} {id}"), 2, &advice);
-        }
-        for line in [format!("LEASE END {id}"), format!("LEASE {id} PUT k v")] {
-            site.expect(&format!("echo {line} | raftkv client"), 1, &advice);
-        }
-    }
-}
-
-#[test]
-fn the_parser_offers_no_similar_name_with_another_meaning() {
-    let site = Site::prepare(1);
-    for line in ["put k v --if-not-exists", "lease renew 7", "member replace 2", "restart"] {
-        assert!(!site.expect(&format!("raftkv {line}"), 2, "error").contains("similar"), "{line}");
-    }
-    site.expect("raftkv get k --revison 4", 2, "a similar argument exists: '--revision'");
-    site.expect("raftkv lease grnat 4s", 2, "a similar subcommand exists: 'grant'");
 }

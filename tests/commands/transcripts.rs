@@ -40,14 +40,20 @@ impl goldenscript::Runner for Transcript {
             return Err(format!("a failed command has printed this:\n{printed}").into());
         }
         let output = errors + &String::from_iter(printed.lines().map(|line| format!("stdout: {line}\n")));
-        let folder = site.cluster.directory.path().display().to_string();
-        let output = output.replace(&site.cluster.address(1), "$NODE").replace(&folder, "$PWD");
+        let mut output = output.replace(&site.cluster.address(1), "$NODE");
+        // Some messages resolve the symbolic links in a path.
+        let folder = site.cluster.directory.path();
+        for form in [&folder.canonicalize()?, folder] {
+            output = output.replace(&form.display().to_string(), "$PWD");
+        }
         if status.to_string() != expected {
             return Err(format!("the exit status is {status}, not {expected}:\n{output}").into());
         }
         if SECRETS.iter().any(|secret| output.contains(secret)) {
             return Err(format!("the output has a secret:\n{output}").into());
         }
+        // A raw carriage return is invisible in the file, and lost at the end of a line.
+        let output = output.replace('\r', "<CR>");
         // An empty line would end the block.
         Ok(Vec::from_iter(output.lines().filter(|line| !line.trim().is_empty())).join("\n"))
     }
@@ -87,14 +93,24 @@ macro_rules! transcripts {
 }
 
 transcripts! {
+    certificates
+    command_files
     configuration_faults
     configuration_formats
+    diff_mistakes
+    doubtful_input
+    doubtful_options
+    doubtful_rights
     habits
+    inspect_paths
+    invisible_characters
+    lease_ids
     member_addresses
     member_commands
     misspelled_variables
     server_addresses
     shell_syntax_for_clients
     shell_syntax_for_nodes
+    user_mistakes
     wrong_arguments
 }

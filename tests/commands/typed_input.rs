@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::common::commands::{run, succeed, text};
+use crate::common::commands::succeed;
 use crate::common::terminal::Terminal;
 use crate::common::{Processes, RAFTKV, has, skip};
 
@@ -59,24 +59,4 @@ fn a_line_that_the_terminal_has_truncated_is_refused() {
     cluster.signal(1, Signal::CONT);
     terminal.expect("OK");
     assert_eq!(stored_bytes(&cluster, "long"), 6000);
-}
-
-#[test]
-fn etcdctls_blocks_and_an_empty_first_key_get_a_warning_and_still_run() {
-    let cluster = Processes::start(1);
-    let blocks = "an empty line begins no other branch";
-    let empty = "the first key of the range is empty";
-    for (arguments, input, printed, warning) in [
-        (&["txn"][..], "\nput a 1\n\nput a 2\n\n", "committed\nOK\nOK\nEND\n", blocks),
-        (&["txn"], "\nput a 1 --lease=12\n\n\n", "committed\nOK\nEND\n", "a put has no flags"),
-        (&["delete", "", "--before", "b"], "", "1\n", empty),
-        (&["txn"], "PUT a 1\nRANGE DELETE \"\" b\n", "committed\nOK\n1\nEND\n", empty),
-        (&["client"], "PUT a 1\nRANGE DELETE \"\" b\n", "OK\n1\n", empty),
-    ] {
-        let output = run(&cluster, arguments, input);
-        assert_eq!((output.status.code(), text(&output.stdout)), (Some(0), printed), "{output:?}");
-        assert!(text(&output.stderr).contains(warning), "{output:?}");
-    }
-    succeed(&cluster, &["txn"], "IF ABSENT a\n\nPUT a 1\n\nELSE\nGET a\n");
-    succeed(&cluster, &["delete", "a", "--before", "b"], "");
 }

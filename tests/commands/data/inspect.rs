@@ -1,6 +1,6 @@
 //! `raftkv inspect` on real directories: what it prints, what it refuses, and that it leaves no trace.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -210,41 +210,6 @@ fn a_running_node_is_left_alone_and_named() {
     let text = printed(&run(&cluster.data_dir(1), &["--entries", "--show-data"]), 0);
     assert!(text.contains("\n  PUT greeting hello\n"), "{text}");
     cluster.start_all();
-}
-
-#[test]
-fn a_wrong_path_gets_the_right_command() {
-    let directory = golden(FORMAT_3);
-    let (node, other) = (directory.path(), tempfile::tempdir().unwrap());
-    let other = other.path();
-    let itself = format!("raftkv inspect {}", node.canonicalize().unwrap().display());
-    let segment = node.join("wal/0000000000000006.seg");
-    fs::create_dir(other.join("empty")).unwrap();
-    fs::create_dir(other.join("foreign")).unwrap();
-    fs::write(other.join("foreign/letter.txt"), "dear").unwrap();
-    fs::write(other.join("image"), b"raftkvBK and more").unwrap();
-    fs::write(other.join("encrypted"), b"raftkvEN and more").unwrap();
-    fs::write(other.join("letter.txt"), "dear").unwrap();
-    fs::copy(&segment, other.join("alone.seg")).unwrap();
-    for (path, advice) in [
-        (segment, &itself[..]),
-        (node.join("snapshot"), &itself),
-        (node.join("identity"), &itself),
-        (other.join("alone.seg"), "needs the whole directory"),
-        (other.join("image"), "raftkv verify"),
-        (other.join("encrypted"), "raftkv verify"),
-        (other.join("letter.txt"), "name the data directory"),
-        (other.join("empty"), "is empty"),
-        (other.join("foreign"), "letter.txt"),
-        (other.join("nothing"), "No such file"),
-    ] {
-        let said = printed(&run(&path, &[]), 2);
-        assert!(said.contains(advice), "{}: {said}", path.display());
-    }
-    fs::create_dir(other.join("nodes")).unwrap();
-    expand(FORMAT_2, &other.join("nodes/node1"));
-    assert!(printed(&run(&other.join("nodes"), &[]), 2).contains("name one of them: node1"));
-    File::open(node.join("lock")).expect_err("nothing is made");
 }
 
 #[test]

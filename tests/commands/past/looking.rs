@@ -97,11 +97,5 @@ fn a_diff_takes_revisions_durations_and_local_dates() {
     let old = json!({ "value": "1", "expires": false, "lease": null });
     assert_eq!(deleted, [json!({ "key": "p/deleted", "change": "deleted", "old": old, "new": null })]);
 
-    assert_has(&expect(&cluster, "diff p/* --from 4", 0), &["* is no wildcard"]);
-    assert_has(&expect(&cluster, "diff p/ --from 2026-01-24 18:30", 2), &["put quotes around a date"]);
-    assert_has(&expect(&cluster, "revert p/ --from 4", 2), &["use '--to"]);
-    assert_has(&expect(&cluster, "diff p/ --from 9999", 1), &["revision_future"]);
-    assert_has(&expect(&cluster, "diff p/ --from soon", 2), &["a duration such as 10m"]);
     assert_has(&expect(&cluster, "diff p/ --from 2999-01-01", 2), &["in the future"]);
-    assert_has(&expect(&cluster, "diff p/ --from 1 --key-file key", 2), &["only decrypt the backup"]);
 }

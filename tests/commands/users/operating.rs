@@ -186,5 +186,4 @@ fn a_client_that_has_or_gets_no_certificate_learns_the_way_out() {
     ] {
         site.expect(command, status, "--tls-mode login");
     }
-    site.expect("raftkv certs add-user certs jürgen", 2, "only names in ASCII; give this user a password or a token");
 }

@@ -55,6 +55,4 @@ fn a_user_sees_its_rights_with_a_secret_from_the_file_of_a_variable() {
         let output = shell.run("user show", "");
         assert!(output.stderr.is_empty() && said(&output).contains("prefix \"invoices/\""), "{}", said(&output));
     }
-    with("RAFTKV_TOKEN_FILE", MARK).fail("get a", 2, "RAFTKV_TOKEN_FILE can't be read");
-    with("RAFTKV_PASSWORD_FILE", &password).fail("get a", 2, "no user");
 }

@@ -31,11 +31,6 @@ fn a_command_names_the_setting_that_it_drops_and_a_quota_can_change_one_bound() 
     shell.fail("quota change shop/ --no-keys", 1, "raftkv quota remove shop/");
     assert_eq!(bounds(), "- 10");
 
-    shell.succeed("role add r");
-    assert_eq!(warning(shell, "role grant r read k"), "");
-    assert!(warning(shell, "role grant r write k").contains("lost its right read"));
-    assert_eq!(warning(shell, "role grant r readwrite k"), "");
-
     shell.succeed("put --ttl 30d k v");
     let on_terminal = |words: &str| {
         let line = format!("{RAFTKV} {words} --timeout-ms 60000 --server {}", cluster.address(1));
@@ -44,11 +39,4 @@ fn a_command_names_the_setting_that_it_drops_and_a_quota_can_change_one_bound() 
     on_terminal("put k w").expect("the key is permanent now; its TTL had ");
     shell.succeed("quota change shop/ --bytes 1536");
     on_terminal("quota list").expect("1.5 KiB");
-
-    shell.succeed("put shop/a 1");
-    assert!(warning(shell, "quota change shop/ --bytes 1").contains("holds 1 key"));
-    assert!(warning(shell, "quota set a\u{200b}/ --keys 1").contains("U+200B"));
-    for line in ["quota set b/* --keys 1", "list shop*", "delete --prefix shop*"] {
-        assert!(said(&shell.run(line, "")).contains("a prefix is no pattern"), "{line}");
-    }
 }

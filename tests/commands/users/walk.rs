@@ -1,4 +1,4 @@
-//! The steps of the manual's page `users`, and the mistakes along them.
+//! The steps of the manual's page `users`, and the ways to log in.
 
 use serde_json::{Value, json};
 
@@ -67,29 +67,10 @@ fn the_manual_takes_a_cluster_from_open_to_protected() {
 }
 
 #[test]
-fn a_mistake_gets_its_cause_and_shows_no_secret() {
+fn a_password_file_is_read_as_editors_save_it() {
     let cluster = Processes::start(1);
-    let (root, anonymous) = (protect(&cluster), Shell::anonymous(&cluster));
-    let new_password = |content: &str| format!("user add x --new-password-file {}", file(&cluster, "new", content));
-    root.fail(&new_password("\n"), 2, "empty");
-    root.fail(&new_password(&MARK.repeat(9)), 2, "the limit is 72");
-    root.fail(&new_password(&format!("{MARK}\n{MARK}")), 2, "several lines");
-    root.fail(&format!("user add x {MARK}"), 2, "no argument takes a password");
-    root.fail("user add x --no-password --home=", 2, "--home is empty");
-    root.fail("user add x --no-password --role nothing", 1, "raftkv role list");
-    root.fail("user remove root", 1, "must keep");
-    root.fail("role add monitor", 1, "built in");
-    root.fail("role grant r read --prefix=", 2, "--all");
-    root.fail("role grant r read", 2, "required");
-    root.fail("role grant r all k", 2, "readwrite");
-    root.fail("quota set p --bytes 10M", 2, "100MB or 1.5GiB");
-    anonymous.fail(&format!("get a --user root --password={MARK}"), 2, "no argument takes a password");
-    anonymous.fail(&format!("get a --user root:{MARK}"), 2, "only the name");
-    anonymous.fail(&format!("get a --user root --password-file {MARK}"), 2, "can't be read");
-    Shell::anonymous(&cluster).with("RAFTKV_PASSWORD", MARK).fail("get a", 2, "--user");
-    Shell::anonymous(&cluster).with("RAFTKV_TOKEN", MARK).fail("get a", 2, "holds no token");
-    Shell::of(&cluster, "root").with("RAFTKV_PASSWORD", MARK).fail("put a 1", 1, "login_failed");
-
+    protect(&cluster);
+    let anonymous = Shell::anonymous(&cluster);
     let password = password_of("root");
     let wide: Vec<u8> = format!("\u{feff}{password}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for content in [password.clone().into_bytes(), format!("\u{feff}{password}\r\n").into_bytes(), wide] {
@@ -128,25 +109,4 @@ fn each_command_refuses_an_anonymous_client_in_the_same_words() {
     assert!(of_get.contains("login_required: ") && of_get.contains("log in") && !of_get.contains("status"), "{of_get}");
     assert_eq!(refusal("export"), of_get);
     assert_eq!(refusal(&format!("backup {}", path(&cluster, "refused"))), of_get);
-}
-
-#[test]
-fn a_doubtful_home_name_or_rule_causes_a_warning() {
-    let cluster = Processes::start(1);
-    let warning = |line: &str| {
-        let output = Shell::anonymous(&cluster).run(line, "");
-        assert!(output.status.success(), "{line}: {}", said(&output));
-        text(&output.stderr).to_string()
-    };
-    assert!(warning("user add a --no-password --home shop").contains("no separator"));
-    assert!(warning("user set a --home café").contains("no separator"));
-    assert!(warning("user add b --no-password --role home").contains("without a home"));
-    assert_eq!(warning("user add c --no-password --role home --home shop:"), "");
-    assert_eq!(warning("role add r") + &warning("role grant r read --prefix a/"), "");
-    for line in ["user add d --no-password --role r --home d/", "user set d --home e/", "user revoke c home"] {
-        assert!(warning(line).contains("without the role home"), "{line}");
-    }
-    assert!(warning("role grant r read a/*").contains("no wildcard"));
-    let about_colon = warning(&format!("user add e:{MARK} --no-password"));
-    assert!(about_colon.contains("colon") && !about_colon.contains(MARK));
 }

@@ -140,16 +140,3 @@ fn an_empty_member_shows_its_status_only_to_root_if_its_options_demand_logins() 
         client.status(&site.cluster.address(1)).unwrap();
     }
 }
-
-#[test]
-fn a_node_refuses_a_root_password_that_it_cannot_use_or_protect() {
-    let site = Site::prepare(1);
-    for (content, options, part) in [
-        ("\n".to_string(), "", "it is empty"),
-        ("p".repeat(73), "", "more than 72 bytes"),
-        ("p".to_string(), "--advertise one.test:1", "needs certificates between the nodes"),
-    ] {
-        std::fs::write(site.path("root.txt"), content).unwrap();
-        site.expect(&format!("raftkv config check --id 1 --root-password-file root.txt {options}"), 10, part);
-    }
-}

@@ -151,17 +151,3 @@ fn a_node_from_a_file_reports_its_start_and_its_stop_to_systemd() {
     site.expect("curl $HTTP/metrics", 0, "from-file");
     assert_eq!((site.cluster.stop(1), next().as_str()), (Some(0), "STOPPING=1"));
 }
-
-#[test]
-fn doubtful_options_are_named_before_a_node_starts() {
-    let site = Site::prepare(1);
-    for (options, status, part) in [
-        ("--http-advertise a.test:8", 0, "no effect without --http"),
-        ("--http-connections-max 9", 0, "no effect without --http"),
-        ("--http-connections-max 0", 10, "use 1 to 1000000"),
-        ("--memory-mib 512 --history-mib 400", 0, "the data and the history share at most 332"),
-        ("--data-mib 100 --history-mib 200", 0, "give each node a larger --data-mib"),
-    ] {
-        site.expect(&format!("raftkv config check --id 1 {options}"), status, part);
-    }
-}

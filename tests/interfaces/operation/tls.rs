@@ -194,31 +194,20 @@ fn a_client_leaves_a_revoked_node_that_keeps_its_connection_open() {
 fn wrong_files_are_named_before_a_node_starts() {
     require!("openssl");
     let site = Site::prepare(1).secured();
-    site.succeed("raftkv certs new-cluster other --nodes 1=::1; cd certs/node1; sed 's/$/\\r/' key.pem | iconv -t UTF-16 > ../../wide
+    site.succeed("cd certs/node1; sed 's/$/\\r/' key.pem | iconv -t UTF-16 > ../../wide
                   openssl pkey -in key.pem -aes128 -passout pass:word -out ../../locked
                   openssl req -x509 -key key.pem -CA ca.pem -CAkey ../authority/key.pem -subj /CN=any -out ../../wildcard \\
                     -addext 'subjectAltName=DNS:*.raftkv.internal' -addext basicConstraints=CA:FALSE; chmod 644 ../../wide");
     for (options, status, part) in [
         ("--certs certs/node1 --tls-key wide", 0, "certs/node1"),
-        ("--certs certs/node1 --advertise else.test:1", 0, "lacks the name else.test"),
-        ("--certs certs/node2", 10, "lacks the name node1.raftkv.internal"),
         ("--certs certs/node1 --tls-cert wildcard", 10, "not a wildcard"),
         ("--certs absent --tls-cert certs/node1/cert.pem --tls-key wide --tls-ca certs/node1/ca.pem", 10, "absent"),
-        ("--certs certs/client", 10, "another purpose"),
-        ("--certs certs", 10, "such as certs/node1"),
-        ("--certs certs/node1 --tls-key certs/node2/key.pem", 10, "is not the key of"),
         ("--certs certs/node1 --tls-key locked", 10, "passphrase"),
-        ("--certs certs/node1 --tls-ca other/node1/ca.pem", 10, "another authority"),
-        ("--tls-mode required", 10, "TLS needs --certs"),
-        ("--listen 0.0.0.0:7 --advertise a.test:7", 0, "--listen 0.0.0.0:7 is reachable from other machines"),
         ("--certs certs/node1 --tls-key wide", 0, "all users of this machine can read"),
         ("--data-dir wide", 10, "no folder"),
-        ("--http 0.0.0.0:8", 0, "--http 0.0.0.0:8 is reachable from other machines"),
     ] {
         site.expect(&format!("raftkv config check --id 1 {options}"), status, part);
     }
-    site.expect("raftkv certs new-cluster certs --nodes 1=a", 1, "not empty");
-    site.expect("raftkv certs add certs 4=node1.raftkv.internal", 2, "can't name");
     site.succeed("raftkv certs add certs 4=db4.raftkv.internal");
     assert_eq!(site.succeed("find certs -perm /077"), "");
 }
