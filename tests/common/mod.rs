@@ -13,7 +13,6 @@ pub mod small_file_system;
 pub mod talk;
 pub mod terminal;
 pub mod timeouts;
-mod wait;
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -26,11 +25,11 @@ use raftkv::base::{NodeId, Role};
 use raftkv::client::{Client, ClientSettings};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+#[allow(unused_imports)] // as for the dead code
+pub use wait::{WAIT_MAX, eventually, repeat_until};
 
 #[allow(unused_imports)] // as for the dead code
 pub(crate) use self::skips::{has, has_python_with_toml, lacks, require, skip, test_name};
-#[allow(unused_imports)]
-pub use self::wait::{WAIT_MAX, eventually, repeat_until};
 
 pub const RAFTKV: &str = env!("CARGO_BIN_EXE_raftkv");
 

@@ -169,11 +169,10 @@ fn a_frame_that_never_ends_has_a_deadline() {
 fn a_slow_sender_has_no_longer_than_the_deadline_however_often_it_sends() {
     let node = Node::with_store(NetLimits { frame_deadline: Duration::from_millis(100), ..NetLimits::default() });
     let mut client = node.connect();
-    let begun = Instant::now();
-    while client.0.write_all(b"x").is_ok() {
-        assert!(begun.elapsed() < DEADLINE);
+    wait::repeat_until("the node closes the connection", DEADLINE, || {
         node.assert_alive();
-    }
+        client.0.write_all(b"x").is_err()
+    });
     assert_eq!(node.counters.closed(CloseReason::TooSlow), 1);
 }
 

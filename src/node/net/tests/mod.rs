@@ -236,11 +236,13 @@ impl Node {
     /// Sends requests on `observer` until the counters satisfy `reached`. Each request causes at least one turn of the
     /// loop.
     fn await_count(&self, observer: &mut Client, what: &str, mut reached: impl FnMut(&NetCounters) -> bool) {
-        let deadline = Instant::now() + DEADLINE;
-        while !reached(&self.counters) {
-            assert!(Instant::now() < deadline, "node {} did not reach {what}: {:?}", self.id, self.counters);
+        wait::repeat_until(&format!("node {} reaches {what}", self.id), DEADLINE, || {
+            if reached(&self.counters) {
+                return Ok(());
+            }
             assert_eq!(observer.ask("PING"), "PONG");
-        }
+            Err(&self.counters)
+        });
     }
 
     fn stop(&mut self) {

@@ -369,11 +369,10 @@ fn a_pause_of_the_process_uses_up_no_time_for_an_incomplete_request() {
     thread::sleep(frame_deadline);
     stepped.turn_with_heartbeat(1);
     assert_eq!(stepped.net.counters().closed(CloseReason::TooSlow), 0);
-    let began = std::time::Instant::now();
-    while stepped.net.counters().closed(CloseReason::TooSlow) == 0 {
-        assert!(began.elapsed() < Duration::from_secs(60), "the deadline never passes");
+    wait::repeat_until("the deadline passes", DEADLINE, || {
         stepped.net.turn().unwrap();
-    }
+        stepped.net.counters().closed(CloseReason::TooSlow) > 0
+    });
 }
 
 /// A repeated event of the listener would panic in the turn after a stop, because the listener is gone.

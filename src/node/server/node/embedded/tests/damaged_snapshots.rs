@@ -41,15 +41,10 @@ impl Rig {
 
     /// Waits until the condition holds for the node's status.
     fn wait_for(&self, what: &str, condition: impl Fn(&Status) -> bool) -> Status {
-        let deadline = Instant::now() + MINUTE;
-        loop {
+        eventually(what, || {
             let status = self.cluster.status(self.node, MINUTE).expect("the node answers");
-            if condition(&status) {
-                return status;
-            }
-            assert!(Instant::now() < deadline, "{what} never comes: {status:?}; {:?}", self.snapshots());
-            std::thread::sleep(Duration::from_millis(1));
-        }
+            if condition(&status) { Ok(status) } else { Err(format!("{status:?}; {:?}", self.snapshots())) }
+        })
     }
 
     /// The number of damaged locations that one pass finds.

@@ -23,14 +23,10 @@ fn chunk(client: &mut EmbeddedClient, request: Request) -> Result<ImageChunk, ap
 
 /// Asks until the node begins an image. It refuses while the cluster has no leader.
 fn begin(client: &mut EmbeddedClient, prefix: &'static str) -> ImageChunk {
-    let deadline = Instant::now() + MINUTE;
-    loop {
-        match chunk(client, Request::Image { prefix: prefix.into() }) {
-            Ok(first) => return first,
-            Err(error) => assert!(error.code.worth_a_retry() && Instant::now() < deadline, "{error}"),
-        }
-        thread::sleep(Duration::from_millis(5));
-    }
+    eventually("the node begins an image", || {
+        chunk(client, Request::Image { prefix: prefix.into() })
+            .inspect_err(|error| assert!(error.code.worth_a_retry(), "{error}"))
+    })
 }
 
 /// Reads the chunks after the first one. Returns the records in them, and the number of all chunks.

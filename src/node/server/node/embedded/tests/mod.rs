@@ -7,6 +7,7 @@ use raftkv_api as api;
 use raftkv_api::{IfNotLeading, Operation, ReadBy, Reply};
 use raftkv_base::Revision;
 use raftkv_client::{Deadline, Dialer};
+use wait::eventually;
 
 use super::*;
 
@@ -22,22 +23,18 @@ fn disks(nodes: u32) -> Storage {
 #[test]
 fn a_client_of_the_leader_reads_on_its_own_thread() {
     let cluster = started(3, disks(3), Tuning::default());
-    let deadline = Instant::now() + Duration::from_secs(60);
     let read = Request::Get { key: "k".into(), revision: None };
-    loop {
+    let (leader, found, named) = eventually("a leader holds a lease", || {
         let leader = cluster.wait_for_leader(Duration::from_secs(60)).unwrap();
         let mut client = cluster.client(leader);
-        let is_written = client.put("k", "v").is_ok();
-        if let Some(Reply { result: Ok(Outcome::Value { found, .. }), leader: named }) =
-            client.read_here(&read).unwrap()
-            && is_written
-        {
-            assert_eq!(found.map(|found| found.value), Some("v".into()));
-            assert_eq!(named.map(|named| named.id), Some(leader));
-            return;
+        client.put("k", "v").ok()?;
+        match client.read_here(&read).unwrap()? {
+            Reply { result: Ok(Outcome::Value { found, .. }), leader: named } => Some((leader, found, named)),
+            _ => None,
         }
-        assert!(Instant::now() < deadline, "no leader ever holds a lease");
-    }
+    });
+    assert_eq!(found.map(|found| found.value), Some("v".into()));
+    assert_eq!(named.map(|named| named.id), Some(leader));
 }
 
 /// A test of a program can see how the program treats a full cluster.
@@ -59,11 +56,10 @@ fn a_cluster_with_limited_data_refuses_more_until_something_is_deleted() {
 #[test]
 fn a_value_is_read_in_place_wherever_it_is_read() {
     let cluster = started(3, disks(3), Tuning::default());
-    let deadline = Instant::now() + Duration::from_secs(60);
     let mut read_here = BTreeSet::new();
     // The leader's client reads on its own thread while the leader holds a lease. All other reads are answered by the
     // leader.
-    while read_here.len() < 2 {
+    eventually("both the leader and a follower have answered", || {
         let leader = cluster.wait_for_leader(Duration::from_secs(60)).unwrap();
         for id in cluster.ids() {
             let mut client = cluster.client(id);
@@ -83,8 +79,8 @@ fn a_value_is_read_in_place_wherever_it_is_read() {
             assert!(called <= 2, "called {called} times for two reads");
             read_here.insert(id == leader);
         }
-        assert!(Instant::now() < deadline, "{read_here:?}");
-    }
+        read_here.len() == 2
+    });
 }
 
 /// The node may have lost promises and acknowledged entries.
@@ -104,14 +100,11 @@ fn a_volatile_node_that_was_killed_counts_in_no_majority_any_more() {
         let status = cluster.status(leader, minute).unwrap();
         status.peers.iter().filter(|peer| peer.counted).map(|peer| peer.id).collect::<Vec<_>>()
     };
-    let deadline = Instant::now() + minute;
-    let mut counted = counts(&cluster);
-    while counted.contains(&follower) {
-        // The node has not answered this leader yet.
-        assert!(Instant::now() < deadline, "it counts still");
+    // The node counts until it has answered this leader.
+    let counted = eventually("the restarted node does not count", || {
         client.put("k", "w").unwrap();
-        counted = counts(&cluster);
-    }
+        Some(counts(&cluster)).filter(|counted| !counted.contains(&follower))
+    });
     assert_eq!(counted.len(), 1, "{counted:?}");
 }
 
@@ -213,20 +206,18 @@ fn a_write_right_after_a_kill_or_a_cut_goes_to_the_next_leader() {
         let leader = cluster.wait_for_leader(minute).unwrap();
         let others: Vec<NodeId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
         let mut client = cluster.client(others[0]);
-        let deadline = Instant::now() + minute;
-        while client.put("k", "v").is_err() {
-            assert!(Instant::now() < deadline, "node {} does not hear of its leader", others[0]);
-        }
+        eventually("the follower hears of its leader", || client.put("k", "v"));
         if round % 2 == 0 {
             cluster.kill(leader);
             cluster.connect(ClientSettings::default()).put("k", "w").unwrap();
         } else {
             // Only the other nodes are asked: the leader would take the write, and wait for a majority.
             others.iter().for_each(|other| cluster.cut(*other, leader));
-            while let Err(refused) = client.put("k", "w") {
-                assert_ne!(refused.code, ErrorCode::OutcomeUnknown, "{refused}");
-                assert!(Instant::now() < deadline, "no other node leads");
-            }
+            eventually("another node leads", || {
+                client
+                    .put("k", "w")
+                    .inspect_err(|refused| assert_ne!(refused.code, ErrorCode::OutcomeUnknown, "{refused}"))
+            });
         }
         cluster.heal();
         cluster.restart(leader).unwrap();
