@@ -46,7 +46,7 @@ mod tests;
 pub use authorizer::{Authorizer, LeaseFacts, NoLeases};
 pub use denial::keys_text;
 pub use lockout::may_lock_out;
-pub use quotas::{QuotaDelta, Quotas};
+pub use quotas::{ExceededQuota, QuotaBound, QuotaDelta, Quotas};
 pub use rates::Rates;
 pub use reports::{RoleGrant, rule_text};
 pub use rights::{BACKUP, BUILT_IN_ROLES, HOME, ROOT, Rights};

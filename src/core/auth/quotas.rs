@@ -10,6 +10,23 @@ use raftkv_api::QuotaSummary;
 use raftkv_api::access::limits::QUOTAS_MAX;
 use raftkv_api::access::{AccessRefusal, Quota, QuotaInfo};
 
+/// One of the two bounds of a quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QuotaBound {
+    Keys,
+    Bytes,
+}
+
+/// The quota that has refused a write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExceededQuota {
+    pub prefix: Bytes,
+    pub quota: Quota,
+    /// The bound that the write would pass. It is unknown in the answer to a resent write. A session can't store it, because
+    /// all versions must compute the same digest of the stored results.
+    pub bound: Option<QuotaBound>,
+}
+
 #[derive(Debug, Default)]
 pub struct Quotas(BTreeMap<Bytes, QuotaUsage>);
 
@@ -68,8 +85,8 @@ impl Quotas {
         }
     }
 
-    /// The first prefix whose quota the `changes` together would pass, with that quota. What does not grow always fits.
-    pub fn first_exceeded<'k>(&self, changes: impl Iterator<Item = (&'k [u8], QuotaDelta)>) -> Option<(Bytes, Quota)> {
+    /// The first quota that the `changes` together would pass. What does not grow always fits.
+    pub fn first_exceeded<'k>(&self, changes: impl Iterator<Item = (&'k [u8], QuotaDelta)>) -> Option<ExceededQuota> {
         let mut sums = BTreeMap::<&Bytes, QuotaDelta>::new();
         for (prefix, growth) in changes.filter_map(|(key, growth)| Some((self.prefix_of(key)?, growth))) {
             let sum = sums.entry(prefix).or_default();
@@ -79,8 +96,12 @@ impl Quotas {
         let passes = |most: u64, used: u64, more: i64| most > 0 && more > 0 && used + more.unsigned_abs() > most;
         sums.into_iter().find_map(|(prefix, sum)| {
             let QuotaUsage { quota, used } = self.0[prefix];
-            let is_exceeded = passes(quota.bytes, used.bytes, sum.bytes) || passes(quota.keys, used.keys, sum.keys);
-            is_exceeded.then(|| (prefix.clone(), quota))
+            let bound = match (passes(quota.keys, used.keys, sum.keys), passes(quota.bytes, used.bytes, sum.bytes)) {
+                (true, _) => QuotaBound::Keys,
+                (false, true) => QuotaBound::Bytes,
+                (false, false) => return None,
+            };
+            Some(ExceededQuota { prefix: prefix.clone(), quota, bound: Some(bound) })
         })
     }
 

@@ -63,7 +63,7 @@ impl View<'_> {
     ) -> Result<(), TransactionError> {
         let growths = changes.map(|(key, new)| (key, QuotaDelta::of(key, self.get(key).map(value_bytes), new)));
         let exceeded = self.access().quotas().first_exceeded(growths);
-        exceeded.map_or(Ok(()), |(prefix, quota)| Err(TransactionError::QuotaExceeded { prefix, quota }))
+        exceeded.map_or(Ok(()), |exceeded| Err(TransactionError::QuotaExceeded(exceeded)))
     }
 }
 

@@ -21,11 +21,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_api::access::{PackAccess, Quota, UnpackAccess};
+use raftkv_api::access::{PackAccess, UnpackAccess};
 use raftkv_api::packing::{Pack, Unpacker};
 use raftkv_api::protobuf::routines;
 use raftkv_api::views::{ActionResultView, LeaseResultView};
 use raftkv_api::{ActionResult, Error, LeaseResult, RoutineResult, TransactionResult, Unmet, Written};
+use raftkv_auth::ExceededQuota;
 use raftkv_base::limits::{COMMAND_OPERATIONS_MAX, TRANSACTION_KEYS_MAX};
 use raftkv_base::{LeaseId, Revision, SessionId, whole_ms};
 use smallvec::SmallVec;
@@ -79,7 +80,7 @@ pub enum TransactionError {
     ReplacesTooMuch,
     LeaseExpired(LeaseId),
     TooManyLeases,
-    QuotaExceeded { prefix: Bytes, quota: Quota },
+    QuotaExceeded(ExceededQuota),
 }
 
 /// Why a session does not let a write run.
@@ -150,7 +151,9 @@ fn pack_refusal<'o>(out: &'o mut Vec<u8>, refusal: &TransactionError) -> &'o mut
         TransactionError::ReplacesTooMuch => out.tag(8),
         TransactionError::LeaseExpired(id) => out.tag(9).number(id.0),
         TransactionError::TooManyLeases => out.tag(10),
-        TransactionError::QuotaExceeded { prefix, quota } => out.tag(14).sized(prefix).quota(*quota),
+        TransactionError::QuotaExceeded(ExceededQuota { prefix, quota, bound: _ }) => {
+            out.tag(14).sized(prefix).quota(*quota)
+        }
     }
 }
 
@@ -163,7 +166,9 @@ fn unpack_refusal(tag: u8, from: &mut Unpacker<'_>) -> Option<TransactionError> 
         8 => TransactionError::ReplacesTooMuch,
         9 => TransactionError::LeaseExpired(LeaseId(from.number()?)),
         10 => TransactionError::TooManyLeases,
-        14 => TransactionError::QuotaExceeded { prefix: from.bytes()?, quota: from.quota()? },
+        14 => {
+            TransactionError::QuotaExceeded(ExceededQuota { prefix: from.bytes()?, quota: from.quota()?, bound: None })
+        }
         _ => return None,
     })
 }

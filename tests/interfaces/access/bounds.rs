@@ -26,8 +26,10 @@ fn a_quota_refuses_growth_in_each_protocol_also_after_a_restart_and_takes_delete
     cluster.site.cluster.start_all();
 
     let mut shop = cluster.link(1, Some("shop"));
-    for growth in [put("c", "1"), put("a", &"v".repeat(100))] {
-        assert_eq!(shop.ask(&growth).unwrap_err().code, ErrorCode::QuotaExceeded);
+    for (growth, bound) in [(put("c", "1"), "--keys 2;"), (put("a", &"v".repeat(100)), "--bytes 100;")] {
+        let refusal = shop.ask(&growth).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::QuotaExceeded);
+        assert!(refusal.to_string().contains(&format!("its bound {bound}")), "{refusal}");
     }
     let mut redis = Redis::to(&cluster.site.cluster.address(1));
     redis.expect(&format!("AUTH shop {PASSWORD};COPY a c"), "-OOM quota_exceeded");

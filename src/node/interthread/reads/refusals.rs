@@ -2,6 +2,7 @@
 
 use raftkv_api::quoting::{Quotes, key_text};
 use raftkv_api::{Error, ErrorCode, Outcome, RoutineResult};
+use raftkv_auth::{ExceededQuota, QuotaBound};
 use raftkv_base::limits::{
     COMPARED_BYTES_PER_KEY, COMPARED_KEYS_MAX, LEASES_MAX, NUMBER_BYTES_MAX, ROUTINE_ANSWER_BYTES_MAX,
     ROUTINE_STORED_BYTES_MAX, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX,
@@ -76,9 +77,10 @@ pub fn of_refusal(refusal: &TransactionError) -> Error {
         TransactionError::LeaseExpired(id) => {
             (ErrorCode::LeaseExpired, format!("lease {id} has ended, or never existed"), "ask for a new lease")
         }
-        TransactionError::QuotaExceeded { prefix, quota } => {
-            let keys = (quota.keys > 0).then(|| format!("--keys {}", quota.keys));
-            let bytes = (quota.bytes > 0).then(|| format!("--bytes {}", quota.bytes));
+        TransactionError::QuotaExceeded(ExceededQuota { prefix, quota, bound }) => {
+            let may_be = |candidate| bound.is_none_or(|bound| bound == candidate);
+            let keys = (quota.keys > 0 && may_be(QuotaBound::Keys)).then(|| format!("--keys {}", quota.keys));
+            let bytes = (quota.bytes > 0 && may_be(QuotaBound::Bytes)).then(|| format!("--bytes {}", quota.bytes));
             let (prefix, bounds) =
                 (key_text(prefix, Quotes::Always), Vec::from_iter(keys.into_iter().chain(bytes)).join(" or "));
             let what = format!("the keys with the prefix {prefix} would exceed their quota at its bound {bounds}");
