@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use raftkv_server::node::start::failure::StartFailure;
 
 use super::node_options::{OPTION_NAMES, word};
+use crate::node::options_error::OptionsError;
 use crate::node::retry_status;
 
 pub struct Failure {
@@ -22,6 +23,12 @@ impl Failure {
 impl From<String> for Failure {
     fn from(why: String) -> Failure {
         Failure { why, is_temporary: false }
+    }
+}
+
+impl From<OptionsError> for Failure {
+    fn from(error: OptionsError) -> Failure {
+        error.sentence.into()
     }
 }
 

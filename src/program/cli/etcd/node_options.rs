@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(OPTION_NAMES.of(NodeOption::Listen), "--listen-peer-urls");
         assert_eq!(OPTION_NAMES.of(NodeOption::NetThreads), "RAFTKV_NODE_NET_THREADS");
         let args = read(&Flags::of("--heartbeat-interval 600")).unwrap();
-        let said = args.settings().unwrap_err();
+        let said = args.settings().unwrap_err().sentence;
         assert!(
             said.starts_with("--heartbeat-interval 600 must be 1 to 500 (half of --election-timeout 1000)"),
             "{said}"

@@ -15,6 +15,7 @@ use raftkv_workers::scripts::NewInterpreter;
 use super::args::on_or_off;
 use super::audit_log::AuditLog;
 use super::log_file::check_writable;
+use super::options_error::OptionsError;
 use crate::input::secrets;
 
 const RESCUE_PASSWORD_BYTES_MIN: usize = 12;
@@ -51,23 +52,22 @@ pub struct AccessArgs {
 
 impl AccessArgs {
     /// Sets all that needs no change on the disk.
-    pub fn fill(&self, more: &mut MoreSettings) -> Result<(), String> {
+    pub fn fill(&self, more: &mut MoreSettings) -> Result<(), OptionsError> {
         let names = more.option_names;
         more.audit_scope = match (&self.audit_log, self.audit_writes) {
             (None, true) => {
-                return Err(format!(
-                    "{} needs {} FILE",
-                    names.of(NodeOption::AuditWrites),
-                    names.of(NodeOption::AuditLog)
-                ));
+                let why =
+                    format!("{} needs {} FILE", names.of(NodeOption::AuditWrites), names.of(NodeOption::AuditLog));
+                return Err(OptionsError::of(NodeOption::AuditWrites, why));
             }
             (None, false) => AuditScope::Nothing,
             (Some(_), false) => AuditScope::Access,
             (Some(_), true) => AuditScope::AccessAndWrites,
         };
         more.interpreter = INTERPRETER.filter(|_| self.scripts);
-        more.rescue_password = self.rescue_password(names)?;
-        more.root_password = self.root_password()?;
+        more.rescue_password =
+            self.rescue_password(names).map_err(|why| OptionsError::of(NodeOption::RescuePasswordFile, why))?;
+        more.root_password = self.root_password().map_err(|why| OptionsError::new(&["root-password-file"], why))?;
         Ok(())
     }
 
@@ -102,14 +102,16 @@ impl AccessArgs {
         &self,
         settings: &Settings,
         more: &mut MoreSettings,
-    ) -> Result<Option<Arc<AuditLog>>, String> {
+    ) -> Result<Option<Arc<AuditLog>>, OptionsError> {
         let Some(path) = &self.audit_log else { return Ok(None) };
         // The log's thread keeps these rights, and so gives a rotated file the same owner.
         let opened = as_root(|| {
             let _rights = OwnerRights::assume_for_log(path, &settings.data_dir)?;
             AuditLog::open(path, settings.id)
         });
-        let log = opened.map_err(|error| audit_log_error(path, &error, more.option_names))?;
+        let log = opened.map_err(|error| {
+            OptionsError::of(NodeOption::AuditLog, audit_log_error(path, &error, more.option_names))
+        })?;
         let log = Arc::new(log);
         more.audit_sink = Some(Arc::clone(&log) as Arc<dyn AuditSink>);
         Ok(Some(log))

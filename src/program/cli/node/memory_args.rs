@@ -4,6 +4,8 @@ use raftkv_base::{NodeOption, mebibytes};
 use raftkv_server::node::settings::{HistoryBudget, MoreSettings};
 use raftkv_workers::host::memory;
 
+use super::options_error::OptionsError;
+
 const MIB: u64 = 1024 * 1024;
 /// A limit on the memory above this share of the present memory is a mistake, in percent.
 const MEMORY_EXCESS_PERCENT: u64 = 110;
@@ -11,7 +13,7 @@ const MEMORY_EXCESS_PERCENT: u64 = 110;
 const DATA_MARGIN_PERCENT: u64 = 5;
 
 /// Refuses options that ask for more memory than there is. Returns warnings about doubtful ones.
-pub fn check(settings: &MoreSettings) -> Result<Vec<String>, String> {
+pub fn check(settings: &MoreSettings) -> Result<Vec<String>, OptionsError> {
     compare(settings, memory::limit())
 }
 
@@ -36,7 +38,7 @@ fn about_history(settings: &MoreSettings, memory: Option<u64>) -> Option<String>
 }
 
 /// `present`: the memory that this process can get at most.
-fn compare(settings: &MoreSettings, present: Option<u64>) -> Result<Vec<String>, String> {
+fn compare(settings: &MoreSettings, present: Option<u64>) -> Result<Vec<String>, OptionsError> {
     let MoreSettings { memory_bytes_max, data_bytes_max, option_names: names, .. } = settings;
     let mut warnings = Vec::new();
     if let Some((wanted, present)) = memory_bytes_max.zip(present).filter(|(wanted, present)| wanted > present) {
@@ -48,7 +50,8 @@ fn compare(settings: &MoreSettings, present: Option<u64>) -> Result<Vec<String>,
         );
         // After an update of its kernel, a machine may have a little less memory than before.
         if wanted > present / 100 * MEMORY_EXCESS_PERCENT {
-            return Err(format!("{what}; name at most that, or leave the option out"));
+            let why = format!("{what}; name at most that, or leave the option out");
+            return Err(OptionsError::of(NodeOption::MemoryMib, why));
         }
         warnings.push(what);
     }
@@ -58,7 +61,8 @@ fn compare(settings: &MoreSettings, present: Option<u64>) -> Result<Vec<String>,
     let default = memory::data_share(memory);
     let about_default = format!("the default of {} leaves room for snapshots", mebibytes(default));
     if data > memory {
-        return Err(format!("{what} the memory of this node, {}; {about_default}", mebibytes(memory)));
+        let why = format!("{what} the memory of this node, {}; {about_default}", mebibytes(memory));
+        return Err(OptionsError::of(NodeOption::DataMib, why));
     }
     let safe = default + memory / 100 * DATA_MARGIN_PERCENT;
     if data > safe {
@@ -99,7 +103,7 @@ mod tests {
             ),
             (None, Some(1001), "--data-mib 1001 is more than the memory of this node, 1000 MiB"),
         ] {
-            let why = compared(memory, data, Some(1000)).unwrap_err();
+            let why = compared(memory, data, Some(1000)).unwrap_err().sentence;
             assert!(why.starts_with(refused), "{why}");
         }
         for (memory, data, warned) in [

@@ -3,6 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `args`, `access_args`, `http_args`, `memory_args` | the options of a node |
+//! | `options_error` | why these options can't work, and which of them are at fault |
 //! | `audit_log` | writes the file of `--audit-log` |
 //! | `log_file` | checks the path of a log, before the node opens it |
 //! | `config` | the options from variables and a file; `raftkv config` |
@@ -22,6 +23,7 @@ pub(crate) mod http_args;
 mod huge_pages;
 pub(crate) mod log_file;
 pub(crate) mod memory_args;
+pub mod options_error;
 mod service_manager;
 pub(crate) mod signals;
 pub(crate) mod template;
@@ -34,6 +36,7 @@ use args::NodeArgs;
 use audit_log::AuditLog;
 use config::Sources;
 use log::{Level, LevelFilter};
+use options_error::OptionsError;
 use parking_lot::Mutex;
 use raftkv_base::NodeId;
 use raftkv_disk::{OpenError, OwnerRights};
@@ -55,8 +58,8 @@ use super::{Exit, VERSION};
 pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
     let (settings, more, audit_log) = match prepare(&args) {
         Ok(settings) => settings,
-        Err(sentence) => {
-            complain(&sources.explain(&sentence));
+        Err(error) => {
+            complain(&sources.explain(error));
             return Exit::NodeConfiguration.into();
         }
     };
@@ -116,8 +119,8 @@ pub(crate) fn wait(node: Node, audit_log: Option<Arc<AuditLog>>) -> Exit {
     }
 }
 
-fn prepare(args: &NodeArgs) -> Result<(Settings, MoreSettings, Option<Arc<AuditLog>>), String> {
-    image_workdir::choose_working_directory(&args.data_dir())?;
+fn prepare(args: &NodeArgs) -> Result<(Settings, MoreSettings, Option<Arc<AuditLog>>), OptionsError> {
+    image_workdir::choose_working_directory(&args.data_dir()).map_err(|why| OptionsError::new(&["data-dir"], why))?;
     let (settings, mut more) = (args.settings()?, args.more_settings()?);
     let audit_log = args.access.open_audit_log(&settings, &mut more)?;
     Ok((settings, more, audit_log))

@@ -4,6 +4,7 @@ use raftkv_args::addresses::{Address, Peer, parse_id};
 use raftkv_base::{NodeId, is_same_address};
 
 use super::args::NodeArgs;
+use super::options_error::OptionsError;
 
 /// The value of `--id` that stands for the ordinal of the host plus 1.
 const HOSTNAME: &str = "hostname";
@@ -45,20 +46,23 @@ impl NodeArgs {
     }
 
     /// Refuses an entry with this node's id that can't stand for this node.
-    pub(super) fn check_own_entry(&self) -> Result<(), String> {
+    pub(super) fn check_own_entry(&self) -> Result<(), OptionsError> {
         let Some(own) = self.own_entry() else { return Ok(()) };
         if let Some(second) = self.peers.iter().filter(|peer| peer.id == self.id).nth(1) {
-            return Err(format!("--peer {own} and --peer {second} have the same id; ids are unique"));
+            let why = format!("--peer {own} and --peer {second} have the same id; ids are unique");
+            return Err(OptionsError::new(&["peer"], why));
         }
         if let Some(other) = self.other_peers().find(|other| is_same(&other.address, &own.address)) {
-            return Err(format!("--peer {own} and --peer {other} have the same address; one is wrong"));
+            let why = format!("--peer {own} and --peer {other} have the same address; one is wrong");
+            return Err(OptionsError::new(&["peer"], why));
         }
         if self.advertise.is_none() && self.advertised().surely_differs_from(&own.address) {
-            return Err(format!(
+            let why = format!(
                 "--peer {own} has this node's own id, but the node has --listen {}; correct --id or the address, or \
                  confirm the address with --advertise {}",
                 self.listen, own.address
-            ));
+            );
+            return Err(OptionsError::new(&["peer", "listen", "id"], why));
         }
         Ok(())
     }

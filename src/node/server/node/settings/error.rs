@@ -102,6 +102,29 @@ impl SettingsError {
     pub fn with_field_names(&self) -> String {
         Wording::Fields.sentence(self)
     }
+
+    /// The options whose values have caused the error.
+    pub fn options(&self) -> Vec<NodeOption> {
+        use NodeOption::{
+            Advertise, ElectionTimeoutMaxMs, ElectionTimeoutMinMs, HeartbeatMs, Id, LeasePromiseMs, Peer,
+        };
+        match self {
+            SettingsError::OutOfRange { setting, .. } | SettingsError::TooSmall { setting, .. } => {
+                Vec::from_iter(setting.option)
+            }
+            SettingsError::ElectionTimeoutsWithoutRange { .. } => vec![ElectionTimeoutMinMs, ElectionTimeoutMaxMs],
+            SettingsError::ElectionTimeoutTooShort { .. } => vec![ElectionTimeoutMinMs],
+            SettingsError::HeartbeatOutOfRange { .. } => vec![HeartbeatMs, ElectionTimeoutMinMs],
+            SettingsError::PromiseOutOfRange { .. } => vec![LeasePromiseMs, HeartbeatMs, ElectionTimeoutMinMs],
+            SettingsError::PeerHasOwnId(_) => vec![Peer, Id],
+            SettingsError::PeerHasOwnAddress(_) => vec![Peer, Advertise],
+            SettingsError::TooManyMembers { .. }
+            | SettingsError::PeersShareId(..)
+            | SettingsError::PeersShareAddress(..) => vec![Peer],
+            SettingsError::NetThreads(_) => vec![NodeOption::NetThreads],
+            SettingsError::SegmentSize(_) => vec![NodeOption::SegmentMib],
+        }
+    }
 }
 
 #[derive(Clone, Copy)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raftkv_args::addresses::Address;
 use raftkv_base::address::is_loopback;
-use raftkv_base::{NodeId, NodeOption, Worded, limits};
+use raftkv_base::{NodeId, NodeOption, limits};
 use raftkv_interthread::users::unverified_peers::UnverifiedPeers;
 use raftkv_net::NetLimits;
 use raftkv_server::node::settings::checks::SettingsSource;
@@ -21,22 +21,25 @@ use super::{
     check_cluster_name, txn_operations_warning,
 };
 use crate::node::memory_args;
+use crate::node::options_error::OptionsError;
+
+const TLS_OPTIONS: [&str; 7] = ["certs", "tls-ca", "tls-cert", "tls-client-ca", "tls-crl", "tls-key", "tls-mode"];
 
 impl NodeArgs {
     /// Returns the settings of the node, with warnings for the log. Refuses options that can't work or are clearly a
     /// mistake. The error names the option and the way out.
-    pub fn settings(&self) -> Result<Settings, String> {
+    pub fn settings(&self) -> Result<Settings, OptionsError> {
         let settings = self.unchecked();
         let names = self.option_names;
         self.check_own_entry()?;
-        checks::members(&settings).map_err(|error| error.worded(names))?;
-        check_cluster_name(&self.cluster)?;
+        checks::members(&settings).map_err(|error| OptionsError::of_settings(&error, names))?;
+        check_cluster_name(&self.cluster).map_err(|why| OptionsError::new(&["cluster"], why))?;
         self.check_addresses()?;
         self.check_suffix()?;
         // The options of leases must make sense even while leases are off.
         let leases = Some(self.lease_options());
         let tuning = Tuning { leases, ..settings.tuning.clone() };
-        checks::timings(&tuning, SettingsSource::Options).map_err(|error| error.worded(names))?;
+        checks::timings(&tuning, SettingsSource::Options).map_err(|error| OptionsError::of_settings(&error, names))?;
         self.check_ranges()?;
         let mut warnings = self.warnings();
         warnings.extend(self.http.warning(names).into_iter().chain(self.tls.warning()).chain(self.own_entry_warning()));
@@ -105,68 +108,76 @@ impl NodeArgs {
     }
 
     /// Only `raftkv node` sets these options, so the errors spell them.
-    fn check_addresses(&self) -> Result<(), String> {
+    fn check_addresses(&self) -> Result<(), OptionsError> {
         if self.http.http.as_ref() == Some(&self.listen) {
-            return Err(format!("--http and --listen both name {}; HTTP needs a port of its own", self.listen));
+            let why = format!("--http and --listen both name {}; HTTP needs a port of its own", self.listen);
+            return Err(OptionsError::new(&["http", "listen"], why));
         }
-        let peers = self.peers.iter().map(|peer| (format!("--peer {peer}"), &peer.address));
-        let others: Vec<(String, &Address)> =
-            peers.chain(self.join.iter().map(|address| (format!("--join {address}"), address))).collect();
-        if let Some((option, _)) = others.iter().find(|(_, address)| address.is_unspecified()) {
-            return Err(format!(
-                "{option} stands for every interface, so nobody can dial it; name the host of that node"
-            ));
+        let peers = self.peers.iter().map(|peer| (NodeOption::Peer, peer.to_string(), &peer.address));
+        let joins = self.join.iter().map(|address| (NodeOption::Join, address.to_string(), address));
+        let others: Vec<(NodeOption, String, &Address)> = peers.chain(joins).collect();
+        if let Some((option, value, _)) = others.iter().find(|(.., address)| address.is_unspecified()) {
+            let why = format!(
+                "--{} {value} stands for every interface, so nobody can dial it; name the host of that node",
+                option.long()
+            );
+            return Err(OptionsError::of(*option, why));
         }
-        let is_elsewhere = |(_, address): &&(String, &Address)| {
+        let is_elsewhere = |(.., address): &&(NodeOption, String, &Address)| {
             !address.is_loopback() && !resolves_to_this_machine(&address.to_string())
         };
         if self.listen.is_loopback()
-            && let Some((option, _)) = others.iter().find(is_elsewhere)
+            && let Some((option, value, _)) = others.iter().find(is_elsewhere)
         {
-            return Err(format!(
-                "{option} is on another machine, but --listen {} can only be reached from this one; listen on an address \
+            let why = format!(
+                "--{} {value} is on another machine, but --listen {} can only be reached from this one; listen on an address \
                  that the other nodes can reach, as in --listen 0.0.0.0:{} with --advertise HOST:{}",
+                option.long(),
                 self.listen,
                 self.listen.port(),
                 self.listen.port(),
-            ));
+            );
+            return Err(OptionsError::new(&[option.long(), "listen"], why));
         }
         if self.advertised().is_unspecified() && !others.is_empty() {
-            return Err(format!(
+            let why = format!(
                 "peers and clients can't dial {}; name this node's address with --advertise HOST:{port}, or with \
                  its own entry, --peer {}=HOST:{port}",
                 self.advertised(),
                 self.id,
                 port = self.advertised().port(),
-            ));
+            );
+            return Err(OptionsError::new(&["advertise", "listen"], why));
         }
         Ok(())
     }
 
     /// The other members would refuse a node at an address without the suffix, and this node would never dial such a peer.
-    fn check_suffix(&self) -> Result<(), String> {
+    fn check_suffix(&self) -> Result<(), OptionsError> {
         let Some(suffix) = &self.peer_suffix else { return Ok(()) };
         let Some((id, address)) = self.members().into_iter().find(|(_, address)| !suffix.covers(address)) else {
             return Ok(());
         };
-        let option = if id == self.id { "--advertise" } else { "--peer" };
-        Err(format!(
-            "the address {address} of node {id} does not end with --peer-suffix {suffix}; correct that or {option}"
-        ))
+        let option = if id == self.id { "advertise" } else { "peer" };
+        let why = format!(
+            "the address {address} of node {id} does not end with --peer-suffix {suffix}; correct that or --{option}"
+        );
+        Err(OptionsError::new(&["peer-suffix", option], why))
     }
 
     /// The rule of `raftkv auth enable`: without certificates, any process that reaches a node can pose as a peer.
-    fn check_root_password(&self, more: &MoreSettings) -> Result<(), String> {
+    fn check_root_password(&self, more: &MoreSettings) -> Result<(), OptionsError> {
         if more.root_password.is_none() || (more.tls.is_some() && more.tls_mode != TlsMode::Optional) {
             return Ok(());
         }
         let Some((_, address)) = self.members().into_iter().find(|(_, address)| !is_loopback(address)) else {
             return Ok(());
         };
-        Err(format!(
+        let why = format!(
             "--root-password-file needs certificates between the nodes, because the member at {address} is not on loopback; {}",
             UnverifiedPeers::OnLoopback.advice()
-        ))
+        );
+        Err(OptionsError::new(&["root-password-file"], why))
     }
 
     /// An address without the suffix may lead to the original of this cluster. So the members in `--peer` take its place.
@@ -184,11 +195,11 @@ impl NodeArgs {
         own
     }
 
-    pub fn more_settings(&self) -> Result<MoreSettings, String> {
+    pub fn more_settings(&self) -> Result<MoreSettings, OptionsError> {
         let bytes = |mib: u64| mib.saturating_mul(MIB);
         let mut more = MoreSettings::default();
         more.option_names = self.option_names;
-        more.tls = self.tls.files()?;
+        more.tls = self.tls.files().map_err(|why| OptionsError::new(&TLS_OPTIONS, why))?;
         more.tls_mode = self.tls.tls_mode.unwrap_or_default();
         more.snapshot_log_bytes_min = Some(bytes(self.snapshot_log_mib)).filter(|bytes| *bytes > 0);
         more.data_bytes_max = self.data_mib.map(bytes);
@@ -207,7 +218,7 @@ impl NodeArgs {
         Ok(more)
     }
 
-    fn check_ranges(&self) -> Result<(), String> {
+    fn check_ranges(&self) -> Result<(), OptionsError> {
         self.within(NodeOption::ScrubHours, self.scrub_hours, SCRUB_HOURS)?;
         self.within(NodeOption::SlowMs, self.slow_ms.unwrap_or(0), SLOW_MS)?;
         self.within(NodeOption::SpinUs, self.spin_us.unwrap_or(0), SPIN_US)?;
@@ -231,12 +242,13 @@ impl NodeArgs {
         self.within(NodeOption::BufferedMib, self.buffered_mib, BUFFERED_MIB)
     }
 
-    fn within(&self, option: NodeOption, value: u64, range: RangeInclusive<u64>) -> Result<(), String> {
+    fn within(&self, option: NodeOption, value: u64, range: RangeInclusive<u64>) -> Result<(), OptionsError> {
         if range.contains(&value) {
             return Ok(());
         }
-        let option = self.option_names.of(option);
-        Err(format!("{option} {value} is out of range; use {} to {}", range.start(), range.end()))
+        let name = self.option_names.of(option);
+        let why = format!("{name} {value} is out of range; use {} to {}", range.start(), range.end());
+        Err(OptionsError::of(option, why))
     }
 
     fn warnings(&self) -> Vec<String> {

@@ -15,7 +15,7 @@ fn parse(options: &str) -> NodeArgs {
 }
 
 fn refusal(options: &str) -> String {
-    parse(options).settings().expect_err("it should be refused")
+    parse(options).settings().expect_err("it should be refused").sentence
 }
 
 fn warnings(node: &NodeArgs) -> Vec<String> {
@@ -164,7 +164,7 @@ fn more_operations_than_a_transaction_holds_get_a_warning_and_the_limit() {
     let args = parse("--id 1 --max-txn-ops 10000");
     assert_eq!(args.more_settings().unwrap().call_limits.txn_operations_max, 4096);
     assert!(warnings(&args)[0].contains("10000 counts as 4096"));
-    assert!(parse("--id 1 --max-txn-ops 0").settings().unwrap_err().contains("use 1 to 4096"));
+    assert!(parse("--id 1 --max-txn-ops 0").settings().unwrap_err().sentence.contains("use 1 to 4096"));
 }
 
 #[test]

@@ -78,6 +78,7 @@ fn cause(text: &str, offset: usize, message: &str) -> String {
                 format::FORM
             );
         }
+        // The parser has no kinds of errors, so only its message tells.
         let general = if message.starts_with("invalid type") { "a value is out of range" } else { message };
         format!("{general}; {}", format::FORM)
     })

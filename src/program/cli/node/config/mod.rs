@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 pub(crate) use variables::variable_of;
 
 use super::args::NodeArgs;
+use super::options_error::OptionsError;
 use crate::Exit;
 use crate::arguments::shell_syntax::ShellSyntax;
 use crate::input::invisible::Invisible;
@@ -227,14 +228,11 @@ impl Sources {
         self.0.iter().filter(|(_, sourced)| sourced.source != COMMAND_LINE)
     }
 
-    /// Adds the source of each option that `sentence` names.
-    pub fn explain(&self, sentence: &str) -> String {
-        let is_named =
-            |name: &str| sentence.split([' ', ',', ';', ')', '(']).any(|word| word.strip_prefix("--") == Some(name));
-        let named = self.further().filter(|(name, _)| is_named(name));
-        named.fold(sentence.to_string(), |sentence, (name, sourced)| {
-            format!("{sentence} (--{name} is from {})", sourced.source)
-        })
+    /// Adds the source of each option at fault, unless the command line shows it.
+    pub fn explain(&self, OptionsError { sentence, options: at_fault }: OptionsError) -> String {
+        debug_assert!(at_fault.iter().all(|name| options(&partial()).any(|(known, _)| known == *name)), "{at_fault:?}");
+        let sourced = self.further().filter(|(name, _)| at_fault.contains(&name.as_str()));
+        sourced.fold(sentence, |sentence, (name, sourced)| format!("{sentence} (--{name} is from {})", sourced.source))
     }
 
     /// The name, the values and the source of each option.
@@ -261,8 +259,8 @@ pub fn run(args: &ConfigArgs, sources: &Sources) -> Exit {
         rows.retain(|(name, ..)| sources.0.contains_key(name));
         match warnings(&shown.node) {
             Ok(warnings) => warnings.iter().for_each(|warning| complain(&format!("warning: {warning}"))),
-            Err(why) => {
-                complain(&sources.explain(&why));
+            Err(error) => {
+                complain(&sources.explain(error));
                 return Exit::NodeConfiguration;
             }
         }
@@ -284,16 +282,31 @@ pub fn run(args: &ConfigArgs, sources: &Sources) -> Exit {
 }
 
 /// Makes the checks of a start that need neither the ports nor the data, which a running node holds.
-fn warnings(args: &NodeArgs) -> Result<Vec<String>, String> {
+fn warnings(args: &NodeArgs) -> Result<Vec<String>, OptionsError> {
     let (settings, mut warnings) = (args.settings()?, Vec::new());
     if settings.data_dir.is_file() {
-        return Err(format!("--data-dir {} is a file, and no folder", settings.data_dir.display()));
+        let why = format!("--data-dir {} is a file, and no folder", settings.data_dir.display());
+        return Err(OptionsError::new(&["data-dir"], why));
     }
-    let tls = load_tls(&settings, &args.more_settings()?, &mut warnings).map_err(|error| error.to_string())?;
+    let tls = load_tls(&settings, &args.more_settings()?, &mut warnings);
+    // The error names the file at fault.
+    let tls = tls.map_err(|error| OptionsError::new(&[], error.to_string()))?;
     for (option, address) in [("--listen", Some(&args.listen)), ("--http", args.http.http.as_ref())] {
         let Some(address) = address.map(ToString::to_string) else { continue };
         let bound = address.to_socket_addrs().ok().and_then(|mut all| all.next());
         warnings.extend(bound.and_then(|bound| about_open_port(option, &address, bound, tls.as_ref())));
     }
     Ok([settings.warnings, warnings, tls.map_or(Vec::new(), |tls| tls.certificates.problems())].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_gets_the_sources_of_the_options_at_fault_and_of_no_option_that_its_text_resembles() {
+        let sources = parse_file(b"id = 1\ncluster = 'a --id'", Path::new("n.toml")).unwrap();
+        let error = OptionsError::new(&["cluster", "listen"], "a --id is no name".to_string());
+        assert_eq!(sources.explain(error), "a --id is no name (--cluster is from n.toml:2)");
+    }
 }
