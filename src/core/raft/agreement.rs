@@ -160,7 +160,7 @@ impl Raft {
         agreement.rounds = 0;
         agreement.answers = BTreeMap::from([(self.config.id, digest)]);
         // The only voter may get no answer that counts. A learner with a new directory still needs an agreed state for its rejoin.
-        if quorum::reached(self.membership.current(), |member| (member.id == self.config.id).then_some(())).is_some() {
+        if self.membership.is_alone() {
             agreement.agreed = Some(StateDigest { index, digest });
         }
     }

@@ -32,7 +32,8 @@ pub(super) struct LeaderState {
     pub elected_past: Vec<NodeId>,
     pub peers: BTreeMap<NodeId, Progress>,
     pub heartbeat_due: Moment,
-    /// The latest round. Appends and heartbeats carry it, and their answers echo it.
+    /// The latest round. Appends and heartbeats carry it, and their answers echo it. The leader begins a new round whenever it
+    /// must tell later answers from earlier ones, such as for a read or a probe.
     pub round: u64,
     pub reads: Reads,
     pub lease_rounds: Rounds,
@@ -312,6 +313,7 @@ impl Raft {
         let Some(progress) = leading.peers.get_mut(&peer) else { return };
         // A full disk accepts no entries. The peer reports free space in its answers to heartbeats.
         let takes_entries = progress.space < Space::Exhausted;
+        // Each append closes the window further, or marks the probe as sent, so the loop ends.
         loop {
             let probing = matches!(progress.mode, Mode::Probe(Probe::Full | Probe::Empty));
             let replicating = progress.mode == Mode::Replicate
@@ -464,9 +466,11 @@ impl Raft {
         if progress.is_current(round) && needs_dropped {
             progress.needs_snapshot(start.next());
         } else if progress.is_current(round) && prev_index > progress.matched {
+            // The usual case: the peer lacks the entry before this append, or has another one there.
             leading.round += 1;
             progress.go_back(agreed.0, agreed == (hint_index, hint_term), leading.round);
         } else if has_lost {
+            // The rejection may be outdated, so its hint can't set `next`. A probe asks again.
             leading.round += 1;
             progress.start_probe(leading.round);
         }
