@@ -38,31 +38,27 @@ impl Default for RequestUser {
     }
 }
 
-/// Whether the next request may keep the user of this one.
+/// Whether the next request may keep the user of this one. It may in `Known` and `AwaitsRules`, if its [`LoginKey`] is the same and the
+/// token has not expired. Any other request starts again with the certificate's user, so no state can pass on a wrong one.
 ///
-/// | state | event | next state |
-/// |---|---|---|
-/// | any | a request with another [`LoginKey`], or after the token's expiry | `LoggingIn` with a header, otherwise `Known` |
-/// | `Known`, `AwaitsRules` | a request with a header that this node's rules ignore, while it may lack newer rules | `AwaitsRules` |
-/// | `LoggingIn` | the login succeeds, or has no effect | `Known` |
-/// | `AwaitsRules` | the login has no effect | `Known` |
-/// | any other | a login succeeds | `Unknown` |
-/// | any | a request for a public path, or a malformed header | `Unknown` |
+/// | a request that starts again has | its state | after a login with effect | after a login without effect |
+/// |---|---|---|---|
+/// | no header | `Known` | `Unknown` | `Known` |
+/// | a header | `LoggingIn` | `Known` | `Known` |
+/// | a header that this node's rules ignore | `AwaitsRules` | `Unknown` | `Known`, as without a header |
+/// | a malformed header, or a public path | `Unknown` | `Unknown` | `Unknown` |
 #[derive(Clone, Default)]
 enum LoginState {
+    /// The next request finds its user anew.
     #[default]
     Unknown,
+    /// The user belongs to this key.
     Known(LoginKey),
-    /// `expires_s` belongs to the token in the header.
-    LoggingIn {
-        key: LoginKey,
-        expires_s: Option<u64>,
-    },
-    /// The header is ignored. A login follows if the leader turns out to have newer rules.
-    AwaitsRules {
-        key: LoginKey,
-        expires_s: Option<u64>,
-    },
+    /// The header is being checked, and becomes `Known` with the answer. `expires_s` belongs to the token in the header.
+    LoggingIn { key: LoginKey, expires_s: Option<u64> },
+    /// The user is that of a request without a header, because this node's rules ignore logins. A login still follows if the leader
+    /// turns out to have newer rules.
+    AwaitsRules { changes: u64, expires_s: Option<u64> },
 }
 
 /// The facts on which the user of a request depends.
@@ -137,7 +133,15 @@ impl HttpUser {
         self.identity().map_or(Caller::ANONYMOUS, |identity| identity.caller)
     }
 
-    /// Takes the user of a new request. Returns the credentials if they need a login first.
+    /// Takes the user of a new request. Returns the credentials if they need a login first. The first row that fits decides:
+    ///
+    /// | case | the user |
+    /// |---|---|
+    /// | the cluster has never had users, and this node is sure of that or the path is public | none |
+    /// | a public path | the node itself |
+    /// | a header, and logins have an effect | that of the header, after a login |
+    /// | a header, and this node may not know yet that logins have an effect | that of the certificate, unless the leader knows better |
+    /// | any other | that of the certificate |
     pub fn begin(
         &mut self,
         request: &HttpRequest,
@@ -145,8 +149,10 @@ impl HttpUser {
         context: &mut RequestContext<'_>,
     ) -> Option<HeaderLogin> {
         let changes = context.shared().served.access_changes();
-        let has_lease = context.port.now < context.shared().served.until();
-        if changes == 0 && (has_lease || rules.is_public(request)) {
+        let has_never_had_users = changes == 0;
+        // Only a leader whose lease still runs is sure that it has the latest rules.
+        let has_latest_rules = context.port.now < context.shared().served.until();
+        if has_never_had_users && (has_latest_rules || rules.is_public(request)) {
             self.begin_without_users();
             return None;
         }
@@ -154,17 +160,19 @@ impl HttpUser {
             self.begin_as_node();
             return None;
         }
-        let header = request.header("authorization");
-        if !context.shared().served.access().ignores_logins() {
-            return self.find_user(header, changes, context).map(HeaderLogin::Needed);
+        // A proxy may add a header of its own, which does no harm while logins have no effect.
+        let ignores_logins = context.shared().served.access().ignores_logins();
+        match request.header("authorization") {
+            Some(header) if !ignores_logins => self.begin_with_header(header, changes, context),
+            Some(header) if !has_latest_rules => self.begin_with_ignored_header(header, changes, context),
+            Some(_) | None => {
+                self.begin_without_header(changes, context);
+                None
+            }
         }
-        // A proxy may add a header of its own, which does no harm while logins have no effect. But only a leader with a lease is sure
-        // that it has the latest rules.
-        self.find_user(None, changes, context);
-        if has_lease { None } else { self.keep_for_newer_rules(header?, changes).map(HeaderLogin::IfInEffect) }
     }
 
-    /// The cluster has never had a user. A probe or root may still have got one while the node's gate was closed.
+    /// Drops the identity of an earlier request. Even without users, a probe or root gets one while the node demands a login.
     fn begin_without_users(&mut self) {
         if self.identity().is_some() {
             *self = HttpUser::default();
@@ -177,47 +185,64 @@ impl HttpUser {
         *self = HttpUser { user: RequestUser::Named { identity, expires_s: None }, login: LoginState::Unknown };
     }
 
-    /// Keeps the last request's user if possible. Otherwise starts with the certificate's user, and returns the credentials in `header`.
-    fn find_user(
+    fn begin_without_header(&mut self, changes: u64, context: &mut RequestContext<'_>) {
+        if !self.is_known(None, changes) {
+            self.reset_to_certificate(context);
+            self.login = LoginState::Known(LoginKey { header: None, changes });
+        }
+    }
+
+    /// Asks for a login, unless the last request has logged in with the same header.
+    fn begin_with_header(
         &mut self,
-        header: Option<&str>,
+        header: &str,
         changes: u64,
         context: &mut RequestContext<'_>,
-    ) -> Option<Result<Credentials, Error>> {
-        if self.is_known(header, changes) {
+    ) -> Option<HeaderLogin> {
+        if self.is_known(Some(header), changes) {
             return None;
         }
-        self.user = match context.certified_user() {
+        self.reset_to_certificate(context);
+        Some(HeaderLogin::Needed(self.begin_login(header, changes)))
+    }
+
+    fn begin_login(&mut self, header: &str, changes: u64) -> Result<Credentials, Error> {
+        let mut credentials = credentials_of(header)?;
+        let key = LoginKey { header: Some(header.to_string()), changes };
+        self.login = LoginState::LoggingIn { key, expires_s: token::mark_if_signed(&mut credentials) };
+        Ok(credentials)
+    }
+
+    /// Prepares a login, for the case that the leader's rules demand one. A malformed header stays ignored.
+    fn begin_with_ignored_header(
+        &mut self,
+        header: &str,
+        changes: u64,
+        context: &mut RequestContext<'_>,
+    ) -> Option<HeaderLogin> {
+        self.begin_without_header(changes, context);
+        let mut credentials = credentials_of(header).ok()?;
+        self.login = LoginState::AwaitsRules { changes, expires_s: token::mark_if_signed(&mut credentials) };
+        Some(HeaderLogin::IfInEffect(credentials))
+    }
+
+    /// Forgets the last login, and takes the user that the connection's certificate names, if any.
+    fn reset_to_certificate(&mut self, context: &mut RequestContext<'_>) {
+        let user = match context.certified_user() {
             Some(identity) => RequestUser::Named { identity: Arc::new(identity), expires_s: None },
             None => RequestUser::Anonymous(context.unmatched_certificate()),
         };
-        let key = LoginKey { header: header.map(str::to_string), changes };
-        let Some(header) = header else {
-            self.login = LoginState::Known(key);
-            return None;
-        };
-        Some(self.begin_login(key, header))
-    }
-
-    /// Prepares a login, for the case that the leader's rules demand one. `None`: the header holds no credentials.
-    fn keep_for_newer_rules(&mut self, header: &str, changes: u64) -> Option<Credentials> {
-        let mut credentials = credentials_of(header).ok()?;
-        let expires_s = token::mark_if_signed(&mut credentials);
-        self.login = LoginState::AwaitsRules { key: LoginKey { header: None, changes }, expires_s };
-        Some(credentials)
+        *self = HttpUser { user, login: LoginState::Unknown };
     }
 
     /// Whether the last request's user holds for a request with this header.
     fn is_known(&self, header: Option<&str>, changes: u64) -> bool {
-        let (LoginState::Known(key) | LoginState::AwaitsRules { key, .. }) = &self.login else { return false };
-        key.header.as_deref() == header && key.changes == changes && self.check_expiry().is_ok()
-    }
-
-    fn begin_login(&mut self, key: LoginKey, header: &str) -> Result<Credentials, Error> {
-        self.login = LoginState::Unknown;
-        let mut credentials = credentials_of(header)?;
-        self.login = LoginState::LoggingIn { key, expires_s: token::mark_if_signed(&mut credentials) };
-        Ok(credentials)
+        let known = match &self.login {
+            LoginState::Known(key) => (key.header.as_deref(), key.changes),
+            LoginState::AwaitsRules { changes, .. } => (None, *changes),
+            LoginState::Unknown | LoginState::LoggingIn { .. } => return false,
+        };
+        known == (header, changes) && self.check_expiry().is_ok()
     }
 
     fn check_expiry(&self) -> Result<(), Error> {
@@ -258,15 +283,19 @@ impl HttpUser {
     /// The answer gets the user that the request has anyway.
     fn on_login_without_effect(&mut self, answered: &mut Arc<Identity>) {
         *answered = self.identity().cloned().unwrap_or_default();
-        if let LoginState::LoggingIn { key, .. } | LoginState::AwaitsRules { key, .. } = &self.login {
-            self.login = LoginState::Known(key.clone());
-        }
+        self.login = match std::mem::take(&mut self.login) {
+            LoginState::LoggingIn { key, .. } => LoginState::Known(key),
+            LoginState::AwaitsRules { changes, .. } => LoginState::Known(LoginKey { header: None, changes }),
+            other => other,
+        };
     }
 
     fn on_login(&mut self, identity: Arc<Identity>) {
         let (login, expires_s) = match std::mem::take(&mut self.login) {
             LoginState::LoggingIn { key, expires_s } => (LoginState::Known(key), expires_s),
+            // The header was not kept, so the next request can't be compared with it.
             LoginState::AwaitsRules { expires_s, .. } => (LoginState::Unknown, expires_s),
+            // The request itself was a login. Its user must not pass to the next request.
             LoginState::Known(_) | LoginState::Unknown => (LoginState::Unknown, None),
         };
         *self = HttpUser { user: RequestUser::Named { identity, expires_s }, login };
@@ -285,6 +314,7 @@ pub fn after_login(login: HeaderLogin, handled: Handled) -> Handled {
         {
             handled
         }
+        // The revision is of no interest. After this read, the node has the rules that the leader had when the request came.
         HeaderLogin::IfInEffect(credentials) => ask(Request::for_revision(), |answer, site| {
             if !site.shared.served.access().ignores_logins() {
                 return log_in(credentials, handled);
@@ -317,8 +347,7 @@ mod tests {
     fn a_watch_gets_no_changes_after_its_token_has_expired() {
         for (until_s, code) in [(u64::MAX, None), (1, Some(ErrorCode::LoginFailed))] {
             let mut user = HttpUser::default();
-            user.begin_login(LoginKey { header: None, changes: 1 }, &format!("Bearer rkvs_{:016x}{until_s:016x}", 7))
-                .unwrap();
+            user.begin_login(&format!("Bearer rkvs_{:016x}{until_s:016x}", 7), 1).unwrap();
             user.on_answer(&mut Ok(Outcome::LoggedIn(Arc::new(Identity { caller: Caller(7), ..Identity::default() }))));
             let mut answer = Ok(Outcome::Changes { revision: Default::default(), page: Default::default() });
             user.on_answer(&mut answer);

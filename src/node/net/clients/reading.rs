@@ -112,7 +112,11 @@ impl Clients {
                 let Some(connection) = table.get_mut(id) else { return false };
                 match port.advance(connection, &mut self.dispatcher, &mut self.budget, now) {
                     Ok(has_answered) => {
-                        return (self.dispatcher.has_outgoing() && self.deliver(table, consensus)) || has_answered;
+                        if !self.dispatcher.has_outgoing() {
+                            return has_answered;
+                        }
+                        let meter_has_answered = self.deliver(table, consensus);
+                        return has_answered || meter_has_answered;
                     }
                     Err(interruption) => self.interrupt(table, id, interruption),
                 }

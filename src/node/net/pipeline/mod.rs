@@ -248,7 +248,8 @@ impl RequestPipeline {
                 self.begin_close(CloseReason::Stopping);
                 break;
             }
-            if could_decode || !self.may_decode() {
+            let has_freed_slot = !could_decode && self.may_decode();
+            if !has_freed_slot {
                 break;
             }
         }

@@ -78,7 +78,7 @@ impl PeerLink {
 
     /// Why messages don't pass in both directions. Empty if they do.
     pub fn missing_because(&self) -> &str {
-        if self.down_because.is_empty() && !self.connects_back { ONE_WAY } else { &self.down_because }
+        if self.is_reached() && !self.connects_back { ONE_WAY } else { &self.down_because }
     }
 
     /// Whether this node's own link to the peer is up.

@@ -73,7 +73,7 @@ impl Replica {
     #[inline(never)]
     fn admit_released(&mut self, now: Moment, effects: &mut Effects) {
         for HeldRequest { recipient, request, deadline, .. } in self.forwarder.take_released() {
-            self.admit_again(now, recipient, request, deadline, effects);
+            self.route_again(now, recipient, request, deadline, effects);
         }
     }
 }

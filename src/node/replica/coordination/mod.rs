@@ -9,11 +9,13 @@
 //! | `schedule` | when the next turn must follow |
 //! | `health` | the list of problems, and the reports for the operator |
 //! | `router` | passes each request to the component that serves it |
+//! | `accepting` | takes a request as the leader |
 //! | `serving` | serves the requests whose answers need several components |
 //! | `renewing` | answers the keep-alives that need no write |
 //! | `leader_change` | holds requests while the leader changes, and releases them |
 //! | `stopping` | the clean stop |
 
+mod accepting;
 mod applying;
 mod events;
 mod health;

@@ -79,7 +79,7 @@ impl Replica {
     /// writes get the same refusal. They would otherwise judge by an outdated deadline.
     #[inline(never)]
     pub(super) fn log_renewals(&mut self, now: Moment, effects: &mut Effects) {
-        let keys = timed_keys(self.proposer.decoded_commands());
+        let keys = timed_keys(self.proposer.commands_outside_runs());
         if keys.is_empty() {
             return;
         }

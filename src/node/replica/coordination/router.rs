@@ -1,19 +1,22 @@
 //! Step 3: passes each request along its [`Route`].
 //!
-//! ```text
-//! client -> on_request ---> route -----------> admit -> dispatch -+-> forward, hold, refuse, or read as a follower
-//!                                                                 +-> accept -> propose, read, run a script, or
-//! peer ---> on_forwarded -> route_forwarded -> admit_forwarded -----> accept    change the members
-//! ```
+//! | step | for an own client | for a request from a peer |
+//! |---|---|---|
+//! | check the login | `on_request` | `on_forwarded` |
+//! | answer what needs no leader | `route` | `route_forwarded` |
+//! | choose the node that serves it | `hold_or_choose_node` | `accept_in_term`: this node, or none |
+//! | on the leader, choose the component | `accept`, in `accepting` | the same |
+//! | move the request there | `enqueue` | the same |
 //!
-//! The router computes the route once. The route borrows from the request, so the steps after `route` only look at the
-//! request, and return its [`Destination`]. `enqueue` then moves the request there.
+//! The first two steps run once. A request that was held for a leader repeats the later steps, so these have the checks that depend
+//! on the role of this node.
 //!
-//! A request that needs no leader leaves at the first step, for `serving`.
+//! The router computes the route once. The route borrows from the request, so the steps in the middle can't move it. They
+//! return its [`Destination`].
 
-use std::sync::Arc;
+use std::ops::ControlFlow;
 
-use raftkv_api::{Answer, Error, ErrorCode, Handling, IfNotLeading, Reply, Request};
+use raftkv_api::{Error, ErrorCode, Handling, IfNotLeading, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Moment, NodeId, Role, Step, Term};
 use raftkv_interthread::events::{Origin, ReplyAddress};
@@ -21,7 +24,6 @@ use raftkv_interthread::events::{Origin, ReplyAddress};
 use crate::access::ArrivalRefusal;
 use crate::cluster::availability::{can_confirm_login, no_leader_reply, why_no_member};
 use crate::coordination::Replica;
-use crate::coordination::renewing::KeepAliveStep;
 use crate::effects::{Effects, Recipient};
 use crate::reply;
 use crate::route::{BackupRoute, ClusterRoute, Decision, MembersRoute, ReadRoute, Route, decide};
@@ -30,10 +32,10 @@ use crate::snapshots::freeze::why_no_image;
 use crate::watches::refusal_of_poll;
 use crate::writes::proposal::Proposal;
 
-/// The queue in which an admitted request waits.
+/// The queue in which a request waits.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
-enum Destination {
+pub(super) enum Destination {
     /// The request needs no queue: it has its answer, or a component has copied the parts that it needs.
     Done,
     /// The writes of this turn. This node leads in the given term.
@@ -116,38 +118,52 @@ impl Replica {
             Route::Node(route) => return self.serve_node(now, recipient, route, effects),
             Route::Cluster(route) => route,
         };
-        match route {
-            ClusterRoute::Script(_) if !self.scripts.are_on() => {
-                return refuse_script(&self.cluster, recipient, effects);
-            }
-            ClusterRoute::Read(ReadRoute::Backup(image @ BackupRoute::EtcdImage { may_be_stale: true, .. })) => {
-                return self.serve_stale_image(now, recipient, &request, image, effects);
-            }
-            #[cfg(feature = "mutants")]
-            ClusterRoute::Read(ReadRoute::Backup(backup))
-                if !holds(Guard::ImageWaitsLikeRead) && why_no_image(&self.cluster).is_none() =>
-            {
-                return self.serve_backup(now, recipient, backup, effects);
-            }
-            ClusterRoute::Read(ReadRoute::Backup(_)) => {
-                if let Some(why) = why_no_image(&self.cluster) {
-                    return effects.reply(recipient, Reply::refused(ErrorCode::NoSnapshot, why, self.cluster.leader()));
-                }
-            }
-            // The watch engines serve the polls that wait. Such a poll comes here only if its engine can't serve it, and
-            // is then refused, or answered like a read.
-            ClusterRoute::Read(ReadRoute::Changes | ReadRoute::WatchSet) if request.describe().wait().is_some() => {
-                if let Some(refusal) = refusal_of_poll(&self.cluster, &self.state, now) {
-                    return effects.reply(recipient, refusal);
-                }
-            }
-            _ => {}
+        if self.answer_without_leader(now, recipient, route, &request, effects).is_break() {
+            return;
         }
-        let destination = self.admit(now, recipient, route, &request, effects);
+        let destination = self.hold_or_choose_node(now, recipient, route, &request, effects);
         self.enqueue(now, destination, recipient, request, now + self.request_timeout, effects);
     }
 
-    /// Routes a request that another node has forwarded to the leader of `term`. The order of the arms matters.
+    /// Returns `Break` if this node has answered a request that usually needs the leader. Mostly that answer is a refusal.
+    #[inline(always)]
+    fn answer_without_leader(
+        &mut self,
+        now: Moment,
+        recipient: Recipient,
+        route: ClusterRoute<'_>,
+        request: &Request,
+        effects: &mut Effects,
+    ) -> ControlFlow<()> {
+        match route {
+            ClusterRoute::Script(_) if !self.scripts.are_on() => refuse_script(&self.cluster, recipient, effects),
+            ClusterRoute::Read(ReadRoute::Backup(image @ BackupRoute::EtcdImage { may_be_stale: true, .. })) => {
+                self.serve_stale_image(now, recipient, request, image, effects)
+            }
+            ClusterRoute::Read(ReadRoute::Backup(backup)) => match why_no_image(&self.cluster) {
+                Some(why) => {
+                    effects.reply(recipient, Reply::refused(ErrorCode::NoSnapshot, why, self.cluster.leader()))
+                }
+                None if !holds(Guard::ImageWaitsLikeRead) => self.serve_backup(now, recipient, backup, effects),
+                None => return ControlFlow::Continue(()),
+            },
+            // The watch engines serve the polls that wait. Such a poll comes here only if its engine can't serve it, and
+            // is then refused, or answered like a read.
+            ClusterRoute::Read(ReadRoute::Changes | ReadRoute::WatchSet) if request.describe().wait().is_some() => {
+                match refusal_of_poll(&self.cluster, &self.state, now) {
+                    Some(refusal) => effects.reply(recipient, refusal),
+                    None => return ControlFlow::Continue(()),
+                }
+            }
+            _ => return ControlFlow::Continue(()),
+        }
+        ControlFlow::Break(())
+    }
+
+    /// Routes a request that another node has forwarded to the leader of `term`.
+    ///
+    /// A status is served in every state. The hand-over comes before the stop, because a leader hands over as it stops, and its
+    /// successor can still serve the request.
     fn route_forwarded(
         &mut self,
         now: Moment,
@@ -169,7 +185,7 @@ impl Replica {
             }
             Route::Node(route) => self.serve_node(now, recipient, route, effects),
             Route::Cluster(route) => {
-                let destination = self.admit_forwarded(now, term, recipient, route, &request, effects);
+                let destination = self.accept_in_term(now, term, recipient, route, &request, effects);
                 self.enqueue(now, destination, recipient, request, now + self.request_timeout, effects);
             }
         }
@@ -207,7 +223,7 @@ impl Replica {
     /// Accepts a forwarded request only if this node leads in the term for which it was sent. A late request could
     /// otherwise take effect after newer requests of the same client.
     #[inline(always)]
-    fn admit_forwarded(
+    fn accept_in_term(
         &mut self,
         now: Moment,
         term: Term,
@@ -226,8 +242,8 @@ impl Replica {
         }
     }
 
-    /// Admits a request that was held for a leader. It keeps its `deadline`.
-    pub(super) fn admit_again(
+    /// Routes a request that was held for a leader. It keeps its `deadline`.
+    pub(super) fn route_again(
         &mut self,
         now: Moment,
         recipient: Recipient,
@@ -235,13 +251,13 @@ impl Replica {
         deadline: Moment,
         effects: &mut Effects,
     ) {
-        let destination = self.admit(now, recipient, ClusterRoute::of_held(&request), &request, effects);
+        let destination = self.hold_or_choose_node(now, recipient, ClusterRoute::of_held(&request), &request, effects);
         self.enqueue(now, destination, recipient, request, deadline, effects);
     }
 
-    /// Admits a request of an own client. If earlier requests of its connection are held, the request waits behind them.
+    /// If earlier requests of its connection are held, the request waits behind them.
     #[inline(always)]
-    fn admit(
+    fn hold_or_choose_node(
         &mut self,
         now: Moment,
         recipient: Recipient,
@@ -253,12 +269,15 @@ impl Replica {
         if self.forwarder.is_overtaking(recipient, request) {
             return Destination::Held;
         }
-        self.dispatch(now, recipient, route, request, effects)
+        if recipient.takes_any_node() && self.cluster.awaits_data() {
+            self.forward_follower_reads(now, effects);
+        }
+        self.choose_node(now, recipient, route, request, effects)
     }
 
     /// Chooses the node that serves a request of an own client. The request comes before all held ones of its connection.
     #[inline(always)]
-    fn dispatch(
+    fn choose_node(
         &mut self,
         now: Moment,
         recipient: Recipient,
@@ -266,6 +285,7 @@ impl Replica {
         request: &Request,
         effects: &mut Effects,
     ) -> Destination {
+        // These two are answered here whoever leads, so the refusals below don't apply to them.
         match route {
             ClusterRoute::Members(MembersRoute::Transfer { to }) if self.cluster.raft().is_handing_over() => {
                 self.join_transfer(now, recipient, to, effects);
@@ -284,9 +304,7 @@ impl Replica {
         if let Some(why) = why_no_member(&self.cluster) {
             return refuse(recipient, Reply::refused(ErrorCode::NoLeader, why, None), effects);
         }
-        if recipient.takes_any_node() && self.cluster.awaits_data() {
-            self.forward_follower_reads(now, effects);
-        }
+        // The rule matters only on a follower, but its errors hold for a leader too.
         let if_not_leading = match self.rule_for_follower(recipient, route) {
             Ok(rule) => rule,
             Err(error) => return refuse(recipient, self.cluster.reply(Err(error)), effects),
@@ -304,7 +322,8 @@ impl Replica {
         }
     }
 
-    /// How this node treats the request if it does not lead. That is the client's wish, as far as this node can meet it.
+    /// How this node treats the request if it does not lead. That is the client's wish, as far as this node can meet it. Fails
+    /// for a read that only this node can answer, while its state serves no reads.
     #[inline(always)]
     fn rule_for_follower(&self, recipient: Recipient, route: ClusterRoute<'_>) -> Result<IfNotLeading, Error> {
         let is_for_read_round =
@@ -346,82 +365,8 @@ impl Replica {
     #[cold]
     fn forward_follower_reads(&mut self, now: Moment, effects: &mut Effects) {
         for (recipient, request) in self.reads.take_follower_reads() {
-            let destination = self.dispatch(now, recipient, ClusterRoute::of_held(&request), &request, effects);
+            let destination = self.choose_node(now, recipient, ClusterRoute::of_held(&request), &request, effects);
             self.enqueue(now, destination, recipient, request, now + self.request_timeout, effects);
-        }
-    }
-
-    /// Accepts a request as the leader of `term`, if the caller has the rights. A read's rights are checked at its answer.
-    #[inline(always)]
-    fn accept(
-        &mut self,
-        now: Moment,
-        term: Term,
-        recipient: Recipient,
-        route: ClusterRoute<'_>,
-        request: &Request,
-        effects: &mut Effects,
-    ) -> Destination {
-        let destination = match route {
-            ClusterRoute::Write => self.accept_write(now, term, recipient, request, effects),
-            ClusterRoute::KeepAlive(id) => match self.accept_keep_alive(now, recipient, id, request, effects) {
-                KeepAliveStep::Answered => Destination::Done,
-                KeepAliveStep::Confirm => Destination::LeaderReads,
-                KeepAliveStep::Propose => self.accept_write(now, term, recipient, request, effects),
-            },
-            ClusterRoute::Script(call) => {
-                match self.check_write(recipient, request) {
-                    Ok(()) => self.scripts.add(&self.cluster, now, term, recipient, Arc::clone(call), effects),
-                    Err(refusal) => self.refuse_write(now, recipient, Err(refusal), effects),
-                }
-                Destination::Done
-            }
-            ClusterRoute::Read(_) => Destination::LeaderReads,
-            ClusterRoute::Members(route) => {
-                self.serve_members(now, recipient, route, request, effects);
-                return Destination::Done;
-            }
-        };
-        Step::Admitted.pass(format_args!("{recipient:?}"));
-        destination
-    }
-
-    #[inline(always)]
-    fn accept_write(
-        &mut self,
-        now: Moment,
-        term: Term,
-        recipient: Recipient,
-        write: &Request,
-        effects: &mut Effects,
-    ) -> Destination {
-        if !self.access.is_in_use() {
-            return Destination::Proposals(term);
-        }
-        match self.check_write(recipient, write) {
-            Ok(()) => Destination::UndividedProposals(term),
-            Err(refusal) => {
-                let refusal = self.access.refusal_of(&self.state, recipient, write, refusal);
-                self.refuse_write(now, recipient, refusal, effects);
-                Destination::Done
-            }
-        }
-    }
-
-    #[inline]
-    fn check_write(&mut self, recipient: Recipient, write: &Request) -> Result<(), Error> {
-        self.access.check_write(&self.cluster, &self.state, &self.proposer, recipient, write)
-    }
-
-    /// Refuses a write that lacks a right. Without a leader lease, another node may lead already, and may have granted the
-    /// right. The refusal then waits until a majority has confirmed that this node still leads.
-    fn refuse_write(&mut self, now: Moment, recipient: Recipient, refusal: Answer, effects: &mut Effects) {
-        let served = &self.state.shared().served;
-        let has_lease = now < served.until();
-        if has_lease || served.access().is_unauthenticated(recipient.caller()) {
-            effects.reply(recipient, self.cluster.reply(refusal));
-        } else {
-            self.verdicts.add_as_leader(recipient, refusal);
         }
     }
 

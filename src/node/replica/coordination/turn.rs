@@ -260,9 +260,10 @@ impl Replica {
         }
         let history_bytes_max = self.trimmer.assured_bytes(&self.budget);
         let within_limit = self.proposer.count_within_copies(&self.cluster, &self.state, history_bytes_max);
+        // The steps below must not see the postponed writes. None of them may return before `put_back`.
         let postponed = self.proposer.split_off(if self.scripts.holds_writes(now) { 0 } else { within_limit });
         // The disk of this node, or those of a majority, are nearly full. Deletes still pass.
-        if self.cluster.raft().usable_space(now) > Space::Plenty {
+        if self.cluster.raft().usable_space(now) != Space::Plenty {
             self.proposer.refuse_growing(&no_space_reply(&self.cluster, now), effects);
         }
         let puts_bytes = self.budget.refuse_growth(&self.cluster, &self.state, &mut self.proposer, now, effects);

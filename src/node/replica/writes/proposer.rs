@@ -1,56 +1,28 @@
 //! Collects the writes of a turn, so that they share log entries, and proposes them.
 //!
-//! Older versions can't apply transactions, sessions and leases. So such a command needs its feature level:
-//!
-//! | the entry that announces its level | the command |
-//! |---|---|
-//! | is applied, or this leader has appended it | is proposed |
-//! | may be among the entries that a new leader has not applied yet | waits with all other writes; `busy` after a second |
-//! | has no space on the disks | gets `no_space` |
-//! | can't be appended, because a member is older | gets `upgrade_needed` |
-//!
-//! A command with a TTL or a lease waits in the same way until a new leader knows the cluster time. A lone range delete
-//! waits until the leader can choose its form: see [`range_deletes`].
-//!
-//! The first plain writes of a new cluster wait for the level too, but are never refused. The history begins with that
-//! level, so watches would miss any earlier write.
-
-use std::ops::ControlFlow;
-use std::time::Duration;
+//! `preparation` decides first whether the cluster's feature level allows them.
 
 use raftkv_api::access::Caller;
-use raftkv_api::{
-    CapacityLimit, Command, CommandKind, EntryTimes, Envelope, Error, ErrorCode, Leader, LeaseCommand, Reply, Request,
-};
+use raftkv_api::{CapacityLimit, Command, EntryTimes, Error, Leader, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{
-    ACCESS_LEVEL, COMPARISONS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, KEY_LISTS_LEVEL, REDIS_LEVEL, ROUTINES_LEVEL,
-    SESSION_BASE_MAX, TRANSACTIONS_LEVEL,
-};
-use raftkv_base::{LogIndex, Moment, SessionId, Space, Term};
+use raftkv_base::{LogIndex, Moment, Term};
 use raftkv_raft::ProposeRefused;
 
 use crate::cluster::ClusterState;
 use crate::cluster::availability::no_space_reply;
-use crate::cluster::levels::{all_know_level, level_in_log, maybe_raise_level, why_below_level};
 use crate::effects::{Effects, Recipient};
-use crate::limits::LEADER_AWAITED_MAX;
 use crate::reply;
 use crate::state_machine::StateMachine;
 use crate::tick_plan::TickPlan;
-use crate::time::ClusterTime;
 use crate::writes::copies::UnappliedCopies;
 use crate::writes::pending::PendingWrites;
 use crate::writes::proposal::{Proposal, encode_entry, fitting_into_entry};
-use crate::writes::range_deletes::{self, LARGE_RANGE_DELETES_LEVEL};
-
-const LOG_NOT_APPLIED: &str = "the new leader has not applied its log yet";
 
 #[derive(Debug, Default)]
 pub struct Proposer {
-    queue: Vec<Proposal>,
-    /// Since when the queue waits until this leader knows the feature level.
-    level_awaited_since: Option<Moment>,
+    pub(super) queue: Vec<Proposal>,
+    /// Since when [`Proposer::prepare`] makes the queue wait.
+    pub(super) waiting_since: Option<Moment>,
     copies: UnappliedCopies,
 }
 
@@ -130,7 +102,7 @@ impl Proposer {
         });
     }
 
-    fn remove_refused(
+    pub(super) fn remove_refused(
         &mut self,
         leader: &Option<Leader>,
         effects: &mut Effects,
@@ -144,101 +116,14 @@ impl Proposer {
     }
 
     /// The commands of all writes. It decodes the runs.
-    pub fn commands(&mut self) -> impl Iterator<Item = &Command> + Clone {
+    pub fn decode_commands(&mut self) -> impl Iterator<Item = &Command> + Clone {
         self.queue.iter_mut().for_each(Proposal::decode);
         self.queue.iter().flat_map(Proposal::commands)
     }
 
     /// The commands of all writes outside the encoded runs.
-    pub fn decoded_commands(&self) -> impl Iterator<Item = &Command> {
+    pub fn commands_outside_runs(&self) -> impl Iterator<Item = &Command> {
         self.queue.iter().flat_map(Proposal::commands)
-    }
-
-    /// Checks that all members can apply the queued commands, as the table above says, and gives them their ids.
-    /// Returns `Break` if a command must wait. All other writes then wait too, so that they keep their order.
-    pub fn prepare(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &ClusterTime,
-        now: Moment,
-        effects: &mut Effects,
-    ) -> ControlFlow<()> {
-        let waits_since = self.level_awaited_since.take().unwrap_or(now);
-        let needed = self.needed_level(cluster);
-        if needed == 0 {
-            return ControlFlow::Continue(());
-        }
-        if cluster.level() < needed {
-            maybe_raise_level(cluster, state, now, effects);
-        }
-        let usable = usable_level(cluster, state, time);
-        self.set_id_bases(cluster);
-        if self.queue.iter().any(Proposal::has_limited_range) {
-            self.prepare_range_deletes(cluster, state, waits_since, now, effects)?;
-        }
-        #[cfg(feature = "mutants")]
-        crate::mutants::decide_conditions_early(state, &mut self.queue);
-        if usable >= needed || !holds(Guard::CommandsAfterLevel) {
-            return ControlFlow::Continue(());
-        }
-        let Some(refusal) = refusal_below_level(cluster, state, (usable, needed), now.since(waits_since), now) else {
-            self.level_awaited_since = Some(waits_since);
-            return ControlFlow::Break(());
-        };
-        let is_too_new = |commands: &[Command]| commands.iter().any(|command| command.level() > usable);
-        self.refuse_if(&refusal, effects, is_too_new);
-        ControlFlow::Continue(())
-    }
-
-    /// The feature level that the queued commands need. 0: every version can apply them.
-    #[inline]
-    fn needed_level(&self, cluster: &ClusterState) -> u32 {
-        let Some(version) = self.queue.iter().map(Proposal::version).max() else { return 0 };
-        // If all members can keep a history, it must begin before the next write, or watches would miss that write.
-        let begins_history = cluster.level() < TRANSACTIONS_LEVEL && all_know_level(cluster, TRANSACTIONS_LEVEL);
-        Envelope::level_of(version).max(if begins_history { TRANSACTIONS_LEVEL } else { 0 })
-    }
-
-    /// Chooses the form of the lone range deletes. Returns `Break` if they must wait for that choice.
-    #[cold]
-    fn prepare_range_deletes(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        waits_since: Moment,
-        now: Moment,
-        effects: &mut Effects,
-    ) -> ControlFlow<()> {
-        if range_deletes::can_choose_form(cluster, state) {
-            if cluster.level() >= LARGE_RANGE_DELETES_LEVEL {
-                self.queue.iter_mut().for_each(|proposal| proposal.lift_limit_of_range_delete(state));
-            } else {
-                self.queue.iter_mut().for_each(Proposal::keep_limit_of_range_delete);
-            }
-        } else if now.since(waits_since) < LEADER_AWAITED_MAX {
-            self.level_awaited_since = Some(waits_since);
-            return ControlFlow::Break(());
-        } else {
-            let Reply { result, leader } = reply::busy(LOG_NOT_APPLIED, cluster.leader());
-            let error = result.expect_err("a refusal has an error");
-            self.remove_refused(&leader, effects, |proposal| proposal.has_limited_range().then(|| error.clone()));
-        }
-        ControlFlow::Continue(())
-    }
-
-    /// Gives the commands that open a session or grant a lease the least id for it, which follows from the cluster's
-    /// random id. Otherwise a restored cluster, or a new one at the same address, could take an old client's session
-    /// for one of its own.
-    fn set_id_bases(&mut self, cluster: &ClusterState) {
-        for command in self.queue.iter_mut().flat_map(Proposal::commands_mut) {
-            if let CommandKind::OpenSession { after }
-            | CommandKind::Lease { command: LeaseCommand::Grant { .. }, after } = &mut command.kind
-                && holds(Guard::SessionIdsOfCluster)
-            {
-                *after = SessionId(cluster.raft().view().members.cluster.0 as u64 & SESSION_BASE_MAX);
-            }
-        }
     }
 
     /// The number of queued writes that the limit on copies lets this turn propose.
@@ -265,7 +150,7 @@ impl Proposer {
     #[inline]
     pub fn plan_ticks(&self, state: &StateMachine, now: Moment, plan: &mut TickPlan) {
         let has_more =
-            !self.queue.is_empty() && self.level_awaited_since.is_none() && self.copies.has_applied(state.applied());
+            !self.queue.is_empty() && self.waiting_since.is_none() && self.copies.has_applied(state.applied());
         plan.tick_at(has_more.then_some(now));
     }
 
@@ -301,21 +186,6 @@ impl Proposer {
     }
 }
 
-/// Names the features that need the level `needed`, for a client of a cluster that has only the level `usable`.
-fn features_above(usable: u32, needed: u32) -> &'static str {
-    match usable {
-        ..TRANSACTIONS_LEVEL => "conditions, transactions, sessions and expiry",
-        TRANSACTIONS_LEVEL => "leases and expiry",
-        _ if needed >= COMPARISONS_LEVEL => "writes that compare more than 4096 keys or 64 MiB",
-        _ if needed >= KEY_LISTS_LEVEL => "deletes of more than 4096 named keys",
-        _ if needed >= REDIS_LEVEL => "Redis's scripts, databases, channels and prefix",
-        _ if needed >= ACCESS_LEVEL => "users, roles and quotas",
-        ROUTINES_LEVEL.. if needed >= ETCD_LEVEL => "values above 1 MiB and some requests of etcd",
-        ROUTINES_LEVEL.. => "routines in sessions",
-        _ => "most commands of Redis and etcd",
-    }
-}
-
 pub fn refused_reply(cluster: &ClusterState, state: &StateMachine, now: Moment, refused: ProposeRefused) -> Reply {
     match refused {
         ProposeRefused::NotLeader => reply::write_replaced(cluster.id(), cluster.leader()),
@@ -327,38 +197,14 @@ pub fn refused_reply(cluster: &ClusterState, state: &StateMachine, now: Moment, 
     }
 }
 
-/// The level at which this leader's next entry is applied. Until the leader knows the cluster time, it can't use the levels whose
-/// commands need that time.
-#[inline]
-fn usable_level(cluster: &ClusterState, state: &StateMachine, time: &ClusterTime) -> u32 {
-    let level = level_in_log(cluster);
-    if time.may_timestamp(cluster, state) { level } else { level.min(EXPIRY_LEVEL - 1) }
-}
-
-/// The answer to a command that needs a higher level than the usable one. `None`: the level may still rise, so the command waits.
-#[cold]
-fn refusal_below_level(
-    cluster: &ClusterState,
-    state: &StateMachine,
-    (usable, needed): (u32, u32),
-    waited: Duration,
-    now: Moment,
-) -> Option<Reply> {
-    if cluster.raft().usable_space(now) == Space::Exhausted {
-        Some(no_space_reply(cluster, now))
-    } else if let Some(why) = why_below_level(cluster, needed).filter(|_| state.has_applied_own_entry(cluster)) {
-        let message = format!("{} need this version on all members: {why}", features_above(usable, needed));
-        Some(Reply::refused(ErrorCode::UpgradeNeeded, message, cluster.leader()))
-    } else {
-        (waited >= LEADER_AWAITED_MAX).then(|| reply::busy(LOG_NOT_APPLIED, cluster.leader()))
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use bytes::Bytes;
     use raftkv_api::protobuf::decode_envelope;
-    use raftkv_api::{Action, KeyRange, Operation, WriteId};
+    use raftkv_api::{Action, ErrorCode, KeyRange, Operation, WriteId};
+    use raftkv_base::SessionId;
     use raftkv_base::limits::{BATCH_BYTES_MAX, ENTRY_DATA_BYTES_MAX, WRITES_MAX};
     use raftkv_interthread::events::ToNet;
 

@@ -10,6 +10,7 @@
 
 mod compression;
 mod events;
+mod handling;
 mod incidents;
 mod passing_on;
 mod timer;
@@ -22,7 +23,7 @@ use std::time::Duration;
 
 use raftkv_api::ErrorCode;
 use raftkv_base::limits::TURN_REQUESTS_MAX;
-use raftkv_base::{Entry, Moment, NodeId, Revision};
+use raftkv_base::{Entry, Moment, Revision};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{FromNet, PeerCredit, ToNet};
 pub use raftkv_kv::CompressionPolicy;
@@ -39,7 +40,7 @@ use self::tracer::Tracer;
 use super::end::{End, ShutdownHandle};
 use super::logging::journal::OperatorLog;
 use crate::event_sink::{Channels, EventSink};
-use crate::limits::{APPLY_DEFERRED_BYTES_MAX, DRAIN_DEADLINE, TURN_INBOX_EVENTS_MAX};
+use crate::limits::{APPLY_DEFERRED_BYTES_MAX, TURN_INBOX_EVENTS_MAX};
 
 /// A tick that is this late shows that the process was stopped.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -56,6 +57,7 @@ pub struct Consensus {
     requests: VecDeque<FromNet>,
     /// The events of this turn, without the requests. The vector keeps its memory between turns.
     taken: Vec<ConsensusEvent>,
+    /// Between turns, only the deferred entries stay here, in `raft.committed`.
     effects: Effects,
     meter: ConsensusMeter,
     /// `None`: the node does not measure.
@@ -76,6 +78,16 @@ pub enum AfterTurn {
     Abandoned,
     /// The node ends.
     End(End),
+}
+
+/// What the events of a turn allow it to leave out.
+#[derive(Clone, Copy)]
+struct TurnKind {
+    has_tick: bool,
+    /// The turn holds only appends and completed fsyncs, so it may defer applying.
+    only_replicates: bool,
+    /// Requests and completed fsyncs change none of the conditions that the operator's log reports. All other events may.
+    may_change_conditions: bool,
 }
 
 impl Consensus {
@@ -150,34 +162,103 @@ impl Consensus {
         events: impl Iterator<Item = ConsensusEvent>,
         exits: &mut impl EventSink,
     ) -> AfterTurn {
-        let mut taken = std::mem::take(&mut self.taken);
         #[cfg(feature = "mutants")]
         let clock = clock_read_early(clock);
         let had_waiting_requests = !self.requests.is_empty();
-        self.take_events(events, &mut taken);
+        self.take_events(events);
         let now = clock();
-        let has_tick = self.timer.is_due(now);
-        if has_tick {
+        let kind = self.kind_of_turn(now);
+        if kind.has_tick {
             self.check_tick_delay(now, had_waiting_requests);
         }
-        let after = self.turn_at(now, &mut taken, exits);
-        self.taken = taken;
-        if has_tick {
+        if self.run_replica(now, kind).is_break() {
+            return AfterTurn::Abandoned;
+        }
+        self.measure(now);
+        self.schedule_next_turn(now);
+        self.operator_log.on_turn(&self.replica, &self.effects);
+        if kind.may_change_conditions {
+            self.operator_log.report_conditions(now, &self.replica);
+        }
+        if let Some(end) = self.take_failure() {
+            return AfterTurn::End(end);
+        }
+        if self.is_ready_to_stop(now) {
+            self.replica.give_up(now, &mut self.effects);
+            self.pass_on(exits);
+            return AfterTurn::End(End::Stopped);
+        }
+        self.pass_on(exits);
+        // No answer waits for the steps below.
+        if kind.has_tick {
             self.report_trim(exits);
         }
-        if let (Some(pacer), AfterTurn::Another) = (&mut self.compression, &after) {
-            if !has_tick {
-                pacer.after_turn();
-            } else if let Some(step_at) = pacer.after_tick(now) {
-                self.timer.tick_by(step_at);
-            }
+        self.compress_history(now, kind);
+        AfterTurn::Another
+    }
+
+    #[inline(always)]
+    fn kind_of_turn(&self, now: Moment) -> TurnKind {
+        let has_tick = self.timer.is_due(now);
+        let is_fsync = |event: &ConsensusEvent| matches!(event, ConsensusEvent::Persisted { .. });
+        TurnKind {
+            has_tick,
+            only_replicates: !has_tick
+                && self.requests.is_empty()
+                && self.taken.iter().all(ConsensusEvent::only_replicates),
+            may_change_conditions: has_tick || !self.taken.iter().all(is_fsync),
         }
-        after
+    }
+
+    /// Gives the replica the events, the tick and the requests, in this order, and ends its turn. Returns `Break` if the thread
+    /// must end at once.
+    #[inline(always)]
+    fn run_replica(&mut self, now: Moment, kind: TurnKind) -> ControlFlow<()> {
+        if !kind.only_replicates {
+            self.replica.apply_committed(now, &mut self.effects);
+        }
+        let mut taken = std::mem::take(&mut self.taken);
+        taken.drain(..).try_for_each(|event| self.on_event(now, event))?;
+        self.taken = taken;
+        if kind.has_tick {
+            self.replica.tick(now, &mut self.effects);
+            self.timer.on_tick(now);
+        }
+        self.take_requests(now);
+        if kind.only_replicates && !self.is_volatile && self.replica.may_apply_later(&self.effects) {
+            self.end_turn_deferring(now);
+        } else {
+            self.end_turn(now);
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// The reason why the node can't go on, if this turn has found one.
+    #[inline(always)]
+    fn take_failure(&mut self) -> Option<End> {
+        let out_of_memory = self.effects.out_of_memory.take().map(End::Io);
+        out_of_memory.or_else(|| self.effects.fatal.take().map(|error| End::Damaged(error.to_string())))
+    }
+
+    /// Whether a stopping node has answered all requests, or has waited long enough for that.
+    #[inline(always)]
+    fn is_ready_to_stop(&self, now: Moment) -> bool {
+        self.stop_at.is_some_and(|at| now >= at || (self.replica.is_idle() && self.requests.is_empty()))
+    }
+
+    #[inline(always)]
+    fn compress_history(&mut self, now: Moment, kind: TurnKind) {
+        let Some(pacer) = &mut self.compression else { return };
+        if !kind.has_tick {
+            pacer.after_turn();
+        } else if let Some(step_at) = pacer.after_tick(now) {
+            self.timer.tick_by(step_at);
+        }
     }
 
     /// Takes a bounded number of events from the inbox. The requests of clients go into their queue, and the rest into `taken`.
     #[inline(always)]
-    fn take_events(&mut self, mut events: impl Iterator<Item = ConsensusEvent>, taken: &mut Vec<ConsensusEvent>) {
+    fn take_events(&mut self, mut events: impl Iterator<Item = ConsensusEvent>) {
         let mut budget = TURN_INBOX_EVENTS_MAX;
         while budget > 0
             && let Some(event) = events.next()
@@ -189,7 +270,7 @@ impl Consensus {
             budget = budget.saturating_sub(share);
             match event {
                 ConsensusEvent::FromNet(request @ FromNet::Request { .. }) => self.requests.push_back(request),
-                other => taken.push(other),
+                other => self.taken.push(other),
             }
         }
     }
@@ -205,95 +286,6 @@ impl Consensus {
         if let Some((detector, _)) = &mut self.observers {
             detector.on_tick(now, planned_at, had_waiting_requests, &self.replica, &mut self.effects.net);
         }
-    }
-
-    /// Passes an event to the replica. Returns `Break` if the thread must end at once.
-    fn on_event(&mut self, now: Moment, event: ConsensusEvent) -> ControlFlow<()> {
-        match event {
-            ConsensusEvent::FromNet(event) => self.on_peer(now, event),
-            ConsensusEvent::FromDisk(event) => self.replica.on_disk(now, event, &mut self.effects),
-            ConsensusEvent::Persisted { seq, at } => {
-                self.meter.on_persisted(at, seq);
-                if let Some((_, tracer)) = self.observers.as_mut().filter(|(_, tracer)| tracer.is_busy()) {
-                    tracer.on_persisted(at, seq);
-                }
-                self.replica.on_disk(now, DiskEvent::Persisted { seq }, &mut self.effects);
-                self.observe_commit(now, self.replica.id());
-            }
-            ConsensusEvent::SpaceShortage(shortage) => self.replica.on_shortage(shortage),
-            ConsensusEvent::DiskFree(bytes) => self.replica.on_disk_free(bytes),
-            ConsensusEvent::Memory(memory) => self.replica.on_resident(now, memory, &mut self.effects),
-            ConsensusEvent::MemoryLimits(limits) => self.replica.on_memory_limits(limits),
-            ConsensusEvent::Scrubbed { status, beyond_repair } => self.replica.on_scrubbed(status, beyond_repair),
-            ConsensusEvent::SnapshotDue => self.replica.on_snapshot_due(&mut self.effects),
-            ConsensusEvent::LogGrown(growth) => self.replica.on_log_grown(now, growth, &mut self.effects),
-            ConsensusEvent::SnapshotWriting(is_writing) => {
-                self.reported_trim = is_writing.then_some(Revision::ZERO);
-                self.replica.on_writing(now, is_writing, &mut self.effects)
-            }
-            ConsensusEvent::SnapshotEnded(ended) => self.replica.on_snapshot_ended(&ended, &mut self.effects),
-            ConsensusEvent::Answered { request, result } => {
-                self.replica.on_answered(request, result, &mut self.effects);
-            }
-            ConsensusEvent::PasswordResult(result) => self.replica.on_password_result(result),
-            ConsensusEvent::ScriptResults(results) => self.replica.on_script_results(now, results, &mut self.effects),
-            ConsensusEvent::StateProgress { percent } => self.replica.on_state_progress(percent),
-            ConsensusEvent::SnapshotRefused(why) => self.replica.on_snapshot_refused(why),
-            ConsensusEvent::Reclaim(event) => self.replica.on_reclaim(now, event, &mut self.effects),
-            ConsensusEvent::SnapshotDamaged(is_damaged) => self.replica.on_snapshot_damaged(is_damaged),
-            ConsensusEvent::StateLoaded(state) => self.replica.on_state_loaded(now, *state, &mut self.effects),
-            ConsensusEvent::Stop => {
-                self.replica.stop(now, &mut self.effects);
-                self.stop_at = Some(now + DRAIN_DEADLINE);
-            }
-            ConsensusEvent::Abandon => return ControlFlow::Break(()),
-        }
-        ControlFlow::Continue(())
-    }
-
-    /// The steps of a turn, after it has taken its `events` and read the clock.
-    fn turn_at(&mut self, now: Moment, events: &mut Vec<ConsensusEvent>, exits: &mut impl EventSink) -> AfterTurn {
-        let has_tick = self.timer.is_due(now);
-        let only_replicates =
-            !has_tick && self.requests.is_empty() && events.iter().all(ConsensusEvent::only_replicates);
-        // Requests and completed fsyncs change none of the conditions that the operator's log reports, nor the memory's state.
-        let only_serves = !has_tick && events.iter().all(|event| matches!(event, ConsensusEvent::Persisted { .. }));
-        if !only_replicates {
-            self.replica.apply_committed(now, &mut self.effects);
-        }
-        if events.drain(..).try_for_each(|event| self.on_event(now, event)).is_break() {
-            return AfterTurn::Abandoned;
-        }
-        if has_tick {
-            self.replica.tick(now, &mut self.effects);
-            self.timer.on_tick(now);
-        }
-        self.take_requests(now);
-        if only_replicates && !self.is_volatile && self.replica.may_apply_later(&self.effects) {
-            self.end_turn_deferring(now);
-        } else {
-            self.end_turn(now);
-        }
-        self.measure(now);
-        self.schedule_next_turn(now);
-        self.operator_log.on_turn(&self.replica, &self.effects);
-        if !only_serves {
-            self.operator_log.report_conditions(now, &self.replica);
-            if let Some(why) = self.effects.out_of_memory.take() {
-                return AfterTurn::End(End::Io(why));
-            }
-        }
-        if let Some(error) = self.effects.fatal.take() {
-            return AfterTurn::End(End::Damaged(error.to_string()));
-        }
-        let is_drained = self.replica.is_idle() && self.requests.is_empty();
-        if self.stop_at.is_some_and(|at| now >= at || is_drained) {
-            self.replica.give_up(now, &mut self.effects);
-            self.pass_on(exits);
-            return AfterTurn::End(End::Stopped);
-        }
-        self.pass_on(exits);
-        AfterTurn::Another
     }
 
     /// Plans the sleep. Moves the next tick forward if the replica has work left, or has an earlier deadline.
@@ -324,8 +316,10 @@ impl Consensus {
     /// Ends the turn, and leaves the committed entries to a later turn. If enough entries wait, that turn follows at
     /// once, and applies them while the wal thread waits for its fsync.
     fn end_turn_deferring(&mut self, now: Moment) {
+        // The replica applies all that it finds in `committed`. A follower commits nothing more at the end of a turn.
         let deferred = std::mem::take(&mut self.effects.raft.committed);
         self.replica.end_turn(now, &mut self.effects);
+        debug_assert!(self.effects.raft.committed.is_empty());
         if deferred.iter().map(Entry::cost_bytes).sum::<usize>() >= APPLY_DEFERRED_BYTES_MAX {
             self.timer.tick_by(now);
         }
@@ -368,35 +362,6 @@ impl Consensus {
             detector.end_turn(now, at, &self.replica, &self.effects);
             if tracer.is_busy() {
                 tracer.end_turn(now, at, &self.replica, &mut self.effects);
-            }
-        }
-    }
-
-    /// Takes an event of the net thread that is no request of a client.
-    fn on_peer(&mut self, now: Moment, event: FromNet) {
-        self.operator_log.on_net(now, &event, &self.replica);
-        self.peer_credit.give_back(event.credit_bytes());
-        if let Some((detector, tracer)) = &mut self.observers {
-            detector.on_peer(now, &event, &mut self.effects.net);
-            if tracer.is_busy() || matches!(event, FromNet::Told { .. }) {
-                tracer.on_peer(now, &event);
-            }
-        }
-        let sender = if let FromNet::Raft { message } = &event { Some(message.from) } else { None };
-        self.replica.on_net(now, event, &mut self.effects);
-        if let Some(sender) = sender {
-            self.observe_commit(now, sender);
-        }
-    }
-
-    /// The replica has just learned that the disk of `node` holds more entries. If this has committed an entry, that
-    /// disk has completed the majority. The traces and the causes of slow requests name it.
-    #[inline]
-    fn observe_commit(&mut self, now: Moment, node: NodeId) {
-        if let (Some((detector, tracer)), Some(entry)) = (&mut self.observers, self.effects.raft.committed.last()) {
-            detector.on_committed(now, node, entry.index);
-            if tracer.is_busy() {
-                tracer.on_committed(now, node, entry.index);
             }
         }
     }

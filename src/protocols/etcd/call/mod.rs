@@ -243,7 +243,11 @@ impl Call {
         // The gateway lets a request run after its client has left. The put of a lock's key is the exception: that key
         // would block the lock until its lease expires.
         let may_withdraw = self.io.options.dialect == Dialect::Grpc || self.is_joining_lock_queue();
-        if !may_withdraw || pending.open_count() == 0 || node.withdraw() < pending.open_count() {
+        if !may_withdraw || pending.open_count() == 0 {
+            return false;
+        }
+        let withdrawn = node.withdraw();
+        if withdrawn < pending.open_count() {
             return false;
         }
         self.deadline.on_writes_without_effect(pending);

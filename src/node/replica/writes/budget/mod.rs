@@ -312,7 +312,7 @@ impl DataBudget {
         };
         self.reserved.release(state.applied());
         let store = state.store();
-        let bytes_max = growth::bytes_max(proposer.commands(), store.view());
+        let bytes_max = growth::bytes_max(proposer.decode_commands(), store.view());
         let mut headroom = Headroom { limit, data: store.view().bytes(), reserved: self.reserved.bytes };
         if headroom.has(bytes_max) && !self.refuses_all_puts() {
             return bytes_max;
@@ -362,7 +362,7 @@ impl DataBudget {
         let free_bytes = balance.available_bytes().saturating_sub(self.reserved.bytes);
         let store = state.store();
         let growth_of = |commands: &[Command]| growth::bytes_with_history(commands, store.view());
-        let bytes_max = proposer.commands().map(|command| growth_of(std::slice::from_ref(command))).sum();
+        let bytes_max = proposer.decode_commands().map(|command| growth_of(std::slice::from_ref(command))).sum();
         if bytes_max <= free_bytes && !self.alarm.has_refusal() {
             return bytes_max;
         }

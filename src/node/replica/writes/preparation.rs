@@ -1,0 +1,198 @@
+//! Prepares the queued writes for the cluster's feature level, before they are proposed.
+//!
+//! Older versions can't apply transactions, sessions and leases. So such a command needs its feature level:
+//!
+//! | the entry that announces its level | the command |
+//! |---|---|
+//! | is applied, or this leader has appended it | is proposed |
+//! | may be among the entries that a new leader has not applied yet | waits with all other writes; `busy` after a second |
+//! | has no space on the disks | gets `no_space` |
+//! | can't be appended, because a member is older | gets `upgrade_needed` |
+//!
+//! A command with a TTL or a lease waits in the same way until a new leader knows the cluster time. A lone range delete
+//! waits until the leader can choose its form: see [`range_deletes`].
+//!
+//! The first plain writes of a new cluster wait for the level too, but are never refused. The history begins with that
+//! level, so watches would miss any earlier write.
+
+use std::ops::ControlFlow;
+
+use raftkv_api::{CommandKind, Envelope, ErrorCode, LeaseCommand, Reply};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{
+    ACCESS_LEVEL, COMPARISONS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, KEY_LISTS_LEVEL, REDIS_LEVEL, ROUTINES_LEVEL,
+    SESSION_BASE_MAX, TRANSACTIONS_LEVEL,
+};
+use raftkv_base::{Moment, SessionId, Space};
+
+use crate::cluster::ClusterState;
+use crate::cluster::availability::no_space_reply;
+use crate::cluster::levels::{all_know_level, level_in_log, maybe_raise_level, why_below_level};
+use crate::effects::Effects;
+use crate::limits::LEADER_AWAITED_MAX;
+use crate::reply;
+use crate::state_machine::StateMachine;
+use crate::time::ClusterTime;
+use crate::writes::proposal::Proposal;
+use crate::writes::proposer::Proposer;
+use crate::writes::range_deletes::{self, LARGE_RANGE_DELETES_LEVEL};
+
+const LOG_NOT_APPLIED: &str = "the new leader has not applied its log yet";
+
+impl Proposer {
+    /// Checks that all members can apply the queued commands, as the table above says, and gives them their ids.
+    /// Returns `Break` if a command must wait. All other writes then wait too, so that they keep their order.
+    pub fn prepare(
+        &mut self,
+        cluster: &mut ClusterState,
+        state: &StateMachine,
+        time: &ClusterTime,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> ControlFlow<()> {
+        let waiting_since = self.waiting_since.take().unwrap_or(now);
+        let needed = self.needed_level(cluster);
+        if needed == 0 {
+            // These are plain puts and deletes. Sessions, leases and range deletes all need a level.
+            return ControlFlow::Continue(());
+        }
+        if cluster.level() < needed {
+            maybe_raise_level(cluster, state, now, effects);
+        }
+        self.set_id_bases(cluster);
+        #[cfg(feature = "mutants")]
+        crate::mutants::decide_conditions_early(state, &mut self.queue);
+
+        let may_wait = now.since(waiting_since) < LEADER_AWAITED_MAX;
+        let levels = Levels { usable: usable_level(cluster, state, time), needed };
+        let mut outcome = self.prepare_range_deletes(cluster, state, may_wait, effects);
+        if outcome.is_continue() {
+            outcome = self.refuse_above_level(cluster, state, levels, may_wait, now, effects);
+        }
+        self.waiting_since = outcome.is_break().then_some(waiting_since);
+        outcome
+    }
+
+    /// Refuses the commands that need more than the usable level. Returns `Break` instead if that level may still rise.
+    #[inline]
+    fn refuse_above_level(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        levels: Levels,
+        may_wait: bool,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> ControlFlow<()> {
+        if levels.usable >= levels.needed || !holds(Guard::CommandsAfterLevel) {
+            return ControlFlow::Continue(());
+        }
+        let refusal = match lasting_refusal(cluster, state, levels, now) {
+            Some(refusal) => refusal,
+            None if may_wait => return ControlFlow::Break(()),
+            None => reply::busy(LOG_NOT_APPLIED, cluster.leader()),
+        };
+        self.refuse_if(&refusal, effects, |commands| commands.iter().any(|command| command.level() > levels.usable));
+        ControlFlow::Continue(())
+    }
+
+    /// The feature level that the queued commands need. 0: every version can apply them.
+    #[inline]
+    fn needed_level(&self, cluster: &ClusterState) -> u32 {
+        let Some(version) = self.queue.iter().map(Proposal::version).max() else { return 0 };
+        // If all members can keep a history, it must begin before the next write, or watches would miss that write.
+        let begins_history = cluster.level() < TRANSACTIONS_LEVEL && all_know_level(cluster, TRANSACTIONS_LEVEL);
+        Envelope::level_of(version).max(if begins_history { TRANSACTIONS_LEVEL } else { 0 })
+    }
+
+    /// Chooses the form of the lone range deletes. Returns `Break` if they must wait for that choice.
+    #[inline]
+    fn prepare_range_deletes(
+        &mut self,
+        cluster: &ClusterState,
+        state: &StateMachine,
+        may_wait: bool,
+        effects: &mut Effects,
+    ) -> ControlFlow<()> {
+        if !self.queue.iter().any(Proposal::has_limited_range) {
+            return ControlFlow::Continue(());
+        }
+        if range_deletes::can_choose_form(cluster, state) {
+            if cluster.level() >= LARGE_RANGE_DELETES_LEVEL {
+                self.queue.iter_mut().for_each(|proposal| proposal.lift_limit_of_range_delete(state));
+            } else {
+                self.queue.iter_mut().for_each(Proposal::keep_limit_of_range_delete);
+            }
+        } else if may_wait {
+            return ControlFlow::Break(());
+        } else {
+            let Reply { result, leader } = reply::busy(LOG_NOT_APPLIED, cluster.leader());
+            let error = result.expect_err("a refusal has an error");
+            self.remove_refused(&leader, effects, |proposal| proposal.has_limited_range().then(|| error.clone()));
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Gives the commands that open a session or grant a lease the least id for it, which follows from the cluster's
+    /// random id. Otherwise a restored cluster, or a new one at the same address, could take an old client's session
+    /// for one of its own.
+    fn set_id_bases(&mut self, cluster: &ClusterState) {
+        for command in self.queue.iter_mut().flat_map(Proposal::commands_mut) {
+            if let CommandKind::OpenSession { after }
+            | CommandKind::Lease { command: LeaseCommand::Grant { .. }, after } = &mut command.kind
+                && holds(Guard::SessionIdsOfCluster)
+            {
+                *after = SessionId(cluster.raft().view().members.cluster.0 as u64 & SESSION_BASE_MAX);
+            }
+        }
+    }
+}
+
+/// The feature level that this leader can use, and the one that the queued commands need.
+#[derive(Clone, Copy)]
+struct Levels {
+    usable: u32,
+    needed: u32,
+}
+
+impl Levels {
+    /// Names the missing features for a client. Far below the needed level, the oldest missing features are named.
+    fn missing_features(self) -> &'static str {
+        if self.usable < TRANSACTIONS_LEVEL {
+            return "conditions, transactions, sessions and expiry";
+        }
+        if self.usable < EXPIRY_LEVEL {
+            return "leases and expiry";
+        }
+        // From the highest level down.
+        match self.needed {
+            COMPARISONS_LEVEL.. => "writes that compare more than 4096 keys or 64 MiB",
+            KEY_LISTS_LEVEL.. => "deletes of more than 4096 named keys",
+            REDIS_LEVEL.. => "Redis's scripts, databases, channels and prefix",
+            ACCESS_LEVEL.. => "users, roles and quotas",
+            // The remaining features all build on routines.
+            _ if self.usable < ROUTINES_LEVEL => "most commands of Redis and etcd",
+            ETCD_LEVEL.. => "values above 1 MiB and some requests of etcd",
+            _ => "routines in sessions",
+        }
+    }
+}
+
+/// The level at which this leader's next entry is applied. Until the leader knows the cluster time, it can't use the levels whose
+/// commands need that time.
+#[inline]
+fn usable_level(cluster: &ClusterState, state: &StateMachine, time: &ClusterTime) -> u32 {
+    let level = level_in_log(cluster);
+    if time.may_timestamp(cluster, state) { level } else { level.min(EXPIRY_LEVEL - 1) }
+}
+
+/// The answer to a command that needs a higher level than the usable one. `None`: the level may still rise.
+#[cold]
+fn lasting_refusal(cluster: &ClusterState, state: &StateMachine, levels: Levels, now: Moment) -> Option<Reply> {
+    if cluster.raft().usable_space(now) == Space::Exhausted {
+        return Some(no_space_reply(cluster, now));
+    }
+    let why = why_below_level(cluster, levels.needed).filter(|_| state.has_applied_own_entry(cluster))?;
+    let message = format!("{} need this version on all members: {why}", levels.missing_features());
+    Some(Reply::refused(ErrorCode::UpgradeNeeded, message, cluster.leader()))
+}
