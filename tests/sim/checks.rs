@@ -11,6 +11,7 @@ use raftkv_api::{Command, CommandKind};
 use raftkv_base::limits::{KEPT_GRACE_LEVEL, MARKED_LEASES_LEVEL, TRANSACTIONS_LEVEL};
 use raftkv_base::{Entry, EntryKind, LogIndex, Members, NodeId, PersistSeq, Revision, Term};
 
+use super::checkers::audit::Audit;
 use super::checkers::bulk::Bulk;
 use super::checkers::commit::Commit;
 use super::checkers::durable::{self, Shadow};
@@ -66,6 +67,7 @@ pub struct Checks {
     pub refusals: Refusals,
     pub reconnections: Reconnections,
     pub bulk: Bulk,
+    pub audit: Audit,
     /// In a run with users, this checker takes the commands of the limited users.
     pub rights: Option<Rights>,
     /// Whether the history stays until a compaction.

@@ -179,6 +179,9 @@ faults! {
     UserKeptLease "keep-alive of a user answered",
     KeepAliveDenied "keep-alive denied",
     QuotaReached "write refused at a quota",
+    ImageTaken "image read to its end",
+    LogFollowed "page of the log given to a backup",
+    Audited "event recorded for the audit log",
 }
 
 /// How often each fault occurred.

@@ -52,6 +52,8 @@ features! {
     HeldUpgrade: LevelHeld,
     CleanStops: StoppedCleanly,
     Damage: Damaged | Wiped,
+    Backups: ImageTaken,
+    AuditLog: Audited,
 }
 
 /// The chance of each feature in a seed, in percent. Seeds with few features reach rare states of consensus, which many features

@@ -1,9 +1,10 @@
-//! *Agents* are the clients that use leases, watches, locks, routines and scripts. Each answer decides an agent's next request.
+//! *Agents* are the clients that use leases, watches, locks, routines, scripts and backups. Each answer decides an agent's next request.
 //!
 //! This file has their connections, and passes their writes to the checkers. An agent speaks frames, and has one open
 //! request at most. Only the agents in `etcd` speak HTTP, and have connections of their own. Most agents stop when the faults end.
 
 mod administrator;
+mod backup;
 mod candidate;
 mod counter;
 mod etcd;
@@ -22,6 +23,7 @@ use raftkv_api::{Action, ErrorCode, LeaseCommand, LeaseResult, Lifetime, Outcome
 use raftkv_base::{LogIndex, Random, Revision};
 
 use self::administrator::Administrator;
+use self::backup::Backup;
 use self::candidate::LockCandidate;
 use self::counter::Counter;
 pub use self::etcd::{ETCD_PREFIX, EtcdAgent, FIRST_ETCD_AGENT};
@@ -314,6 +316,9 @@ impl World {
         }
         if self.plan.features.has_any(&Filler::FEATURES) {
             self.add_agents([Filler::default()]);
+        }
+        if self.plan.has(Feature::Backups) {
+            self.add_agents([Backup::default()]);
         }
     }
 

@@ -3,6 +3,8 @@
 //! Each checker is told what has happened, and returns a violation if that breaks its property. The first violation
 //! ends the run.
 
+pub mod audit;
+pub mod backups;
 pub mod bulk;
 pub mod commit;
 pub mod completeness;

@@ -47,7 +47,7 @@ impl Model {
         versions[count.checked_sub(1)?].1.as_ref()
     }
 
-    fn state(&self, revision: Revision) -> State {
+    pub fn state(&self, revision: Revision) -> State {
         self.keys.keys().filter_map(|key| Some((key.clone(), self.get(key, revision)?.clone()))).collect()
     }
 

@@ -39,6 +39,8 @@ pub struct HealingState {
     began_at: Time,
     /// The time of the operator's last step.
     stepped_at: Time,
+    /// The slots whose node the operator has started in this phase.
+    started: BTreeSet<usize>,
     /// The slots whose member the operator removes, and those whose new node has not joined yet.
     removing: BTreeSet<usize>,
     adding: BTreeSet<usize>,
@@ -55,15 +57,20 @@ impl World {
         let background = &mut self.plan.delays.background;
         (background.low, background.high) = (background.low.min(MILLI), background.high.min(10 * MILLI));
         for at in self.started_members() {
-            self.nodes[at].is_absent = false;
-            if self.nodes[at].is_up() && self.nodes[at].joins && self.standing(at) != Standing::Seated {
-                self.ask_to_join(at);
-            }
-            self.start(at);
+            self.start_for_healing(at);
         }
         self.clients.iter_mut().for_each(|client| client.is_content = false);
         self.start_monitor(SECOND);
         (0..self.plan.clients).try_for_each(|who| self.connect_anew(who))
+    }
+
+    fn start_for_healing(&mut self, at: usize) {
+        self.healing.started.insert(at);
+        self.nodes[at].is_absent = false;
+        if self.nodes[at].is_up() && self.nodes[at].joins && self.standing(at) != Standing::Seated {
+            self.ask_to_join(at);
+        }
+        self.start(at);
     }
 
     fn committed_members(&self) -> &Members {

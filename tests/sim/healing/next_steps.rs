@@ -8,7 +8,9 @@
 //! | a node runs on another directory than the cluster knows, and will not rejoin | start it with that directory, or replace it |
 //! | a new member has a directory that was used before | replace the node |
 //! | a new member's version is too old | upgrade it |
+//! | a new member has too little memory | give it as much as the others have |
 //! | a new member would be one voter too many | remove it |
+//! | a member that a late request has added is down | start it |
 //! | a node is no member | stop it |
 //! | a store is full | `agents::filler` deletes keys and compacts |
 //!
@@ -35,7 +37,9 @@ enum NextStep {
     Replace,
     BringDirectoryBack,
     Upgrade,
+    GiveMemory,
     Remove,
+    Start,
     Stop,
 }
 
@@ -63,8 +67,11 @@ impl World {
         match kind {
             ProblemKind::NoMember => (!self.healing.adding.contains(&at)).then_some(NextStep::Stop),
             _ if !is_member => None,
-            ProblemKind::Unreachable => {
-                matches!(self.nodes[at].process_state, ProcessState::Refused).then_some(NextStep::Replace)
+            ProblemKind::Unreachable if matches!(self.nodes[at].process_state, ProcessState::Refused) => {
+                Some(NextStep::Replace)
+            }
+            ProblemKind::Unreachable if !self.healing.started.contains(&at) && !self.nodes[at].is_up() => {
+                Some(NextStep::Start)
             }
             ProblemKind::WrongCluster | ProblemKind::LogBeyondRepair => Some(NextStep::Replace),
             ProblemKind::Uncounted if self.will_rejoin(at) => None,
@@ -88,9 +95,15 @@ impl World {
             Some(NextStep::Upgrade)
         } else if self.standing(at) == Standing::Outside {
             Some(NextStep::Replace)
+        } else if self.nodes[at].memory.limits().memory_bytes < self.largest_memory_bytes() {
+            Some(NextStep::GiveMemory)
         } else {
             (self.committed_members().voters.len() >= CLUSTER_MEMBERS_MAX).then_some(NextStep::Remove)
         }
+    }
+
+    fn largest_memory_bytes(&self) -> u64 {
+        self.nodes.iter().map(|node| node.memory.limits().memory_bytes).max().expect("there are nodes")
     }
 
     fn take_step(&mut self, at: usize, step: NextStep) {
@@ -106,6 +119,11 @@ impl World {
                 self.return_seat(at);
             }
             NextStep::Upgrade => self.restart_with_newest_program(at),
+            NextStep::GiveMemory => {
+                let limit_bytes = self.largest_memory_bytes();
+                self.nodes[at].memory.change(|figures| figures.limit_bytes = limit_bytes);
+            }
+            NextStep::Start => self.start_for_healing(at),
             NextStep::Stop => self.kill(at),
         }
     }

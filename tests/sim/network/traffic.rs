@@ -102,8 +102,9 @@ impl World {
         let net = &mut running.actors.net;
         let id = net.id;
         let requests = net.dispatchers.iter().map(|dispatcher| dispatcher.admission().requests()).sum();
-        // The polls, keep-alives and logins of the agents may exceed the limit.
-        let reserve = 2 * (self.agents.len() + self.etcd_agents.len());
+        // The polls, keep-alives and logins of the agents may exceed the limit. Each agent has up to two under way, and may have left
+        // two more behind with its last connection.
+        let reserve = 4 * (self.agents.len() + self.etcd_agents.len());
         memory::on_held(id, "requests under way", requests, 2 * net.limits.requests_max + reserve)?;
         net.shares.verdict()?;
         self.advance_marked(at)?;

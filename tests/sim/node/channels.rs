@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use raftkv_auth::logins::{JobResult, PasswordJob};
 use raftkv_base::Random;
+use raftkv_interthread::audit::AuditEvent;
 use raftkv_interthread::events::ToNet;
 use raftkv_interthread::script_jobs::ScriptJob;
 use raftkv_workers::background::BackgroundEvent;
@@ -53,6 +54,8 @@ pub struct Channels {
     pub background: [Channel<BackgroundEvent>; 2],
     pub net: [Channel<ToNet>; 2],
     pub scripts: [Channel<ScriptJob>; 1],
+    /// The events for the audit log that the checker has not taken yet.
+    pub audit: Vec<AuditEvent>,
 }
 
 impl Channels {
@@ -63,6 +66,7 @@ impl Channels {
             background: std::array::from_fn(|_| Channel::new()),
             net: std::array::from_fn(|_| Channel::new()),
             scripts: [Channel::new()],
+            audit: Vec::new(),
         }
     }
 
@@ -147,6 +151,10 @@ impl EventSink for SimEventSink<'_> {
     fn to_scripts(&mut self, job: ScriptJob) {
         let due = self.due_with_script();
         self.channels.scripts[0].push(due, job);
+    }
+
+    fn to_audit(&mut self, events: Vec<AuditEvent>) {
+        self.channels.audit.extend(events);
     }
 
     fn to_wal(&mut self, event: WalEvent) {

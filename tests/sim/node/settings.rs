@@ -9,6 +9,7 @@ use raftkv_base::limits::{CHANGE_METADATA_LEVEL, CLUSTER_MEMBERS_MAX, PROMISE_MA
 use raftkv_base::url::{Scheme, Url};
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, MemberProfile, Members, NodeId, OptionNames, Random};
 use raftkv_disk::{DataDir, Pace};
+use raftkv_interthread::audit::AuditScope;
 use raftkv_net::NetLimits;
 use raftkv_replica::limits::REJOIN_SILENCE_MIN;
 use raftkv_replica::{AccessSettings, MemberSettings, PEERS_AWAITED};
@@ -16,6 +17,7 @@ use raftkv_workers::assembly::{CoreSettings, ReplicaSettings, RequiredLogins};
 use raftkv_workers::consensus::CompressionPolicy;
 use raftkv_workers::host::memory_watch::MemoryWatch;
 
+use crate::features::Feature;
 use crate::operator::slot_of;
 use crate::world::World;
 
@@ -98,7 +100,7 @@ impl World {
                 certifies_peers: true,
                 unverified_peers: Default::default(),
                 certifies_users: false,
-                audit: Default::default(),
+                audit: if plan.has(Feature::AuditLog) { AuditScope::AccessAndWrites } else { AuditScope::Nothing },
                 audited_last: LogIndex::ZERO,
             },
             logins: RequiredLogins::Never,
@@ -131,8 +133,9 @@ impl World {
             |id: NodeId| committed.map_or(slot_of(id) < self.plan.founders(), |members| members.is_voter(id));
         let peers = self.peers_in_options(at).into_iter().filter(|(id, _)| is_listed(*id));
         let mut voters: Vec<Member> = peers.map(|(id, address)| Member { id, instance: None, address }).collect();
-        // Without peers, an empty node would form a second cluster.
-        if node.joins || (voters.is_empty() && self.plan.nodes > 1 && committed.is_some()) {
+        // An empty node would form a second cluster if it has no peers, or only empty ones.
+        let are_peers_empty = voters.iter().all(|voter| self.runs_empty(voter.id));
+        if node.joins || (are_peers_empty && self.plan.nodes > 1 && committed.is_some()) {
             return if knows_cluster {
                 Members::of(cluster, vec![own])
             } else {
@@ -146,6 +149,12 @@ impl World {
             members.profiles = (0..self.plan.founders()).map(|at| (self.nodes[at].id, self.profile_of(at))).collect();
         }
         members
+    }
+
+    /// Whether a process with this id runs without a log. It may be a second process beside the member.
+    fn runs_empty(&self, id: NodeId) -> bool {
+        let mut processes = self.nodes.iter().zip(&self.checks.shadows);
+        processes.any(|(node, shadow)| node.id == id && node.is_up() && shadow.queued.is_empty())
     }
 
     fn raft_config(&self, id: NodeId, instance: InstanceId, bootstrap: Members, seed: u64) -> raftkv_raft::Config {

@@ -118,11 +118,14 @@ impl World {
         let clock = || if has_taken.get() { now } else { before };
         let taken = events.drain(..).inspect(|_| has_taken.set(true));
         let after = actors.consensus.turn(clock, taken, &mut exits);
+        let audited = std::mem::take(&mut exits.channels.audit);
         self.scratch_consensus = events;
         self.trace.note(self.now, at + 1, Kind::Turn, count as u64, format_args!("of {count} events"));
         for id in kept {
             self.checks.late.on_keep_alive(self.now, id, &self.checks.model.lifetimes);
         }
+        self.tally.add(Fault::Audited, audited.len() as u64);
+        self.checks.audit.on_events(self.nodes[at].id, audited)?;
         self.observe_queued(at)?;
         self.observe(at, matches!(after, AfterTurn::End(_)))?;
         match after {
