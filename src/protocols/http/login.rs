@@ -39,14 +39,14 @@ impl Default for RequestUser {
 }
 
 /// Whether the next request may keep the user of this one. It may in `Known` and `AwaitsRules`, if its [`LoginKey`] is the same and the
-/// token has not expired. Any other request starts again with the certificate's user, so no state can pass on a wrong one.
+/// token has not expired. Any other request starts again, as [`HttpUser::begin`] says, so no state can pass on a wrong user.
 ///
 /// | a request that starts again has | its state | after a login with effect | after a login without effect |
 /// |---|---|---|---|
-/// | no header | `Known` | `Unknown` | `Known` |
+/// | no header, or one that this node surely ignores | `Known` | `Unknown` | `Known` |
 /// | a header | `LoggingIn` | `Known` | `Known` |
-/// | a header that this node's rules ignore | `AwaitsRules` | `Unknown` | `Known`, as without a header |
-/// | a malformed header, or a public path | `Unknown` | `Unknown` | `Unknown` |
+/// | a header that this node ignores, while it may lack newer rules | `AwaitsRules` | `Unknown` | `Known`, as without a header |
+/// | a public path, or a malformed header that has an effect | `Unknown` | `Unknown` | `Unknown` |
 #[derive(Clone, Default)]
 enum LoginState {
     /// The next request finds its user anew.

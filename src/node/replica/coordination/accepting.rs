@@ -1,4 +1,4 @@
-//! The last step of the router: the leader accepts a request, and checks the rights of a write.
+//! The leader's step of the router: it accepts a request, and checks the rights of a write.
 
 use std::sync::Arc;
 

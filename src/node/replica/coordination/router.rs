@@ -8,8 +8,8 @@
 //! | on the leader, choose the component | `accept`, in `accepting` | the same |
 //! | move the request there | `enqueue` | the same |
 //!
-//! The first two steps run once. A request that was held for a leader repeats the later steps, so these have the checks that depend
-//! on the role of this node.
+//! For an own client, the first two steps run once. A request that was held for a leader repeats the later steps, so these have the
+//! checks that depend on the role of this node. A held request from a peer repeats all steps.
 //!
 //! The router computes the route once. The route borrows from the request, so the steps in the middle can't move it. They
 //! return its [`Destination`].

@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `proposal` | the commands of one request, and their encoding in an entry |
 //! | `proposer` | collects the proposals of a turn, and appends them to the log |
-//! | `preparation` | lets proposals wait, or refuses them, while the feature level is too low |
 //! | `budget` | how far the data and the history may grow |
 //! | `lease_budget` | how many leases the leader grants |
 //! | `copies` | how much the routines in the log may copy |
@@ -16,7 +15,6 @@ pub(crate) mod budget;
 mod copies;
 pub(crate) mod lease_budget;
 pub(crate) mod pending;
-mod preparation;
 pub(crate) mod proposal;
 pub(crate) mod proposer;
 pub(crate) mod range_deletes;

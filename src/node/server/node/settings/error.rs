@@ -117,7 +117,7 @@ impl SettingsError {
             SettingsError::HeartbeatOutOfRange { .. } => vec![HeartbeatMs, ElectionTimeoutMinMs],
             SettingsError::PromiseOutOfRange { .. } => vec![LeasePromiseMs, HeartbeatMs, ElectionTimeoutMinMs],
             SettingsError::PeerHasOwnId(_) => vec![Peer, Id],
-            SettingsError::PeerHasOwnAddress(_) => vec![Peer, Advertise],
+            SettingsError::PeerHasOwnAddress(_) => vec![Peer, Advertise, NodeOption::Listen],
             SettingsError::TooManyMembers { .. }
             | SettingsError::PeersShareId(..)
             | SettingsError::PeersShareAddress(..) => vec![Peer],

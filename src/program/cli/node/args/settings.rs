@@ -177,7 +177,7 @@ impl NodeArgs {
             "--root-password-file needs certificates between the nodes, because the member at {address} is not on loopback; {}",
             UnverifiedPeers::OnLoopback.advice()
         );
-        Err(OptionsError::new(&["root-password-file"], why))
+        Err(OptionsError::new(&["root-password-file", "certs", "tls-mode"], why))
     }
 
     /// An address without the suffix may lead to the original of this cluster. So the members in `--peer` take its place.

@@ -2,6 +2,8 @@
 //!
 //! `preparation` decides first whether the cluster's feature level allows them.
 
+mod preparation;
+
 use raftkv_api::access::Caller;
 use raftkv_api::{CapacityLimit, Command, EntryTimes, Error, Leader, Reply, Request};
 use raftkv_base::guard::{Guard, holds};
@@ -20,9 +22,9 @@ use crate::writes::proposal::{Proposal, encode_entry, fitting_into_entry};
 
 #[derive(Debug, Default)]
 pub struct Proposer {
-    pub(super) queue: Vec<Proposal>,
+    queue: Vec<Proposal>,
     /// Since when [`Proposer::prepare`] makes the queue wait.
-    pub(super) waiting_since: Option<Moment>,
+    waiting_since: Option<Moment>,
     copies: UnappliedCopies,
 }
 
@@ -102,7 +104,7 @@ impl Proposer {
         });
     }
 
-    pub(super) fn remove_refused(
+    fn remove_refused(
         &mut self,
         leader: &Option<Leader>,
         effects: &mut Effects,
