@@ -218,9 +218,13 @@ impl Checks {
         Ok(())
     }
 
+    pub fn revision_after(&self, entry: LogIndex) -> Revision {
+        self.revisions.range(..=entry).next_back().map_or(Revision::ZERO, |(_, revision)| *revision)
+    }
+
     /// Each write with an effect makes a revision, also if its client never gets an answer.
     pub fn on_applied(&self, id: NodeId, applied: LogIndex, revision: Revision) -> Verdict {
-        let expected = self.revisions.range(..=applied).next_back().map_or(Revision::ZERO, |(_, revision)| *revision);
+        let expected = self.revision_after(applied);
         ensure("each entry has the effect that it has in the model", revision == expected, || {
             format!("after entry {applied}, node {id} has revision {revision}, and the model has {expected}")
         })

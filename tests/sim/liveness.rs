@@ -19,6 +19,8 @@ use super::world::{Event, Phase, Time, World};
 const LIVENESS_TICKS: u64 = 1500;
 /// They have at least this time: a node waits for 20 s if the sender of its snapshot is gone.
 const LIVENESS_MIN: Time = 40 * SECOND;
+/// One of the moments at which [`World::check_converged`] runs.
+const OPTIONS_RENEWED_AFTER: Time = 10 * SECOND;
 
 impl World {
     /// The faults end for a majority of intact nodes. The other members stay down.
@@ -107,15 +109,32 @@ impl World {
             return self.kill(at);
         }
         node.end_pause();
-        // A node without a log accepts only the peers in its options, so the operator restarts it with the present members.
-        if self.plan.changes.is_some() && !node.joins && self.checks.shadows[at].queued.is_empty() {
+        if self.depends_on_options(at) {
             self.kill(at);
         }
         let node = &self.nodes[at];
         if node.is_up() { self.arm(at) } else { self.start(at) }
     }
 
+    /// A node without a log accepts only the peers in its options, so the operator restarts it with the present members.
+    fn depends_on_options(&self, at: usize) -> bool {
+        self.plan.changes.is_some() && !self.nodes[at].joins && self.checks.shadows[at].queued.is_empty()
+    }
+
+    /// A change of the members that was under way at the end of the faults may have made the options outdated again.
+    fn renew_options(&mut self) {
+        for at in self.majority.clone() {
+            if self.nodes[at].is_up() && self.depends_on_options(at) {
+                self.kill(at);
+                self.start(at);
+            }
+        }
+    }
+
     pub fn check_converged(&mut self) -> Verdict {
+        if self.now == self.faults_ended_at + OPTIONS_RENEWED_AFTER {
+            self.renew_options();
+        }
         let tick = self.plan.heartbeat.as_nanos() as Time / 5;
         let late = self.now >= self.faults_ended_at + LIVENESS_MIN.max(LIVENESS_TICKS * tick);
         let unanswered = self.clients.iter().filter(|client| !client.is_content).count();

@@ -21,13 +21,14 @@
 //! | `damage` | the data that a disk may lose for good |
 //! | `checks`, `checkers` | the properties that must hold, one in each file; a naive model of the store |
 //! | `trace` | what happened in a run, as a hash and as text |
-//! | `runs`, `shrink`, `mutants` | runs seeds; reduces a failing seed; runs seeds without a guard |
+//! | `arguments`, `runs`, `shrink`, `mutants` | the command line; runs seeds; reduces a failing seed; runs seeds without a guard |
 //!
 //! As a test, the simulator runs a fixed number of seeds, some of them twice. It fails if a seed breaks a property, if
 //! two runs of one seed differ, or if some fault never occurred. `tools/sim` runs one seed, or any number. Sockets,
 //! threads and system calls are not simulated; tests with real processes cover them.
 
 mod agents;
+mod arguments;
 mod chance;
 mod checkers;
 mod checks;
@@ -55,7 +56,11 @@ mod world;
 
 use std::process::ExitCode;
 
+use arguments::Arguments;
+use clap::error::ErrorKind;
+use clap::{CommandFactory, Parser};
 use plan::Load;
+use raftkv_base::guard;
 use runs::Mode;
 use shrink::Cuts;
 
@@ -63,135 +68,40 @@ use shrink::Cuts;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "\
-usage: sim [--seed S [--without FAULT,...] [--clients N] | --seeds N [--from S] [--brief]] [--busy | --users]
-       sim --mutants [--guard NAME] [--starts K] [--seeds N] [--from S] [--without-assertions]";
-
-/// The options, and whether each takes a value.
-const OPTIONS: [(&str, bool); 12] = [
-    ("--seed", true),
-    ("--without", true),
-    ("--clients", true),
-    ("--seeds", true),
-    ("--from", true),
-    ("--guard", true),
-    ("--starts", true),
-    ("--brief", false),
-    ("--busy", false),
-    ("--users", false),
-    ("--mutants", false),
-    ("--without-assertions", false),
-];
-
-/// Options that cargo and other test runners pass to every test program.
-const OF_ANY_TEST: [&str; 9] = [
-    "--list",
-    "--quiet",
-    "-q",
-    "--nocapture",
-    "--no-capture",
-    "--show-output",
-    "--ignored",
-    "--include-ignored",
-    "--exact",
-];
-
 /// Number of seeds that the test command runs. They are always the same seeds; the long runs look for new failing ones.
 const TEST_SEEDS: u64 = 200;
 const TEST_SEEDS_WITH_USERS: u64 = 24;
+/// A removed guard must fail one of so many seeds.
+const MUTANT_SEEDS: u64 = 2000;
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    if let Some(unknown) = unknown_option(&arguments) {
-        eprintln!("the simulator has no option {unknown}\n{USAGE}");
-        return ExitCode::from(2);
+    let arguments = Arguments::parse();
+    let (from, load) = (arguments.from, arguments.load());
+    if arguments.of_any_test.list {
+        return ExitCode::SUCCESS;
     }
-    let load = arguments.iter().fold(Load::Light, |load, argument| match argument.as_str() {
-        "--busy" => Load::Busy,
-        "--users" => Load::Users,
-        _ => load,
-    });
-    match Wanted::read(&arguments) {
-        Ok(Wanted::One(seed, cuts)) => runs::one(seed, load, &cuts),
-        Ok(Wanted::Many { seeds, from, is_test: false }) => {
-            let is_brief = arguments.iter().any(|argument| argument == "--brief");
-            runs::many(seeds, from, load, if is_brief { Mode::Brief } else { Mode::Once })
+    if let Some(seed) = arguments.seed {
+        let without = Some(arguments.without.join(",")).filter(|_| !arguments.without.is_empty());
+        let cuts = Cuts::read(without.as_deref(), arguments.clients.map(|clients| clients as usize));
+        let cuts = cuts.unwrap_or_else(|why| Arguments::command().error(ErrorKind::InvalidValue, why).exit());
+        if arguments.guard.is_some() {
+            guard::remove(arguments.guard);
         }
-        Ok(Wanted::Many { seeds, from, is_test: true }) => {
-            let passes = |seeds, load| runs::many(seeds, from, load, Mode::Test) == ExitCode::SUCCESS;
-            let has_passed = (load == Load::Users || passes(seeds, load)) && passes(TEST_SEEDS_WITH_USERS, Load::Users);
-            if has_passed { mutants::sample() } else { ExitCode::FAILURE }
-        }
-        Ok(Wanted::Mutants { seeds, from, starts }) => {
-            let only = arguments.iter().position(|argument| argument == "--guard").map(|at| at + 1);
-            let only = only.and_then(|at| arguments.get(at)).cloned();
-            let asserting = !arguments.iter().any(|argument| argument == "--without-assertions");
-            mutants::run(&mutants::Wanted { only, starts, seeds, from, asserting, load })
-        }
-        Ok(Wanted::List) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("{why}\n{USAGE}");
-            ExitCode::from(2)
-        }
+        return runs::one(seed, load, &cuts);
+    }
+    if arguments.mutants {
+        let (seeds, starts) = (arguments.seeds.unwrap_or(MUTANT_SEEDS), arguments.starts.unwrap_or(1));
+        let asserting = !arguments.without_assertions;
+        return mutants::run(&mutants::Wanted { only: arguments.guard, starts, seeds, from, asserting, load });
+    }
+    match arguments.seeds {
+        Some(seeds) => runs::many(seeds, from, load, if arguments.brief { Mode::Brief } else { Mode::Once }),
+        None => run_as_test(from, load),
     }
 }
 
-/// A mistyped option must not start another run than the user wants. Words without a dash are names of tests, which
-/// cargo passes to every test program.
-fn unknown_option(arguments: &[String]) -> Option<&str> {
-    let mut rest = arguments.iter();
-    while let Some(argument) = rest.next().map(String::as_str) {
-        match OPTIONS.iter().find(|(name, _)| *name == argument) {
-            Some((_, has_value)) if *has_value => drop(rest.next()),
-            Some(_) => {}
-            None if OF_ANY_TEST.contains(&argument) || argument.starts_with("--test-threads") => {}
-            None if argument.starts_with('-') => return Some(argument),
-            None => {}
-        }
-    }
-    None
-}
-
-enum Wanted {
-    One(u64, Cuts),
-    Many {
-        seeds: u64,
-        from: u64,
-        is_test: bool,
-    },
-    /// Removes each guard in turn. From each of `starts` starting seeds, it runs up to `seeds` seeds until one notices.
-    Mutants {
-        seeds: u64,
-        from: u64,
-        starts: u64,
-    },
-    /// Answers tools that ask every test program for a list of its tests.
-    List,
-}
-
-impl Wanted {
-    fn read(arguments: &[String]) -> Result<Wanted, String> {
-        let number = |name: &str| -> Result<Option<u64>, String> {
-            let Some(at) = arguments.iter().position(|argument| argument == name) else { return Ok(None) };
-            let text = arguments.get(at + 1).ok_or(format!("{name} needs a number after it"))?;
-            text.parse().map(Some).map_err(|_| format!("{name} needs a number, not {text:?}"))
-        };
-        if arguments.iter().any(|argument| argument == "--list") {
-            return Ok(Wanted::List);
-        }
-        if let Some(seed) = number("--seed")? {
-            let without = arguments.iter().position(|argument| argument == "--without").map(|at| at + 1);
-            let without = without.and_then(|at| arguments.get(at)).map(String::as_str);
-            return Ok(Wanted::One(seed, Cuts::read(without, number("--clients")?.map(|clients| clients as usize))?));
-        }
-        let from = number("--from")?.unwrap_or(0);
-        if arguments.iter().any(|argument| argument == "--mutants") {
-            let (seeds, starts) = (number("--seeds")?.unwrap_or(2000), number("--starts")?.unwrap_or(1).max(1));
-            return Ok(Wanted::Mutants { seeds, from, starts });
-        }
-        Ok(match number("--seeds")? {
-            Some(seeds) => Wanted::Many { seeds, from, is_test: false },
-            None => Wanted::Many { seeds: TEST_SEEDS, from, is_test: true },
-        })
-    }
+fn run_as_test(from: u64, load: Load) -> ExitCode {
+    let passes = |seeds, load| runs::many(seeds, from, load, Mode::Test) == ExitCode::SUCCESS;
+    let has_passed = (load == Load::Users || passes(TEST_SEEDS, load)) && passes(TEST_SEEDS_WITH_USERS, Load::Users);
+    if has_passed { mutants::sample() } else { ExitCode::FAILURE }
 }

@@ -23,7 +23,7 @@ const SEEDS_APART: u64 = 1_000_000;
 
 pub struct Wanted {
     /// Only this guard, even if the simulator need not notice it.
-    pub only: Option<String>,
+    pub only: Option<Guard>,
     pub starts: u64,
     /// Most seeds that run from each starting seed.
     pub seeds: u64,
@@ -57,14 +57,8 @@ const SAMPLE_SEEDS: u64 = 30;
 /// Removes each guard of the sample for a few seeds.
 pub fn sample() -> ExitCode {
     for guard in SAMPLE {
-        let wanted = Wanted {
-            only: Some(format!("{guard:?}")),
-            starts: 1,
-            seeds: SAMPLE_SEEDS,
-            from: 0,
-            asserting: true,
-            load: Load::Light,
-        };
+        let wanted =
+            Wanted { only: Some(guard), starts: 1, seeds: SAMPLE_SEEDS, from: 0, asserting: true, load: Load::Light };
         if run(&wanted) != ExitCode::SUCCESS {
             return ExitCode::FAILURE;
         }
@@ -84,10 +78,7 @@ struct Caught {
 pub fn run(wanted: &Wanted) -> ExitCode {
     runs::keep_panics();
     let guards = wanted.guards();
-    if guards.is_empty() {
-        println!("there is no such guard; src/core/base/guard.rs has them all");
-        return ExitCode::FAILURE;
-    }
+    println!("{:<28} {:<18} {:<18} first failure", "removed guard", "seeds needed", "without assertions");
     let starts: Vec<(Guard, u64)> =
         guards.iter().flat_map(|guard| (0..wanted.starts).map(|start| (*guard, start))).collect();
     let (next, missed) = (AtomicUsize::new(0), AtomicUsize::new(0));
@@ -115,7 +106,7 @@ pub fn run(wanted: &Wanted) -> ExitCode {
 impl Wanted {
     fn guards(&self) -> Vec<Guard> {
         let is_wanted = |guard: &&Guard| match &self.only {
-            Some(only) => format!("{guard:?}") == *only,
+            Some(only) => *guard == only,
             None => is_ours(**guard),
         };
         guard::ALL.iter().filter(is_wanted).copied().collect()
@@ -146,17 +137,22 @@ fn catch(wanted: &Wanted, guard: Guard, from: u64) -> Caught {
         }
         caught => after(caught),
     };
-    let by = caught.as_ref().map_or("nobody".to_string(), |(_, violation)| {
+    let by = caught.as_ref().map_or("nobody".to_string(), |(seed, violation)| {
         let what: String = violation.what.lines().next_back().unwrap_or_default().chars().take(150).collect();
-        format!("{}: {what}", violation.property)
+        let option = load_for(guard, wanted).option();
+        format!("{}: {what}\n    to repeat it: tools/sim --seed {seed}{option} --guard {guard:?}", violation.property)
     });
     Caught { after: after(&caught), after_without, by }
+}
+
+fn load_for(guard: Guard, wanted: &Wanted) -> Load {
+    if OF_USERS.contains(&guard) { Load::Users } else { wanted.load }
 }
 
 /// The violation of a seed that runs without `guard`. A seed that fails with the guard, too, has noticed something
 /// else.
 fn violation_without(guard: Guard, wanted: &Wanted, seed: u64) -> Option<Violation> {
-    let load = if OF_USERS.contains(&guard) { Load::Users } else { wanted.load };
+    let load = load_for(guard, wanted);
     guard::remove(Some(guard));
     let without = runs::run(seed, load, Readers::None).verdict.err();
     guard::remove(None);

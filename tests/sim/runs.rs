@@ -62,8 +62,9 @@ pub fn one(seed: u64, load: Load, cuts: &Cuts) -> ExitCode {
     println!("{:#?}", world.plan);
     print!("{}", world.tally);
     println!("asked {}, answered {}, refused {}", world.asked, world.answered, world.refused);
-    if let Err(violation) = &verdict {
-        println!("seed {seed} FAILED: {violation}");
+    match &verdict {
+        Ok(()) => println!("seed {seed} passed"),
+        Err(violation) => println!("seed {seed} FAILED: {violation}"),
     }
     println!("{:016x}", world.trace.hash());
     if verdict.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -99,6 +100,7 @@ pub fn many(seeds: u64, from: u64, load: Load, mode: Mode) -> ExitCode {
     let next = AtomicU64::new(from);
     let total = Mutex::new(Total::default());
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    println!("running seeds {from} to {}; each takes a core for a second or two", from + seeds - 1);
     std::thread::scope(|scope| {
         for _ in 0..cores {
             scope.spawn(|| {
@@ -147,11 +149,7 @@ fn run_seed(seed: u64, load: Load, mode: Mode, total: &Mutex<Total>) {
 }
 
 fn show_failure(seed: u64, load: Load, violation: &Violation, is_shrunk: bool) {
-    let option = match load {
-        Load::Light => "",
-        Load::Busy => " --busy",
-        Load::Users => " --users",
-    };
+    let option = load.option();
     let mut text = format!("\nseed {seed} FAILED: {violation}\nto repeat it: tools/sim --seed {seed}{option}\n");
     if !is_shrunk {
         return print!("{text}");
@@ -182,7 +180,7 @@ fn show_failure(seed: u64, load: Load, violation: &Violation, is_shrunk: bool) {
 fn report(total: &Total, elapsed: Duration, cores: usize, load: Load, is_test: bool) -> ExitCode {
     let simulated = total.simulated;
     let ratio = simulated.as_secs_f64() / elapsed.as_secs_f64();
-    println!("faults:\n{}\n{}", total.tally, total.pairs);
+    println!("faults and other events:\n{}\n{}", total.tally, total.pairs);
     println!(
         "{} seeds, {:.1} simulated hours, {} of {} operations answered ({:.1} a simulated second), \
          {} elections, {} events",

@@ -1,4 +1,4 @@
-//! All nodes with an audit log record the same events for an entry, also after a restart.
+//! Two nodes that record events for an entry record the same ones, also after a restart.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,9 @@ impl Audit {
             };
             // These two say when this node has applied the entry.
             event.details.retain(|(name, _)| *name != "applied");
-            event.time = EventTime::Unknown;
+            if event.time == EventTime::Now {
+                event.time = EventTime::Unknown;
+            }
             by_entry.entry(index).or_default().push(event);
         }
         for (index, events) in by_entry {

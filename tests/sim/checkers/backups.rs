@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv_api::{ImageChunk, LogPage, Request};
-use raftkv_base::{LogIndex, Revision};
+use raftkv_api::protobuf::version_of_envelope;
+use raftkv_api::{Envelope, ImageChunk, LogPage, Request};
+use raftkv_base::{EntryKind, LogIndex, Revision};
 use raftkv_disk::records_of_chunk;
 
 use super::{Verdict, Violation, ensure};
@@ -59,6 +60,7 @@ impl Image {
 
     fn compare(&self, checks: &Checks) -> Verdict {
         let revision = self.first.revision;
+        check_position(checks, IMAGE, self.first.index, revision)?;
         let state = checks.model.state(revision).into_iter().filter(|(key, _)| key.starts_with(&self.prefix));
         let expected = BTreeMap::from_iter(
             state.map(|(key, found)| (key, (Bytes::copy_from_slice(&found.value), found.mod_revision))),
@@ -73,13 +75,23 @@ impl Image {
 pub fn check_log_page(checks: &Checks, after: LogIndex, page: &LogPage) -> Verdict {
     for (index, entry) in (after.0 + 1..).map(LogIndex).zip(&page.entries) {
         let committed = checks.commit.term(index).and_then(|term| checks.matching.entry(index, term));
-        // A node blanks the signing key of the users' tokens, so only the length of an entry is sure then.
         let is_same = committed.is_some_and(|committed| {
+            // A node blanks the signing key of the users' tokens in such an entry.
+            let may_be_blanked =
+                committed.kind == EntryKind::Commands && Envelope::changes_access(version_of_envelope(&committed.data));
             let has_same_data =
-                entry.data == committed.data || (checks.rights.is_some() && entry.data.len() == committed.data.len());
+                entry.data == committed.data || (may_be_blanked && entry.data.len() == committed.data.len());
             (entry.index, entry.term, entry.kind) == (index, committed.term, committed.kind) && has_same_data
         });
         ensure(LOG, is_same, || format!("in the place of {committed:?}, a page has {entry:?}"))?;
     }
-    Ok(())
+    check_position(checks, LOG, page.applied, page.revision)
+}
+
+/// A backup goes on after the entry `index`. With another entry than that of its `revision`, it would repeat or skip a write.
+fn check_position(checks: &Checks, property: &'static str, index: LogIndex, revision: Revision) -> Verdict {
+    let expected = checks.revision_after(index);
+    ensure(property, revision == expected, || {
+        format!("entry {index} leads to revision {expected}, and not to {revision}")
+    })
 }

@@ -16,6 +16,9 @@ use crate::node::ProcessState;
 use crate::trace::Kind;
 use crate::world::{Event, Time, World};
 
+/// Two for each of the seven agents that log in.
+const ABANDONED_LOGINS_MAX: usize = 14;
+
 impl World {
     pub fn on_net_event(&mut self, at: usize, event: ToNet) {
         match event {
@@ -102,9 +105,10 @@ impl World {
         let net = &mut running.actors.net;
         let id = net.id;
         let requests = net.dispatchers.iter().map(|dispatcher| dispatcher.admission().requests()).sum();
-        // The polls, keep-alives and logins of the agents may exceed the limit. Each agent has up to two under way, and may have left
-        // two more behind with its last connection.
-        let reserve = 4 * (self.agents.len() + self.etcd_agents.len());
+        // The polls, keep-alives and logins of the agents may exceed the limit. A login also counts after its agent has given up, and a
+        // node without a leader holds it for a while.
+        let abandoned_logins = if self.checks.rights.is_some() { ABANDONED_LOGINS_MAX } else { 0 };
+        let reserve = 2 * (self.agents.len() + self.etcd_agents.len()) + abandoned_logins;
         memory::on_held(id, "requests under way", requests, 2 * net.limits.requests_max + reserve)?;
         net.shares.verdict()?;
         self.advance_marked(at)?;

@@ -193,6 +193,17 @@ pub enum Load {
     Users,
 }
 
+impl Load {
+    /// The option of `tools/sim` for this load, with a space before it.
+    pub fn option(self) -> &'static str {
+        match self {
+            Load::Light => "",
+            Load::Busy => " --busy",
+            Load::Users => " --users",
+        }
+    }
+}
+
 /// The version that a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Program {
