@@ -10,6 +10,7 @@ pub mod commit;
 pub mod completeness;
 pub mod durable;
 pub mod early;
+pub mod ends;
 pub mod holders;
 pub mod keep_alives;
 pub mod late;

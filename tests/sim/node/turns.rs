@@ -11,7 +11,8 @@ use raftkv_workers::consensus::{AfterTurn, ConsensusEvent};
 use raftkv_workers::end::End;
 
 use super::super::chance::{Chance, PerMillion};
-use super::super::checkers::{Verdict, Violation, durable, ensure};
+use super::super::checkers::ends::check_end;
+use super::super::checkers::{Verdict, Violation, durable};
 use super::super::disk::{has_unfinished_snapshot, unsynced_log};
 use super::super::faults::Fault;
 use super::super::plan::SnapshotPlan;
@@ -227,7 +228,7 @@ impl World {
             }
             Err(error) => {
                 let why = error.to_string();
-                ends_rightly(&why)?;
+                check_end(&why)?;
                 self.end(at, &why);
                 Ok(false)
             }
@@ -262,7 +263,7 @@ impl World {
         };
         if let Err(end) = done {
             let what = format!("node {} ends: {end:?}", at + 1);
-            ends_rightly(&what)?;
+            check_end(&what)?;
             self.end(at, &what);
             return Ok(false);
         }
@@ -325,13 +326,6 @@ impl World {
         self.scratch_net = events;
         self.finish_net(at)
     }
-}
-
-/// No fault of a disk removes a file of a running node, and a node waits while its disk is full. `why` is the reason for
-/// the end of a node.
-fn ends_rightly(why: &str) -> Verdict {
-    ensure("a node knows its files", !why.contains("entity not found"), || why.to_string())?;
-    ensure("a full disk ends no node", !why.contains("no space is left"), || why.to_string())
 }
 
 /// How the totals of a run count a task of the background thread.
