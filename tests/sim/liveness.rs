@@ -157,6 +157,10 @@ impl World {
             self.phase = Phase::Over;
             return Ok(());
         }
+        // A leader that has just heard a node may still accept a change that needs this node, although the node stays down now.
+        if late && self.plan.changes.is_some() && !self.are_enough(&self.majority) {
+            return self.begin_healing();
+        }
         if let Some(what) = backlog.filter(|_| late) {
             return Err(Violation { property: "each request gets its turn, and returns its charge", what });
         }
