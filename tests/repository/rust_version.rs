@@ -20,10 +20,10 @@ fn no_locked_crate_needs_a_newer_rust_than_the_readme_promises() {
     assert_eq!(promised, promised_in(include_str!("../../src/manual/installing.md")));
     assert_eq!(promised, numbers(env!("CARGO_PKG_RUST_VERSION")));
 
-    // The crates of other platforms are not downloaded.
+    // Cargo may have to download the crates of the models, which the quick tier does not build. It needs none of other platforms.
     let mut metadata = Command::new(env!("CARGO"));
     metadata.current_dir(env!("CARGO_MANIFEST_DIR"));
-    metadata.args(["metadata", "--offline", "--locked", "--format-version=1", "--filter-platform=host-tuple"]);
+    metadata.args(["metadata", "--locked", "--format-version=1", "--filter-platform=host-tuple"]);
     let output = metadata.output().expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let metadata: Value = serde_json::from_slice(&output.stdout).expect("cargo prints JSON");
