@@ -19,10 +19,11 @@ use raftkv_replica::MemoryLimits;
 
 use super::memory::{LimitDetector, data_share, obtainable, resident};
 use super::memory_gauge::MemoryGauge;
+use super::memory_watch::AMPLE_CHECK_INTERVAL;
 use crate::limits::MEMORY_RESERVE_BYTES;
 
 /// The control groups are read at most this often.
-const DETECTION_INTERVAL: Duration = Duration::from_secs(1);
+const DETECTION_INTERVAL: Duration = AMPLE_CHECK_INTERVAL;
 
 /// Files in memory need this multiple of the data, for two snapshots and the log. With less, they could not shrink after a delete.
 const FILES_PER_DATA: u64 = 4;

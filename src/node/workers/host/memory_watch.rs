@@ -17,8 +17,11 @@ use crate::event_sink::EventSink;
 use crate::limits::MEMORY_CHECK_INTERVAL;
 
 /// The time between two samples while the memory and the disk both have [`AMPLE_HEADROOM_BYTES`]. The samples are a large part of
-/// an idle node's work.
-const AMPLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// an idle node's work. But each must come before the allocator purges by itself, which it does after 1 s.
+pub(super) const AMPLE_CHECK_INTERVAL: Duration = Duration::from_millis(900);
+
+/// The least time between two purges of the allocator, unless the memory is short. A purged page costs a fault at its next use.
+const PURGE_INTERVAL: Duration = Duration::from_millis(750);
 
 #[derive(Default)]
 pub struct MemoryWatch {
@@ -27,6 +30,7 @@ pub struct MemoryWatch {
     /// `None`: the limit never changes.
     budget: Option<Arc<ProcessBudget>>,
     due_at: Moment,
+    purge_at: Moment,
     /// The last reports.
     told: Option<MemoryUse>,
     told_limits: Option<MemoryLimits>,
@@ -66,7 +70,8 @@ impl MemoryWatch {
     pub fn step(&mut self, now: Moment, disk_free_bytes: Option<u64>, exits: &mut impl EventSink) {
         self.due_at = now + MEMORY_CHECK_INTERVAL;
         self.report_limits(now, exits);
-        if self.is_short() {
+        if self.is_short() || now >= self.purge_at {
+            self.purge_at = now + PURGE_INTERVAL;
             allocator::purge();
         }
         let resident = self.budget.as_ref().map_or_else(resident, |budget| budget.gauge().resident_bytes());
@@ -106,14 +111,24 @@ mod tests {
     use crate::event_sink::DiscardingSink;
 
     #[test]
-    fn a_node_that_is_short_of_memory_purges_its_allocator_before_the_next_sample() {
+    fn a_node_purges_its_allocator_each_second_and_before_each_sample_while_it_is_short_of_memory() {
         thread_local! {
             static PURGES: Cell<u32> = const { Cell::new(0) };
         }
         allocator::set_allocator_purge(|| PURGES.set(PURGES.get() + 1));
-        for (limit_bytes, purges) in [(u64::MAX, 0), (1, 2)] {
+        for (limit_bytes, disk_free_bytes, purges) in [(u64::MAX, Some(u64::MAX), 8), (u64::MAX, None, 2), (1, None, 8)]
+        {
+            PURGES.set(0);
             let mut watch = MemoryWatch::new(Some(limit_bytes));
-            (0..3).for_each(|_| watch.step(Moment::ZERO, None, &mut DiscardingSink));
+            let mut purged_at = Moment::ZERO;
+            for _ in 0..8 {
+                let (now, before) = (watch.due_at().unwrap(), PURGES.get());
+                watch.step(now, disk_free_bytes, &mut DiscardingSink);
+                assert!(now.since(purged_at) < Duration::from_secs(1));
+                if PURGES.get() > before {
+                    purged_at = now;
+                }
+            }
             assert_eq!(PURGES.get(), purges);
         }
     }
