@@ -4,6 +4,9 @@
 //! bytes, and values have 128. The names of the log's benchmarks tell the disk: `memory` is a disk in memory.
 //! `directory` is a real directory below `target/tmp`, where each append costs an fdatasync. Each run also prints the
 //! memory that a key takes in the store, with and without history. `-- resident` prints only these figures.
+//! `-- long-commands` prints the times of the commands whose length grows with the data.
+
+mod long_commands;
 
 use std::fs;
 use std::hint::black_box;
@@ -40,6 +43,9 @@ criterion_group! {
 }
 
 fn main() {
+    if std::env::args().any(|argument| argument == "long-commands") {
+        return long_commands::print_all();
+    }
     memory();
     // Criterion's filter would still prepare the data of every benchmark.
     if std::env::args().any(|argument| argument == "resident") {

@@ -84,6 +84,19 @@ impl<T: Clone> ChunkedQueue<T> {
         }
     }
 
+    /// Takes at most `count` items from the front. It moves whole chunks, and touches the items of only one chunk.
+    pub fn split_front(&mut self, count: usize) -> ChunkedQueue<T> {
+        if count >= self.len() {
+            return std::mem::take(self);
+        }
+        let (whole, within) = self.locate(count);
+        let mut chunks: VecDeque<_> = self.chunks.drain(..whole).collect();
+        if within > 0 {
+            chunks.push_back(Arc::new(Arc::make_mut(&mut self.chunks[0]).drain(..within).collect()));
+        }
+        ChunkedQueue { chunks }
+    }
+
     /// The chunk of position `at`, and the position within that chunk. `at` may be past the end.
     fn locate(&self, at: usize) -> (usize, usize) {
         let first = self.chunks.front().map_or(0, |chunk| chunk.len());
@@ -148,8 +161,14 @@ mod tests {
             for round in 0..400 {
                 let (count, way) = (random.below(2 * CHUNK as u64), random.below(5));
                 if way == 4 {
-                    queue.drop_front(count as usize);
-                    model.drain(..model.len().min(count as usize));
+                    let expected = model.drain(..model.len().min(count as usize));
+                    if round % 2 == 0 {
+                        queue.drop_front(count as usize);
+                    } else {
+                        let front = queue.split_front(count as usize);
+                        assert_eq!(front.len(), expected.len(), "seed {seed}, round {round}");
+                        assert!(front.iter_from(0).copied().eq(expected), "seed {seed}, round {round}");
+                    }
                 }
                 for number in 0..count {
                     match way {

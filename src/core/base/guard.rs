@@ -452,6 +452,14 @@ guards! {
     KeepAliveConfirmed,
     /// A keep-alive without a write needs the same permission as a keep-alive in the log.
     KeepAlivePermitted,
+    /// The leader answers the keep-alives of marked leases while it applies a long entry.
+    KeepAliveBesideLongEntry,
+    /// Such a keep-alive goes through the log if an unapplied entry may revoke its lease or change the users.
+    EarlyKeepAliveSeesLog,
+    /// A keep-alive that has waited in the log for a long entry gives its lease a full TTL from its answer on.
+    DelayedKeepAliveGetsTtl,
+    /// It does not while an unapplied entry removes the marks of ended leases.
+    DelayedKeepAliveSeesRemoval,
     /// A user's other requests don't use up the rate of its keep-alives.
     KeepAliveRateApart,
     /// A connection's keep-alives and its other writes are never in flight together.

@@ -44,11 +44,11 @@ pub enum Results {
 
 pub fn apply(store: &mut Store, entry: &Entry, results: Results) -> Result<AppliedEntry, ApplyError> {
     let mut applied = begin_apply(store, entry, results)?;
-    store.settle_of(applied.results.last_mut());
+    store.finish_command(applied.results.last_mut());
     Ok(applied)
 }
 
-/// Like [`apply`], but may leave the store unsettled.
+/// Like [`apply`], but may leave the store unsettled, and may leave memory for [`Store::free_trimmed`].
 pub fn begin_apply(store: &mut Store, entry: &Entry, results: Results) -> Result<AppliedEntry, ApplyError> {
     let fail = |why| ApplyError { index: entry.index, why };
     match entry.kind {

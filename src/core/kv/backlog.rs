@@ -19,9 +19,6 @@ use super::key_writer::KeyWriter;
 use super::quotas::Measurement;
 use super::result::CommandResult;
 
-/// The keys that one step takes from the tree.
-const STEP_KEYS: usize = 32;
-
 #[derive(Debug)]
 pub(super) enum Backlog {
     Changes(PendingChanges),
@@ -32,7 +29,7 @@ pub(super) enum Backlog {
     MarkRemoval,
     Measurement(Measurement),
     OrphanCleanup(OrphanCleanup),
-    /// The history holds versions before its oldest revision.
+    /// The history holds versions before its oldest revision, and can't free them later.
     Trim,
 }
 
@@ -77,18 +74,19 @@ impl PendingChanges {
             writer.finish_eviction();
             return false;
         };
-        let in_range = writer.tree().iter_from(Bound::Included(&range.start));
-        let doomed: Vec<Record> =
-            in_range.take_while(|record| range.contains(record.key())).take(STEP_KEYS).cloned().collect();
-        for record in &doomed {
-            let is_replaced = self.changes.contains_key(record.key());
-            self.write_changes_until(Some(record.key()), writer);
-            if !is_replaced {
-                writer.set(record.key(), None);
-            }
-        }
-        writer.count_visits(doomed.len());
-        self.cleared.extend(doomed.last().map(|last| range.after(last.key(), Order::Ascending)));
+        let first = writer.tree().iter_from(Bound::Included(&range.start)).next();
+        let Some(first) = first.filter(|record| range.contains(record.key())).cloned() else { return true };
+        let is_replaced = self.changes.contains_key(first.key());
+        self.write_changes_until(Some(first.key()), writer);
+        let last = if is_replaced {
+            writer.count_visits(1);
+            first
+        } else {
+            let next_change = self.changes.keys().next();
+            let end = range.end.iter().chain(next_change).min();
+            writer.delete_some(first.key(), end.map(|end| &end[..]))
+        };
+        self.cleared.push(range.after(last.key(), Order::Ascending));
         true
     }
 

@@ -10,13 +10,29 @@ use super::history::KeyChange;
 use super::store::view::{RevisionError, View};
 use super::stored::Version;
 
-impl<'a> View<'a> {
-    /// The changes after `revision`. `None`: the history does not reach back that far.
-    pub fn changes_after(self, revision: Revision) -> Option<impl Iterator<Item = KeyChange<'a>>> {
-        let history = self.history().filter(|history| history.oldest() <= revision)?;
-        Some(history.changes_from(revision.next(), &[]))
-    }
+/// A reader that wants only some keys searches for the next of them after this many other changes in one revision.
+const MISSES_BEFORE_SKIP: u32 = 64;
 
+/// Tells such a reader when a search in the history costs less than further steps. One revision can have millions of changes.
+#[derive(Debug, Default)]
+pub struct SkipCounter {
+    revision: Revision,
+    misses: u32,
+}
+
+impl SkipCounter {
+    /// Counts an unwanted change of `revision`. Returns whether the reader should skip now.
+    #[inline]
+    pub fn on_miss(&mut self, revision: Revision) -> bool {
+        if revision != self.revision {
+            *self = SkipCounter { revision, misses: 0 };
+        }
+        self.misses += 1;
+        self.misses.is_multiple_of(MISSES_BEFORE_SKIP)
+    }
+}
+
+impl<'a> View<'a> {
     /// All changes from `key` of revision `from` on, ordered by revision and key. `from` must not be before
     /// [`View::first_watchable`].
     pub fn changes_from(self, from: Revision, key: &[u8]) -> impl Iterator<Item = KeyChange<'a>> + use<'a> {
@@ -98,9 +114,10 @@ impl<'a> View<'a> {
         let history =
             history.ok_or(RevisionError::ChangesCompacted { asked: from, first: self.oldest_revision().next() })?;
         let (mut changes, mut bytes, mut last, visits_max) = (Vec::new(), 0, from, *visits + SCAN_VISITS_MAX);
-        for KeyChange { revision, key, previous, .. } in
-            of_oldest.into_iter().flatten().chain(history.changes_from(from, from_key))
-        {
+        let mut of_oldest = of_oldest.into_iter().flatten();
+        let mut later = history.changes_from(from, from_key);
+        let mut skips = SkipCounter::default();
+        while let Some(KeyChange { revision, key, previous, .. }) = of_oldest.next().or_else(|| later.next()) {
             if revision > quiet_after {
                 break;
             }
@@ -109,6 +126,13 @@ impl<'a> View<'a> {
             }
             (last, *visits) = (revision, *visits + 1);
             if !watch.range.contains(key) {
+                if skips.on_miss(revision) && revision > history.oldest() {
+                    later = if *key < *watch.range.start {
+                        history.changes_from(revision, &watch.range.start)
+                    } else {
+                        history.changes_from(revision.next(), &[])
+                    };
+                }
                 continue;
             }
             if poll.only_signals {

@@ -97,7 +97,7 @@ impl OpenComparison {
         let OpenComparison { rest, how, attribute, verdict } = self;
         // The first key that fails decides the comparison, so later keys don't count against the limit.
         let mut has_failed = false;
-        let compare = |version: Version<'_>, visits: &mut usize| {
+        let mut compare = |version: Version<'_>, visits: &mut usize| {
             let (is_met, bytes) = meets(view, version, *how, attribute, visits).map_err(RoutineError::Revision)?;
             *visits += bytes / COMPARED_BYTES_PER_KEY;
             *compared_keys += 1 + bytes / COMPARED_BYTES_PER_KEY;
@@ -108,12 +108,34 @@ impl OpenComparison {
             has_failed = !is_met;
             Ok(is_met)
         };
-        let walk = RangeWalk { range: rest, order: Order::Ascending, earliest: at };
-        let next = view.walk(walk, |_| at, visits, compare)?;
+        let next = if at == view.revision() && rest.only_key().is_none() {
+            walk_current(view, rest, visits, &mut compare)?
+        } else {
+            view.walk(RangeWalk { range: rest, order: Order::Ascending, earliest: at }, |_| at, visits, compare)?
+        };
         let Some(next) = next.filter(|_| !has_failed) else { return Ok(Some(*verdict)) };
         rest.start = Bytes::copy_from_slice(next);
         Ok(None)
     }
+}
+
+/// Like [`View::walk`] at the current revision. All later entries wait for a logged routine, so its comparisons must be quick.
+fn walk_current<'a>(
+    view: View<'a>,
+    range: &KeyRange,
+    visits: &mut usize,
+    mut take: impl FnMut(Version<'a>, &mut usize) -> Result<bool, RoutineError>,
+) -> Result<Option<&'a [u8]>, RoutineError> {
+    for record in view.records_in_long(range) {
+        if *visits >= SCAN_VISITS_MAX {
+            return Ok(Some(record.key()));
+        }
+        *visits += 1;
+        if !take(Version::current(record), visits)? {
+            return Ok(Some(record.key()));
+        }
+    }
+    Ok(None)
 }
 
 fn with_verdicts(instruction: &Instruction, verdicts: &mut dyn Iterator<Item = bool>) -> Instruction {

@@ -19,10 +19,11 @@ use super::digest::Digest;
 use super::expiry::tables::KeyExpiry;
 use super::history::block::FrozenHistory;
 use super::keys::KEYS_MAX;
+use super::store::Store;
 use super::store::view::View;
 use super::tree::{Tree, TreeDrain};
 
-/// The state at one revision. [`Store::freeze`](crate::Store::freeze) makes it.
+/// The state at one revision. [`Store::freeze`] makes it.
 ///
 /// Dropping the copy frees all nodes that only the copy holds, in one step. With many keys, use [`Frozen::free_some`].
 #[derive(Debug)]
@@ -36,8 +37,18 @@ pub struct Frozen {
     untaken: TreeDrain<Record>,
     /// The records before the start of [`Frozen::begin_taking`].
     skipped: TreeDrain<Record>,
-    /// See [`Store::has_copies`](crate::Store::has_copies).
+    /// See [`Store::has_copies`].
     _counted: Arc<()>,
+    /// See [`Store::into_frozen`].
+    discarded: Option<Box<Store>>,
+}
+
+impl Store {
+    /// Gives the store up without freeing anything. [`Frozen::free_some`] frees it, also the tables that no frozen copy shares.
+    pub fn into_frozen(self) -> Frozen {
+        let frozen = self.freeze();
+        Frozen { discarded: Some(Box::new(self)), ..frozen }
+    }
 }
 
 impl Frozen {
@@ -51,6 +62,7 @@ impl Frozen {
             untaken: TreeDrain::default(),
             skipped: TreeDrain::default(),
             _counted: view.count_copy(),
+            discarded: None,
         }
     }
 
@@ -129,6 +141,8 @@ impl Frozen {
     /// Visits at most `nodes` tree nodes, and frees those that only this copy holds. Returns true if no node is left.
     /// The first call takes all records away from the copy: it is empty from then on.
     pub fn free_some(&mut self, nodes: usize) -> bool {
+        // The store shares its trees and its versions with this copy, so this frees only its other tables.
+        self.discarded = None;
         if !self.records.is_empty() {
             self.untaken = mem::take(&mut self.records).into();
         }
@@ -147,7 +161,6 @@ mod tests {
     use smallvec::smallvec;
 
     use super::*;
-    use crate::Store;
 
     const KEYS: u64 = 2_000;
 

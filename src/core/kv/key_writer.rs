@@ -14,6 +14,9 @@ use super::records::{NewValue, Records};
 use super::revisions::Revisions;
 use super::tree::{Path, Tree};
 
+/// In a range delete, a key that expires takes as long as this many permanent keys, because it leaves three further tables.
+const EXPIRING_KEY_WORK_KEYS: usize = 4;
+
 /// Borrows the components for the writes of one command.
 pub(crate) struct KeyWriter<'a> {
     records: &'a mut Records,
@@ -98,6 +101,19 @@ impl<'a> KeyWriter<'a> {
         self.expiries.set_expiry(key, expiry);
     }
 
+    /// Deletes the existing key `first`, and some of the next keys before `end`. Returns the record of the last deleted key.
+    /// The rule of [`KeyWriter::set`] on the order holds here too.
+    pub fn delete_some(&mut self, first: &[u8], end: Option<&[u8]>) -> Record {
+        let mut deleted = self.records.delete_from_leaf(first, end);
+        for (record, hash) in &deleted {
+            let expiry = self.expiries.detach(record.key());
+            self.work.add_keys(if expiry.is_some() { EXPIRING_KEY_WORK_KEYS } else { 1 });
+            self.count_in_quotas(record.key(), Some(record), None);
+            self.keep_replaced(Replaced { record, hash: *hash, expiry }, None);
+        }
+        deleted.pop().expect("the first key exists").0
+    }
+
     /// Deletes the keys of `batch` at one new revision. A batch without keys makes no revision.
     pub fn delete_expired(&mut self, batch: ExpiryBatch) {
         self.work.add_keys(batch.len());
@@ -127,14 +143,23 @@ impl<'a> KeyWriter<'a> {
         if let Some(new) = new.filter(|new| new.create_revision() == self.revisions.current()) {
             self.revisions.note_creation(new, self.context);
         }
-        if !self.quotas.is_empty() {
-            let old_bytes = old.as_ref().map(|(old, _)| value_bytes(old));
-            self.quotas.count(key, QuotaDelta::of(key, old_bytes, new.map(value_bytes)));
-        }
+        self.count_in_quotas(key, old.as_ref().map(|(old, _)| old), new);
         let Some((old, hash)) = old else { return false };
-        self.work.add_bytes(old.value().len());
-        let old = Replaced { record: &old, hash, expiry: old_expiry };
-        self.revisions.note_replacement(old, || new.map(Lineage::of), self.context);
+        self.keep_replaced(Replaced { record: &old, hash, expiry: old_expiry }, new);
         true
+    }
+
+    #[inline(always)]
+    fn count_in_quotas(&mut self, key: &[u8], old: Option<&Record>, new: Option<&Record>) {
+        if !self.quotas.is_empty() {
+            self.quotas.count(key, QuotaDelta::of(key, old.map(value_bytes), new.map(value_bytes)));
+        }
+    }
+
+    /// Passes the `old` record of a key to the history.
+    #[inline(always)]
+    fn keep_replaced(&mut self, old: Replaced<'_>, new: Option<&Record>) {
+        self.work.add_bytes(old.record.value().len());
+        self.revisions.note_replacement(old, || new.map(Lineage::of), self.context);
     }
 }

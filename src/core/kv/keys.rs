@@ -222,6 +222,15 @@ impl<K: Keyed> Keys<K> {
         removed.keyed
     }
 
+    /// Removes and returns the items from `start` to before `end`. `None`: to the last item.
+    pub fn remove_between(&mut self, start: &[u8], end: Option<&[u8]>) -> Vec<K> {
+        let position = |key| self.search(key).unwrap_or_else(|at| at);
+        let positions = position(start)..end.map_or(self.len(), position);
+        let removed = lists::remove_range(&mut self.slots, positions).map(|slot| slot.keyed).collect();
+        self.renew();
+        removed
+    }
+
     /// Keeps the items before `cut` and returns the others.
     pub fn split_off(&mut self, cut: usize) -> Keys<K> {
         let behind = Keys::from_slots(lists::split_off(&mut self.slots, cut));
@@ -231,6 +240,8 @@ impl<K: Keyed> Keys<K> {
 
     /// Appends `more`, whose keys must be greater than all keys here.
     pub fn append(&mut self, more: Keys<K>) {
+        // `renew` reads each key.
+        more.iter_from(0).for_each(Keyed::prefetch);
         lists::append(&mut self.slots, more.slots);
         self.renew();
     }

@@ -93,6 +93,7 @@ mod urls;
 
 pub use auxiliary::{AuxiliaryCursor, KEY_WITH_LEASE as KEY_WITH_LEASE_ITEM, LEASE as LEASE_ITEM};
 pub use backup_item::BackupItem;
+pub use changes::SkipCounter;
 pub use comparisons::SlicedComparisons;
 pub use defragmentation::Defragmentation;
 pub use digest::Digest;

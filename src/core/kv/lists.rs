@@ -1,5 +1,7 @@
 //! Changes to a `Vec` that leave little unused capacity. Most keys of a store are in lists that rarely change.
 
+use std::ops::Range;
+
 /// Free slots that a full list gets when it grows.
 pub const SPARE_SLOTS: usize = 4;
 
@@ -16,6 +18,13 @@ pub fn remove<T>(list: &mut Vec<T>, at: usize) -> T {
         renew(list, list.len() + SPARE_SLOTS);
     }
     item
+}
+
+pub fn remove_range<T>(list: &mut Vec<T>, range: Range<usize>) -> impl Iterator<Item = T> + use<T> {
+    let mut rest = Vec::with_capacity(list.len() - range.len());
+    rest.extend(list.drain(..range.start));
+    rest.extend(list.drain(range.len()..));
+    std::mem::replace(list, rest).into_iter()
 }
 
 pub fn split_off<T>(list: &mut Vec<T>, cut: usize) -> Vec<T> {

@@ -128,7 +128,8 @@ impl<'a> View<'a> {
         to: Revision,
     ) -> Result<DifferencePage, RevisionError> {
         from.into_iter().chain([to]).try_for_each(|revision| self.check_revision(revision))?;
-        let indexed = self.history().into_iter().flat_map(|history| history.indexed_keys(range)).map(|key| (key, ()));
+        let indexed = self.history().map(|history| history.indexed_keys(range, Order::Ascending));
+        let indexed = indexed.into_iter().flatten().map(|key| (key, ()));
         let (mut page, mut visits, mut bytes) = (DifferencePage::default(), 0, 0);
         for (key, current, _) in merged(self.records(), range, Order::Ascending, indexed) {
             if visits >= SCAN_VISITS_MAX || bytes >= SCAN_PAGE_BYTES_MAX {

@@ -16,9 +16,6 @@ use super::history::write_order::Span;
 use super::history::{History, Lineage, Replaced};
 use super::tree::Tree;
 
-/// The work of freeing one tree node of a lost index, in keys.
-const INDEX_NODE_WORK_KEYS: usize = 256;
-
 /// The history gets each change at the current revision, and begins at a readable revision.
 #[derive(Debug, Default)]
 pub(crate) struct Revisions {
@@ -115,15 +112,13 @@ impl Revisions {
         }
     }
 
-    /// Drops at most `count_max` of the versions that a trim has left. Returns whether versions are left.
+    /// Drops and frees at most `count_max` of the versions that trims have left. Returns whether versions are left.
     pub fn drop_trimmed(&mut self, count_max: usize, work: &mut HiddenWork) -> bool {
         let Some(history) = &mut self.history else { return false };
-        work.add_keys(history.drop_trimmed(count_max));
-        if !history.free_trimmed_index() {
-            work.add_keys(INDEX_NODE_WORK_KEYS);
-            return true;
-        }
-        history.has_trimmed_versions()
+        let dropped =
+            if history.has_trimmed_versions() { history.drop_trimmed(count_max) } else { history.free_some(count_max) };
+        work.add_keys(dropped);
+        history.has_trimmed_versions() || history.has_unfreed()
     }
 
     /// Does one step of the eviction that a delete at the current revision owes. Returns whether it has evicted anything.

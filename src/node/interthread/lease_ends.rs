@@ -35,6 +35,10 @@ impl EndRows {
         self.0.read().get(&id).map_or(0, |row| row.renewed_ms)
     }
 
+    pub fn contains(&self, id: LeaseId) -> bool {
+        self.0.read().contains_key(&id)
+    }
+
     /// Returns the replaced row.
     pub fn insert(&mut self, id: LeaseId, row: LeaseEnd) -> Option<LeaseEnd> {
         self.0.write().insert(id, row)

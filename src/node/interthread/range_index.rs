@@ -9,6 +9,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use raftkv_api::KeyRange;
+use raftkv_base::Revision;
 
 /// [`RangeIndex::take_matching`] compares this many ranges, and takes all further ones. Comparing each with every changed key could stall
 /// consensus, and the later search of the history is bounded for each turn.
@@ -81,6 +82,16 @@ impl<Id: Copy + Ord> Filed<Id> {
             Filed::Key(_) | Filed::Prefix(_) => 1,
             Filed::Few(few) => few.len(),
             Filed::Many(ranges) => ranges.len(),
+        }
+    }
+
+    /// The least start of a range that begins after `key`. The stem must be a prefix of `key`.
+    fn first_start_after(&self, key: &[u8]) -> Option<&Bytes> {
+        let is_later = |start: &&Bytes| start[..] > *key;
+        match self {
+            Filed::Key(_) | Filed::Prefix(_) => None,
+            Filed::Few(few) => few.iter().map(|(range, ..)| &range.start).filter(is_later).min(),
+            Filed::Many(ranges) => ranges.keys().map(|range| &range.start).filter(is_later).min(),
         }
     }
 
@@ -169,6 +180,17 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
                 below = Bound::Included(common);
             }
         })
+    }
+
+    /// The revision and the key at which a reader of the history goes on after a change of `key`, which no range may hold. No
+    /// range holds a change before that position.
+    pub fn position_after_miss(&self, revision: Revision, key: &[u8]) -> (Revision, &[u8]) {
+        let later_stem = self.stems.range::<[u8], _>((Bound::Excluded(key), Bound::Unbounded)).next();
+        let later_starts = self.stems_of(key).filter_map(|stem| self.stems[stem].first_start_after(key));
+        match later_starts.chain(later_stem.map(|(stem, _)| stem)).min() {
+            Some(start) => (revision, start),
+            None => (revision.next(), &[]),
+        }
     }
 
     /// Whether [`RangeIndex::take_matching`] would find a watcher.
@@ -276,16 +298,35 @@ mod tests {
         assert!(matches!(index.stems[&b"a"[..]], Filed::Key(0)));
     }
 
+    fn random_range(random: &mut Random) -> KeyRange {
+        match random.below(3) {
+            0 => KeyRange::key(key(random)),
+            1 => KeyRange::prefix(key(random)),
+            _ => KeyRange::between(key(random), key(random)),
+        }
+    }
+
+    #[test]
+    fn the_position_after_a_miss_lies_ahead_and_passes_no_range() {
+        for seed in 0..300 {
+            let (random, mut index) = (&mut Random::new(seed), RangeIndex::default());
+            (0..random.below(40)).for_each(|id| index.add(&random_range(random), id));
+            let missed = key(random);
+            index.take_matching(&missed, |_, _, _| {});
+            let next = index.position_after_miss(Revision(7), &missed);
+            assert!(next > (Revision(7), &missed[..]) && next <= (Revision(8), &[]), "seed {seed}: {next:?}");
+            for other in (0..200).map(|_| key(random)).filter(|other| *other > missed) {
+                assert!((Revision(7), &other[..]) >= next || !index.has_matching(&other), "seed {seed}: {other:?}");
+            }
+        }
+    }
+
     #[test]
     fn a_key_finds_exactly_the_ranges_that_hold_it() {
         for seed in 0..300 {
             let (random, mut index, mut ranges) = (&mut Random::new(seed), RangeIndex::default(), BTreeMap::new());
             for id in 0..40 {
-                let range = match random.below(3) {
-                    0 => KeyRange::key(key(random)),
-                    1 => KeyRange::prefix(key(random)),
-                    _ => KeyRange::between(key(random), key(random)),
-                };
+                let range = random_range(random);
                 assert_eq!(range.is_prefix(), range == KeyRange::prefix(&range.start[..]), "seed {seed}");
                 index.add(&range, id);
                 ranges.insert(id, range);

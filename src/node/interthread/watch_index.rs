@@ -18,7 +18,7 @@ use parking_lot::{Mutex, MutexGuard};
 use raftkv_api::{KeyRange, Leader, SetId};
 use raftkv_base::Revision;
 use raftkv_base::limits::WATCH_SETS_BYTES_MIN;
-use raftkv_kv::View;
+use raftkv_kv::{SkipCounter, View};
 use smallvec::SmallVec;
 
 use crate::range_index::{COMPARED_RANGES_MAX, RangeIndex};
@@ -204,16 +204,23 @@ impl SetIndex {
         if view.revision() == before {
             return false;
         }
-        let Some(mut changes) = view.changes_after(before) else {
+        if view.history().is_none_or(|history| history.oldest() > before) {
             self.on_gap(before);
             return false;
-        };
+        }
+        let mut changes = view.changes_from(before.next(), &[]);
         let mut has_taken = false;
         for change in changes.by_ref().take(KEEPING_CHANGES_MAX) {
             has_taken |= self.on_change(change.key, change.revision);
         }
-        for change in changes {
+        // A taken range holds no later change, so the work follows the number of ranges, and not the size of a large delete.
+        let mut skips = SkipCounter::default();
+        while let Some(change) = changes.next() {
             has_taken |= self.take_ranges(change.key, change.revision);
+            if skips.on_miss(change.revision) {
+                let (revision, key) = self.ranges.position_after_miss(change.revision, change.key);
+                changes = view.changes_from(revision, key);
+            }
         }
         has_taken
     }
@@ -340,6 +347,10 @@ impl SetIndex {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_api::{CommandKind, Instruction, Operation, Routine};
+    use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+    use raftkv_kv::Store;
+
     use super::*;
 
     const ENGINE: EngineId = EngineId(0);
@@ -366,6 +377,37 @@ mod tests {
         assert_eq!(signaled_by(&index, "a", 8), []);
         assert_eq!(follow(&set, 12), 8, "a search can end with the last change");
         assert_eq!(signaled_by(&index, "a", 13), [set.id()]);
+    }
+
+    #[test]
+    fn a_large_delete_signals_exactly_the_sets_with_a_deleted_key() {
+        let mut store = Store::new();
+        store.on_level(PEER_PROTOCOL_LEVEL);
+        for number in 0..5000 {
+            store.apply(&Operation::Put { key: format!("k/{number:04}").into(), value: "v".into() }.into());
+        }
+        let ranges = [
+            (KeyRange::key("a"), false),
+            (KeyRange::key("k/2000"), true),
+            (KeyRange::key("k/2000x"), false),
+            (KeyRange::between("k/2999x", "k/3000x"), true),
+            (KeyRange::prefix("k/41"), true),
+            (KeyRange::key("k/4999"), true),
+            (KeyRange::prefix("z"), false),
+        ];
+        let (index, before) = (WatchIndex::default(), store.view().revision());
+        index.lock().take_signals(ENGINE);
+        let sets = ranges.map(|(range, is_hit)| {
+            let mut set = index.register();
+            set.add(&range);
+            follow(&set, before.0);
+            (set, is_hit)
+        });
+        store.apply(&CommandKind::Routine(Routine::new(Instruction::Clear(KeyRange::prefix("k/"))).into()).into());
+        index.lock().on_applied(before, store.view());
+        let expected = sets.iter().filter(|(_, is_hit)| *is_hit).map(|(set, _)| (set.id(), before.next()));
+        let changed = index.lock().take_signals(ENGINE).changed;
+        assert_eq!(changed, Vec::from_iter(expected));
     }
 
     #[test]

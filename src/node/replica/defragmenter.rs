@@ -32,7 +32,7 @@ const STEP_INTERVAL: Duration = Duration::from_millis(1);
 /// The same, while the memory is tight.
 const HURRIED_STEP_INTERVAL: Duration = Duration::from_micros(200);
 
-/// The allocator (mimalloc) returns a page after it has been empty for 1 s.
+/// The allocator (mimalloc) returns an empty page within 1 s.
 pub const RETURN_DELAY: Duration = Duration::from_secs(2);
 
 /// In tight memory, holes are large from this share of the limit on, in percent.
@@ -134,7 +134,7 @@ impl Defragmenter {
         if step_at.is_some_and(|at| now < at) {
             return;
         }
-        if !state.is_settled() || state.store().has_copies() {
+        if !state.is_settled() || state.store().has_copies() || state.store().has_unfreed_history() {
             *step_at = None;
             return;
         }

@@ -23,16 +23,15 @@ fn send(notifications: Vec<Notification>, effects: &mut Effects) {
 
 /// The changes after the revision `before`, from the history that watches read too.
 fn changes_of_keys(view: View<'_>, before: Revision, deletion: &'static str) -> Vec<Notification> {
-    if view.oldest_revision() > before {
+    let changes = || view.changes_from(before.next(), &[]);
+    if view.oldest_revision() > before || changes().nth(ENTRY_CHANGES_MAX).is_some() {
         return vec![Notification::GapInKeys];
     }
-    let notifications =
-        view.changes_from(before.next(), &[]).take(ENTRY_CHANGES_MAX + 1).map(|change| Notification::Key {
-            key: Bytes::copy_from_slice(change.key),
-            event: if view.is_put(change, &mut 0) { "set" } else { deletion },
-        });
-    let notifications = Vec::from_iter(notifications);
-    if notifications.len() > ENTRY_CHANGES_MAX { vec![Notification::GapInKeys] } else { notifications }
+    let notifications = changes().map(|change| Notification::Key {
+        key: Bytes::copy_from_slice(change.key),
+        event: if view.is_put(change, &mut 0) { "set" } else { deletion },
+    });
+    notifications.collect()
 }
 
 /// `view` is the state after the entry, and `before` the revision before it.

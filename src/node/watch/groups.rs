@@ -17,7 +17,7 @@ use raftkv_api::KeyRange;
 use raftkv_base::Revision;
 use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_interthread::range_index::RangeIndex;
-use raftkv_kv::{KeyChange, View};
+use raftkv_kv::{KeyChange, SkipCounter, View};
 
 use crate::set::{SetMember, Watches};
 
@@ -211,7 +211,9 @@ impl Group {
         let visits_before = *visits;
         let mut last_revision = start.revision;
         let mut ids = Vec::new();
-        for change in view.changes_from(start.revision, &start.key).take_while(|change| change.revision <= until) {
+        let mut changes = view.changes_from(start.revision, &start.key);
+        let mut skips = SkipCounter::default();
+        while let Some(change) = changes.next().filter(|change| change.revision <= until) {
             let begins_revision = change.revision != last_revision;
             last_revision = change.revision;
             // Prefer to stop between two revisions, because an unfinished revision makes all other groups wait.
@@ -226,6 +228,9 @@ impl Group {
             *visits += 1 + compared.max(ids.len());
             if !ids.is_empty() {
                 *visits += (search.on_change)(search.watches, change, &ids);
+            } else if skips.on_miss(change.revision) {
+                let (revision, key) = self.index.position_after_miss(change.revision, change.key);
+                changes = view.changes_from(revision, key);
             }
         }
         let complete = self.next.revision.prev();

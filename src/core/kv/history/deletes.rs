@@ -36,14 +36,13 @@ impl DeleteAllowance {
         self.bytes -= (SLOT_BYTES + INDEX_BYTES + key_bytes as u64).cast_signed();
     }
 
-    /// The key of an indexed version earns nothing, because the lost index may copy it.
-    fn earned_by(self, version: PastVersion<'_>) -> u64 {
-        let queue_bytes = match version.record() {
+    /// The memory that the queue frees with `version`.
+    fn earned_in_queue(self, version: PastVersion<'_>) -> u64 {
+        match version.record() {
             _ if self.has_copies => 0,
             StoredRecord::Copied(parts) => SLOT_BYTES + (parts.key.len() + parts.value.len()) as u64,
             StoredRecord::Shared(_) | StoredRecord::Compressed(_) => SLOT_BYTES,
-        };
-        queue_bytes + if version.replacement().is_indexed { INDEX_BYTES } else { 0 }
+        }
     }
 }
 
@@ -79,9 +78,15 @@ impl History {
             self.evicted_for_delete_until = self.oldest;
         }
         let (versions, creations) = self.count_until(self.oldest);
+        let mut earned_bytes = (creations.min(STEP_ITEMS) * size_of::<Creation>()) as u64;
         let evicted = self.versions.iter_from(0).take(versions.min(STEP_ITEMS));
-        let earned_bytes = evicted.map(|version| allowance.earned_by(version)).sum::<u64>()
-            + (creations.min(STEP_ITEMS) * size_of::<Creation>()) as u64;
+        for (version, number) in evicted.zip(self.versions.first_number()..) {
+            earned_bytes += allowance.earned_in_queue(version);
+            // The key of the entry earns nothing, because the lost index may copy it.
+            if version.replacement().is_indexed && !self.index.is_in_run(number) {
+                earned_bytes += INDEX_BYTES;
+            }
+        }
         let bytes = allowance.bytes.saturating_add_unsigned(earned_bytes);
         self.delete_allowance = Some(DeleteAllowance { bytes, ..allowance });
         self.drop_evicted(STEP_ITEMS)

@@ -7,6 +7,7 @@ use raftkv_api::RecordMaker;
 use raftkv_base::Revision;
 
 use super::block::{BlockVersion, HistoryBlock};
+use super::index::VersionIndex;
 use super::index_page::{IndexEntry, PageWriter};
 use super::{History, PastVersions};
 use crate::auxiliary::version_digest;
@@ -99,7 +100,7 @@ impl History {
     /// Drops all versions. The next one follows the running `total`.
     fn restart_after(&mut self, oldest: Revision, total: Digest) {
         self.versions = PastVersions::following(total);
-        self.index.clear();
+        self.index = VersionIndex::default();
         if oldest > self.oldest {
             self.oldest = oldest;
             self.oldest_keys = None;

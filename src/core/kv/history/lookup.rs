@@ -32,8 +32,8 @@ impl History {
         if current.is_some_and(|version| version.record.mod_revision() <= at) {
             return current.inspect(|version| on_version(*version));
         }
-        let indexed = self.index.get(key).and_then(|all| all.get(all.partition_point(|revision| *revision <= at)));
-        let mut version = indexed.map_or(current, |revision| self.replaced_by(*revision, key))?;
+        let indexed = self.index.first_after(&self.versions, key, at);
+        let mut version = indexed.map_or(current, |revision| self.replaced_by(revision, key))?;
         if version.record.without_value().create_revision > at {
             return None;
         }

@@ -5,7 +5,7 @@
 //! same order. That queue follows from the records and the past versions. Neither snapshots nor the digest contain it.
 //!
 //! A record's mod revision is the revision that replaced its predecessor. So a read can walk back from any version of a
-//! key, with one binary search for each step. An index gives the walk a start near its goal. It names the last version of
+//! key, with one binary search for each step. An `index` gives the walk a start near its goal. It names the last version of
 //! each deleted key, and every [`INDEX_STRIDE`]th version of the others.
 //!
 //! ```text
@@ -17,7 +17,8 @@
 //! a at revision 5: the first indexed revision after 5 is 9, which replaced a of 7, which replaced a of 3
 //! ```
 //!
-//! The history never shrinks by itself. The leader chooses a revision with [`History::trim_for`], and proposes it.
+//! The history never shrinks by itself. The leader chooses a revision with [`History::trim_for`], and proposes it. A large trim
+//! takes effect at once, and frees its memory later (`unfreed`).
 //!
 //! A trim that empties the history leaves the names of the keys that the last revision has changed. etcd's clients watch from the
 //! current revision, however old it is. The digest does not cover these names, so `apply` must not depend on them.
@@ -33,6 +34,7 @@ mod budget;
 pub(super) mod compression;
 pub(super) mod deletes;
 mod eviction;
+mod index;
 pub(super) mod index_page;
 pub(super) mod loader;
 mod lookup;
@@ -40,28 +42,28 @@ pub(super) mod lost_index;
 pub(super) mod metadata;
 mod moving;
 pub(super) mod refill;
+mod unfreed;
 mod versions;
 pub(super) mod write_order;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
-use raftkv_api::{KeyRange, Record, RecordMaker, RecordParts};
+use raftkv_api::{KeyRange, Order, Record, RecordMaker, RecordParts};
 use raftkv_base::{ChunkedQueue, Revision};
 
 pub use self::budget::HistoryLimits;
 use self::compression::buffer::CompressedRecord;
 use self::deletes::DeleteAllowance;
-use self::index_page::IndexPage;
+use self::index::VersionIndex;
 use self::lost_index::LostIndex;
 use self::metadata::{ChangeMetadata, MetadataQueue};
+use self::unfreed::UnfreedHistory;
 use self::versions::PastVersion;
 pub(super) use self::versions::{PastVersions, Replacement};
 use self::write_order::WriteOrders;
 use super::digest::Digest;
 use super::expiry::tables::KeyExpiry;
 use super::stored::{StoredRecord, Version};
-use super::tree::TreeDrain;
 
 /// The longest walk of a read. A format constant, because the digest covers which versions are indexed.
 const INDEX_STRIDE: u64 = 32;
@@ -76,8 +78,7 @@ pub struct History {
     trimmed: Revision,
     /// The index of those versions.
     lost_index: LostIndex,
-    /// The part of a lost index that a trim has not freed yet.
-    trimmed_index: TreeDrain<Arc<IndexPage>>,
+    unfreed: UnfreedHistory,
     /// The revision of the last eviction.
     evicted_until: Revision,
     /// The revision of the last eviction that a delete has caused.
@@ -88,13 +89,10 @@ pub struct History {
     oldest_keys: Option<Vec<Box<[u8]>>>,
     versions: PastVersions,
     creations: ChunkedQueue<Creation>,
-    index: Index,
+    index: VersionIndex,
     metadata: MetadataQueue,
     write_orders: WriteOrders,
 }
-
-/// For each key, the revisions that replaced its indexed versions, ascending.
-type Index = BTreeMap<Box<[u8]>, VecDeque<Revision>>;
 
 /// Shares its record with the store, and later with a past version, which stays at least as long. Once that version is compressed,
 /// the record here has no value.
@@ -158,7 +156,7 @@ impl History {
             oldest,
             trimmed: oldest,
             lost_index: LostIndex::default(),
-            trimmed_index: TreeDrain::default(),
+            unfreed: UnfreedHistory::default(),
             evicted_until: Revision::ZERO,
             evicted_for_delete_until: Revision::ZERO,
             delete_allowance: None,
@@ -321,7 +319,12 @@ impl History {
     fn keys_of_last(&self, revision: Revision) -> Option<Vec<Box<[u8]>>> {
         let keys = || self.changes_from(revision, &[]).map(|change| change.key);
         let is_last = self.changes_from(revision.next(), &[]).next().is_none();
-        let fits = || keys().try_fold(OLDEST_KEYS_BYTES_MAX, take_budget).is_some();
+        let fits = || {
+            // The count spares reading the keys of a large delete.
+            let replaced = self.count_until(revision).0 - self.count_until(revision.prev()).0;
+            replaced * size_of::<Box<[u8]>>() <= OLDEST_KEYS_BYTES_MAX
+                && keys().try_fold(OLDEST_KEYS_BYTES_MAX, take_budget).is_some()
+        };
         (is_last && fits()).then(|| keys().map(Box::from).collect())
     }
 
@@ -357,11 +360,12 @@ impl History {
             "the history is out of order"
         );
         if replacement.is_indexed {
-            self.index.entry(key.into()).or_default().push_back(replacement.revision);
+            self.index.add(key, replacement.revision, self.versions.next_number());
         }
     }
 
-    /// Makes `oldest` the first readable revision. Call [`History::drop_trimmed`] until nothing is left to drop.
+    /// Makes `oldest` the first readable revision. Then call [`History::detach_trimmed`], or else call
+    /// [`History::drop_trimmed`] until nothing is left to drop.
     pub(super) fn begin_trim(&mut self, oldest: Revision) {
         if oldest > self.oldest {
             self.oldest_keys = self.keys_of_last(oldest);
@@ -372,14 +376,9 @@ impl History {
             self.write_orders.trim(oldest);
             self.trimmed = oldest;
         }
-        if self.trimmed == self.oldest && self.lost_index.page_count() > 0 {
-            self.trimmed_index = std::mem::take(&mut self.lost_index).into_drain();
+        if self.trimmed == self.oldest {
+            self.unfreed.add_lost_index(std::mem::take(&mut self.lost_index));
         }
-    }
-
-    /// Frees a few thousand entries of the lost index that a trim has ended. Returns true if none is left.
-    pub(super) fn free_trimmed_index(&mut self) -> bool {
-        self.trimmed_index.free_some(1)
     }
 
     /// Drops at most `count_max` of the versions that no readable revision needs, and as many creations. Returns their number.
@@ -387,9 +386,10 @@ impl History {
         let (versions, creations) = self.count_until(self.oldest);
         let (versions, creations) = (versions.min(count_max), creations.min(count_max));
         for version in self.versions.iter_from(0).take(versions).filter(|version| version.replacement().is_indexed) {
-            unindex_oldest(&mut self.index, version.record().key());
+            self.index.remove_until(version.record().key(), version.replacement().revision);
         }
         self.versions.drop_front(versions);
+        self.index.shorten_runs(&self.versions);
         self.creations.drop_front(creations);
         versions + creations
     }
@@ -444,14 +444,14 @@ impl History {
 
     /// Whether `key`, which is absent now, was certainly absent from `revision` on.
     pub(super) fn was_absent_since(&self, key: &[u8], revision: Revision) -> bool {
-        let deleted = self.index.get(key).and_then(VecDeque::back).copied().or_else(|| self.lost_index.last_of(key));
-        self.trimmed <= revision && deleted.is_none_or(|deleted| deleted <= revision)
+        self.trimmed <= revision
+            && self.index.first_after(&self.versions, key, revision).is_none()
+            && self.lost_index.last_of(key).is_none_or(|deleted| deleted <= revision)
     }
 
     /// The revision that has deleted `key`, which is absent at the readable revision `at`. `None`: it is not in the history.
     pub(super) fn deletion_until(&self, key: &[u8], at: Revision) -> Option<Revision> {
-        let indexed = self.index.get(key)?;
-        indexed.get(indexed.partition_point(|revision| *revision <= at).checked_sub(1)?).copied()
+        self.index.last_until(&self.versions, key, at).filter(|deleted| *deleted > self.oldest)
     }
 
     /// The first revision after the oldest one that has changed a key.
@@ -459,18 +459,17 @@ impl History {
         self.changes_from(self.oldest.next(), &[]).next().map(|change| change.revision)
     }
 
-    /// Ascending keys in `range` that include all deleted keys of the history.
-    pub(super) fn indexed_keys<'a>(&'a self, range: &KeyRange) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
-        self.index.range::<[u8], _>(range.bounds()).map(|(key, _)| &**key)
+    /// Keys in `range` that include all deleted keys of the history.
+    pub(super) fn indexed_keys<'a>(
+        &'a self,
+        range: &KeyRange,
+        order: Order,
+    ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        self.index.keys(&self.versions, range, order)
     }
-}
 
-fn unindex_oldest(index: &mut Index, key: &[u8]) {
-    let Some(revisions) = index.get_mut(key) else { return };
-    revisions.pop_front();
-    if revisions.is_empty() {
-        index.remove(key);
-    } else if revisions.len() < revisions.capacity() / 4 {
-        revisions.shrink_to_fit();
+    #[cfg(test)]
+    pub(crate) fn index_size(&self) -> (usize, usize) {
+        self.index.size()
     }
 }

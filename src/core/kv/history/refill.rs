@@ -15,7 +15,6 @@ use raftkv_base::Revision;
 use raftkv_base::limits::LEAN_STORAGE_LEVEL;
 
 use super::block::{BlockVersion, HistoryBlock, pack_block};
-use super::lost_index::LostIndex;
 use super::{Creation, History, PastVersions, whole_seconds};
 use crate::store::view::View;
 use crate::stored::StoredRecord;
@@ -269,7 +268,7 @@ impl History {
         mem::swap(&mut self.index, &mut rebuilt.index);
         self.oldest = self.trimmed;
         self.oldest_keys = None;
-        self.lost_index = LostIndex::default();
+        self.unfreed.add_lost_index(mem::take(&mut self.lost_index));
         refill.cancel();
     }
 }

@@ -27,7 +27,8 @@ use crate::stored::{StoredRecord, Version};
 const COPIED_BYTES_MAX: usize = 1024;
 /// A copied version counts as a record of its own with this overhead. That is up to a sixth more than it takes.
 const COPIED_OVERHEAD_BYTES: u64 = 40;
-/// An estimate of the memory of one key in the history's index, without the key's bytes.
+/// An estimate of the memory of one key in the history's index, without the key's bytes. The budgets count it for the versions in
+/// sorted runs too, so that all nodes count the same.
 pub(super) const INDEX_BYTES: u64 = 128;
 pub(super) const SLOT_BYTES: u64 = size_of::<VersionSlot>() as u64;
 
@@ -70,6 +71,8 @@ impl Replacement {
 pub(crate) struct PastVersions {
     slots: ChunkedQueue<VersionSlot>,
     blocks: Blocks,
+    /// The number of dropped versions.
+    first_number: u64,
     /// The sums over all versions so far, dropped or not.
     sums: RunningTotals,
     /// The digest counts from this sum on, whatever is dropped. `None`: it covers only the versions in the queue.
@@ -267,7 +270,21 @@ impl PastVersions {
 
     /// Drops at most `count` versions from the front.
     pub fn drop_front(&mut self, count: usize) {
+        self.first_number += count.min(self.slots.len()) as u64;
         self.slots.drop_front(count);
+        self.follow_front();
+    }
+
+    /// Like [`PastVersions::drop_front`], but leaves the freeing of the records to the caller.
+    pub fn detach_front(&mut self, count: usize) -> DetachedVersions {
+        let detached = self.slots.split_front(count);
+        self.first_number += detached.len() as u64;
+        self.follow_front();
+        DetachedVersions(detached)
+    }
+
+    /// Drops all that belongs to the versions before the first slot.
+    fn follow_front(&mut self) {
         let offset = self.offset_of(0);
         self.mark_tried_before(offset);
         self.loaded_savings.drop_before(offset);
@@ -280,6 +297,21 @@ impl PastVersions {
 
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
+    }
+
+    /// The *number* of a version counts all earlier ones, dropped or not. So, unlike its position, a trim does not change it.
+    pub fn first_number(&self) -> u64 {
+        self.first_number
+    }
+
+    /// The number of the next new version.
+    pub fn next_number(&self) -> u64 {
+        self.first_number + self.slots.len() as u64
+    }
+
+    /// The version with this `number` must be in the queue.
+    pub fn key_of(&self, number: u64) -> &[u8] {
+        self.get((number - self.first_number) as usize).expect("the queue has this version").record().key()
     }
 
     /// The estimated memory of the versions from position `at` on, without compression.
@@ -318,6 +350,31 @@ impl PastVersions {
 
     fn version_of<'a>(&'a self, slot: &'a VersionSlot) -> PastVersion<'a> {
         PastVersion { slot, blocks: &self.blocks }
+    }
+}
+
+/// Versions that have left their queue, and still hold their records.
+#[derive(Debug)]
+pub(crate) struct DetachedVersions(ChunkedQueue<VersionSlot>);
+
+impl DetachedVersions {
+    /// Frees at most `count_max` versions, and returns their number. `unindex` gets the key and the revision of each indexed one.
+    pub fn free_some(&mut self, count_max: usize, mut unindex: impl FnMut(&[u8], Revision)) -> usize {
+        for slot in self.0.iter_from(0).take(count_max).filter(|slot| slot.replacement.is_indexed) {
+            let record = match &slot.content {
+                VersionContent::Shared(record) => StoredRecord::Shared(record),
+                VersionContent::Compressed(record) => StoredRecord::Compressed(record),
+                VersionContent::Copied { .. } => unreachable!("no indexed version is copied"),
+            };
+            unindex(record.key(), slot.replacement.revision);
+        }
+        let count = count_max.min(self.0.len());
+        self.0.drop_front(count);
+        count
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 }
 

@@ -139,9 +139,28 @@ impl Records {
             None => self.tree.remove(key),
         }?;
         self.change_counts.deletes += u64::from(new.is_none());
-        let hash = self.digest.remove(old.parts());
-        self.bytes -= record_bytes(key.len(), old.value().len());
+        let hash = self.subtract(&old);
         Some((old, hash))
+    }
+
+    /// Deletes some records from `start` on: see [`Tree::remove_from_leaf`]. Returns them with their hashes.
+    pub fn delete_from_leaf(&mut self, start: &[u8], end: Option<&[u8]>) -> Vec<(Record, u64)> {
+        let deleted = self.tree.remove_from_leaf(start, end);
+        // Neighbouring keys may lie anywhere in the memory.
+        deleted.iter().for_each(Record::prefetch);
+        self.change_counts.deletes += deleted.len() as u64;
+        let with_hash = |record| {
+            let hash = self.subtract(&record);
+            (record, hash)
+        };
+        deleted.into_iter().map(with_hash).collect()
+    }
+
+    /// Takes a record that has left the tree out of the sums. Returns its hash.
+    #[inline]
+    fn subtract(&mut self, old: &Record) -> u64 {
+        self.bytes -= record_bytes(old.key().len(), old.value().len());
+        self.digest.remove(old.parts())
     }
 
     /// Copies the records from the key `from` on to new memory, and shows each copy to `on_moved`. Returns the first key that

@@ -12,10 +12,12 @@ use raftkv_api::{
     Action, ActionResult, Command, CommandKind, Condition, Instruction, InstructionResult, LeaseCommand, LeaseResult,
     Operation, Routine, RoutineResult, Transaction, TransactionResult, Written,
 };
+use raftkv_base::limits::LEAN_STORAGE_LEVEL;
 use raftkv_base::{LeaseId, Revision, SessionId, whole_ms};
 use smallvec::SmallVec;
 
 use super::Store;
+use super::settling::trim_step_versions;
 use crate::access::AccessFollowUp;
 use crate::backlog::Backlog;
 use crate::comparisons::PendingRoutine;
@@ -100,8 +102,12 @@ impl Store {
     pub(crate) fn trim(&mut self, oldest: Revision) {
         self.settle();
         self.staged.drop_idle(self.context.time_ms());
-        if let Some(history) = self.revisions.history_mut() {
-            history.begin_trim(oldest);
+        let Some(history) = self.revisions.history_mut() else { return };
+        history.begin_trim(oldest);
+        // At lower levels, logged routines walk through the history's index, and its surplus entries would change their results.
+        if self.context.level() >= LEAN_STORAGE_LEVEL && history.may_free_later() {
+            self.work.add_keys(history.detach_trimmed(trim_step_versions()));
+        } else {
             self.begin_backlog(Backlog::Trim);
         }
     }

@@ -30,7 +30,7 @@ impl Store {
         let author = if command.kind == CommandKind::Expire { AuthorId::EXPIRY } else { self.access.author_of(caller) };
         let mut result = self.begin_as(caller, command);
         self.revisions.note_metadata(began, author, &self.context);
-        self.settle_of(Some(&mut result));
+        self.finish_command(Some(&mut result));
         result
     }
 
@@ -190,7 +190,7 @@ impl Store {
             }
             step.push(command);
             self.apply_all(&step, None);
-            self.settle();
+            self.finish_command(None);
             step.pop();
         }
         self.revisions.stop_at(None);

@@ -7,7 +7,7 @@
 //! | this one | the components; the level and the time; work that leaves the state as it is |
 //! | `entries` | the steps of each command of a log entry: its caller, its session, its author |
 //! | `commands`, `single_key` | pass a command to the components that it concerns |
-//! | `settling` | works the backlog off |
+//! | `settling` | works the backlog off; frees the memory of large trims |
 //! | `view` | reads |
 //! | `freezing`, `builder` | collect the components for a snapshot, and fill them from a snapshot |
 

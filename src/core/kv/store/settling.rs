@@ -1,13 +1,19 @@
-//! Works the backlog off in slices. `backlog` explains which commands leave one. Pure.
+//! Works the backlog off in slices. `backlog` explains which commands leave one. Also frees the memory of large trims. Pure.
 
 use super::Store;
 use crate::backlog::Backlog;
 use crate::comparisons::PendingRoutine;
+use crate::history::History;
 use crate::result::CommandResult;
 use raftkv_base::lowered_limits::{LoweredLimit, lowered};
 
 /// The work of one slice, in the unit of [`Store::hidden_work`].
 const SLICE_KEYS: u64 = 4096;
+
+/// The versions that one step of a trim drops. Most versions need no work of their own, so the usual trim fits into one step.
+pub(super) fn trim_step_versions() -> usize {
+    4 * lowered(LoweredLimit::AppliedKeys, SLICE_KEYS) as usize
+}
 
 impl Store {
     #[inline]
@@ -49,6 +55,28 @@ impl Store {
         }
     }
 
+    /// Whether a trim has left memory for [`Store::free_trimmed`].
+    #[inline]
+    pub fn has_unfreed_history(&self) -> bool {
+        self.revisions.history().is_some_and(History::has_unfreed)
+    }
+
+    /// Frees a bounded part of the memory that large trims have left. The state does not change.
+    pub fn free_trimmed(&mut self) {
+        if let Some(history) = self.revisions.history_mut() {
+            history.free_some(lowered(LoweredLimit::AppliedKeys, SLICE_KEYS) as usize);
+        }
+    }
+
+    /// Does all work that a command has left, for a caller that serves nobody meanwhile.
+    #[inline]
+    pub(crate) fn finish_command(&mut self, result: Option<&mut CommandResult>) {
+        self.settle_of(result);
+        while self.has_unfreed_history() {
+            self.free_trimmed();
+        }
+    }
+
     /// Most commands are complete after the first slice, which runs at once.
     pub(super) fn begin_backlog(&mut self, backlog: Backlog) {
         self.settle();
@@ -68,8 +96,7 @@ impl Store {
                 measurement.step(self.records.tree(), self.access.quotas_mut(), &mut self.work)
             }
             Backlog::OrphanCleanup(cleanup) => cleanup.step(&mut self.expiries, &mut self.work),
-            // Most versions need no work of their own, so the usual trim fits into one slice.
-            Backlog::Trim => self.revisions.drop_trimmed(4 * SLICE_KEYS as usize, &mut self.work),
+            Backlog::Trim => self.revisions.drop_trimmed(trim_step_versions(), &mut self.work),
         }
     }
 

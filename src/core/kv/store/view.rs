@@ -16,10 +16,10 @@ use crate::expiry::tables::{Expiries, KeyExpiry};
 use crate::fingerprint::fingerprint;
 use crate::history::History;
 use crate::keys::KeySearch;
-use crate::ranges::{PageFiller, in_order, merged};
+use crate::ranges::{PageFiller, merged};
 use crate::retention::Retention;
 use crate::stored::{PlainRecord, StoredRecord, Version};
-use crate::tree::Tree;
+use crate::tree::{PREFETCHED_MAX, Tree};
 
 /// An answer separates the keys of a page. So each key counts this much more than its own length.
 pub(crate) const KEY_OVERHEAD_BYTES: usize = 4;
@@ -283,7 +283,7 @@ impl<'a> View<'a> {
         mut take: impl FnMut(Version<'a>, &mut usize) -> Result<bool, E>,
     ) -> Result<Option<&'a [u8]>, E> {
         let history = self.history().filter(|_| earliest < self.revision());
-        let indexed = history.map(|history| in_order(history.indexed_keys(range), order));
+        let indexed = history.map(|history| history.indexed_keys(range, order));
         let indexed = indexed.into_iter().flatten().map(|key| (key, ()));
         for (key, current, _) in merged(self.records(), range, order, indexed) {
             if *visits >= SCAN_VISITS_MAX {
@@ -301,6 +301,18 @@ impl<'a> View<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// The current records of a long `range`, in ascending order. It compares no key, and prefetches the next records, so it is
+    /// several times as fast as [`View::walk`]. But its start takes longer.
+    pub(crate) fn records_in_long(self, range: &KeyRange) -> impl Iterator<Item = &'a Record> + use<'a> {
+        let (count, start) = (self.count(range), Bound::Included(&range.start[..]));
+        let mut ahead = self.records().iter_from(start).skip(PREFETCHED_MAX);
+        self.records().iter_from(start).take(count).inspect(move |_| {
+            if let Some(later) = ahead.next() {
+                later.prefetch_count();
+            }
+        })
     }
 
     /// The version of `key` at the revision `at`, which must be readable. Adds its work to `visits`.

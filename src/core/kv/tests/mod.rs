@@ -9,6 +9,7 @@ mod etcd;
 mod expiry;
 mod key_lists;
 mod large_deletes;
+mod large_revisions;
 mod limits;
 mod lost_history;
 mod marks;

@@ -251,13 +251,24 @@ impl<R: Keyed + Clone> Tree<R> {
     /// Removes and returns the item under `key`. If there is none, no node is copied.
     pub fn remove(&mut self, key: &[u8]) -> Option<R> {
         self.get(key)?;
-        let removed = TreeNode::remove(&mut self.root, key)?;
+        self.shrink_leaf(key, |leaf| leaf.search(key).ok().map(|at| leaf.remove(at)))
+    }
+
+    /// Removes and returns the items from `start` to before `end`, but only those in the leaf to which `start` belongs. So the
+    /// caller repeats the call with the next key of its range. `end` must not be less than `start`; `None` is no limit.
+    pub fn remove_from_leaf(&mut self, start: &[u8], end: Option<&[u8]>) -> Vec<R> {
+        self.shrink_leaf(start, |leaf| leaf.remove_between(start, end))
+    }
+
+    /// Lets `remove` take items out of the leaf to which `key` belongs, and then restores the rules of the tree.
+    fn shrink_leaf<T>(&mut self, key: &[u8], remove: impl FnOnce(&mut Keys<R>) -> T) -> T {
+        let removed = TreeNode::shrink_leaf(&mut self.root, key, remove);
         while let TreeNode::Inner(InnerNode { children, .. }) = &*self.root
             && let [only] = &children[..]
         {
             self.root = Arc::clone(only);
         }
-        Some(removed)
+        removed
     }
 }
 
@@ -298,13 +309,14 @@ impl<R: Keyed + Clone> TreeNode<R> {
         }
     }
 
-    fn remove(node: &mut Arc<TreeNode<R>>, key: &[u8]) -> Option<R> {
+    fn shrink_leaf<T>(node: &mut Arc<TreeNode<R>>, key: &[u8], remove: impl FnOnce(&mut Keys<R>) -> T) -> T {
         match TreeNode::unshared(node) {
-            TreeNode::Leaf(leaf) => leaf.search(key).ok().map(|at| leaf.remove(at)),
+            TreeNode::Leaf(leaf) => remove(leaf),
             TreeNode::Inner(inner) => {
                 let at = inner.child_of(key);
-                let removed = TreeNode::remove(&mut inner.children[at], key);
-                inner.len -= usize::from(removed.is_some());
+                let len_before = inner.children[at].len();
+                let removed = TreeNode::shrink_leaf(&mut inner.children[at], key, remove);
+                inner.len -= len_before - inner.children[at].len();
                 if inner.children[at].keys() < KEYS_MIN {
                     inner.level(at);
                 }

@@ -332,6 +332,25 @@ fn keys_may_come_and_go_in_any_order() {
     }
 }
 
+#[test]
+fn a_range_is_removed_leaf_by_leaf_and_a_clone_keeps_it() {
+    const COUNT: u64 = 9_000;
+    let full = numbered(shuffled(COUNT));
+    for (start, end) in [(0, None), (0, Some(4_500)), (4_500, None), (70, Some(8_900)), (100, Some(101))] {
+        let (mut tree, mut next, end_key) = (full.clone(), start, end.map(number));
+        while next < end.unwrap_or(COUNT) {
+            let removed = tree.remove_from_leaf(&number(next), end_key.as_deref());
+            assert!((1..=KEYS_MAX).contains(&removed.len()), "{} items from {next} on", removed.len());
+            assert!(removed.iter().map(|row| row.value).eq(next..next + removed.len() as u64));
+            next += removed.len() as u64;
+            check(&tree);
+        }
+        let left = (0..start).chain(end.unwrap_or(COUNT)..COUNT);
+        assert!(tree.iter_from(Bound::Unbounded).map(|row| row.value).eq(left), "from {start} to {end:?}");
+    }
+    assert!(full.iter_from(Bound::Unbounded).map(|row| row.value).eq(0..COUNT));
+}
+
 fn nodes(node: &TreeNode<Row>) -> usize {
     match node {
         TreeNode::Leaf(_) => 1,

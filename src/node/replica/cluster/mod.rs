@@ -20,7 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_api::{Answer, Leader, Reply};
+use raftkv_api::protobuf::version_of_envelope;
+use raftkv_api::{Answer, Envelope, Leader, Reply};
 use raftkv_base::{EntryKind, LogIndex, Moment, NodeId, OptionNames, Role, SpaceShortage, Term};
 use raftkv_raft::ReadId;
 use raftkv_raft::{Input, Outputs, ProposeRefused, Proposed, Raft, Recovered};
@@ -62,6 +63,7 @@ pub struct ClusterState {
     shortage: Option<SpaceShortage>,
     stopping: Stopping,
     last_read_id: ReadId,
+    last_access_change: LogIndex,
 }
 
 impl ClusterState {
@@ -93,6 +95,7 @@ impl ClusterState {
             shortage: None,
             stopping: Stopping::No,
             last_read_id: ReadId(0),
+            last_access_change: LogIndex::ZERO,
         }
     }
 
@@ -186,8 +189,18 @@ impl ClusterState {
 
     pub fn propose(&mut self, now: Moment, data: Bytes, out: &mut Outputs) -> Result<Proposed, ProposeRefused> {
         self.raft.may_propose(now)?;
+        let changes_access = Envelope::changes_access(version_of_envelope(&data));
         self.raft.step(now, Input::Propose { kind: EntryKind::Commands, data }, out);
-        out.proposed.take().expect("a proposal is answered in its own step")
+        let proposed = out.proposed.take().expect("a proposal is answered in its own step")?;
+        if changes_access {
+            self.last_access_change = proposed.index;
+        }
+        Ok(proposed)
+    }
+
+    /// The last entry that this node has proposed, and that may change the users or their rights.
+    pub fn last_access_change(&self) -> LogIndex {
+        self.last_access_change
     }
 
     pub fn leader(&self) -> Option<Leader> {

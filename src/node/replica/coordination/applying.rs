@@ -16,6 +16,15 @@ use crate::notifications::{notify_of_entry, notify_of_gap};
 use crate::state_machine::UnsettledEntry;
 
 impl Replica {
+    /// Applies the entries that earlier turns have deferred. A long entry goes on only at the end of the turn, so that a heartbeat
+    /// waits for one part of it, and not for two.
+    #[inline]
+    pub fn apply_deferred(&mut self, now: Moment, effects: &mut Effects) {
+        if !effects.raft.committed.is_empty() {
+            self.apply_committed(now, effects);
+        }
+    }
+
     /// Step 7: applies the committed entries. It holds the lock of the state, so two limits protect the other work:
     ///
     /// - After each `APPLY_SLICE_BYTES` of entries, it lets the readers on other threads in.
@@ -24,7 +33,7 @@ impl Replica {
     ///
     /// The second limit can interrupt a long entry. The state is then *unsettled* until a later turn has finished that
     /// entry.
-    pub fn apply_committed(&mut self, now: Moment, effects: &mut Effects) {
+    pub(super) fn apply_committed(&mut self, now: Moment, effects: &mut Effects) {
         if effects.raft.committed.is_empty() && self.state.is_settled() {
             return;
         }

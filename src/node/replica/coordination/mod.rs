@@ -54,6 +54,7 @@ use crate::members::urls::MemberUrls;
 use crate::members::{MembershipManager, is_only_for_learners};
 use crate::memory::announcer::LimitAnnouncer;
 use crate::memory::enforcer::MemoryEnforcer;
+use crate::memory::freeing::HistoryFreer;
 use crate::node_requests::NodeRequests;
 use crate::placement::LeaderPlacement;
 use crate::reads::PendingReads;
@@ -145,6 +146,7 @@ pub struct Replica {
     limit_announcer: LimitAnnouncer,
     memory_enforcer: MemoryEnforcer,
     lease_budget: LeaseBudget,
+    freer: HistoryFreer,
     defragmenter: Defragmenter,
     health: NodeHealth,
     known_problems: KnownProblems,
@@ -195,6 +197,7 @@ impl Replica {
             limit_announcer: LimitAnnouncer::default(),
             memory_enforcer: MemoryEnforcer::default(),
             lease_budget: LeaseBudget::default(),
+            freer: HistoryFreer::default(),
             defragmenter: Defragmenter::default(),
             health: NodeHealth::new(now),
             known_problems: KnownProblems::outdated(),

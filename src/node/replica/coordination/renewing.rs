@@ -3,6 +3,9 @@
 //! Such an answer comes from this node's state, so the node confirms its lead as for a read. A leader lease does that at once.
 //! Without it, the keep-alive waits among the reads for a majority. The verdict and the check of permissions follow the
 //! confirmation, so they include each acknowledged revocation and each acknowledged change of the users.
+//!
+//! A long entry holds up all reads, and may outlast a short TTL. But it changes no marked lease. So a confirmed keep-alive need not
+//! wait for it, unless the unapplied entries may revoke the lease or change the users. A follower may have applied those already.
 
 use std::time::Duration;
 
@@ -38,8 +41,7 @@ impl Replica {
         request: &Request,
         effects: &mut Effects,
     ) -> KeepAliveStep {
-        // A partly applied entry allows no verdict, and the lease could end during the wait for it.
-        if !self.keep_alives.is_renewing(&self.cluster, &self.state) || !self.state.is_settled() {
+        if !self.keep_alives.is_renewing(&self.cluster, &self.state) {
             return KeepAliveStep::Propose;
         }
         if now < self.state.shared().served.until() || !holds(Guard::KeepAliveConfirmed) {
@@ -69,10 +71,37 @@ impl Replica {
         effects: &mut Effects,
     ) {
         if self.try_answer_keep_alive(now, recipient, id, request, effects) == KeepAliveStep::Propose {
-            // If this node accepts no proposals any more, the next turn passes the request on like any other write.
-            let (term, _) = self.cluster.raft().term_and_leader();
-            self.proposer.add(Proposal::new(term, recipient, request.clone()));
+            self.propose_keep_alive(recipient, request.clone());
         }
+    }
+
+    /// Serves the confirmed keep-alives while a long entry is partly applied. Those that it can't renew go through the log.
+    #[cold]
+    pub(super) fn serve_keep_alives_beside_long_entry(&mut self, now: Moment, effects: &mut Effects) {
+        let keep_alives = self.reads.take_confirmed_keep_alives();
+        if keep_alives.is_empty() {
+            return;
+        }
+        let revoked = self.writes.revoked_leases();
+        let are_rights_final = self.cluster.last_access_change() <= self.state.applied();
+        let is_intact = self.cluster.raft().diverged().is_none();
+        let now_ms = self.time.advance(now);
+        for (recipient, id, request) in keep_alives {
+            let is_unaffected = (are_rights_final && !revoked.contains(&id)) || !holds(Guard::EarlyKeepAliveSeesLog);
+            let verdict = self.keep_alives.judge(&self.cluster, &self.state, id, now_ms);
+            // A refusal is not final, because an unapplied entry may grant the lease.
+            if is_intact && is_unaffected && matches!(verdict, KeepAliveVerdict::Renew(_)) {
+                self.serve_confirmed_keep_alive(now, recipient, id, &request, effects);
+            } else {
+                self.propose_keep_alive(recipient, request);
+            }
+        }
+    }
+
+    /// If this node accepts no proposals any more, the next turn passes the request on like any other write.
+    fn propose_keep_alive(&mut self, recipient: Recipient, request: Request) {
+        let (term, _) = self.cluster.raft().term_and_leader();
+        self.proposer.add(Proposal::new(term, recipient, request));
     }
 
     /// Logs the renewals on which the queued writes depend, so that they precede these writes. If the log refuses that entry, the

@@ -23,6 +23,7 @@ impl Replica {
             expiry,
             keep_alives,
             refiller,
+            freer,
             defragmenter,
             // `is_idle` asks these for their requests.
             writes: _,
@@ -61,6 +62,7 @@ impl Replica {
         forwarder.plan_ticks(now, &mut plan);
         access.plan_ticks(&mut plan);
         refiller.plan_ticks(&mut plan);
+        plan.tick_at(freer.step_at());
         plan.tick_at(defragmenter.step_at());
         plan.wake_by(|| expiry.due_at(cluster, state, time, now));
         plan.wake_by(|| keep_alives.due_at(time));

@@ -1,6 +1,7 @@
 //! The two parts of a turn that follow its events: the periodic tick, and the end of the turn. Safety depends on the order of the
 //! phases in [`Replica::end_turn`]. The numbered steps are those of a put, in `src/README.md`.
 
+use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Moment, NodeId, Space};
 use raftkv_interthread::events::ToNet;
 use raftkv_raft::Input;
@@ -44,6 +45,7 @@ impl Replica {
         self.budget.update_alarms(&self.cluster, &self.state, now, effects);
         self.budget.update_history(&self.cluster, &self.state, now, effects);
         self.limit_announcer.tick(now, effects);
+        self.freer.tick(&self.state, now);
         self.defragmenter.tick(&self.state, now);
         self.snapshots.tick(&mut self.cluster, &self.state, &mut self.forwarder, now, effects);
         self.tick_history(now, effects);
@@ -212,11 +214,16 @@ impl Replica {
         if self.verdicts.has_confirmed() && self.state.is_settled() {
             self.verdicts.send_confirmed(&self.cluster, &self.state, effects);
         }
-        if self.reads.has_confirmed() && self.state.is_settled() {
+        if !self.reads.has_confirmed() {
+            return;
+        }
+        if self.state.is_settled() {
             let clock = ReadClock { now, time: &mut self.time, keep_alives: &self.keep_alives };
             for (recipient, request) in self.reads.answer_confirmed(&self.cluster, &self.state, clock, effects) {
                 self.serve_confirmed(now, recipient, &request, effects);
             }
+        } else if holds(Guard::KeepAliveBesideLongEntry) {
+            self.serve_keep_alives_beside_long_entry(now, effects);
         }
     }
 

@@ -8,10 +8,12 @@
 //! | `allowance` | tells the store how much memory its deletes may take |
 //! | `announcer` | tells the peers a changed limit on the data |
 //! | `enforcer` | keeps the state within the memory while the node applies the log |
+//! | `freeing` | frees the memory of large trims in steps |
 
 mod allowance;
 pub(crate) mod announcer;
 pub(crate) mod enforcer;
+pub(crate) mod freeing;
 
 use raftkv_base::limits::HISTORY_DATA_PERCENT;
 use raftkv_base::{NodeOption, OptionNames, mebibytes};

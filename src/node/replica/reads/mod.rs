@@ -19,7 +19,7 @@ pub(crate) mod verdicts;
 use std::time::Duration;
 
 use raftkv_api::{Reply, Request};
-use raftkv_base::{LogIndex, Moment, Term};
+use raftkv_base::{LeaseId, LogIndex, Moment, Term};
 use raftkv_interthread::reads::Permit;
 use raftkv_raft::{Outputs, ReadId};
 
@@ -31,7 +31,7 @@ use crate::cluster::availability::why_term_uncommitted;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::Forwarder;
 use crate::reply;
-use crate::route::Route;
+use crate::route::{ClusterRoute, Route};
 use crate::state_machine::StateMachine;
 
 /// All reads that wait in this replica.
@@ -152,6 +152,16 @@ impl PendingReads {
             }
         }
         unanswered
+    }
+
+    /// Removes the keep-alives for which a majority has confirmed the lead, whether or not their index is applied.
+    pub fn take_confirmed_keep_alives(&mut self) -> Vec<(Recipient, LeaseId, Request)> {
+        let lease_of = |request: &Request| match Route::of(request) {
+            Route::Cluster(ClusterRoute::KeepAlive(id)) => Some(id),
+            _ => None,
+        };
+        let taken = self.queue.take_confirmed(|request| lease_of(request).is_some());
+        taken.into_iter().filter_map(|(recipient, request)| Some((recipient, lease_of(&request)?, request))).collect()
     }
 
     /// Removes the reads that this turn has admitted as the leader, unless this node still leads.

@@ -85,6 +85,12 @@ impl<T> ConfirmationQueue<T> {
         readable
     }
 
+    /// Removes the wanted items of all confirmed batches.
+    pub fn take_confirmed(&mut self, is_wanted: impl Fn(&T) -> bool) -> Vec<(Recipient, T)> {
+        let batches = self.confirmed.values_mut().flatten();
+        batches.flat_map(|batch| batch.items.extract_if(.., |(_, item)| is_wanted(item))).collect()
+    }
+
     /// Removes the batches whose deadline is `cutoff` or earlier, and returns their clients.
     pub fn take_expired(&mut self, cutoff: Moment) -> Vec<Recipient> {
         if self.is_empty() {

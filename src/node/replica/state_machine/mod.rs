@@ -180,7 +180,7 @@ impl StateMachine {
         drop(locked);
         // A read that is confirmed now must wait for the new state.
         self.applied = LogIndex::ZERO;
-        old.freeze()
+        old.into_frozen()
     }
 
     /// Whether the turn had no time for some committed entries. The next tick applies more of them.

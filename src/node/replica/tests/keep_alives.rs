@@ -242,20 +242,113 @@ fn a_keep_alive_whose_confirmation_outlasts_the_ttl_goes_through_the_log() {
     assert_eq!(codes(&commit_all(&mut rig)), EXPIRED);
 }
 
-#[test]
-fn a_keep_alive_beside_a_long_entry_gets_its_time_at_its_arrival() {
-    let mut rig = leader_with_holder();
+/// The delete that `begin_long_delete` begins takes this many turns.
+const LONG_DELETE_TURNS: u64 = 16;
+/// Three such steps outlast the TTL, and the cluster's clock counts each of them whole.
+const LONG_STEP: Duration = Duration::from_millis(900);
+
+fn fill_for_long_delete(rig: &mut Rig) {
     let put = |key| Operation::Put { key: format!("k{key}").into(), value: "v".into() };
-    for list in Vec::from_iter((0..3 * TURN_APPLIED_KEYS_MAX).map(put)).chunks(WRITES_MAX) {
+    for list in Vec::from_iter((0..LONG_DELETE_TURNS * TURN_APPLIED_KEYS_MAX).map(put)).chunks(WRITES_MAX) {
         rig.ask(Request::Writes(list.to_vec()));
-        commit_all(&mut rig);
+        commit_all(rig);
     }
-    pass(&mut rig, TTL_MS);
-    rig.ask(Instruction::Clear(KeyRange::prefix("k")).into());
-    commit_all(&mut rig);
-    assert_eq!(rig.replica.plan_ticks(rig.now).extra_tick_at, Some(rig.now));
-    assert_eq!(rig.ask(KEEP).raft.persists.len(), 1);
+}
+
+fn long_delete() -> Request {
+    Instruction::Clear(KeyRange::prefix("k")).into()
+}
+
+fn begin_long_delete(rig: &mut Rig) {
+    fill_for_long_delete(rig);
+    rig.ask(long_delete());
+    commit_all(rig);
+    assert!(rig.replica.runs_long_command(rig.now));
+}
+
+/// Returns the answers of the turn that completes the delete.
+fn finish_long_delete(rig: &mut Rig) -> Vec<Option<ErrorCode>> {
+    loop {
+        let answers = codes(&rig.tick());
+        if !rig.replica.runs_long_command(rig.now) {
+            return answers;
+        }
+    }
+}
+
+#[test]
+fn a_holder_keeps_its_lease_beside_an_entry_that_outlasts_the_ttl() {
+    let mut rig = leader_with_holder();
+    begin_long_delete(&mut rig);
+    let last = rig.replica.view().last;
+    for _ in 0..3 {
+        rig.now = rig.now + LONG_STEP;
+        let asked = rig.ask(KEEP);
+        assert_eq!(codes(&asked), NO_ANSWER, "a majority must confirm the lead");
+        assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), OK);
+        assert!(rig.replica.runs_long_command(rig.now));
+    }
+    assert_eq!(rig.replica.view().last, last);
+    finish_long_delete(&mut rig);
     assert_eq!(remaining_ms(&mut rig), TTL_MS);
+}
+
+#[test]
+fn a_keep_alive_beside_a_long_entry_overtakes_neither_a_revocation_nor_a_change_of_the_users() {
+    for (pending, expected) in [(END, EXPIRED), (Instruction::from(add_user("ann", &[])).into(), OK)] {
+        let mut rig = leader_with_holder_at(limits::PEER_PROTOCOL_LEVEL);
+        begin_long_delete(&mut rig);
+        rig.ask(pending);
+        commit_all(&mut rig);
+        let asked = rig.ask(KEEP);
+        assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), NO_ANSWER);
+        assert!(rig.replica.runs_long_command(rig.now));
+        finish_long_delete(&mut rig);
+        rig.tick();
+        assert_eq!(codes(&commit_all(&mut rig)), expected);
+    }
+}
+
+#[test]
+fn a_long_entry_does_not_extend_the_lease_of_a_silent_holder() {
+    let mut rig = leader_with_holder();
+    begin_long_delete(&mut rig);
+    pass_stalled(&mut rig, 2 * STEP_MS);
+    finish_long_delete(&mut rig);
+    assert_eq!(remaining_ms(&mut rig), TTL_MS - 2 * STEP_MS);
+}
+
+#[test]
+fn a_long_entry_revives_no_lease_whose_end_is_in_the_log() {
+    let mut rig = leader_with_holder();
+    fill_for_long_delete(&mut rig);
+    rig.ask(long_delete());
+    let delete = rig.replica.view().last;
+    pass_stalled(&mut rig, TTL_MS + 2 * STEP_MS);
+    assert!(rig.replica.view().last > delete, "the leader has proposed the end");
+    from_majority(&mut rig, Body::AppendAccepted { matched: delete, round: 0 });
+    assert!(rig.replica.runs_long_command(rig.now));
+    finish_long_delete(&mut rig);
+    pass_stalled(&mut rig, STEP_MS);
+    assert_eq!(codes(&rig.ask(KEEP)), NO_ANSWER);
+    assert_eq!(codes(&commit_all(&mut rig)), EXPIRED);
+}
+
+#[test]
+fn a_first_keep_alive_that_waits_for_a_long_entry_counts_from_its_answer() {
+    let mut rig = leader_at(MARKED_LEASES_LEVEL);
+    let ttl_ms = 2 * STEP_MS;
+    write(&mut rig, grant(ttl_ms));
+    begin_long_delete(&mut rig);
+    assert_eq!(rig.ask(KEEP).raft.persists.len(), 1);
+    commit_all(&mut rig);
+    pass_stalled(&mut rig, ttl_ms + STEP_MS);
+    assert!(rig.replica.runs_long_command(rig.now));
+    finish_long_delete(&mut rig);
+    rig.tick();
+    assert_eq!(rig.replica.applied(), rig.replica.view().commit);
+    rig.tick();
+    assert_eq!(remaining_ms(&mut rig), ttl_ms);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! A write is identified by the index and term of its entry and its position in the entry. The index alone is not enough, because
 //! another entry can replace it. The answer would then go to the wrong client.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use raftkv_api::{Answer, Error, Outcome, Reply};
@@ -158,6 +158,11 @@ impl PendingWrites {
         for recipient in self.take_superseded(id.index, id.term) {
             effects.reply(recipient, reply::write_replaced(cluster.id(), leader.clone()));
         }
+    }
+
+    /// The leases that the unapplied entries of this leader may revoke.
+    pub fn revoked_leases(&self) -> BTreeSet<LeaseId> {
+        self.writes.iter().flat_map(|write| &write.revoked_leases).map(|(_, lease)| *lease).collect()
     }
 
     /// Whether a request may wait for the results of the entry at `index`, which is the next to be applied.

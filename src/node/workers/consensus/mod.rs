@@ -215,7 +215,7 @@ impl Consensus {
     #[inline(always)]
     fn run_replica(&mut self, now: Moment, kind: TurnKind) -> ControlFlow<()> {
         if !kind.only_replicates {
-            self.replica.apply_committed(now, &mut self.effects);
+            self.replica.apply_deferred(now, &mut self.effects);
         }
         let mut taken = std::mem::take(&mut self.taken);
         taken.drain(..).try_for_each(|event| self.on_event(now, event))?;

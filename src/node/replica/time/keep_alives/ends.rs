@@ -25,6 +25,10 @@ impl EndTable {
         LeaseEnd::after(lease, self.rows.renewed_ms(lease.id)).end_ms
     }
 
+    pub fn contains(&self, id: LeaseId) -> bool {
+        self.rows.contains(id)
+    }
+
     pub fn rows(&self) -> &EndRows {
         &self.rows
     }

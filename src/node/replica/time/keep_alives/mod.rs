@@ -78,6 +78,10 @@ pub struct KeepAlives {
     noted_ms: u64,
     /// A removal of marks could not be proposed yet. The leader tries again in each turn, before the clients' writes.
     owes_removal: bool,
+    /// The end of the log at the last tick of a long entry. The keep-alives up to there have waited for that entry.
+    delayed_until: LogIndex,
+    /// The newest entry that removes the marks of ended leases.
+    last_removal: LogIndex,
 }
 
 impl KeepAlives {
@@ -135,7 +139,7 @@ impl KeepAlives {
         has_inherited && led_term(cluster) == self.term && cluster.level() >= MARKED_LEASES_LEVEL
     }
 
-    /// The state must be settled. A verdict other than `Propose` holds only after the lead is confirmed.
+    /// A verdict other than `Propose` holds only after the lead is confirmed.
     pub fn judge(&self, cluster: &ClusterState, state: &StateMachine, id: LeaseId, now_ms: u64) -> KeepAliveVerdict {
         if !self.is_renewing(cluster, state) {
             return KeepAliveVerdict::Propose;
@@ -220,22 +224,36 @@ impl KeepAlives {
             return false;
         }
         let may_propose = self.is_renewing(cluster, state) && time.may_timestamp(cluster, state);
+        if !state.is_settled() {
+            self.delayed_until = cluster.raft().view().last;
+        }
         self.owes_removal = may_propose && !state.is_settled();
         if !may_propose || !state.is_settled() {
             return false;
         }
-        self.note_logged_keep_alives(state);
+        self.note_logged_keep_alives(state, time.now_ms());
         self.ends.prune(state.store().view());
         holds(Guard::SilentLeaseUnmarked) && self.propose_removals(cluster, state, time, now, effects)
     }
 
     /// Enters the keep-alives that were applied since the last call into the table. Later entries have no earlier timestamps.
-    fn note_logged_keep_alives(&mut self, state: &StateMachine) {
+    ///
+    /// A holder sends its next keep-alive only after the answer. So a keep-alive that has waited for a long entry counts from now,
+    /// unless an unapplied entry may end its lease. The leader would otherwise confirm further keep-alives of that lease.
+    fn note_logged_keep_alives(&mut self, state: &StateMachine, now_ms: u64) {
         if self.noted == state.applied() {
             return;
         }
+        let were_delayed = self.noted < self.delayed_until && holds(Guard::DelayedKeepAliveGetsTtl);
+        let may_renew =
+            were_delayed && (self.last_removal <= state.applied() || !holds(Guard::DelayedKeepAliveSeesRemoval));
         for lease in state.store().view().leases_marked_since(self.noted_ms) {
+            // The last call may have seen a mark with the time `noted_ms` already.
+            let is_new = !self.ends.contains(lease.id) || lease.deadline_ms > lease.deadline_from(self.noted_ms);
             self.ends.on_marked(lease);
+            if may_renew && is_new {
+                self.ends.renew(lease, now_ms);
+            }
         }
         self.noted = state.applied();
         self.noted_ms = state.applied_time_ms();
@@ -258,10 +276,11 @@ impl KeepAlives {
             let marked = only_marked(state.store().view(), &ended);
             if !marked.is_empty() {
                 let removal = as_command(Instruction::RemoveMarks(marked));
-                if time.propose_with_timestamp(cluster, state, now, removal, effects).is_err() {
+                let Ok(proposed) = time.propose_with_timestamp(cluster, state, now, removal, effects) else {
                     self.owes_removal = true;
                     break;
-                }
+                };
+                self.last_removal = proposed.index;
                 has_proposed = true;
             }
             ended.into_iter().for_each(|id| self.ends.remove(id));
