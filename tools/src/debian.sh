@@ -108,6 +108,14 @@ unpack_etcd() {
   unpack_from_debian_13 "$1" etcd-client etcd-server
 }
 
+# unpack_nats FOLDER
+# Does nothing if FOLDER has NATS. Otherwise FOLDER/usr/sbin gets nats-server. The NATS of Debian 12 can't sync each write.
+unpack_nats() {
+  [[ ! -x $1/usr/sbin/nats-server ]] || return 0
+  local debian_13
+  prepare_debian_13 "$1/apt" && unpack_from_debian_13 "$1" nats-server
+}
+
 # unpack_go FOLDER
 # FOLDER/usr/bin gets go and gofmt, and FOLDER/usr/share/gocode gets etcd's client with the libraries that it imports.
 # Debian 12 has the client of etcd 3.4, whose import paths today's programs no longer use.

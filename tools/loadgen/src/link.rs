@@ -1,4 +1,4 @@
-//! One non-blocking connection: requests go in, and their outcomes come out. It speaks frames, lines, RESP or gRPC.
+//! One non-blocking connection: requests go in, and their outcomes come out. It speaks each [`Protocol`].
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -17,11 +17,14 @@ use socket2::{Domain, Socket, Type};
 
 use crate::grpc::{CallResult, Calls, Responses};
 use crate::history::{Asked, Found};
+use crate::nats::NatsCodec;
 use crate::resp;
+use crate::zookeeper::ZooKeeperCodec;
 
 /// Bytes of one read. After `READS_MAX` reads, other connections have their turn.
 const READ_BYTES: usize = 64 * 1024;
 const READS_MAX: usize = 4;
+const UNASKED: &str = "an answer without a request";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Protocol {
@@ -33,6 +36,11 @@ pub enum Protocol {
     Resp,
     /// etcd's gRPC, on etcd or on raftkv's HTTP port; --depth is the number of streams
     Grpc,
+    /// Only `compare` uses these two, because their servers need a bucket or nodes first. They carry only plain puts.
+    #[value(skip)]
+    Nats,
+    #[value(skip)]
+    ZooKeeper,
 }
 
 impl Protocol {
@@ -75,6 +83,8 @@ enum Codec {
     Lines { outgoing: BytesMut, incoming: BytesMut },
     Resp { outgoing: BytesMut, incoming: BytesMut },
     Grpc(Calls),
+    Nats(NatsCodec),
+    ZooKeeper(ZooKeeperCodec),
 }
 
 pub struct Link {
@@ -105,6 +115,8 @@ impl Link {
             Protocol::Lines => Codec::Lines { outgoing: BytesMut::new(), incoming: BytesMut::new() },
             Protocol::Resp => Codec::Resp { outgoing: BytesMut::new(), incoming: BytesMut::new() },
             Protocol::Grpc => Codec::Grpc(Calls::new(None, Responses::Discard)),
+            Protocol::Nats => Codec::Nats(NatsCodec::connect()),
+            Protocol::ZooKeeper => Codec::ZooKeeper(ZooKeeperCodec::connect()),
         };
         Ok(Link { stream, tls, codec, waiting: VecDeque::new(), writable: false, is_ended: false })
     }
@@ -143,6 +155,8 @@ impl Link {
             }
             Codec::Resp { outgoing, .. } => resp::write(request, outgoing),
             Codec::Grpc(calls) => calls.queue_request(request),
+            Codec::Nats(codec) => codec.queue(request),
+            Codec::ZooKeeper(codec) => codec.queue(request),
         }
     }
 
@@ -173,6 +187,8 @@ impl Link {
             Codec::Frames(pipeline) => pipeline.outgoing(),
             Codec::Lines { outgoing, .. } | Codec::Resp { outgoing, .. } => outgoing,
             Codec::Grpc(calls) => &mut calls.outgoing,
+            Codec::Nats(codec) => &mut codec.outgoing,
+            Codec::ZooKeeper(codec) => &mut codec.outgoing,
         };
         while self.writable && !outgoing.is_empty() {
             let written = match &mut self.tls {
@@ -223,7 +239,7 @@ impl Link {
 
     fn take_answers(&mut self, bytes: &[u8], answers: &mut Vec<Answered>) -> io::Result<()> {
         let broken = |why: String| io::Error::new(ErrorKind::InvalidData, why);
-        let unasked = || broken("an answer without a request".to_string());
+        let unasked = || broken(UNASKED.to_string());
         match &mut self.codec {
             Codec::Frames(pipeline) => {
                 pipeline.incoming().put_slice(bytes);
@@ -253,10 +269,15 @@ impl Link {
             }
             Codec::Resp { incoming, .. } => {
                 incoming.put_slice(bytes);
-                while let Some(verdict) = resp::take(incoming).map_err(broken)? {
-                    let sent = self.waiting.pop_front().ok_or_else(unasked)?;
-                    answers.push(Answered { sent, verdict, found: None, leader: None });
-                }
+                take_in_order(&mut self.waiting, answers, || resp::take(incoming)).map_err(broken)?;
+            }
+            Codec::Nats(codec) => {
+                codec.incoming.put_slice(bytes);
+                take_in_order(&mut self.waiting, answers, || codec.take()).map_err(broken)?;
+            }
+            Codec::ZooKeeper(codec) => {
+                codec.incoming.put_slice(bytes);
+                take_in_order(&mut self.waiting, answers, || codec.take()).map_err(broken)?;
             }
             Codec::Grpc(calls) => {
                 calls.incoming.put_slice(bytes);
@@ -272,6 +293,19 @@ impl Link {
         }
         Ok(())
     }
+}
+
+/// Gives each verdict that `take` finds to the oldest request.
+fn take_in_order(
+    waiting: &mut VecDeque<Sent>,
+    answers: &mut Vec<Answered>,
+    mut take: impl FnMut() -> Result<Option<Verdict>, String>,
+) -> Result<(), String> {
+    while let Some(verdict) = take()? {
+        let sent = waiting.pop_front().ok_or(UNASKED)?;
+        answers.push(Answered { sent, verdict, found: None, leader: None });
+    }
+    Ok(())
 }
 
 fn connect_from(source: IpAddr, address: SocketAddr) -> io::Result<TcpStream> {

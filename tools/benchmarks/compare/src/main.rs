@@ -1,5 +1,5 @@
-//! Compares raftkv with the machine's limit, etcd and Redis. All systems run at the same time and take turns under the
-//! same load, round after round, so that a disturbance of the machine affects all of them. The results are medians,
+//! Compares raftkv with the machine's limit, etcd, Redis, NATS and ZooKeeper. All systems run at the same time and take
+//! turns under the same load, round after round, so that a disturbance of the machine affects all of them. The results are medians,
 //! ranges and ratios within one run. Figures of two runs are not comparable.
 //!
 //! `grow` compares raftkv with itself: it measures what raftkv costs when one thing grows. `size` measures large data.
@@ -9,6 +9,7 @@
 //! raftkv and etcd with the same client. `scripts` measures Redis's locks, limiters and failover. `overload` measures
 //! a polite client beside a greedy client or a slow leader. `distance` measures writes with a round trip between the
 //! nodes. `everyday` measures idle nodes and low rates. `tls` measures the cost of TLS, and `foreign` runs redis-benchmark.
+//! `large` measures the wait beside a large request.
 //! `page` runs a selection and writes bench/README.md.
 
 use std::io;
@@ -20,13 +21,16 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use limit::leftovers;
 use serde_json::{Value, json};
 
+mod beside;
 mod commands;
 mod cost;
 mod distance;
 mod everyday;
 mod foreign;
+mod gateway;
 mod grow;
 mod grpc;
+mod large;
 mod leader;
 mod load;
 mod machine;
@@ -53,7 +57,7 @@ use systems::{Running, System};
 use table::Rounds;
 use workload::{WORKLOADS, Workload};
 
-/// Compares raftkv with the machine's limit, and with etcd and Redis if they are installed
+/// Compares raftkv with the machine's limit, and with etcd, Redis, NATS and ZooKeeper if they are installed
 #[derive(Parser, Debug)]
 #[command(
     name = "compare",
@@ -74,6 +78,7 @@ Examples:
   compare grpc --seconds 5                 the same gRPC client on raftkv and on etcd
   compare scripts --seconds 2              a limiter and a lock beside Redis, and a failover
   compare overload --seconds 5             a polite client beside a greedy client, and beside a slow leader
+  compare large --rounds 1                 the longest wait of a polite client beside a large request
   compare everyday --seconds 5             idle nodes, and puts at low rates in an open loop, beside etcd
   compare old PROGRAM --seconds 3          small and large writes beside an older raftkv
   compare page                             all figures of bench/README.md, written into that page
@@ -115,6 +120,8 @@ enum Command {
     Scripts(scripts::Arguments),
     /// A polite client beside a greedy client, and beside a slow leader, on raftkv and on etcd
     Overload(overload::Arguments),
+    /// The longest wait of a polite client beside a large delete, compaction or revocation, on raftkv and on etcd
+    Large(large::Arguments),
     /// Idle nodes, puts at low rates in an open loop, and leases, on raftkv, etcd and the relays
     Everyday(everyday::Arguments),
     /// Writes on three nodes with round trips between them, on raftkv and on etcd
@@ -207,6 +214,8 @@ enum Without {
     Limit,
     Etcd,
     Redis,
+    Nats,
+    Zookeeper,
 }
 
 fn main() -> ExitCode {
@@ -233,6 +242,7 @@ fn dispatch(arguments: &Arguments) -> io::Result<()> {
         Some(Command::Grpc(grpc)) => grpc::run(grpc),
         Some(Command::Scripts(scripts)) => scripts::run(scripts),
         Some(Command::Overload(overload)) => overload::run(overload),
+        Some(Command::Large(large)) => large::run(large),
         Some(Command::Everyday(everyday)) => everyday::run(everyday),
         Some(Command::Distance(distance)) => distance::run(distance),
         Some(Command::Old(old)) => old::run(old),
@@ -249,7 +259,9 @@ fn run(arguments: &Arguments) -> io::Result<()> {
     let programs = if arguments.without.contains(&Without::Etcd) { programs } else { programs.with_etcd()? };
     let directory = common.environment.data_directory()?;
     let mut running = Vec::new();
-    for system in System::ALL.into_iter().filter(|system| is_wanted(*system, arguments, &programs)) {
+    let has_load =
+        |system: &System| WORKLOADS.iter().any(|load| common.wants(load.name) && load.systems.contains(system));
+    for system in System::ALL.into_iter().filter(has_load).filter(|system| is_wanted(*system, arguments, &programs)) {
         let started = Running::start(system, &programs, directory.path())?;
         workload::fill(&started, &programs)?;
         running.push(started);
@@ -257,10 +269,11 @@ fn run(arguments: &Arguments) -> io::Result<()> {
     let rounds_of = |load: &Workload| if common.wants(load.name) { common.rounds } else { 0 };
     let rounds =
         measure(rounds_of, &running, |load, on| workload::run_and_count(load, on, &programs, common.duration()))?;
-    let versions = [Some(&programs.raftkv), programs.etcd.as_ref(), programs.redis.as_ref()];
+    let versions = [Some(&programs.raftkv), programs.etcd.as_ref(), programs.redis.as_ref(), programs.nats.as_ref()];
     let versions: Vec<&Path> = versions.into_iter().flatten().map(PathBuf::as_path).collect();
-    let settings = "3 nodes each of raftkv and etcd, defaults except etcd's quota of 8 GiB; one Redis with \
-                    appendfsync always; loopback; 10,000 keys, 128-byte values; one thread drives the load";
+    let settings = "3 nodes each of raftkv, etcd, NATS and ZooKeeper, defaults except etcd's quota of 8 GiB and NATS's \
+                    sync_interval always; one Redis with appendfsync always; loopback; 10,000 keys, 128-byte values; \
+                    one thread drives the load";
     let heading = heading(common, &versions, directory.path(), settings);
     let text = format!("{heading}{}", table::markdown(&rounds));
     println!("{text}");
@@ -273,6 +286,8 @@ fn is_wanted(system: System, arguments: &Arguments, programs: &Programs) -> bool
         System::Echo | System::Relay | System::ThreadedRelay => (Without::Limit, true),
         System::Etcd => (Without::Etcd, programs.etcd.is_some()),
         System::Redis => (Without::Redis, programs.redis.is_some()),
+        System::Nats => (Without::Nats, programs.nats.is_some()),
+        System::ZooKeeper => (Without::Zookeeper, programs.zookeeper.is_some()),
     };
     let is_wanted = !arguments.without.contains(&without);
     if is_wanted && !is_there {

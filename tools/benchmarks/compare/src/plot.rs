@@ -28,6 +28,8 @@ pub fn color(system: System) -> RGBColor {
         System::Raftkv => RGBColor(200, 60, 30),
         System::Etcd => RGBColor(40, 110, 180),
         System::Redis => RGBColor(60, 140, 70),
+        System::Nats => RGBColor(130, 70, 160),
+        System::ZooKeeper => RGBColor(190, 140, 20),
     }
 }
 

@@ -8,6 +8,9 @@ use std::sync::Mutex;
 /// The programs must land beside this program, so they need its profile.
 const PROFILE: &str = if cfg!(debug_assertions) { "dev" } else { "release" };
 
+/// Debian's package libzookeeper-java has this archive, which names all others that a server needs.
+const ZOOKEEPER_ARCHIVE: &str = "/usr/share/java/zookeeper.jar";
+
 #[derive(Clone)]
 pub struct Programs {
     pub raftkv: PathBuf,
@@ -16,6 +19,9 @@ pub struct Programs {
     /// `None`: not installed.
     pub etcd: Option<PathBuf>,
     pub redis: Option<PathBuf>,
+    pub nats: Option<PathBuf>,
+    /// The archive for `java`.
+    pub zookeeper: Option<PathBuf>,
     /// Further arguments for each node of raftkv.
     pub raftkv_arguments: Vec<String>,
     /// The user has supplied the programs, so nothing is built.
@@ -23,8 +29,8 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// Takes the programs of this repository from the directory `prebuilt`, or builds them. Looks for Redis. `with_etcd`
-    /// adds etcd.
+    /// Takes the programs of this repository from the directory `prebuilt`, or builds them. Looks for Redis, NATS and
+    /// ZooKeeper. `with_etcd` adds etcd.
     pub fn find(prebuilt: Option<&Path>, raftkv_arguments: Vec<String>) -> io::Result<Programs> {
         let programs = Programs::find_raftkv(prebuilt, raftkv_arguments)?;
         Ok(Programs { limit: existing(&programs.limit)?, ..programs })
@@ -47,6 +53,8 @@ impl Programs {
             compare_etcd,
             etcd: None,
             redis: installed("redis-server"),
+            nats: installed("nats-server"),
+            zookeeper: installed_zookeeper(),
             raftkv_arguments,
             is_prebuilt: prebuilt.is_some(),
         })
@@ -106,4 +114,8 @@ fn cargo(directory: &Path, arguments: &[&str]) -> io::Result<()> {
 pub fn installed(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.is_file())
+}
+
+pub fn installed_zookeeper() -> Option<PathBuf> {
+    installed("java").and_then(|_| existing(Path::new(ZOOKEEPER_ARCHIVE)).ok())
 }

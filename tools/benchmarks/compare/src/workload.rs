@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::cost::Meter;
 use crate::programs::Programs;
 use crate::system_calls::{COUNTED_PASS, SystemCallCounter};
-use crate::systems::{Running, System};
+use crate::systems::{Running, System, zookeeper};
 
 pub const KEYS: u64 = 10_000;
 pub const VALUE_BYTES: usize = 128;
@@ -42,6 +42,15 @@ impl Workload {
 }
 
 const WRITERS: &[System] = &[System::Relay, System::ThreadedRelay, System::Raftkv, System::Etcd, System::Redis];
+const ALL_WRITERS: &[System] = &[
+    System::Relay,
+    System::ThreadedRelay,
+    System::Raftkv,
+    System::Etcd,
+    System::Redis,
+    System::Nats,
+    System::ZooKeeper,
+];
 const READERS: &[System] = &[System::Echo, System::Raftkv, System::Etcd, System::Redis];
 /// etcd's clients multiplex their requests over HTTP/2, and do not pipeline them on a connection.
 const DEEP_WRITERS: &[System] = &[System::Relay, System::ThreadedRelay, System::Raftkv, System::Redis];
@@ -63,10 +72,14 @@ const fn with_condition(name: &'static str, clients: usize, shape: WriteShape) -
     Workload { shape, ..closed(name, clients, 1, 0.0, &[System::Raftkv, System::Etcd]) }
 }
 
-pub const WORKLOADS: [Workload; 16] = [
-    closed("write, 1 client", 1, 1, 0.0, WRITERS),
+const BUSY_WRITES: Workload = closed("write, 64 clients", 64, 1, 0.0, ALL_WRITERS);
+/// Java compiles ZooKeeper's code only after a long load. NATS gets the same time.
+const WARMUP: Duration = Duration::from_secs(15);
+
+pub const WORKLOADS: [Workload; 17] = [
+    closed("write, 1 client", 1, 1, 0.0, ALL_WRITERS),
     closed("write, 16 clients", 16, 1, 0.0, WRITERS),
-    closed("write, 64 clients", 64, 1, 0.0, WRITERS),
+    BUSY_WRITES,
     closed("write, 256 clients", 256, 1, 0.0, WRITERS),
     closed("write, 16 clients, 32 deep", 16, 32, 0.0, DEEP_WRITERS),
     Workload { rate: Some(4000.0), ..closed("write, 64 clients, 4000/s (open loop)", 64, 1, 0.0, WRITERS) },
@@ -80,6 +93,7 @@ pub const WORKLOADS: [Workload; 16] = [
     with_condition("transaction of 1, 64 clients", 64, WriteShape::transaction(1)),
     with_condition("transaction of 10, 1 client", 1, WriteShape::transaction(10)),
     with_condition("transaction of 10, 64 clients", 64, WriteShape::transaction(10)),
+    Workload { rate: Some(500.0), ..closed("write, 500/s (open loop)", 64, 1, 0.0, ALL_WRITERS) },
 ];
 
 /// Runs a load on a system. Returns loadgen's report, with its fields "writes" and "reads", and the cost of an operation.
@@ -118,6 +132,8 @@ fn run_unmetered(workload: &Workload, on: &Running, programs: &Programs, duratio
         System::Echo | System::Relay | System::ThreadedRelay => drive(workload, on, Protocol::Lines, duration),
         System::Raftkv => drive(workload, on, Protocol::Frames, duration),
         System::Redis => drive(workload, on, Protocol::Resp, duration),
+        System::Nats => drive(workload, on, Protocol::Nats, duration),
+        System::ZooKeeper => drive(workload, on, Protocol::ZooKeeper, duration),
     }
 }
 
@@ -184,12 +200,17 @@ fn run_etcd(workload: &Workload, on: &Running, programs: &Programs, duration: Du
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
-/// Writes every key once, so that reads find values.
+/// Writes every key once, so that reads find values. Also warms up the systems that need it.
 pub fn fill(on: &Running, programs: &Programs) -> io::Result<()> {
     let protocol = match on.system {
         System::Echo | System::Relay | System::ThreadedRelay => return Ok(()),
         System::Raftkv => Protocol::Frames,
         System::Redis => Protocol::Resp,
+        System::Nats => return run_unmetered(&BUSY_WRITES, on, programs, WARMUP).map(drop),
+        System::ZooKeeper => {
+            zookeeper::create_nodes(on, each_key(KEYS, VALUE_BYTES), KEYS)?;
+            return run_unmetered(&BUSY_WRITES, on, programs, WARMUP).map(drop);
+        }
         System::Etcd => {
             let preload = ["--preload", "--duration-s", "1", "--warmup-s", "0", "--clients", "16", "--value-bytes"];
             let mut command = Command::new(&programs.compare_etcd);
@@ -206,10 +227,13 @@ pub fn fill(on: &Running, programs: &Programs) -> io::Result<()> {
 
 /// Writes every key once, over 16 connections with `depth` requests in flight on each.
 pub fn write_each_key(on: &Running, protocol: Protocol, keys: u64, value_bytes: usize, depth: usize) -> io::Result<()> {
-    let distribution = Distribution::Sequential;
-    let plan = Plan { keys, value_bytes, distribution, read_share: 0.0, seed: 1, run: None };
-    let (mut mixer, mut report) = (Mixer::new(plan), Report::default());
+    let (mut mixer, mut report) = (each_key(keys, value_bytes), Report::default());
     let settings = settings(on, protocol, 16, depth, None);
     let elapsed = Driver::new(settings, &mut mixer, &mut report, Until::Count(keys))?.run(|_| ())?;
     if report.is_clean() { Ok(()) } else { Err(io::Error::other(report.summary(elapsed))) }
+}
+
+/// Writes one key after the other. All keys begin with `load/`.
+pub fn each_key(keys: u64, value_bytes: usize) -> Mixer {
+    Mixer::new(Plan { keys, value_bytes, distribution: Distribution::Sequential, read_share: 0.0, seed: 1, run: None })
 }

@@ -149,12 +149,11 @@ impl<'a> Cluster<'a> {
         parent: &Path,
         round_trip: Option<Duration>,
     ) -> io::Result<Cluster<'a>> {
+        if system == System::Etcd {
+            return Cluster::as_etcd(system, programs, parent, round_trip);
+        }
         let directory = leftovers::directory_in(parent)?;
         let mut running = Running::new(system, round_trip);
-        if system == System::Etcd {
-            running.start_etcd(programs, directory.path())?;
-            return Ok(Cluster { endpoints: running.addresses.clone(), running, programs, directory });
-        }
         let endpoints: Vec<String> = free_ports(3)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let options: Vec<_> = endpoints
             .iter()
@@ -162,6 +161,19 @@ impl<'a> Cluster<'a> {
             .collect();
         running.start_raftkv(programs, directory.path(), &options)?;
         Ok(Cluster { running, endpoints, programs, directory })
+    }
+
+    /// Starts etcd, or members of raftkv that run as etcd.
+    pub fn as_etcd(
+        system: System,
+        programs: &'a Programs,
+        parent: &Path,
+        round_trip: Option<Duration>,
+    ) -> io::Result<Cluster<'a>> {
+        let directory = leftovers::directory_in(parent)?;
+        let mut running = Running::new(system, round_trip);
+        running.start_etcd(programs, directory.path())?;
+        Ok(Cluster { endpoints: running.addresses.clone(), running, programs, directory })
     }
 
     /// Waits for a leader, and returns its position.

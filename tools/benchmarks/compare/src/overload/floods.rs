@@ -14,13 +14,14 @@ use raftkv_base::Revision;
 use serde_json::{Value, json};
 
 use super::cases::{NodeRole, Target, TenantWork};
+use super::lease;
 use super::load::{self, Flood, POLITE_PER_SECOND, WARMUP};
 use super::results::ratio;
-use super::{both, lease};
+use crate::beside::both;
 use crate::grpc::Cluster;
 use crate::load::{Endpoint, Load};
 use crate::machine;
-use crate::workload::{VALUE_BYTES, failed};
+use crate::workload::{VALUE_BYTES, each_key, failed};
 
 pub const TENANT_CONNECTIONS: usize = 1000;
 const MODEST_CONNECTIONS: usize = 16;
@@ -49,7 +50,7 @@ pub fn greedy(endpoint: &Endpoint, flood: Option<Flood>, measured: Duration) -> 
 
 pub fn tenants(cluster: &Cluster<'_>, target: Target, work: TenantWork, measured: Duration) -> io::Result<Value> {
     let mut endpoint = target.endpoint(cluster, NodeRole::Leader)?;
-    let filled = Load::closed(load::puts(LISTED_KEYS, VALUE_BYTES), 1, 16).run(&endpoint, Until::Count(LISTED_KEYS))?;
+    let filled = Load::closed(each_key(LISTED_KEYS, VALUE_BYTES), 1, 16).run(&endpoint, Until::Count(LISTED_KEYS))?;
     if failed(&filled) > 0.0 {
         return Err(io::Error::other(format!("the first puts have failed: {filled}")));
     }

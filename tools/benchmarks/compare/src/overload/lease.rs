@@ -8,7 +8,7 @@ use raftkv_api::{ErrorCode, IfNotLeading, LeaseCommand, Request};
 use raftkv_client::{Client, ClientSettings, Connection, Deadline};
 use serde_json::json;
 
-use super::repeat_during;
+use crate::beside::repeat_during;
 use crate::foreign;
 use crate::load::Endpoint;
 

@@ -4,13 +4,13 @@ use std::io;
 use std::time::Duration;
 
 use loadgen::driver::Until;
-use loadgen::plan::{Distribution, Mixer, Plan};
+use loadgen::plan::Mixer;
 use raftkv_api::{Operation, Request};
 use serde_json::{Value, json};
 
-use super::both;
+use crate::beside::both;
 use crate::load::{Endpoint, Load};
-use crate::workload::{VALUE_BYTES, failed};
+use crate::workload::{VALUE_BYTES, each_key, failed};
 
 /// A flood fills the queues in this time.
 pub const WARMUP: Duration = Duration::from_secs(2);
@@ -32,23 +32,21 @@ impl Flood {
     pub const LARGE_VALUES: Flood = Flood { connections: 32, depth: 4, keys: 64, value_bytes: 1_000_000 };
 
     pub fn load(self) -> Load {
-        Load::closed(puts(self.keys, self.value_bytes), self.connections, self.depth)
+        Load::closed(each_key(self.keys, self.value_bytes), self.connections, self.depth)
     }
-}
-
-/// Writes one key after the other. All keys begin with `load/`.
-pub fn puts(keys: u64, value_bytes: usize) -> Mixer {
-    Mixer::new(Plan { keys, value_bytes, distribution: Distribution::Sequential, read_share: 0.0, seed: 1, run: None })
 }
 
 /// Writes a small value on one connection, and reads it on another, each in an open loop.
 pub fn polite(endpoint: &Endpoint, until: Until) -> io::Result<Value> {
-    let run = |request| {
-        Load { rate: Some(POLITE_PER_SECOND), ..Load::closed(Mixer::repeating(request), 1, POLITE_DEPTH) }
-            .run(endpoint, until)
-    };
-    let put = Request::Write(Operation::Put { key: "polite".into(), value: vec![b'v'; VALUE_BYTES].into() });
     let get = Request::Get { key: "polite".into(), revision: None };
-    let (write, read) = both(|| run(put), || run(get))?;
+    let (write, read) = both(|| polite_writes().run(endpoint, until), || polite_load(get).run(endpoint, until))?;
     Ok(json!({"failed": failed(&write) + failed(&read), "write": write, "read": read}))
+}
+
+pub fn polite_writes() -> Load {
+    polite_load(Request::Write(Operation::Put { key: "polite".into(), value: vec![b'v'; VALUE_BYTES].into() }))
+}
+
+fn polite_load(request: Request) -> Load {
+    Load { rate: Some(POLITE_PER_SECOND), ..Load::closed(Mixer::repeating(request), 1, POLITE_DEPTH) }
 }

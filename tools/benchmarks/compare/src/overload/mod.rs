@@ -27,8 +27,8 @@ use crate::{Common, Without, write_file};
 mod cases;
 mod chart;
 mod floods;
-mod lease;
-mod load;
+pub mod lease;
+pub mod load;
 mod results;
 mod slow;
 
@@ -182,32 +182,6 @@ fn keep_logs(from: &Path, to: &Path) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Runs both functions at the same time.
-fn both<A: Send, B>(
-    first: impl FnOnce() -> io::Result<A> + Send,
-    second: impl FnOnce() -> io::Result<B>,
-) -> io::Result<(A, B)> {
-    thread::scope(|scope| {
-        let first = scope.spawn(first);
-        let second = second();
-        Ok((first.join().expect("a load does not panic")?, second?))
-    })
-}
-
-/// Repeats `step` until `work` has ended on another thread. Each step must wait for some time.
-fn repeat_during<T: Send>(
-    work: impl FnOnce() -> io::Result<T> + Send,
-    mut step: impl FnMut() -> io::Result<()>,
-) -> io::Result<T> {
-    thread::scope(|scope| {
-        let work = scope.spawn(work);
-        while !work.is_finished() {
-            step()?;
-        }
-        work.join().expect("a load does not panic")
-    })
 }
 
 #[cfg(test)]

@@ -4,20 +4,16 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use loadgen::driver::Until;
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::cases::{NodeRole, Stress, Target};
 use super::load::{self, Flood, WARMUP};
 use super::results::ratio;
-use super::{both, repeat_during};
+use crate::beside::{both, repeat_during, starve};
 use crate::foreign;
 use crate::grpc::Cluster;
 use crate::load::Endpoint;
 
-/// A starved node is stopped, and runs, for these times in turn.
-const STOPPED: Duration = Duration::from_millis(40);
-const RUNNING: Duration = Duration::from_millis(10);
 /// The cluster has this time to replace a slow leader before the measurement begins.
 const GRACE: Duration = Duration::from_secs(5);
 /// The time of a change of the leader is as precise as this.
@@ -60,22 +56,6 @@ fn client_endpoint(cluster: &Cluster<'_>, target: Target) -> io::Result<Endpoint
         Target::Native => Ok(Endpoint { follows_leader: true, ..target.endpoint(cluster, NodeRole::Leader)? }),
         Target::Grpc | Target::Etcd => target.endpoint(cluster, NodeRole::Follower),
     }
-}
-
-/// Starves the nodes at these positions during `work`. They all stop at the same moments.
-fn starve(
-    cluster: &Cluster<'_>,
-    nodes: &[usize],
-    work: impl FnOnce() -> io::Result<Value> + Send,
-) -> io::Result<Value> {
-    let processes: Vec<Pid> = cluster.running.process_ids().filter_map(|id| Pid::from_raw(id.cast_signed())).collect();
-    repeat_during(work, || {
-        for (signal, duration) in [(Signal::STOP, STOPPED), (Signal::CONT, RUNNING)] {
-            nodes.iter().try_for_each(|at| kill_process(processes[*at], signal))?;
-            thread::sleep(duration);
-        }
-        Ok(())
-    })
 }
 
 /// Asks a follower for its leader while the polite client runs. Returns the client's figures, and the changes.

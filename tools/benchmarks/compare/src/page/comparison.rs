@@ -88,7 +88,7 @@ fn draw(setup: &Setup<'_>, rounds: &Rounds) -> io::Result<String> {
     Ok(links)
 }
 
-fn position(name: &str) -> usize {
+pub fn position(name: &str) -> usize {
     WORKLOADS.iter().position(|load| load.name == name).expect("the page names only known loads")
 }
 

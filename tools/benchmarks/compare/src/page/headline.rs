@@ -1,6 +1,7 @@
 //! Makes the table of README.md from the tables of bench/README.md, so that both pages always agree. Touches no file.
 
 use std::io;
+use std::ops::Range;
 
 use super::Section;
 use super::comparison::{READS, WRITES};
@@ -11,12 +12,13 @@ use super::sections::{GRPC_GETS, GRPC_LIST, GRPC_PUTS};
 use crate::everyday::cases::{IDLE, USUAL_PUTS};
 use crate::everyday::results::{CORE_SHARE, P50, P99, PUT_TIME};
 
-pub const SOURCES: [Section; 4] = [Section::Comparison, Section::Grpc, Section::Everyday, Section::Memory];
+pub const SOURCES: [Section; 5] =
+    [Section::Comparison, Section::Peers, Section::Grpc, Section::Everyday, Section::Memory];
 const READS_NOTE: &str = "raftkv serves linearizable reads under a leader lease, while etcd asks a quorum.";
 
 pub fn from_page(page: &str) -> io::Result<String> {
-    let [comparison, grpc, everyday, memory] = SOURCES.map(|section| region(page, &section.name()));
-    let (comparison, grpc, everyday, memory) = (comparison?, grpc?, everyday?, memory?);
+    let [comparison, peers, grpc, everyday, memory] = SOURCES.map(|section| region(page, &section.name()));
+    let (comparison, peers, grpc, everyday, memory) = (comparison?, peers?, grpc?, everyday?, memory?);
     let mut rows = Vec::new();
     for load in [WRITES, READS] {
         // The load has one row in the table of rates, and one in the table of latencies.
@@ -29,6 +31,7 @@ pub fn from_page(page: &str) -> io::Result<String> {
         rows.push(format!("etcd's gRPC: {label} | {raftkv} | {etcd} | "));
     }
     rows.extend(everyday_rows(everyday)?);
+    rows.push(smallest_lead(peers, everyday)?);
     let [label, raftkv, etcd, redis] = cells(memory, MEMORY)?;
     rows.push(format!("{label} | {raftkv} | {etcd} | {redis}"));
     let header = relabel(comparison, "per second", "figure", &[1, 2, 3])?;
@@ -56,6 +59,47 @@ fn everyday_rows(section: &str) -> io::Result<[String; 3]> {
         row(&format!("{puts}: CPU time of all nodes for a put, us"), USUAL_PUTS, PUT_TIME)?,
         row("idle: CPU time of all nodes, % of a core", IDLE, CORE_SHARE)?,
     ])
+}
+
+/// The p99 of writes under one load, on raftkv and on one other replicated store.
+struct Lead<'a> {
+    load: &'a str,
+    other: &'a str,
+    own_ms: f64,
+    other_ms: f64,
+}
+
+/// The row for the load at which raftkv's p99 compares worst with that of any replicated store.
+fn smallest_lead(peers: &str, everyday: &str) -> io::Result<String> {
+    let ratio = |lead: &Lead<'_>| lead.own_ms / lead.other_ms;
+    let all = leads(peers, 3..6).into_iter().chain(leads(everyday, 3..4));
+    let smallest = all.max_by(|one, other| ratio(one).total_cmp(&ratio(other)));
+    let Lead { load, other, own_ms, other_ms } =
+        smallest.ok_or_else(|| io::Error::other("the page has no p99 of writes"))?;
+    // The column belongs to etcd.
+    let name = if other.starts_with("etcd") { String::new() } else { format!("{other}: ") };
+    Ok(format!("raftkv's smallest lead, {load}: p99 | {own_ms:.2} ms | {name}{other_ms:.2} ms | "))
+}
+
+/// The rows of `table` have the load, the figure and raftkv's value. The `columns` have the values of other stores.
+fn leads(table: &str, columns: Range<usize>) -> Vec<Lead<'_>> {
+    let mut rows =
+        table.lines().filter_map(|line| Some(Vec::from_iter(line.strip_prefix('|')?.split('|').map(str::trim))));
+    let header = rows.next().unwrap_or_default();
+    let mut leads = Vec::new();
+    for cells in rows.filter(|cells| cells.get(1) == Some(&P99.label)) {
+        let median = |column: usize| without_ranges(cells.get(column)?).parse().ok();
+        let lead = |column| {
+            Some(Lead {
+                load: cells[0],
+                other: header.get(column).copied()?,
+                own_ms: median(2)?,
+                other_ms: median(column)?,
+            })
+        };
+        leads.extend(columns.clone().filter_map(lead));
+    }
+    leads
 }
 
 /// The row whose label begins with `start`. The rest of a label may name a size of the run.
@@ -99,6 +143,8 @@ mod tests {
         let page = format!(
             "<!-- begin comparison -->\n| per second | raftkv | etcd 3 | Redis 7 | limit |\n\
              | {WRITES} | 2 (1-3) | 4 | 5 | 6 |\n| {READS} | 7 | 8 | 9 | 10 |\n| {WRITES} | a | b | c |\n<!-- end comparison -->\
+             <!-- begin peers -->\n| load | figure | raftkv | etcd 3 | NATS 2 | ZooKeeper 3 |\n\
+             | 1 writer | p99, ms | 3.00 (2.00-9.00) | 8.00 | 4.00 | 7.00 |\n<!-- end peers -->\
              <!-- begin grpc -->\n| {GRPC_PUTS} | 1 | 2 |\n| {GRPC_GETS} | 3 | 4 |\n| {GRPC_LIST} 9 | 5 | 6 |\n<!-- end grpc -->\
              <!-- begin everyday -->\n{everyday}<!-- end everyday -->\
              <!-- begin memory -->\n| {MEMORY} 9 | 11 | 12 | 13 |\n<!-- end memory -->"
@@ -115,9 +161,12 @@ mod tests {
             "for a put, us | 1,000 | 2,000 |  |\n",
             "% of a core | 2.00 | 4.00 |  |\n",
             "compare with etcd 4.",
+            "| raftkv's smallest lead, 1 writer: p99 | 3.00 ms | NATS 2: 4.00 ms |  |\n",
         ] {
             assert!(headline.contains(row), "{row}{headline}");
         }
+        let beside_etcd = from_page(&page.replace("| 4.00 | 7.00 |", "| 9.00 | 7.00 |")).unwrap();
+        assert!(beside_etcd.contains("puts a second: p99 | 3.00 ms | 6.00 ms |  |\n"), "{beside_etcd}");
         assert!(from_page(&page.replace(GRPC_GETS, "")).is_err());
     }
 }

@@ -2,7 +2,7 @@
 //! the headline figures of README.md. The prose between the marked regions stays untouched, and so does the region
 //! `cut-off`, which needs Kubernetes.
 //!
-//! `comparison`, `everyday` and `sections` measure and make the tables. `maintenance` times backups and the replacement of a node.
+//! `comparison`, `peers`, `everyday` and `sections` measure and make the tables. `maintenance` times backups and the replacement of a node.
 //! `recovery` measures memory, restarts and failovers beside etcd.
 //! `markdown` replaces regions and selects rows. `origin` describes the machine and the programs. `headline` copies
 //! the figures for README.md from the page.
@@ -21,6 +21,7 @@ mod headline;
 mod maintenance;
 pub mod markdown;
 mod origin;
+mod peers;
 mod recovery;
 mod sections;
 
@@ -34,13 +35,14 @@ const NOT_MEASURED: &str = "Not measured.";
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  compare page                        all sections: about 28 minutes on two cores, after the builds
+  compare page                        all sections: about 40 minutes on two cores, after the builds
   compare page --only failover        one section again, on the page's machine
   compare page --only everyday --everyday-etcd PROGRAM
                                       that section with another etcd: about 6 minutes
   compare page --quick --out results  a smoke test that leaves the repository unchanged
 
-Needs redis-server, redis-benchmark, and etcd 3.5 or later. tools/benchmarks/figures fetches that etcd, and runs this command.
+Needs redis-server, redis-benchmark, ZooKeeper, NATS 2.10 or later, and etcd 3.5 or later. tools/benchmarks/figures fetches
+the last two, and runs this command.
 --only everyday needs only etcd. The exit status is 1 if a section has failed.")]
 pub struct Arguments {
     /// Measure only this section; the machine must be the page's machine
@@ -67,6 +69,7 @@ pub struct Arguments {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Section {
     Comparison,
+    Peers,
     Grpc,
     Everyday,
     Memory,
@@ -79,6 +82,7 @@ enum Section {
     Interference,
     Disk,
     Overload,
+    Large,
     // Last, because a failure leaves the threads of its clients running.
     Failover,
 }
@@ -157,6 +161,9 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     drop(limit::leftovers::directory_in(&arguments.directory)?);
     if sections.contains(&Section::Everyday) {
         origin::name_of_etcd(arguments.everyday_etcd.as_deref())?;
+    }
+    if sections.contains(&Section::Peers) {
+        origin::check_peers()?;
     }
     // The section `everyday` needs neither Redis, nor the page's etcd, nor `compare-etcd`.
     let origin = (sections != [Section::Everyday]).then(|| Origin::find(&arguments.directory)).transpose()?;
@@ -258,6 +265,7 @@ fn write_headline(setup: &Setup<'_>) -> io::Result<()> {
 fn measure(section: Section, setup: &Setup<'_>) -> io::Result<String> {
     match section {
         Section::Comparison => comparison::measure(setup),
+        Section::Peers => peers::measure(setup),
         Section::Grpc => sections::grpc(setup),
         Section::Everyday => everyday::measure(setup),
         Section::Memory => recovery::memory(setup),
@@ -270,6 +278,7 @@ fn measure(section: Section, setup: &Setup<'_>) -> io::Result<String> {
         Section::Interference => sections::interference(setup),
         Section::Disk => sections::disk(setup),
         Section::Overload => sections::overload(setup),
+        Section::Large => sections::large(setup),
         Section::Failover => Ok(recovery::failover(setup)? + "\n" + &sections::failover(setup)?),
     }
 }

@@ -59,6 +59,21 @@ pub fn name_of_etcd(program: Option<&Path>) -> io::Result<String> {
     etcd_name(&program.and_then(|program| version(&program)).unwrap_or_default())
 }
 
+/// The name with the version, such as `NATS 2.10.27`.
+pub fn name_of_nats() -> io::Result<String> {
+    let line = installed("nats-server").and_then(|program| version(&program)).unwrap_or_default();
+    let missing = || io::Error::other("NATS is missing; run tools/benchmarks/figures, which fetches it");
+    line.strip_prefix("nats-server: v").map(|version| format!("NATS {version}")).ok_or_else(missing)
+}
+
+/// Finds missing programs of the section `peers` before any measurement.
+pub fn check_peers() -> io::Result<()> {
+    name_of_nats()?;
+    let missing =
+        || io::Error::other("ZooKeeper is missing; install the packages libzookeeper-java and default-jre-headless");
+    programs::installed_zookeeper().map(drop).ok_or_else(missing)
+}
+
 /// `version_line`: the first line of `etcd --version`.
 fn etcd_name(version_line: &str) -> io::Result<String> {
     let version = version_line.strip_prefix("etcd Version: ").unwrap_or("none");

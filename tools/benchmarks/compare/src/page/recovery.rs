@@ -1,33 +1,25 @@
 //! Measures memory, restarts and failovers. raftkv and etcd get the same requests through their JSON gateways.
 //! Only one system runs at a time.
 
-use std::ops::Range;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use base64::prelude::{BASE64_STANDARD, Engine};
 use loadgen::link::Protocol;
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Setup;
 use super::markdown::table;
+use crate::gateway::{KeySet, PROBE_INTERVAL, call, retry};
+use crate::grow;
 use crate::grpc::Cluster;
 use crate::systems::{Running, System};
 use crate::table::{Spread, number};
-use crate::workload::VALUE_BYTES;
-use crate::{foreign, grow};
 
 /// The headline finds its row by this start of the label.
 pub const MEMORY: &str = "memory of a node with";
 
-/// etcd allows 128 by default.
-const TRANSACTION_PUTS: u64 = 100;
-const LOADERS: u64 = 8;
-/// The times are as precise as this interval.
-const PROBE_INTERVAL: Duration = Duration::from_millis(10);
-const RETRY_TIMEOUT: Duration = Duration::from_secs(180);
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
 /// A node that has just started may refuse to vote, which would prolong the next failover.
 const SETTLING: Duration = Duration::from_secs(1);
@@ -47,7 +39,7 @@ fn cluster_column(setup: &Setup<'_>, system: System) -> io::Result<[String; 2]> 
     let (mut cluster, keys) = (start(setup, system)?, setup.sizes.keys);
     let leader = cluster.leader()?;
     let begun = Instant::now();
-    fill(&cluster.endpoints[leader], keys)?;
+    KeySet::LOAD.fill(&cluster.endpoints[leader], keys)?;
     eprintln!("{}: wrote {keys} keys in {:.1?}", system.name(), begun.elapsed());
     await_all_nodes(&cluster, keys - 1)?;
     Ok([largest_megabytes(&cluster.running)?, repeat(setup.sizes.rounds, || restart_ms(&mut cluster, keys - 1))?])
@@ -81,7 +73,7 @@ pub fn failover(setup: &Setup<'_>) -> io::Result<String> {
     let mut rows = ["leader killed", "leader frozen"].map(String::from);
     for system in [System::Raftkv, System::Etcd] {
         let mut cluster = start(setup, system)?;
-        fill(&cluster.endpoints[cluster.leader()?], 1)?;
+        KeySet::LOAD.fill(&cluster.endpoints[cluster.leader()?], 1)?;
         for (row, signal) in rows.iter_mut().zip([Signal::KILL, Signal::STOP]) {
             *row += &format!(" | {}", repeat(times, || failover_ms(&mut cluster, signal))?);
         }
@@ -114,7 +106,7 @@ fn first_write(gateway: &str) -> io::Result<Instant> {
         }
         let (gateway, sender) = (gateway.to_string(), sender.clone());
         thread::spawn(move || {
-            if call(&gateway, "kv/put", &put(0), "header").is_ok() {
+            if call(&gateway, "kv/put", &KeySet::LOAD.put(0), "header").is_ok() {
                 let _ = sender.send(Instant::now());
             }
         });
@@ -132,70 +124,10 @@ fn repeat(times: u32, mut measure: impl FnMut() -> io::Result<f64>) -> io::Resul
     Ok(Spread::of(figures).expect("a round has run").text())
 }
 
-fn fill(gateway: &str, keys: u64) -> io::Result<()> {
-    let write = |ranks: Range<u64>| {
-        let puts: Vec<Value> = ranks.map(|rank| json!({ "request_put": put(rank) })).collect();
-        let request = json!({ "success": puts });
-        retry(|| call(gateway, "kv/txn", &request, "succeeded"))
-    };
-    thread::scope(|scope| {
-        let loaders: Vec<_> =
-            (0..LOADERS).map(|loader| scope.spawn(move || transactions(loader, keys).try_for_each(write))).collect();
-        loaders.into_iter().try_for_each(|loader| loader.join().expect("a loader does not panic"))
-    })
-}
-
-/// The ranks of the keys in each transaction of one loader.
-fn transactions(loader: u64, keys: u64) -> impl Iterator<Item = Range<u64>> {
-    let firsts = (loader * TRANSACTION_PUTS..keys).step_by((LOADERS * TRANSACTION_PUTS) as usize);
-    firsts.map(move |first| first..keys.min(first + TRANSACTION_PUTS))
-}
-
-fn key(rank: u64) -> String {
-    BASE64_STANDARD.encode(format!("load/{rank:011}"))
-}
-
-fn put(rank: u64) -> Value {
-    // Random letters, so that compression does not flatter a system.
-    let mut random = raftkv_base::Random::new(rank);
-    let value: Vec<u8> = (0..VALUE_BYTES).map(|_| b'a' + (random.next() % 26) as u8).collect();
-    json!({ "key": key(rank), "value": BASE64_STANDARD.encode(value) })
-}
-
 fn await_all_nodes(cluster: &Cluster<'_>, rank: u64) -> io::Result<()> {
     cluster.endpoints.iter().try_for_each(|gateway| await_key(gateway, rank))
 }
 
 fn await_key(gateway: &str, rank: u64) -> io::Result<()> {
-    retry(|| call(gateway, "kv/range", &json!({ "key": key(rank) }), "kvs"))
-}
-
-/// A response without `field` is an error.
-fn call(gateway: &str, method: &str, request: &Value, field: &str) -> io::Result<()> {
-    let response = foreign::post(gateway, method, request)?;
-    response.get(field).map(drop).ok_or_else(|| io::Error::other(format!("{method} at {gateway}: {response}")))
-}
-
-fn retry(request: impl Fn() -> io::Result<()>) -> io::Result<()> {
-    let begun = Instant::now();
-    loop {
-        match request() {
-            Err(_) if begun.elapsed() < RETRY_TIMEOUT => thread::sleep(PROBE_INTERVAL),
-            result => return result,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_loaders_write_each_key_once() {
-        for keys in [1, 800, 1234] {
-            let mut ranks: Vec<u64> = (0..LOADERS).flat_map(|loader| transactions(loader, keys)).flatten().collect();
-            ranks.sort_unstable();
-            assert_eq!(ranks, Vec::from_iter(0..keys));
-        }
-    }
+    retry(|| call(gateway, "kv/range", &json!({ "key": KeySet::LOAD.key(rank) }), "kvs")).map(drop)
 }

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 use super::markdown::{below, relabel, select, select_with_gaps, table};
 use super::{PLOTS, Setup, Sizes};
+use crate::large::requests::LargeRequest;
 use crate::table::number;
 
 pub const OVERLOAD_PLOT: &str = "overload.svg";
@@ -126,6 +127,16 @@ pub fn overload(setup: &Setup<'_>) -> io::Result<String> {
     fs::copy(out.path().join(OVERLOAD_PLOT), setup.root.join(PLOTS).join(OVERLOAD_PLOT))?;
     let header = "flood in gRPC | system | polite reads: p99, ms | failed polite requests | leases lost | flood's puts per second";
     Ok(format!("![p99 of the polite client's writes](plots/{OVERLOAD_PLOT})\n\n{}", table(header, &rows)))
+}
+
+pub fn large(setup: &Setup<'_>) -> io::Result<String> {
+    let keys = setup.sizes.keys;
+    let report = report(setup, &format!("large --keys {keys} --rounds 1"), "large.md")?;
+    let mut rows = Vec::new();
+    for request in LargeRequest::ALL {
+        rows.extend(select_with_gaps(&report, &request.label(keys), &[0, 1, 2])?);
+    }
+    Ok(table("longest wait in ms, one round, beside | raftkv | etcd", &rows))
 }
 
 pub fn tls(setup: &Setup<'_>) -> io::Result<String> {

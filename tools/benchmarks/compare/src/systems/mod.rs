@@ -1,5 +1,8 @@
 //! The systems that are compared. All run at the same time, on loopback, with their data on the same disk.
 
+mod nats;
+pub mod zookeeper;
+
 use std::fs::File;
 use std::io;
 use std::net::{TcpListener, TcpStream};
@@ -18,6 +21,7 @@ use crate::proxy::DelayingProxy;
 
 /// Time for a system to start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const ETCD_QUOTA_BYTES: u64 = 8 * 1024 * 1024 * 1024;
 const LOG_LINES_SHOWN: usize = 5;
 
@@ -29,11 +33,21 @@ pub enum System {
     Raftkv,
     Etcd,
     Redis,
+    Nats,
+    ZooKeeper,
 }
 
 impl System {
-    pub const ALL: [System; 6] =
-        [System::Echo, System::Relay, System::ThreadedRelay, System::Raftkv, System::Etcd, System::Redis];
+    pub const ALL: [System; 8] = [
+        System::Echo,
+        System::Relay,
+        System::ThreadedRelay,
+        System::Raftkv,
+        System::Etcd,
+        System::Redis,
+        System::Nats,
+        System::ZooKeeper,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -43,6 +57,8 @@ impl System {
             System::Raftkv => "raftkv",
             System::Etcd => "etcd",
             System::Redis => "Redis",
+            System::Nats => "NATS JetStream",
+            System::ZooKeeper => "ZooKeeper",
         }
     }
 }
@@ -50,8 +66,10 @@ impl System {
 /// A running system. Its processes end when this value is dropped.
 pub struct Running {
     pub system: System,
-    /// Addresses for clients.
+    /// Addresses for clients. For NATS and ZooKeeper, the list has only the leader.
     pub addresses: Vec<String>,
+    /// The peer URLs of members that have etcd's flags. raftkv's own commands connect there.
+    pub peer_addresses: Vec<String>,
     /// For clients. `None`: no TLS.
     pub certificates: Option<Certificates>,
     members: Vec<Member>,
@@ -72,6 +90,7 @@ impl Running {
         Running {
             system,
             addresses: Vec::new(),
+            peer_addresses: Vec::new(),
             certificates: None,
             members: Vec::new(),
             round_trip,
@@ -91,6 +110,8 @@ impl Running {
             System::Raftkv => running.start_raftkv(programs, &directory, &vec![Vec::new(); 3])?,
             System::Etcd => running.start_etcd(programs, &directory)?,
             System::Redis => running.start_redis(programs, &directory)?,
+            System::Nats => nats::start(&mut running, programs, &directory)?,
+            System::ZooKeeper => zookeeper::start(&mut running, programs, &directory)?,
         }
         Ok(running)
     }
@@ -163,7 +184,7 @@ impl Running {
                 let syncs = latency.stages.iter().find(|stage| stage.stage == Stage::Fsync)?;
                 Some(syncs.total.count as f64)
             }
-            System::Echo | System::Etcd | System::Redis => None,
+            System::Echo | System::Etcd | System::Redis | System::Nats | System::ZooKeeper => None,
         }
     }
 
@@ -241,13 +262,23 @@ impl Running {
             self.spawn(command, directory.join(format!("{}.log", at + 1)))?;
         }
         self.addresses = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        self.await_leader(directory, || self.client().get("ready").map(drop).map_err(io::Error::other))
+    }
+
+    /// Repeats `ask` until it succeeds. Fails at once if a node has ended. `directory` has the nodes' logs.
+    fn await_leader<T>(&self, directory: &Path, ask: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let begun = Instant::now();
-        while self.client().get("ready").is_err() {
+        loop {
+            let error = match ask() {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
             if begun.elapsed() > START_TIMEOUT || self.members.iter().any(|member| member.process.ended().is_some()) {
-                return Err(io::Error::other(format!("the nodes of raftkv elect no leader; {}", self.logs(directory))));
+                let (name, logs) = (self.system.name(), self.logs(directory));
+                return Err(io::Error::other(format!("the nodes of {name} elect no leader: {error}; {logs}")));
             }
+            std::thread::sleep(POLL_INTERVAL);
         }
-        Ok(())
     }
 
     /// The state and the last log lines of each node, for an error message. The logs are removed with their directory.
@@ -262,9 +293,14 @@ impl Running {
         self.members.iter().enumerate().map(log).collect::<Vec<_>>().join("\n")
     }
 
-    /// Starts the members as etcd's own documentation does. By default, etcd syncs every write.
+    /// Starts the members as etcd's own documentation does. By default, etcd syncs every write. If the system is raftkv, its
+    /// members run as etcd, with the same flags.
     pub fn start_etcd(&mut self, programs: &Programs, directory: &Path) -> io::Result<()> {
-        let Some(etcd) = &programs.etcd else { return Err(io::Error::other("etcd is not installed")) };
+        let (program, subcommand) = match (self.system, &programs.etcd) {
+            (System::Raftkv, _) => (&programs.raftkv, Some("etcd")),
+            (_, Some(etcd)) => (etcd, None),
+            (_, None) => return Err(io::Error::other("etcd is not installed")),
+        };
         let ports = free_ports(6)?;
         let (client_ports, peer_ports) = ports.split_at(3);
         let advertised = self.advertise(peer_ports)?;
@@ -274,7 +310,8 @@ impl Running {
             let client = format!("http://127.0.0.1:{}", client_ports[at]);
             let peer = format!("http://127.0.0.1:{}", peer_ports[at]);
             let advertised_peer = format!("http://127.0.0.1:{}", advertised[at]);
-            let mut command = Command::new(etcd);
+            let mut command = Command::new(program);
+            command.args(subcommand);
             command.args(["--name", &format!("m{at}"), "--initial-cluster-state", "new"]);
             command.args(["--initial-cluster", &members.join(","), "--data-dir"]).arg(directory.join(at.to_string()));
             // etcd keeps every revision. The transactions of a whole run can exceed its default quota of 2 GiB.
@@ -283,6 +320,7 @@ impl Running {
             command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &advertised_peer]);
             self.spawn(command, directory.join(format!("{at}.log")))?;
         }
+        self.peer_addresses = peer_ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         self.addresses = client_ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         self.wait_until_all_accept()
     }
@@ -306,7 +344,7 @@ impl Running {
                 if begun.elapsed() > START_TIMEOUT {
                     return Err(io::Error::new(error.kind(), format!("{} at {address}: {error}", self.system.name())));
                 }
-                std::thread::sleep(Duration::from_millis(20));
+                std::thread::sleep(POLL_INTERVAL);
             }
         }
         Ok(())
