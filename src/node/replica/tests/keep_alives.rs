@@ -320,8 +320,11 @@ fn a_long_entry_does_not_extend_the_lease_of_a_silent_holder() {
 
 #[test]
 fn a_long_entry_revives_no_lease_whose_end_is_in_the_log() {
-    let mut rig = leader_with_holder();
+    let mut rig = leader_at(MARKED_LEASES_LEVEL);
     fill_for_long_delete(&mut rig);
+    write(&mut rig, grant(TTL_MS));
+    // The leader looks at the newest mark again after the delete.
+    write(&mut rig, KEEP);
     rig.ask(long_delete());
     let delete = rig.replica.view().last;
     pass_stalled(&mut rig, TTL_MS + 2 * STEP_MS);
