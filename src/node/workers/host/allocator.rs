@@ -2,7 +2,7 @@
 //!
 //! Left alone, mimalloc returns such pages after 1 s, during some later allocation. That has two drawbacks:
 //!
-//! - It stalls the allocating thread. After a compaction of a million keys, consensus or a loop would stand for about 90 ms.
+//! - It stalls the allocating thread. After a compaction of a million keys, consensus or a loop would pause for about 90 ms.
 //! - A node that refuses writes for lack of memory allocates next to nothing, so it would go on refusing them after a delete.
 //!
 //! Only the program knows its allocator, so it supplies the function.

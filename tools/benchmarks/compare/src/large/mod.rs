@@ -1,5 +1,5 @@
-//! Measures how long a large request makes another client wait, on raftkv and on etcd. Both run with etcd's flags. Each round of
-//! a system starts a new cluster, fills it, and then sends one request after the other.
+//! Measures how long a large request makes another client wait, on raftkv and on etcd. Both run with etcd's flags. In each round,
+//! each system gets a new cluster. The tool fills that cluster, and then sends the large requests one at a time.
 //!
 //! | file | job |
 //! |---|---|
