@@ -2,12 +2,13 @@
 //! so only Linux has these figures.
 
 use std::cell::Cell;
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 pub use raftkv_replica::shared_budget_bytes;
 
 use super::control_groups::GroupFolders;
+use super::kernel_files::read_text;
 use crate::limits::{DATA_MEMORY_PERCENT, MEMORY_RESERVE_BYTES, SMALL_DATA_MEMORY_PERCENT};
 
 /// A node counts on this share of its machine's memory, in percent, however little is available. The available memory dips for
@@ -34,7 +35,7 @@ pub(super) struct LimitDetector {
 
 impl LimitDetector {
     pub fn detect(&mut self) -> Option<u64> {
-        self.detect_with(|path| fs::read_to_string(path))
+        self.detect_with(|path| read_text(path))
     }
 
     /// A missing file sets no limit. After any other error, such as a lack of descriptors, the limit does not rise.
@@ -66,12 +67,12 @@ fn is_lasting(error: &io::Error) -> bool {
 
 /// Our resident memory.
 pub fn resident() -> Option<u64> {
-    kibibytes(&fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
+    kibibytes(&read_text("/proc/self/status").ok()?, "VmRSS:")
 }
 
 /// The memory that this process has, plus the memory and the swap space that the machine could still give it.
 pub(super) fn obtainable() -> Option<u64> {
-    obtainable_on(&fs::read_to_string("/proc/meminfo").ok()?, resident()?)
+    obtainable_on(&read_text("/proc/meminfo").ok()?, resident()?)
 }
 
 fn obtainable_on(machine: &str, resident_bytes: u64) -> Option<u64> {

@@ -3,6 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `control_groups` | the folders of the process's control groups |
+//! | `kernel_files` | reads the kernel's files with few system calls |
 //! | `memory` | the limit on memory, and the used memory |
 //! | `memory_gauge` | the trait through which a node reads its limits and its used memory |
 //! | `memory_limits` | the limits in force, from the options and from a detected limit that may change |
@@ -16,6 +17,7 @@
 
 pub mod allocator;
 mod control_groups;
+mod kernel_files;
 pub mod load_budget;
 pub mod machine;
 pub mod memory;

@@ -1,11 +1,11 @@
 //! The processor quota, and the time for which it has stopped this process. Reads the files of the control groups, so only
 //! Linux has these figures. The background and monitor threads read them.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::control_groups::{GroupFolders, group_folders};
+use super::kernel_files::read_text;
 
 /// The files `cpu.stat` of this process's control groups, and of the groups above them.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ impl QuotaFiles {
 
     /// The sum since the groups were made. `None`: no group has had a quota.
     pub fn throttled(&self) -> Option<Duration> {
-        let times = self.0.iter().filter_map(|file| throttled_in(&fs::read_to_string(file).ok()?));
+        let times = self.0.iter().filter_map(|file| throttled_in(&read(file)?));
         times.reduce(Duration::saturating_add)
     }
 }
@@ -39,7 +39,7 @@ impl ProcessorQuota {
 }
 
 fn read(path: &Path) -> Option<String> {
-    fs::read_to_string(path).ok()
+    read_text(path).ok()
 }
 
 /// A group without a quota has `max` in version 2 of control groups, and -1 in version 1.
