@@ -28,7 +28,7 @@ use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{FromNet, PeerCredit, ToNet};
 pub use raftkv_kv::CompressionPolicy;
 use raftkv_metrics::{ConsensusMeter, Stages};
-use raftkv_raft::DiskEvent;
+use raftkv_raft::{Body, DiskEvent};
 use raftkv_replica::{Effects, Replica};
 use raftkv_threads::{Gone, Inbox, TimeSlice, WokenBy};
 
@@ -199,7 +199,7 @@ impl Consensus {
 
     #[inline(always)]
     fn kind_of_turn(&self, now: Moment) -> TurnKind {
-        let has_tick = self.timer.is_due(now);
+        let has_tick = self.timer.is_due(now) && !self.passes_writes_before_tick(now);
         let is_fsync = |event: &ConsensusEvent| matches!(event, ConsensusEvent::Persisted { .. });
         TurnKind {
             has_tick,
@@ -208,6 +208,17 @@ impl Consensus {
                 && self.taken.iter().all(ConsensusEvent::only_replicates),
             may_change_conditions: has_tick || !self.taken.iter().all(is_fsync),
         }
+    }
+
+    /// Whether new writes have ended an idle sleep. They then go to the disk and the peers first, and the due tick gets the next turn.
+    /// The idle replica has no deadline yet, and a tick with cold caches would delay a write on the leader and again on each follower.
+    ///
+    /// Other requests follow the tick, because a status must show its results.
+    fn passes_writes_before_tick(&self, now: Moment) -> bool {
+        let is_write = |event: &ConsensusEvent| matches!(event, ConsensusEvent::FromNet(event) if brings_writes(event));
+        now < self.timer.wake_at()
+            && self.requests.iter().all(brings_writes)
+            && (!self.requests.is_empty() || self.taken.iter().any(is_write))
     }
 
     /// Gives the replica the events, the tick and the requests, in this order, and ends its turn. Returns `Break` if the thread
@@ -383,6 +394,14 @@ fn clock_read_early(clock: impl Fn() -> Moment) -> impl Fn() -> Moment {
     use raftkv_base::guard::{Guard, holds};
     let early = (!holds(Guard::ClockAfterEvents)).then(&clock);
     move || early.unwrap_or_else(&clock)
+}
+
+fn brings_writes(event: &FromNet) -> bool {
+    match event {
+        FromNet::Request { request, .. } | FromNet::Forwarded { request, .. } => request.describe().is_write(),
+        FromNet::Raft { message } => matches!(&message.body, Body::Append { entries, .. } if !entries.is_empty()),
+        _ => false,
+    }
 }
 
 /// The share of a turn's limit that an event uses.

@@ -9,7 +9,6 @@ use raftkv_base::limits::{
 use raftkv_base::{EntryKind, LogIndex, Space, Term};
 use raftkv_interthread::events::Origin;
 use raftkv_interthread::status::NodeCondition;
-use raftkv_raft::Body;
 use raftkv_raft::{Check, Fetch, Message};
 use raftkv_replica::MemoryUse;
 use raftkv_replica::testing::{CLIENT, Rig, config, entry, get, instance, node, put, put_entry};
@@ -19,16 +18,19 @@ use super::*;
 use crate::background::BackgroundEvent;
 use crate::wal::WalEvent;
 
-/// Keeps the events for the network and for the background thread.
+/// Keeps the events for the network and for the background thread, and counts those for the wal.
 #[derive(Default)]
 struct Sent {
+    persists: usize,
     net: Vec<ToNet>,
     background: Vec<BackgroundEvent>,
 }
 
 impl EventSink for Sent {
     fn to_consensus(&mut self, _: ConsensusEvent) {}
-    fn to_wal(&mut self, _: WalEvent) {}
+    fn to_wal(&mut self, _: WalEvent) {
+        self.persists += 1;
+    }
     fn to_background(&mut self, event: BackgroundEvent) {
         self.background.push(event);
     }
@@ -336,7 +338,9 @@ fn a_follower_does_not_take_its_own_sleep_for_a_stall() {
     let mut now = follow_heartbeats(&mut consensus, now, 40);
     for index in 2..10 {
         // The put gets a tick, so the heartbeat right after it gets none, and the next tick comes 59 ms later.
-        applied_after(&mut consensus, now + Duration::from_millis(42), Some(committed_put(index, 1)));
+        let put_at = now + Duration::from_millis(42);
+        applied_after(&mut consensus, put_at, Some(committed_put(index, 1)));
+        applied_after(&mut consensus, put_at, None);
         now = follow_heartbeats(&mut consensus, now, 2);
     }
     let pre_vote = Body::PreVote { proposed: Term(2), last_index: LogIndex(9), last_term: Term(1) };
@@ -360,4 +364,41 @@ fn a_waiting_request_gets_every_tick() {
     let read = FromNet::Request { origin, request: get(), if_not_leading: IfNotLeading::Read, handed_on: now };
     applied_after(&mut consensus, now, Some(ConsensusEvent::FromNet(read)));
     assert_eq!(consensus.sleeps_until(), Some(now + TICK));
+}
+
+#[test]
+fn an_idle_follower_passes_an_entry_to_its_disk_before_the_due_tick() {
+    let (mut consensus, now) = follower();
+    let now = follow_heartbeats(&mut consensus, now, 40) + 3 * TICK;
+    let mut sent = Sent::default();
+    consensus.turn(|| now, std::iter::once(committed_put(2, 1)), &mut sent);
+    assert_eq!((sent.persists, consensus.replica.applied().0), (1, 1), "a tick would have applied the entry");
+    assert_eq!(consensus.sleeps_until(), Some(now));
+    assert_eq!(consensus.timer.postponement(now), 2 * TICK, "the tick is not late");
+    assert_eq!(applied_after(&mut consensus, now, Some(committed_put(3, 1))), 3, "the tick waits only once");
+    assert!(consensus.sleeps_until() > Some(now));
+}
+
+/// Whether an idle leader includes the due tick in the turn that takes `requests`, so long after its last heartbeat.
+fn ticks_with(requests: Vec<Request>, after_heartbeat: Duration) -> bool {
+    let mut rig = Rig::start(1);
+    rig.lead();
+    let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), TICK, rig.now).volatile(true);
+    consensus.peer_credit.take(1 << 30);
+    let (wakes, _) = lead_until(&mut consensus, rig.now + Duration::from_secs(3));
+    let now = *wakes.last().unwrap() + after_heartbeat;
+    let events = requests.into_iter().zip(0..).map(|(request, sequence)| {
+        let (origin, if_not_leading) = (Origin::single(CLIENT, sequence), IfNotLeading::Forward);
+        ConsensusEvent::FromNet(FromNet::Request { origin, request, if_not_leading, handed_on: now })
+    });
+    assert!(consensus.timer.is_due(now));
+    consensus.turn(|| now, events, &mut Sent::default());
+    !consensus.timer.is_due(now)
+}
+
+#[test]
+fn only_writes_go_before_a_due_tick_and_never_before_a_heartbeat() {
+    assert!(!ticks_with(vec![put(), put()], 3 * TICK));
+    assert!(ticks_with(vec![put(), get()], 3 * TICK));
+    assert!(ticks_with(vec![put()], HEARTBEAT_INTERVAL));
 }

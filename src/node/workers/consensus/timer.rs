@@ -3,6 +3,8 @@
 //! A tick is *due* one interval after the last tick, and the next turn includes it. While the replica has work, the thread also
 //! wakes for each due tick. An idle replica needs no tick before its next deadline, so the thread sleeps until then. An idle leader
 //! thus wakes once for each heartbeat, and the heartbeat wakes its followers.
+//!
+//! A turn that a write has woken from such a sleep leaves the due tick out. The next turn then follows at once, and includes it.
 
 use std::time::Duration;
 
@@ -67,6 +69,8 @@ impl TickTimer {
     #[inline]
     pub fn plan_sleep(&mut self, now: Moment, idle_until: Option<Moment>) {
         self.wake_at = match idle_until {
+            // The turn has left the tick out. An earlier time would count as a delay.
+            _ if self.is_due(now) => self.wake_at.min(now),
             Some(deadline) if self.due_at > self.busy_until => deadline.min(now + IDLE_SLEEP_MAX).max(self.due_at),
             _ => self.due_at,
         };
