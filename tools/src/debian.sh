@@ -60,11 +60,11 @@ END
   done
 }
 
-# prepare_debian_13 FOLDER
-# Sets the caller's array `debian_13` to the options with which apt-get sees Debian 13 on this machine's own mirror.
+# prepare_debian FOLDER CODENAME
+# Sets the caller's array `apt_options` to the options with which apt-get sees that release on this machine's own mirror.
 # apt gets private lists in FOLDER, so the system's packages stay as they are.
-prepare_debian_13() {
-  local apt=$1 mirror
+prepare_debian() {
+  local apt=$1 codename=$2 mirror
   # shellcheck disable=SC2016 # apt expands this variable.
   mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
   if [[ -z $mirror ]]; then
@@ -73,19 +73,19 @@ prepare_debian_13() {
   fi
   rm -rf "$apt"
   mkdir -p "$apt/lists/partial" "$apt/cache" || return 1
-  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >"$apt/sources.list"
-  debian_13=(-qq -o "Dir::Etc::SourceList=$apt/sources.list" -o Dir::Etc::SourceParts=-
+  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $codename main" >"$apt/sources.list"
+  apt_options=(-qq -o "Dir::Etc::SourceList=$apt/sources.list" -o Dir::Etc::SourceParts=-
     -o "Dir::State::Lists=$apt/lists" -o Dir::State::status=/dev/null -o "Dir::Cache=$apt/cache")
-  apt-get "${debian_13[@]}" update
+  apt-get "${apt_options[@]}" update
 }
 
-# unpack_from_debian_13 FOLDER PACKAGE...
-# Extracts the packages into FOLDER, after prepare_debian_13 FOLDER/apt.
-unpack_from_debian_13() {
+# unpack_from_debian FOLDER PACKAGE...
+# Extracts the packages into FOLDER, after prepare_debian FOLDER/apt.
+unpack_from_debian() {
   local folder=$1 archive
   shift
   echo "unpacking into $folder, without installing: $*"
-  (cd "$folder/apt" && apt-get "${debian_13[@]}" download "$@") || return 1
+  (cd "$folder/apt" && apt-get "${apt_options[@]}" download "$@") || return 1
   for archive in "$folder"/apt/*.deb; do
     dpkg --extract "$archive" "$folder" || return 1
   done
@@ -100,31 +100,33 @@ unpack_etcd() {
   if [[ $(etcd --version 2>/dev/null) == 'etcd Version: 3.5.'* ]] && type etcdctl etcdutl >/dev/null 2>&1; then
     return
   fi
-  local debian_13
-  if ! prepare_debian_13 "$1/apt"; then
+  local apt_options
+  if ! prepare_debian "$1/apt" trixie; then
     echo "without Debian's packages, put etcd, etcdctl and etcdutl 3.5 on the PATH" >&2
     return 1
   fi
-  unpack_from_debian_13 "$1" etcd-client etcd-server
+  unpack_from_debian "$1" etcd-client etcd-server
 }
 
-# unpack_nats FOLDER
-# Does nothing if FOLDER has NATS. Otherwise FOLDER/usr/sbin gets nats-server. The NATS of Debian 12 can't sync each write.
-unpack_nats() {
-  [[ ! -x $1/usr/sbin/nats-server ]] || return 0
-  local debian_13
-  prepare_debian_13 "$1/apt" && unpack_from_debian_13 "$1" nats-server
+# unpack_compared_stores FOLDER
+# Does nothing if FOLDER is complete. Otherwise FOLDER/usr/bin gets etcd and etcdctl, and FOLDER/usr/sbin gets nats-server.
+# They come from Debian 14, because a comparison needs each store at its best. Debian 13's NATS is several times slower with many writers.
+unpack_compared_stores() {
+  # The folder apt remains after an interrupted run.
+  [[ ! -x $1/usr/sbin/nats-server || -d $1/apt ]] || return 0
+  local apt_options
+  prepare_debian "$1/apt" forky && unpack_from_debian "$1" etcd-client etcd-server nats-server
 }
 
 # unpack_go FOLDER
 # FOLDER/usr/bin gets go and gofmt, and FOLDER/usr/share/gocode gets etcd's client with the libraries that it imports.
 # Debian 12 has the client of etcd 3.4, whose import paths today's programs no longer use.
 unpack_go() {
-  local folder=$1 debian_13 plan packages
+  local folder=$1 apt_options plan packages
   # The folder apt remains after an interrupted run.
   [[ ! -x $folder/usr/bin/go || -d $folder/apt ]] || return 0
-  prepare_debian_13 "$folder/apt" || return 1
-  plan=$(apt-get "${debian_13[@]}" install --simulate --no-install-recommends golang-go golang-etcd-server-dev) || return 1
+  prepare_debian "$folder/apt" trixie || return 1
+  plan=$(apt-get "${apt_options[@]}" install --simulate --no-install-recommends golang-go golang-etcd-server-dev) || return 1
   mapfile -t packages < <(awk '$1 == "Inst" && $2 ~ /^golang-/ { print $2 }' <<<"$plan")
-  unpack_from_debian_13 "$folder" "${packages[@]}"
+  unpack_from_debian "$folder" "${packages[@]}"
 }
