@@ -53,7 +53,7 @@ mod watch;
 mod workload;
 
 use programs::Programs;
-use systems::{Running, System};
+use systems::{Running, System, zookeeper};
 use table::Rounds;
 use workload::{WORKLOADS, Workload};
 
@@ -69,6 +69,7 @@ Examples:
   compare --out results                    all loads, 5 rounds of 30 s each: over two hours
   compare --rounds 3 --seconds 3           a first look
   compare --only write --without redis     only loads with write in their names, without Redis
+  compare --only \"write, 500\" --seconds 3  500 writes a second on all stores, also on NATS and ZooKeeper
   compare grow --out results               what raftkv costs when keys, connections, nodes, values grow
   compare size --nodes 3 --data-mib 3072   memory, snapshots, restarts, backups and replacements with large data
   compare storage --pods pods.bin          memory, disk, written bytes and a restart for pods with their history
@@ -92,7 +93,7 @@ struct Arguments {
     #[command(flatten)]
     common: Common,
     /// Leave a system out
-    #[arg(long, value_enum, value_name = "SYSTEM")]
+    #[arg(long, value_enum, value_name = "SYSTEM", ignore_case = true)]
     without: Vec<Without>,
 }
 
@@ -173,12 +174,12 @@ struct Environment {
 
 impl Common {
     fn wants(&self, name: &str) -> bool {
-        self.only.is_empty() || self.only.iter().any(|words| name.contains(&**words))
+        self.only.is_empty() || self.only.iter().any(|words| contains_words(name, words))
     }
 
     /// Finds errors before hours are spent: --only must match one of `names`, and --out must be a directory.
     fn check(&self, names: &[&str]) -> io::Result<()> {
-        if let Some(words) = self.only.iter().find(|words| !names.iter().any(|name| name.contains(&***words))) {
+        if let Some(words) = self.only.iter().find(|words| !names.iter().any(|name| contains_words(name, words))) {
             let all = names.join("; ");
             let message = format!("--only {words:?}: no name contains that; the names are: {all}");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
@@ -189,6 +190,10 @@ impl Common {
     fn duration(&self) -> Duration {
         Duration::from_secs(self.seconds)
     }
+}
+
+fn contains_words(name: &str, words: &str) -> bool {
+    name.to_lowercase().contains(&words.to_lowercase())
 }
 
 impl Environment {
@@ -205,7 +210,8 @@ impl Environment {
     }
 
     fn data_directory(&self) -> io::Result<tempfile::TempDir> {
-        leftovers::directory_in(&self.directory)
+        let failed = |error| io::Error::other(format!("--directory {}: {error}", self.directory.display()));
+        leftovers::directory_in(&self.directory).map_err(failed)
     }
 }
 
@@ -262,6 +268,7 @@ fn run(arguments: &Arguments) -> io::Result<()> {
     let has_load =
         |system: &System| WORKLOADS.iter().any(|load| common.wants(load.name) && load.systems.contains(system));
     for system in System::ALL.into_iter().filter(has_load).filter(|system| is_wanted(*system, arguments, &programs)) {
+        eprintln!("starting {}", system.name());
         let started = Running::start(system, &programs, directory.path())?;
         workload::fill(&started, &programs)?;
         running.push(started);
@@ -269,15 +276,37 @@ fn run(arguments: &Arguments) -> io::Result<()> {
     let rounds_of = |load: &Workload| if common.wants(load.name) { common.rounds } else { 0 };
     let rounds =
         measure(rounds_of, &running, |load, on| workload::run_and_count(load, on, &programs, common.duration()))?;
-    let versions = [Some(&programs.raftkv), programs.etcd.as_ref(), programs.redis.as_ref(), programs.nats.as_ref()];
-    let versions: Vec<&Path> = versions.into_iter().flatten().map(PathBuf::as_path).collect();
-    let settings = "3 nodes each of raftkv, etcd, NATS and ZooKeeper, defaults except etcd's quota of 8 GiB and NATS's \
-                    sync_interval always; one Redis with appendfsync always; loopback; 10,000 keys, 128-byte values; \
-                    one thread drives the load";
-    let heading = heading(common, &versions, directory.path(), settings);
+    let heading = heading(common, &programs_of(&running, &programs), directory.path(), &settings_of(&running));
     let text = format!("{heading}{}", table::markdown(&rounds));
     println!("{text}");
     common.environment.out.as_ref().map_or(Ok(()), |out| write(out, &text, &rounds))
+}
+
+/// The programs that can tell their versions.
+fn programs_of<'a>(running: &[Running], programs: &'a Programs) -> Vec<&'a Path> {
+    let program = |on: &Running| match on.system {
+        System::Raftkv => Some(programs.raftkv.as_path()),
+        System::Etcd => programs.etcd.as_deref(),
+        System::Redis => programs.redis.as_deref(),
+        System::Nats => programs.nats.as_deref(),
+        System::Echo | System::Relay | System::ThreadedRelay | System::ZooKeeper => None,
+    };
+    running.iter().filter_map(program).collect()
+}
+
+fn settings_of(running: &[Running]) -> String {
+    let setting = |on: &Running| match on.system {
+        System::Raftkv => Some("3 nodes of raftkv".to_string()),
+        System::Etcd => Some("3 nodes of etcd with a quota of 8 GiB".to_string()),
+        System::Redis => Some("one Redis with appendfsync always".to_string()),
+        System::Nats => Some("3 nodes of NATS with sync_interval always".to_string()),
+        System::ZooKeeper => {
+            Some(format!("3 nodes of {}", zookeeper::name_of(on).unwrap_or_else(|_| on.system.name().to_string())))
+        }
+        System::Echo | System::Relay | System::ThreadedRelay => None,
+    };
+    let systems = Vec::from_iter(running.iter().filter_map(setting)).join(", ");
+    format!("{systems}; otherwise defaults; loopback; 10,000 keys, 128-byte values; one thread drives the load")
 }
 
 fn is_wanted(system: System, arguments: &Arguments, programs: &Programs) -> bool {
@@ -335,7 +364,7 @@ fn heading(common: &Common, versions: &[&Path], directory: &Path, settings: &str
     let mut lines = facts(versions, directory, settings);
     let (rounds, seconds) = (common.rounds, common.seconds);
     lines.push(format!(
-        "- {rounds} rounds of {seconds} s for each load on each system, interleaved; median (lowest-highest)"
+        "- rounds: {rounds} of {seconds} s for each load on each system, interleaved; median (lowest-highest)"
     ));
     lines.join("\n") + "\n"
 }
@@ -389,7 +418,7 @@ mod tests {
             let only = only.iter().flat_map(|words| ["--only", words]);
             Arguments::try_parse_from(["compare"].into_iter().chain(only)).unwrap().common.check(&names)
         };
-        assert!(check(&[]).is_ok() && check(&["write", "64"]).is_ok());
+        assert!(check(&[]).is_ok() && check(&["WRITE", "64"]).is_ok());
         let error = check(&["write", "wirte"]).unwrap_err().to_string();
         assert!(error.contains("\"wirte\"") && error.contains("write, 1 client; read, 64 clients"), "{error}");
     }

@@ -200,16 +200,21 @@ fn run_etcd(workload: &Workload, on: &Running, programs: &Programs, duration: Du
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
+fn warm_up(on: &Running, programs: &Programs) -> io::Result<()> {
+    eprintln!("warming up {} for {} s", on.system.name(), WARMUP.as_secs());
+    run_unmetered(&BUSY_WRITES, on, programs, WARMUP).map(drop)
+}
+
 /// Writes every key once, so that reads find values. Also warms up the systems that need it.
 pub fn fill(on: &Running, programs: &Programs) -> io::Result<()> {
     let protocol = match on.system {
         System::Echo | System::Relay | System::ThreadedRelay => return Ok(()),
         System::Raftkv => Protocol::Frames,
         System::Redis => Protocol::Resp,
-        System::Nats => return run_unmetered(&BUSY_WRITES, on, programs, WARMUP).map(drop),
+        System::Nats => return warm_up(on, programs),
         System::ZooKeeper => {
             zookeeper::create_nodes(on, each_key(KEYS, VALUE_BYTES), KEYS)?;
-            return run_unmetered(&BUSY_WRITES, on, programs, WARMUP).map(drop);
+            return warm_up(on, programs);
         }
         System::Etcd => {
             let preload = ["--preload", "--duration-s", "1", "--warmup-s", "0", "--clients", "16", "--value-bytes"];

@@ -22,10 +22,11 @@ pub struct Case {
 }
 
 pub const IDLE: Case = Case { name: "idle", label: "idle", work: Work::Idle };
+pub const RARE_PUTS: Case = puts("50-puts", "50 puts a second", 50.0, 0);
 pub const USUAL_PUTS: Case = puts("500-puts", "500 puts a second", 500.0, 0);
 pub const CASES: [Case; 6] = [
     IDLE,
-    puts("50-puts", "50 puts a second", 50.0, 0),
+    RARE_PUTS,
     USUAL_PUTS,
     puts("busy-cores", "500 puts a second, two busy processes", 500.0, 2),
     puts("3000-puts", "3,000 puts a second", 3000.0, 0),

@@ -50,7 +50,7 @@ pub struct Arguments {
     #[arg(long, value_name = "PROGRAM")]
     etcd: Option<PathBuf>,
     /// Leave a system out
-    #[arg(long, value_enum, value_name = "SYSTEM")]
+    #[arg(long, value_enum, value_name = "SYSTEM", ignore_case = true)]
     without: Vec<Without>,
 }
 

@@ -41,7 +41,7 @@ pub struct Arguments {
     /// Number of rounds; each round starts a new cluster of each system
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// Number of keys; the leases have a tenth as many further keys
+    /// Number of keys, from 10 to 4,000,000; the leases have a tenth as many further keys
     #[arg(long, value_name = "COUNT", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(10..=4_000_000))]
     keys: u64,
     /// Let all nodes run for only 10 of each 50 ms during the requests
@@ -51,7 +51,7 @@ pub struct Arguments {
     #[arg(long, value_name = "PROGRAM")]
     etcd: Option<PathBuf>,
     /// Leave a system out
-    #[arg(long, value_enum, value_name = "SYSTEM")]
+    #[arg(long, value_enum, value_name = "SYSTEM", ignore_case = true)]
     without: Vec<Without>,
     #[command(flatten)]
     environment: Environment,
@@ -100,7 +100,8 @@ fn measure(
     for request in LargeRequest::ALL.into_iter().filter(|request| request.is_known_to(system)) {
         let requester = Requester::prepare(request, &cluster, programs, arguments.keys)?;
         let figures = bystander::observe(&cluster, arguments.starved, || requester.send())?;
-        eprintln!("{}: {figures}", request.label(arguments.keys));
+        let wait_ms = figures["longest_wait_ms"].as_f64().unwrap_or_default();
+        eprintln!("{}: the longest wait is {wait_ms:.0} ms", request.label(arguments.keys));
         rounds.entry((request, system)).or_default().push(json!({ "request": figures }));
     }
     Ok(())

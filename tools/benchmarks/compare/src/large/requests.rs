@@ -14,7 +14,7 @@ use crate::systems::System;
 use crate::table::number;
 use crate::{commands, foreign};
 
-/// A lease has this share of the number of keys.
+/// The cluster has this many keys for each key of a lease.
 const KEYS_PER_LEASED_KEY: u64 = 10;
 const LEASE_TTL: Duration = Duration::from_secs(5);
 const REVOKED_LEASE_TTL: Duration = Duration::from_secs(3600);
@@ -23,6 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The duration of the control, which has no request.
 const CONTROL: Duration = Duration::from_secs(3);
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(120);
+/// etcd's protocol tells a timeout from other failures only by this sentence.
+const TIMED_OUT: &str = "etcdserver: request timed out";
 
 /// In the order of their measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,7 +99,7 @@ impl<'a> Requester<'a> {
         if let Some(lease) = lease {
             let keep_alive = || {
                 thread::sleep(KEEP_ALIVE_INTERVAL);
-                call(gateway, "lease/keepalive", &naming(lease), "result").map(drop)
+                call(gateway, "lease/keepalive", &lease_request(lease), "result").map(drop)
             };
             repeat_during(|| leased.fill(gateway, keys / KEYS_PER_LEASED_KEY), keep_alive)?;
         }
@@ -117,7 +119,7 @@ impl<'a> Requester<'a> {
             LargeRequest::Nothing => thread::sleep(CONTROL),
             LargeRequest::Comparison => {
                 let each_exists =
-                    with(KeySet::LOAD.range(), json!({"target": "VERSION", "result": "GREATER", "version": 0}));
+                    merge_fields(KeySet::LOAD.range(), json!({"target": "VERSION", "result": "GREATER", "version": 0}));
                 self.write(
                     "kv/txn",
                     &json!({"compare": [each_exists], "success": [{"request_put": KeySet::LOAD.put(0)}]}),
@@ -131,7 +133,11 @@ impl<'a> Requester<'a> {
                 }
             }
             LargeRequest::Revocation => {
-                self.write("lease/revoke", &naming(self.leased.lease.expect("`prepare` has granted it")), "header")?;
+                self.write(
+                    "lease/revoke",
+                    &lease_request(self.leased.lease.expect("`prepare` has granted it")),
+                    "header",
+                )?;
                 self.await_deletion(self.leased, self.keys / KEYS_PER_LEASED_KEY)?;
             }
             LargeRequest::Delete => {
@@ -149,13 +155,16 @@ impl<'a> Requester<'a> {
 
     /// A write that outlasts a timeout still takes effect, and still delays the other clients. So a timeout is no failure.
     fn write(&self, method: &str, request: &Value, field: &str) -> io::Result<()> {
-        match call(self.gateway, method, request, field) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock || error.to_string().contains("timed out") => {
-                eprintln!("{error}");
-                Ok(())
+        match foreign::post(self.gateway, method, request) {
+            Ok(response) if response.get(field).is_some() => {}
+            Ok(response) if response["message"].as_str().is_some_and(|message| message.starts_with(TIMED_OUT)) => {
+                eprintln!("{method}: {TIMED_OUT}");
             }
-            result => result.map(drop),
+            Ok(response) => return Err(io::Error::other(format!("{method} at {}: {response}", self.gateway))),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => eprintln!("{method}: no answer in time"),
+            Err(error) => return Err(error),
         }
+        Ok(())
     }
 
     fn await_deletion(&self, keys: KeySet, count: u64) -> io::Result<()> {
@@ -174,12 +183,11 @@ impl<'a> Requester<'a> {
     }
 }
 
-fn naming(lease: LeaseId) -> Value {
+fn lease_request(lease: LeaseId) -> Value {
     json!({"ID": lease.0.to_string()})
 }
 
-/// One object with the fields of both.
-fn with(object: Value, more: Value) -> Value {
+fn merge_fields(object: Value, more: Value) -> Value {
     let fields = [object, more].into_iter().filter_map(|object| object.as_object().cloned());
     Value::Object(fields.flatten().collect())
 }

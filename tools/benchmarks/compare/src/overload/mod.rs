@@ -56,7 +56,7 @@ pub struct Arguments {
     #[arg(long, value_name = "PROGRAM")]
     etcd: Option<PathBuf>,
     /// Leave a system out
-    #[arg(long, value_enum, value_name = "SYSTEM")]
+    #[arg(long, value_enum, value_name = "SYSTEM", ignore_case = true)]
     without: Vec<Without>,
     /// Duration of the lasting flood [default: --seconds]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=86_400))]

@@ -4,36 +4,50 @@ use std::io;
 
 use super::markdown::{below, select_with_gaps, table};
 use super::{Setup, Sizes, origin, sections};
-use crate::everyday::cases::{CASES, Case, USUAL_PUTS, Work};
+use crate::everyday::cases::{CASES, Case, RARE_PUTS, USUAL_PUTS, Work};
 use crate::everyday::results::{
     CORE_SHARE, COUNTS_PER_SECOND, DISTURBANCES, Figure, P50, P99, PUT_COUNTS, PUT_TIME, WRITTEN,
 };
+use crate::systems::System;
 
 /// The first two cells of the table's header.
 pub const HEADER: &str = "load | figure";
 
 pub fn measure(setup: &Setup<'_>) -> io::Result<String> {
-    let etcd = setup.arguments.everyday_etcd.as_deref();
-    let etcd_name = origin::name_of_etcd(etcd)?;
-    let Sizes { rounds, everyday_seconds, .. } = setup.sizes;
-    let command = format!(
-        "everyday --only /raftkv --only /etcd --only /bare-relay --rounds {rounds} --seconds {everyday_seconds}"
-    );
-    let options: Vec<_> = etcd.into_iter().flat_map(|etcd| ["--etcd".as_ref(), etcd.as_os_str()]).collect();
-    let out = sections::run_with(setup, &command, &options)?;
-    from_report(&std::fs::read_to_string(out.path().join("everyday.md"))?, &etcd_name)
+    let etcd_name = origin::name_of_etcd(setup.arguments.everyday_etcd.as_deref())?;
+    let Sizes { rounds, everyday_seconds, rare_puts_rounds, rare_puts_seconds, .. } = setup.sizes;
+    let (rare, others): (Vec<Case>, Vec<Case>) = CASES.into_iter().partition(|case| *case == RARE_PUTS);
+    let reports =
+        [run(setup, &others, rounds, everyday_seconds)?, run(setup, &rare, rare_puts_rounds, rare_puts_seconds)?];
+    from_reports(&reports, &etcd_name)
 }
 
-/// Selects the page's rows from the report of `compare everyday`.
-pub fn from_report(report: &str, etcd_name: &str) -> io::Result<String> {
+/// Returns the report of `compare everyday`.
+fn run(setup: &Setup<'_>, cases: &[Case], rounds: u32, seconds: u64) -> io::Result<String> {
+    let mut command = format!("everyday --rounds {rounds} --seconds {seconds}");
+    for case in cases {
+        for system in case.systems().filter(|system| *system != System::ThreadedRelay) {
+            command += &format!(" --only {}", case.name_on(system));
+        }
+    }
+    let etcd = setup.arguments.everyday_etcd.as_deref();
+    let options: Vec<_> = etcd.into_iter().flat_map(|etcd| ["--etcd".as_ref(), etcd.as_os_str()]).collect();
+    let out = sections::run_with(setup, &command, &options)?;
+    std::fs::read_to_string(out.path().join("everyday.md"))
+}
+
+/// Selects the page's rows from the reports of `compare everyday`.
+pub fn from_reports(reports: &[String], etcd_name: &str) -> io::Result<String> {
+    let all = reports.concat();
     let mut rows = Vec::new();
     for case in CASES {
         for figure in shown_figures(case) {
-            rows.extend(select_with_gaps(report, &row_name(case, figure), &[0, 1, 2, 3, 4, 6])?);
+            rows.extend(select_with_gaps(&all, &row_name(case, figure), &[0, 1, 2, 3, 4, 6])?);
         }
     }
     let header = format!("{HEADER} | raftkv | {etcd_name} | ratio to etcd | bare relay");
-    Ok(table(&header, &rows) + below(report, DISTURBANCES).unwrap_or_default())
+    let disturbances: String = reports.iter().filter_map(|report| below(report, DISTURBANCES).ok()).collect();
+    Ok(table(&header, &rows) + &disturbances)
 }
 
 /// The first two cells of a row, in the report and on the page.

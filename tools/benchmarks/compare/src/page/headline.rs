@@ -31,7 +31,7 @@ pub fn from_page(page: &str) -> io::Result<String> {
         rows.push(format!("etcd's gRPC: {label} | {raftkv} | {etcd} | "));
     }
     rows.extend(everyday_rows(everyday)?);
-    rows.push(smallest_lead(peers, everyday)?);
+    rows.push(worst_ratio_row(peers, everyday)?);
     let [label, raftkv, etcd, redis] = cells(memory, MEMORY)?;
     rows.push(format!("{label} | {raftkv} | {etcd} | {redis}"));
     let header = relabel(comparison, "per second", "figure", &[1, 2, 3])?;
@@ -62,7 +62,7 @@ fn everyday_rows(section: &str) -> io::Result<[String; 3]> {
 }
 
 /// The p99 of writes under one load, on raftkv and on one other replicated store.
-struct Lead<'a> {
+struct P99Pair<'a> {
     load: &'a str,
     other: &'a str,
     own_ms: f64,
@@ -70,36 +70,36 @@ struct Lead<'a> {
 }
 
 /// The row for the load at which raftkv's p99 compares worst with that of any replicated store.
-fn smallest_lead(peers: &str, everyday: &str) -> io::Result<String> {
-    let ratio = |lead: &Lead<'_>| lead.own_ms / lead.other_ms;
-    let all = leads(peers, 3..6).into_iter().chain(leads(everyday, 3..4));
-    let smallest = all.max_by(|one, other| ratio(one).total_cmp(&ratio(other)));
-    let Lead { load, other, own_ms, other_ms } =
-        smallest.ok_or_else(|| io::Error::other("the page has no p99 of writes"))?;
+fn worst_ratio_row(peers: &str, everyday: &str) -> io::Result<String> {
+    let ratio = |pair: &P99Pair<'_>| pair.own_ms / pair.other_ms;
+    let all = pairs(peers, 3..6).into_iter().chain(pairs(everyday, 3..4));
+    let worst = all.max_by(|one, other| ratio(one).total_cmp(&ratio(other)));
+    let P99Pair { load, other, own_ms, other_ms } =
+        worst.ok_or_else(|| io::Error::other("the page has no p99 of writes"))?;
     // The column belongs to etcd.
     let name = if other.starts_with("etcd") { String::new() } else { format!("{other}: ") };
-    Ok(format!("raftkv's smallest lead, {load}: p99 | {own_ms:.2} ms | {name}{other_ms:.2} ms | "))
+    Ok(format!("the load with raftkv's worst ratio, {load}: p99 | {own_ms:.2} ms | {name}{other_ms:.2} ms | "))
 }
 
 /// The rows of `table` have the load, the figure and raftkv's value. The `columns` have the values of other stores.
-fn leads(table: &str, columns: Range<usize>) -> Vec<Lead<'_>> {
+fn pairs(table: &str, columns: Range<usize>) -> Vec<P99Pair<'_>> {
     let mut rows =
         table.lines().filter_map(|line| Some(Vec::from_iter(line.strip_prefix('|')?.split('|').map(str::trim))));
     let header = rows.next().unwrap_or_default();
-    let mut leads = Vec::new();
+    let mut pairs = Vec::new();
     for cells in rows.filter(|cells| cells.get(1) == Some(&P99.label)) {
         let median = |column: usize| without_ranges(cells.get(column)?).parse().ok();
-        let lead = |column| {
-            Some(Lead {
+        let pair = |column| {
+            Some(P99Pair {
                 load: cells[0],
                 other: header.get(column).copied()?,
                 own_ms: median(2)?,
                 other_ms: median(column)?,
             })
         };
-        leads.extend(columns.clone().filter_map(lead));
+        pairs.extend(columns.clone().filter_map(pair));
     }
-    leads
+    pairs
 }
 
 /// The row whose label begins with `start`. The rest of a label may name a size of the run.
@@ -134,7 +134,7 @@ mod tests {
             rounds.insert(case.name_on(System::Raftkv), vec![round(0.5), round(1.5)]);
             rounds.insert(case.name_on(System::Etcd), vec![round(1.0), round(3.0)]);
         }
-        crate::page::everyday::from_report(&results::markdown(&rounds), "etcd 4").unwrap()
+        crate::page::everyday::from_reports(&[results::markdown(&rounds)], "etcd 4").unwrap()
     }
 
     #[test]
@@ -161,7 +161,7 @@ mod tests {
             "for a put, us | 1,000 | 2,000 |  |\n",
             "% of a core | 2.00 | 4.00 |  |\n",
             "compare with etcd 4.",
-            "| raftkv's smallest lead, 1 writer: p99 | 3.00 ms | NATS 2: 4.00 ms |  |\n",
+            "| the load with raftkv's worst ratio, 1 writer: p99 | 3.00 ms | NATS 2: 4.00 ms |  |\n",
         ] {
             assert!(headline.contains(row), "{row}{headline}");
         }

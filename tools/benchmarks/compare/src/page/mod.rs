@@ -99,6 +99,9 @@ struct Sizes {
     headline_rounds: u32,
     headline_seconds: u64,
     everyday_seconds: u64,
+    /// The p99 at 50 puts a second needs at least 2,000 puts.
+    rare_puts_rounds: u32,
+    rare_puts_seconds: u64,
     /// For loads that must fill queues or the log.
     long_seconds: u64,
     keys: u64,
@@ -117,6 +120,8 @@ const FULL: Sizes = Sizes {
     headline_rounds: 5,
     headline_seconds: 2,
     everyday_seconds: 3,
+    rare_puts_rounds: 9,
+    rare_puts_seconds: 5,
     long_seconds: 8,
     keys: 1_000_000,
     objects: 100_000,
@@ -130,6 +135,8 @@ const QUICK: Sizes = Sizes {
     headline_rounds: 1,
     headline_seconds: 1,
     everyday_seconds: 1,
+    rare_puts_rounds: 1,
+    rare_puts_seconds: 1,
     long_seconds: 1,
     keys: 20_000,
     objects: 1000,
