@@ -64,7 +64,7 @@ fn newest_store() -> Store {
     store
 }
 
-/// The store gets the key `number * factor` after the key before it. So a `factor` of 1 lays the records out in their order.
+/// The nth put writes the key `n * factor % KEYS`. So a `factor` of 1 writes the keys in their order.
 fn filled(factor: u64, lease: Option<LeaseId>) -> Store {
     let mut store = newest_store();
     store.apply(&routine(Instruction::Grant { id: LEASE, ttl_ms: TTL.as_millis() as u64 }));

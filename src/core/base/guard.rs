@@ -454,11 +454,11 @@ guards! {
     KeepAlivePermitted,
     /// The leader answers the keep-alives of marked leases while it applies a long entry.
     KeepAliveBesideLongEntry,
-    /// Such a keep-alive goes through the log if an unapplied entry may revoke its lease or change the users.
-    EarlyKeepAliveSeesLog,
+    /// A keep-alive overtakes a long entry only if no unapplied entry may revoke its lease or change the users.
+    OvertakingKeepAliveSeesLog,
     /// A keep-alive that has waited in the log for a long entry gives its lease a full TTL from its answer on.
     DelayedKeepAliveGetsTtl,
-    /// It does not while an unapplied entry removes the marks of ended leases.
+    /// A keep-alive that has waited for a long entry gets no new TTL while an unapplied entry removes the marks of ended leases.
     DelayedKeepAliveSeesRemoval,
     /// A user's other requests don't use up the rate of its keep-alives.
     KeepAliveRateApart,

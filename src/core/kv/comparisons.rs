@@ -109,7 +109,8 @@ impl OpenComparison {
             Ok(is_met)
         };
         let next = if at == view.revision() && rest.only_key().is_none() {
-            walk_current(view, rest, visits, &mut compare)?
+            // All later entries wait for a logged routine, so its comparisons must be quick.
+            view.walk_current(rest, visits, &mut compare)?
         } else {
             view.walk(RangeWalk { range: rest, order: Order::Ascending, earliest: at }, |_| at, visits, compare)?
         };
@@ -117,25 +118,6 @@ impl OpenComparison {
         rest.start = Bytes::copy_from_slice(next);
         Ok(None)
     }
-}
-
-/// Like [`View::walk`] at the current revision. All later entries wait for a logged routine, so its comparisons must be quick.
-fn walk_current<'a>(
-    view: View<'a>,
-    range: &KeyRange,
-    visits: &mut usize,
-    mut take: impl FnMut(Version<'a>, &mut usize) -> Result<bool, RoutineError>,
-) -> Result<Option<&'a [u8]>, RoutineError> {
-    for record in view.records_in_long(range) {
-        if *visits >= SCAN_VISITS_MAX {
-            return Ok(Some(record.key()));
-        }
-        *visits += 1;
-        if !take(Version::current(record), visits)? {
-            return Ok(Some(record.key()));
-        }
-    }
-    Ok(None)
 }
 
 fn with_verdicts(instruction: &Instruction, verdicts: &mut dyn Iterator<Item = bool>) -> Instruction {

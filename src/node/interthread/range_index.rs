@@ -182,8 +182,8 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
         })
     }
 
-    /// The revision and the key at which a reader of the history goes on after a change of `key`, which no range may hold. No
-    /// range holds a change before that position.
+    /// The revision and the key at which a reader of the history goes on after a change of `key`. No range in the index may
+    /// still hold `key`. Then no range holds a change before the returned position.
     pub fn position_after_miss(&self, revision: Revision, key: &[u8]) -> (Revision, &[u8]) {
         let later_stem = self.stems.range::<[u8], _>((Bound::Excluded(key), Bound::Unbounded)).next();
         let later_starts = self.stems_of(key).filter_map(|stem| self.stems[stem].first_start_after(key));

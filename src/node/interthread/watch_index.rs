@@ -217,6 +217,7 @@ impl SetIndex {
         let mut skips = SkipCounter::default();
         while let Some(change) = changes.next() {
             has_taken |= self.take_ranges(change.key, change.revision);
+            // No range holds this key any more.
             if skips.on_miss(change.revision) {
                 let (revision, key) = self.ranges.position_after_miss(change.revision, change.key);
                 changes = view.changes_from(revision, key);

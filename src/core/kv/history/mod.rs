@@ -364,7 +364,7 @@ impl History {
         }
     }
 
-    /// Makes `oldest` the first readable revision. Then call [`History::detach_trimmed`], or else call
+    /// Makes `oldest` the first readable revision. Then call [`History::drop_or_detach_trimmed`], or else call
     /// [`History::drop_trimmed`] until nothing is left to drop.
     pub(super) fn begin_trim(&mut self, oldest: Revision) {
         if oldest > self.oldest {

@@ -41,7 +41,7 @@ impl UnfreedHistory {
 }
 
 impl History {
-    /// Whether the memory allows [`History::detach_trimmed`].
+    /// Whether the memory allows [`History::drop_or_detach_trimmed`].
     pub(crate) fn may_free_later(&self) -> bool {
         let bytes = self.unfreed.detached_bytes + self.trimmed_bytes();
         self.delete_allowance.is_none_or(|allowance| bytes.cast_signed() <= allowance.bytes)
@@ -52,9 +52,9 @@ impl History {
         self.versions.offset_of(versions) - self.versions.offset_of(0) + (creations * size_of::<Creation>()) as u64
     }
 
-    /// Takes the trimmed versions and creations out of their queues. It frees up to `freed_max` of them at once, and returns their
-    /// number. If there are more, it frees none.
-    pub(crate) fn detach_trimmed(&mut self, freed_max: usize) -> usize {
+    /// Takes the trimmed versions and creations out of their queues. If they are at most `freed_max`, it frees them at once.
+    /// Otherwise it only detaches them. Returns the number that it has freed.
+    pub(crate) fn drop_or_detach_trimmed(&mut self, freed_max: usize) -> usize {
         let (versions, creations) = self.count_until(self.oldest);
         if versions + creations <= freed_max {
             return self.drop_trimmed(freed_max);

@@ -106,7 +106,7 @@ impl Store {
         history.begin_trim(oldest);
         // At lower levels, logged routines walk through the history's index, and its surplus entries would change their results.
         if self.context.level() >= LEAN_STORAGE_LEVEL && history.may_free_later() {
-            self.work.add_keys(history.detach_trimmed(trim_step_versions()));
+            self.work.add_keys(history.drop_or_detach_trimmed(trim_step_versions()));
         } else {
             self.begin_backlog(Backlog::Trim);
         }

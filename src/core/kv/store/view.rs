@@ -303,16 +303,29 @@ impl<'a> View<'a> {
         Ok(None)
     }
 
-    /// The current records of a long `range`, in ascending order. It compares no key, and prefetches the next records, so it is
-    /// several times as fast as [`View::walk`]. But its start takes longer.
-    pub(crate) fn records_in_long(self, range: &KeyRange) -> impl Iterator<Item = &'a Record> + use<'a> {
+    /// Like [`View::walk`], in ascending order at the current revision. It compares no key, and prefetches the next records, so it is
+    /// several times as fast for a long range. But its start takes longer.
+    pub(crate) fn walk_current<E>(
+        self,
+        range: &KeyRange,
+        visits: &mut usize,
+        mut take: impl FnMut(Version<'a>, &mut usize) -> Result<bool, E>,
+    ) -> Result<Option<&'a [u8]>, E> {
         let (count, start) = (self.count(range), Bound::Included(&range.start[..]));
         let mut ahead = self.records().iter_from(start).skip(PREFETCHED_MAX);
-        self.records().iter_from(start).take(count).inspect(move |_| {
+        for record in self.records().iter_from(start).take(count) {
             if let Some(later) = ahead.next() {
                 later.prefetch_count();
             }
-        })
+            if *visits >= SCAN_VISITS_MAX {
+                return Ok(Some(record.key()));
+            }
+            *visits += 1;
+            if !take(Version::current(record), visits)? {
+                return Ok(Some(record.key()));
+            }
+        }
+        Ok(None)
     }
 
     /// The version of `key` at the revision `at`, which must be readable. Adds its work to `visits`.

@@ -87,7 +87,8 @@ impl Replica {
         let is_intact = self.cluster.raft().diverged().is_none();
         let now_ms = self.time.advance(now);
         for (recipient, id, request) in keep_alives {
-            let is_unaffected = (are_rights_final && !revoked.contains(&id)) || !holds(Guard::EarlyKeepAliveSeesLog);
+            let is_unaffected =
+                (are_rights_final && !revoked.contains(&id)) || !holds(Guard::OvertakingKeepAliveSeesLog);
             let verdict = self.keep_alives.judge(&self.cluster, &self.state, id, now_ms);
             // A refusal is not final, because an unapplied entry may grant the lease.
             if is_intact && is_unaffected && matches!(verdict, KeepAliveVerdict::Renew(_)) {

@@ -211,7 +211,7 @@ impl Consensus {
     }
 
     /// Whether new writes have ended an idle sleep. They then go to the disk and the peers first, and the due tick gets the next turn.
-    /// The idle replica has no deadline yet, and a tick with cold caches would delay a write on the leader and again on each follower.
+    /// No deadline of the idle replica has passed, and a tick with cold caches would delay the writes on each node.
     ///
     /// Other requests follow the tick, because a status must show its results.
     fn passes_writes_before_tick(&self, now: Moment) -> bool {

@@ -379,7 +379,7 @@ fn an_idle_follower_passes_an_entry_to_its_disk_before_the_due_tick() {
     assert!(consensus.sleeps_until() > Some(now));
 }
 
-/// Whether an idle leader includes the due tick in the turn that takes `requests`, so long after its last heartbeat.
+/// Whether an idle leader includes the due tick in the turn that takes `requests`. They arrive `after_heartbeat`.
 fn ticks_with(requests: Vec<Request>, after_heartbeat: Duration) -> bool {
     let mut rig = Rig::start(1);
     rig.lead();

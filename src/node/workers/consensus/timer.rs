@@ -1,10 +1,10 @@
 //! The timer of the consensus thread: when a turn includes a tick, and how long the thread may sleep. It reads no clock.
 //!
-//! A tick is *due* one interval after the last tick, and the next turn includes it. While the replica has work, the thread also
-//! wakes for each due tick. An idle replica needs no tick before its next deadline, so the thread sleeps until then. An idle leader
-//! thus wakes once for each heartbeat, and the heartbeat wakes its followers.
+//! A tick is *due* one interval after the last tick. While the replica has work, the thread wakes for each due tick. An idle replica
+//! needs no tick before its next deadline, so the thread sleeps until then. An idle leader thus wakes once for each heartbeat, and the
+//! heartbeat wakes its followers.
 //!
-//! A turn that a write has woken from such a sleep leaves the due tick out. The next turn then follows at once, and includes it.
+//! The next turn includes a due tick, unless a write has ended an idle sleep. Then a further turn follows at once, and includes it.
 
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ impl TickTimer {
     #[inline]
     pub fn plan_sleep(&mut self, now: Moment, idle_until: Option<Moment>) {
         self.wake_at = match idle_until {
-            // The turn has left the tick out. An earlier time would count as a delay.
+            // The turn has left the due tick out. With `due_at` as the planned time, the idle sleep would count as a stall.
             _ if self.is_due(now) => self.wake_at.min(now),
             Some(deadline) if self.due_at > self.busy_until => deadline.min(now + IDLE_SLEEP_MAX).max(self.due_at),
             _ => self.due_at,

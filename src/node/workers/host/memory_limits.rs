@@ -22,7 +22,7 @@ use super::memory_gauge::MemoryGauge;
 use super::memory_watch::AMPLE_CHECK_INTERVAL;
 use crate::limits::MEMORY_RESERVE_BYTES;
 
-/// The control groups are read at most this often.
+/// The control groups are read at most this often. With a longer interval, only every second sample would read them.
 const DETECTION_INTERVAL: Duration = AMPLE_CHECK_INTERVAL;
 
 /// Files in memory need this multiple of the data, for two snapshots and the log. With less, they could not shrink after a delete.

@@ -239,7 +239,7 @@ impl KeepAlives {
     /// Enters the keep-alives that were applied since the last call into the table. Later entries have no earlier timestamps.
     ///
     /// A holder sends its next keep-alive only after the answer. So a keep-alive that has waited for a long entry counts from now,
-    /// unless an unapplied entry may end its lease. The leader would otherwise confirm further keep-alives of that lease.
+    /// unless a removal of marks is unapplied. That entry may end any lease, and the leader must confirm no further keep-alive of such a lease.
     fn note_logged_keep_alives(&mut self, state: &StateMachine, now_ms: u64) {
         if self.noted == state.applied() {
             return;
