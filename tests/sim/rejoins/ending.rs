@@ -29,6 +29,29 @@ impl World {
                 self.return_seat(at);
             }
         }
+        if self.volumes.one_in(2) {
+            self.return_replaced_directory();
+        }
+    }
+
+    /// Chance seldom leaves a node on a replaced directory, and only that state makes the operator bring the right one back.
+    fn return_replaced_directory(&mut self) {
+        let slots = self.slots_where(|world, at| {
+            world.standing(at) == Standing::Seated
+                && world.has_majority_without(Some(at))
+                && world.replaced_position(at).is_some()
+        });
+        if let Some(at) = self.volumes.pick(&slots)
+            && let Some(position) = self.replaced_position(at)
+        {
+            self.return_directory(at, position);
+        }
+    }
+
+    /// The last kept directory of this slot that the members have named once.
+    fn replaced_position(&self, at: usize) -> Option<usize> {
+        let was_named = |instance| self.checks.roster.has_named(instance);
+        self.nodes[at].kept.iter().rposition(|directory| directory.shadow.instance.is_some_and(was_named))
     }
 
     /// Some seeds lose further volumes or machines at the last moment. Then the outage or the check of liveness begins.
