@@ -133,7 +133,11 @@ fn run_unmetered(workload: &Workload, on: &Running, programs: &Programs, duratio
         System::Raftkv => drive(workload, on, Protocol::Frames, duration),
         System::Redis => drive(workload, on, Protocol::Resp, duration),
         System::Nats => drive(workload, on, Protocol::Nats, duration),
-        System::ZooKeeper => drive(workload, on, Protocol::ZooKeeper, duration),
+        // ZooKeeper 3.8.0 can miss a commit until another request comes (ZOOKEEPER-4537). A closed loop then stops for good.
+        System::ZooKeeper => drive(workload, on, Protocol::ZooKeeper, duration).or_else(|error| {
+            eprintln!("repeating the load once, after {error}");
+            drive(workload, on, Protocol::ZooKeeper, duration)
+        }),
     }
 }
 
