@@ -12,7 +12,7 @@
 //!
 //! The node asks its leader for one part of a snapshot after the other, or another peer if it knows no leader. It stays
 //! with the node that has sent the first part: a broken connection or another leader only repeats a request. The transfer
-//! begins anew if that node does not answer for long, or has another snapshot by now. So parts of two snapshots never mix.
+//! begins anew if that node does not answer for long, or has another snapshot or directory by now. So parts of two snapshots never mix.
 //! The background thread writes the parts to the disk, and checks the whole.
 //!
 //! The node then *adopts* the snapshot. If its log has the snapshot's last entry, the entries after it stay. Otherwise the
@@ -296,6 +296,10 @@ impl Raft {
     pub(super) fn on_snapshot_part(&mut self, from: (NodeId, InstanceId), part: SnapshotPart, out: &mut Outputs) {
         let wrong_until = self.agreement.diverged().map_or(LogIndex::ZERO, |_| self.delivery.delivered);
         let Some(needed) = self.install.needed.as_mut().filter(|needed| !needed.is_complete) else { return };
+        // A request names only the source's id. With a new directory, that node would answer each one with a part that can't be used.
+        if needed.source.take_if(|source| source.from.0 == from.0 && source.from.1 != from.1).is_some() {
+            needed.ask_at = Moment::ZERO;
+        }
         let is_of = |source: &&Source| source.from == from && source.last == part.last;
         let begun = needed.source.as_ref().filter(is_of).map(|source| source.stored);
         let is_next = part.offset == begun.unwrap_or(0) || !holds(Guard::SnapshotPartsInOrder);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftkv_api::{Command, ErrorCode, Operation, Outcome, Reply};
 use raftkv_base::limits::{PROMISE_MAX, SNAPSHOTS_LEVEL};
 use raftkv_base::{EntryKind, HardState, LogIndex, Members, NodeId, Role, Space, Term};
-use raftkv_interthread::events::ToNet;
+use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_kv::{LoadedState, SnapshotAbout, Store};
 use raftkv_raft::{
     Absence, Body, Check, DiskEvent, EntryId, LogDamage, LogTail, Message, MissingEntry, Recovered, SnapshotPart,
@@ -16,7 +16,7 @@ use raftkv_raft::{
 
 use super::{read_here, read_index_token, replies};
 use crate::Effects;
-use crate::testing::{Rig, entry, get, members, node, noop, put};
+use crate::testing::{Rig, entry, get, instance, members, node, noop, put};
 
 fn id(index: u64, term: u64) -> EntryId {
     EntryId { index: LogIndex(index), term: Term(term) }
@@ -210,6 +210,26 @@ fn parts_of_two_snapshots_are_never_mixed() {
     assert_eq!(stored(&rig.receive(3, 2, part(id(9, 2), 4096))), [], "another node may have written it differently");
     assert_eq!(stored(&rig.receive(2, 2, part(id(12, 2), 4096))), []);
     assert_eq!(stored(&rig.receive(2, 2, part(id(9, 2), 4096))), [id(9, 2)]);
+}
+
+/// The source was removed and added again, and has got the same snapshot from another node.
+#[test]
+fn a_transfer_begins_anew_if_its_source_has_a_new_directory() {
+    let mut rig = lagging();
+    assert_eq!(stored(&rig.receive(2, 2, part(id(9, 2), 0))), [id(9, 2)]);
+    rig.on_disk(DiskEvent::PartStored { transfer: 1, stored: 4096, is_complete: false });
+    let from_new_directory = |offset| {
+        let body = part(id(9, 2), offset);
+        FromNet::Raft { message: Message { from: node(2), to: node(1), instance: instance(22), term: Term(2), body } }
+    };
+    let mut refused = rig.on_net(from_new_directory(4096));
+    assert_eq!(stored(&refused), []);
+    refused.net.extend(rig.tick().net);
+    let asks_for_start = |event: &ToNet| {
+        matches!(event, ToNet::Send { message: Message { body: Body::SnapshotWanted { offset: 0, .. }, .. } })
+    };
+    assert!(refused.net.iter().any(asks_for_start), "{refused:?}");
+    assert_eq!(stored(&rig.on_net(from_new_directory(0))), [id(9, 2)]);
 }
 
 /// A snapshot after entry 9 of term 2, with one key.
