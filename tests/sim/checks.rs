@@ -246,6 +246,11 @@ impl Checks {
             self.model.expire();
             return Ok(());
         }
+        if let CommandKind::Transaction(transaction) = &command.kind
+            && self.model.run_empty_revision(transaction)
+        {
+            return Ok(());
+        }
         if let CommandKind::Routine(routine) = &command.kind
             && self.model.run_unsent(routine.root())
         {

@@ -196,6 +196,14 @@ impl Model {
         written
     }
 
+    /// Beside older members, a node begins the revisions for etcd's clients with a transaction of its own. Runs that transaction,
+    /// and returns false for any other.
+    pub fn run_empty_revision(&mut self, transaction: &Transaction) -> bool {
+        let is_own =
+            matches!(&transaction.then[..], [Action::Put { key, .. }, Action::Delete { .. }] if key == "\0revision");
+        is_own && self.transact(transaction).is_ok()
+    }
+
     fn transact(&mut self, transaction: &Transaction) -> Result<TransactionResult, ErrorCode> {
         let unmet = first_unmet(&self.state(self.revision), &transaction.conditions);
         let actions = if unmet.is_none() { &transaction.then } else { &transaction.otherwise };

@@ -99,7 +99,9 @@ impl World {
             self.checks.on_applied(id, applied, replica.store().view().revision())?;
             let keys = self.keys.iter().map(|key| &key[..]);
             let digest = state::digest(replica, keys);
-            if node.is_wrong || self.checks.states.wrong_snapshots.contains(&applied) {
+            // A node that has applied its way here has loaded no wrong snapshot. If all nodes were doubted, none would set the digests.
+            let has_loaded = seen.applied == LogIndex::ZERO;
+            if node.is_wrong || (has_loaded && self.checks.states.wrong_snapshots.contains(&applied)) {
                 let was_wrong = node.is_wrong;
                 let states = &self.checks.states;
                 let was_right = node.doubted_state.is_some_and(|(applied, digest)| states.is_known(applied, digest));
