@@ -11,6 +11,7 @@ use raftkv_base::LeaseId;
 use serde_json::{Value, json};
 
 use crate::Common;
+use crate::heading::heading;
 use crate::systems::{Running, System, free_ports};
 use crate::turns::row;
 
@@ -35,7 +36,7 @@ pub fn run(Arguments { common }: &Arguments) -> io::Result<()> {
     let ports: Vec<String> = free_ports(3)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let options: Vec<_> = ports.iter().map(|port| vec![format!("--http={port}")]).collect();
     let raftkv = Running::cluster_of(&programs, &directory.path().join("raftkv"), &options, None)?;
-    let mut text = crate::heading(common, &[&programs.raftkv], directory.path(), "3 nodes, 1 Redis; loopback");
+    let mut text = heading(common, &[&programs.raftkv], directory.path(), "3 nodes, 1 Redis; loopback");
     text += "\n| per second | Redis | raftkv | ratio in the same round |\n|---|---|---|---|\n";
     let redis = Running::start(System::Redis, &programs, directory.path())?;
     for (command, depth, requests) in BENCHMARKS {

@@ -75,7 +75,11 @@ fn transactions(loader: u64, keys: u64) -> impl Iterator<Item = Range<u64>> {
 
 /// Returns `field` of the response. A response without that field is an error.
 pub fn call(gateway: &str, method: &str, request: &Value, field: &str) -> io::Result<Value> {
-    let response = foreign::post(gateway, method, request)?;
+    field_of(&foreign::post(gateway, method, request)?, field, gateway, method)
+}
+
+/// `gateway` and `method` name the call in the error.
+pub fn field_of(response: &Value, field: &str, gateway: &str, method: &str) -> io::Result<Value> {
     response.get(field).cloned().ok_or_else(|| io::Error::other(format!("{method} at {gateway}: {response}")))
 }
 

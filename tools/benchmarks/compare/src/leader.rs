@@ -14,9 +14,10 @@ use clap::Args;
 use raftkv_api::{ErrorCode, IfNotLeading, Operation, Request};
 use raftkv_client::{Client, ClientSettings};
 
+use crate::Environment;
+use crate::heading::facts;
 use crate::systems::Running;
 use crate::table::Spread;
-use crate::{Environment, facts};
 
 const NODES: usize = 3;
 /// Answers count for this long after a change.

@@ -9,6 +9,7 @@ use loadgen::link::Protocol;
 use serde_json::Value;
 
 use crate::Common;
+use crate::heading::heading;
 use crate::programs::Programs;
 use crate::systems::Running;
 use crate::table::{self, FIGURES};
@@ -37,7 +38,7 @@ pub fn run(Arguments { program, common }: &Arguments) -> io::Result<()> {
     let versions = [Programs { raftkv: old, ..current.clone() }, current];
     let paths = versions.each_ref().map(|programs| programs.raftkv.as_path());
     let settings = "the old program, then the current one; 3 new nodes for each measurement; loopback; frames";
-    let mut text = crate::heading(common, &paths, &common.environment.directory, settings);
+    let mut text = heading(common, &paths, &common.environment.directory, settings);
     for load in LOADS.iter().filter(|load| common.wants(load.name)) {
         let mut rounds = [Vec::new(), Vec::new()];
         for version in (0..common.rounds as usize).flat_map(|round| [round % 2, 1 - round % 2]) {

@@ -12,6 +12,7 @@ use raftkv_client::Client;
 use raftkv_tls::{Certificates, TlsFiles};
 
 use crate::Common;
+use crate::heading::heading;
 use crate::programs::Programs;
 use crate::systems::Running;
 use crate::table::part;
@@ -42,7 +43,7 @@ pub fn run(Arguments { common, connections }: &Arguments) -> io::Result<()> {
     let (programs, directory) = (common.environment.programs()?, common.environment.data_directory()?);
     let clusters =
         [Running::cluster(&programs, &directory.path().join("plain"), 3, &[])?, with_tls(&programs, directory.path())?];
-    let mut text = crate::heading(common, &[&programs.raftkv], directory.path(), "3 nodes; loopback; 128-byte values");
+    let mut text = heading(common, &[&programs.raftkv], directory.path(), "3 nodes; loopback; 128-byte values");
     text += "\n| figure | without | with | ratio in the same round |\n|---|---|---|---|\n";
     text += &row("TLS: bytes of an idle connection", 1, |variant| idle_bytes(&clusters[variant], *connections))?;
     clusters.iter().try_for_each(|on| workload::fill(on, &programs))?;

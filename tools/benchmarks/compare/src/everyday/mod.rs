@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::json;
 
+use crate::heading::heading;
 use crate::programs::{Programs, existing, installed};
 use crate::systems::System;
 use crate::{Common, Without, write_file};
@@ -90,7 +91,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     let directory = common.environment.data_directory()?;
     let rounds = measure(arguments, &programs, directory.path())?;
     let versions: Vec<_> = [programs.raftkv.as_path()].into_iter().chain(programs.etcd.as_deref()).collect();
-    let text = crate::heading(common, &versions, directory.path(), SETTINGS) + &results::markdown(&rounds);
+    let text = heading(common, &versions, directory.path(), SETTINGS) + &results::markdown(&rounds);
     println!("{text}");
     let Some(out) = &common.environment.out else { return Ok(()) };
     write_file(&out.join("everyday.md"), &text)?;

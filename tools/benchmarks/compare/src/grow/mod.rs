@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use crate::Common;
+use crate::heading::heading;
 use crate::programs::Programs;
 
 mod idle;
@@ -108,7 +109,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     let versions: Vec<&Path> = versions.into_iter().flatten().map(PathBuf::as_path).collect();
     let settings = "3 nodes of raftkv unless a row says otherwise, defaults; loopback; keys of 16 bytes, values of \
                     128; one thread drives each load";
-    let text = format!("{}{}", crate::heading(common, &versions, directory.path(), settings), results.markdown());
+    let text = format!("{}{}", heading(common, &versions, directory.path(), settings), results.markdown());
     println!("{text}");
     common.environment.out.as_ref().map_or(Ok(()), |out| write(out, &text, &results))
 }

@@ -11,6 +11,7 @@ use clap::Args;
 use limit::leftovers::{self, Process};
 use serde_json::{Value, json};
 
+use crate::heading::heading;
 use crate::programs::{Programs, existing, installed};
 use crate::systems::{Running, System, free_ports};
 use crate::table::Spread;
@@ -81,7 +82,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
         "3 new nodes for each turn, defaults except etcd's quota of 8 GiB; loopback; 64 clients on 4 connections to the \
          leader; 10,000 keys, values of 2 KiB; a list of {objects} objects in pages of {page_objects}"
     );
-    let mut text = crate::heading(common, &[&programs.raftkv, &etcd], directory.path(), &settings);
+    let mut text = heading(common, &[&programs.raftkv, &etcd], directory.path(), &settings);
     text += &results::markdown(&rounds[0], &rounds[1]);
     if let Some(etcdctl) = etcdctl {
         text += "\n| `etcdctl check perf --load=l` | result | report |\n|---|---|---|\n";

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use crate::gateway::KeySet;
 use crate::grpc::Cluster;
+use crate::heading::facts;
 use crate::page::markdown::table;
 use crate::programs::{Programs, existing, installed};
 use crate::systems::System;
@@ -82,7 +83,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     }
     let versions: Vec<_> = [programs.raftkv.as_path()].into_iter().chain(programs.etcd.as_deref()).collect();
     let settings = "3 new members for each round, with etcd's default flags except a quota of 8 GiB; loopback; values of 128 bytes";
-    let facts = crate::facts(&versions, directory.path(), settings).join("\n");
+    let facts = facts(&versions, directory.path(), settings).join("\n");
     let text = format!("{facts}\n\n{}", markdown(&rounds, arguments.keys));
     println!("{text}");
     arguments.environment.out.as_ref().map_or(Ok(()), |out| write_file(&out.join("large.md"), &text))

@@ -7,7 +7,7 @@ use raftkv_base::LeaseId;
 use serde_json::{Value, json};
 
 use crate::beside::repeat_during;
-use crate::gateway::{KeySet, call, retry};
+use crate::gateway::{KeySet, call, field_of, retry};
 use crate::grpc::Cluster;
 use crate::programs::Programs;
 use crate::systems::System;
@@ -156,11 +156,10 @@ impl<'a> Requester<'a> {
     /// A write that outlasts a timeout still takes effect, and still delays the other clients. So a timeout is no failure.
     fn write(&self, method: &str, request: &Value, field: &str) -> io::Result<()> {
         match foreign::post(self.gateway, method, request) {
-            Ok(response) if response.get(field).is_some() => {}
             Ok(response) if response["message"].as_str().is_some_and(|message| message.starts_with(TIMED_OUT)) => {
                 eprintln!("{method}: {TIMED_OUT}");
             }
-            Ok(response) => return Err(io::Error::other(format!("{method} at {}: {response}", self.gateway))),
+            Ok(response) => return field_of(&response, field, self.gateway, method).map(drop),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => eprintln!("{method}: no answer in time"),
             Err(error) => return Err(error),
         }

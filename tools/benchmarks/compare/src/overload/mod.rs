@@ -20,6 +20,7 @@ use loadgen::descriptors::allow_connections;
 use serde_json::{Value, json};
 
 use crate::grpc::Cluster;
+use crate::heading::heading;
 use crate::programs::{Programs, existing, installed};
 use crate::systems::System;
 use crate::{Common, Without, write_file};
@@ -100,7 +101,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
         measure_all(&cases, common.rounds, |case| measure(case, arguments, &programs, directory.path()));
     let versions: Vec<_> = [programs.raftkv.as_path()].into_iter().chain(programs.etcd.as_deref()).collect();
     let settings = "3 new nodes for each measurement, defaults except etcd's quota of 8 GiB; loopback";
-    let text = crate::heading(common, &versions, directory.path(), settings) + &results::markdown(&cases, &figures);
+    let text = heading(common, &versions, directory.path(), settings) + &results::markdown(&cases, &figures);
     println!("{text}");
     if let Some(out) = &common.environment.out {
         write_file(&out.join("overload.md"), &text)?;

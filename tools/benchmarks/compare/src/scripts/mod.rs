@@ -9,6 +9,7 @@ use clap::Args;
 
 use crate::Common;
 use crate::foreign::{benchmark_rate, rate};
+use crate::heading::heading;
 use crate::leader::{await_healthy, leader_of};
 use crate::page::markdown::table;
 use crate::systems::{Running, System};
@@ -57,7 +58,7 @@ pub fn run(Arguments { common, times }: &Arguments) -> io::Result<()> {
     }
     let versions: Vec<_> = [programs.raftkv.as_path()].into_iter().chain(programs.redis.as_deref()).collect();
     let settings = "3 nodes, defaults; one Redis with appendfsync always; loopback";
-    let heading = crate::heading(common, &versions, directory.path(), settings);
+    let heading = heading(common, &versions, directory.path(), settings);
     let text = format!("{heading}\n{}", table("figure | Redis | raftkv | ratio in the same round", &rows));
     println!("{text}");
     common.environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("scripts.md"), &text))

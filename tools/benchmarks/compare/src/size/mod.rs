@@ -10,6 +10,7 @@ use clap::Args;
 use loadgen::link::Protocol;
 
 use crate::Common;
+use crate::heading::heading;
 use crate::systems::{Running, System};
 use crate::workload::write_each_key;
 
@@ -56,7 +57,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     common.check(&["memory", "deletes", "operations"])?;
     let (programs, directory) = (common.environment.programs()?, common.environment.data_directory()?);
     let directory = &directory.path().canonicalize()?;
-    let mut text = crate::heading(common, &[&programs.raftkv], directory, "loopback; keys of 16 bytes");
+    let mut text = heading(common, &[&programs.raftkv], directory, "loopback; keys of 16 bytes");
     if common.wants("memory") {
         text += &memory::beside_redis(arguments, &programs, directory)?;
     }

@@ -14,10 +14,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use loadgen::ledger::Ledger;
 
+use crate::Environment;
+use crate::heading::facts;
 use crate::machine::disk_bytes;
 use crate::programs::Programs;
 use crate::systems::{Running, free_ports};
-use crate::{Environment, facts};
 
 mod chart;
 mod features;

@@ -15,6 +15,7 @@ use clap::builder::RangedU64ValueParser;
 use clap::{Args, ValueEnum};
 
 use crate::Environment;
+use crate::heading::facts;
 use crate::programs::Programs;
 use crate::table::number;
 use node::MeasuredNode;
@@ -105,7 +106,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     }
     let programs = Programs::find_raftkv(environment.programs.as_deref(), environment.raftkv.clone())?;
     let settings = "one new node for each case; loopback; median (lowest-highest)";
-    let mut rows = Rows(crate::facts(&[&programs.raftkv], &environment.directory, settings));
+    let mut rows = Rows(facts(&[&programs.raftkv], &environment.directory, settings));
     // The figures before a failure may explain it, so the report appears in any case.
     let result = cases.iter().try_for_each(|case| measure(*case, arguments, &programs, pods.as_ref(), &mut rows));
     let text = rows.0.join("\n") + "\n";

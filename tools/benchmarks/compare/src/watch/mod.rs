@@ -14,6 +14,7 @@ use loadgen::descriptors::allow_connections;
 use raftkv_api::Watch;
 use raftkv_client::{Client, ClientSettings};
 
+use crate::heading::heading;
 use crate::leader::leader_of;
 use crate::programs::Programs;
 use crate::systems::{Running, System};
@@ -127,7 +128,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     }
     running.iter().try_for_each(|on| workload::fill(on, &programs))?;
     let versions: Vec<&Path> = [&programs.raftkv].into_iter().chain(&programs.etcd).map(PathBuf::as_path).collect();
-    let mut text = crate::heading(common, &versions, directory.path(), &settings);
+    let mut text = heading(common, &versions, directory.path(), &settings);
     if common.wants("events") {
         text += &events_table(&measure_events(arguments, &running, &programs)?);
     }
