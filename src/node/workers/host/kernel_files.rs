@@ -1,4 +1,4 @@
-//! Reads the files of `/proc` and of the control groups that a node samples periodically.
+//! Reads the files of `/proc` and of the control groups.
 
 use std::fs::File;
 use std::io::{self, Read};

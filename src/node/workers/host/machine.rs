@@ -9,6 +9,7 @@ use raftkv_base::mebibytes;
 use rustix::process::{Resource, Rlimit, getrlimit};
 use rustix::system::uname;
 
+use super::kernel_files::read_text;
 use super::memory;
 
 /// A name and a value.
@@ -46,7 +47,7 @@ const LIMITS: [(&str, Resource); 4] = [
 
 /// `folder`: also describes the file system in which it lies.
 pub fn facts(folder: Option<&Path>) -> Vec<Fact> {
-    let read = |path: &str| fs::read_to_string(path).ok();
+    let read = |path: &str| read_text(path).ok();
     let system = uname();
     let [name, release, version, machine, host] =
         [system.sysname(), system.release(), system.version(), system.machine(), system.nodename()]

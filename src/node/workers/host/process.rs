@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 
+use super::kernel_files::read_text;
 use super::memory::kibibytes;
 
 /// Linux reports times in this unit on all current architectures, whatever the kernel's own tick is.
@@ -27,7 +28,7 @@ pub fn descriptors_max() -> u64 {
 }
 
 pub fn virtual_bytes() -> Option<u64> {
-    kibibytes(&fs::read_to_string("/proc/self/status").ok()?, "VmSize:")
+    kibibytes(&read_text("/proc/self/status").ok()?, "VmSize:")
 }
 
 /// `u64::MAX` stands for no limit.
@@ -39,7 +40,7 @@ pub fn virtual_bytes_max() -> u64 {
 /// when the clock is set.
 pub fn start_time() -> Option<Duration> {
     static START: OnceLock<Option<Duration>> = OnceLock::new();
-    let read = || start_time_in(&fs::read_to_string("/proc/stat").ok()?, &fs::read_to_string("/proc/self/stat").ok()?);
+    let read = || start_time_in(&read_text("/proc/stat").ok()?, &read_text("/proc/self/stat").ok()?);
     *START.get_or_init(read)
 }
 
@@ -53,7 +54,7 @@ fn start_time_in(of_system: &str, of_process: &str) -> Option<Duration> {
 
 /// The received and the sent bytes of IP in the network namespace of this process. Linux does not count them for each process.
 pub fn network_bytes() -> Option<(u64, u64)> {
-    network_bytes_in(&fs::read_to_string("/proc/self/net/netstat").ok()?)
+    network_bytes_in(&read_text("/proc/self/net/netstat").ok()?)
 }
 
 /// Each group of figures has a line of names, and then a line of values.
