@@ -422,6 +422,8 @@ guards! {
     EntryKeysBounded,
     /// A turn applies a bounded number of keys in ranges.
     TurnKeysBounded,
+    /// A series of long entries leaves gaps in which the state can be read.
+    ReadGapInSeries,
     /// The routines that are not applied yet can copy only a bounded amount of values.
     CopiesBounded,
 
@@ -458,7 +460,7 @@ guards! {
     OvertakingKeepAliveSeesLog,
     /// A keep-alive that has waited in the log for a long entry gives its lease a full TTL from its answer on.
     DelayedKeepAliveGetsTtl,
-    /// A keep-alive that has waited for a long entry gets no new TTL while an unapplied entry removes the marks of ended leases.
+    /// A keep-alive that has waited for a long entry gets no new TTL while an unapplied entry removes the mark of its lease.
     DelayedKeepAliveSeesRemoval,
     /// A user's other requests don't use up the rate of its keep-alives.
     KeepAliveRateApart,

@@ -32,7 +32,7 @@ impl Replica {
     ///   out.
     ///
     /// The second limit can interrupt a long entry. The state is then *unsettled* until a later turn has finished that
-    /// entry.
+    /// entry. In a series of such entries, the node also pauses for the readers (`state_machine::read_gap`).
     pub(super) fn apply_committed(&mut self, now: Moment, effects: &mut Effects) {
         if effects.raft.committed.is_empty() && self.state.is_settled() {
             return;
@@ -52,12 +52,12 @@ impl Replica {
         let may_stop = effects.raft.adopted.is_none() && holds(Guard::TurnKeysBounded);
         let mut entries = committed.iter();
         while effects.fatal.is_none() && (!self.state.is_settled() || entries.len() > 0) {
-            if locked.store.hidden_work() >= work_max && may_stop {
+            if (locked.store.hidden_work() >= work_max || self.state.is_in_read_gap(now)) && may_stop {
                 self.cluster.raft_mut().take_back(self.state.last_begun());
                 break;
             }
             if !self.state.is_settled() {
-                if let Some(UnsettledEntry { id, applied, audited }) = self.state.settle_some(&mut locked.store) {
+                if let Some(UnsettledEntry { id, applied, audited }) = self.state.settle_some(now, &mut locked.store) {
                     self.on_applied(now, &locked.store, id, applied, audited, effects);
                 }
                 continue;
@@ -83,7 +83,7 @@ impl Replica {
         let applied = begin_apply(store, entry, if is_awaited { Results::Wanted } else { Results::Unwanted });
         match applied {
             Ok(applied) if store.is_settled() => self.on_applied(now, store, entry.id(), applied, audited, effects),
-            Ok(applied) => self.state.suspend_entry(UnsettledEntry { id: entry.id(), applied, audited }),
+            Ok(applied) => self.state.suspend_entry(now, UnsettledEntry { id: entry.id(), applied, audited }),
             Err(error) => effects.fatal = Some(error),
         }
     }

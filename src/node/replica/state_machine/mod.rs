@@ -2,8 +2,10 @@
 //!
 //! | file | content |
 //! |---|---|
+//! | `read_gap` | lets readers in between the entries of a series of long ones |
 //! | `replay` | hides the keys until a restarted node has caught up |
 
+pub(crate) mod read_gap;
 pub(crate) mod replay;
 
 use std::ops::Deref;
@@ -23,6 +25,7 @@ use crate::access::auditing::AuditedCommands;
 use crate::cluster::ClusterState;
 use crate::cluster::availability::can_confirm_login;
 use crate::effects::Effects;
+use crate::state_machine::read_gap::ReadGaps;
 use crate::state_machine::replay::StartupReplay;
 use crate::tick_plan::TickPlan;
 
@@ -55,6 +58,7 @@ pub struct StateMachine {
     applied_time_ms: u64,
     unsettled: Option<Box<UnsettledEntry>>,
     settled: StateSummary,
+    read_gaps: ReadGaps,
     /// `None`: the node has caught up once since its start.
     replay: Option<StartupReplay>,
 }
@@ -68,6 +72,7 @@ impl StateMachine {
             applied_time_ms: 0,
             unsettled: None,
             settled: StateSummary::default(),
+            read_gaps: ReadGaps::default(),
             replay: Some(replay),
         }
     }
@@ -119,6 +124,12 @@ impl StateMachine {
         self.unsettled.is_none()
     }
 
+    /// Whether the next entry must wait, so that the readers get a settled state.
+    #[inline]
+    pub fn is_in_read_gap(&self, now: Moment) -> bool {
+        now < self.read_gaps.gap_end()
+    }
+
     /// The last entry that is wholly or partly applied.
     pub fn last_begun(&self) -> LogIndex {
         self.unsettled.as_ref().map_or(self.applied, |unsettled| unsettled.id.index)
@@ -131,14 +142,17 @@ impl StateMachine {
     }
 
     /// Keeps the results of a partly applied entry until the store is settled.
-    pub fn suspend_entry(&mut self, entry: UnsettledEntry) {
+    pub fn suspend_entry(&mut self, now: Moment, entry: UnsettledEntry) {
+        self.read_gaps.on_long_entry_begun(now);
         self.unsettled = Some(Box::new(entry));
     }
 
     /// Continues the partly applied entry, and returns the entry once it is complete.
-    pub fn settle_some(&mut self, store: &mut Store) -> Option<UnsettledEntry> {
+    pub fn settle_some(&mut self, now: Moment, store: &mut Store) -> Option<UnsettledEntry> {
         store.settle_some_of(self.unsettled.as_mut().and_then(|entry| entry.applied.results.last_mut()));
-        self.unsettled.take_if(|_| store.is_settled()).map(|entry| *entry)
+        let entry = self.unsettled.take_if(|_| store.is_settled())?;
+        self.read_gaps.on_long_entry_complete(now);
+        Some(*entry)
     }
 
     /// Completes the partly applied entry and drops its results, because the node stops.
@@ -191,7 +205,7 @@ impl StateMachine {
 
     #[inline]
     pub fn plan_ticks(&self, cluster: &ClusterState, now: Moment, plan: &mut TickPlan) {
-        plan.tick_at(self.has_more_to_apply(cluster).then_some(now));
+        plan.tick_at(self.has_more_to_apply(cluster).then(|| now.max(self.read_gaps.gap_end())));
         if self.is_replaying() {
             plan.keep_ticking();
         }

@@ -6,12 +6,11 @@ use raftkv_api::{
     RoutineCondition,
 };
 use raftkv_base::LeaseId;
-use raftkv_base::limits::{
-    HEARTBEAT_INTERVAL, KEPT_GRACE_LEVEL, LOGGED_RENEWALS_LEVEL, MARKED_LEASES_LEVEL, WRITES_MAX,
-};
+use raftkv_base::limits::{HEARTBEAT_INTERVAL, KEPT_GRACE_LEVEL, LOGGED_RENEWALS_LEVEL, MARKED_LEASES_LEVEL};
 
 use super::access::{add_user, ask_as, change, codes};
 use super::expiry::envelopes;
+use super::long_entries::fill;
 use super::*;
 use crate::AccessSettings;
 use crate::limits::TURN_APPLIED_KEYS_MAX;
@@ -248,11 +247,7 @@ const LONG_DELETE_TURNS: u64 = 16;
 const LONG_STEP: Duration = Duration::from_millis(900);
 
 fn fill_for_long_delete(rig: &mut Rig) {
-    let put = |key| Operation::Put { key: format!("k{key}").into(), value: "v".into() };
-    for list in Vec::from_iter((0..LONG_DELETE_TURNS * TURN_APPLIED_KEYS_MAX).map(put)).chunks(WRITES_MAX) {
-        rig.ask(Request::Writes(list.to_vec()));
-        commit_all(rig);
-    }
+    fill(rig, LONG_DELETE_TURNS * TURN_APPLIED_KEYS_MAX);
 }
 
 fn long_delete() -> Request {
@@ -355,6 +350,44 @@ fn a_first_keep_alive_that_waits_for_a_long_entry_counts_from_its_answer() {
 }
 
 #[test]
+fn a_keep_alive_that_waits_for_a_long_entry_gets_its_ttl_while_another_lease_ends() {
+    let mut rig = leader_at(MARKED_LEASES_LEVEL);
+    fill_for_long_delete(&mut rig);
+    let abandoned = LeaseId(8);
+    write(&mut rig, Instruction::Grant { id: abandoned, ttl_ms: TTL_MS }.into());
+    write(&mut rig, Request::Lease(LeaseCommand::Keep(abandoned)));
+    write(&mut rig, grant(TTL_MS));
+    rig.ask(long_delete());
+    rig.ask(KEEP);
+    let keep_alive = rig.replica.view().last;
+    pass_stalled(&mut rig, TTL_MS + 2 * STEP_MS);
+    assert!(rig.replica.view().last > keep_alive, "the leader has proposed the other end");
+    from_majority(&mut rig, Body::AppendAccepted { matched: keep_alive, round: 0 });
+    finish_long_delete(&mut rig);
+    rig.tick();
+    assert_eq!(rig.replica.applied(), keep_alive);
+    rig.tick();
+    assert_eq!(remaining_ms(&mut rig), TTL_MS);
+}
+
+#[test]
+fn a_lease_does_not_end_between_a_long_entry_and_the_keep_alive_that_has_waited_for_it() {
+    let mut rig = leader_with_holder_at(limits::PEER_PROTOCOL_LEVEL);
+    begin_long_delete(&mut rig);
+    // The change of the users sends the keep-alive through the log.
+    rig.ask(Instruction::from(add_user("ann", &[])).into());
+    commit_all(&mut rig);
+    pass_stalled(&mut rig, STEP_MS);
+    let asked = rig.ask(KEEP);
+    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), NO_ANSWER);
+    finish_long_delete(&mut rig);
+    pass_stalled(&mut rig, TTL_MS + STEP_MS);
+    assert_eq!(codes(&commit_all(&mut rig)), OK);
+    rig.tick();
+    assert_eq!(remaining_ms(&mut rig), TTL_MS);
+}
+
+#[test]
 fn the_removal_of_a_mark_gets_the_first_capacity_of_a_full_log() {
     let mut rig = leader_with_holder();
     let large = Request::Write(Operation::Put { key: "k".into(), value: vec![0; 1 << 20].into() });
@@ -444,6 +477,22 @@ fn a_write_reads_the_exact_time_of_a_lease_and_does_not_lengthen_it() {
         let answer = replies(&commit_all(&mut rig))[0].1.result.clone();
         assert!(matches!(&answer, Ok(Outcome::Routine(result)) if result.returned.has_held()), "{answer:?}");
     }
+    assert_eq!(remaining_ms(&mut rig), TTL_MS - 500);
+}
+
+#[test]
+fn a_write_that_reads_the_time_of_a_lease_behind_a_long_entry_does_not_lengthen_it() {
+    let mut rig = leader_with_holder_at(LOGGED_RENEWALS_LEVEL);
+    write(&mut rig, Action::put_expiring("held", "v", Lifetime::Lease(LEASE)).into_request(Vec::new()));
+    begin_long_delete(&mut rig);
+    pass_stalled(&mut rig, STEP_MS);
+    let asked = rig.ask(KEEP);
+    assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), OK);
+    let left = RoutineCondition::Ttl { key: "held".into(), how: Comparison::Greater, ms: Some(0) };
+    let timed_write = Instruction::when(vec![left], vec![Instruction::Delete("other".into())]);
+    assert_eq!(envelopes(rig.ask(timed_write.into())).len(), 2, "the renewal precedes the write");
+    assert!(rig.replica.runs_long_command(rig.now));
+    pass_stalled(&mut rig, 500);
     assert_eq!(remaining_ms(&mut rig), TTL_MS - 500);
 }
 

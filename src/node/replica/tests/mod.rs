@@ -10,6 +10,7 @@ mod images;
 mod installing;
 mod keep_alives;
 mod leases;
+mod long_entries;
 mod lost_history;
 mod members;
 mod memory;

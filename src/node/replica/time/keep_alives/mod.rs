@@ -22,6 +22,7 @@
 //! `apply` knows only the log. So before a write such as Redis's `EXPIRE GT`, the leader logs the last renewal of each lease whose
 //! remaining time that write reads: see `timed_keys`.
 
+mod delayed;
 mod ends;
 pub(crate) mod timed_keys;
 
@@ -38,6 +39,7 @@ use raftkv_interthread::lease_ends::KnownEnds;
 use raftkv_kv::{LeaseHead, TransactionError, View};
 use raftkv_raft::ProposeRefused;
 
+use self::delayed::DelayedKeepAlives;
 use self::ends::{EndTable, is_marked};
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
@@ -78,10 +80,7 @@ pub struct KeepAlives {
     noted_ms: u64,
     /// A removal of marks could not be proposed yet. The leader tries again in each turn, before the clients' writes.
     owes_removal: bool,
-    /// The end of the log at the last tick of a long entry. The keep-alives up to there have waited for that entry.
-    delayed_until: LogIndex,
-    /// The newest entry that removes the marks of ended leases.
-    last_removal: LogIndex,
+    delayed: DelayedKeepAlives,
 }
 
 impl KeepAlives {
@@ -177,7 +176,7 @@ impl KeepAlives {
 
     /// Proposes the renewals that the log lacks for the leases of `keys`.
     pub fn log_renewals(
-        &self,
+        &mut self,
         keys: &[&Bytes],
         cluster: &mut ClusterState,
         state: &StateMachine,
@@ -190,7 +189,8 @@ impl KeepAlives {
         }
         for renewals in self.unlogged_renewals(keys, state).chunks(EXPIRED_KEYS_MAX) {
             let note = as_command(Instruction::NoteRenewals(renewals.to_vec()));
-            time.propose_with_timestamp(cluster, state, now, note, effects)?;
+            let proposed = time.propose_with_timestamp(cluster, state, now, note, effects)?;
+            self.delayed.on_renewals_proposed(proposed.index, renewals);
         }
         Ok(())
     }
@@ -225,7 +225,7 @@ impl KeepAlives {
         }
         let may_propose = self.is_renewing(cluster, state) && time.may_timestamp(cluster, state);
         if !state.is_settled() {
-            self.delayed_until = cluster.raft().view().last;
+            self.delayed.on_unfinished_entry(cluster.raft().view().last);
         }
         self.owes_removal = may_propose && !state.is_settled();
         if !may_propose || !state.is_settled() {
@@ -237,26 +237,23 @@ impl KeepAlives {
     }
 
     /// Enters the keep-alives that were applied since the last call into the table. Later entries have no earlier timestamps.
-    ///
-    /// A holder sends its next keep-alive only after the answer. So a keep-alive that has waited for a long entry counts from now,
-    /// unless a removal of marks is unapplied. That entry may end any lease, and the leader must confirm no further keep-alive of such a lease.
+    /// A keep-alive that has waited for a long entry counts from `now_ms`: see `delayed`.
     fn note_logged_keep_alives(&mut self, state: &StateMachine, now_ms: u64) {
         if self.noted == state.applied() {
             return;
         }
-        let were_delayed = self.noted < self.delayed_until && holds(Guard::DelayedKeepAliveGetsTtl);
-        let may_renew =
-            were_delayed && (self.last_removal <= state.applied() || !holds(Guard::DelayedKeepAliveSeesRemoval));
+        let were_delayed = self.delayed.may_follow(self.noted);
         for lease in state.store().view().leases_marked_since(self.noted_ms) {
             // The last call may have seen a mark with the time `noted_ms` already.
             let is_new = !self.ends.contains(lease.id) || lease.deadline_ms > lease.deadline_from(self.noted_ms);
             self.ends.on_marked(lease);
-            if may_renew && is_new {
+            if were_delayed && is_new && self.delayed.may_renew(lease, state.applied()) {
                 self.ends.renew(lease, now_ms);
             }
         }
         self.noted = state.applied();
         self.noted_ms = state.applied_time_ms();
+        self.delayed.forget_until(self.noted);
     }
 
     fn propose_removals(
@@ -267,20 +264,23 @@ impl KeepAlives {
         now: Moment,
         effects: &mut Effects,
     ) -> bool {
-        let (mut has_proposed, now_ms) = (false, time.advance(now));
+        let now_ms = time.advance(now);
+        // An unapplied keep-alive has a timestamp of at least `noted_ms`. It may still renew a lease that ends later.
+        let ended_by_ms = if self.delayed.may_follow(self.noted) { self.noted_ms.min(now_ms) } else { now_ms };
+        let mut has_proposed = false;
         for _ in 0..TICK_REMOVALS_MAX {
-            let ended = Vec::from_iter(self.ends.ended(now_ms).take(EXPIRED_KEYS_MAX));
+            let ended = Vec::from_iter(self.ends.ended(ended_by_ms).take(EXPIRED_KEYS_MAX));
             if ended.is_empty() {
                 break;
             }
             let marked = only_marked(state.store().view(), &ended);
             if !marked.is_empty() {
-                let removal = as_command(Instruction::RemoveMarks(marked));
+                let removal = as_command(Instruction::RemoveMarks(marked.clone()));
                 let Ok(proposed) = time.propose_with_timestamp(cluster, state, now, removal, effects) else {
                     self.owes_removal = true;
                     break;
                 };
-                self.last_removal = proposed.index;
+                self.delayed.on_removal_proposed(proposed.index, &marked);
                 has_proposed = true;
             }
             ended.into_iter().for_each(|id| self.ends.remove(id));
