@@ -107,6 +107,7 @@ faults! {
     ExpiryAfterUpgrade "lifetime or watch refused until an upgrade",
     LeaseKept "client's lease kept alive",
     KeptWithoutEntry "client's lease kept alive without an entry",
+    KeptBesideLongEntry "client's lease kept alive between the slices of an entry",
     RefusedWithoutEntry "keep-alive of an ended lease refused without an entry",
     MarkRemoved "mark of a lease removed after its last keep-alive",
     MarksInherited "marks of leases removed by a new leader",

@@ -13,9 +13,13 @@ use raftkv_base::guard;
 use raftkv_base::guard::Guard;
 
 use super::checkers::Violation;
+use super::drills::Drill;
+use super::features::Feature;
 use super::plan::Load;
 use super::runs;
+use super::shrink::Cuts;
 use super::trace::Readers;
+use super::world::World;
 
 const TABLE: &str = include_str!("../MUTANTS.md");
 /// Distance from one starting seed to the next.
@@ -120,14 +124,17 @@ fn is_ours(guard: Guard) -> bool {
 }
 
 fn catch(wanted: &Wanted, guard: Guard, from: u64) -> Caught {
-    let end = from + wanted.seeds;
-    let first = |from: u64, asserting: bool| {
+    let seeds = || (from..).take(SEEDS_APART as usize).filter(|seed| may_notice(guard, wanted, *seed));
+    let first = |first_seed: u64, asserting: bool| {
         guard::assert_nothing(!asserting);
-        let caught = (from..end).find_map(|seed| Some((seed, violation_without(guard, wanted, seed)?)));
+        let mut rest = seeds().take(wanted.seeds as usize).skip_while(|seed| *seed < first_seed);
+        let caught = rest.find_map(|seed| Some((seed, violation_without(guard, wanted, seed)?)));
         guard::assert_nothing(false);
         caught
     };
-    let after = |caught: &Option<(u64, Violation)>| caught.as_ref().map(|(seed, _)| seed - from + 1);
+    let after = |caught: &Option<(u64, Violation)>| {
+        caught.as_ref().map(|(last, _)| seeds().take_while(|seed| seed <= last).count() as u64)
+    };
     let caught = first(from, wanted.asserting);
     // A seed that passes while the nodes check their assertions also passes without them. A violation that is noticed
     // from outside is noticed in both cases.
@@ -143,6 +150,23 @@ fn catch(wanted: &Wanted, guard: Guard, from: u64) -> Caught {
         format!("{}: {what}\n    to repeat it: tools/sim --seed {seed}{option} --guard {guard:?}", violation.property)
     });
     Caught { after: after(&caught), after_without, by }
+}
+
+/// Some guards act only in a rare kind of plan. The search for them neither runs nor counts the other seeds.
+fn may_notice(guard: Guard, wanted: &Wanted, seed: u64) -> bool {
+    let plan = World::new(seed, load_for(guard, wanted), Readers::None, &Cuts::default()).plan;
+    match guard {
+        Guard::SuccessorDialed => plan.rejoins.is_some() && plan.has(Feature::TwoProcesses),
+        Guard::RejoinerVotes | Guard::RejoinerAwaitsChange => plan.rejoins.is_some(),
+        Guard::KeepAliveRateApart => plan.has(Feature::RateLimits),
+        Guard::PollsWokenByInstall => plan.has(Feature::Watches),
+        Guard::ReadGapInSeries
+        | Guard::KeepAliveBesideLongEntry
+        | Guard::OvertakingKeepAliveSeesLog
+        | Guard::DelayedKeepAliveGetsTtl
+        | Guard::DelayedKeepAliveSeesRemoval => plan.drill == Some(Drill::LongEntry),
+        _ => true,
+    }
 }
 
 fn load_for(guard: Guard, wanted: &Wanted) -> Load {

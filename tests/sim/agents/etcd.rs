@@ -15,7 +15,7 @@ use super::super::faults::Fault;
 use super::super::plan::MILLI;
 use super::super::trace::Kind;
 use super::super::world::{Event, Time, World};
-use super::{FIRST_AGENT, WAIT_MAX};
+use super::FIRST_AGENT;
 
 /// The agents from this number on are of this kind.
 pub const FIRST_ETCD_AGENT: usize = 50;
@@ -176,7 +176,7 @@ impl EtcdAgent {
         world.send_to_server(conn, Parcel::Bytes(asked.in_http().into()));
         self.asked = Some((asked, world.checks.linear.floor()));
         self.asked_at = world.now;
-        self.sleep(world, WAIT_MAX);
+        self.sleep(world, world.plan.agent_timeout);
     }
 
     /// A small answer comes in one parcel.

@@ -1,4 +1,5 @@
-//! An agent that fills the store with many keys, leaves it full for a while, and then deletes them at once.
+//! An agent that fills the store with many keys, leaves it full for a while, and then deletes them at once. In the drill about
+//! long entries, the drill chooses the moment of the delete.
 //!
 //! After the faults, it takes the next step for a store that is reported as full: it deletes its keys, and compacts the history.
 
@@ -10,6 +11,7 @@ use super::{Behaviour, Call};
 use crate::checkers::bulk::{BULK_PREFIX, BulkEffect};
 use crate::checkers::model::Answer;
 use crate::checkers::{Verdict, Violation};
+use crate::drills::{Drill, long_entries};
 use crate::features::Feature;
 use crate::node::Node;
 use crate::plan::{MILLI, SECOND};
@@ -39,6 +41,19 @@ fn puts(first: usize, count: usize, value: Bytes) -> Request {
     (first..first + count).map(put).fold(Transaction::new(), Transaction::then).into()
 }
 
+fn small_keys_wanted(world: &World) -> usize {
+    if world.plan.drill == Some(Drill::LongEntry) { long_entries::DELETED_KEYS } else { SMALL_KEYS }
+}
+
+/// In its drill, the filler fills the store between the rounds, and deletes its keys once in each round.
+fn has_work_in_drill(world: &World) -> bool {
+    let keys = world.checks.bulk.key_count();
+    match &world.course.long_entry {
+        Some(round) => round.is_delete_due && keys > 0,
+        None => keys < small_keys_wanted(world),
+    }
+}
+
 fn is_store_reported_full(world: &mut World) -> bool {
     use ProblemKind::{DataNearLimit, HistoryNearLimit, MemoryNearlyFull, NoSpace};
     let mut problems =
@@ -64,7 +79,7 @@ impl Behaviour for Filler {
             return Instruction::Compact(world.checks.model.revision()).into();
         }
         let may_fill = world.faults_are_on && self.refusals < REFUSALS_MAX;
-        if may_fill && plan.has(Feature::LargeDeletes) && keys < SMALL_KEYS {
+        if may_fill && plan.has(Feature::LargeDeletes) && keys < small_keys_wanted(world) {
             return puts(keys, SMALL_KEYS_AT_ONCE, Bytes::new());
         }
         if may_fill && plan.features.has_any(&[Feature::FullStore, Feature::EtcdQuota]) {
@@ -88,7 +103,9 @@ impl Behaviour for Filler {
     }
 
     fn has_work(&self, world: &mut World) -> bool {
-        if world.faults_are_on {
+        if world.faults_are_on && world.plan.drill == Some(Drill::LongEntry) {
+            has_work_in_drill(world)
+        } else if world.faults_are_on {
             world.has_its_users()
         } else {
             is_store_reported_full(world) || have_all_lost_history(world)

@@ -10,6 +10,7 @@ mod counter;
 mod etcd;
 mod filler;
 mod holder;
+mod long_entry_client;
 mod scripter;
 mod steady_holder;
 mod tenant;
@@ -29,6 +30,7 @@ use self::counter::Counter;
 pub use self::etcd::{ETCD_PREFIX, EtcdAgent, FIRST_ETCD_AGENT};
 use self::filler::Filler;
 use self::holder::Holder;
+use self::long_entry_client::LongEntryClient;
 use self::scripter::Scripter;
 use self::steady_holder::SteadyHolder;
 use self::tenant::Tenant;
@@ -41,18 +43,15 @@ use super::checkers::model::Answer;
 use super::checkers::transactions::TAG_PREFIX;
 use super::checkers::{Verdict, Violation, ensure};
 use super::client::{Parcel, is_about_cluster};
+use super::drills::Drill;
 use super::faults::Fault;
 use super::features::Feature;
-use super::plan::{MILLI, SECOND};
+use super::plan::MILLI;
 use super::trace::Kind;
 use super::world::{Event, Time, World};
 
 /// The client number of the first agent. All other owners of connections have lower numbers.
 pub const FIRST_AGENT: usize = 100;
-/// An agent leaves a node whose answer is this late.
-const WAIT_MAX: Time = SECOND;
-/// An agent without work looks again after this time.
-const IDLE_PAUSE: Time = 250 * MILLI;
 /// In a run with users, most agents have the certificate of this user. It has all rights, but may have a rate limit.
 const AGENTS_USER: &str = "shop";
 
@@ -161,7 +160,7 @@ impl Agent {
 
     fn ask(&mut self, world: &mut World) {
         if !self.behaviour.has_work(world) {
-            return self.sleep(world, IDLE_PAUSE);
+            return self.sleep(world, world.plan.agent_idle_pause);
         }
         let (conn, request) = (self.connect(world), self.behaviour.request(world));
         let (who, node) = (self.who, world.conns[conn as usize].at + 1);
@@ -172,7 +171,7 @@ impl Agent {
         raftkv_wire::encode_request(self.wake, &request, ReadBy::Any.if_not_leading(&request), &mut out);
         world.send_to_server(conn, Parcel::Bytes(out.freeze()));
         let wait = if let Request::Changes(poll) = &request { poll.wait.as_nanos() as Time } else { 0 };
-        self.sleep(world, wait + WAIT_MAX);
+        self.sleep(world, wait + world.plan.agent_timeout);
         self.call = Some(Call {
             request,
             conn,
@@ -262,7 +261,14 @@ impl Call {
     /// No entry explains `answer`. That is a `violation`, unless the request is a keep-alive that needs no entry.
     fn check_without_entry(&self, world: &mut World, answer: &Answer, violation: Violation) -> Verdict {
         let Request::Lease(LeaseCommand::Keep(id)) = self.request else { return Err(violation) };
-        let revision = world.checks.keep_alives.explain(id, self.committed, answer).ok_or(violation)?;
+        let history = &world.checks.keep_alives;
+        let Some(revision) = history.explain(id, self.committed, answer) else {
+            if !history.has_overtaken_long_entry(id, self.committed, self.sent_at, answer) {
+                return Err(violation);
+            }
+            world.tally.count(Fault::KeptBesideLongEntry);
+            return Ok(());
+        };
         world.tally.count(if answer.is_ok() { Fault::KeptWithoutEntry } else { Fault::RefusedWithoutEntry });
         world.checks.linear.on_answer(self.floor, revision, false)
     }
@@ -319,6 +325,9 @@ impl World {
         }
         if self.plan.has(Feature::Backups) {
             self.add_agents([Backup::default()]);
+        }
+        if self.plan.drill == Some(Drill::LongEntry) {
+            self.add_agents([(); 3].map(|()| LongEntryClient::default()));
         }
     }
 

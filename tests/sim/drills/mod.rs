@@ -23,9 +23,12 @@
 //!   node that lags. Finds a node that forgets that it may have promised more.
 //! - `Laggard`: the others drop the log that a node needs. It gets a snapshot, and is disturbed meanwhile (see `laggard`).
 //!   Finds a snapshot that is installed in part, or mixed from two.
+//! - `LongEntry`: a delete takes longer than the TTL of a client's lease (see `long_entries`). Finds a live holder that loses its
+//!   lease, a keep-alive that succeeds after the end of its lease, and a read that starves.
 
 mod laggard;
 mod leases;
+pub mod long_entries;
 
 use raftkv_base::{Role, Term};
 
@@ -49,10 +52,11 @@ pub enum Drill {
     BlindPair,
     Lease,
     Laggard,
+    LongEntry,
 }
 
 impl Drill {
-    pub const ALL: [Drill; 7] = [
+    pub const ALL: [Drill; 8] = [
         Drill::DoubleVote,
         Drill::FigureEight,
         Drill::LateForward,
@@ -60,6 +64,7 @@ impl Drill {
         Drill::BlindPair,
         Drill::Lease,
         Drill::Laggard,
+        Drill::LongEntry,
     ];
 
     /// Number of nodes in this drill.
@@ -83,6 +88,8 @@ pub struct Course {
     pub nobody_writes: bool,
     /// The kind of round, in a drill about leases.
     lease_round: Option<leases::Round>,
+    /// The current round, in the drill about long entries.
+    pub long_entry: Option<long_entries::LongEntryRound>,
 }
 
 impl Course {
@@ -130,6 +137,7 @@ impl World {
             (Drill::Laggard, 1) => self.let_laggard_in(),
             (Drill::Laggard, 3) => self.disturb_laggard(),
             (Drill::Laggard, 4) => self.carry_out(),
+            (Drill::LongEntry, stage) => self.go_on_with_long_entry(stage),
             _ => self.end_round(),
         }
     }
@@ -161,6 +169,7 @@ impl World {
             self.send_held(from, to);
         }
         self.course.nobody_writes = false;
+        self.course.long_entry = None;
         let rest = self.random.within(self.election(), 3 * self.election());
         self.stage_in(0, rest);
     }
@@ -218,6 +227,7 @@ impl World {
                 self.course.cast = [&[leader][..], &others].concat();
                 self.begin_with_lease();
             }
+            Drill::LongEntry => self.begin_long_entry_round(),
         }
     }
 

@@ -65,6 +65,10 @@ impl World {
         if !is_settled && self.checks.bulk.is_delete(replica.applied().next()) {
             self.tally.count(Fault::DeletedInSlices);
         }
+        if !is_settled && view.role == Role::Leader {
+            let revision = self.checks.revision_after(replica.applied());
+            self.checks.keep_alives.on_unfinished_entry(self.now, revision);
+        }
         running.seen = Seen { role: view.role, term: view.term, commit: view.commit, applied };
         let is_elected = view.role == Role::Leader && (seen.role, seen.term) != (Role::Leader, view.term);
         if is_elected {
@@ -129,6 +133,8 @@ impl World {
         }
         if is_settled {
             self.observe_memory(at)?;
+        } else {
+            self.on_drill_slice(at)?;
         }
         self.check_lease(at)?;
         if is_elected {

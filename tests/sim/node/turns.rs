@@ -164,7 +164,8 @@ impl World {
             None => {}
         }
         let (persist, dies_voting) = (self.plan.delays.persist, self.plan.dies_voting);
-        let slow_fsync = self.slow_election.as_ref().map_or(0, |election| election.fsync_of(at));
+        let slow_fsync =
+            self.slow_election.as_ref().map_or(self.fsync_delay_in_drill(), |election| election.fsync_of(at));
         let Some((actors, mut exits)) = self.turn(at, Actor::Wal) else { return Ok(()) };
         let mut events = Vec::new();
         take_due(&mut exits.channels.wal, now, exits.random, &mut events, usize::MAX);
@@ -287,8 +288,10 @@ impl World {
         if events.is_empty() && !is_time {
             return;
         }
-        let until = disk_due + work.draw(exits.random);
         let mut event = events.pop();
+        // A notice of a trim needs no disk. Each tick may send one, so with the time of a task they would queue up without end.
+        let is_notice = matches!(event, Some(BackgroundEvent::HistoryTrimmed { .. }));
+        let until = if is_notice { now } else { disk_due + work.draw(exits.random) };
         let mut is_spoiled = false;
         if let Some(BackgroundEvent::WriteSnapshot(state)) = &mut event
             && spoils

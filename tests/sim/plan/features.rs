@@ -74,6 +74,10 @@ impl Plan {
             Some(Drill::Laggard) => {
                 drawn.only(|feature| matches!(feature, Transactions | Routines | KeptLeases | Locks | Watches))
             }
+            Some(Drill::LongEntry) => {
+                let others = drawn.only(|feature| matches!(feature, KeptLeases | Locks | Watches | Backups));
+                Features::of(others.iter().chain([Transactions, LargeDeletes]))
+            }
             Some(_) => drawn.only(|feature| matches!(feature, Transactions | MixedVersions)),
         }
     }

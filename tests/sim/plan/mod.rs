@@ -249,6 +249,10 @@ pub struct Plan {
     pub think: Delay,
     pub value_bytes_max: usize,
     pub client_timeout: Time,
+    /// An agent leaves a node whose answer is this late.
+    pub agent_timeout: Time,
+    /// An agent without work looks again after this time.
+    pub agent_idle_pause: Time,
     pub heartbeat: Duration,
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,

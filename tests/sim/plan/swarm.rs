@@ -39,6 +39,8 @@ impl Plan {
             think: Delay { low: think_mean / 2, high: think_mean * 3 / 2, tail_rate: 0, tail_high: 0 },
             value_bytes_max: [40, 200, 2000][random.index(3)],
             client_timeout: random.within(500, 4000) * MILLI,
+            agent_timeout: SECOND,
+            agent_idle_pause: 250 * MILLI,
             heartbeat: Duration::from_millis(heartbeat_ms),
             election_timeout_min: Duration::from_millis(election_ms),
             election_timeout_max: Duration::from_millis(election_max_ms),
@@ -84,7 +86,7 @@ impl Plan {
     /// The plan of a drill has no other faults that could disturb it, and its clients ask all the time.
     pub(super) fn for_drill(self, drill: Drill) -> Plan {
         let ms = Duration::from_millis;
-        Plan {
+        let plan = Plan {
             nodes: drill.nodes(),
             clients: 8,
             // In most drills, writes wait for a long time, so clients send fewer of them. The search for a linearizable
@@ -113,16 +115,31 @@ impl Plan {
             damages: if matches!(drill, Drill::BlindPair | Drill::Lease) { Damages::Many } else { Damages::None },
             drill: Some(drill),
             ..self
+        };
+        match drill {
+            Drill::Lease => plan.for_leases(),
+            Drill::LongEntry => plan.for_long_entries(),
+            _ => plan,
         }
-        .for_leases(drill)
+    }
+
+    /// Only the long entry may delay a keep-alive, so the net thread never stalls, and the log refuses no write. The agents follow the
+    /// drill's steps closely, and wait for the end of that entry.
+    fn for_long_entries(self) -> Plan {
+        Plan {
+            clients: 3,
+            pipelined_max: 2,
+            agent_timeout: self.client_timeout,
+            agent_idle_pause: 10 * MILLI,
+            uncommitted_bytes_max: 1024 * 1024,
+            read_stands: Delay { tail_rate: 0, ..self.read_stands },
+            ..self
+        }
     }
 
     /// In drills about leases, the leader must not step down before its lease has run out. The other nodes must wait
     /// for nothing but their promise. Some clients always read from the node that holds, or held, the lease.
-    fn for_leases(self, drill: Drill) -> Plan {
-        if drill != Drill::Lease {
-            return self;
-        }
+    fn for_leases(self) -> Plan {
         let ms = Duration::from_millis;
         Plan {
             election_timeout_min: ms(150),
