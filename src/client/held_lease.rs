@@ -1,4 +1,4 @@
-//! A lease with a thread that keeps it alive. The thread has a connection of its own.
+//! A lease with a thread that keeps it alive. The keep-alives have a connection of their own.
 //!
 //! The *holder* is the program that owns the lease. The holder must never rely on a lease that has expired in the
 //! cluster. The cluster starts the time to live (TTL) at some moment after the holder has sent the request. The
@@ -127,6 +127,9 @@ fn with_expiry<T>(ttl: Duration, call: impl FnOnce() -> Result<T, Error>) -> Res
 /// The keep-alive thread. It runs until the lease is lost.
 fn keep_alive(mut client: Client, id: LeaseId, ttl: Duration, validity: &LeaseValidity) {
     let time_left_at_keep_alive = without_drift(ttl) - ttl / KEEP_ALIVES_PER_TTL;
+    // A read waits for the cluster's long requests, and its timeout closes the connection. The login of a new connection waits for
+    // them too. So the keep-alives must not share a connection with the reads of the required key.
+    let mut reader = client.sibling(client.settings().clone());
     loop {
         let pause = validity.time_left().saturating_sub(time_left_at_keep_alive).max(RETRY_PAUSE);
         if validity.wait_lost(pause) {
@@ -136,7 +139,7 @@ fn keep_alive(mut client: Client, id: LeaseId, ttl: Duration, validity: &LeaseVa
             Ok((_, until)) => {
                 validity.extend(until);
                 // If this read fails, the thread checks the key again after the next keep-alive.
-                let _ = validity.check_key(&mut client);
+                let _ = validity.check_key(&mut reader);
             }
             Err(error) if error.is(ErrorCode::LeaseExpired) => validity.lose(),
             Err(_) => client.leave_node(),

@@ -17,6 +17,7 @@ use raftkv_base::{LogIndex, NodeId, Revision, Role, Term};
 
 use super::*;
 
+mod held_leases;
 mod images;
 mod race;
 mod script_writer;
