@@ -110,7 +110,9 @@ impl LeaderPlacement {
             effects.net.push(ToNet::Tell { to: Some(*peer), note: PeerNote::FitnessReport(Box::new(report)) });
         }
         self.policy.observe_leader(now, view.term, view.leader);
-        let successor = self.choose_successor(cluster, now, &fitness, &voters);
+        // A successor would have to apply the long entries first, and could answer no keep-alive until then.
+        let successor =
+            if state.has_long_entries(now) { None } else { self.choose_successor(cluster, now, &fitness, &voters) };
         self.earlier_commit = view.commit;
         successor
     }

@@ -130,6 +130,11 @@ impl StateMachine {
         now < self.read_gaps.gap_end()
     }
 
+    /// Whether a long entry is partly applied, or has ended so recently that the next one may follow.
+    pub fn has_long_entries(&self, now: Moment) -> bool {
+        !self.is_settled() || self.read_gaps.is_in_series(now)
+    }
+
     /// The last entry that is wholly or partly applied.
     pub fn last_begun(&self) -> LogIndex {
         self.unsettled.as_ref().map_or(self.applied, |unsettled| unsettled.id.index)

@@ -32,8 +32,12 @@ impl ReadGaps {
         self.gap_end
     }
 
+    pub fn is_in_series(&self, now: Moment) -> bool {
+        now < self.series_until
+    }
+
     pub fn on_long_entry_begun(&mut self, now: Moment) {
-        self.entry_began_at = (now < self.series_until).then_some(now);
+        self.entry_began_at = self.is_in_series(now).then_some(now);
     }
 
     pub fn on_long_entry_complete(&mut self, now: Moment) {

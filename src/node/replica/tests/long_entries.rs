@@ -17,7 +17,7 @@ pub(super) fn fill(rig: &mut Rig, keys: u64) {
 }
 
 /// A leader that has committed `count` comparisons, and a put behind them. No comparison ends exactly with a turn.
-fn leader_with_comparisons(count: usize) -> Rig {
+pub(super) fn leader_with_comparisons(count: usize) -> Rig {
     let mut rig = leader_at(PEER_PROTOCOL_LEVEL);
     fill(&mut rig, 4 * TURN_APPLIED_KEYS_MAX + 100);
     commit_comparisons(&mut rig, count);
@@ -40,7 +40,7 @@ fn commit_comparisons(rig: &mut Rig, count: usize) {
 }
 
 /// Runs turns of this length until the state can be read. Returns the number of entries that still wait.
-fn run_until_readable(rig: &mut Rig, turn: Duration) -> u64 {
+pub(super) fn run_until_readable(rig: &mut Rig, turn: Duration) -> u64 {
     while rig.replica.runs_long_command(rig.now) {
         rig.now = rig.now + turn;
         rig.tick();

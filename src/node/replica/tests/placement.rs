@@ -3,6 +3,7 @@
 use raftkv_api::fitness::{Fitness, FitnessReport};
 use raftkv_api::incident::PeerNote;
 
+use super::long_entries::{leader_with_comparisons, run_until_readable};
 use super::*;
 
 fn leader() -> Rig {
@@ -39,6 +40,18 @@ fn only_a_ready_member_gets_the_lead_and_a_failed_attempt_is_not_repeated_at_onc
     assert!(hands_over(&mut rig, true, Term::ZERO));
     assert!(!hands_over(&mut rig, true, Term::ZERO));
     assert_eq!(rig.replica.view().leader, Some(node(1)));
+}
+
+#[test]
+fn a_leader_hands_over_only_after_its_long_entries() {
+    let mut rig = leader_with_comparisons(100);
+    rig.replica = rig.replica.placing_leader(0);
+    assert!(!hands_over(&mut rig, true, Term::ZERO));
+    while run_until_readable(&mut rig, Duration::ZERO) > 0 {
+        rig.now = rig.now + Duration::from_millis(1);
+        commit(&mut rig);
+    }
+    assert!(hands_over(&mut rig, true, Term::ZERO));
 }
 
 #[test]
