@@ -129,7 +129,7 @@ impl Asked {
                 )
             }
         };
-        (is_right && revision > Revision::ZERO && revision <= model.revision()).then_some(has_written)
+        (is_right && revision <= model.revision()).then_some(has_written)
     }
 }
 
@@ -213,6 +213,9 @@ impl EtcdAgent {
         world.answered += 1;
         world.tally.count(Fault::EtcdAnswerChecked);
         let revision = Revision(number(&answer["header"]["revision"]));
+        // A full disk refuses the write that moves a new store to revision 1, and the node must still answer reads.
+        let may_lack_revision = world.checks.refusals.has_full_disk(self.asked_at);
+        ensure("etcd's clients see no revision 0", revision > Revision::ZERO || may_lack_revision, told)?;
         let has_written = asked.check(&answer, revision, &world.checks.model);
         ensure("etcd's answers show the state of their revision", has_written.is_some(), told)?;
         world.checks.linear.on_answer(floor, revision, has_written == Some(true))
