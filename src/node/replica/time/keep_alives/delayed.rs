@@ -1,7 +1,7 @@
 //! Tells which keep-alives have waited in the log for a long entry.
 //!
 //! A holder sends its next keep-alive only after the answer. So the leader renews the lease when it has applied such a keep-alive.
-//! It finds these leases by their new marks, but two kinds of its own entries make that search unsafe:
+//! The leader finds these leases by their new marks. A new mark allows no renewal in two cases:
 //!
 //! - A removal of the mark may follow in the log, and end the lease. The leader must then confirm no further keep-alive.
 //! - A logged renewal moves the mark too. If it counted as a keep-alive, other clients' writes could keep a dead holder's lease alive.
