@@ -138,8 +138,11 @@ fn keep_alive(mut client: Client, id: LeaseId, ttl: Duration, validity: &LeaseVa
         match with_expiry(ttl, || client.keep_lease(id)) {
             Ok((_, until)) => {
                 validity.extend(until);
-                // If this read fails, the thread checks the key again after the next keep-alive.
-                let _ = validity.check_key(&mut reader);
+                // A node at its limit of connections refuses the reader for ever, and a deleted key would go unnoticed.
+                // After any other failure, the thread checks the key again after the next keep-alive.
+                if validity.check_key(&mut reader).is_err_and(|error| error.is(ErrorCode::Busy)) {
+                    let _ = validity.check_key(&mut client);
+                }
             }
             Err(error) if error.is(ErrorCode::LeaseExpired) => validity.lose(),
             Err(_) => client.leave_node(),
