@@ -11,6 +11,7 @@
 //! | a new member has too little memory | give it as much as the others have |
 //! | a new member would be one voter too many | remove it |
 //! | a member that a late request has added is down | start it |
+//! | an empty node refuses the leader, which its options don't name | start it with the present voters as peers |
 //! | a node is no member | stop it |
 //! | a store is full | `agents::filler` deletes keys and compacts |
 //!
@@ -38,6 +39,7 @@ enum NextStep {
     BringDirectoryBack,
     Upgrade,
     GiveMemory,
+    NamePeers,
     Remove,
     Start,
     Stop,
@@ -78,8 +80,18 @@ impl World {
             ProblemKind::Uncounted if self.is_seat_kept(at) => Some(NextStep::BringDirectoryBack),
             ProblemKind::Uncounted => Some(NextStep::Replace),
             ProblemKind::JoinBlocked => self.step_for_new_member(at),
+            ProblemKind::NoLeader if self.lacks_leader_in_options(at) => Some(NextStep::NamePeers),
             _ => None,
         }
+    }
+
+    /// Without a log and without `--join`, a node can't tell a later member from a node of another cluster.
+    fn lacks_leader_in_options(&mut self, at: usize) -> bool {
+        let Some(leader) = (0..self.plan.nodes).find(|other| self.nodes[*other].leads()) else { return false };
+        let leader = self.nodes[leader].id;
+        let relies_on_options = !self.nodes[at].joins && self.checks.shadows[at].queued.is_empty();
+        relies_on_options
+            && self.nodes[at].running().is_some_and(|running| running.replica().peer_address(leader).is_none())
     }
 
     /// Whether the node tells its operator to wait.
@@ -122,6 +134,11 @@ impl World {
             NextStep::GiveMemory => {
                 let limit_bytes = self.largest_memory_bytes();
                 self.nodes[at].memory.change(|figures| figures.limit_bytes = limit_bytes);
+            }
+            // Each start takes the present voters into the options.
+            NextStep::NamePeers => {
+                self.kill(at);
+                self.restart_after(at, MILLI, SECOND);
             }
             NextStep::Start => self.start_for_healing(at),
             NextStep::Stop => self.kill(at),
