@@ -98,7 +98,9 @@ fn fill_and_catch_up(memory_mib: u64, data_percent: u64) {
     let is_dropped = || nodes.iter().zip(&before).all(|(node, last)| cluster.first_segment(*node) > *last);
     let mut client = cluster.client_of(&[1, 2], WAIT_MAX);
     let mut puts = 0;
-    repeat_until("the log is dropped", 2 * WAIT_MAX, || {
+    // Each node needs two further snapshots, and their time grows with the data.
+    let wait_max = WAIT_MAX * (2 + memory_mib as u32 / 256);
+    repeat_until("the log is dropped", wait_max, || {
         assert!(is_put(&mut client, puts % keys, 1));
         puts += 1;
         puts >= 2 * keys && is_dropped()

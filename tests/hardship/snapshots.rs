@@ -179,9 +179,9 @@ fn fill(cluster: &Processes, progress: &Progress, nodes: [usize; 2], mib: u64) -
     ballast
 }
 
-/// The time for any step of an install of `mib` MiB.
+/// The time for any step of an install of `mib` MiB. A step may need several snapshots, which the nodes write in turns.
 fn wait_max(mib: u64) -> Duration {
-    WAIT_MAX + Duration::from_millis(100) * mib as u32
+    WAIT_MAX + Duration::from_millis(400) * mib as u32
 }
 
 /// Does something, and waits until the node has logged `what` about each of `peers` once more.
