@@ -30,7 +30,7 @@ impl<'a> View<'a> {
     pub fn query_past(self, query: &PastQuery, now_ms: u64) -> Result<PastAnswer, RevisionError> {
         Ok(match query {
             PastQuery::Versions { key, until } => {
-                PastAnswer::Versions(self.versions(key, until.unwrap_or(self.revision()))?)
+                PastAnswer::Versions(self.versions(key, Revision::ZERO, until.unwrap_or(self.revision()))?)
             }
             PastQuery::RevisionAt { date_ms } => PastAnswer::Revision(self.revision_at(*date_ms)),
             PastQuery::Differences { range, from, to } => PastAnswer::Differences(DifferencePage {
@@ -40,7 +40,20 @@ impl<'a> View<'a> {
         })
     }
 
-    fn versions(self, key: &[u8], mut until: Revision) -> Result<VersionPage, RevisionError> {
+    /// All versions of `key` from the revision `first` on, the newest first. Its work has no bound, so no node may call it.
+    pub fn versions_from(self, key: &[u8], first: Revision) -> Result<Vec<KeyVersion>, RevisionError> {
+        let is_unchanged = self.get(key).is_some_and(|record| record.mod_revision() < first);
+        let mut next = (!is_unchanged).then_some(self.revision());
+        let mut versions = Vec::new();
+        while let Some(until) = next {
+            let page = self.versions(key, first, until)?;
+            versions.extend(page.versions);
+            next = page.next;
+        }
+        Ok(versions)
+    }
+
+    fn versions(self, key: &[u8], first: Revision, mut until: Revision) -> Result<VersionPage, RevisionError> {
         // The oldest version of a key may be older than the history.
         let oldest = self.oldest_revision();
         if until < oldest
@@ -55,7 +68,8 @@ impl<'a> View<'a> {
             visits += 1;
             let found = self.found(self.version_at(key, until, &mut visits), &mut visits)?;
             let deletion = || self.history()?.deletion_until(key, until);
-            let Some(revision) = found.as_ref().map(|found| found.mod_revision).or_else(deletion) else {
+            let revision = found.as_ref().map(|found| found.mod_revision).or_else(deletion);
+            let Some(revision) = revision.filter(|revision| *revision >= first) else {
                 return Ok(page);
             };
             let metadata = self.history().and_then(|history| history.metadata().of_revision(revision));

@@ -24,6 +24,7 @@
 //! | `search` | point-in-time recovery: finds a base, and builds the state of one moment |
 //! | `lost_access` | the changes of users that an earlier moment lacks |
 //! | `verification` | `raftkv verify`: the restore windows, the gaps and the damage |
+//! | `key_history` | collects the versions of one key during a verification |
 
 mod base;
 mod catalog;
@@ -31,6 +32,7 @@ mod changes;
 mod continuity;
 mod follow;
 mod journal;
+mod key_history;
 mod lost_access;
 mod replay;
 mod search;
@@ -41,4 +43,4 @@ pub use follow::{BaseSchedule, CHANGES_BYTES_MIN, FollowError, ResumeError, foll
 pub use lost_access::LostAccess;
 pub use replay::{RecoveryTarget, ReplayPosition, RestorePoint};
 pub use search::{EarlierCluster, Fallback, NearestPoints, SearchError, SearchPurpose, SearchWarning, state_at};
-pub use verification::{GapCause, RestoreWindow, Verification, verify};
+pub use verification::{GapCause, RestoreWindow, Verification, key_history, verify};

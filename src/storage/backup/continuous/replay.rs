@@ -147,10 +147,20 @@ impl<'a> ChainReplay<'a> {
 
     /// Applies the changes up to `target`. Only a replay to [`RecoveryTarget::Base`] can be continued.
     pub fn run(&mut self, target: RecoveryTarget, keyring: &mut Keyring) -> Result<ReplayOutcome, ReadError> {
+        self.run_showing_states(target, keyring, &mut |_| {})
+    }
+
+    /// Like [`ChainReplay::run`]. `on_state` gets the state after each entry before the target.
+    pub fn run_showing_states(
+        &mut self,
+        target: RecoveryTarget,
+        keyring: &mut Keyring,
+        on_state: &mut dyn FnMut(&Store),
+    ) -> Result<ReplayOutcome, ReadError> {
         let mut progress = self.observer.begin_task("apply the changes");
         while !self.has_reached(target) {
             let Some(part) = self.files.pop_front() else { return Ok(self.stop_at_end(target)) };
-            let read = self.read_file(&part, target, keyring, &mut progress);
+            let read = self.read_file(&part, target, keyring, &mut progress, on_state);
             if self.observer.is_interrupted() {
                 return Err(ReadError::Interrupted);
             }
@@ -218,6 +228,7 @@ impl<'a> ChainReplay<'a> {
         target: RecoveryTarget,
         keyring: &mut Keyring,
         progress: &mut ProgressReporter,
+        on_state: &mut dyn FnMut(&Store),
     ) -> Result<Option<ReplayOutcome>, ChangesError> {
         let mut reader = ChangesReader::open(&part.path, keyring)?;
         let (start, last, bytes) = (reader.start, self.position.last, part.bytes());
@@ -236,7 +247,7 @@ impl<'a> ChainReplay<'a> {
             });
         }
         while let Some(page) = reader.next()?.filter(|_| !self.observer.is_interrupted()) {
-            match self.apply_page(&page, reader.last, target) {
+            match self.apply_page(&page, reader.last, target, on_state) {
                 Ok(None) => progress(reader.bytes_read(), bytes),
                 Ok(Some(ReplayOutcome::Diverged(checked))) => {
                     let what = format!("the state differs from that of the cluster after entry {}", reader.last.index);
@@ -256,6 +267,7 @@ impl<'a> ChainReplay<'a> {
         page: &StoredPage,
         end: EntryId,
         target: RecoveryTarget,
+        on_state: &mut dyn FnMut(&Store),
     ) -> Result<Option<ReplayOutcome>, String> {
         // After a failed write, the next file may repeat entries.
         let known = self.position.last.index;
@@ -263,6 +275,7 @@ impl<'a> ChainReplay<'a> {
             if let Some(stop) = self.apply_entry(entry, page.date_ms, target)? {
                 return Ok(Some(stop));
             }
+            on_state(&self.store);
         }
         let Some(checkpoint) = page.checkpoint.filter(|_| end.index == self.position.last.index) else {
             return Ok(None);

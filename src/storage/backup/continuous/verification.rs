@@ -1,11 +1,14 @@
 //! Verifies a continuous backup: replays every backup chain, and reports the restore windows, the gaps, and the damage.
 
+use std::collections::VecDeque;
 use std::path::Path;
 
+use raftkv_api::past::KeyVersion;
 use raftkv_base::ClusterId;
 
 use super::base::OpenBase;
 use super::catalog::{BackupPart, Catalog, without_base};
+use super::key_history::{VersionCollector, remove_repeated_versions};
 use super::replay::{ChainReplay, RecoveryTarget, ReplayOutcome, RestorePoint};
 use crate::encryption::Keyring;
 use crate::error::ReadError;
@@ -18,6 +21,8 @@ pub struct RestoreWindow {
     pub from: RestorePoint,
     pub to: RestorePoint,
     pub bases: u64,
+    /// The versions that [`key_history()`] has found, the newest first.
+    pub versions: VecDeque<KeyVersion>,
     chain: u64,
 }
 
@@ -50,12 +55,34 @@ pub struct Verification {
     pub unfinished: Vec<ReadError>,
 }
 
-pub fn verify(directory: &Path, mut keyring: Keyring, observer: &dyn ReadObserver) -> Result<Verification, ReadError> {
+pub fn verify(directory: &Path, keyring: Keyring, observer: &dyn ReadObserver) -> Result<Verification, ReadError> {
+    replay_all(directory, keyring, None, observer)
+}
+
+/// Like [`verify`]. Each restore window also gets its `limit` newest versions of `key`.
+pub fn key_history(
+    directory: &Path,
+    keyring: Keyring,
+    key: &[u8],
+    limit: usize,
+    observer: &dyn ReadObserver,
+) -> Result<Verification, ReadError> {
+    let mut verification = replay_all(directory, keyring, Some(VersionCollector { key, limit }), observer)?;
+    remove_repeated_versions(&mut verification.restore_windows);
+    Ok(verification)
+}
+
+fn replay_all(
+    directory: &Path,
+    mut keyring: Keyring,
+    collector: Option<VersionCollector<'_>>,
+    observer: &dyn ReadObserver,
+) -> Result<Verification, ReadError> {
     loop {
         let catalog = Catalog::read_backup(directory)?;
         let mut verification = Verification::default();
         for chain in catalog.chains() {
-            verification.verify_chain(chain, &mut keyring, observer)?;
+            verification.verify_chain(chain, &mut keyring, collector, observer)?;
         }
         // The service has removed outdated files meanwhile. They are no damage.
         if !verification.damage.is_empty() && catalog.parts.iter().any(|part| part.path.symlink_metadata().is_err()) {
@@ -75,6 +102,7 @@ impl Verification {
         &mut self,
         chain: &[BackupPart],
         keyring: &mut Keyring,
+        collector: Option<VersionCollector<'_>>,
         observer: &dyn ReadObserver,
     ) -> Result<(), ReadError> {
         if !chain.iter().any(BackupPart::is_base) {
@@ -83,14 +111,14 @@ impl Verification {
         let mut running: Option<ChainReplay> = None;
         for part in chain.iter().filter(|part| part.is_base()) {
             if let Some(replay) = running.take() {
-                running = self.extend(replay, RecoveryTarget::Base(part.index), keyring)?;
+                running = self.extend(replay, RecoveryTarget::Base(part.index), keyring, collector)?;
             }
             let verified =
                 OpenBase::open(part, keyring).and_then(|base| self.verify_base(base, chain, &mut running, observer));
             self.damage.extend(verified.err());
         }
         if let Some(replay) = running {
-            self.extend(replay, RecoveryTarget::End, keyring)?;
+            self.extend(replay, RecoveryTarget::End, keyring, collector)?;
         }
         Ok(())
     }
@@ -124,6 +152,7 @@ impl Verification {
             from: point,
             to: point,
             bases: 1,
+            versions: VecDeque::new(),
         });
         Ok(())
     }
@@ -134,12 +163,21 @@ impl Verification {
         mut replay: ChainReplay<'a>,
         target: RecoveryTarget,
         keyring: &mut Keyring,
+        collector: Option<VersionCollector<'_>>,
     ) -> Result<Option<ChainReplay<'a>>, ReadError> {
-        let stop = replay.run(target, keyring)?;
+        let window = self.restore_windows.last_mut().expect("each replay has begun a span");
+        let mut collect = |store: &_| {
+            if let Some(collector) = collector {
+                collector.collect(store, &mut window.versions);
+            }
+        };
+        collect(&replay.store);
+        let stop = replay.run_showing_states(target, keyring, &mut collect)?;
         self.damage.extend(replay.damage.drain(..).map(ReadError::Changes));
         self.unfinished.extend(replay.unfinished.take().map(ReadError::Changes));
         let end = if let ReplayOutcome::Diverged(checked) = stop { checked } else { replay.position.point };
-        let window = self.restore_windows.last_mut().expect("each replay has begun a span");
+        // A replay that has diverged may have made wrong versions after its last checkpoint.
+        window.versions.retain(|version| version.revision <= end.revision);
         window.to = RestorePoint { revision: end.revision, date_ms: end.date_ms.max(window.to.date_ms) };
         Ok((stop == ReplayOutcome::Reached).then_some(replay))
     }
