@@ -50,11 +50,18 @@ impl Client {
 
     /// Begins to follow the leader of the election `name`.
     pub fn observe(&mut self, name: impl IntoBytes) -> Result<Observer, Error> {
-        let queue = LockQueue::new(KIND, &name.into_bytes())?;
-        let (candidates, watcher) = read_and_watch(self, &queue)?;
+        LockQueue::new(KIND, &name.into_bytes())?.observe(self)
+    }
+}
+
+impl LockQueue {
+    /// Begins to follow the first candidate.
+    #[doc(hidden)]
+    pub fn observe(self, client: &mut Client) -> Result<Observer, Error> {
+        let (candidates, watcher) = read_and_watch(client, &self)?;
         Ok(Observer {
-            client: self.sibling(self.settings().clone()),
-            queue,
+            client: client.sibling(client.settings().clone()),
+            queue: self,
             watcher,
             candidates,
             pending_changes: Vec::new(),

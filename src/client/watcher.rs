@@ -97,6 +97,19 @@ impl Watcher {
         self.received.front().map_or(self.first_incomplete(), |change| change.revision)
     }
 
+    /// Asks for the newest revision of the cluster.
+    #[doc(hidden)]
+    pub fn newest_revision(&mut self) -> Result<Revision, Error> {
+        self.poll(Duration::ZERO)?;
+        Ok(self.highest_revision)
+    }
+
+    /// Whether an answer from another cluster has ended the watch.
+    #[doc(hidden)]
+    pub fn has_met_other_cluster(&self) -> bool {
+        self.final_error.is_some()
+    }
+
     /// The first revision that may still lack changes. The watcher has received all changes of the earlier revisions.
     fn first_incomplete(&self) -> Revision {
         self.cursor.next_revision().expect("the first poll has named a revision")
