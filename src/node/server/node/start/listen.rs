@@ -4,7 +4,7 @@
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
-use std::net::{Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
@@ -13,6 +13,7 @@ use raftkv_client::loopback::{is_local, is_local_host};
 use raftkv_net::NodeTls;
 use raftkv_net::listening::ListeningSocket;
 use raftkv_tls::TlsMode;
+use rustix::io::Errno;
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::NodeError;
@@ -226,6 +227,19 @@ fn dual_stack_socket() -> io::Result<Socket> {
     Ok(socket)
 }
 
+/// On a kernel without IPv6, `[::]` becomes `0.0.0.0`. So one configuration, such as the chart's, serves all machines.
+fn socket_for<S>(address: &mut SocketAddr, open: impl Fn(Domain) -> io::Result<S>) -> io::Result<S> {
+    match open(Domain::for_address(*address)) {
+        Err(error)
+            if address.ip() == Ipv6Addr::UNSPECIFIED && Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT) =>
+        {
+            address.set_ip(Ipv4Addr::UNSPECIFIED.into());
+            open(Domain::IPV4)
+        }
+        opened => opened,
+    }
+}
+
 fn listen_on(mut address: SocketAddr, options: BindOptions) -> io::Result<TcpListener> {
     let socket = if options.is_dual_stack
         && address.ip().is_unspecified()
@@ -234,7 +248,7 @@ fn listen_on(mut address: SocketAddr, options: BindOptions) -> io::Result<TcpLis
         address.set_ip(Ipv6Addr::UNSPECIFIED.into());
         socket
     } else {
-        Socket::new(Domain::for_address(address), Type::STREAM, None)?
+        socket_for(&mut address, |domain| Socket::new(domain, Type::STREAM, None))?
     };
     if options.reuses_port {
         socket.set_reuse_port(true)?;
@@ -260,6 +274,15 @@ mod tests {
             None,
             OptionNames::OF_NODE,
         )
+    }
+
+    #[test]
+    fn without_ipv6_only_the_wildcard_falls_back_to_ipv4() {
+        let open = |domain| if domain == Domain::IPV6 { Err(Errno::AFNOSUPPORT.into()) } else { Ok(()) };
+        let mut wildcard = "[::]:7".parse().unwrap();
+        socket_for(&mut wildcard, open).unwrap();
+        assert_eq!(wildcard.to_string(), "0.0.0.0:7");
+        assert!(socket_for(&mut "[::1]:7".parse().unwrap(), open).is_err());
     }
 
     #[test]
