@@ -62,7 +62,7 @@ macro_rules! groups {
 
 groups! {
     "Start": how_it_works = "how-it-works" installing cluster production swap takeover runbooks kubernetes;
-    "Program": programs python go lines http redis etcd transactions expiry watches locks history retries scripts channels
+    "Program": cookbook programs python go lines http redis etcd transactions expiry watches locks history retries scripts channels
         embedding;
     "Secure": tls users audit;
     "Operate": backups monitoring live_page = "live-page" members upgrades configuration service containers helm leader

@@ -94,3 +94,11 @@ fn the_stop_hook_of_the_only_voter_ends() {
     site.cluster.converge();
     site.expect("raftkv status --safe-to-stop 1 --while-needed", 1, "the cluster has 1 voter");
 }
+
+#[test]
+fn only_the_stop_hook_pauses_for_a_load_balancer() {
+    let site = Site::prepare(1).start(&[]);
+    let check = "RAFTKV_STOP_PAUSE_MS=3600000 timeout $limit \"$RAFTKV\" status --safe-to-stop 7";
+    site.expect(&format!("limit=60; {check}"), 1, "7");
+    site.expect(&format!("limit=3; {check} --while-needed"), 124, "");
+}

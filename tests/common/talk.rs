@@ -62,13 +62,22 @@ pub struct Running {
 impl Running {
     /// Runs `raftkv WORDS -- sh -c SCRIPT` in the cluster's directory. An empty script leaves only the words.
     pub fn start(cluster: &Processes, words: &str, script: &str) -> Running {
+        let command = ["--", "sh", "-c", script].into_iter().filter(|_| !script.is_empty());
+        Running::spawn(cluster, &Vec::from_iter([RAFTKV].into_iter().chain(words.split(' ')).chain(command)))
+    }
+
+    /// Runs one command in the syntax of the shell, with `raftkv` on the path.
+    pub fn start_line(cluster: &Processes, line: &str) -> Running {
+        Running::spawn(cluster, &["sh", "-c", &format!("PATH=\"${{0%/*}}:$PATH\"; exec {line}"), RAFTKV])
+    }
+
+    fn spawn(cluster: &Processes, words: &[&str]) -> Running {
         let (own, other) = UnixStream::pair().unwrap();
         own.set_read_timeout(Some(WAIT_MAX)).unwrap();
         let end = || OwnedFd::from(other.try_clone().unwrap());
         // The command would inherit the ignored signals of a test run under `nohup`, or in the background of a script.
         let mut command = Command::new("env");
-        command.args(["--default-signal=HUP,INT", RAFTKV]);
-        command.args(words.split(' ')).args(["--", "sh", "-c", script].iter().filter(|_| !script.is_empty()));
+        command.arg("--default-signal=HUP,INT").args(words);
         command.env("RAFTKV_SERVERS", cluster.addresses().join(",")).current_dir(cluster.directory.path());
         let process = command.stdin(end()).stdout(end()).stderr(end()).spawn().unwrap();
         Running { process, talk: Talk(BufReader::new(own)) }

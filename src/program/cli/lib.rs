@@ -8,7 +8,7 @@
 //! | 3 | no node can be reached, or no node answered in time | |
 //! | 4 | the outcome of a write is unknown | |
 //! | 5 | with `--exit-status`: there is no such key | |
-//! | 6 | a condition did not hold, a lock was not free in time, `auth check` says no, or `revert` has left keys alone | |
+//! | 6 | a condition did not hold, a lock was not free in time, `auth check` says no, `revert` has left keys alone, or `import --dry-run` has found differences | |
 //! | 7 | `raftkv lock` has lost its lock | |
 //! | 10, 11, 12 | | configuration, damaged data, input or output |
 //! | 75 | | with `RAFTKV_EXIT_TEMPFAIL=on`: the address is missing or in use, or the clock may be wrong |
@@ -19,6 +19,7 @@
 //! | `help` | lays out the help for a terminal, for man pages and for the manual |
 //! | `habits` | tips for the commands of etcdctl and redis-cli |
 //! | `keys` | `put`, `get`, `delete`, `add`, `session`, `list`, `txn`, `export` and `import` |
+//! | `folder` | `import` and `export` with a folder of files |
 //! | `coordination` | `lease`, `expiry`, `watch` and `lock` |
 //! | `past` | `history`, `diff` and `revert` |
 //! | `prompt` | `client`: the prompt, and scripts |
@@ -32,7 +33,7 @@
 //! | `input` | lines of text in any encoding, and Ctrl-C |
 //! | `output` | the form of all answers, tables, progress and new files |
 //! | `when` | reads revisions, durations and dates |
-//! | `exit` | the exit statuses |
+//! | `exit`, `failure` | the exit statuses; the error of a command that also works with files |
 //! | `limits` | the limits of this crate |
 
 use std::ffi::OsString;
@@ -55,6 +56,8 @@ mod data_dir;
 mod demo;
 mod etcd;
 mod exit;
+mod failure;
+mod folder;
 mod habits;
 mod help;
 mod input;
@@ -69,8 +72,8 @@ mod prompt;
 mod when;
 
 use access::{auth, quota, redis, role, user};
-use arguments::client::{SERVERS, SERVERS_VARIABLE};
-use arguments::{login, usage};
+use arguments::client::SERVERS_VARIABLE;
+use arguments::usage;
 use backup::{restore, verify};
 use cluster::{member, ready, scrub, slow, snapshot, status, support, transfer};
 use coordination::supervision::watchdog;
@@ -81,6 +84,7 @@ pub use exit::Exit;
 #[doc(hidden)]
 pub use help::reference::reference_page;
 use keys::{export, import, list, single, transaction};
+use raftkv_args::login::{self, SERVERS};
 #[doc(hidden)]
 pub use raftkv_workers::host::allocator::set_allocator_purge;
 // The released versions had these paths.
@@ -203,6 +207,7 @@ fn keep_own_rights() {
 pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str) -> ExitCode {
     COMMIT.get_or_init(|| commit);
     keep_own_rights();
+    raftkv_args::warnings::print_with(output::complain);
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     if arguments.get(1).is_some_and(|first| first == watchdog::ARGUMENT) {
         return watchdog::run().into();
@@ -224,7 +229,8 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, commit: &'static str)
     if matches!(&parsed.command, Command::Backup(args) if args.is_service()) {
         output::journal::enable();
     }
-    let asks_no_cluster = matches!(&parsed.command, Command::Export(args) if args.reads_backup());
+    let asks_no_cluster = matches!(&parsed.command, Command::Export(args) if args.reads_backup())
+        || matches!(&parsed.command, Command::History(args) if args.reads_backup());
     if !asks_no_cluster && let Err(why) = login::read_credentials(&matches) {
         output::complain(&why);
         return Exit::Usage.into();
@@ -250,7 +256,7 @@ fn run_command(command: Command, matches: &ArgMatches, sources: &config::Sources
         Command::Txn(args) => transaction::run(&args).into(),
         Command::Session(args) => single::session(&args).into(),
         Command::Expiry(args) => lease::expiry(args).into(),
-        Command::Lease(args) => lease::run(args).into(),
+        Command::Lease(args) => lease::run(args),
         Command::History(args) => past::history::run(args).into(),
         Command::Diff(args) => past::diff::run(*args).into(),
         Command::Revert(args) => past::revert::run(*args).into(),

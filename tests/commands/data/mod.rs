@@ -3,6 +3,8 @@
 mod backup;
 mod continuous;
 mod export;
+mod folder_export;
+mod folder_import;
 mod import;
 mod inspect;
 mod ownership;

@@ -46,6 +46,26 @@ fn the_exit_status_tells_the_outcome_of_the_command() {
 }
 
 #[test]
+fn holders_with_and_without_a_value_share_one_lock_and_others_see_who_has_it() {
+    let cluster = Processes::start(1);
+    let run = |words| Running::start(&cluster, words, "").end();
+    assert_eq!(run("lock a --holder -e"), (Some(5), String::new()));
+    let mut observer = Running::start(&cluster, "lock a --holder --watch", "");
+    observer.talk.hear("(nil)");
+    let mut holder = Running::start(&cluster, "lock a --value one:80", "read line");
+    observer.talk.hear("one:80");
+    let (status, said) = run("lock a --wait 0s -- true");
+    assert!(status == Some(6) && said.contains("one:80 has the lock"), "{said}");
+    assert!(run("lock a --holder --json").1.contains(r#""value":"one:80""#));
+    holder.talk.say("end");
+    observer.talk.hear("(nil)");
+    for words in ["lock a --holder -- true", "lock a --watch -- true", "lock a --holder --value v", "lock a --value v"]
+    {
+        assert_eq!(run(words).0, Some(2), "{words}");
+    }
+}
+
+#[test]
 fn a_holder_without_a_cluster_kills_a_command_that_ignores_sigterm() {
     let cluster = Processes::start(1);
     let mut holder = Running::start(

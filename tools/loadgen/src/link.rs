@@ -9,7 +9,7 @@ use std::time::Instant;
 use bytes::{Buf, BufMut, BytesMut};
 use clap::ValueEnum;
 use mio::net::TcpStream;
-use raftkv_api::{Applied, ErrorCode, Operation, Outcome, ReadBy, Request};
+use raftkv_api::{Applied, Credentials, ErrorCode, Operation, Outcome, ReadBy, Request};
 use raftkv_client::Pipeline;
 use raftkv_tls::TlsSession;
 use rustix::io::Errno;
@@ -56,6 +56,8 @@ pub struct Sent {
     /// Start of its latency: when it was sent, or, in an open loop, when it was due.
     pub since: Instant,
     pub is_write: bool,
+    /// A login counts in no rate or latency.
+    pub is_login: bool,
     /// Only in a recorded run.
     pub asked: Option<Asked>,
 }
@@ -99,12 +101,13 @@ pub struct Link {
 }
 
 impl Link {
-    /// Starts to connect. The first writable event shows whether that succeeded.
+    /// Starts to connect. The first writable event shows whether that succeeded. gRPC takes only a token as `credentials`.
     pub fn connect(
         address: SocketAddr,
         source: Option<IpAddr>,
         protocol: Protocol,
         tls: Option<TlsSession>,
+        credentials: Option<&Credentials>,
     ) -> io::Result<Link> {
         let stream = match source {
             Some(source) => connect_from(source, address)?,
@@ -114,11 +117,23 @@ impl Link {
             Protocol::Frames => Codec::Frames(Box::default()),
             Protocol::Lines => Codec::Lines { outgoing: BytesMut::new(), incoming: BytesMut::new() },
             Protocol::Resp => Codec::Resp { outgoing: BytesMut::new(), incoming: BytesMut::new() },
-            Protocol::Grpc => Codec::Grpc(Calls::new(None, Responses::Discard)),
+            Protocol::Grpc => {
+                let token = credentials.map(|credentials| String::from_utf8_lossy(credentials.secret.expose()));
+                Codec::Grpc(Calls::new(token.as_deref(), Responses::Discard))
+            }
             Protocol::Nats => Codec::Nats(NatsCodec::connect()),
             Protocol::ZooKeeper => Codec::ZooKeeper(ZooKeeperCodec::connect()),
         };
-        Ok(Link { stream, tls, codec, waiting: VecDeque::new(), writable: false, is_ended: false })
+        let mut link = Link { stream, tls, codec, waiting: VecDeque::new(), writable: false, is_ended: false };
+        if let Some(credentials) = credentials.filter(|_| protocol != Protocol::Grpc) {
+            link.queue(&Request::Login(Box::new(credentials.clone())), ReadBy::Leader, Instant::now(), None);
+        }
+        Ok(link)
+    }
+
+    /// Whether a further request may leave. Behind a failed login, it could miss the user's home, and write other keys.
+    pub fn has_room(&self, depth: usize) -> bool {
+        self.waiting.len() < depth && self.waiting.front().is_none_or(|sent| !sent.is_login)
     }
 
     pub fn waiting(&self) -> usize {
@@ -142,7 +157,8 @@ impl Link {
     }
 
     pub fn queue(&mut self, request: &Request, read_by: ReadBy, since: Instant, asked: Option<Asked>) {
-        self.waiting.push_back(Sent { since, is_write: request.is_write(), asked });
+        let is_login = matches!(request, Request::Login(_));
+        self.waiting.push_back(Sent { since, is_write: request.is_write(), is_login, asked });
         match &mut self.codec {
             Codec::Frames(pipeline) => {
                 pipeline.queue(request, read_by.if_not_leading(request));
@@ -330,9 +346,19 @@ fn write_line(request: &Request, out: &mut BytesMut) {
         Request::Write(Operation::Put { key, value }) => &[b"PUT ", key, b" ", value, b"\n"],
         Request::Write(Operation::Delete { key }) => &[b"DELETE ", key, b"\n"],
         Request::Get { key, .. } => &[b"GET ", key, b"\n"],
+        Request::Login(credentials) => return write_login(credentials, out),
         _ => &[b"PING\n"],
     };
     words.iter().for_each(|word| out.put_slice(word));
+}
+
+fn write_login(Credentials { user, secret, .. }: &Credentials, out: &mut BytesMut) {
+    out.put_slice(b"LOGIN");
+    for word in [user.as_bytes(), secret.expose()].into_iter().filter(|word| !word.is_empty()) {
+        out.put_u8(b' ');
+        raftkv_wire::write_key(word, out);
+    }
+    out.put_u8(b'\n');
 }
 
 /// The conditions of a load always hold. An unmet transaction has written nothing, so it must not raise the rate.

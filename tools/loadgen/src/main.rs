@@ -5,9 +5,11 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use clap::{Parser, ValueEnum};
+use clap::{CommandFactory, FromArgMatches, Parser, ValueEnum};
 use loadgen::arrivals::Arrivals;
 use loadgen::descriptors::allow_connections;
 use loadgen::driver::{Driver, Settings, Until};
@@ -16,10 +18,13 @@ use loadgen::link::Protocol;
 use loadgen::plan::{Distribution, Mixer, Plan};
 use loadgen::report::Report;
 use loadgen::shape::{OPERATIONS_MAX, WriteKind, WriteShape};
-use raftkv_api::ReadBy;
+use raftkv_api::{ErrorCode, ReadBy};
 use raftkv_args::addresses::Address;
-use raftkv_client::{Client, ClientSettings};
+use raftkv_args::login::{self, LoginArgs};
+use raftkv_base::address::is_loopback;
+use raftkv_client::{Client, ClientSettings, Error};
 use serde_json::{Value, json};
+use signal_hook::consts::SIGINT;
 
 /// Puts load on a raftkv cluster and reports rates and latencies
 #[derive(Parser, Debug)]
@@ -39,6 +44,7 @@ Examples:
   loadgen --connections 10 --keys 5 --read-share 0.3 --history h.txt && linearizability h.txt
 
 Open loop (--rate): latency counts from the time at which a request was due, so that a stall of the server shows.
+The load overwrites keys below load/, and leaves them. Ctrl-C ends the run early, with its summary.
 Exit status: 0 every request succeeded, 1 errors or unknown outcomes, 2 usage, 3 no node can be reached."
 )]
 struct Arguments {
@@ -49,6 +55,9 @@ struct Arguments {
 
     #[command(flatten)]
     tls: raftkv_args::tls::ClientTlsArgs,
+
+    #[command(flatten)]
+    _login: LoginArgs,
 
     /// Number of connections in total
     #[arg(long, value_name = "COUNT", default_value_t = 64, value_parser = positive())]
@@ -133,6 +142,17 @@ struct Arguments {
 }
 
 impl Arguments {
+    fn plan(&self) -> Plan {
+        Plan {
+            keys: self.keys,
+            value_bytes: usize::try_from(self.value_bytes).expect("at most 1 MiB"),
+            distribution: self.distribution,
+            read_share: self.read_share,
+            seed: self.seed,
+            run: self.history.as_ref().map(|_| run_name()),
+        }
+    }
+
     fn shape(&self) -> WriteShape {
         WriteShape { kind: self.write, operations: self.operations }
     }
@@ -151,6 +171,11 @@ impl Arguments {
         }
         if self.protocol == Protocol::Grpc && self.tls.certificates().is_some() {
             return Err("--protocol grpc works only without TLS; leave out --certs or --protocol".to_string());
+        }
+        if self.protocol == Protocol::Grpc && login::credentials().is_some_and(|login| !login.user.is_empty()) {
+            return Err(
+                "--protocol grpc logs in only with a token of raftkv; use --token-file, without --user".to_string()
+            );
         }
         let Arguments { write, operations, keys, .. } = *self;
         if operations > 1 && write != WriteKind::Transaction {
@@ -201,13 +226,17 @@ fn seconds(text: &str) -> Result<f64, String> {
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    if let Err(why) = arguments.check() {
+    let matches = Arguments::command().get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    if let Err(why) = login::read_credentials(&matches).and_then(|()| arguments.check()) {
         eprintln!("loadgen: {why}");
         return ExitCode::from(2);
     }
-    let Some(settings) = settings(&arguments) else { return ExitCode::from(3) };
-    match run(&arguments, settings) {
+    let settings = match settings(&arguments) {
+        Ok(settings) => settings,
+        Err(exit) => return exit,
+    };
+    match run_until_ctrl_c(&arguments, settings) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(error) => {
@@ -217,25 +246,48 @@ fn main() -> ExitCode {
     }
 }
 
-/// Finds the nodes and the leader. `None`: no node can be reached, and the reasons were printed.
-fn settings(arguments: &Arguments) -> Option<Settings> {
+/// After Ctrl-C, the process prints its summary and then ends by that signal, so that a shell ends its script too.
+fn run_until_ctrl_c(arguments: &Arguments, settings: Settings) -> io::Result<bool> {
+    let stop = Arc::<AtomicBool>::default();
+    // A second Ctrl-C ends the process at once.
+    signal_hook::flag::register_conditional_default(SIGINT, stop.clone())?;
+    signal_hook::flag::register(SIGINT, stop.clone())?;
+    let plan = arguments.plan();
+    let is_clean = run(arguments, settings, &plan, &stop)?;
+    if arguments.preload || arguments.read_share < 1.0 {
+        let _ = writeln!(io::stderr(), "loadgen: {}", plan.describe_keys());
+    }
+    if stop.load(Ordering::SeqCst) {
+        signal_hook::low_level::emulate_default_handler(SIGINT)?;
+    }
+    Ok(is_clean)
+}
+
+/// Finds the nodes and the leader. If no node serves this client, it prints the reasons.
+fn settings(arguments: &Arguments) -> Result<Settings, ExitCode> {
     let given: Vec<String> = arguments.servers.iter().map(ToString::to_string).collect();
+    let has_plain_login = login::credentials().is_some() && arguments.tls.certificates().is_none();
+    if has_plain_login && let Some(address) = given.iter().find(|address| !is_loopback(address)) {
+        login::warn_about_plain_text(address);
+    }
     if !arguments.protocol.is_native() {
-        return Some(settings_for(arguments, given, None));
+        return Ok(settings_for(arguments, given, None));
     }
     let mut client = Client::with_tls(given, ClientSettings::default(), arguments.tls.certificates());
+    if let Some(credentials) = login::credentials() {
+        client.set_credentials(credentials);
+    }
     let cluster_status = client.cluster_status();
     let reached: Vec<String> =
         cluster_status.nodes.iter().filter(|seen| seen.status.is_ok()).map(|seen| seen.address.clone()).collect();
     if reached.is_empty() {
-        let why: Vec<String> = cluster_status
-            .nodes
-            .iter()
-            .filter_map(|seen| seen.status.as_ref().err())
-            .map(ToString::to_string)
-            .collect();
-        eprintln!("loadgen: {}", why.join("; "));
-        return None;
+        let errors: Vec<&Error> = cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().err()).collect();
+        eprintln!("loadgen: {}", Vec::from_iter(errors.iter().map(ToString::to_string)).join("; "));
+        if errors.iter().any(|error| error.is(ErrorCode::LoginRequired)) {
+            eprintln!("loadgen: to log in, use --user NAME or --token-file FILE");
+        }
+        let is_wrong_login = errors.iter().any(|error| error.is(ErrorCode::LoginFailed));
+        return Err(ExitCode::from(if is_wrong_login { 1 } else { 3 }));
     }
     let leader = cluster_status.leader().map(|seen| seen.address.clone());
     if leader.is_none() {
@@ -243,7 +295,7 @@ fn settings(arguments: &Arguments) -> Option<Settings> {
     }
     let to_leader = arguments.spread == Spread::Leader && arguments.read == ReadBy::Leader;
     let leader = to_leader.then(|| leader.unwrap_or_else(|| reached[0].clone()));
-    Some(settings_for(arguments, cluster_status.nodes.into_iter().map(|seen| seen.address).collect(), leader))
+    Ok(settings_for(arguments, cluster_status.nodes.into_iter().map(|seen| seen.address).collect(), leader))
 }
 
 fn settings_for(arguments: &Arguments, addresses: Vec<String>, leader: Option<String>) -> Settings {
@@ -260,20 +312,12 @@ fn settings_for(arguments: &Arguments, addresses: Vec<String>, leader: Option<St
 }
 
 /// Returns whether every request succeeded.
-fn run(arguments: &Arguments, settings: Settings) -> io::Result<bool> {
-    let plan = Plan {
-        keys: arguments.keys,
-        value_bytes: usize::try_from(arguments.value_bytes).expect("at most 1 MiB"),
-        distribution: arguments.distribution,
-        read_share: arguments.read_share,
-        seed: arguments.seed,
-        run: arguments.history.as_ref().map(|_| run_name()),
-    };
+fn run(arguments: &Arguments, settings: Settings, plan: &Plan, stop: &AtomicBool) -> io::Result<bool> {
     allow_connections(arguments.connections, "--connections")?;
-    if arguments.preload && !preload(&settings, &plan)? {
+    if arguments.preload && !preload(&settings, plan, stop)? {
         return Ok(false);
     }
-    let (mut mixer, mut report) = (Mixer::new(plan).writing(arguments.shape()), Report::default());
+    let (mut mixer, mut report) = (Mixer::new(plan.clone()).writing(arguments.shape()), Report::default());
     let until = Until::Time {
         warmup: Duration::from_secs_f64(arguments.warmup_s),
         measured: Duration::from_secs_f64(arguments.duration_s),
@@ -291,7 +335,8 @@ fn run(arguments: &Arguments, settings: Settings) -> io::Result<bool> {
     };
     let mut written = Ok(());
     let mut recorder = arguments.history.as_deref().map(recorder).transpose()?;
-    let driver = Driver::new(settings, &mut mixer, &mut report, until)?;
+    let driver =
+        Driver::new(settings, &mut mixer, &mut report, until)?.logging_in(login::credentials()).stopped_by(stop);
     let witness = recorder.as_mut().map(|recorder| recorder as &mut dyn Witness);
     let mut driver = driver.arriving(arguments.arrivals()).reading_by(arguments.read).watched_by(witness);
     let elapsed = driver.run(|second| {
@@ -321,11 +366,14 @@ fn run_name() -> String {
 }
 
 /// Writes every key once, in a closed loop with at least 16 requests in flight on each connection.
-fn preload(settings: &Settings, plan: &Plan) -> io::Result<bool> {
+fn preload(settings: &Settings, plan: &Plan, stop: &AtomicBool) -> io::Result<bool> {
     let settings = Settings { rate: None, depth: settings.depth.max(16), ..settings.clone() };
     let plan = Plan { distribution: Distribution::Sequential, read_share: 0.0, ..plan.clone() };
     let (keys, mut report) = (plan.keys, Report::default());
-    let elapsed = Driver::new(settings, &mut Mixer::new(plan), &mut report, Until::Count(keys))?.run(|_| ())?;
+    let elapsed = Driver::new(settings, &mut Mixer::new(plan), &mut report, Until::Count(keys))?
+        .logging_in(login::credentials())
+        .stopped_by(stop)
+        .run(|_| ())?;
     eprintln!("preload: {}", report.summary(elapsed).trim_end().replace('\n', "; "));
     Ok(report.is_clean())
 }
@@ -352,8 +400,6 @@ fn plan_json(arguments: &Arguments) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]

@@ -35,6 +35,12 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Names the keys that the writes of this plan leave, and the command that deletes them.
+    pub fn describe_keys(&self) -> String {
+        let [first, last, end] = [0, self.keys - 1, self.keys].map(|rank| self.key(rank).escape_ascii().to_string());
+        format!("the run leaves its keys, from {first} to {last}; raftkv delete {first} --before {end} deletes them")
+    }
+
     /// A key has 16 bytes, as in `compare-etcd`.
     fn key(&self, rank: u64) -> Bytes {
         match &self.run {

@@ -11,6 +11,8 @@ pub fn write(request: &Request, out: &mut BytesMut) {
         Request::Write(Operation::Delete { key }) => &[b"DEL", key],
         Request::Get { key, .. } => &[b"GET", key],
         Request::Script(call) => &call.commands[0].iter().map(|word| &word[..]).collect::<Vec<_>>(),
+        Request::Login(login) if login.user.is_empty() => &[b"AUTH", login.secret.expose()],
+        Request::Login(login) => &[b"AUTH", login.user.as_bytes(), login.secret.expose()],
         _ => &[b"PING"],
     };
     out.put_slice(format!("*{}\r\n", words.len()).as_bytes());

@@ -10,8 +10,8 @@ use super::key_args::{RuleKeyArgs, permission};
 use super::{another_answer, fail, misused, name_of, query, report_in, send, show, user};
 use crate::Exit;
 use crate::arguments::client::ServerArgs;
-use crate::arguments::login;
 use crate::output::complain;
+use raftkv_args::login;
 
 /// Turns authentication on or off, and explains a user's rights
 #[derive(Args, Debug)]

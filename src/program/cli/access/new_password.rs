@@ -7,8 +7,8 @@ use raftkv_api::access::Secret;
 use raftkv_api::access::limits::PASSWORD_BYTES_MAX;
 use raftkv_auth::secrets::{COST, hash_password, token_digest};
 
-use crate::arguments::login::NEW_PASSWORD_VARIABLE;
-use crate::input::secrets;
+use raftkv_args::login::NEW_PASSWORD_VARIABLE;
+use raftkv_args::secrets;
 
 #[derive(Args, Debug)]
 pub struct NewPasswordArgs {

@@ -6,8 +6,8 @@ use raftkv_auth::{BACKUP, ROOT};
 use raftkv_client::{Client, Error};
 
 use super::{another_answer, query_by, user};
-use crate::arguments::login;
 use crate::output;
+use raftkv_args::login;
 
 /// The built-in role that may read a node's figures.
 const MONITOR: &str = "monitor";

@@ -17,10 +17,10 @@ use crate::Exit;
 use crate::arguments::client::{ServerArgs, number_within};
 use crate::arguments::pasted::warn_about_pattern;
 use crate::arguments::units::Unit;
-use crate::input::invisible::Invisible;
 use crate::output::complain;
 use crate::output::readable::{self, Style};
 use crate::output::table::{aligned, or_dash};
+use raftkv_args::invisible::Invisible;
 
 /// Limits the bytes and the keys below a prefix
 #[derive(Args, Debug)]

@@ -12,14 +12,12 @@ use raftkv_base::address::is_loopback;
 use raftkv_base::{LeaseId, Random, parse_time, time_text};
 use raftkv_client::{Client, ClientSettings};
 
-use super::login::{self, LoginArgs};
 use crate::arguments::units::Unit;
 use crate::input::interrupt::Interrupt;
+use raftkv_args::login::{self, LoginArgs};
 
 /// The environment variable with the default for `--server`. An empty value counts as unset.
 pub const SERVERS_VARIABLE: &str = "RAFTKV_SERVERS";
-/// The id of `--server` in clap: the name of its field.
-pub const SERVERS: &str = "servers";
 
 #[derive(Args, Clone, Debug)]
 pub struct ServerArgs {

@@ -2,7 +2,6 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `login` | `--user`, and the sources of passwords and tokens |
 //! | `usage` | parses the arguments, and explains usage errors |
 //! | `similar` | drops clap's similar names that have another meaning |
 //! | `pasted` | names an invisible character in the arguments |
@@ -12,7 +11,6 @@
 //! | `shell_syntax` | finds quotes, `$NAME` and the like in the value of a variable |
 
 pub(crate) mod client;
-pub(crate) mod login;
 pub(crate) mod pasted;
 pub(crate) mod shell_syntax;
 mod similar;

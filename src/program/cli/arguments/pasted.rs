@@ -5,8 +5,8 @@ use std::ffi::OsString;
 
 use clap::{Arg, ArgMatches, Command};
 
-use crate::input::invisible::Invisible;
 use crate::output::complain;
+use raftkv_args::invisible::Invisible;
 
 /// Scripts put any bytes into these arguments on purpose.
 const DATA: [&str; 5] = ["KEY", "VALUE", "PREFIX", "END", "COMMAND"];

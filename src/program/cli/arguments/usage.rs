@@ -203,7 +203,9 @@ fn tip(command: &Command, error: &Error, arguments: &[OsString]) -> Option<Strin
             match (takes_keys, takes_servers) {
                 (true, _) => Some("put quotes around a key or value that contains spaces".to_string()),
                 _ if ["diff", "revert"].contains(&name) => Some("put quotes around a date with spaces".to_string()),
-                _ if ["lock", "watch"].contains(&name) => Some(format!("write -- before the command: -- {unknown}")),
+                _ if ["lock", "watch"].contains(&name) || asks_for == Some("register") => {
+                    Some(format!("write -- before the command: -- {unknown}"))
+                }
                 _ if ["config", "node"].contains(&name) => Some(format!("to name a file, use '--config {unknown}'")),
                 (_, true) => Some(format!("to ask another node, use '--server {unknown}'")),
                 _ => None,

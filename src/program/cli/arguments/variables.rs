@@ -10,13 +10,13 @@ use raftkv_args::addresses::Servers;
 use raftkv_args::tls::CERTS_VARIABLE;
 
 use super::client::SERVERS_VARIABLE;
-use super::login::{
+use super::shell_syntax::ShellSyntax;
+use crate::output::complain;
+use raftkv_args::invisible::{Invisible, warn_about_secret};
+use raftkv_args::login::{
     NEW_PASSWORD_VARIABLE, PASSWORD_FILE_VARIABLE, PASSWORD_VARIABLE, TOKEN_FILE_VARIABLE, TOKEN_VARIABLE,
     USER_VARIABLE,
 };
-use super::shell_syntax::ShellSyntax;
-use crate::input::invisible::{Invisible, warn_about_secret};
-use crate::output::complain;
 
 /// A variable of the client commands.
 struct ClientVariable {

@@ -22,8 +22,8 @@ use raftkv_backup::encryption::{DecryptionError, Encryption, EncryptionKey, KeyK
 use raftkv_base::text::{Decoder, UnknownEncoding, decode_file};
 use raftkv_json::hex;
 
-use crate::input::invisible::{Invisible, warn_about_secret};
 use crate::output::complain;
+use raftkv_args::invisible::{Invisible, warn_about_secret};
 
 const PASSPHRASE_FILE_VARIABLE: &str = "RAFTKV_PASSPHRASE_FILE";
 const KEY_FILE_VARIABLE: &str = "RAFTKV_KEY_FILE";
@@ -152,7 +152,7 @@ impl KeyArgs {
 // ---- keys --------------------------------------------------------------------------------------------------
 
 fn ask(question: &str) -> Result<Password, String> {
-    let typed = crate::input::hidden::ask(question).map_err(|error| {
+    let typed = raftkv_args::hidden::ask(question).map_err(|error| {
         format!("no terminal to ask for the passphrase ({error}); use --passphrase-file FILE in a script")
     })?;
     let typed = typed.ok_or("no passphrase was typed")?;

@@ -17,7 +17,7 @@ pub(crate) mod file;
 pub(crate) mod key_args;
 mod report;
 pub(crate) mod restore;
-mod restore_points;
+pub(crate) mod restore_points;
 mod service;
 pub(crate) mod verify;
 

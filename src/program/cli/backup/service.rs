@@ -20,9 +20,9 @@ use super::BackupArgs;
 use super::file::TerminalObserver;
 use super::report::{backup_json, exit_status, explain};
 use crate::Exit;
-use crate::arguments::login;
 use crate::output::progress::Waiting;
 use crate::output::{complain, emit_json, journal};
+use raftkv_args::login;
 
 /// The interval of `--follow` without `--every`.
 const BASE_INTERVAL: Duration = Duration::from_secs(86_400);

@@ -154,7 +154,7 @@ fn directory_text(name: &str, verification: &Verification) -> String {
     let mut lines = vec![format!("{name}: {verdict}; continuous backup with {restore_windows}")];
     for (at, window) in verification.restore_windows.iter().enumerate() {
         if let Some(earlier) = verification.restore_windows[..at].last() {
-            lines.push(format!("gap: {}", cause(earlier, window).1));
+            lines.push(format!("gap: {}", gap_cause(earlier, window).1));
         }
         let RestoreWindow { cluster_name, cluster, .. } = window;
         let [from, to] = [window.from, window.to].map(point_text);
@@ -176,13 +176,7 @@ fn directory_json(name: &str, verification: &Verification) -> Value {
             "bases": window.bases,
         })
     };
-    let gap = |pair: &[RestoreWindow]| {
-        json!({
-            "after": point_json(pair[0].to),
-            "before": point_json(pair[1].from),
-            "cause": cause(&pair[0], &pair[1]).0,
-        })
-    };
+    let gap = |pair: &[RestoreWindow]| gap_json(&pair[0], &pair[1]);
     json!({
         "file": name,
         "ok": verification.damage.is_empty(),
@@ -194,8 +188,12 @@ fn directory_json(name: &str, verification: &Verification) -> Value {
     })
 }
 
+pub fn gap_json(earlier: &RestoreWindow, later: &RestoreWindow) -> Value {
+    json!({ "after": point_json(earlier.to), "before": point_json(later.from), "cause": gap_cause(earlier, later).0 })
+}
+
 /// The cause of the gap between two restore windows, for programs and for people.
-fn cause(earlier: &RestoreWindow, later: &RestoreWindow) -> (&'static str, &'static str) {
+pub fn gap_cause(earlier: &RestoreWindow, later: &RestoreWindow) -> (&'static str, &'static str) {
     match earlier.gap_before(later) {
         GapCause::AnotherCluster => ("another_cluster", "another cluster has answered"),
         GapCause::Missed => ("missed", "the service has missed changes"),

@@ -1,6 +1,7 @@
-//! `raftkv lease` and `raftkv expiry`: one request each, for scripts. `lease_list` has `raftkv lease list`.
+//! `raftkv lease` and `raftkv expiry`: one request each, for scripts. `lease_list` and `register` have the other subcommands.
 
 use std::ffi::OsString;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -10,6 +11,7 @@ use raftkv_base::{LeaseId, counted};
 use raftkv_wire::LineForm;
 
 use super::lease_list;
+use super::register::{self, RegisterArgs};
 use crate::arguments::client::{ServerArgs, lease_id, time_within};
 use crate::keys::single::{bytes, failed, format, write};
 use crate::keys::trace::TraceArgs;
@@ -20,10 +22,11 @@ use crate::{Exit, output};
 /// Grants, keeps, ends, shows and lists leases. The keys of a lease disappear when it ends
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Example:
+Examples:
+  raftkv lease register services/web/1 10.0.0.7:80 -- sleep 600    the key stays while the command runs
   id=$(raftkv lease grant 30s)
-  raftkv put --lease $id services/web/1 10.0.0.7:80
-  while sleep 6; do raftkv lease keep $id; done")]
+  raftkv put --lease $id jobs/7 running
+  raftkv lease keep $id")]
 pub struct LeaseArgs {
     #[command(subcommand)]
     verb: LeaseVerb,
@@ -31,6 +34,7 @@ pub struct LeaseArgs {
 
 #[derive(Subcommand, Debug)]
 enum LeaseVerb {
+    Register(RegisterArgs),
     /// Begins a lease, and prints its id
     #[command(after_help = "Example:\n  id=$(raftkv lease grant 30s)")]
     Grant {
@@ -92,15 +96,18 @@ pub struct ExpiryArgs {
     key: OsString,
 }
 
-pub fn run(args: LeaseArgs) -> Exit {
+pub fn run(args: LeaseArgs) -> ExitCode {
     let (server, command) = match args.verb {
         LeaseVerb::Grant { server, ttl } => (server, LeaseCommand::Grant { ttl }),
         LeaseVerb::Keep(NamedLease { server, id }) => (server, LeaseCommand::Keep(id)),
         LeaseVerb::End(NamedLease { server, id }) => (server, LeaseCommand::End(id)),
-        LeaseVerb::Show { lease, absent } => return show(&lease.server, &Request::LeaseTimeLeft(lease.id), &absent),
-        LeaseVerb::List(server) => return lease_list::run(&server),
+        LeaseVerb::Show { lease, absent } => {
+            return show(&lease.server, &Request::LeaseTimeLeft(lease.id), &absent).into();
+        }
+        LeaseVerb::List(server) => return lease_list::run(&server).into(),
+        LeaseVerb::Register(args) => return register::run(&args),
     };
-    write(&server, TraceArgs::default(), Ok(Request::Lease(command)), LineForm::Plain, |_| false)
+    write(&server, TraceArgs::default(), Ok(Request::Lease(command)), LineForm::Plain, |_| false).into()
 }
 
 pub fn expiry(args: ExpiryArgs) -> Exit {

@@ -11,17 +11,16 @@ use raftkv_base::limits::TTL_MAX;
 use raftkv_base::time_text;
 use raftkv_client::{Candidate, Lock, LockQueue};
 
+use super::lock_holder::{self, HolderArgs};
 use super::supervision::watchdog::{Deadlines, Supervision};
 use super::supervision::{CommandEnd, Job, Supervisor};
-use super::user_command;
+use super::{HELD_TTL_MIN, user_command};
 use crate::Exit;
 use crate::arguments::client::{TransferArgs, time_within};
 use crate::input::interrupt::Interrupt;
-use crate::keys::single::failed;
-use crate::output::{Format, complain};
+use crate::keys::single::bytes;
+use crate::output::complain;
 
-/// A shorter lease would not outlast even a quick election.
-const LOCK_TTL_MIN: Duration = Duration::from_secs(1);
 /// The command gets SIGTERM this fraction of the time to live before SIGKILL, and SIGKILL half of that before the lease ends.
 const GRACES_PER_TTL: u32 = 10;
 const GRACE_MAX: Duration = Duration::from_secs(30);
@@ -33,6 +32,8 @@ Examples:
   raftkv lock migration -- ./migrate.sh
   raftkv lock --wait 0s nightly -- make report      exits with status 6 if another process has the lock
   raftkv lock disk -- sh -c 'echo $RAFTKV_FENCING'  each holder gets a higher number than all before it
+  raftkv lock scheduler --value 10.0.0.7:80 -- ./scheduler
+  raftkv lock scheduler --holder                    prints 10.0.0.7:80 while that command runs
 
 These locks are separate from those of etcdctl lock and of etcd's other clients.
 If the lock can't be kept, the command gets SIGTERM and then SIGKILL before another process can have the lock.
@@ -44,20 +45,29 @@ pub struct LockArgs {
     server: TransferArgs,
     /// The lock's TTL, at least 1s. If this process dies, the lock becomes free after the TTL. The command keeps
     /// running during an outage of up to half the TTL
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time_within(LOCK_TTL_MIN..=TTL_MAX))]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time_within(HELD_TTL_MIN..=TTL_MAX))]
     #[arg(allow_hyphen_values = true)]
     ttl: Duration,
     /// Give up if another process still has the lock after this time [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = time_within(Duration::ZERO..=TTL_MAX), allow_hyphen_values = true)]
     wait: Option<Duration>,
+    /// Publish this value, such as an address, for --holder [default: the ids of this process and its host]
+    #[arg(long, allow_negative_numbers = true)]
+    value: Option<OsString>,
+    #[command(flatten)]
+    show: HolderArgs,
     /// The name of the lock: any bytes, at most 1 KiB
     name: OsString,
     /// A program and its arguments
-    #[arg(last = true, required = true)]
+    #[arg(last = true, required_unless_present = "holder")]
     command: Vec<OsString>,
 }
 
 pub fn run(args: &LockArgs) -> ExitCode {
+    if args.show.holder {
+        return lock_holder::run(&mut args.server.client(&Interrupt::default()), args.name.as_bytes(), &args.show)
+            .into();
+    }
     lock_and_run(args).map_or_else(ExitCode::from, user_command::exit_code)
 }
 
@@ -108,6 +118,7 @@ fn is_broken_at_end(lock: &mut Lock) -> bool {
 
 fn acquire(args: &LockArgs, interrupt: &Interrupt) -> Result<Lock, Exit> {
     let own = format!("process {} on {}", std::process::id(), rustix::system::uname().nodename().to_string_lossy());
+    let value = bytes(args.value.clone().unwrap_or(own.into()));
     let (wait, mut holder) = (args.wait.unwrap_or(Duration::MAX), None);
     let mut on_held = |Candidate { value, lease, .. }: &Candidate| {
         let name = if value.is_empty() { "a program".into() } else { String::from_utf8_lossy(value) };
@@ -119,19 +130,14 @@ fn acquire(args: &LockArgs, interrupt: &Interrupt) -> Result<Lock, Exit> {
     };
     let client = &mut args.server.client(interrupt);
     let queue = LockQueue::of_lock(args.name.as_bytes());
-    match queue.and_then(|queue| queue.acquire_within(client, &own.into(), args.ttl, wait, &mut on_held)) {
+    match queue.and_then(|queue| queue.acquire_within(client, &value, args.ttl, wait, &mut on_held)) {
         _ if interrupt.is_set() => Err(Exit::Refused),
         Ok(Some(lock)) => Ok(lock),
         Ok(None) => {
             complain(&format!("the command has not run: {}", holder.unwrap_or_default()));
             Err(Exit::Unmet)
         }
-        Err(error) => {
-            let exit = failed(&error, Format::Text);
-            complain("the command has not run");
-            // A lease or key with an unknown outcome expires by itself.
-            Err(exit.min(Exit::Unreachable))
-        }
+        Err(error) => Err(user_command::not_run(&error)),
     }
 }
 

@@ -3,13 +3,23 @@
 //! | file | content |
 //! |---|---|
 //! | `lease`, `watch`, `lock` | the commands with these names, and `raftkv expiry` |
-//! | `lease_list` | `raftkv lease list` |
-//! | `supervision` | runs the command of a watch or a lock, and ends it |
+//! | `lease_list`, `register` | `raftkv lease list` and `raftkv lease register` |
+//! | `lock_holder` | `raftkv lock --holder` |
+//! | `watch_event` | the variables and the input for the command of a watch |
+//! | `supervision` | runs the command of a watch, a lock or a registration, and ends it |
 //! | `user_command` | starts that command, and converts its exit status |
 
 pub(crate) mod lease;
 mod lease_list;
 pub(crate) mod lock;
+mod lock_holder;
+mod register;
 pub(crate) mod supervision;
 pub(crate) mod user_command;
 pub(crate) mod watch;
+mod watch_event;
+
+use std::time::Duration;
+
+/// The shortest TTL of a lock or a registration. A shorter lease would not outlast even a quick election.
+const HELD_TTL_MIN: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! The user's command that `raftkv lock` or `raftkv watch` runs. Its exit statuses follow those of a shell.
+//! The user's command that `raftkv lock`, `watch` or `lease register` runs. Its exit statuses follow those of a shell.
 
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -7,7 +7,8 @@ use std::process::{Child, Command, ExitCode, ExitStatus};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::Exit;
-use crate::output::complain;
+use crate::keys::single::failed;
+use crate::output::{Format, complain};
 
 static ALLOWS_HUGE_PAGES: AtomicBool = AtomicBool::new(false);
 
@@ -52,6 +53,14 @@ pub fn start(command: &mut Command) -> Result<Child, Exit> {
         complain(&format!("the command '{program}' can't start: {error}{hint}"));
         if error.kind() == ErrorKind::NotFound { Exit::CommandMissing } else { Exit::CommandUnusable }
     })
+}
+
+/// Reports that the cluster has not given the lease or the key that the command needs.
+pub fn not_run(error: &raftkv_client::Error) -> Exit {
+    let exit = failed(error, Format::Text);
+    complain("the command has not run");
+    // A lease or key with an unknown outcome expires by itself.
+    exit.min(Exit::Unreachable)
 }
 
 pub fn exit_code(status: ExitStatus) -> ExitCode {

@@ -1,31 +1,30 @@
 //! `raftkv watch`: prints each change, or runs a command for it. The prompt shares its handling of outages.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::ops::ControlFlow;
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use clap::Args;
 use raftkv_api as api;
-use raftkv_api::{Change, KeyRange, Watch};
+use raftkv_api::{Change, ErrorCode, KeyRange, Watch};
 use raftkv_base::Revision;
-use raftkv_client::{ClientSettings, Error, Watcher};
-use raftkv_json::{event_of, hex};
+use raftkv_client::{Client, ClientSettings, Error, Watcher};
 use rustix::event::{PollFd, PollFlags, poll};
 
 use super::supervision::series::CommandSeries;
 use super::user_command;
+use super::watch_event::CommandEvent;
 use crate::Exit;
 use crate::arguments::client::{ReadArgs, ServerArgs, number_within};
 use crate::input::interrupt::Interrupt;
 use crate::keys::single::{bytes, failed, format};
-use crate::output::{Format, complain, emit_part, results};
+use crate::output::{complain, emit_part, results};
 
 /// With a very short timeout, the client itself makes no pause between two attempts.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Prints each change of the keys with a prefix, or runs a command for it, until Ctrl-C
 #[derive(Args, Debug)]
@@ -34,9 +33,11 @@ Examples:
   raftkv watch services/                      prints lines like 13 PUT services/a up, and 14 DELETE services/a
   raftkv watch services/ --from 13 --json
   raftkv watch --key config -- sh -c 'if [ $RAFTKV_EVENT = PUT ]; then cat > app.conf && systemctl reload app; fi'
+  raftkv watch config/ --initial --batch -- sh -c 'raftkv export config/ --dir /etc/app && systemctl reload app'
 
 The command runs once for each change, in order. It gets the value on its standard input, and RAFTKV_REVISION, \
 RAFTKV_EVENT (PUT or DELETE) and RAFTKV_KEY in its environment. If it fails, the watch ends with its exit status.
+The command inherits no password or token. To let it log in, set RAFTKV_TOKEN_FILE or RAFTKV_PASSWORD_FILE.
 The watch passes SIGTERM, SIGINT and SIGHUP on to a running command, and then ends. If the command is still running \
 after 5s, it gets SIGKILL.
 --timeout-ms limits only the start of the watch. During a later outage, the watch waits until the cluster is back.")]
@@ -66,6 +67,13 @@ pub struct WatchArgs {
     /// End after this many revisions with changes [default: never]
     #[arg(long, value_name = "COUNT", value_parser = number_within(1..=u64::MAX), allow_negative_numbers = true)]
     limit: Option<u64>,
+    /// Also run the command at the start, with RAFTKV_EVENT=START. With --key and without --batch, it gets the key's
+    /// present state as a PUT or DELETE
+    #[arg(long, requires = "command", conflicts_with = "from")]
+    initial: bool,
+    /// Run the command once for all changes that are waiting, with RAFTKV_EVENT=BATCH. It reads one line for each change
+    #[arg(long, requires = "command")]
+    batch: bool,
     /// A program and its arguments. With --json, the program reads the change as a JSON object instead of the bare
     /// value
     #[arg(last = true)]
@@ -86,14 +94,13 @@ impl WatchArgs {
 
 pub fn run(args: &WatchArgs) -> ExitCode {
     if args.command.is_empty() {
-        // Without the thread, the watch ends at its next write.
-        let _ = std::thread::Builder::new().name("output".into()).spawn(exit_with_reader);
+        end_with_reader();
     } else if args.command[0].as_bytes().starts_with(b"-") {
         complain(
             "a command follows --, and its name can't begin with -; to watch keys that begin with -, use WATCH at the prompt",
         );
         return Exit::Usage.into();
-    } else if args.previous && !args.server.answers.json {
+    } else if args.previous && !args.batch && !args.server.answers.json {
         complain("a command gets the previous value only in the object of the change; add --json");
         return Exit::Usage.into();
     }
@@ -109,6 +116,11 @@ pub fn run(args: &WatchArgs) -> ExitCode {
 }
 
 /// Ends the process when the reader of its pipe has gone, as in `raftkv watch | grep -m1 ready`.
+pub(super) fn end_with_reader() {
+    // Without the thread, the watch ends at its next write.
+    let _ = std::thread::Builder::new().name("output".into()).spawn(exit_with_reader);
+}
+
 fn exit_with_reader() {
     let output = io::stdout();
     let mut pipe = [PollFd::new(&output, PollFlags::empty())];
@@ -123,26 +135,107 @@ fn follow(args: &WatchArgs, interrupt: &Interrupt) -> Result<ExitCode, Error> {
         interrupt: (!args.command.is_empty()).then(|| interrupt.flag()),
         ..args.server.answers.settings()
     };
-    let mut watcher = args.server.list.client(settings).watch(args.watch().map_err(Error::Refused)?)?;
-    if io::stderr().is_terminal() {
-        announce(&watcher, args.from.map(Revision));
-    }
-    let mut left = args.limit.unwrap_or(u64::MAX);
-    let mut commands = CommandSeries::new(interrupt);
-    while left > 0 {
-        let Some(changes) = next_changes(&mut watcher, &mut commands)? else { continue };
-        let delivered = match args.command.is_empty() {
-            true => emit_part(&results::changes(&changes, format(&args.server))).map_break(ExitCode::from),
-            false => (1..)
-                .zip(&changes)
-                .try_for_each(|(count, change)| run_command(args, change, changes.len() - count, &mut commands)),
-        };
-        if let ControlFlow::Break(code) = delivered {
-            return Ok(code);
+    let client = args.server.list.client(settings);
+    let mut delivery =
+        Delivery { args, commands: CommandSeries::new(interrupt), revisions_left: args.limit.unwrap_or(u64::MAX) };
+    loop {
+        let mut watcher = client.watch(args.watch().map_err(Error::Refused)?)?;
+        if io::stderr().is_terminal() {
+            announce(&watcher, args.from.map(Revision));
         }
-        left -= 1;
+        match delivery.run(&client, &mut watcher) {
+            // The initial run reads the whole state, so it makes up for the missed changes. Another cluster may be empty by
+            // accident, so it still ends the watch.
+            Err(error)
+                if args.initial && error.is(ErrorCode::RevisionCompacted) && !watcher.has_met_other_cluster() =>
+            {
+                complain(
+                    "warning: the history has dropped changes that the watch needs; the command runs as at the start",
+                );
+            }
+            ended => return ended,
+        }
     }
-    Ok(ExitCode::SUCCESS)
+}
+
+/// Passes the changes to standard output, or to the command.
+struct Delivery<'a> {
+    args: &'a WatchArgs,
+    commands: CommandSeries<'a>,
+    revisions_left: u64,
+}
+
+impl Delivery<'_> {
+    fn run(&mut self, client: &Client, watcher: &mut Watcher) -> Result<ExitCode, Error> {
+        if self.args.initial {
+            let event = self.initial_event(client, watcher.next_revision().prev())?;
+            if let ControlFlow::Break(code) = self.run_command(&event) {
+                return Ok(code);
+            }
+        }
+        while self.revisions_left > 0 {
+            let Some(changes) = next_changes(watcher, &mut self.commands)? else { continue };
+            self.revisions_left -= 1;
+            if let ControlFlow::Break(code) = self.deliver(&changes, watcher) {
+                return Ok(code);
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// The command for one key expects a value. With an empty input, it could truncate its file.
+    fn initial_event(&self, client: &Client, revision: Revision) -> Result<CommandEvent, Error> {
+        if !self.args.key || self.args.batch {
+            return Ok(CommandEvent::start(revision));
+        }
+        let key = bytes(self.args.prefix.clone());
+        let current = client.sibling(client.settings().clone()).get_at(key.clone(), revision)?;
+        let state = Change::new(revision, key, current, None);
+        Ok(CommandEvent::change(&state, 0, format(&self.args.server)))
+    }
+
+    fn deliver(&mut self, changes: &[Change], watcher: &mut Watcher) -> ControlFlow<ExitCode> {
+        let format = format(&self.args.server);
+        if self.args.command.is_empty() {
+            return emit_part(&results::changes(changes, format)).map_break(ExitCode::from);
+        }
+        if self.args.batch {
+            let event = CommandEvent::batch(changes, watcher, &mut self.revisions_left, format);
+            return self.run_command(&event);
+        }
+        for (count, change) in (1..).zip(changes) {
+            self.run_command(&CommandEvent::change(change, changes.len() - count, format))?;
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn run_command(&mut self, event: &CommandEvent) -> ControlFlow<ExitCode> {
+        if self.commands.is_interrupted() {
+            return ControlFlow::Break(Exit::Refused.into());
+        }
+        let mut command = user_command::of(&self.args.command);
+        self.args.server.list.pass_to(&mut command);
+        event.set_variables(&mut command);
+        let ended = match self.commands.run(&mut command, event.input.clone()) {
+            Ok(ended) => ended,
+            Err(exit) => return self.report_failure(event, exit.into()),
+        };
+        let flow = match ended.status {
+            Ok(status) if status.success() => ControlFlow::Continue(()),
+            status => self.report_failure(event, status.map_or_else(ExitCode::from, user_command::exit_code)),
+        };
+        ended.pass_on_ctrl_c();
+        flow
+    }
+
+    fn report_failure(&self, event: &CommandEvent, code: ExitCode) -> ControlFlow<ExitCode> {
+        if self.args.initial {
+            complain("the command has failed; start the watch again, and --initial runs it for the present state");
+        } else {
+            complain(&event.describe_failure());
+        }
+        ControlFlow::Break(code)
+    }
 }
 
 /// Keeps the watchdog of the last command while changes follow each other closely.
@@ -180,53 +273,9 @@ pub fn next_despite_outage(watcher: &mut Watcher) -> Result<Option<Vec<Change>>,
     }
 }
 
-fn is_outage(error: &Error) -> bool {
+pub(super) fn is_outage(error: &Error) -> bool {
     match error {
         Error::Refused(refusal) => refusal.code.worth_a_retry(),
         other => matches!(other, Error::Unreachable { .. } | Error::Timeout { .. }),
     }
-}
-
-fn run_command(
-    args: &WatchArgs,
-    change: &Change,
-    following: usize,
-    commands: &mut CommandSeries<'_>,
-) -> ControlFlow<ExitCode> {
-    if commands.is_interrupted() {
-        return ControlFlow::Break(Exit::Refused.into());
-    }
-    let Change { revision, key, current, .. } = change;
-    let mut command = user_command::of(&args.command);
-    args.server.list.pass_to(&mut command);
-    command.env("RAFTKV_REVISION", revision.to_string());
-    command.env("RAFTKV_EVENT", event_of(change)).env("RAFTKV_KEY_HEX", hex::encode(key));
-    // The environment can't hold a zero byte.
-    match key.contains(&0) {
-        true => command.env_remove("RAFTKV_KEY"),
-        false => command.env("RAFTKV_KEY", OsStr::from_bytes(key)),
-    };
-    let mut input = BytesMut::new();
-    match args.server.answers.json {
-        true => results::write_change(change, following, Format::Json, &mut input),
-        false => input.extend_from_slice(current.as_ref().map_or(&[], |found| &found.value)),
-    }
-    let ended = match commands.run(&mut command, input.freeze()) {
-        Ok(ended) => ended,
-        Err(exit) => return report_failure(change, exit.into()),
-    };
-    let flow = match ended.status {
-        Ok(status) if status.success() => ControlFlow::Continue(()),
-        status => report_failure(change, status.map_or_else(ExitCode::from, user_command::exit_code)),
-    };
-    ended.pass_on_ctrl_c();
-    flow
-}
-
-fn report_failure(Change { revision, key, .. }: &Change, code: ExitCode) -> ControlFlow<ExitCode> {
-    let key = raftkv_wire::sentence(&String::from_utf8_lossy(key));
-    complain(&format!(
-        "the command has failed for {key}; --from {revision} resumes with the first change of that revision"
-    ));
-    ControlFlow::Break(code)
 }

@@ -29,7 +29,7 @@ use super::cluster::status;
 use super::node::signals::is_ignored;
 use super::output::complain;
 use super::{Exit, prompt};
-use crate::input::invisible::Invisible;
+use raftkv_args::invisible::Invisible;
 
 /// The demo gives up if the cluster has no leader after this time.
 const LEADER_WITHIN: Duration = Duration::from_secs(30);

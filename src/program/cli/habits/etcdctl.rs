@@ -20,7 +20,7 @@ pub const HABITS: &[Habit] = &[
     (
         "elect",
         Nothing(
-            "raftkv has no command for elections. raftkv lock NAME -- COMMAND chooses one holder, but is separate from the \
+            "raftkv lock NAME --value VALUE -- COMMAND elects a holder, and --holder shows it. This lock is separate from the \
              elections and locks of etcd's clients; see raftkv manual locks",
         ),
     ),
@@ -285,6 +285,12 @@ fn watch(typed: &mut Typed) -> Vec<Suggestion> {
 
 fn lock(typed: &mut Typed) -> Vec<Suggestion> {
     typed.convert("--ttl", with_unit);
+    // These options exclude a command.
+    if ["--holder", "--watch", "--json", "-e", "--exit-status"].iter().any(|option| typed.has_option(option)) {
+        typed.note("raftkv lock NAME -- COMMAND takes a lock; raftkv lock NAME --holder shows its holder, and takes --watch or --json");
+        typed.note(super::ABOUT_LOCKS);
+        return Vec::new();
+    }
     if typed.words.is_empty() || !typed.after_dashes.is_empty() {
         return vec![with_same_words(&["lock"], typed)];
     }
@@ -315,7 +321,7 @@ fn keep_lease(typed: &mut Typed) -> Vec<Suggestion> {
     let id = lease_id(&typed.word_or(0, "LEASE"), typed);
     if !typed.take_flag("--once") {
         typed.note(&format!(
-            "no command of raftkv keeps a lease alive: raftkv lease keep {} renews it once; raftkv help lease has a loop",
+            "raftkv lease keep {} renews a lease only once; raftkv lease register keeps a key alive while a command runs",
             shell_word(&id)
         ));
         return Vec::new();

@@ -4,15 +4,10 @@
 //! |---|---|
 //! | `lines` | the lines of standard input or of a file |
 //! | `typed_lines` | refuses a line that the terminal has truncated |
-//! | `secrets`, `hidden` | passwords and tokens; a question at the terminal without an echo |
-//! | `invisible` | names invisible characters, such as a no-break space |
 //! | `confirmation` | the question before a command that is hard to undo |
 //! | `interrupt` | Ctrl-C during a long command |
 
 pub(crate) mod confirmation;
-pub(crate) mod hidden;
 pub(crate) mod interrupt;
-pub(crate) mod invisible;
 pub(crate) mod lines;
-pub(crate) mod secrets;
 pub(crate) mod typed_lines;

@@ -1,4 +1,4 @@
-//! `raftkv export`: writes keys and values as text, as of one moment.
+//! `raftkv export`: writes keys and values as text, as of one moment. `folder::export` writes them as files.
 //!
 //! Each line stores one key: as a `PUT` command, which `raftkv import`, `raftkv client` and every node accept, or as an
 //! object with `--json`. The records come from an image of one node, from a scan, or from a backup file.
@@ -29,6 +29,8 @@ use crate::access::own;
 use crate::arguments::client::TransferArgs;
 use crate::backup::file::{Refusal, open_backup};
 use crate::backup::key_args::KeyArgs;
+use crate::failure::{Failure, run_interruptible};
+use crate::folder::export::{ExportedFiles, FolderExport};
 use crate::input::interrupt::Interrupt;
 use crate::output::destination::{self, Destination};
 use crate::output::progress::{Progress, Waiting};
@@ -37,7 +39,7 @@ use crate::output::{Format, complain, emit};
 use crate::when::When;
 use crate::{Exit, output};
 
-/// Writes all keys and values as text, as of one moment
+/// Writes all keys and values as text or as files, as of one moment
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Each line is a command: PUT key value. raftkv import, raftkv client and netcat read these lines. The export omits \
@@ -48,6 +50,7 @@ Examples:
   raftkv export users/ --json | jq -r .key
   raftkv export | raftkv import --server other:5001      copies all keys to another cluster
   raftkv export --from monday.backup --output monday.txt
+  raftkv export config/ --dir /etc/app --delete          one file for each key
 
 Exit status: 0 done, 1 refused, or the output can't be written, 3 unreachable. After an error, the last line on standard \
 output begins with ERR, and raftkv import refuses it.")]
@@ -65,11 +68,20 @@ pub struct ExportArgs {
     json: bool,
 
     /// Write to this new file. It gets its name when it is complete [default: standard output]
-    #[arg(short, long, value_name = "FILE")]
+    #[arg(short, long, value_name = "FILE", group = "destination")]
     output: Option<PathBuf>,
 
-    /// Replace the file if it exists
-    #[arg(long, requires = "output")]
+    /// Write each value to a file in this folder. The file's path is the key without PREFIX
+    #[arg(long, value_name = "DIR", group = "destination")]
+    dir: Option<PathBuf>,
+
+    /// With --dir: also remove the files of deleted keys, if an export has written them
+    #[arg(long, requires = "dir", conflicts_with = "output")]
+    delete: bool,
+
+    /// Replace the file if it exists. With --dir: also replace files that no export has written, and let
+    /// --delete remove the last files
+    #[arg(long, requires = "destination")]
     force: bool,
 
     /// Read this file or directory of raftkv backup, and ask no cluster. `-` reads standard input
@@ -121,6 +133,9 @@ pub fn run(args: ExportArgs) -> Exit {
         );
         return Exit::Usage;
     }
+    if let Some(path) = &args.dir {
+        return export_folder(path, &args);
+    }
     let destination = Destination::claim(args.output.as_deref().unwrap_or(Path::new("-")));
     // Before the signals are caught, so that they still end a prompt for a passphrase.
     let backup = args.from.as_ref().map(|path| open_backup(path, args.to, &args.keys));
@@ -135,6 +150,20 @@ pub fn run(args: ExportArgs) -> Exit {
     };
     interrupt.pass_on();
     exit
+}
+
+fn export_folder(path: &Path, args: &ExportArgs) -> Exit {
+    let prefix = args.prefix.as_bytes();
+    let export = FolderExport { path, prefix, delete: args.delete, force: args.force, json: args.json };
+    let backup = args.from.as_ref().map(|path| open_backup(path, args.to, &args.keys)).transpose();
+    let opened = backup.map_err(Failure::from).and_then(|backup| Ok((backup, export.lock()?)));
+    run_interruptible(opened, args.json, |(backup, folder), interrupt| {
+        let files = match backup {
+            Some(backup) => ExportedFiles::of_backup(backup, prefix)?,
+            None => ExportedFiles::of_cluster(&mut args.servers.client(interrupt), prefix)?,
+        };
+        export.write(&folder, &files)
+    })
 }
 
 fn refused(error: &io::Error) -> Exit {

@@ -12,10 +12,10 @@ use super::trace::TraceArgs;
 use super::write_args::OnceArgs;
 use crate::Exit;
 use crate::arguments::client::ServerArgs;
-use crate::input::invisible::Invisible;
 use crate::input::lines::{Lines, Next, Wait};
 use crate::input::typed_lines::{Discard, TypedLines};
 use crate::output::{complain, emit, emit_json};
+use raftkv_args::invisible::Invisible;
 
 /// Runs the transaction on standard input: conditions, operations, ELSE, other operations
 #[derive(Args, Debug)]

@@ -16,7 +16,7 @@ use super::args::on_or_off;
 use super::audit_log::AuditLog;
 use super::log_file::check_writable;
 use super::options_error::OptionsError;
-use crate::input::secrets;
+use raftkv_args::secrets;
 
 const RESCUE_PASSWORD_BYTES_MIN: usize = 12;
 

@@ -16,8 +16,7 @@ use raftkv_base::Revision;
 use raftkv_client::Client;
 use raftkv_kv::Store;
 
-use super::{Failure, present_keys, query_past, run, unexpected, with_way_to_backups};
-use crate::Exit;
+use super::{Failure, key_without_backup, present_keys, query_past, run, unexpected, with_way_to_backups};
 use crate::access::own;
 use crate::backup::file::{Refusal, open_backup};
 use crate::backup::key_args::KeyArgs;
@@ -97,11 +96,7 @@ impl OldState {
         match (backup, when) {
             (Some(path), _) => Ok(OldState::Backup(Box::new(LoadedBackup::load(path, when, keys)?))),
             (None, Some(when)) if !keys.is_given() => Ok(OldState::History(when)),
-            (None, _) => {
-                let message =
-                    "--passphrase, --passphrase-file and --key-file only decrypt the backup that --from-backup names";
-                Err(Failure { exit: Exit::Usage, ..Failure::new(ErrorCode::BadArguments.as_str(), message) })
-            }
+            (None, _) => Err(key_without_backup()),
         }
     }
 }

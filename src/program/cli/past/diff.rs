@@ -100,7 +100,7 @@ fn print(args: DiffArgs, old: OldState, interrupt: &Interrupt) -> Result<Exit, F
 
 /// The numbers of keys with each kind of difference.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Counts {
+pub struct Counts {
     pub added: u64,
     pub changed: u64,
     pub deleted: u64,
@@ -133,7 +133,7 @@ fn write_lines(Difference { key, old, new }: &Difference, out: &mut BytesMut) {
     }
 }
 
-fn difference_json(Difference { key, old, new }: &Difference) -> Value {
+pub fn difference_json(Difference { key, old, new }: &Difference) -> Value {
     let change = match (old, new) {
         (None, _) => "added",
         (_, None) => "deleted",

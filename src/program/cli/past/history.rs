@@ -2,17 +2,19 @@
 
 use std::ffi::OsString;
 use std::ops::ControlFlow;
+use std::path::PathBuf;
 
 use bytes::BytesMut;
 use clap::Args;
 use raftkv_api::Outcome;
-use raftkv_api::past::{KeyVersion, PagedVersions};
+use raftkv_api::past::{Author, KeyVersion, PagedVersions};
 use raftkv_base::Revision;
 use raftkv_client::{Client, Error};
 use raftkv_json::version_json;
 
-use super::{Failure, unexpected};
+use super::{Failure, backup_history, key_without_backup, unexpected};
 use crate::arguments::client::ServerArgs;
+use crate::backup::key_args::KeyArgs;
 use crate::keys::list::count_from_one;
 use crate::keys::single::{bytes, format};
 use crate::output::readable::precise_date;
@@ -29,7 +31,8 @@ The newest version comes first. The history reaches one hour back by default: se
 
 Examples:
   raftkv history config/mode
-  raftkv history config/mode --limit 1 --json | jq -r .user")]
+  raftkv history config/mode --limit 1 --json | jq -r .user
+  raftkv history config/mode --from-backup /var/backups/changes")]
 pub struct HistoryArgs {
     #[command(flatten)]
     server: ServerArgs,
@@ -38,9 +41,33 @@ pub struct HistoryArgs {
     /// At most this many versions [default: all]
     #[arg(long, value_name = "COUNT", value_parser = count_from_one, allow_negative_numbers = true)]
     limit: Option<usize>,
+    /// Take the versions from this directory of raftkv backup --follow, and ask no cluster. A backup file has one version
+    #[arg(long, value_name = "BACKUP")]
+    from_backup: Option<PathBuf>,
+    #[command(flatten)]
+    keys: KeyArgs,
+}
+
+impl HistoryArgs {
+    pub fn reads_backup(&self) -> bool {
+        self.from_backup.is_some()
+    }
 }
 
 pub fn run(args: HistoryArgs) -> Exit {
+    let json = args.server.answers.json;
+    match &args.from_backup {
+        Some(path) => {
+            let limit = args.limit.unwrap_or(usize::MAX);
+            backup_history::print(path, &args.keys, args.key.as_encoded_bytes(), limit, format(&args.server))
+                .unwrap_or_else(|refusal| Failure::from(refusal).report(json))
+        }
+        None if args.keys.is_given() => key_without_backup().report(json),
+        None => print_from_cluster(args),
+    }
+}
+
+fn print_from_cluster(args: HistoryArgs) -> Exit {
     let versions = PagedVersions { key: bytes(args.key), until: None, left: args.limit };
     let (mut client, mut listing) = (args.server.client(), VersionListing::new(versions, format(&args.server)));
     while let Some(page) = listing.next_page(&mut client) {
@@ -51,7 +78,7 @@ pub fn run(args: HistoryArgs) -> Exit {
         }
     }
     let reaches_start = listing.versions.until.is_none() && listing.oldest > Revision::ZERO;
-    if listing.is_empty && listing.format != Format::Json {
+    if listing.is_empty && !args.server.answers.json {
         complain(
             "history takes one exact key, which includes the home of its user unless you log in as that user; raftkv diff \
              shows the changes below a prefix",
@@ -62,24 +89,32 @@ pub fn run(args: HistoryArgs) -> Exit {
     } else if reaches_start {
         complain(&format!("the history begins after revision {}; earlier changes are gone", listing.oldest));
     }
+    if listing.has_unknown_author {
+        complain("the history no longer has each author; --from-backup DIR finds older changes in a continuous backup");
+    }
     Exit::Done
 }
 
 /// Reads the versions page by page, and formats them.
 pub struct VersionListing {
     versions: PagedVersions,
-    format: Format,
+    table: VersionTable,
     /// The first revision of the history.
     oldest: Revision,
-    /// The widths of the first columns. `None` before the first page.
-    widths: Option<[usize; 3]>,
+    has_unknown_author: bool,
     /// No page has had a version.
     is_empty: bool,
 }
 
 impl VersionListing {
     pub fn new(versions: PagedVersions, format: Format) -> VersionListing {
-        VersionListing { versions, format, oldest: Revision::ZERO, widths: None, is_empty: true }
+        VersionListing {
+            versions,
+            table: VersionTable::new(format),
+            oldest: Revision::ZERO,
+            has_unknown_author: false,
+            is_empty: true,
+        }
     }
 
     /// The lines of the next page. `None` after the last page.
@@ -91,35 +126,60 @@ impl VersionListing {
             };
             self.oldest = result.oldest;
             self.is_empty &= versions.is_empty();
-            Ok(if self.format == Format::Json { objects(versions) } else { self.rows(versions) })
+            self.has_unknown_author |= versions.iter().any(|version| version.author == Author::Unknown);
+            Ok(self.table.lines(versions))
         })
     }
+}
 
-    fn rows(&mut self, versions: &[KeyVersion]) -> BytesMut {
-        let (mut out, is_first) = (BytesMut::new(), self.widths.is_none());
-        if is_first && versions.is_empty() {
+/// Formats versions in several parts, as one table or as JSON.
+pub(super) struct VersionTable {
+    format: Format,
+    /// The widths of the first columns.
+    widths: [usize; 3],
+    has_header: bool,
+}
+
+impl VersionTable {
+    pub fn new(format: Format) -> VersionTable {
+        VersionTable { format, widths: HEADER.map(str::len), has_header: false }
+    }
+
+    /// Widens the columns for these versions.
+    pub fn fit<'a>(&mut self, versions: impl IntoIterator<Item = &'a KeyVersion>) {
+        for version in versions {
+            for (width, cell) in self.widths.iter_mut().zip(cells(version)) {
+                *width = cell.chars().count().max(*width);
+            }
+        }
+    }
+
+    pub fn lines(&mut self, versions: &[KeyVersion]) -> BytesMut {
+        if self.format == Format::Json {
+            return objects(versions);
+        }
+        if !self.has_header && versions.is_empty() {
             return "(empty)\n".into();
         }
-        let rows: Vec<[String; 3]> = versions.iter().map(cells).collect();
-        let before = self.widths.unwrap_or(HEADER.map(str::len));
-        let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).fold(before[column], usize::max);
-        let widths = *self.widths.insert(std::array::from_fn(width));
-        let pad = |cells: [&str; 3], out: &mut BytesMut| {
-            cells
-                .into_iter()
-                .zip(widths)
-                .for_each(|(cell, width)| out.extend_from_slice(format!("{cell:<width$}  ").as_bytes()));
-        };
-        if is_first {
-            pad(HEADER, &mut out);
+        self.fit(versions);
+        let mut out = BytesMut::new();
+        if !self.has_header {
+            self.write_cells(HEADER.map(String::from), &mut out);
             out.extend_from_slice(b"CHANGE\n");
+            self.has_header = true;
         }
-        for (row, version) in rows.iter().zip(versions) {
-            pad(row.each_ref().map(String::as_str), &mut out);
+        for version in versions {
+            self.write_cells(cells(version), &mut out);
             raftkv_wire::write_version_change(version, &mut out);
             out.extend_from_slice(b"\n");
         }
         out
+    }
+
+    fn write_cells(&self, cells: [String; 3], out: &mut BytesMut) {
+        for (cell, width) in cells.into_iter().zip(self.widths) {
+            out.extend_from_slice(format!("{cell:<width$}  ").as_bytes());
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use raftkv_api::Request;
 use raftkv_auth::secrets::token_digest;
 use raftkv_wire::LineCommand;
 
-use crate::input::invisible::Invisible;
+use raftkv_args::invisible::Invisible;
 
 /// Quotation marks that are ordinary characters in a command: a shell's single quote, and the curly quotes that word
 /// processors insert.

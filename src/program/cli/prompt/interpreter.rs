@@ -14,7 +14,6 @@ use raftkv_wire::{LineCommand, LineForm, LineReader};
 use serde_json::json;
 
 use super::secrets;
-use crate::arguments::login::warn_about_plain_text;
 use crate::cluster::status::{quorum, storage};
 use crate::cluster::{scrub, snapshot, status};
 use crate::coordination::watch;
@@ -24,6 +23,7 @@ use crate::output::readable::Style;
 use crate::output::{Format, complain, results};
 use crate::past::history::VersionListing;
 use crate::{Exit, VERSION, output};
+use raftkv_args::login::warn_about_plain_text;
 
 const HELP: &str = "\
 PUT key value...                       store; one space ends the key, the rest of the line is the value

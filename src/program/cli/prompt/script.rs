@@ -27,10 +27,10 @@ use super::interpreter::{Command, Flow, Listing, Printer, PromptInterpreter};
 use super::secrets::{LineContext, masked_message};
 use crate::Exit;
 use crate::habits;
-use crate::input::invisible::Invisible;
 use crate::input::lines::{Lines, Next, Wait};
 use crate::keys::batched_writes::BatchedWrites;
 use crate::output::complain;
+use raftkv_args::invisible::Invisible;
 
 /// Most reads in progress, and the most memory of their requests. These few requests always fit the buffers of the
 /// connection, even while the node waits for this program to read its answers.

@@ -6,7 +6,7 @@ use super::*;
 use crate::common::eventually;
 
 /// A backup with bases at the revisions 1, 10 and 20, and changes up to revision 30. The key `n` counts the revisions.
-fn with_three_bases(key: &str) -> Site {
+pub fn with_three_bases(key: &str) -> Site {
     let mut site = site(1);
     site.succeed(&format!("echo {} > key", "5".repeat(64)));
     let mut client = site.cluster.client();
@@ -27,7 +27,7 @@ fn with_three_bases(key: &str) -> Site {
 }
 
 /// The file with the changes that follow a base.
-fn changes_after(site: &Site, base: &Path) -> PathBuf {
+pub fn changes_after(site: &Site, base: &Path) -> PathBuf {
     files(site, ".changes").into_iter().find(|changes| changes.as_path() > base).unwrap()
 }
 

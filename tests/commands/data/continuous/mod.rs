@@ -2,6 +2,7 @@
 
 mod advice;
 mod damage;
+mod history;
 mod losses;
 mod moments;
 mod service;

@@ -27,6 +27,7 @@ use self::check::Patience;
 use self::safe_to_stop::Wait;
 use super::member::listing::special_role;
 use crate::arguments::client::ServerArgs;
+use crate::arguments::units::Unit;
 use crate::node::template::id_or_hostname;
 use crate::output::readable::Style;
 use crate::output::table::aligned;
@@ -125,6 +126,10 @@ pub struct StatusArgs {
     /// connection within --timeout-ms
     #[arg(long, requires = "safe_to_stop", conflicts_with_all = ["wait", "latency"])]
     while_needed: bool,
+    /// With --while-needed: first pause for this long, in milliseconds, so that a load balancer can drop the node
+    #[arg(long, value_name = "MS", env = "RAFTKV_STOP_PAUSE_MS", default_value_t = 0)]
+    #[arg(value_parser = Unit::MS.within(0..=3_600_000), allow_negative_numbers = true)]
+    stop_pause_ms: u64,
 }
 
 pub fn run(args: StatusArgs) -> Exit {
@@ -139,6 +144,11 @@ pub fn run(args: StatusArgs) -> Exit {
         } else {
             Wait::No
         };
+        if wait == Wait::WhileNeeded && args.stop_pause_ms > 0 {
+            // After the check, a pause would let the verdict grow stale.
+            complain(&format!("waiting: a load balancer gets {} ms to drop node {id}", args.stop_pause_ms));
+            std::thread::sleep(Duration::from_millis(args.stop_pause_ms));
+        }
         return safe_to_stop::run(&args.server, id, wait);
     }
     if args.check {

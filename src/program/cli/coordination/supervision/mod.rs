@@ -1,4 +1,4 @@
-//! Supervises the user's command for `raftkv lock` and `raftkv watch`: starts it, passes signals on, and ends its helpers.
+//! Supervises the user's command for `raftkv lock`, `watch` and `lease register`: starts it, passes signals on, and ends its helpers.
 //!
 //! A helper is a process that the command has started, and that has not left its process groups. `watchdog` ends the
 //! command and its helpers if this process is killed or frozen.
@@ -6,8 +6,8 @@
 //! | state | event | action | next state |
 //! |---|---|---|---|
 //! | any | a signal to this process | passes it on | the same |
-//! | running | [`STOP_WITHIN`] after a signal, without a lock | reports it; SIGKILL | running |
-//! | running | the command ends, without a lock or a signal | leaves the helpers alone | done |
+//! | running | [`STOP_WITHIN`] after a signal, in a watch | reports it; SIGKILL | running |
+//! | running | the command of a watch ends without a signal | leaves the helpers alone | done |
 //! | running | the command ends otherwise | | awaiting helpers |
 //! | awaiting helpers | [`HELPERS_WITHIN`] has passed | reports it; SIGTERM | ending helpers |
 //! | ending helpers | [`KILL_AFTER`] has passed | reports it; SIGKILL | done |
@@ -51,6 +51,8 @@ const STOP_WITHIN: Duration = Duration::from_secs(5);
 pub enum Job<'a> {
     /// No process may outlive the lock. The function returns the current deadlines.
     Locked(&'a dyn Fn() -> Deadlines),
+    /// The command is a service with a registered key. It has no deadlines, and may take any time to stop.
+    Registered,
     /// The command handles a change, and reads these bytes. It may leave a server running.
     Change(Bytes),
 }
@@ -82,7 +84,7 @@ impl<'a> Supervisor<'a> {
     fn finish(mut self, status: Result<ExitStatus, Exit>, job: &Job<'_>) -> CommandEnd {
         let is_stopped = self.interrupt.is_set();
         let is_interrupted = status.is_ok_and(|status| status.signal() == Some(SIGINT));
-        let helpers = if job.is_locked() || is_stopped || is_interrupted { Helpers::Kill } else { Helpers::Leave };
+        let helpers = if job.has_lease() || is_stopped || is_interrupted { Helpers::Kill } else { Helpers::Leave };
         if status.is_ok() && helpers == Helpers::Kill {
             self.end_helpers(job);
         }
@@ -90,7 +92,7 @@ impl<'a> Supervisor<'a> {
         let (supervision, has_seen_sigint) = self.watchdog.finish(helpers);
         reap_orphans();
         // Ctrl-C ends a watch even if its command catches the signal.
-        let was_ctrl_c = had_terminal && !is_stopped && (is_interrupted || (has_seen_sigint && !job.is_locked()));
+        let was_ctrl_c = had_terminal && !is_stopped && (is_interrupted || (has_seen_sigint && !job.has_lease()));
         CommandEnd { status, supervision, was_ctrl_c }
     }
 
@@ -100,7 +102,7 @@ impl<'a> Supervisor<'a> {
         take_user_signals();
         let input = match job {
             Job::Locked(_) if !self.watchdog.is_in_time() => return Err(Exit::LockLost),
-            Job::Locked(_) => {
+            Job::Locked(_) | Job::Registered => {
                 self.watchdog.lend_terminal_if_wanted();
                 Bytes::new()
             }
@@ -119,7 +121,7 @@ impl<'a> Supervisor<'a> {
                 return status.map_err(|error| broken(&error));
             }
             self.pass_on(job);
-            let is_stopping = self.interrupt.is_set() && !job.is_locked() && !is_killed;
+            let is_stopping = self.interrupt.is_set() && !job.has_lease() && !is_killed;
             if is_stopping && stopped_at.get_or_insert_with(Instant::now).elapsed() >= STOP_WITHIN {
                 is_killed = true;
                 complain(&format!(
@@ -146,11 +148,12 @@ impl<'a> Supervisor<'a> {
 
     /// A watch keeps the terminal until a command asks for it. Returns whether the command goes on, and reports it otherwise.
     fn offer_terminal(&mut self, job: &Job<'_>) -> bool {
-        if job.is_locked() {
-            complain(
-                "the command waits for the terminal, and keeps the lock; it gets the terminal only in the foreground, and not in a \
+        if job.has_lease() {
+            let held = if matches!(job, Job::Registered) { "key" } else { "lock" };
+            complain(&format!(
+                "the command waits for the terminal, and keeps the {held}; it gets the terminal only in the foreground, and not in a \
                  pipeline; SIGINT or Ctrl-C ends it",
-            );
+            ));
             return false;
         }
         self.watchdog.lend_terminal();
@@ -193,15 +196,17 @@ impl<'a> Supervisor<'a> {
 }
 
 impl Job<'_> {
-    fn is_locked(&self) -> bool {
-        matches!(self, Job::Locked(_))
+    fn has_lease(&self) -> bool {
+        matches!(self, Job::Locked(_) | Job::Registered)
     }
 
     fn deadlines(&self) -> Deadlines {
         match self {
             Job::Locked(deadlines) => deadlines(),
             // These times never come. The watchdog uses their distance if this process is killed.
-            Job::Change(_) => Deadlines { term_at: Moment(u64::MAX) - KILL_AFTER, kill_at: Moment(u64::MAX) },
+            Job::Registered | Job::Change(_) => {
+                Deadlines { term_at: Moment(u64::MAX) - KILL_AFTER, kill_at: Moment(u64::MAX) }
+            }
         }
     }
 }

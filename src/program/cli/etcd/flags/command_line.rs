@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use super::values::Kind;
 use super::{Flags, table};
-use crate::input::invisible::Invisible;
+use raftkv_args::invisible::Invisible;
 
 /// Why a command line starts no node.
 #[derive(Debug, PartialEq, Eq)]

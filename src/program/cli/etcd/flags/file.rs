@@ -10,7 +10,7 @@ use super::Flags;
 use super::table::{self, Flag};
 use super::values::{self, Kind};
 use super::yaml::{self, YamlMapping, YamlValue};
-use crate::input::invisible::{Invisible, decode_typed_file};
+use raftkv_args::invisible::{Invisible, decode_typed_file};
 
 /// etcd's sample has 4 KiB. The limit also bounds the memory that aliases can take.
 const FILE_BYTES_MAX: u64 = 64 * 1024;

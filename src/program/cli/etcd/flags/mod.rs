@@ -30,7 +30,7 @@ use raftkv_base::url::Url;
 use table::Flag;
 use values::Kind;
 
-use crate::input::invisible::Invisible;
+use raftkv_args::invisible::Invisible;
 
 const CHECKED: &str = "the value was checked when it was set";
 

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 
 use super::table::{self, Effect, Flag};
 use super::{Flags, Given};
-use crate::input::invisible::Invisible;
+use raftkv_args::invisible::Invisible;
 
 const PREFIX: &str = "ETCD_";
 

@@ -1,4 +1,4 @@
-//! `raftkv import`: stores the keys and values of a text.
+//! `raftkv import`: stores the keys and values of a text. `folder::import` stores the files of a folder.
 //!
 //! | file | content |
 //! |---|---|
@@ -43,6 +43,9 @@ use self::reader::Rules;
 use self::records::{InputPosition, Next, Put, RECORD_BYTES_MAX, Records};
 use super::batched_writes::BatchedWrites;
 use crate::arguments::client::TransferArgs;
+use crate::backup::file::is_directory;
+use crate::failure::{Failure, run_interruptible};
+use crate::folder::import::{FolderImport, FolderImportArgs};
 use crate::input::interrupt::Interrupt;
 use crate::output::progress::{Progress, Waiting};
 use crate::output::{complain, emit, emit_json};
@@ -51,26 +54,30 @@ use crate::{Exit, output};
 /// How often a wait for input checks for Ctrl-C.
 const INTERRUPT_CHECK: Duration = Duration::from_millis(50);
 
-/// Stores the keys and values of a text: PUT commands, JSON objects, or an export of Consul or etcd
+/// Stores the keys and values of a text, such as an export of Consul or etcd, or the files of a folder
 #[derive(Args, Debug)]
 #[command(after_help = "\
 The command reads the output of raftkv export, and JSON Lines of other systems: {\"key\": \"a\", \"value\": \"1\"}. \
 Bytes can be written as {\"hex\": \"00ff\"} or {\"base64\": \"AP8=\"}. A file is checked before the first write, so \
 a wrong line changes nothing.
 
+With a folder, each file becomes a key: --prefix, and then its relative path. The command shows the differences, asks \
+for confirmation, and writes them in one transaction. See raftkv manual cookbook.
+
 Examples:
   raftkv import data.txt
   raftkv export users/ | raftkv import --strip users/ --prefix people/
+  raftkv import config --prefix config/ --delete
   consul kv export | raftkv import
   etcdctl get --prefix '' -w json | raftkv import
 
-Exit status: 0 done, 1 a line is wrong or was refused, 3 unreachable, 4 outcome unknown. After an error, the command \
-says how many keys it has written, and how to go on.")]
+Exit status: 0 done, 1 a line is wrong or was refused, 3 unreachable, 4 outcome unknown, 6 --dry-run has found \
+differences, or the prefix has changed meanwhile. After an error, the command says how many keys it has written, and how to go on.")]
 pub struct ImportArgs {
     #[command(flatten)]
     servers: TransferArgs,
 
-    /// The text [default: standard input]
+    /// The text, or a folder [default: standard input]
     file: Option<PathBuf>,
 
     /// Skip this many lines at the beginning, to resume after an error
@@ -85,7 +92,10 @@ pub struct ImportArgs {
     #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
     strip: OsString,
 
-    /// Print the result as one JSON object
+    #[command(flatten)]
+    folder: FolderImportArgs,
+
+    /// Print the result as one JSON object. With a folder, the differences and the plan come first
     #[arg(long)]
     json: bool,
 }
@@ -125,6 +135,23 @@ impl From<io::Error> for ImportError {
 }
 
 pub fn run(args: ImportArgs) -> Exit {
+    match args.file.as_deref() {
+        Some(path) if is_directory(path) || args.folder.is_given() => import_folder(path, &args),
+        _ => import_text(&args),
+    }
+}
+
+fn import_folder(folder: &Path, args: &ImportArgs) -> Exit {
+    if is_directory(folder) && (args.skip > 0 || !args.strip.is_empty()) {
+        return Failure::usage("--skip and --strip need a text; to import a part of a folder, name its subfolder")
+            .report(args.json);
+    }
+    let import =
+        FolderImport { folder, prefix: args.prefix.as_encoded_bytes(), options: &args.folder, json: args.json };
+    run_interruptible(Ok(import), args.json, |import, interrupt| import.run(&mut args.servers.client(interrupt)))
+}
+
+fn import_text(args: &ImportArgs) -> Exit {
     let interrupt = match Interrupt::watch() {
         Ok(interrupt) => interrupt,
         Err(exit) => return exit,
@@ -139,7 +166,7 @@ pub fn run(args: ImportArgs) -> Exit {
         revision: Revision(0),
         uncertain: 0,
     };
-    let ended = import.run(args.file.as_deref(), &rules(&args));
+    let ended = import.run(args.file.as_deref(), &rules(args));
     let exit = match (ended, args.json) {
         (Ok(()), true) => emit_json(&json!({ "keys": import.keys, "revision": import.revision.0 })),
         (Ok(()), false) => emit(format!("{} written\n", counted(import.keys, "key", "keys")).as_bytes()),
@@ -336,10 +363,5 @@ fn open(path: Option<&Path>) -> io::Result<File> {
         }
         return Ok(File::from(io::stdin().as_fd().try_clone_to_owned()?));
     };
-    let named = |why: &dyn std::fmt::Display| io::Error::other(format!("{}: {why}", path.display()));
-    match File::open(path) {
-        Ok(file) if file.metadata()?.is_dir() => Err(named(&"this is a directory; name a file in it")),
-        Ok(file) => Ok(file),
-        Err(error) => Err(named(&error)),
-    }
+    File::open(path).map_err(|error| io::Error::other(format!("{}: {error}", path.display())))
 }

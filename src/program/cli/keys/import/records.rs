@@ -14,10 +14,10 @@ use raftkv_client::Error::Refused;
 use super::cut::TextShape;
 use super::reader::{Reader, Rules};
 use super::{ImportError, wrong};
-use crate::input::invisible::Invisible;
 use crate::input::lines;
 use crate::input::lines::{Ending, Lines, Wait};
 use crate::input::typed_lines::{Discard, TypedLines};
+use raftkv_args::invisible::Invisible;
 
 /// Longest command or object: the largest key and value with every byte as `\u00XX`, and headroom for other fields.
 pub const RECORD_BYTES_MAX: usize = 6 * (KEY_BYTES_MAX + VALUE_BYTES_MAX) + 64 * 1024;

@@ -13,7 +13,7 @@ use toml::{Spanned, Value};
 use super::{Sourced, Sources, format, is_list, is_path, options, partial};
 use crate::arguments::pasted::about_typographic_quote;
 use crate::arguments::shell_syntax::ShellSyntax;
-use crate::input::invisible::{Invisible, decode_typed_file};
+use raftkv_args::invisible::{Invisible, decode_typed_file};
 
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 

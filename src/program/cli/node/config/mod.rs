@@ -27,9 +27,9 @@ use super::args::NodeArgs;
 use super::options_error::OptionsError;
 use crate::Exit;
 use crate::arguments::shell_syntax::ShellSyntax;
-use crate::input::invisible::Invisible;
 use crate::output::table::aligned;
 use crate::output::{complain, emit, emit_json};
+use raftkv_args::invisible::Invisible;
 
 pub const VARIABLE_PREFIX: &str = "RAFTKV_NODE_";
 const COMMAND_LINE: &str = "command line";

@@ -11,8 +11,11 @@ use clap::{ArgMatches, Args, FromArgMatches};
 use raftkv_api::access::{Credentials, Secret, TOKEN_PREFIX, check_name};
 use raftkv_auth::secrets::token_digest;
 
-use crate::input::secrets;
-use crate::output::complain;
+use crate::secrets;
+use crate::warnings::warn;
+
+/// The id in clap of the option that names the nodes: the name of its field. A command with this option is a client.
+pub const SERVERS: &str = "servers";
 
 pub const USER_VARIABLE: &str = "RAFTKV_USER";
 pub const PASSWORD_VARIABLE: &str = "RAFTKV_PASSWORD";
@@ -47,7 +50,7 @@ pub fn read_credentials(mut matches: &ArgMatches) -> Result<(), String> {
     while let Some((_, inner)) = matches.subcommand() {
         matches = inner;
     }
-    if !matches.ids().any(|id| id == super::client::SERVERS) {
+    if !matches.ids().any(|id| id == SERVERS) {
         return Ok(());
     }
     let mut args = LoginArgs::from_arg_matches(matches).expect("each command with --server has these options");
@@ -90,7 +93,7 @@ pub fn withhold_from(command: &mut Command) {
 pub fn warn_about_plain_text(address: &str) {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {
-        complain(&format!(
+        warn(&format!(
             "warning: the password or token travels to {address} as plain text; use --certs, see raftkv manual tls"
         ));
     });

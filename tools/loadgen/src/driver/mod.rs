@@ -2,13 +2,17 @@
 //! the machine with the nodes, so it must cost little: it handles connections with events, and looks at all of them
 //! only every 10 ms.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use mio::{Events, Interest, Poll, Token};
-use raftkv_api::{Applied, ReadBy};
+use raftkv_api::{Applied, Credentials, ReadBy};
 
 use crate::arrivals::{Arrivals, Schedule};
 use crate::history::{Asked, End, Witness};
@@ -25,6 +29,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 const AVOID: Duration = Duration::from_secs(1);
 /// Time for the answers to requests that are in flight at the end.
 const DRAIN: Duration = Duration::from_secs(10);
+/// The codes of raftkv and Redis for a login that no further attempt can repair.
+const WRONG_LOGIN_CODES: [&str; 3] = ["login_failed", "WRONGPASS", "ERR"];
 const TIMER: Token = Token(usize::MAX);
 
 #[derive(Clone, Debug)]
@@ -83,6 +89,10 @@ pub struct Driver<'a> {
     settings: Settings,
     read_by: ReadBy,
     source: Option<IpAddr>,
+    credentials: Option<Credentials>,
+    /// A wrong login ends the run with this error. Further attempts would make the nodes delay the user's real logins.
+    login_error: Option<io::Error>,
+    stop: Option<&'a AtomicBool>,
     mixer: &'a mut Mixer,
     report: &'a mut Report,
     witness: Option<&'a mut dyn Witness>,
@@ -131,6 +141,9 @@ impl<'a> Driver<'a> {
             settings,
             read_by: ReadBy::Leader,
             source: None,
+            credentials: None,
+            login_error: None,
+            stop: None,
             mixer,
             report,
             witness: None,
@@ -168,6 +181,18 @@ impl<'a> Driver<'a> {
         self
     }
 
+    /// Makes each connection log in before its first request.
+    pub fn logging_in(mut self, credentials: Option<Credentials>) -> Driver<'a> {
+        self.credentials = credentials;
+        self
+    }
+
+    /// Ends the run early when `stop` is set. The requests in flight still get their answers.
+    pub fn stopped_by(mut self, stop: &'a AtomicBool) -> Driver<'a> {
+        self.stop = Some(stop);
+        self
+    }
+
     /// Sets the arrivals of an open loop, which are even by default.
     pub fn arriving(mut self, arrivals: Arrivals) -> Driver<'a> {
         self.schedule = self.settings.rate.map(|rate| Schedule::new(rate, arrivals));
@@ -180,6 +205,9 @@ impl<'a> Driver<'a> {
         let mut touched: Vec<usize> = (0..self.slots.len()).collect();
         let (mut sweep_at, mut second_from) = (self.start, self.measured_from());
         loop {
+            if let Some(error) = self.login_error.take() {
+                return Err(error);
+            }
             let now = Instant::now();
             if now >= sweep_at {
                 self.sweep(now);
@@ -223,6 +251,9 @@ impl<'a> Driver<'a> {
     }
 
     fn is_issuing(&self, now: Instant) -> bool {
+        if self.stop.is_some_and(|stop| stop.load(Ordering::Relaxed)) {
+            return false;
+        }
         match self.until {
             Until::Time { warmup, measured } => now < self.start + warmup + measured,
             Until::Count(count) => self.issued < count,
@@ -269,7 +300,7 @@ impl<'a> Driver<'a> {
 
     fn has_capacity(&self, at: usize, now: Instant) -> bool {
         let slot = &self.slots[at];
-        let is_below_depth = slot.link.as_ref().is_some_and(|link| link.waiting() < self.settings.depth);
+        let is_below_depth = slot.link.as_ref().is_some_and(|link| link.has_room(self.settings.depth));
         is_below_depth && slot.moves_to.is_none() && now >= slot.resume_at
     }
 
@@ -345,6 +376,9 @@ impl<'a> Driver<'a> {
     }
 
     fn on_answer(&mut self, at: usize, answered: &Answered, now: Instant) {
+        if answered.sent.is_login {
+            return self.on_login(at, &answered.verdict, now);
+        }
         let end = match (&answered.verdict, &answered.found) {
             (Verdict::Done, Some(found)) => End::Answered(found.clone()),
             (Verdict::Refused { applied: Applied::No, .. }, _) => End::Failed,
@@ -369,6 +403,16 @@ impl<'a> Driver<'a> {
         if follows && self.avoided.get(&**leader).is_none_or(|until| now >= *until) {
             self.slots[at].moves_to = Some(leader.to_string());
         }
+    }
+
+    fn on_login(&mut self, at: usize, verdict: &Verdict, now: Instant) {
+        let Verdict::Refused { code, .. } = verdict else { return };
+        if WRONG_LOGIN_CODES.contains(&code.as_str()) {
+            let message =
+                format!("{} refuses the login ({code}); check the user and its secret", self.slots[at].address);
+            self.login_error = Some(io::Error::other(message));
+        }
+        self.give_up(at, code, now);
     }
 
     /// A removed node never learns of a leader again, so the connection must try the other nodes.
@@ -441,9 +485,9 @@ impl<'a> Driver<'a> {
     fn dial(&mut self, at: usize, now: Instant) {
         let address = self.slots[at].address.clone();
         let tls = self.settings.certificates.as_ref().map(|certificates| certificates.dial(&address)).transpose();
-        let link = self
-            .resolve(&address)
-            .and_then(|resolved| Link::connect(resolved, self.source, self.settings.protocol, tls?));
+        let link = self.resolve(&address).and_then(|resolved| {
+            Link::connect(resolved, self.source, self.settings.protocol, tls?, self.credentials.as_ref())
+        });
         let registered = link.and_then(|mut link| {
             let interest = Interest::READABLE | Interest::WRITABLE;
             self.poll.registry().register(&mut link.stream, Token(at), interest).map(|()| link)
@@ -466,165 +510,5 @@ impl<'a> Driver<'a> {
         let resolved = address.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
         self.resolved.insert(address.to_string(), resolved);
         Ok(resolved)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io::{Read, Write};
-    use std::net::TcpListener;
-
-    use bytes::BytesMut;
-    use raftkv_api::{ErrorCode, Outcome, Reply};
-    use raftkv_base::{NodeId, Revision};
-
-    use super::*;
-    use crate::history::Recorder;
-    use crate::plan::{Distribution, Plan};
-
-    /// Answers every write, but closes a connection once, in place of answer number `hang_up_at`. 0: never.
-    fn server(hang_up_at: u64) -> String {
-        server_with(hang_up_at, |revision| Reply { result: Ok(Outcome::Put { revision }), leader: None })
-    }
-
-    fn server_with(hang_up_at: u64, reply_at: fn(Revision) -> Reply) -> String {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let (mut left, mut revision) = (hang_up_at, Revision(0));
-        std::thread::spawn(move || {
-            // The driver under test has one connection at a time.
-            for stream in listener.incoming() {
-                let (mut stream, mut incoming, mut buffer) = (stream.unwrap(), BytesMut::new(), [0; 4096]);
-                'connection: while let Ok(read @ 1..) = stream.read(&mut buffer) {
-                    incoming.extend_from_slice(&buffer[..read]);
-                    while let Some(asked) = raftkv_wire::take_request(&mut incoming).unwrap() {
-                        left = left.wrapping_sub(1);
-                        if left == 0 {
-                            break 'connection;
-                        }
-                        revision = revision.next();
-                        let reply = reply_at(revision);
-                        let mut out = BytesMut::new();
-                        raftkv_wire::encode_reply(asked.id, asked.style, &reply, NodeId::new(1).unwrap(), &mut out);
-                        stream.write_all(&out).unwrap();
-                    }
-                }
-            }
-        });
-        address
-    }
-
-    fn settings(addresses: Vec<String>, rate: Option<f64>) -> Settings {
-        Settings {
-            certificates: None,
-            addresses,
-            leader: None,
-            connections: 1,
-            depth: 8,
-            rate,
-            protocol: Protocol::Frames,
-            timeout: Duration::from_secs(60),
-        }
-    }
-
-    fn plan() -> Plan {
-        Plan { keys: 10, value_bytes: 10, distribution: Distribution::Uniform, read_share: 0.0, seed: 1, run: None }
-    }
-
-    fn drive(address: String, rate: Option<f64>, count: u64) -> serde_json::Value {
-        drive_all(vec![address], rate, count)
-    }
-
-    fn drive_all(addresses: Vec<String>, rate: Option<f64>, count: u64) -> serde_json::Value {
-        let (mut mixer, mut report) = (Mixer::new(plan()), Report::default());
-        let mut driver = Driver::new(settings(addresses, rate), &mut mixer, &mut report, Until::Count(count)).unwrap();
-        let elapsed = driver.run(|_| ()).unwrap();
-        report.json(serde_json::json!({}), elapsed)
-    }
-
-    #[test]
-    fn a_closed_loop_sends_exactly_the_planned_requests() {
-        let report = drive(server(0), None, 5000);
-        assert_eq!(report["writes"]["count"], 5000);
-        assert_eq!(report["errors"], serde_json::json!({}));
-    }
-
-    #[test]
-    fn the_load_leaves_a_former_leader_that_knows_no_successor() {
-        let removed =
-            server_with(0, |_| Reply::refused(ErrorCode::NoLeader, "the cluster has removed this node", None));
-        let settings = Settings { leader: Some(removed.clone()), ..settings(vec![removed, server(0)], None) };
-        let (mut mixer, mut report) = (Mixer::new(plan()), Report::default());
-        let elapsed = Driver::new(settings, &mut mixer, &mut report, Until::Count(200)).unwrap().run(|_| ()).unwrap();
-        let report = report.json(serde_json::json!({}), elapsed);
-        assert!(report["writes"]["count"].as_u64().unwrap() > 150, "{report}");
-    }
-
-    #[test]
-    fn an_open_loop_keeps_its_rate() {
-        let report = drive(server(0), Some(2000.0), 400);
-        assert_eq!(report["writes"]["count"], 400);
-        let rate = report["writes"]["per_second"].as_f64().unwrap();
-        assert!(rate < 2100.0, "it can't be faster than asked, and is {rate}");
-    }
-
-    #[test]
-    fn a_latency_counts_from_the_planned_moment_although_the_connection_is_full() {
-        #[derive(Default)]
-        struct Ends(Vec<Instant>);
-        impl Witness for Ends {
-            fn record(&mut self, _: usize, _: &Asked, _: End, now: Instant) {
-                self.0.push(now);
-            }
-        }
-        // All requests are due within a millisecond, and each waits for the answer to the one before.
-        let (rate, arrivals) = (1e6, Arrivals::Poisson { seed: 1 });
-        let settings = Settings { depth: 1, ..settings(vec![server(0)], Some(rate)) };
-        let (mut mixer, mut report, mut ends) = (Mixer::new(plan()), Report::default(), Ends::default());
-        let driver = Driver::new(settings, &mut mixer, &mut report, Until::Count(200)).unwrap();
-        let start = driver.start;
-        let elapsed = driver.arriving(arrivals).watched_by(Some(&mut ends)).run(|_| ()).unwrap();
-        let (mut schedule, mut expected) = (Schedule::new(rate, arrivals), Report::default());
-        for end in ends.0 {
-            expected.on_done(true, end - start - schedule.due());
-            schedule.advance();
-        }
-        let writes = |report: &Report| report.json(serde_json::json!({}), elapsed)["writes"].clone();
-        assert_eq!(writes(&report), writes(&expected));
-    }
-
-    #[test]
-    fn writes_in_flight_on_a_broken_connection_are_unknown_and_the_load_goes_on() {
-        let report = drive(server(100), None, 1000);
-        let unknown = report["unknown"]["connection_broke"].as_u64().unwrap();
-        assert!((1..=8).contains(&unknown), "{report}");
-        assert_eq!(report["writes"]["count"].as_u64().unwrap() + unknown, 1000);
-    }
-
-    #[test]
-    fn requests_for_a_refused_connection_count_as_not_sent() {
-        let unused_address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-        let report = drive_all(vec![unused_address, server(0)], None, 1000);
-        let refused = report["errors"]["connection_refused"].as_u64().unwrap();
-        assert!(refused > 0, "{report}");
-        assert_eq!(report["unknown"], serde_json::json!({}), "{report}");
-        assert_eq!(report["writes"]["count"].as_u64().unwrap() + refused, 1000);
-    }
-
-    #[test]
-    fn writes_in_flight_on_a_broken_connection_are_open_in_the_history() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let plan = Plan { run: Some("run".to_string()), ..plan() };
-        let (mut mixer, mut report) = (Mixer::new(plan), Report::default());
-        let mut recorder = Recorder::create(file.path().to_str().unwrap()).unwrap();
-        let driver =
-            Driver::new(settings(vec![server(100)], None), &mut mixer, &mut report, Until::Count(1000)).unwrap();
-        driver.watched_by(Some(&mut recorder)).run(|_| ()).unwrap();
-        recorder.finish().unwrap();
-        let history = linearizability::read(std::io::BufReader::new(file.reopen().unwrap())).unwrap();
-        let open = history.records().iter().filter(|record| record.completed_ns.is_none()).count();
-        assert_eq!(history.records().len(), 1000);
-        assert_eq!(open as u64, report.json(serde_json::json!({}), SWEEP)["unknown"]["connection_broke"]);
-        assert!(linearizability::check(&history, linearizability::Limits::default()).is_ok());
     }
 }

@@ -10,7 +10,7 @@ use raftkv_api::Error;
 use raftkv_base::text::decode_file;
 use raftkv_wire::{Purpose, characters, without_mark};
 
-use crate::output::complain;
+use crate::warnings::warn;
 
 /// The first invisible character of a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +29,7 @@ impl Invisible {
 
     /// A line that is binary data, or text in another encoding, has no result. A byte-order mark at the start of a line
     /// doesn't count, because the parsers skip it.
+    #[inline]
     pub fn in_line(number: u64, line: &[u8]) -> Option<Invisible> {
         // An import asks for each line, and most lines are printable ASCII.
         if line.iter().all(|byte| matches!(byte, b' '..=b'~')) {
@@ -71,7 +72,7 @@ impl Invisible {
         static WARNED: Once = Once::new();
         WARNED.call_once(|| {
             let fact = self.with_line();
-            complain(&format!("warning: {fact}, which counts as data; later lines get no such warning"));
+            warn(&format!("warning: {fact}, which counts as data; later lines get no such warning"));
         });
     }
 }
@@ -79,7 +80,7 @@ impl Invisible {
 /// Warns if a password, a passphrase or a token has an invisible character. `source` says where the secret comes from.
 pub fn warn_about_secret(secret: &[u8], source: &str) {
     if let Some(invisible) = as_utf8(secret).and_then(Invisible::in_text) {
-        complain(&format!("warning: {}, which counts as a part of the secret", invisible.about(source)));
+        warn(&format!("warning: {}, which counts as a part of the secret", invisible.about(source)));
     }
 }
 

@@ -1,0 +1,85 @@
+//! `raftkv lock --holder`: shows who has a lock, without joining its queue.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use bytes::{BufMut, BytesMut};
+use clap::Args;
+use raftkv_client::{Candidate, Client, Error, LockQueue, Observer};
+use raftkv_json::bytes_json;
+use serde_json::json;
+
+use super::watch::{RETRY_PAUSE, end_with_reader, is_outage};
+use crate::keys::single::failed;
+use crate::output::{Format, complain, emit, emit_part};
+use crate::{Exit, output};
+
+#[derive(Args, Debug)]
+#[group(conflicts_with_all = ["command", "ttl", "wait", "value"])]
+pub struct HolderArgs {
+    /// Take no lock. Print the value of its holder, or (nil) if the lock is free
+    #[arg(long)]
+    pub holder: bool,
+    /// With --holder: print a further line whenever the holder changes, until Ctrl-C
+    #[arg(long, requires = "holder")]
+    watch: bool,
+    /// With --holder: if the lock is free, print nothing and exit with status 5
+    #[arg(short = 'e', long, requires = "holder", conflicts_with = "watch")]
+    exit_status: bool,
+    /// With --holder: print each line as a JSON object with the fields held, value and lease
+    #[arg(long, requires = "holder")]
+    json: bool,
+}
+
+pub fn run(client: &mut Client, name: &[u8], args: &HolderArgs) -> Exit {
+    let format = if args.json { Format::Json } else { Format::Text };
+    let shown =
+        LockQueue::of_lock(name).and_then(|queue| queue.observe(client)).and_then(|observer| match observer.leader() {
+            _ if args.watch => follow(observer, format),
+            None if args.exit_status => Ok(Exit::Absent),
+            holder => Ok(emit(&line(holder, format))),
+        });
+    shown.unwrap_or_else(|error| failed(&error, format))
+}
+
+fn follow(mut observer: Observer, format: Format) -> Result<Exit, Error> {
+    end_with_reader();
+    loop {
+        if let ControlFlow::Break(exit) = emit_part(&line(observer.leader(), format)) {
+            return Ok(exit);
+        }
+        await_other_holder(&mut observer)?;
+    }
+}
+
+fn await_other_holder(observer: &mut Observer) -> Result<(), Error> {
+    let mut has_reported_outage = false;
+    loop {
+        match observer.wait_changed(Duration::MAX) {
+            Ok(true) => return Ok(()),
+            Ok(false) => {}
+            Err(error) if !is_outage(&error) => return Err(error),
+            Err(_) if has_reported_outage => std::thread::sleep(RETRY_PAUSE),
+            Err(error) => {
+                complain(&format!("{}; the watch waits, and its last line may be outdated", error.message()));
+                has_reported_outage = true;
+            }
+        }
+    }
+}
+
+fn line(holder: Option<&Candidate>, format: Format) -> BytesMut {
+    let mut out = BytesMut::new();
+    if format == Format::Json {
+        let value = holder.map(|holder| bytes_json(&holder.value));
+        let lease = holder.map(|holder| holder.lease.to_string());
+        output::line(&mut out, &json!({ "held": holder.is_some(), "value": value, "lease": lease }));
+        return out;
+    }
+    match holder {
+        Some(holder) => raftkv_wire::write_value(&holder.value, &mut out),
+        None => out.put_slice(b"(nil)"),
+    }
+    out.put_u8(b'\n');
+    out
+}

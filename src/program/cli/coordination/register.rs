@@ -1,0 +1,189 @@
+//! `raftkv lease register`: keeps a key present while a command runs. A thread checks the key and its lease.
+//!
+//! | finding | action |
+//! |---|---|
+//! | the lease is lost | asks for a new lease, and moves the key to it |
+//! | the key is absent | writes it again |
+//! | another client has written the key | leaves it to that successor, until it is absent |
+//!
+//! At the end, this process revokes its lease. That spares a successor's key, because each put detaches a key from its old lease.
+
+use std::ffi::OsString;
+use std::process::{ExitCode, ExitStatus};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use raftkv_api::{Action, Comparison, Condition, ErrorCode, Expected, Lifetime, Transaction};
+use raftkv_base::Revision;
+use raftkv_base::limits::TTL_MAX;
+use raftkv_client::{Client, ClientSettings, Error, HeldLease};
+
+use super::supervision::{Job, Supervisor};
+use super::{HELD_TTL_MIN, user_command};
+use crate::Exit;
+use crate::arguments::client::{TransferArgs, time_within};
+use crate::input::interrupt::Interrupt;
+use crate::keys::single::bytes;
+use crate::output::complain;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps a key present while a command runs, for service discovery
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  raftkv lease register services/web/1 10.0.0.7:80 -- ./web-server
+
+The command keeps running during an outage. If the lease is lost or the key is deleted, the key is written again.
+A later registration of the same key replaces this one. Signals go on to the command. The key is deleted when the \
+command ends, unless another client has written it.
+Exit status: the command's own status, or 1 refused, 3 unreachable, 126 command not executable, 127 command not found.")]
+pub struct RegisterArgs {
+    #[command(flatten)]
+    server: TransferArgs,
+    /// The lease's TTL, at least 1s. If this process dies, the key disappears after the TTL
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time_within(HELD_TTL_MIN..=TTL_MAX))]
+    #[arg(allow_hyphen_values = true)]
+    ttl: Duration,
+    /// The key: any bytes, at most 4 KiB
+    key: OsString,
+    /// Its value, such as the address of the service
+    #[arg(allow_negative_numbers = true)]
+    value: OsString,
+    /// A program and its arguments
+    #[arg(last = true, required = true)]
+    command: Vec<OsString>,
+}
+
+pub fn run(args: &RegisterArgs) -> ExitCode {
+    register_and_run(args).map_or_else(ExitCode::from, user_command::exit_code)
+}
+
+fn register_and_run(args: &RegisterArgs) -> Result<ExitStatus, Exit> {
+    let interrupt = Interrupt::watch()?;
+    let supervisor = Supervisor::start(&interrupt)?;
+    let mut client = args.server.client(&interrupt);
+    let begun = Registration::begin(&mut client, args);
+    if interrupt.is_set() {
+        drop(begun);
+        interrupt.pass_on();
+        return Err(Exit::Refused);
+    }
+    let mut registration = begun.map_err(|error| user_command::not_run(&error))?;
+    interrupt.survive_all();
+    // The checks need an interrupt of their own. A service may go on after a signal, for example after SIGHUP.
+    let has_ended = Arc::<AtomicBool>::default();
+    let timeout = args.ttl.min(client.settings().timeout);
+    client =
+        client.sibling(ClientSettings { timeout, interrupt: Some(has_ended.clone()), ..client.settings().clone() });
+    let mut command = user_command::of(&args.command);
+    args.server.pass_to(&mut command);
+    let ended = std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("register".into());
+        let checks =
+            thread.spawn_scoped(scope, || registration.maintain(&mut client, &has_ended)).map_err(|error| {
+                complain(&format!("the command has not run, because a thread can't start: {error}"));
+                Exit::Refused
+            })?;
+        let ended = supervisor.run(&mut command, &Job::Registered);
+        has_ended.store(true, Ordering::SeqCst);
+        checks.thread().unpark();
+        Ok::<_, Exit>(ended)
+    })?;
+    if let Err(error) = registration.lease.end() {
+        complain(&format!("the key disappears only when its lease expires: {}", error.why()));
+    }
+    ended.pass_on_ctrl_c();
+    ended.status
+}
+
+/// The result of one check.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyStatus {
+    Own,
+    WrittenAgain,
+    Replaced,
+    Unknown,
+}
+
+struct Registration {
+    key: Bytes,
+    value: Bytes,
+    ttl: Duration,
+    lease: HeldLease,
+    /// The revision of this process's last acknowledged put.
+    written: Revision,
+}
+
+impl Registration {
+    /// Replaces an existing key, because a crashed predecessor leaves its key for one TTL.
+    fn begin(client: &mut Client, args: &RegisterArgs) -> Result<Registration, Error> {
+        let key = bytes(args.key.clone());
+        let value = bytes(args.value.clone());
+        let lease = client.hold_lease(args.ttl)?;
+        let written = client.put_expiring(key.clone(), value.clone(), Lifetime::Lease(lease.id()))?;
+        Ok(Registration { key, value, ttl: args.ttl, lease, written })
+    }
+
+    /// Checks the key until the command `has_ended`. Reports each change of its status.
+    fn maintain(&mut self, client: &mut Client, has_ended: &AtomicBool) {
+        let mut last = KeyStatus::Own;
+        while !has_ended.load(Ordering::SeqCst) {
+            let (status, message) = match self.check(client) {
+                Err(Error::Interrupted) => return,
+                Err(error) => {
+                    (KeyStatus::Unknown, format!("the key may be absent, and the command runs on: {}", error.why()))
+                }
+                Ok(KeyStatus::Replaced) => (
+                    KeyStatus::Replaced,
+                    "another client has written the key; this process registers again when the key is gone".to_string(),
+                ),
+                Ok(status) => (status, "the key is registered again".to_string()),
+            };
+            if status != last {
+                complain(&format!("warning: {message}"));
+            }
+            last = if status == KeyStatus::WrittenAgain { KeyStatus::Own } else { status };
+            std::thread::park_timeout(CHECK_INTERVAL);
+        }
+    }
+
+    fn check(&mut self, client: &mut Client) -> Result<KeyStatus, Error> {
+        if !self.lease.time_left().is_zero() {
+            match self.restore_key(client) {
+                // Somebody has revoked the lease since its last keep-alive.
+                Err(error) if error.is(ErrorCode::LeaseExpired) => {}
+                status => return status,
+            }
+        }
+        // The cluster may still have a lease that this process counts as lost. Its drop revokes it, so the key must move first.
+        let _lost_lease = std::mem::replace(&mut self.lease, client.hold_lease(self.ttl)?);
+        self.restore_key(client)
+    }
+
+    /// Attaches the key to the present lease, unless another client has written it.
+    fn restore_key(&mut self, client: &mut Client) -> Result<KeyStatus, Error> {
+        let lease = self.lease.id();
+        if client.key_time_left(self.key.clone())?.is_some_and(|left| left.lease == Some(lease)) {
+            return Ok(KeyStatus::Own);
+        }
+        let expected = match client.get(self.key.clone())? {
+            None => Expected::Absent,
+            // In a new cluster at the same address, another put may have that revision.
+            Some(found) if found.mod_revision == self.written && found.value[..] == self.value[..] => {
+                Expected::Revision(Comparison::Equal, self.written)
+            }
+            Some(_) => return Ok(KeyStatus::Replaced),
+        };
+        let put = Action::put_expiring(self.key.clone(), self.value.clone(), Lifetime::Lease(lease));
+        let result = client.transact(Transaction::new().when(Condition::new(self.key.clone(), expected)).then(put))?;
+        if !result.is_committed() {
+            return Ok(KeyStatus::Replaced);
+        }
+        self.written = result.revision;
+        Ok(KeyStatus::WrittenAgain)
+    }
+}

@@ -1,0 +1,294 @@
+//! `raftkv export --dir`: writes the keys below a prefix as files, as of one revision.
+//!
+//! The export holds all values in memory, and checks all keys and files before its first change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::fmt::Display;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use raftkv_api::{Applied, KeyRange, RecordParts, Scan};
+use raftkv_backup::BackupFile;
+use raftkv_base::limits::VALUE_BYTES_MAX;
+use raftkv_base::{Revision, counted};
+use raftkv_client::{Client, Error};
+use serde_json::json;
+use walkdir::WalkDir;
+
+use super::manifest::{self, Manifest};
+use super::target_folder::{PathContent, TEMPORARY_NAME, TargetFolder, check_path, parents};
+use super::{check_prefix, shown};
+use crate::access::own;
+use crate::backup::file::Refusal;
+use crate::failure::Failure;
+use crate::input::interrupt;
+use crate::output::{complain, emit, emit_json};
+use crate::{Exit, output};
+
+/// The values below a prefix at one revision, by their relative paths.
+pub struct ExportedFiles {
+    revision: Revision,
+    /// The prefix with the user's home. Another login must not take the folder's files for those of deleted keys.
+    stored_prefix: Vec<u8>,
+    contents: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+impl ExportedFiles {
+    /// A scan is linearizable. So the command of a watch sees the change for which it runs.
+    pub fn of_cluster(client: &mut Client, prefix: &[u8]) -> Result<ExportedFiles, Failure> {
+        let home = own::user(client)?.map(|user| user.home).unwrap_or_default();
+        let stored_prefix = [&home, prefix].concat();
+        let mut files = ExportedFiles { revision: Revision::ZERO, stored_prefix, contents: BTreeMap::new() };
+        for page in client.scan(Scan::pairs(KeyRange::prefix(prefix)), None) {
+            let (revision, page) = page?;
+            files.revision = revision;
+            page.pairs.iter().for_each(|(key, found)| files.add(prefix, key, &found.value));
+        }
+        Ok(files)
+    }
+
+    pub fn of_backup(BackupFile { name, mut image, .. }: BackupFile, prefix: &[u8]) -> Result<ExportedFiles, Failure> {
+        let mut files = ExportedFiles {
+            revision: image.about().revision,
+            stored_prefix: prefix.to_vec(),
+            contents: BTreeMap::new(),
+        };
+        let mut add = |record: RecordParts<'_>| files.add(prefix, record.key, record.value);
+        while image.next(&mut add).map_err(|error| Refusal::new(&name, error))? {
+            stop_if_interrupted()?;
+        }
+        Ok(files)
+    }
+
+    fn add(&mut self, prefix: &[u8], key: &[u8], value: &[u8]) {
+        if let Some(path) = key.strip_prefix(prefix) {
+            self.contents.insert(path.to_vec(), value.to_vec());
+        }
+    }
+
+    /// Refuses all keys if one of them can't be a file.
+    fn check(&self, prefix: &[u8]) -> Result<(), Failure> {
+        let key_of = |path: &[u8]| shown(&[prefix, path].concat());
+        let mut faults = self.contents.keys().filter_map(|path| {
+            let why = check_path(path).err().map(String::from).or_else(|| {
+                let file = parents(path).find(|parent| self.contents.contains_key(*parent))?;
+                Some(format!("its folder would be the file of the key {}", key_of(file)))
+            })?;
+            Some(format!("the key {} can't be a file, because {why}", key_of(path)))
+        });
+        let Some(first) = faults.next() else { return Ok(()) };
+        let keys = counted(1 + faults.count() as u64, "such key", "such keys");
+        Err(Failure::new("output", format!("{first}; rename or delete it; the prefix has {keys}; no file has changed")))
+    }
+}
+
+/// The changes that give a folder the exported files.
+struct FileChanges<'a> {
+    writes: Vec<(&'a [u8], &'a [u8])>,
+    removals: BTreeSet<Vec<u8>>,
+    /// The manifest after the changes.
+    manifest: Manifest,
+}
+
+pub struct FolderExport<'a> {
+    pub path: &'a Path,
+    pub prefix: &'a [u8],
+    /// Remove the files of deleted keys.
+    pub delete: bool,
+    /// Replace files that no export has written, and accept a prefix without keys.
+    pub force: bool,
+    pub json: bool,
+}
+
+impl FolderExport<'_> {
+    /// Call this before reading the keys. Otherwise a waiting export could replace newer files with older values.
+    pub fn lock(&self) -> Result<TargetFolder, Failure> {
+        check_prefix(self.prefix)?;
+        TargetFolder::lock(self.path).map_err(|error| self.fault(b"", error))
+    }
+
+    pub fn write(&self, folder: &TargetFolder, files: &ExportedFiles) -> Result<Exit, Failure> {
+        files.check(self.prefix)?;
+        let manifest = self.read_manifest(folder, &files.stored_prefix)?;
+        let mut changes = FileChanges { writes: Vec::new(), removals: BTreeSet::new(), manifest: manifest.clone() };
+        for path in manifest.paths().filter(|path| !files.contents.contains_key(*path)) {
+            self.plan_removal(folder, path, &mut changes)?;
+        }
+        // A cluster may be empty by accident, for example after the loss of its volumes.
+        if files.contents.is_empty() && !changes.removals.is_empty() && !self.force {
+            return Err(
+                self.fault(b"", "the prefix has no key, so no file has changed; --force removes all exported files")
+            );
+        }
+        for (path, content) in &files.contents {
+            self.plan_write(folder, path, content, &mut changes)?;
+        }
+        let applied = self.apply(folder, manifest, &changes).and_then(|()| self.verify(folder, files));
+        applied.map_err(|failure| Failure {
+            message: failure.message + "; the folder may have old and new files until an export succeeds",
+            applied: Applied::Maybe,
+            ..failure
+        })?;
+        Ok(self.report(files, &changes))
+    }
+
+    fn read_manifest(&self, folder: &TargetFolder, stored_prefix: &[u8]) -> Result<Manifest, Failure> {
+        let name = manifest::NAME.as_bytes();
+        let manifest = match folder.read(name, u64::MAX).map_err(|error| self.fault(name, error))? {
+            PathContent::Absent => Some(Manifest::new(stored_prefix)),
+            PathContent::File(bytes) => Manifest::decode(&bytes),
+            _ => None,
+        };
+        let manifest = manifest
+            .ok_or_else(|| self.fault(name, "this list of exported files is damaged; remove it, and add --force"))?;
+        if manifest.prefix != stored_prefix {
+            let [other, asked] = [&manifest.prefix, stored_prefix].map(shown);
+            return Err(self
+                .fault(name, format!("the folder belongs to the prefix {other}, not to {asked}; use another folder")));
+        }
+        Ok(manifest)
+    }
+
+    /// `path` is in the manifest, and its key is gone.
+    fn plan_removal(&self, folder: &TargetFolder, path: &[u8], changes: &mut FileChanges<'_>) -> Result<(), Failure> {
+        match self.read(folder, path)? {
+            PathContent::File(_) if !self.delete => return Ok(()),
+            PathContent::File(content) if changes.manifest.has_content(path, &content) => {
+                changes.removals.insert(path.to_vec());
+            }
+            PathContent::File(_) | PathContent::Special => {
+                let why = "its key is gone, but the file stays, because another program has changed it";
+                complain(&format!("warning: {}", self.fault(path, why).message));
+            }
+            PathContent::Absent | PathContent::Folder | PathContent::Blocked => {}
+        }
+        changes.manifest.remove(path);
+        Ok(())
+    }
+
+    fn plan_write<'f>(
+        &self,
+        folder: &TargetFolder,
+        path: &'f [u8],
+        content: &'f [u8],
+        changes: &mut FileChanges<'f>,
+    ) -> Result<(), Failure> {
+        let is_own = changes.manifest.has_path(path);
+        changes.manifest.remove(path);
+        changes.manifest.add(path, content);
+        let obstacle = match self.read(folder, path)? {
+            PathContent::File(old) if is_own && old == content => return Ok(()),
+            PathContent::File(_) if is_own => None,
+            PathContent::File(_) | PathContent::Special if !self.force => {
+                Some("no export has written this file; replace it with --force")
+            }
+            PathContent::Folder if !self.becomes_empty(path, &changes.removals) => {
+                Some("a key needs this name, but a folder has it")
+            }
+            PathContent::Blocked if !parents(path).any(|parent| changes.removals.contains(parent)) => {
+                Some("a file or a link stands in the place of its folder")
+            }
+            _ => None,
+        };
+        if let Some(obstacle) = obstacle {
+            return Err(self.fault(path, format!("{obstacle}; no file has changed")));
+        }
+        changes.writes.push((path, content));
+        Ok(())
+    }
+
+    /// Whether the subfolder at `path` disappears with the `removals`.
+    fn becomes_empty(&self, path: &[u8], removals: &BTreeSet<Vec<u8>>) -> bool {
+        WalkDir::new(self.path.join(OsStr::from_bytes(path))).into_iter().all(|entry| {
+            let Ok(entry) = entry else { return false };
+            let inner = entry.path().strip_prefix(self.path).expect("it is in the folder").as_os_str().as_bytes();
+            let below = [inner, b"/"].concat();
+            let has_removal_below = removals.range(below.clone()..).next().is_some_and(|next| next.starts_with(&below));
+            has_removal_below || removals.contains(inner) || entry.file_name() == TEMPORARY_NAME
+        })
+    }
+
+    fn apply(&self, folder: &TargetFolder, mut written: Manifest, changes: &FileChanges<'_>) -> Result<(), Failure> {
+        let name = manifest::NAME.as_bytes();
+        let save =
+            |manifest: &Manifest| folder.replace(name, &manifest.encode()).map_err(|error| self.fault(name, error));
+        let mut saved = written.clone();
+        if !changes.writes.is_empty() {
+            changes.writes.iter().for_each(|(path, content)| saved.add(path, content));
+            save(&saved)?;
+        }
+        match self.change_files(folder, changes, &mut written) {
+            Ok(()) if saved == changes.manifest => Ok(()),
+            Ok(()) => save(&changes.manifest),
+            Err(failure) => {
+                // The manifest should not claim the unwritten files. The first error is the one to report.
+                let _ = save(&written);
+                Err(failure)
+            }
+        }
+    }
+
+    /// Notes each finished change in `written`.
+    fn change_files(
+        &self,
+        folder: &TargetFolder,
+        changes: &FileChanges<'_>,
+        written: &mut Manifest,
+    ) -> Result<(), Failure> {
+        // A removal may free the name of a new file or folder.
+        for path in &changes.removals {
+            stop_if_interrupted()?;
+            folder.remove(path).map_err(|error| self.fault(path, error))?;
+            written.remove(path);
+        }
+        for (path, content) in &changes.writes {
+            stop_if_interrupted()?;
+            folder.replace(path, content).map_err(|error| self.fault(path, error))?;
+            written.add(path, content);
+        }
+        Ok(())
+    }
+
+    /// On a file system that ignores the letter case, two keys may have got the same file.
+    fn verify(&self, folder: &TargetFolder, files: &ExportedFiles) -> Result<(), Failure> {
+        for (path, content) in &files.contents {
+            if !matches!(self.read(folder, path)?, PathContent::File(found) if found == *content) {
+                return Err(
+                    self.fault(path, "another program, or a key in another letter case, has replaced this file")
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn read(&self, folder: &TargetFolder, path: &[u8]) -> Result<PathContent, Failure> {
+        folder.read(path, VALUE_BYTES_MAX as u64 + 1).map_err(|error| self.fault(path, error))
+    }
+
+    fn fault(&self, path: &[u8], why: impl Display) -> Failure {
+        Failure::new("output", format!("{}: {why}", self.path.join(OsStr::from_bytes(path)).display()))
+    }
+
+    fn report(&self, ExportedFiles { revision, contents, .. }: &ExportedFiles, changes: &FileChanges<'_>) -> Exit {
+        let dir = self.path.display().to_string();
+        let keys = contents.len() as u64;
+        let [written, removed] = [changes.writes.len(), changes.removals.len()];
+        let sentence = raftkv_wire::sentence(&format!(
+            "{dir}: {} as of revision {revision}; {written} written, {removed} removed",
+            counted(keys, "key", "keys")
+        ));
+        let printed = if self.json {
+            emit_json(
+                &json!({ "dir": dir, "keys": keys, "revision": revision.0, "written": written, "removed": removed }),
+            )
+        } else {
+            emit(format!("{sentence}\n").as_bytes())
+        };
+        output::confirm(printed, &sentence)
+    }
+}
+
+fn stop_if_interrupted() -> Result<(), Failure> {
+    if interrupt::has_come() { Err(Error::Interrupted.into()) } else { Ok(()) }
+}

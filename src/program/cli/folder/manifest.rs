@@ -1,0 +1,91 @@
+//! The *manifest* of a folder lists the files that exports have written there. An export removes no other file.
+//!
+//! ```text
+//! raftkv export 1 PREFIX
+//! SHA-256 PATH                one line for each file; all three fields are hexadecimal
+//! ```
+//!
+//! During an export, a path may have a line for its old content, and another for its new content. So a killed export
+//! leaves no file that the manifest lacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use aws_lc_rs::digest::{SHA256, digest};
+use raftkv_json::hex;
+
+use super::target_folder::check_path;
+
+pub const NAME: &str = ".raftkv-export";
+const HEADING: &str = "raftkv export 1 ";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Manifest {
+    pub prefix: Vec<u8>,
+    /// The hashes of the contents that each relative path may have.
+    files: BTreeMap<Vec<u8>, BTreeSet<String>>,
+}
+
+impl Manifest {
+    pub fn new(prefix: &[u8]) -> Manifest {
+        Manifest { prefix: prefix.to_vec(), files: BTreeMap::new() }
+    }
+
+    pub fn add(&mut self, path: &[u8], content: &[u8]) {
+        self.files.entry(path.to_vec()).or_default().insert(hash(content));
+    }
+
+    pub fn remove(&mut self, path: &[u8]) {
+        self.files.remove(path);
+    }
+
+    pub fn paths(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.files.keys()
+    }
+
+    pub fn has_path(&self, path: &[u8]) -> bool {
+        self.files.contains_key(path)
+    }
+
+    pub fn has_content(&self, path: &[u8], content: &[u8]) -> bool {
+        self.files.get(path).is_some_and(|hashes| hashes.contains(&hash(content)))
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let mut text = format!("{HEADING}{}\n", hex::encode(&self.prefix));
+        for (path, hashes) in &self.files {
+            text.extend(hashes.iter().map(|hash| format!("{hash} {}\n", hex::encode(path))));
+        }
+        text.into_bytes()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Manifest> {
+        let mut lines = str::from_utf8(bytes).ok()?.lines();
+        let mut manifest = Manifest::new(&hex::decode(lines.next()?.strip_prefix(HEADING)?.as_bytes())?);
+        for line in lines {
+            let (hash, path) = line.split_once(' ')?;
+            let path = hex::decode(path.as_bytes())?;
+            check_path(&path).ok()?;
+            manifest.files.entry(path).or_default().insert(hash.to_string());
+        }
+        Some(manifest)
+    }
+}
+
+fn hash(content: &[u8]) -> String {
+    hex::encode(digest(&SHA256, content).as_ref())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manifest_keeps_its_layout_and_names_no_path_outside_its_folder() {
+        let text = b"raftkv export 1 632f\ne3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855 61\n";
+        let mut manifest = Manifest::decode(text).unwrap();
+        assert!(manifest.prefix == b"c/" && manifest.has_content(b"a", b"") && !manifest.has_content(b"a", b"1"));
+        assert_eq!(manifest.encode(), text);
+        manifest.add(b"../a", b"");
+        assert_eq!(Manifest::decode(&manifest.encode()), None);
+    }
+}

@@ -1,0 +1,161 @@
+//! Reads, replaces and removes the files in the folder of an export. All paths are relative to that folder.
+//!
+//! Each step opens one name within an open directory, and follows no link. So no path leaves the folder, even if another
+//! process replaces a subfolder with a link meanwhile.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, fchmod, fsync, mkdirat, openat, renameat, statat, unlinkat};
+use rustix::io::Errno;
+
+use super::is_reserved;
+
+/// A file has this name until it is complete. The folder's lock makes one name enough.
+pub const TEMPORARY_NAME: &str = ".raftkv-export.partial";
+/// The limit of the usual file systems.
+const NAME_BYTES_MAX: usize = 255;
+const NO_LINK: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC);
+
+/// Says why an export can't write this path.
+pub fn check_path(path: &[u8]) -> Result<(), &'static str> {
+    path.split(|byte| *byte == b'/').try_for_each(|name| match name {
+        b"" => Err("its path has an empty name"),
+        b"." | b".." => Err("its path has the name . or .."),
+        _ if name.contains(&0) => Err("it has a zero byte"),
+        _ if name.len() > NAME_BYTES_MAX => Err("its path has a name of more than 255 bytes"),
+        _ if is_reserved(name) => Err("its path has a name that git or the export itself uses"),
+        _ => Ok(()),
+    })
+}
+
+/// The paths of the subfolders that contain `path`, the outermost first.
+pub fn parents(path: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
+    (0..path.len()).filter(|at| path[*at] == b'/').map(|end| &path[..end])
+}
+
+fn file_name(path: &[u8]) -> &[u8] {
+    path.rsplit(|byte| *byte == b'/').next().expect("a split has a part")
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum PathContent {
+    Absent,
+    File(Vec<u8>),
+    Folder,
+    /// A link, a socket, a pipe or a device.
+    Special,
+    /// A parent of the path is no folder.
+    Blocked,
+}
+
+/// An open folder. It holds a lock, so that exports into one folder take turns.
+pub struct TargetFolder(File);
+
+impl TargetFolder {
+    /// Creates the folder if necessary, and waits for its lock.
+    pub fn lock(path: &Path) -> io::Result<TargetFolder> {
+        std::fs::create_dir_all(path)?;
+        let folder = File::open(path)?;
+        folder.lock()?;
+        Ok(TargetFolder(folder))
+    }
+
+    /// Reads only the first `bytes_max` bytes of a file.
+    pub fn read(&self, path: &[u8], bytes_max: u64) -> io::Result<PathContent> {
+        let name = file_name(path);
+        let found =
+            self.open_parent(path).and_then(|parent| Ok((statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW)?, parent)));
+        let (status, parent) = match found {
+            Err(Errno::NOENT) => return Ok(PathContent::Absent),
+            Err(Errno::NOTDIR | Errno::LOOP) => return Ok(PathContent::Blocked),
+            found => found?,
+        };
+        Ok(match FileType::from_raw_mode(status.st_mode) {
+            FileType::RegularFile => {
+                let file = File::from(openat(parent, name, NO_LINK | OFlags::NONBLOCK, Mode::empty())?);
+                let mut content = Vec::new();
+                file.take(bytes_max).read_to_end(&mut content)?;
+                PathContent::File(content)
+            }
+            FileType::Directory => PathContent::Folder,
+            _ => PathContent::Special,
+        })
+    }
+
+    /// Replaces or creates a file, atomically and durably.
+    pub fn replace(&self, path: &[u8], content: &[u8]) -> io::Result<()> {
+        let parent = self.create_parent(path)?;
+        let name = file_name(path);
+        let old = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW).ok();
+        let old = old.filter(|old| FileType::from_raw_mode(old.st_mode).is_file());
+        remove_temporary(&parent);
+        write_temporary(&parent, content, old)
+            .and_then(|()| Ok(renameat(&parent, TEMPORARY_NAME, &parent, name)?))
+            .inspect_err(|_| remove_temporary(&parent))?;
+        sync_folder(&parent)
+    }
+
+    /// Removes a file, and the subfolders that are empty without it.
+    pub fn remove(&self, path: &[u8]) -> io::Result<()> {
+        let parent = self.open_parent(path)?;
+        unlinkat(&parent, file_name(path), AtFlags::empty())?;
+        remove_temporary(&parent);
+        sync_folder(&parent)?;
+        // The first folder with other content ends the loop.
+        let _ = parents(path)
+            .rev()
+            .try_for_each(|folder| unlinkat(self.open_parent(folder)?, file_name(folder), AtFlags::REMOVEDIR));
+        Ok(())
+    }
+
+    fn open_parent(&self, path: &[u8]) -> Result<OwnedFd, Errno> {
+        parents(path).try_fold(open_folder(&self.0, b".")?, |outer, folder| open_folder(outer, file_name(folder)))
+    }
+
+    fn create_parent(&self, path: &[u8]) -> io::Result<OwnedFd> {
+        let mut outer = open_folder(&self.0, b".")?;
+        for name in parents(path).map(file_name) {
+            match mkdirat(&outer, name, Mode::from_raw_mode(0o777)) {
+                Ok(()) => sync_folder(&outer)?,
+                Err(Errno::EXIST) => {}
+                Err(error) => return Err(error.into()),
+            }
+            outer = open_folder(outer, name)?;
+        }
+        Ok(outer)
+    }
+}
+
+fn open_folder(outer: impl std::os::fd::AsFd, name: &[u8]) -> Result<OwnedFd, Errno> {
+    openat(outer, name, NO_LINK | OFlags::DIRECTORY, Mode::empty())
+}
+
+/// The file gets the owner and the permissions of the `old` file, so that the same users can read it.
+fn write_temporary(folder: &OwnedFd, content: &[u8], old: Option<Stat>) -> io::Result<()> {
+    let mode = Mode::from_raw_mode(if old.is_some() { 0o600 } else { 0o666 });
+    let flags = NO_LINK | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
+    let mut file = File::from(openat(folder, TEMPORARY_NAME, flags, mode)?);
+    if let Some(old) = old {
+        std::os::unix::fs::fchown(&file, Some(old.st_uid), Some(old.st_gid))
+            .map_err(|error| io::Error::other(format!("the file would lose its owner or group: {error}")))?;
+        fchmod(&file, Mode::from_raw_mode(old.st_mode & 0o777))?;
+    }
+    file.write_all(content)?;
+    file.sync_all()
+}
+
+/// A failed or killed export may have left the file. Usually it is absent.
+fn remove_temporary(folder: &OwnedFd) {
+    let _ = unlinkat(folder, TEMPORARY_NAME, AtFlags::empty());
+}
+
+fn sync_folder(folder: &OwnedFd) -> io::Result<()> {
+    match fsync(folder) {
+        // Some file systems can't sync a directory.
+        Ok(()) | Err(Errno::INVAL) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}

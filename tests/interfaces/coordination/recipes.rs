@@ -1,0 +1,98 @@
+//! Runs the commands of the manual's recipes through a killed leader and a paused client.
+
+use rustix::process::Signal;
+
+use crate::common::site::Site;
+use crate::common::talk::Running;
+use crate::common::{eventually, signal};
+
+/// The two commands of a recipe.
+fn commands(heading: &str) -> [&'static str; 2] {
+    let page = include_str!("../../../src/manual/cookbook.md");
+    let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
+    let blocks = section.split("```sh\n").skip(1).map(|rest| rest.split_once("\n```").unwrap().0);
+    Vec::from_iter(blocks).try_into().unwrap()
+}
+
+/// A cluster, and the user's program beside it.
+fn site(program: &str, script: &str) -> Site {
+    let site = Site::prepare(3).start(&[]);
+    site.succeed(&format!("printf '%s\\n' '#!/bin/sh' '{script}' > {program}; chmod +x {program}"));
+    site
+}
+
+fn kill_leader(site: &mut Site) {
+    let leader = site.cluster.leader();
+    site.cluster.kill(leader);
+}
+
+/// Skips the reports of an outage.
+fn next_output(running: &mut Running) -> String {
+    std::iter::repeat_with(|| running.talk.line()).find(|line| !line.starts_with("raftkv: ")).unwrap()
+}
+
+#[test]
+fn a_deployment_of_200_files_reloads_the_service_once() {
+    let [deploy, follow] = commands("Configuration");
+    let mut site = site("reload", "echo $(cat live/* | uniq -c)");
+    let deploy = |site: &Site, files: usize, content: &str| {
+        site.succeed(&format!(
+            "rm -rf config; mkdir config; for name in $(seq {files}); do echo {content} > config/$name; done"
+        ));
+        site.succeed(deploy);
+    };
+    let hear_reload = |host: &mut Running, expected: &str| {
+        assert!(next_output(host).starts_with("live: "));
+        host.talk.hear(expected);
+    };
+    deploy(&site, 200, "one");
+    let mut host = Running::start_line(&site.cluster, follow);
+    hear_reload(&mut host, "200 one");
+    kill_leader(&mut site);
+    deploy(&site, 200, "two");
+    hear_reload(&mut host, "200 two");
+    signal(&host.process, Signal::STOP);
+    deploy(&site, 200, "three");
+    deploy(&site, 100, "four");
+    signal(&host.process, Signal::CONT);
+    hear_reload(&mut host, "100 four");
+    deploy(&site, 1, "five");
+    hear_reload(&mut host, "1 five");
+}
+
+#[test]
+fn a_service_is_listed_while_it_runs() {
+    let [register, list] = commands("Service discovery");
+    let mut site = site("web-server", "echo up; read line");
+    let is_listed = |site: &Site| site.succeed(list).contains("10.0.0.7:80");
+    let mut instance = Running::start_line(&site.cluster, register);
+    instance.talk.hear("up");
+    kill_leader(&mut site);
+    site.cluster.leader();
+    assert!(is_listed(&site));
+    signal(&instance.process, Signal::STOP);
+    eventually("the key expires", || !is_listed(&site));
+    signal(&instance.process, Signal::CONT);
+    eventually("the key is back", || is_listed(&site));
+    instance.talk.say("end");
+    assert_eq!(instance.end().0, Some(0));
+    assert!(!is_listed(&site));
+}
+
+#[test]
+fn an_observer_sees_the_successor_of_a_paused_leader() {
+    let [campaign, observe] = commands("Leader election");
+    let mut site = site("scheduler", "echo leading; read line");
+    let mut first = Running::start_line(&site.cluster, campaign);
+    first.talk.hear("leading");
+    let mut second = Running::start_line(&site.cluster, &campaign.replace("10.0.0.7", "10.0.0.8"));
+    let mut observer = Running::start_line(&site.cluster, observe);
+    observer.talk.hear("10.0.0.7:80");
+    eventually("the second host waits", || site.succeed("raftkv list --count lock/") == "2\n");
+    kill_leader(&mut site);
+    signal(&first.process, Signal::STOP);
+    second.talk.hear("leading");
+    assert_eq!(next_output(&mut observer), "10.0.0.8:80");
+    signal(&first.process, Signal::CONT);
+    assert_eq!(first.end().0, Some(7));
+}
