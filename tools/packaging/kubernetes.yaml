@@ -57,23 +57,30 @@ spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 5001
-        runAsGroup: 5001
         fsGroup: 5001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
+        runAsGroup: 5001
+        runAsNonRoot: true
+        runAsUser: 5001
+        seccompProfile:
+          type: RuntimeDefault
       # The longest wait of the preStop hook.
       terminationGracePeriodSeconds: 86400
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: "raftkv"
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: raftkv
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: raftkv
+              topologyKey: topology.kubernetes.io/zone
+            weight: 50
       containers:
         - name: raftkv
           args: [node]
@@ -82,9 +89,10 @@ spec:
           command: [raftkv]
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           env:
             - name: NAMESPACE
               valueFrom:

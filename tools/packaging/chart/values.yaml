@@ -68,9 +68,22 @@ monitoring:
   # The labels by which your Prometheus selects both.
   labels: {}
 
-# These two apply to all pods of the chart.
+# These values apply to all pods of the chart.
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
 nodeSelector: {}
 tolerations: []
+# Each field replaces the chart's default, and null removes that default. The pods run as user, group and fsGroup 5001 by default.
+podSecurityContext: {}
+# The same for the containers. They have a read-only root file system and no capabilities by default.
+securityContext: {}
+
+# The members prefer different Kubernetes nodes and zones, unless you set podAntiAffinity. The other pods get only nodeAffinity.
+affinity: {}
+# For the members, such as { topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: DoNotSchedule }.
+# The default labelSelector selects the members.
+topologySpreadConstraints: []
 
 # The name of the StatefulSet and the Service. Empty: RELEASE-raftkv, or RELEASE if that contains "raftkv".
 fullnameOverride: ""

@@ -98,6 +98,12 @@ WRONG: list[tuple[Object, str]] = [
     ({"tls": TLS, "auth": {"rootPassword": "ä" * 37}}, "72 bytes"),
     ({"tls": TLS, "auth": {"rootPassword": "a\nb"}}, "one line"),
     ({"tls": TLS, "auth": {"rootPassword": "p", "rootPasswordSecret": "s"}}, "only one of"),
+    ({"podLabels": {"app.kubernetes.io/name": "a"}}, "selects its pods"),
+    ({"podLabels": {"raftkv-backup": "raftkv"}}, "selects its pods"),
+    ({"podAnnotations": {"inject": False}}, "/podAnnotations/inject"),
+    ({"podSecurityContext": {"enabled": True}}, "enabled"),
+    ({"securityContext": {"fsGroup": 1}}, "fsGroup"),
+    ({"topologySpreadConstraints": [{"maxSkew": 1}]}, "topologyKey"),
     ({"fullnameOverride": "a" * 53}, "at most 52"),
     ({"fullnameOverride": "a.b"}, "at most 52"),
 ]

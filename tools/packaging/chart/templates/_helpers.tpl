@@ -21,17 +21,70 @@ With another name, such as etcd, that label could also select the pods of anothe
 {{ lookup "apps/v1" "StatefulSet" .Release.Namespace (include "raftkv.name" .) | toJson }}
 {{- end }}
 
+{{/*
+Takes a list of two maps: the defaults, and the user's fields. Each field replaces its default, and null removes the default.
+The defaults can't be in values.yaml, because helm upgrade --reuse-values takes that file from the previous chart.
+*/}}
+{{- define "raftkv.override" -}}
+{{- $fields := deepCopy (first .) }}
+{{- range $key, $value := last . }}
+  {{- if kindIs "invalid" $value }}
+    {{- $_ := unset $fields $key }}
+  {{- else }}
+    {{- $_ := set $fields $key $value }}
+  {{- end }}
+{{- end }}
+{{- toYaml $fields }}
+{{- end }}
+
+{{- define "raftkv.defaultPodSecurityContext" -}}
+runAsNonRoot: true
+runAsUser: 5001
+runAsGroup: 5001
+fsGroup: 5001
+fsGroupChangePolicy: OnRootMismatch
+seccompProfile: { type: RuntimeDefault }
+{{- end }}
+
+{{- define "raftkv.defaultSecurityContext" -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities: { drop: [ALL] }
+{{- end }}
+
+{{- define "raftkv.defaultAffinity" -}}
+podAntiAffinity:
+  preferredDuringSchedulingIgnoredDuringExecution:
+    {{- range $key, $weight := dict "kubernetes.io/hostname" 100 "topology.kubernetes.io/zone" 50 }}
+    - weight: {{ $weight }}
+      podAffinityTerm:
+        topologyKey: {{ $key }}
+        labelSelector:
+          matchLabels:
+            {{ include "raftkv.selector" $ }}
+    {{- end }}
+{{- end }}
+
+{{/* The metadata of each pod. The last field is the map labels. */}}
+{{- define "raftkv.podMetadata" -}}
+{{- with .Values.podAnnotations -}}
+annotations: {{ toJson . }}
+{{ end -}}
+labels:
+  {{- with .Values.podLabels }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- end }}
+
 {{/* The fields of each pod. */}}
 {{- define "raftkv.pod" -}}
 enableServiceLinks: false
 automountServiceAccountToken: false
 securityContext:
-  runAsNonRoot: true
-  runAsUser: 5001
-  runAsGroup: 5001
-  fsGroup: 5001
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: { type: RuntimeDefault }
+  {{- include "raftkv.override" (list (include "raftkv.defaultPodSecurityContext" . | fromYaml) .Values.podSecurityContext) | nindent 2 }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
 {{- with .Values.imagePullSecrets }}
 imagePullSecrets:
   {{- range . }}
@@ -46,6 +99,15 @@ tolerations: {{ toJson . }}
 {{- end }}
 {{- end }}
 
+{{/* The fields of a pod that runs client commands. The members' anti-affinity could leave no Kubernetes node for such a pod. */}}
+{{- define "raftkv.clientPod" -}}
+{{ include "raftkv.pod" . }}
+{{- with (.Values.affinity).nodeAffinity }}
+affinity:
+  nodeAffinity: {{ toJson . }}
+{{- end }}
+{{- end }}
+
 {{/* The fields of each container. The last one is the list env, with the variables of raftkv's client commands. */}}
 {{- define "raftkv.container" -}}
 {{- $name := include "raftkv.name" . -}}
@@ -53,10 +115,7 @@ image: {{ quote .Values.image }}
 imagePullPolicy: IfNotPresent
 command: [raftkv]
 securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities:
-    drop: [ALL]
+  {{- include "raftkv.override" (list (include "raftkv.defaultSecurityContext" . | fromYaml) .Values.securityContext) | nindent 2 }}
 env:
   - name: NAMESPACE
     valueFrom:

@@ -23,9 +23,10 @@ spec:
     matchLabels: { raftkv-backup: {{ quote $name }} }
   template:
     metadata:
-      labels: { raftkv-backup: {{ quote $name }} }
+      {{- include "raftkv.podMetadata" . | nindent 6 }}
+        raftkv-backup: {{ quote $name }}
     spec:
-      {{- include "raftkv.pod" . | nindent 6 }}
+      {{- include "raftkv.clientPod" . | nindent 6 }}
       containers:
         - name: backup
           args: [backup, --every, {{ quote .Values.backup.every }}, --keep, {{ quote .Values.backup.keep }}, --directory, /backups]

@@ -22,7 +22,7 @@ spec:
       {{ include "raftkv.selector" . }}
   template:
     metadata:
-      labels:
+      {{- include "raftkv.podMetadata" . | nindent 6 }}
         {{ include "raftkv.selector" . }}
     spec:
       {{- include "raftkv.pod" . | nindent 6 }}
@@ -31,14 +31,14 @@ spec:
       terminationGracePeriodSeconds: {{ int64 .Values.terminationGracePeriodSeconds }}
       {{- end }}
       affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    {{ include "raftkv.selector" . }}
+        {{- include "raftkv.override" (list (include "raftkv.defaultAffinity" . | fromYaml) .Values.affinity) | nindent 8 }}
+      {{- with .Values.topologySpreadConstraints }}
+      {{- $defaults := dict "labelSelector" (dict "matchLabels" (include "raftkv.selector" $ | fromYaml)) }}
+      topologySpreadConstraints:
+        {{- range . }}
+        - {{ include "raftkv.override" (list $defaults .) | fromYaml | toJson }}
+        {{- end }}
+      {{- end }}
       containers:
         - name: raftkv
           args: [node]

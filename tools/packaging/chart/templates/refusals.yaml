@@ -23,6 +23,12 @@
     {{- fail (printf "extraEnv can't set %s, because the chart sets it" .name) }}
   {{- end }}
 {{- end }}
+{{- range $key, $value := .Values.podLabels }}
+  {{- $selectsRaftkv := and (eq $key "app.kubernetes.io/name") (has "raftkv" (list $name $value)) }}
+  {{- if or $selectsRaftkv (has $key (list "raftkv-cluster" "raftkv-backup")) }}
+    {{- fail (printf "podLabels can't set %s, because the chart selects its pods by that label" $key) }}
+  {{- end }}
+{{- end }}
 {{- if and $password .Values.auth.rootPasswordSecret }}
   {{- fail "set only one of auth.rootPassword and auth.rootPasswordSecret" }}
 {{- end }}

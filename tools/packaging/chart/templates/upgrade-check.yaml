@@ -23,8 +23,10 @@ spec:
   activeDeadlineSeconds: 280
   ttlSecondsAfterFinished: 86400
   template:
+    metadata:
+      {{- include "raftkv.podMetadata" . | nindent 6 }}
     spec:
-      {{- include "raftkv.pod" . | nindent 6 }}
+      {{- include "raftkv.clientPod" . | nindent 6 }}
       restartPolicy: Never
       containers:
         - name: safe-to-stop

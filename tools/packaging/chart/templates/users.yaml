@@ -22,8 +22,10 @@ spec:
   backoffLimit: 2
   ttlSecondsAfterFinished: 86400
   template:
+    metadata:
+      {{- include "raftkv.podMetadata" . | nindent 6 }}
     spec:
-      {{- include "raftkv.pod" . | nindent 6 }}
+      {{- include "raftkv.clientPod" . | nindent 6 }}
       restartPolicy: Never
       initContainers:
         # This command also waits until the cluster has formed.
