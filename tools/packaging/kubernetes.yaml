@@ -165,8 +165,11 @@ spec:
             timeoutSeconds: 2
           # The data may take 60 % of the memory.
           resources:
-            requests: { cpu: "500m", memory: 1Gi }
-            limits: { memory: 1Gi }
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 500m
+              memory: 1Gi
           volumeMounts:
             - { name: data, mountPath: /var/lib/raftkv }
   volumeClaimTemplates:

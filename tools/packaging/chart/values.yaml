@@ -9,10 +9,15 @@ imagePullSecrets: []
 
 # 1, 3, 5 or 7. A later change needs the steps in the manual.
 replicas: 3
-# Each member's request of processor time.
-cpu: 500m
+# Each member's request of processor time. Empty: as in resources, or else 500m.
+cpu: ""
 # Each member's request and limit. The data may take 60 % of it. Each size is at least 100Mi, as in 512Mi or 1.5Gi.
-memory: 1Gi
+# Empty: as in resources, or else 1Gi.
+memory: ""
+# Each member's requests and limits, such as { limits: { cpu: 2 } }. They must not contradict cpu or memory.
+resources: {}
+# The same for the Jobs and the backup service. These request 10m and 64Mi by default, and have 256Mi and the members' CPU limit.
+clientResources: {}
 # Each member's volume. Kubernetes refuses a later change.
 storage:
   size: 8Gi

@@ -104,6 +104,11 @@ WRONG: list[tuple[Object, str]] = [
     ({"podSecurityContext": {"enabled": True}}, "enabled"),
     ({"securityContext": {"fsGroup": 1}}, "fsGroup"),
     ({"topologySpreadConstraints": [{"maxSkew": 1}]}, "topologyKey"),
+    ({"memory": "1Gi", "resources": {"limits": {"memory": "2Gi"}}}, "contradicts memory=1Gi"),
+    ({"memory": "1Gi", "resources": {"requests": {"memory": "1G"}}}, "contradicts memory=1Gi"),
+    ({"cpu": 1, "resources": {"requests": {"cpu": "100m"}}}, "contradicts cpu=1"),
+    ({"resources": {"limits": {"cpu": "250m"}}}, "below the request of 500m"),
+    ({"resources": {"limits": {"memroy": "1Gi"}}}, "memroy"),
     ({"fullnameOverride": "a" * 53}, "at most 52"),
     ({"fullnameOverride": "a.b"}, "at most 52"),
 ]

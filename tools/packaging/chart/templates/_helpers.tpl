@@ -135,8 +135,7 @@ env:
 {{- define "raftkv.client" -}}
 {{ include "raftkv.container" . }}
 resources:
-  requests: { cpu: 10m, memory: 64Mi }
-  limits: { memory: 256Mi }
+  {{- include "raftkv.clientResources" . | nindent 2 }}
 volumeMounts:
   {{- if .Values.tls.enabled }}
   - { name: root, mountPath: /etc/raftkv/root, readOnly: true }

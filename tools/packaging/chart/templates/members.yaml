@@ -128,8 +128,7 @@ spec:
             timeoutSeconds: 2
           # The data may take 60 % of the memory.
           resources:
-            requests: { cpu: {{ quote .Values.cpu }}, memory: {{ .Values.memory }} }
-            limits: { memory: {{ .Values.memory }} }
+            {{- include "raftkv.memberResources" . | nindent 12 }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/raftkv }
       {{- if .Values.tls.enabled }}
