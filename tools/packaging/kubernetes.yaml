@@ -29,6 +29,7 @@ kind: Service
 metadata:
   name: "raftkv"
 spec:
+  type: "ClusterIP"
   selector:
     app.kubernetes.io/name: "raftkv"
   ports:
@@ -109,15 +110,9 @@ spec:
             - name: RAFTKV_NODE_ID
               value: hostname
             - name: RAFTKV_NODE_LISTEN
-              value: 0.0.0.0:5001
+              value: "[::]:5001"
             - name: RAFTKV_NODE_HTTP
-              value: 0.0.0.0:8001
-            - name: RAFTKV_NODE_HTTP_HOST
-              value: >-
-                raftkv,raftkv.$(NAMESPACE),raftkv.$(NAMESPACE).svc,
-                raftkv.$(NAMESPACE).svc.cluster.local,
-                $(POD).raftkv-peers,$(POD).raftkv-peers.$(NAMESPACE),$(POD).raftkv-peers.$(NAMESPACE).svc,
-                $(POD).raftkv-peers.$(NAMESPACE).svc.cluster.local
+              value: "[::]:8001"
             # Every node names all members. A node without peers would form a new cluster after the loss of its volume.
             - name: RAFTKV_NODE_PEER
               value: >-
@@ -136,6 +131,12 @@ spec:
                 configMapKeyRef: { name: raftkv-join, key: join, optional: true }
             - name: RAFTKV_NODE_DATA_DIR
               value: /var/lib/raftkv/data
+            - name: RAFTKV_NODE_HTTP_HOST
+              value: >-
+                raftkv,raftkv.$(NAMESPACE),raftkv.$(NAMESPACE).svc,
+                raftkv.$(NAMESPACE).svc.cluster.local,
+                $(POD).raftkv-peers,$(POD).raftkv-peers.$(NAMESPACE),$(POD).raftkv-peers.$(NAMESPACE).svc,
+                $(POD).raftkv-peers.$(NAMESPACE).svc.cluster.local
           ports:
             - { name: raftkv, containerPort: 5001 }
             - { name: http, containerPort: 8001 }

@@ -28,6 +28,19 @@ terminationGracePeriodSeconds: 86400
 # Further options of the members, such as { name: RAFTKV_NODE_LOG_LEVEL, value: debug }.
 extraEnv: []
 
+# The clients' Service.
+service:
+  # ClusterIP, NodePort or LoadBalancer. Turn TLS on before you expose the Service.
+  type: ClusterIP
+  annotations: {}
+  # SingleStack, PreferDualStack or RequireDualStack. Empty: the primary IP family of Kubernetes.
+  ipFamilyPolicy: ""
+  loadBalancerSourceRanges: []
+# "::" serves IPv6 and IPv4. A kernel without IPv6 needs 0.0.0.0.
+listenAddress: "::"
+# Further DNS names by which clients reach the members. The HTTP port accepts them, and cert-manager adds them to the certificates.
+extraHostNames: []
+
 # Only the pods of the release's namespace may connect, and those that these lists admit.
 networkPolicy:
   enabled: true

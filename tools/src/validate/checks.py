@@ -187,9 +187,9 @@ def released(servers: Servers) -> None:
     for field in ("volumeMounts", "ports"):
         expect(field, pod["spec"]["containers"][0][field], old_pod["spec"]["containers"][0][field])
     for name, value in variables_of(old_pod).items():
-        # The list of host names may grow.
+        # The list of host names may grow, and the ports now serve IPv6 too.
         if name != "RAFTKV_NODE_HTTP_HOST":
-            expect(name, variables_of(pod)[name], value)
+            expect(name, variables_of(pod)[name], value and value.replace("0.0.0.0:", "[::]:"))
     for name, old in old_services.items():
         new = namespace.objects("services")[name]["spec"]
         expect(f"the address of {name}", new["clusterIP"], old["spec"]["clusterIP"])

@@ -109,6 +109,9 @@ WRONG: list[tuple[Object, str]] = [
     ({"cpu": 1, "resources": {"requests": {"cpu": "100m"}}}, "contradicts cpu=1"),
     ({"resources": {"limits": {"cpu": "250m"}}}, "below the request of 500m"),
     ({"resources": {"limits": {"memroy": "1Gi"}}}, "memroy"),
+    ({"service": {"type": "ExternalName"}}, "/service/type"),
+    ({"extraHostNames": ["kv.test:2379"]}, "/extraHostNames/0"),
+    ({"extraEnv": [{"name": "RAFTKV_NODE_HTTP_HOST", "valueFrom": {"fieldRef": {}}}]}, "use extraHostNames"),
     ({"fullnameOverride": "a" * 53}, "at most 52"),
     ({"fullnameOverride": "a.b"}, "at most 52"),
 ]

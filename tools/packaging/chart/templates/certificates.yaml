@@ -54,6 +54,9 @@ spec:
     - {{ . }}.{{ $namespace }}.svc
     - {{ . }}.{{ $namespace }}.svc.{{ $.Values.clusterDomain }}
     {{- end }}
+    {{- range $.Values.extraHostNames }}
+    - {{ quote . }}
+    {{- end }}
     # For kubectl port-forward.
     - localhost
   ipAddresses: [127.0.0.1]

@@ -2,6 +2,8 @@
 {{- $replicas := int .Values.replicas }}
 {{- $domain := .Values.clusterDomain }}
 {{- $hasPassword := or .Values.auth.rootPassword .Values.auth.rootPasswordSecret }}
+{{- $wildcard := .Values.listenAddress | default "::" | replace "::" "[::]" }}
+{{- $extraHostNames := .Values.extraHostNames | default list }}
 {{- $suffix := printf "%s-peers.$(NAMESPACE).svc" $name }}
 {{- /* The user may choose another suffix, or none. A member could not start at an address without the suffix. */}}
 {{- range .Values.extraEnv }}
@@ -50,15 +52,9 @@ spec:
             - name: RAFTKV_NODE_ID
               value: hostname
             - name: RAFTKV_NODE_LISTEN
-              value: 0.0.0.0:5001
+              value: "{{ $wildcard }}:5001"
             - name: RAFTKV_NODE_HTTP
-              value: 0.0.0.0:8001
-            - name: RAFTKV_NODE_HTTP_HOST
-              value: >-
-                {{- range $position, $host := list $name (printf "$(POD).%s-peers" $name) }}{{ if $position }},{{ end }}
-                {{ $host }},{{ $host }}.$(NAMESPACE),{{ $host }}.$(NAMESPACE).svc,
-                {{ $host }}.$(NAMESPACE).svc.{{ $domain }}
-                {{- end }}
+              value: "{{ $wildcard }}:8001"
             # Every node names all members. A node without peers would form a new cluster after the loss of its volume.
             - name: RAFTKV_NODE_PEER
               value: >-
@@ -95,8 +91,21 @@ spec:
               value: {{ quote . }}
             {{- end }}
             {{- range .Values.extraEnv }}
+            {{- if eq .name "RAFTKV_NODE_HTTP_HOST" }}
+            {{- $extraHostNames = append $extraHostNames .value }}
+            {{- else }}
             - {{ toJson . }}
             {{- end }}
+            {{- end }}
+            - name: RAFTKV_NODE_HTTP_HOST
+              value: >-
+                {{- range $position, $host := list $name (printf "$(POD).%s-peers" $name) }}{{ if $position }},{{ end }}
+                {{ $host }},{{ $host }}.$(NAMESPACE),{{ $host }}.$(NAMESPACE).svc,
+                {{ $host }}.$(NAMESPACE).svc.{{ $domain }}
+                {{- end }}
+                {{- range compact $extraHostNames }},
+                {{- trim . | nindent 16 }}
+                {{- end }}
           ports:
             - { name: raftkv, containerPort: 5001 }
             - { name: http, containerPort: 8001 }

@@ -17,8 +17,11 @@
 {{- if and $tls.certManager.issuerRef (not $tls.certManager.enabled) }}
   {{- fail "tls.certManager.issuerRef has no effect without tls.certManager.enabled" }}
 {{- end }}
-{{- $ownVariables := "^(NAMESPACE|POD|RAFTKV_(SERVERS|CERTS|NODE_(ID|LISTEN|HTTP|HTTP_HOST|PEER|AUTO_REJOIN|JOIN|DATA_DIR|CERTS|TLS_MODE|ROOT_PASSWORD_FILE)))$" }}
+{{- $ownVariables := "^(NAMESPACE|POD|RAFTKV_(SERVERS|CERTS|NODE_(ID|LISTEN|HTTP|PEER|AUTO_REJOIN|JOIN|DATA_DIR|CERTS|TLS_MODE|ROOT_PASSWORD_FILE)))$" }}
 {{- range .Values.extraEnv }}
+  {{- if and (eq .name "RAFTKV_NODE_HTTP_HOST") .valueFrom }}
+    {{- fail "RAFTKV_NODE_HTTP_HOST can't have valueFrom, because the chart adds its own names; use extraHostNames" }}
+  {{- end }}
   {{- if regexMatch $ownVariables .name }}
     {{- fail (printf "extraEnv can't set %s, because the chart sets it" .name) }}
   {{- end }}

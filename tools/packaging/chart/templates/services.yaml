@@ -17,7 +17,15 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ quote $name }}
+  {{- with (.Values.service).annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
+  {{- range $field, $value := omit (.Values.service | default dict) "annotations" }}
+  {{- if $value }}
+  {{ $field }}: {{ toJson $value }}
+  {{- end }}
+  {{- end }}
   selector:
     {{ include "raftkv.selector" . }}
   ports:
