@@ -11,6 +11,15 @@
 {{- if not (regexMatch "^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$" $name) }}
   {{- fail (printf "the name %q must begin with a letter, and have at most 52 of a-z, 0-9 and '-'; set fullnameOverride" $name) }}
 {{- end }}
+{{- /*
+Two aliases of this chart get the same default name. A name with the alias would part existing releases from their volumes.
+All subcharts share the map .Release, so each records its name there.
+*/}}
+{{- $nameKey := print "raftkv/" $name }}
+{{- with get .Release $nameKey }}
+  {{- fail (printf "the subcharts %s and %s both name their cluster %s; set fullnameOverride for the new one" . $.Chart.Name $name) }}
+{{- end }}
+{{- $_ := set .Release $nameKey .Chart.Name }}
 {{- if and (not $tls.enabled) (or $tls.certManager.enabled $tls.secretPrefix (ne $tls.mode "required")) }}
   {{- fail "the other values of tls have no effect without tls.enabled" }}
 {{- end }}
