@@ -76,6 +76,8 @@ backup:
   every: 6h
   # The number of backups that stay.
   keep: 14
+  # Encrypts the backups. The entry "key" of this Secret holds the output of openssl rand -hex 32.
+  keySecret: ""
   storage:
     size: 16Gi
     className: ""

@@ -134,6 +134,10 @@ env:
 {{/* The fields of a container that runs a client command. The last one is the list volumeMounts. */}}
 {{- define "raftkv.client" -}}
 {{ include "raftkv.container" . }}
+{{ include "raftkv.clientResourcesAndMounts" . }}
+{{- end }}
+
+{{- define "raftkv.clientResourcesAndMounts" -}}
 resources:
   {{- include "raftkv.clientResources" . | nindent 2 }}
 volumeMounts:

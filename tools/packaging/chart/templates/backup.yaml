@@ -30,11 +30,23 @@ spec:
       containers:
         - name: backup
           args: [backup, --every, {{ quote .Values.backup.every }}, --keep, {{ quote .Values.backup.keep }}, --directory, /backups]
-          {{- include "raftkv.client" . | nindent 10 }}
+          {{- include "raftkv.container" . | nindent 10 }}
+            {{- if .Values.backup.keySecret }}
+            # Unlike an option, the variable also reaches the commands under kubectl exec.
+            - { name: RAFTKV_KEY_FILE, value: /etc/raftkv/backup/key }
+            {{- end }}
+          {{- include "raftkv.clientResourcesAndMounts" . | nindent 10 }}
+            {{- if .Values.backup.keySecret }}
+            - { name: key, mountPath: /etc/raftkv/backup, readOnly: true }
+            {{- end }}
             - { name: backups, mountPath: /backups }
       volumes:
         - name: backups
           persistentVolumeClaim: { claimName: {{ $name }}-backup }
+        {{- with .Values.backup.keySecret }}
+        - name: key
+          secret: { secretName: {{ quote . }}, items: [{ key: key, path: key }], defaultMode: 0440 }
+        {{- end }}
         {{- if .Values.tls.enabled }}
         {{- include "raftkv.rootVolume" . | nindent 8 }}
         {{- end }}
