@@ -18,7 +18,7 @@ memory: ""
 resources: {}
 # The same for the Jobs and the backup service. These request 10m and 64Mi by default, and have 256Mi and the members' CPU limit.
 clientResources: {}
-# Each member's volume. Kubernetes refuses a later change.
+# Each member's volume. A later change of the size needs the steps in the manual.
 storage:
   size: 8Gi
   # Empty: the default class.
