@@ -58,30 +58,29 @@ spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext:
-        fsGroup: 5001
-        fsGroupChangePolicy: OnRootMismatch
-        runAsGroup: 5001
         runAsNonRoot: true
         runAsUser: 5001
-        seccompProfile:
-          type: RuntimeDefault
+        runAsGroup: 5001
+        fsGroup: 5001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
       # The longest wait of the preStop hook.
       terminationGracePeriodSeconds: 86400
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
-          - podAffinityTerm:
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: raftkv
-              topologyKey: kubernetes.io/hostname
-            weight: 100
-          - podAffinityTerm:
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: raftkv
-              topologyKey: topology.kubernetes.io/zone
-            weight: 50
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: "raftkv"
+            - weight: 50
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: "raftkv"
       containers:
         - name: raftkv
           args: [node]
@@ -90,10 +89,8 @@ spec:
           command: [raftkv]
           securityContext:
             allowPrivilegeEscalation: false
-            capabilities:
-              drop:
-              - ALL
             readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
           env:
             - name: NAMESPACE
               valueFrom:

@@ -22,11 +22,11 @@ With another name, such as etcd, that label could also select the pods of anothe
 {{- end }}
 
 {{/*
-Takes a list of two maps: the defaults, and the user's fields. Each field replaces its default, and null removes the default.
+Takes a list: the defaults as YAML, and the user's fields. Each field replaces its default, and null removes the default.
 The defaults can't be in values.yaml, because helm upgrade --reuse-values takes that file from the previous chart.
 */}}
 {{- define "raftkv.override" -}}
-{{- $fields := deepCopy (first .) }}
+{{- $fields := fromYaml (first .) }}
 {{- range $key, $value := last . }}
   {{- if kindIs "invalid" $value }}
     {{- $_ := unset $fields $key }}
@@ -34,7 +34,7 @@ The defaults can't be in values.yaml, because helm upgrade --reuse-values takes 
     {{- $_ := set $fields $key $value }}
   {{- end }}
 {{- end }}
-{{- toYaml $fields }}
+{{- if last . }}{{ toYaml $fields }}{{ else }}{{ first . }}{{ end }}
 {{- end }}
 
 {{- define "raftkv.defaultPodSecurityContext" -}}
@@ -81,7 +81,7 @@ labels:
 enableServiceLinks: false
 automountServiceAccountToken: false
 securityContext:
-  {{- include "raftkv.override" (list (include "raftkv.defaultPodSecurityContext" . | fromYaml) .Values.podSecurityContext) | nindent 2 }}
+  {{- include "raftkv.override" (list (include "raftkv.defaultPodSecurityContext" .) .Values.podSecurityContext) | nindent 2 }}
 {{- with .Values.priorityClassName }}
 priorityClassName: {{ quote . }}
 {{- end }}
@@ -115,7 +115,7 @@ image: {{ quote .Values.image }}
 imagePullPolicy: IfNotPresent
 command: [raftkv]
 securityContext:
-  {{- include "raftkv.override" (list (include "raftkv.defaultSecurityContext" . | fromYaml) .Values.securityContext) | nindent 2 }}
+  {{- include "raftkv.override" (list (include "raftkv.defaultSecurityContext" .) .Values.securityContext) | nindent 2 }}
 env:
   - name: NAMESPACE
     valueFrom:

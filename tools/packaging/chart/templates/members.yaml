@@ -33,9 +33,9 @@ spec:
       terminationGracePeriodSeconds: {{ int64 .Values.terminationGracePeriodSeconds }}
       {{- end }}
       affinity:
-        {{- include "raftkv.override" (list (include "raftkv.defaultAffinity" . | fromYaml) .Values.affinity) | nindent 8 }}
+        {{- include "raftkv.override" (list (include "raftkv.defaultAffinity" .) .Values.affinity) | nindent 8 }}
       {{- with .Values.topologySpreadConstraints }}
-      {{- $defaults := dict "labelSelector" (dict "matchLabels" (include "raftkv.selector" $ | fromYaml)) }}
+      {{- $defaults := printf "labelSelector: { matchLabels: { %s } }" (include "raftkv.selector" $) }}
       topologySpreadConstraints:
         {{- range . }}
         - {{ include "raftkv.override" (list $defaults .) | fromYaml | toJson }}
