@@ -94,7 +94,7 @@ podLabels: {}
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
-# Each field replaces the chart's default, and null removes that default. The pods run as user, group and fsGroup 5001 by default.
+# Each field replaces the chart's default, and "" removes that default. The pods run as user, group and fsGroup 5001 by default.
 podSecurityContext: {}
 # The same for the containers. They have a read-only root file system and no capabilities by default.
 securityContext: {}

@@ -22,13 +22,14 @@ With another name, such as etcd, that label could also select the pods of anothe
 {{- end }}
 
 {{/*
-Takes a list: the defaults as YAML, and the user's fields. Each field replaces its default, and null removes the default.
+Takes a list: the defaults as YAML, and the user's fields. Each field replaces its default, and "" or null removes the default.
+Null alone would not do, because Helm 4 drops it from the values.yaml of a parent chart.
 The defaults can't be in values.yaml, because helm upgrade --reuse-values takes that file from the previous chart.
 */}}
 {{- define "raftkv.override" -}}
 {{- $fields := fromYaml (first .) }}
 {{- range $key, $value := last . }}
-  {{- if kindIs "invalid" $value }}
+  {{- if or (kindIs "invalid" $value) (eq (toString $value) "") }}
     {{- $_ := unset $fields $key }}
   {{- else }}
     {{- $_ := set $fields $key $value }}
