@@ -29,7 +29,6 @@ kind: Service
 metadata:
   name: "raftkv"
 spec:
-  type: "ClusterIP"
   selector:
     app.kubernetes.io/name: "raftkv"
   ports:

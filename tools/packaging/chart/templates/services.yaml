@@ -22,7 +22,8 @@ metadata:
   {{- end }}
 spec:
   {{- range $field, $value := omit (.Values.service | default dict) "annotations" }}
-  {{- if $value }}
+  {{- /* An explicit default would reset a type that a user has set with kubectl. */}}
+  {{- if and $value (ne (toString $value) "ClusterIP") }}
   {{ $field }}: {{ toJson $value }}
   {{- end }}
   {{- end }}
