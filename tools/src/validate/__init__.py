@@ -7,7 +7,10 @@
 | namespace.py | runs helm and kubectl in one namespace |
 | kubelet.py | reports the states of pods, in place of a kubelet |
 | values.py | lists the variants of the chart, and wrong values |
-| checks.py | the checks |
+| checks.py | lists all checks, and holds those of a release's life cycle |
+| customization.py | checks the values that fit the chart to a platform |
+| previous_chart.py | checks the upgrade from the released chart |
+| manual.py | checks the objects and commands of helm.md |
 """
 
 from pathlib import Path

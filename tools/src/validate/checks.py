@@ -2,29 +2,19 @@
 
 import base64
 import json
-import subprocess
 from collections.abc import Callable
 
-from . import PACKAGING, REPOSITORY, Failure, Object, expect
-from .namespace import Namespace, Refused, refused
+from . import PACKAGING, expect
+from .customization import aliases, network, pods, resources
+from .manual import encryption, enlarge, restore
+from .namespace import CLAIMS, Namespace, output_of, refused, variables_of
+from .previous_chart import previous
 from .servers import Servers
 from .values import PASSWORD, TLS, VARIANTS, WRONG, Variant
 
 RELEASED_COMMIT = "6ec87ff"
 MEMBERS = {"raftkv-0", "raftkv-1", "raftkv-2"}
-CLAIMS = "persistentvolumeclaims"
 NEW_IMAGE = {"image": "raftkv:new"}
-
-
-def output_of(*command: str) -> str:
-    result = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True)
-    if result.returncode != 0:
-        raise Refused(list(command), result.stderr)
-    return result.stdout
-
-
-def variables_of(pod: Object) -> dict[str, str | None]:
-    return {each["name"]: each.get("value") for each in pod["spec"]["containers"][0]["env"]}
 
 
 def compose(_: Servers) -> None:
@@ -196,14 +186,24 @@ def released(servers: Servers) -> None:
         expect(f"the lost ports of {name}", [port for port in old["spec"]["ports"] if port not in new["ports"]], [])
 
 
-def restore(servers: Servers) -> None:
-    _, *blocks = (REPOSITORY / "src" / "manual" / "helm.md").read_text().split("```yaml\n")
-    if len(blocks) != 1:
-        raise Failure(f"helm.md has {len(blocks)} blocks of YAML instead of one")
-    Namespace(servers, "restore").validate(blocks[0].split("```")[0])
-
-
 CHECKS: dict[str, Callable[[Servers], None]] = {
     check.__name__: check
-    for check in (compose, current, variants, refusals, services, upgrade, replicas, released, restore)
+    for check in (
+        compose,
+        current,
+        variants,
+        refusals,
+        services,
+        upgrade,
+        replicas,
+        released,
+        previous,
+        pods,
+        resources,
+        network,
+        aliases,
+        restore,
+        encryption,
+        enlarge,
+    )
 }

@@ -6,13 +6,15 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from . import PACKAGING, Failure, Object
+from . import PACKAGING, REPOSITORY, Failure, Object
 from .kubelet import FakeKubelet, is_ready
 from .servers import Servers
 
 CHART = str(PACKAGING / "chart")
+CLAIMS = "persistentvolumeclaims"
 # The kinds outside of the core group.
 API_PATHS = {
+    "deployments": "/apis/apps/v1",
     "statefulsets": "/apis/apps/v1",
     "endpointslices": "/apis/discovery.k8s.io/v1",
     "networkpolicies": "/apis/networking.k8s.io/v1",
@@ -39,6 +41,17 @@ def refused(what: str, phrase: str) -> Iterator[None]:
         raise Failure(f"{what} is accepted")
 
 
+def output_of(*command: str) -> str:
+    result = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True)
+    if result.returncode != 0:
+        raise Refused(list(command), result.stderr)
+    return result.stdout
+
+
+def variables_of(pod: Object) -> dict[str, str | None]:
+    return {each["name"]: each.get("value") for each in pod["spec"]["containers"][0]["env"]}
+
+
 class Namespace:
     def __init__(self, servers: Servers, name: str) -> None:
         self.servers = servers
@@ -56,8 +69,10 @@ class Namespace:
         self.servers.processes.wait(f"in the namespace {self.name}, {what}", report_and_test)
 
     def run(self, program: str, *arguments: str, given: str = "") -> str:
+        return self.execute([program, "--namespace", self.name, *arguments], given)
+
+    def execute(self, command: list[str], given: str = "") -> str:
         """Returns the program's output. The pods advance meanwhile, because Helm waits for its hooks."""
-        command = [program, "--namespace", self.name, *arguments]
         with tempfile.TemporaryFile("w+") as source, tempfile.TemporaryFile("w+") as output:
             source.write(given)
             source.seek(0)
@@ -88,9 +103,9 @@ class Namespace:
     def apply(self, manifest: str) -> None:
         self.kubectl("apply", "--validate=strict", "--filename=-", given=manifest)
 
-    def helm(self, action: str, values: Object, *options: str, release: str = "raftkv") -> str:
+    def helm(self, action: str, values: Object, *options: str, release: str = "raftkv", chart: str = CHART) -> str:
         given = json.dumps({"image": "raftkv"} | values)
-        return self.run("helm", action, release, CHART, "--values=-", *options, given=given)
+        return self.run("helm", action, release, chart, "--values=-", *options, given=given)
 
     def objects(self, kind: str) -> dict[str, Object]:
         path = f"{API_PATHS.get(kind, '/api/v1')}/namespaces/{self.name}/{kind}"

@@ -6,6 +6,8 @@ from . import Object
 
 PASSWORD = 'it\'s: "$(NAMESPACE)" {{ . }} # ä'
 TLS = {"enabled": True}
+# These values turn on each kind of pod.
+ALL_PODS: Object = {"tls": TLS, "auth": {"rootPassword": "p"}, "backup": {"enabled": True}}
 
 
 @dataclass(frozen=True)
