@@ -125,6 +125,9 @@ spec:
             - name: RAFTKV_NODE_JOIN
               valueFrom:
                 configMapKeyRef: { name: raftkv-join, key: join, optional: true }
+            # The preStop hook first lets the Service drop the pod. An older image ignores this variable, but would refuse an option.
+            - name: RAFTKV_STOP_PAUSE_MS
+              value: "5000"
             - name: RAFTKV_NODE_DATA_DIR
               value: /var/lib/raftkv/data
             - name: RAFTKV_NODE_HTTP_HOST

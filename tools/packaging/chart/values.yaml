@@ -36,7 +36,7 @@ service:
   # SingleStack, PreferDualStack or RequireDualStack. Empty: the primary IP family of Kubernetes.
   ipFamilyPolicy: ""
   loadBalancerSourceRanges: []
-# "::" serves IPv6 and IPv4. A kernel without IPv6 needs 0.0.0.0.
+# "::" serves IPv6 and IPv4. On a kernel without IPv6, an image before 0.3.3 needs 0.0.0.0.
 listenAddress: "::"
 # Further DNS names by which clients reach the members. The HTTP port accepts them, and cert-manager adds them to the certificates.
 extraHostNames: []
