@@ -27,11 +27,11 @@ jobs:
       #   --shm-size        Chromium
       options: --privileged --cgroupns=host --init --shm-size=1g
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # The linters of JavaScript need a newer Node.js than Debian 12 has.
-      - uses: actions/setup-node@v5
+      - uses: actions/setup-node@v7
         with:
           node-version: 20
       # .ci/run fetches the other programs. Without micromamba, it says that it skips the linters of the chart and the workflows.

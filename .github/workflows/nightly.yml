@@ -22,7 +22,7 @@ jobs:
       # Reaps the orphans of killed processes, which would otherwise seem to live on.
       options: --init
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: tools/release/check ${{ matrix.check }}

@@ -16,7 +16,7 @@ jobs:
     timeout-minutes: 120
     container: rust:1.95-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Check that the tag fits the version
@@ -44,7 +44,7 @@ jobs:
         run: |
           ../../tools/release/licenses verify raftkv-*/share/raftkv/licenses/sbom.cdx.json
           ../../tools/release/arm64 cluster raftkv-*-aarch64/bin/raftkv raftkv-*-x86_64/bin/raftkv
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: raftkv-${{ github.ref_name }}
           path: |
