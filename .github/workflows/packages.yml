@@ -1,6 +1,7 @@
-# Builds the packages of both architectures for a tag, and keeps them as an artifact of the run. A person then publishes them, so
-# the build scripts of the dependencies never get a token that can write.
-# actionlint has checked this file, but it has not run on GitHub yet.
+# Builds and checks the chart and the packages for a tag, and publishes them after a person's approval. CONTRIBUTING.md has the setup.
+# Only the job `publish` has a token that can write. That job builds nothing, so the dependencies' build scripts never get the token.
+# No job of this file has run on GitHub yet. actionlint has checked it, and the shell steps of `publish` have run against a local
+# registry and a mock of GitHub's API. The steps that sign the provenance have never run.
 name: Packages
 
 "on":
@@ -10,8 +11,34 @@ name: Packages
 permissions:
   contents: read
 
+defaults:
+  run:
+    # Unlike the default shell, this setting lets a failure inside a pipeline fail the step.
+    shell: bash
+
 jobs:
+  chart:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+          # The checks of upgrades take the released files from the history.
+          fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+      - run: tools/release/chart
+      - run: tools/packaging/validate
+      - uses: actions/upload-artifact@v7
+        with:
+          name: chart
+          path: target/package-files/*.tgz
+          if-no-files-found: error
+
   package:
+    needs: chart
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container: rust:1.95-bookworm
@@ -44,12 +71,132 @@ jobs:
         run: |
           ../../tools/release/licenses verify raftkv-*/share/raftkv/licenses/sbom.cdx.json
           ../../tools/release/arm64 cluster raftkv-*-aarch64/bin/raftkv raftkv-*-x86_64/bin/raftkv
+      - uses: actions/download-artifact@v8
+        with:
+          name: chart
+          path: target/package-files
+      - name: Add glibc's source, and complete the checksums
+        working-directory: target/package-files
+        run: |
+          name=raftkv-${GITHUB_REF_NAME#v}
+          ../../tools/release/glibc-source "$name-glibc-source.tar" raftkv-*/share/raftkv/licenses/sbom.cdx.json
+          sha256sum "$name-glibc-source.tar" "$name.tgz" >>SHA256SUMS
       - uses: actions/upload-artifact@v7
         with:
           name: raftkv-${{ github.ref_name }}
           path: |
             target/package-files/*.deb
+            target/package-files/*.tar
             target/package-files/*.tar.gz
-            target/package-files/*.oci.tar
+            target/package-files/*.tgz
             target/package-files/SHA256SUMS
           if-no-files-found: error
+
+  # This job has no checkout, and runs no file of the artifact. The runner's image has gh, skopeo and Helm.
+  publish:
+    needs: package
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    environment: release
+    concurrency: publish-${{ github.ref }}
+    permissions:
+      actions: read  # the run's approvals
+      attestations: write
+      contents: write  # the release
+      id-token: write  # the certificate that signs the provenance
+      packages: write
+    env:
+      GH_REPO: ${{ github.repository }}
+      GH_TOKEN: ${{ github.token }}
+      REGISTRY: ghcr.io
+    steps:
+      # GitHub creates a missing environment without any protection, and then starts the job at once.
+      - name: Check that a person has approved this run
+        run: |
+          reviewers=$(gh api "repos/$GH_REPO/actions/runs/$GITHUB_RUN_ID/approvals" \
+            --jq '.[] | select(.state == "approved" and .user.type == "User" and any(.environments[]; .name == "release")) | .user.login')
+          if [[ -z $reviewers ]]; then
+            echo "nobody has approved this run; add required reviewers to the environment 'release', and run this job again" >&2
+            exit 1
+          fi
+          echo "approved by $reviewers"
+      # The tag may move while the job waits. The registry would also let a second run replace a released image.
+      - name: Check that the tag is unchanged, and has no release
+        run: |
+          commit=$(gh api "repos/$GH_REPO/commits/tags/$GITHUB_REF_NAME" --jq .sha)
+          if [[ $commit != "$GITHUB_SHA" ]]; then
+            echo "$GITHUB_REF_NAME now names $commit, but this run has built $GITHUB_SHA; approve the newer run" >&2
+            exit 1
+          fi
+          released=$(gh api --paginate "repos/$GH_REPO/releases" --jq '.[].tag_name')
+          if grep -q -x -F "$GITHUB_REF_NAME" <<<"$released"; then
+            echo "$GITHUB_REF_NAME already has a release; delete it if it is a draft, or else tag a new version" >&2
+            exit 1
+          fi
+      - uses: actions/download-artifact@v8
+        with:
+          name: raftkv-${{ github.ref_name }}
+      - run: sha256sum --check --strict SHA256SUMS
+      # This step precedes the pushes, so a repository whose plan lacks attestations publishes nothing.
+      - name: Sign the provenance of the files
+        uses: actions/attest@v4
+        with:
+          subject-path: |
+            raftkv*
+            SHA256SUMS
+      - name: Log in to the registry
+        run: |
+          # actions/attest expects the login in Docker's file.
+          skopeo login --authfile ~/.docker/config.json --username "$GITHUB_ACTOR" --password-stdin "$REGISTRY" <<<"$GH_TOKEN"
+          helm registry login --username "$GITHUB_ACTOR" --password-stdin "$REGISTRY" <<<"$GH_TOKEN"
+      - name: Push the image and the chart
+        id: push
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          # A registry allows no capital letters in a name.
+          image=$REGISTRY/${GH_REPO,,}
+          skopeo copy --all --preserve-digests --digestfile image-digest "oci-archive:raftkv-$version.oci.tar" "docker://$image:$version"
+          helm push "raftkv-$version.tgz" "oci://$image/charts" 2>&1 | tee helm-output
+          chart_digest=$(grep '^Digest: ' helm-output | cut -d' ' -f2)
+          cat >>"$GITHUB_OUTPUT" <<END
+          image=$image
+          image-digest=$(<image-digest)
+          chart=$image/charts/raftkv
+          chart-digest=$chart_digest
+          END
+      - name: Sign the provenance of the image
+        uses: actions/attest@v4
+        with:
+          subject-name: ${{ steps.push.outputs.image }}
+          subject-digest: ${{ steps.push.outputs.image-digest }}
+          push-to-registry: true
+          # Only the repositories of organizations have storage records.
+          create-storage-record: false
+      - name: Sign the provenance of the chart
+        uses: actions/attest@v4
+        with:
+          subject-name: ${{ steps.push.outputs.chart }}
+          subject-digest: ${{ steps.push.outputs.chart-digest }}
+          push-to-registry: true
+          create-storage-record: false
+      # The release comes last, so the job can run again after a failure. gh keeps the release a draft until all files have arrived.
+      - name: Create the release
+        env:
+          IMAGE: ${{ steps.push.outputs.image }}
+          CHART: ${{ steps.push.outputs.chart }}
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          options=(--verify-tag --title "raftkv $version" --notes-file -)
+          [[ $version != *-* ]] || options+=(--prerelease)
+          gh release create "$GITHUB_REF_NAME" "${options[@]}" raftkv* SHA256SUMS <<END
+          Verify the provenance of a file, or of the image:
+
+              gh attestation verify FILE --repo $GH_REPO
+              gh attestation verify oci://$IMAGE:$version --repo $GH_REPO
+
+          Install three members in Kubernetes:
+
+              helm install raftkv oci://$CHART --version $version --set image=$IMAGE:$version --wait
+
+          The packages and the image contain glibc, which is under the LGPL. Its source is in raftkv-$version-glibc-source.tar.
+          END
