@@ -92,6 +92,8 @@ def network(servers: Servers) -> None:
         addresses = [variables["RAFTKV_NODE_LISTEN"], variables["RAFTKV_NODE_HTTP"]]
         expect("the listen addresses", addresses, [f"{host}:5001", f"{host}:8001"])
 
+    expect("the pause in which the Service drops a pod", variables["RAFTKV_STOP_PAUSE_MS"], "5000")
+
     fields = {"type": "LoadBalancer", "ipFamilyPolicy": "PreferDualStack", "loadBalancerSourceRanges": ["127.0.0.0/8"]}
     values = {
         "service": {**fields, "annotations": {"internal": "true"}},

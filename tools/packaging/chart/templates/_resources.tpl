@@ -5,6 +5,18 @@
 {{- mulf (trimSuffix $unit (toString .)) (get $factors $unit) 1000 | printf "%.0f" }}
 {{- end }}
 
+{{/* Takes the name of a value, and the resources that result from it. */}}
+{{- define "raftkv.refuseLimitsBelowRequests" -}}
+{{- $value := first . }}
+{{- $resources := last . }}
+{{- range $name, $limit := pick $resources.limits "cpu" "memory" }}
+  {{- $request := get $resources.requests $name }}
+  {{- if gt (include "raftkv.thousandths" $request | int64) (include "raftkv.thousandths" $limit | int64) }}
+    {{- fail (printf "%s.limits.%s=%v is below the request of %v; raise it, or lower %s.requests.%s" $value $name $limit $request $value $name) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
 {{/* The resources of a member, from the values resources, memory and cpu. It refuses values that contradict each other. */}}
 {{- define "raftkv.memberResources" -}}
 {{- $requests := (.Values.resources).requests | default dict | deepCopy }}
@@ -29,12 +41,7 @@
 {{- $_ := set $requests "memory" ($requests.memory | default $limits.memory) }}
 {{- $_ := set $requests "cpu" (coalesce $requests.cpu .Values.cpu "500m" | toString) }}
 
-{{- range $name, $limit := pick $limits "cpu" "memory" }}
-  {{- $request := get $requests $name }}
-  {{- if gt (include "raftkv.thousandths" $request | int64) (include "raftkv.thousandths" $limit | int64) }}
-    {{- fail (printf "resources.limits.%s=%v is below the request of %v; lower resources.requests.%s" $name $limit $request $name) }}
-  {{- end }}
-{{- end }}
+{{- include "raftkv.refuseLimitsBelowRequests" (list "resources" $resources) }}
 {{- toYaml $resources }}
 {{- end }}
 
@@ -44,5 +51,7 @@
 {{- with ((.Values.resources).limits).cpu }}
   {{- $_ := set $defaults.limits "cpu" . }}
 {{- end }}
-{{- mergeOverwrite $defaults (.Values.clientResources | default dict) | toYaml }}
+{{- $resources := mergeOverwrite $defaults (.Values.clientResources | default dict) }}
+{{- include "raftkv.refuseLimitsBelowRequests" (list "clientResources" $resources) }}
+{{- toYaml $resources }}
 {{- end }}

@@ -26,7 +26,7 @@ All subcharts share the map .Release, so each records its name there.
 {{- if and $tls.certManager.issuerRef (not $tls.certManager.enabled) }}
   {{- fail "tls.certManager.issuerRef has no effect without tls.certManager.enabled" }}
 {{- end }}
-{{- $ownVariables := "^(NAMESPACE|POD|RAFTKV_(SERVERS|CERTS|NODE_(ID|LISTEN|HTTP|PEER|AUTO_REJOIN|JOIN|DATA_DIR|CERTS|TLS_MODE|ROOT_PASSWORD_FILE)))$" }}
+{{- $ownVariables := "^(NAMESPACE|POD|RAFTKV_(SERVERS|CERTS|STOP_PAUSE_MS|NODE_(ID|LISTEN|HTTP|PEER|AUTO_REJOIN|JOIN|DATA_DIR|CERTS|TLS_MODE|ROOT_PASSWORD_FILE)))$" }}
 {{- range .Values.extraEnv }}
   {{- if and (eq .name "RAFTKV_NODE_HTTP_HOST") .valueFrom }}
     {{- fail "RAFTKV_NODE_HTTP_HOST can't have valueFrom, because the chart adds its own names; use extraHostNames" }}
@@ -39,6 +39,21 @@ All subcharts share the map .Release, so each records its name there.
   {{- $selectsRaftkv := and (eq $key "app.kubernetes.io/name") (has "raftkv" (list $name $value)) }}
   {{- if or $selectsRaftkv (has $key (list "raftkv-cluster" "raftkv-backup")) }}
     {{- fail (printf "podLabels can't set %s, because the chart selects its pods by that label" $key) }}
+  {{- end }}
+{{- end }}
+{{- /* Only an upgrade has the Job that checks the members, so wrong resources for it would show late. */}}
+{{- $_ := include "raftkv.clientResources" . }}
+{{- $service := .Values.service | default dict }}
+{{- if and $service.loadBalancerSourceRanges (ne (toString $service.type) "LoadBalancer") }}
+  {{- fail "service.loadBalancerSourceRanges needs service.type LoadBalancer" }}
+{{- end }}
+{{- $limitsAccess := or (and $tls.enabled (ne $tls.mode "optional")) .Values.networkPolicy.enabled $service.loadBalancerSourceRanges }}
+{{- if and (has $service.type (list "NodePort" "LoadBalancer")) (not $limitsAccess) }}
+  {{- fail (printf "service.type %s would give everyone full access; require TLS, or name the clients in networkPolicy.from" $service.type) }}
+{{- end }}
+{{- range .Values.extraHostNames }}
+  {{- if regexMatch "^[0-9.]+$" . }}
+    {{- fail (printf "extraHostNames takes DNS names, but %s is an IP address" .) }}
   {{- end }}
 {{- end }}
 {{- if and $password .Values.auth.rootPasswordSecret }}

@@ -21,11 +21,15 @@ metadata:
   annotations: {{ toJson . }}
   {{- end }}
 spec:
-  {{- range $field, $value := omit (.Values.service | default dict) "annotations" }}
   {{- /* An explicit default would reset a type that a user has set with kubectl. */}}
-  {{- if and $value (ne (toString $value) "ClusterIP") }}
-  {{ $field }}: {{ toJson $value }}
+  {{- if has (.Values.service).type (list "NodePort" "LoadBalancer") }}
+  type: {{ .Values.service.type }}
   {{- end }}
+  {{- with (.Values.service).ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
+  {{- with (.Values.service).loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
   {{- end }}
   selector:
     {{ include "raftkv.selector" . }}
