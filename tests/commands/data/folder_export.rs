@@ -40,6 +40,9 @@ fn only_files_that_an_export_has_written_are_removed() {
     site.expect(&format!("raftkv put c/foreign 4; {EXPORT}"), 1, "--force");
     site.succeed(&format!("{EXPORT} --force"));
     assert_eq!(files(&site), "a:edited foreign:4\n");
+    site.succeed(&format!("raftkv put c/a 5; {EXPORT}"));
+    assert_eq!(files(&site), "a:5 foreign:4\n");
+    site.expect("raftkv export typo/ --dir new --delete", 1, "the prefix has no key");
 }
 
 #[test]

@@ -116,7 +116,7 @@ impl FolderExport<'_> {
             self.plan_removal(folder, path, &mut changes)?;
         }
         // A cluster may be empty by accident, for example after the loss of its volumes.
-        if files.contents.is_empty() && !changes.removals.is_empty() && !self.force {
+        if files.contents.is_empty() && self.delete && !self.force {
             return Err(
                 self.fault(b"", "the prefix has no key, so no file has changed; --force removes all exported files")
             );
@@ -160,6 +160,8 @@ impl FolderExport<'_> {
             PathContent::File(_) | PathContent::Special => {
                 let why = "its key is gone, but the file stays, because another program has changed it";
                 complain(&format!("warning: {}", self.fault(path, why).message));
+                // The file stays listed, so that an export may replace it if its key returns.
+                return Ok(());
             }
             PathContent::Absent | PathContent::Folder | PathContent::Blocked => {}
         }
@@ -209,17 +211,19 @@ impl FolderExport<'_> {
         })
     }
 
+    /// Saves the manifest ahead of the writes, so that the next export knows the files of a killed one. Afterwards, it saves the
+    /// manifest of the finished changes.
     fn apply(&self, folder: &TargetFolder, mut written: Manifest, changes: &FileChanges<'_>) -> Result<(), Failure> {
         let name = manifest::NAME.as_bytes();
         let save =
             |manifest: &Manifest| folder.replace(name, &manifest.encode()).map_err(|error| self.fault(name, error));
-        let mut saved = written.clone();
+        let mut write_ahead = written.clone();
         if !changes.writes.is_empty() {
-            changes.writes.iter().for_each(|(path, content)| saved.add(path, content));
-            save(&saved)?;
+            changes.writes.iter().for_each(|(path, content)| write_ahead.add(path, content));
+            save(&write_ahead)?;
         }
         match self.change_files(folder, changes, &mut written) {
-            Ok(()) if saved == changes.manifest => Ok(()),
+            Ok(()) if write_ahead == changes.manifest => Ok(()),
             Ok(()) => save(&changes.manifest),
             Err(failure) => {
                 // The manifest should not claim the unwritten files. The first error is the one to report.
