@@ -114,8 +114,10 @@ struct Registration {
     value: Bytes,
     ttl: Duration,
     lease: HeldLease,
+    /// The cluster may still have a lease that this process counts as lost. Its drop revokes it, so the key must move first.
+    lost_lease: Option<HeldLease>,
     /// The revision of this process's last acknowledged put.
-    written: Revision,
+    put_revision: Revision,
 }
 
 impl Registration {
@@ -124,28 +126,31 @@ impl Registration {
         let key = bytes(args.key.clone());
         let value = bytes(args.value.clone());
         let lease = client.hold_lease(args.ttl)?;
-        let written = client.put_expiring(key.clone(), value.clone(), Lifetime::Lease(lease.id()))?;
-        Ok(Registration { key, value, ttl: args.ttl, lease, written })
+        let put_revision = client.put_expiring(key.clone(), value.clone(), Lifetime::Lease(lease.id()))?;
+        Ok(Registration { key, value, ttl: args.ttl, lease, lost_lease: None, put_revision })
     }
 
     /// Checks the key until the command `has_ended`. Reports each change of its status.
     fn maintain(&mut self, client: &mut Client, has_ended: &AtomicBool) {
         let mut last = KeyStatus::Own;
         while !has_ended.load(Ordering::SeqCst) {
-            let (status, message) = match self.check(client) {
+            let checked = self.check(client);
+            let status = *checked.as_ref().unwrap_or(&KeyStatus::Unknown);
+            match checked {
                 Err(Error::Interrupted) => return,
+                _ if status == last => {}
                 Err(error) => {
-                    (KeyStatus::Unknown, format!("the key may be absent, and the command runs on: {}", error.why()))
+                    complain(&format!("warning: the key may be absent, and the command runs on: {}", error.why()));
                 }
-                Ok(KeyStatus::Replaced) => (
-                    KeyStatus::Replaced,
-                    "another client has written the key; this process registers again when the key is gone".to_string(),
+                Ok(KeyStatus::Replaced) => complain(
+                    "warning: another client has written the key; this process registers again when the key is gone",
                 ),
-                Ok(status) => (status, "the key is registered again".to_string()),
-            };
-            if status != last {
-                complain(&format!("warning: {message}"));
+                Ok(_) => complain("warning: the key is registered again"),
             }
+            if status != KeyStatus::Unknown {
+                self.lost_lease = None;
+            }
+            // The next check finds a rewritten key in place, which needs no further report.
             last = if status == KeyStatus::WrittenAgain { KeyStatus::Own } else { status };
             std::thread::park_timeout(CHECK_INTERVAL);
         }
@@ -159,8 +164,8 @@ impl Registration {
                 status => return status,
             }
         }
-        // The cluster may still have a lease that this process counts as lost. Its drop revokes it, so the key must move first.
-        let _lost_lease = std::mem::replace(&mut self.lease, client.hold_lease(self.ttl)?);
+        let lost = std::mem::replace(&mut self.lease, client.hold_lease(self.ttl)?);
+        self.lost_lease.get_or_insert(lost);
         self.restore_key(client)
     }
 
@@ -173,8 +178,8 @@ impl Registration {
         let expected = match client.get(self.key.clone())? {
             None => Expected::Absent,
             // In a new cluster at the same address, another put may have that revision.
-            Some(found) if found.mod_revision == self.written && found.value[..] == self.value[..] => {
-                Expected::Revision(Comparison::Equal, self.written)
+            Some(found) if found.mod_revision == self.put_revision && found.value[..] == self.value[..] => {
+                Expected::Revision(Comparison::Equal, self.put_revision)
             }
             Some(_) => return Ok(KeyStatus::Replaced),
         };
@@ -183,7 +188,7 @@ impl Registration {
         if !result.is_committed() {
             return Ok(KeyStatus::Replaced);
         }
-        self.written = result.revision;
+        self.put_revision = result.revision;
         Ok(KeyStatus::WrittenAgain)
     }
 }
