@@ -89,9 +89,7 @@ fn print_from_cluster(args: HistoryArgs) -> Exit {
     } else if reaches_start {
         complain(&format!("the history begins after revision {}; earlier changes are gone", listing.oldest));
     }
-    if listing.has_unknown_author {
-        complain("the history no longer has each author; --from-backup DIR finds older changes in a continuous backup");
-    }
+    listing.explain_unknown_authors();
     Exit::Done
 }
 
@@ -107,6 +105,16 @@ pub struct VersionListing {
 }
 
 impl VersionListing {
+    /// Call this after the last page.
+    pub fn explain_unknown_authors(&self) {
+        if self.has_unknown_author {
+            complain(
+                "the history no longer has each author; raftkv history --from-backup DIR finds older changes in a \
+                 continuous backup",
+            );
+        }
+    }
+
     pub fn new(versions: PagedVersions, format: Format) -> VersionListing {
         VersionListing {
             versions,

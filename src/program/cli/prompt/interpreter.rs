@@ -304,6 +304,7 @@ impl PromptInterpreter {
                 Err(error) => return self.printer.fail(&error, out),
             }
         }
+        listing.explain_unknown_authors();
         Ok(())
     }
 
