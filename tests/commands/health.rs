@@ -98,7 +98,8 @@ fn the_stop_hook_of_the_only_voter_ends() {
 #[test]
 fn only_the_stop_hook_pauses_for_a_load_balancer() {
     let site = Site::prepare(1).start(&[]);
-    let check = "RAFTKV_STOP_PAUSE_MS=3600000 timeout $limit \"$RAFTKV\" status --safe-to-stop 7";
-    site.expect(&format!("limit=60; {check}"), 1, "7");
-    site.expect(&format!("limit=3; {check} --while-needed"), 124, "");
+    let check = "RAFTKV_STOP_PAUSE_MS=$pause timeout $limit \"$RAFTKV\" status --safe-to-stop 7";
+    site.expect(&format!("pause=3600000 limit=60; {check}"), 1, "7");
+    site.expect(&format!("pause=1 limit=60; {check} --while-needed"), 1, "a load balancer gets 1 ms");
+    site.expect(&format!("pause=3600000 limit=3; {check} --while-needed"), 124, "");
 }

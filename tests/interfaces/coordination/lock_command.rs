@@ -59,6 +59,9 @@ fn holders_with_and_without_a_value_share_one_lock_and_others_see_who_has_it() {
     assert!(run("lock a --holder --json").1.contains(r#""value":"one:80""#));
     holder.talk.say("end");
     observer.talk.hear("(nil)");
+    let plain = Running::start(&cluster, "lock a", "read line");
+    assert!(observer.talk.line().contains(&format!("process {} on", plain.process.id())));
+    assert_eq!(run("lock a --value two:80 --wait 0s -- true").0, Some(6));
     for words in ["lock a --holder -- true", "lock a --watch -- true", "lock a --holder --value v", "lock a --value v"]
     {
         assert_eq!(run(words).0, Some(2), "{words}");

@@ -1,13 +1,15 @@
 //! Runs the commands of the manual's recipes through a killed leader and a paused client.
 
+use std::time::Duration;
+
 use rustix::process::Signal;
 
 use crate::common::site::Site;
 use crate::common::talk::Running;
 use crate::common::{eventually, signal};
 
-/// The two commands of a recipe.
-fn commands(heading: &str) -> [&'static str; 2] {
+/// The commands of a recipe.
+fn commands<const COUNT: usize>(heading: &str) -> [&'static str; COUNT] {
     let page = include_str!("../../../src/manual/cookbook.md");
     let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
     let blocks = section.split("```sh\n").skip(1).map(|rest| rest.split_once("\n```").unwrap().0);
@@ -24,6 +26,19 @@ fn site(program: &str, script: &str) -> Site {
 fn kill_leader(site: &mut Site) {
     let leader = site.cluster.leader();
     site.cluster.kill(leader);
+}
+
+/// Kills the leader, and waits until a keep-alive for the key's lease has reached the new leader.
+fn kill_leader_and_await_renewal(site: &mut Site, key: &str) {
+    let mut client = site.cluster.client();
+    let lease = client.key_time_left(key).unwrap().unwrap().lease.unwrap();
+    kill_leader(site);
+    site.cluster.leader();
+    let mut earlier = Duration::MAX;
+    eventually("the lease is renewed", || {
+        let left = client.lease_time_left(lease).unwrap().expect("the lease survives the failover").time;
+        left > std::mem::replace(&mut earlier, left)
+    });
 }
 
 /// Skips the reports of an outage.
@@ -62,21 +77,22 @@ fn a_deployment_of_200_files_reloads_the_service_once() {
 
 #[test]
 fn a_service_is_listed_while_it_runs() {
-    let [register, list] = commands("Service discovery");
+    let [register, list, follow] = commands("Service discovery");
     let mut site = site("web-server", "echo up; read line");
-    let is_listed = |site: &Site| site.succeed(list).contains("10.0.0.7:80");
+    let mut observer = Running::start_line(&site.cluster, follow);
+    observer.talk.hear("(empty)");
     let mut instance = Running::start_line(&site.cluster, register);
     instance.talk.hear("up");
-    kill_leader(&mut site);
-    site.cluster.leader();
-    assert!(is_listed(&site));
+    assert!(next_output(&mut observer).contains("10.0.0.7:80"));
+    kill_leader_and_await_renewal(&mut site, "services/web/1");
+    assert!(site.succeed(list).contains("10.0.0.7:80"));
     signal(&instance.process, Signal::STOP);
-    eventually("the key expires", || !is_listed(&site));
+    assert_eq!(next_output(&mut observer), "(empty)");
     signal(&instance.process, Signal::CONT);
-    eventually("the key is back", || is_listed(&site));
+    assert!(next_output(&mut observer).contains("10.0.0.7:80"));
     instance.talk.say("end");
     assert_eq!(instance.end().0, Some(0));
-    assert!(!is_listed(&site));
+    assert_eq!(site.succeed(list), "(empty)\n");
 }
 
 #[test]
@@ -85,11 +101,12 @@ fn an_observer_sees_the_successor_of_a_paused_leader() {
     let mut site = site("scheduler", "echo leading; read line");
     let mut first = Running::start_line(&site.cluster, campaign);
     first.talk.hear("leading");
+    let first_key = site.succeed("raftkv list lock/");
     let mut second = Running::start_line(&site.cluster, &campaign.replace("10.0.0.7", "10.0.0.8"));
     let mut observer = Running::start_line(&site.cluster, observe);
     observer.talk.hear("10.0.0.7:80");
     eventually("the second host waits", || site.succeed("raftkv list --count lock/") == "2\n");
-    kill_leader(&mut site);
+    kill_leader_and_await_renewal(&mut site, first_key.trim());
     signal(&first.process, Signal::STOP);
     second.talk.hear("leading");
     assert_eq!(next_output(&mut observer), "10.0.0.8:80");

@@ -52,3 +52,16 @@ fn a_watch_that_falls_behind_the_history_repeats_its_initial_run() {
     assert!(watch.talk.say("go on").line().contains("the history has dropped"));
     watch.talk.hear(&format!("START {newest} 0"));
 }
+
+#[test]
+fn another_cluster_at_the_same_address_causes_no_further_initial_run() {
+    let mut cluster = Processes::start(1);
+    let mut watch = Running::start(&cluster, "watch --initial --batch", "echo $RAFTKV_EVENT");
+    watch.talk.hear("START");
+    cluster.kill(1);
+    std::fs::remove_dir_all(cluster.directory.path().join("node1")).unwrap();
+    cluster.start_all();
+    cluster.client().put("k", "v").unwrap();
+    let (status, said) = watch.end();
+    assert!(status != Some(0) && said.contains("another cluster") && !said.contains("START"), "{said}");
+}
