@@ -1,4 +1,4 @@
-"""Three machines whose certificates and manifests for etcd come from the real kubeadm.
+"""Machines whose certificates and manifests for etcd come from the real kubeadm.
 
 Each machine is a network namespace and a folder. The caller must run in namespaces of its own: see `in_own_namespaces`.
 """
@@ -56,29 +56,34 @@ class KubeadmCluster(Etcd):
         stores.site.run(["ip", "link", "set", "lo", "up"])
         super().__init__(stores.site, stores.raftkv, 3, Transport.TLS)
         self.kubernetes_version = kubernetes_version
+        for line in [
+            "mount -t tmpfs none /run",
+            "ip link add lan up type bridge",
+            "ip addr add 192.0.2.100/24 dev lan",
+        ]:
+            self.site.run(line.split())
         for node in self.nodes:
-            node.address = f"{host_of(node)}:2379"
-            node.peer_address = f"{host_of(node)}:2380"
-            node.data = self.root(node) / "var/lib/etcd"
-            (self.root(node) / PKI / "etcd").mkdir(parents=True)
-        self.connect_machines()
-        self.make_certificates()
+            self.make_machine(node)
+        self.make_authority(self.nodes[0])
+        for node in self.nodes:
+            self.make_certificates(node)
 
     def root(self, node: Node) -> Path:
         return self.site.folder / name_of(node)
 
-    def connect_machines(self) -> None:
-        lines = ["mount -t tmpfs none /run", "ip link add lan up type bridge", "ip address add 192.0.2.100/24 dev lan"]
-        for node in self.nodes:
-            name = name_of(node)
-            lines += [
-                f"ip netns add {name}",
-                f"ip link add {name} up master lan type veth peer name eth0 netns {name}",
-                f"ip -n {name} address add {host_of(node)}/24 dev eth0",
-                f"ip -n {name} link set eth0 up",
-                f"ip -n {name} link set lo up",
-            ]
-        for line in lines:
+    def make_machine(self, node: Node) -> None:
+        node.address = f"{host_of(node)}:2379"
+        node.peer_address = f"{host_of(node)}:2380"
+        node.data = self.root(node) / "var/lib/etcd"
+        (self.root(node) / PKI / "etcd").mkdir(parents=True)
+        name = name_of(node)
+        for line in [
+            f"ip netns add {name}",
+            f"ip link add {name} up master lan type veth peer name eth0 netns {name}",
+            f"ip -n {name} address add {host_of(node)}/24 dev eth0",
+            f"ip -n {name} link set eth0 up",
+            f"ip -n {name} link set lo up",
+        ]:
             self.site.run(line.split())
 
     def on_machine(self, node: Node, *command: str) -> Command:
@@ -102,18 +107,19 @@ class KubeadmCluster(Etcd):
         options = [f"--rootfs={self.root(node)}", "--config=/kubeadm.yaml"]
         self.site.run([program("kubeadm"), "init", "phase", *phase.split(), *options])
 
-    def make_certificates(self) -> None:
-        first, *others = self.nodes
-        pki = self.root(first) / PKI
-        self.run_phase(first, "certs etcd-ca")
-        for node in others:
-            shutil.copytree(pki, self.root(node) / PKI, dirs_exist_ok=True)
-        for node in self.nodes:
-            self.run_phase(node, "certs etcd-server")
-            self.run_phase(node, "certs etcd-peer")
-        self.run_phase(first, "certs apiserver-etcd-client")
+    def make_authority(self, node: Node) -> None:
+        """Also makes the certificate of the clients."""
+        pki = self.root(node) / PKI
+        self.run_phase(node, "certs etcd-ca")
+        shutil.copytree(pki, self.site.folder / "authority")
+        self.run_phase(node, "certs apiserver-etcd-client")
         client = pki / "apiserver-etcd-client"
         self.certificates = Certificates(pki / "etcd/ca.crt", client.with_suffix(".crt"), client.with_suffix(".key"))
+
+    def make_certificates(self, node: Node) -> None:
+        shutil.copytree(self.site.folder / "authority", self.root(node) / PKI, dirs_exist_ok=True)
+        self.run_phase(node, "certs etcd-server")
+        self.run_phase(node, "certs etcd-peer")
 
     def write_manifest(self, node: Node, flags: dict[str, str] | None = None) -> None:
         """Without flags, the manifest names only its own member, as after `kubeadm upgrade`."""
@@ -142,12 +148,24 @@ class KubeadmCluster(Etcd):
         self.write_manifest(first)
         self.restart(first)
         for node in others:
-            added = self.change_members("add", name_of(node), "--learner", f"--peer-urls=https://{node.peer_address}")
-            members = members_of(self.nodes[: node.number])
-            self.write_manifest(node, {"initial-cluster": members, "initial-cluster-state": "existing"})
-            self.spawn(node)
-            self.change_members("promote", added.split()[1])
-            self.await_service(node)
+            self.join(node)
+
+    def add_machine(self) -> Node:
+        node = Node(self.site, self.nodes[-1].number + 1)
+        self.nodes.append(node)
+        self.make_machine(node)
+        self.make_certificates(node)
+        self.join(node)
+        return node
+
+    def join(self, node: Node) -> None:
+        """The nodes before this one must be members already."""
+        added = self.change_members("add", name_of(node), "--learner", f"--peer-urls=https://{node.peer_address}")
+        members = members_of(self.nodes[: self.nodes.index(node) + 1])
+        self.write_manifest(node, {"initial-cluster": members, "initial-cluster-state": "existing"})
+        self.spawn(node)
+        self.change_members("promote", added.split()[1])
+        self.await_service(node)
 
     def change_members(self, *arguments: str) -> str:
         """Repeats the change until the cluster takes it, as kubeadm does."""

@@ -6,6 +6,7 @@ import signal
 
 from apiserver import UNCACHED, ApiServer, path_of
 from kubeadm import KubeadmCluster, in_own_namespaces, name_of
+from processes import eventually
 from stores import Stores
 from test_moving import REGISTRY, check_writes_and_watches, fill, objects, save_snapshot
 
@@ -88,3 +89,43 @@ def test_an_api_server_moves_by_a_swap_of_the_program_and_back_by_a_snapshot(sto
     assert objects(server) == before
     moved_back = server.apply(UNCACHED, "object-3", "back")
     assert int(moved_back["metadata"]["resourceVersion"]) > records["header"]["revision"]
+
+
+def replace_oldest_machine(cluster: KubeadmCluster) -> None:
+    """Takes the steps of a rollout by Cluster API's KubeadmControlPlane, which finds each member by its name."""
+    newest = cluster.add_machine()
+    client = cluster.client()
+    # As in etcd, the list lacks a member's name until that member has announced it.
+    eventually("all members have a name", lambda: all("name" in each for each in client.call("MemberList")["members"]))
+    check_members(cluster)
+    assert cluster.site.run([*cluster.etcdctl(newest), "alarm", "list"]) == ""
+    ids = {member["name"]: member["ID"] for member in client.call("MemberList")["members"]}
+    oldest = cluster.nodes[0]
+    if cluster.leader() is oldest:
+        cluster.site.run([*cluster.etcdctl(oldest), "move-leader", f"{ids[name_of(newest)]:x}"])
+    cluster.nodes.remove(oldest)
+    cluster.change_members("remove", f"{ids[name_of(oldest)]:x}")
+    assert oldest.process.wait() == 0
+    check_members(cluster)
+
+
+@in_own_namespaces
+def test_after_a_takeover_the_steps_of_cluster_api_replace_every_machine(stores: Stores) -> None:
+    cluster = KubeadmCluster(stores, "v1.33.0")
+    cluster.grow()
+    server = ApiServer(cluster.site)
+    server.start(cluster)
+    fill(server)
+    before = objects(server)
+    server.process.stop()
+    cluster.stop()
+    cluster.runs_raftkv = True
+    cluster.start()
+
+    for _ in range(3):
+        replace_oldest_machine(cluster)
+    assert [name_of(node) for node in cluster.nodes] == ["node4", "node5", "node6"]
+    check_probes(cluster)
+    server.start(cluster)
+    assert objects(server) == before
+    check_writes_and_watches(server, cluster.client().revision())

@@ -31,21 +31,7 @@ def run_section(namespace: Namespace, heading: str) -> Path:
 
 def restore(servers: Servers) -> None:
     namespace = Namespace(servers, "restore")
-    manifest = in_section("Restore a backup", "```yaml\n(.*?)```")
-    namespace.validate(manifest)
-    namespace.validate(with_key(with_standard_input(manifest)))
-
-
-def with_standard_input(manifest: str) -> str:
-    manifest = manifest.replace("/backups/FILE", '"-"')
-    manifest = manifest.replace("      image:", "      stdin: true\n      stdinOnce: true\n      image:")
-    return re.sub(r"(,|\n    -) \{ name: backups, .*\}", "", manifest)
-
-
-def with_key(manifest: str) -> str:
-    places = ("the container", "`volumeMounts`", "`volumes`")
-    variable, mount, volume = (in_section("Encrypt the backups", rf"\| {place} \| `(.*?)`") for place in places)
-    return manifest.replace("volumeMounts: [", f"{variable}\n      volumeMounts: [{mount}, ") + f"    - {volume}\n"
+    namespace.validate(in_section("Restore a backup", "```yaml\n(.*?)```"))
 
 
 def encryption(servers: Servers) -> None:

@@ -10,7 +10,7 @@ installed=(
   docker.io docker-cli docker-buildx docker-compose podman podman-compose netavark aardvark-dns
 )
 # The scenarios install these packages themselves, from /opt/debian/NAME.
-downloaded=(etcd-server prometheus)
+downloaded=(ansible-core etcd-server prometheus)
 
 # shellcheck source=tools/release/src/debian-root.sh
 source "$(dirname "$0")/../debian-root.sh"

@@ -54,6 +54,15 @@ def blocks_of(page: str) -> list[Code]:
     return blocks
 
 
+def yaml_in(page: str, phrase: str) -> str:
+    """Returns the page's only block of YAML with the phrase."""
+    parts = PART.finditer((REPOSITORY / "src" / "manual" / f"{page}.md").read_text())
+    found = [part["code"] for part in parts if part["language"] == "yaml" and phrase in part["code"]]
+    if len(found) != 1:
+        raise Failure(f"{page}.md has {len(found)} blocks of YAML with {phrase!r}, instead of one")
+    return textwrap.dedent(found[0])
+
+
 def check_same_configuration() -> None:
     """The page on-call repeats the nodes' configuration, so that nobody has to change pages during an incident."""
     original = Block("production", "2. Start the nodes", "raftkv.toml")

@@ -21,7 +21,7 @@ from .stages import ALL, STAGES, children_of
 PACKAGES_VARIABLE = "RAFTKV_KUBELET_PACKAGES"
 
 DESCRIPTION = """\
-Runs the commands of the manual's pages kubernetes and helm under a real kubelet, and checks their results. qemu
+Runs the commands of the manual's steps for Kubernetes under a real kubelet, and checks their results. qemu
 emulates one machine with Debian 13, containerd and cgroup v2. It needs no KVM, and has no route to any other network.
 
 The tool needs root on Debian, micromamba, 8 GB of memory, and 20 GB in target/kubelet. The first run installs

@@ -10,7 +10,7 @@ for_guest=(
   linux-image-cloud-amd64 tiny-initramfs systemd systemd-sysv udev dbus kmod iproute2 nftables procps curl openssh-server
   containerd crun containernetworking-plugins catatonit etcd-client etcd-server redis-tools
 )
-around_guest=(qemu-system-x86 qemu-utils openssh-client docker-registry skopeo umoci)
+around_guest=(qemu-system-x86 qemu-utils openssh-client openssl docker-registry skopeo umoci)
 
 # shellcheck source=tools/release/src/debian-root.sh
 source "$(dirname "$0")/../debian-root.sh"

@@ -1,10 +1,8 @@
 """Takes commands and YAML from the manual, and fills in the test's registry and image."""
 
 import re
-import textwrap
 
-from ..hosts import REPOSITORY, Failure
-from ..hosts.manual import PART, Block
+from ..hosts.manual import Block, yaml_in
 from . import REGISTRY
 from .packages import image
 
@@ -20,8 +18,4 @@ def commands_of(block: Block) -> str:
 
 
 def yaml_of(page: str, phrase: str) -> str:
-    parts = PART.finditer((REPOSITORY / f"src/manual/{page}.md").read_text())
-    found = [part["code"] for part in parts if part["language"] == "yaml" and phrase in part["code"]]
-    if len(found) != 1:
-        raise Failure(f"{page}.md has {len(found)} blocks of YAML with {phrase!r}, instead of one")
-    return fill_in(textwrap.dedent(found[0]))
+    return fill_in(yaml_in(page, phrase))

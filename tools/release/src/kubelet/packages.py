@@ -8,6 +8,7 @@ from .processes import DEADLINE_S, run_outside_guest
 # Helm's own time limit is too short for the guest.
 PRELUDE = f"""\
 cd /run/archive
+PATH=$PATH:$PWD/bin
 helm() {{ if [[ $1 == get ]]; then command helm "$@"; else command helm "$@" --timeout={DEADLINE_S}s; fi; }}
 """
 

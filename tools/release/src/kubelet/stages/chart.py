@@ -1,11 +1,11 @@
-"""Installs, resizes and uninstalls the chart with its defaults, and replaces a volume."""
+"""Installs, resizes and uninstalls the chart with its defaults, and replaces and enlarges volumes."""
 
 import json
 import shlex
 
 from ...hosts.manual import Block
 from .. import NAMESPACE
-from ..cluster import container_id, kubectl, restarts
+from ..cluster import container_id, field, kubectl, restarts
 from ..guest import on_guest
 from ..manual import commands_of
 from ..members import PODS, etcdctl, expect_key, member_pods, raftkv, wait_for_members, write_key
@@ -16,6 +16,7 @@ from ..volumes import create_volumes, volume_of
 
 INSTALL = Block("helm", "The Helm chart")
 REPLACE_VOLUME = Block("helm", "Replace a member's volume")
+ENLARGE_VOLUMES = Block("helm", "Enlarge the volumes")
 
 
 def redis_cli(arguments: str) -> str:
@@ -70,6 +71,17 @@ def lost_volume() -> None:
     wait_for_members(3)
     expect("the member has another volume", volume_of("raftkv-0") != volume, True)
     expect("it has the data again", raftkv("get greeting --server=localhost --read=any"), "hello")
+
+
+def larger_volumes() -> None:
+    """The local volumes have the new size already, so no storage driver takes part."""
+    containers = [container_id(pod) for pod in PODS]
+    run_in_archive(commands_of(ENLARGE_VOLUMES))
+    wait_for_members(3)
+    size = ".spec.resources.requests.storage"
+    expect("the claims are larger", [field(f"pvc/data-{pod}", size) for pod in PODS], ["16Gi"] * 3)
+    expect("a new claim would be as large", field("statefulset/raftkv", f".spec.volumeClaimTemplates[0]{size}"), "16Gi")
+    expect("no member has restarted", [container_id(pod) for pod in PODS], containers)
 
 
 def uninstall() -> None:

@@ -1,20 +1,19 @@
-"""Installs the chart with TLS from Secrets, a root password and backups, and restores a backup."""
+"""Installs the chart with TLS from Secrets, a root password and backups."""
 
 from ...hosts.manual import Block
 from .. import NAMESPACE
-from ..cluster import apply, field, kubectl, wait_for_pod
+from ..cluster import apply, kubectl, wait_for_pod
 from ..guest import install_package, on_guest
 from ..images import CLIENTS_IMAGE
-from ..manual import commands_of, yaml_of
-from ..members import expect_key, member_pods, raftkv, wait_for_members
+from ..manual import commands_of
+from ..members import wait_for_members
 from ..packages import run_in_archive
-from ..processes import expect, expect_in, refusal, wait_for_success, wait_until
+from ..processes import expect, expect_in, refusal, wait_for_success
 from ..volumes import create_volumes
 
 CERTIFICATES = Block("helm", "TLS")
 INSTALL = Block("helm", "A root password")
 BACKUPS = Block("helm", "Backups")
-INSTALL_AGAIN = Block("helm", "Restore a backup")
 PASSWORD = "only-for-this-test"
 
 
@@ -66,21 +65,4 @@ def install() -> None:
     check_logins()
     wait_for_success("the backup service has made a backup", list_backups)
     run_in_archive(commands_of(BACKUPS))
-    expect_in("a backup for another place has the key", run_in_archive("bin/raftkv verify monday.backup"), " 1 key,")
-
-
-def restore() -> None:
-    raftkv("put greeting hello")
-    # The schedule has made its first backup before the write, and makes the next one only after hours.
-    kubectl("exec deployment/raftkv-backup -- raftkv backup /backups/manual.backup")
-    raftkv("put greeting later")
-    run_in_archive("helm get values raftkv -o yaml > values.yaml; helm uninstall raftkv")
-    wait_until("all pods have ended", lambda: len(member_pods()), 0)
-    kubectl("delete pvc data-raftkv-0 data-raftkv-1 data-raftkv-2")
-    kubectl("create --filename=-", yaml_of("helm", "raftkv-restore").replace("FILE", "manual.backup"))
-    wait_until("the restore completes", lambda: field("pod/raftkv-restore", ".status.phase"), "Succeeded")
-    kubectl("delete pod raftkv-restore")
-    run_in_archive(commands_of(INSTALL_AGAIN))
-    wait_for_members(3)
-    expect_key()
-    check_logins()
+    expect_in("a backup for another place has the key", run_in_archive("raftkv verify monday.backup"), " 1 key,")

@@ -2,7 +2,7 @@
 
 from ...hosts.manual import Block
 from ..cluster import container_id, field, kubectl, readiness
-from ..guest import on_guest
+from ..guest import on_guest, write_on_guest
 from ..manual import commands_of
 from ..members import expect_key, member_pods, pod_ids, wait_for_members, write_key
 from ..packages import image, run_in_archive
@@ -14,11 +14,24 @@ GROW = Block("helm", "Change the number of members", "replicas=5")
 SHRINK = Block("helm", "Change the number of members", "replicas=3")
 # The preStop hook gives up after 30 s without a leader, and Kubernetes' default grace period is as long.
 HOLD_S = 45
+# Each write opens a new connection through kube-proxy, and is not repeated.
+WRITER = """\
+until [ -e /run/stop-writer ]; do
+  redis-cli -h "$1" set probe value
+  sleep 0.2
+done >/run/answers 2>&1
+"""
 
 
 def upgrade() -> None:
+    write_on_guest("/run/writer", WRITER)
+    on_guest(f"systemd-run --unit=writer sh /run/writer {field('service/raftkv', '.spec.clusterIP')}")
     run_in_archive(commands_of(UPGRADE))
     wait_for_members(3)
+    on_guest("touch /run/stop-writer")
+    wait_until("the writer has ended", lambda: on_guest("systemctl is-active writer || true"), "inactive")
+    answers = on_guest("cat /run/answers").splitlines()
+    expect(f"all {len(answers)} writes during the rollout have succeeded", set(answers), {"OK"})
     images = {pod["spec"]["containers"][0]["image"] for pod in member_pods().values()}
     expect("all pods have the new image", images, {f"{image()}-next"})
     expect_key()
