@@ -4,11 +4,12 @@ import re
 
 from ..hosts.manual import Block, yaml_in
 from . import REGISTRY
-from .packages import image
+from .packages import image, version
 
 
 def fill_in(code: str) -> str:
     code = code.replace("REGISTRY/raftkv:VERSION", f"{image()}-next")
+    code = code.replace("OLD_VERSION", version())
     code = re.sub(r"REGISTRY/raftkv:[\d.]+", image(), code)
     return code.replace("REGISTRY", REGISTRY)
 

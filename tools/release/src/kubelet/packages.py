@@ -17,6 +17,11 @@ def packages_checksum() -> str:
     return hashlib.sha256((ROOT / "packages/SHA256SUMS").read_bytes()).hexdigest()[:12]
 
 
+def version() -> str:
+    (package,) = (ROOT / "packages").glob("raftkv_*_amd64.deb")
+    return package.name.split("_")[1]
+
+
 def image() -> str:
     """The tag follows the packages, because a guest from a snapshot may have pulled an earlier image."""
     return f"{REGISTRY}/raftkv:{packages_checksum()}"

@@ -11,7 +11,7 @@ from ...hosts.manual import Block
 from .. import KUBERNETES_VERSION
 from ..cluster import container_id, field, kubectl, wait_for_api_server
 from ..guest import install_package, on_guest
-from ..images import ETCD_IMAGE, ETCD_TAG
+from ..images import CLIENTS_IMAGE, ETCD_IMAGE, ETCD_TAG
 from ..manual import commands_of, yaml_of
 from ..processes import expect, expect_in, run_outside_guest, wait_until
 from .kubeadm import ETCD_POD, PATCHES, PUSH, push_image, run_pod
@@ -121,11 +121,18 @@ def migration() -> None:
     configure_kubeadm(yaml_of("kubernetes", "imageTag:"))
 
 
+def await_controllers() -> None:
+    """After a downtime of the API, their watches back off for up to a minute. kubeadm's own Job gets only 15 s."""
+    kubectl(f"create job probe --image={CLIENTS_IMAGE} -- redis-cli --version")
+    wait_until("the controllers complete a Job", lambda: field("job/probe", ".status.succeeded"), "1")
+
+
 def upgrade() -> None:
     """Kubernetes keeps its version. The image gets a higher tag, so kubeadm replaces etcd's pod."""
     image = raftkv_image()
     run_outside_guest(f"skopeo copy oci-archive:$(ls /packages/*-x86_64.oci.tar) docker://{image}.1")
     tag = image.split(":")[-1]
+    await_controllers()
     with surviving_cluster("upgrade"):
         configure_kubeadm(yaml_of("kubernetes", "imageTag:").replace(tag, f"{tag}.1"))
         # kubeadm would replace the file of the old CoreDNS.
