@@ -23,13 +23,13 @@ fn write(pages: &Path, output: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Replaces each `](NAME.md` by `](../NAME/index.html`, and each `[TEXT](../PATH)` by `TEXT`.
+/// Replaces each `](NAME.md` by `](../NAME/index.html`, and each link to another file by its text.
 fn link_modules(page: &str) -> String {
     let mut parts = page.split("](");
     let mut linked = parts.next().unwrap_or_default().to_string();
     for part in parts {
         let (target, text) = part.split_once(')').unwrap_or((part, ""));
-        if target.starts_with("../")
+        if (target.starts_with("../") || target.starts_with("examples/"))
             && let Some(opening_bracket) = linked.rfind('[')
         {
             linked.remove(opening_bracket);

@@ -2,6 +2,10 @@
 //!
 //! Each page is a file of this folder. Tests compare its tables with the code.
 
+mod moved;
+
+pub use moved::*;
+
 /// A page of the manual.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Page {
@@ -61,12 +65,13 @@ macro_rules! groups {
 }
 
 groups! {
-    "Start": how_it_works = "how-it-works" installing cluster production swap takeover runbooks kubernetes;
-    "Program": cookbook programs python go lines http redis etcd transactions expiry watches locks history retries scripts channels
-        embedding;
-    "Secure": tls users audit;
-    "Operate": backups monitoring live_page = "live-page" members upgrades configuration service containers helm leader
-        slow overload sizing tuning;
-    "Rescue": on_call = "on-call" troubleshooting undo recovery export;
-    "Reference": commands reference problems limits durability data etcd_flags = "etcd-flags" glossary;
+    "Start": start how_it_works = "how-it-works" production;
+    "Program": keys coordination clients redis http;
+    "Operate": security backups members upgrades monitoring on_call = "on-call" containers helm;
+    "Instead of etcd": swap kubernetes etcd;
+    "Look up": commands reference limits metrics messages etcd_flags = "etcd-flags" formats changes glossary;
 }
+
+/// The name and the source of each example program. The pages link to them as `examples/NAME`.
+pub const EXAMPLES: &[(&str, &str)] =
+    &[("tickets.py", include_str!("examples/tickets.py")), ("tickets.go", include_str!("examples/tickets.go"))];

@@ -1,6 +1,6 @@
-"""The programs of the manual's pages `python` and `go` pass the linters, and print the output that their pages show.
+"""The manual's examples in Python and Go pass the linters, and print the output that the page `clients` shows.
 
-`tools/release/clients manual` runs this file. The tests take the programs and the commands from the pages. They replace only the
+`tools/release/clients manual` runs this file. The tests take the commands from the page. They replace only the
 addresses, and the folders into which `tools/release/clients` has installed the clients.
 """
 
@@ -20,11 +20,13 @@ from processes import Site, program
 from stores import Raftkv, Store, Stores, Transport
 
 REPOSITORY = Path(__file__).parents[2]
+MANUAL = REPOSITORY / "src/manual"
 
 
-class Page:
-    def __init__(self, name: str) -> None:
-        self.text = (REPOSITORY / f"src/manual/{name}.md").read_text()
+class Section:
+    def __init__(self, heading: str) -> None:
+        sections = (MANUAL / "clients.md").read_text().split("\n## ")
+        [self.text] = [section for section in sections if section.startswith(heading)]
 
     def block(self, language: str, word: str = "") -> str:
         """The only block in this language that contains `word`."""
@@ -35,14 +37,14 @@ class Page:
 
 @dataclass
 class Example:
-    """A page, and the folder in which its program is ready to run."""
+    """A section, and the folder in which its program is ready to run."""
 
-    page: Page
+    section: Section
     folder: Path
 
     def check_output(self, store: Store, setup: str = "") -> None:
-        """Runs the shell commands `setup`, and then the page's command."""
-        command, output = self.page.block("console").removeprefix("$ ").split("\n", 1)
+        """Runs the shell commands `setup`, and then the section's command."""
+        command, output = self.section.block("console").removeprefix("$ ").split("\n", 1)
         for node in store.nodes:
             command = re.sub(rf"127\.0\.0\.1:500{node.number}\b", node.peer_address, command)
             command = re.sub(rf"127\.0\.0\.1:800{node.number}\b", node.address, command)
@@ -57,32 +59,32 @@ def workshop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         yield Site(tmp_path_factory.mktemp("programs"), cleanup)
 
 
-def prepare_python(site: Site, folder: Path) -> Page:
-    page = Page("python")
+def prepare_python(site: Site, folder: Path) -> Section:
+    section = Section("A program in Python")
     source = folder / "tickets.py"
-    source.write_text(page.block("python"))
-    assert f"redis=={version('redis')}\n" in page.block("sh", "pip install")
+    source.write_text((MANUAL / "examples/tickets.py").read_text())
+    assert f"redis=={version('redis')}\n" in section.block("sh", "pip install")
     (folder / "venv").symlink_to(sys.prefix)
     ruff = [sys.executable, "-m", "ruff", "--config", str(REPOSITORY / "tools/.ruff.toml")]
     site.run([*ruff, "check", source])
     site.run([*ruff, "format", "--diff", source])
     site.run([sys.executable, "-m", "mypy", "--strict", source])
-    return page
+    return section
 
 
-def prepare_go(site: Site, folder: Path) -> Page:
-    page = Page("go")
+def prepare_go(site: Site, folder: Path) -> Section:
+    section = Section("A program in Go")
     source = folder / "src/tickets/main.go"
     source.parent.mkdir(parents=True)
-    source.write_text(page.block("go"))
+    source.write_text((MANUAL / "examples/tickets.go").read_text())
     assert site.run([program("gofmt"), "-d", source]) == ""
-    build = page.block("sh", "go build").replace("/usr/share/gocode", "$GOPATH")
+    build = section.block("sh", "go build").replace("/usr/share/gocode", "$GOPATH")
     variables = {name: os.environ[name] for name in ["GOPATH", "GOCACHE"]}
     for command in [build, build.replace("go build", "go vet")]:
         # The first build compiles Go's standard library and gRPC, and can outlast the usual deadline.
         process = site.start("go", ["sh", "-ec", f'cd "$0"\n{command}', folder], **variables)
         assert process.child.wait() == 0, process.output()
-    return page
+    return section
 
 
 @pytest.fixture(scope="module", params=["python", "go"])
@@ -119,6 +121,6 @@ def test_the_program_works_with_tls_and_a_login(example: Example, stores: Stores
 
     site.run([store.raftkv, "certs", "add-user", "certs", "root"])
     as_root("raftkv user add root --role root --no-password; raftkv auth enable")
-    as_root(example.page.block("sh", "user add"))
-    example.check_output(store, setup=example.page.block("sh", "export"))
+    as_root(example.section.block("sh", "user add"))
+    example.check_output(store, setup=example.section.block("sh", "export"))
     assert as_root("raftkv get shop/tickets/stock") == "9\n"

@@ -135,8 +135,8 @@ fn the_limits_in_sentences_have_the_values_of_the_constants() {
     let new_node = limits::DISK_LOW_WATER_BYTES + (1 + limits::SEGMENTS_READY as u64) * limits::SEGMENT_BYTES + MIB;
     for (name, figure) in [
         ("backups", count(limits::RESTORE_REVISION_GAP)),
-        ("data", bytes(limits::SEGMENT_BYTES)),
-        ("data", bytes(new_node)),
+        ("formats", bytes(limits::SEGMENT_BYTES)),
+        ("on-call", bytes(new_node)),
         ("limits", format!("{} %", limits::DATA_MEMORY_PERCENT)),
         ("limits", format!("{} ms", limits::RESERVE_HELLO_DEADLINE.as_millis())),
         ("limits", format!("{} ms", limits::JAM_DEADLINE.as_millis())),

@@ -4,9 +4,9 @@ use raftkv::api::release::RELEASES;
 use raftkv::api::{Applied, ErrorCode};
 
 const README: &str = include_str!("../../README.md");
-const LINES: &str = include_str!("../../src/manual/lines.md");
+const MESSAGES: &str = include_str!("../../src/manual/messages.md");
 const MEMBERS: &str = include_str!("../../src/manual/members.md");
-const UPGRADES: &str = include_str!("../../src/manual/upgrades.md");
+const FORMATS: &str = include_str!("../../src/manual/formats.md");
 
 /// The cells of the first table under `heading`, without the table's head.
 fn rows(page: &'static str, heading: &str) -> Vec<Vec<&'static str>> {
@@ -18,7 +18,7 @@ fn rows(page: &'static str, heading: &str) -> Vec<Vec<&'static str>> {
 
 #[test]
 fn the_table_of_error_codes_is_the_codes() {
-    let rows = rows(LINES, "Error codes");
+    let rows = rows(MESSAGES, "Error codes");
     assert_eq!(rows.len(), ErrorCode::ALL.len());
     for (row, code) in rows.iter().zip(ErrorCode::ALL) {
         assert_eq!(row[0], format!("`{code}`"));
@@ -32,7 +32,7 @@ fn the_table_of_error_codes_is_the_codes() {
 #[test]
 fn each_version_in_the_table_of_formats_has_its_feature_level_in_the_code() {
     let mut documented: Vec<(&str, u32)> = Vec::new();
-    for row in rows(UPGRADES, "Versions and data formats") {
+    for row in rows(FORMATS, "Versions and data formats") {
         documented.extend(row[0].split_whitespace().next().map(|version| (version, 0)));
         if let Some(level) = row[2].split_whitespace().next_back() {
             documented.last_mut().expect("the first row names a version").1 = level.parse().expect("it is a level");

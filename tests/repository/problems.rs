@@ -1,29 +1,14 @@
-//! Generates the manual's page `problems` from the table of the crate `health`.
+//! Generates the end of the manual's page `messages` from the table of the crate `health`.
 
 use raftkv::api::health::Severity;
 use raftkv_health::{Consequence, KindRow, ProblemKind};
 
 use crate::generated_code::assert_checked_in;
 
-const INTRODUCTION: &str = "\
-# Problems and notices
-
-Each node keeps one list of problems and notices. `raftkv status`, the [probes, the metrics](monitoring.md), the log and the
-[live page](live-page.md) all derive from that list. Scripts should compare the code, because a message may change.
-
-```console
-$ raftkv status --json | jq -r '.nodes[].problem_details[]?.code'
-disk_nearly_full
-```
-
-In `status --json` and `/v1/status`, each node has the lists `problem_details` and `notices`. Each item has `code`, `severity`, `message`
-and `next_step`. Its field `member` names the other member that it concerns, if there is one. The list `problems` has only the messages.
-
-A node without a working disk can't report its codes. Its problems then appear as `unclassified`, like those of older versions.
-";
+const PAGE: &str = "src/manual/messages.md";
 
 const PROBLEMS: &str = "
-## Problems
+### Problems
 
 Each problem fails `raftkv status --check` and `raftkv scrub`, unless the table says otherwise. A node counts its own problems in the
 metric `raftkv_problems`. These problems are not in a node's own list:
@@ -36,7 +21,7 @@ metric `raftkv_problems`. These problems are not in a node's own list:
 ";
 
 const NOTICES: &str = "
-## Notices
+### Notices
 
 A notice is no fault of a node. It fails no check and no probe, and does not count in `raftkv_problems`.
 
@@ -69,5 +54,7 @@ fn the_list_of_problems_matches_the_code() {
             problems += &format!("| `{code}` | {} | {meaning} | {next_step} | {effects} |\n", severity.as_str());
         }
     }
-    assert_checked_in("src/manual/problems.md", [INTRODUCTION, &problems, &notices].concat().as_bytes());
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    let (written_by_hand, _) = page.split_once("\n### Problems\n").unwrap();
+    assert_checked_in(PAGE, [written_by_hand, &problems, &notices].concat().as_bytes());
 }

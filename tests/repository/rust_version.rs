@@ -17,7 +17,7 @@ fn promised_in(page: &str) -> Vec<u32> {
 #[test]
 fn no_locked_crate_needs_a_newer_rust_than_the_readme_promises() {
     let promised = promised_in(include_str!("../../README.md"));
-    assert_eq!(promised, promised_in(include_str!("../../src/manual/installing.md")));
+    assert_eq!(promised, promised_in(include_str!("../../src/manual/start.md")));
     assert_eq!(promised, numbers(env!("CARGO_PKG_RUST_VERSION")));
 
     // Cargo may have to download the crates of the models, which the quick tier does not build. It needs none of other platforms.

@@ -1,4 +1,4 @@
-//! The kinds of problems, and what each of them means. The manual's page `problems` is generated from this table.
+//! The kinds of problems, and what each of them means. The manual's list of problems is generated from this table.
 //!
 //! Each kind but a notice fails `raftkv status --check`, and usually `raftkv scrub`. It also counts in the metric `raftkv_problems`,
 //! and makes the live page ask for attention. A notice does none of that, and never enters the released fields for problems, because

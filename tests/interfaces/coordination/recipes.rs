@@ -10,8 +10,8 @@ use crate::common::{eventually, signal};
 
 /// The commands of a recipe.
 fn commands<const COUNT: usize>(heading: &str) -> [&'static str; COUNT] {
-    let page = include_str!("../../../src/manual/cookbook.md");
-    let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
+    let page = include_str!("../../../src/manual/coordination.md");
+    let section = page.split("## ").find(|section| section.starts_with(heading)).unwrap();
     let blocks = section.split("```sh\n").skip(1).map(|rest| rest.split_once("\n```").unwrap().0);
     Vec::from_iter(blocks).try_into().unwrap()
 }

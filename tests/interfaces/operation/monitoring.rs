@@ -27,7 +27,7 @@ fn the_metrics_count_requests_and_are_those_of_the_manual_the_alerts_and_the_das
     {
         assert!(text.lines().any(|line| line.ends_with(sample)), "{sample}: {text}");
     }
-    assert_eq!(metrics_in(&text), metrics_in(include_str!("../../../src/manual/monitoring.md")));
+    assert_eq!(metrics_in(&text), metrics_in(include_str!("../../../src/manual/metrics.md")));
     for file in
         [include_str!("../../../tools/monitoring/alerts.yml"), include_str!("../../../tools/monitoring/dashboard.json")]
     {

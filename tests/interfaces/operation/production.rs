@@ -154,7 +154,8 @@ fn the_example_yields_a_protected_monitored_and_restorable_cluster() {
     if env!("CARGO_TARGET_TMPDIR").contains(' ') {
         return skip("the page does not quote its paths, and the target directory has a space");
     }
-    let blocks: Vec<&str> = PAGE.split("```").skip(1).step_by(2).collect();
+    let steps = PAGE.split("\n## ").filter(|section| section.starts_with(|first: char| first.is_ascii_digit()));
+    let blocks: Vec<&str> = steps.flat_map(|step| step.split("```").skip(1).step_by(2)).collect();
     let (drill, setup) = blocks.split_last().unwrap();
     let machines = Machines::new();
     for block in setup {

@@ -169,7 +169,7 @@ fn no_job_copies_the_database_and_own_commands_find_the_data() {
     }
     shell(&member, &format!("{RAFTKV} inspect data | grep -q 'no damage'"));
 
-    shell(&member, &format!("cd data; {}", commands_in("runbooks", "member/snap/db")));
+    shell(&member, &format!("cd data; {}", commands_in("etcd", "member/snap/db")));
     assert!(member.data_dir().join("member/snap/db").is_file());
     member.program = "etcd".into();
     assert!(member.flag("--wal-dir=empty").refusal().contains("invalid database"));
@@ -200,7 +200,7 @@ fn a_kill_at_any_step_of_the_fence_can_be_finished_and_undone() {
             }
             if !has_published {
                 shell(member, "rm -rf undone; mkdir undone; cp -a --sparse=always data volume undone");
-                shell(member, &format!("cd undone/data; wal_dir={wal_dir}; {}", commands_in("takeover", "proxy")));
+                shell(member, &format!("cd undone/data; wal_dir={wal_dir}; {}", commands_in("swap", "proxy")));
                 let list = "find . ! -path ./data/member/wal | sort";
                 shell(member, &format!("test \"$(cd undone; {list})\" = \"$(cd pristine; {list})\""));
             }

@@ -106,7 +106,7 @@ fn a_fence_that_fails_halfway_is_not_reported_as_no_change() {
         let log = member.log();
         assert!(log.contains(said) && log.contains("undo the takeover") && !log.contains("unchanged"), "{log}");
     }
-    shell(&member, &format!("cd data; {}", commands_in("takeover", "proxy")));
+    shell(&member, &format!("cd data; {}", commands_in("swap", "proxy")));
     as_etcd(&mut member).start();
     assert_eq!(keys(&member), ["old"]);
 }

@@ -332,7 +332,7 @@ fn a_kill_at_any_step_loses_nothing_and_never_lets_etcd_start_beside_a_node() {
             member.kill();
             shell(
                 member,
-                &format!("cd data; mv member/raftkv member/takeover.unfinished; {}", commands_in("takeover", "proxy")),
+                &format!("cd data; mv member/raftkv member/takeover.unfinished; {}", commands_in("swap", "proxy")),
             );
         }
     }

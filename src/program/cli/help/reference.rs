@@ -21,8 +21,8 @@ const INTRODUCTION: &str = "\
 This page lists every command with its options and examples. [`raftkv node`](#raftkv-node) has the options of a node.
 `raftkv help COMMAND` prints the same text for one command.
 
-Other pages explain [addresses, units and exit statuses](commands.md), the node's
-[configuration file and variables](configuration.md), and [etcd's flags](etcd-flags.md).
+Other pages explain [addresses and units](commands.md), [exit statuses](messages.md#exit-statuses-exit-codes), the node's
+[configuration file and variables](commands.md#configuration), and [etcd's flags](etcd-flags.md).
 
 This page is generated from the help. To change it, edit the help, and run
 `RAFTKV_REGENERATE=1 cargo test --test repository reference`.

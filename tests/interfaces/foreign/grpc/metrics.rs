@@ -105,7 +105,7 @@ fn the_metrics_show_the_store_and_are_those_of_the_manual() {
 
     let is_etcds = |name: &&str| name.starts_with("etcd_") || name.starts_with("grpc_server_");
     let shown = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
-    let rows = include_str!("../../../../src/manual/monitoring.md").lines().filter_map(|line| line.split('|').nth(1));
+    let rows = include_str!("../../../../src/manual/metrics.md").lines().filter_map(|line| line.split('|').nth(1));
     let listed = rows.flat_map(|cell| cell.split('`'));
     assert_eq!(BTreeSet::from_iter(shown.filter(is_etcds)), BTreeSet::from_iter(listed.filter(is_etcds)));
 }

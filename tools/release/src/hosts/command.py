@@ -19,7 +19,7 @@ from .scenario import Scenario, check_coverage, load_all
 STATUS_UNFIT_MACHINE = 77
 
 DESCRIPTION = """\
-Boots hosts with Debian 13, a real systemd, Docker and Podman. Runs the commands of the manual's pages service,
+Boots hosts with Debian 13, a real systemd, Docker and Podman. Runs the commands of the manual's pages
 production, on-call, swap and containers there, with the packages, and checks their results. It also runs the
 containers of the Helm chart under Docker; micromamba fetches Helm and kubectl for that.
 

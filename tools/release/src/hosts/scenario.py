@@ -2,7 +2,7 @@
 
 To add a scenario, put a function like this one into any file of `scenarios/`. It gets a new lab without hosts.
 
-    CHECK = Block("service", "Install", "raftkv put")
+    CHECK = Block("production", "Install", "raftkv put")
 
     @scenario(CHECK)
     def first_write(lab: Lab) -> None:
@@ -22,9 +22,17 @@ from .lab import Lab
 from .manual import Block, blocks_of
 
 # Each shell block of these pages needs a scenario, unless it is exempt.
-COVERED_PAGES = ("service", "production", "on-call", "swap", "containers")
-# The blocks that no scenario can run, each with the reason.
-EXEMPT: dict[Block, str] = {}
+COVERED_PAGES = ("production", "on-call", "swap", "containers")
+NEEDS_NO_HOST = "the commands need no package, and the tests in Rust cover them"
+# The blocks that no scenario runs, each with the reason.
+EXEMPT: dict[Block, str] = {
+    Block("production", "Scaling beyond one cluster: sharding"): NEEDS_NO_HOST,
+    Block("on-call", "Find the next step"): NEEDS_NO_HOST,
+    Block("on-call", "Force a new cluster from a survivor"): NEEDS_NO_HOST,
+    Block("swap", "Undo an unfinished takeover"): "tests/interfaces/swap runs this block",
+    Block("swap", "Snapshots of etcd"): NEEDS_NO_HOST,
+    Block("swap", "Snapshots for etcd"): NEEDS_NO_HOST,
+}
 
 Steps = Callable[[Lab], None]
 

@@ -98,7 +98,7 @@ mod tests {
     fn the_page_of_the_manual_is_the_table() {
         let path = "../../manual/etcd-flags.md";
         let page = std::fs::read_to_string(path).unwrap();
-        let expected = page.split("\n## ").next().unwrap().to_string() + &tables();
+        let expected = page.split("\n## Supported flags").next().unwrap().to_string() + &tables();
         if std::env::var_os("RAFTKV_REGENERATE").is_some() {
             return std::fs::write(path, expected).unwrap();
         }

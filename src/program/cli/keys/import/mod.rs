@@ -62,7 +62,7 @@ Bytes can be written as {\"hex\": \"00ff\"} or {\"base64\": \"AP8=\"}. A file is
 a wrong line changes nothing.
 
 With a folder, each file becomes a key: --prefix, and then its relative path. The command shows the differences, asks \
-for confirmation, and writes them in one transaction. See raftkv manual cookbook.
+for confirmation, and writes them in one transaction. See raftkv manual coordination.
 
 Examples:
   raftkv import data.txt

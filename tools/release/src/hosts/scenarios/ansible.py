@@ -1,4 +1,4 @@
-"""takeover.md: the migration from Debian's etcd by a play of Ansible."""
+"""swap.md: the migration from Debian's etcd by a play of Ansible."""
 
 from ..debian_etcd import EtcdCluster
 from ..lab import Lab
@@ -17,7 +17,7 @@ def swap_ansible(lab: Lab) -> None:
     cluster.start()
     one, _, three = cluster.members
     (lab.shared / "inventory").write_text("[etcd]\none\ntwo\nthree\n")
-    (lab.shared / "play.yaml").write_text(yaml_in("takeover", "any_errors_fatal"))
+    (lab.shared / "play.yaml").write_text(yaml_in("swap", "any_errors_fatal"))
     one.run("apt install /opt/debian/ansible-core/*.deb")
 
     three.run("apt purge raftkv")

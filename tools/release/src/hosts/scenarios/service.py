@@ -1,17 +1,17 @@
-"""service.md: the packages under systemd."""
+"""production.md: the packages under systemd."""
 
 from ..host import Host
 from ..lab import Lab
 from ..manual import Block, split_after
 from ..scenario import scenario
 
-INSTALL = Block("service", "Install", "apt install")
-FIRST_WRITE = Block("service", "Install", "raftkv put")
-INSTALL_ARCHIVE = Block("service", "Install", "systemd-sysusers")
-SHOW_ERRORS = Block("service", "systemd")
-OTHER_DISK = Block("service", "Data on another disk")
-RESTORE_AS_ROOT = Block("service", "Root and the data directory")
-ROLLING_RESTART = Block("leader", "Rolling restart")
+INSTALL = Block("production", "Install", "apt install")
+FIRST_WRITE = Block("production", "Install", "raftkv put")
+INSTALL_ARCHIVE = Block("production", "Install", "systemd-sysusers")
+SHOW_ERRORS = Block("production", "systemd")
+OTHER_DISK = Block("production", "Data on another disk")
+RESTORE_AS_ROOT = Block("commands", "Root and the data directory")
+ROLLING_RESTART = Block("members", "Rolling restart")
 
 CONFIG = "/etc/raftkv/raftkv.toml"
 EDITOR = f"editor {CONFIG}"

@@ -1,4 +1,4 @@
-"""Runs etcd as a StatefulSet, and lets raftkv take it over in place, as takeover.md says."""
+"""Runs etcd as a StatefulSet, and lets raftkv take it over in place, as kubernetes.md says."""
 
 from ...hosts.manual import Block
 from .. import NAMESPACE
@@ -9,8 +9,8 @@ from ..packages import image, run_in_archive
 from ..processes import expect, expect_in, wait_until
 from ..volumes import create_volumes
 
-PREPARE = Block("takeover", "A StatefulSet", "Parallel")
-SWITCH = Block("takeover", "A StatefulSet", "OnDelete")
+PREPARE = Block("kubernetes", "A StatefulSet", "Parallel")
+SWITCH = Block("kubernetes", "A StatefulSet", "OnDelete")
 PODS = ["etcd-0", "etcd-1", "etcd-2"]
 LABELS = {"app": "etcd"}
 

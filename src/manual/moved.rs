@@ -1,0 +1,58 @@
+//! The pages of released versions that have become sections. Scripts, alerts and programs still use their names.
+
+macro_rules! moved {
+    ($($name:ident: $($page:ident $anchor:literal),+;)*) => {
+        /// The module of each former page, with the module and the anchor of each section that has its content.
+        const MOVED: &[(&str, &[(&str, &str)])] = &[$((stringify!($name), &[$((stringify!($page), $anchor)),+])),*];
+
+        $(
+            $(#[doc = concat!("See [`", stringify!($page), "#", $anchor, "`](../", stringify!($page), "/index.html#", $anchor, ").")])+
+            pub mod $name {}
+        )*
+    };
+}
+
+moved! {
+    audit: security "the-audit-log", formats "audit-events-of-one-node", formats "audit-events-of-all-nodes";
+    channels: redis "pubsub-channels";
+    cluster: start "run-a-cluster", members "split-brain", on_call "the-wrong-cluster";
+    configuration: commands "configuration";
+    data: formats "the-data-directory", on_call "full-disk";
+    durability: how_it_works "what-is-durable-when";
+    embedding: clients "embed-a-cluster";
+    expiry: keys "expiry", coordination "leases";
+    export: keys "export-and-import";
+    go: clients "a-program-in-go";
+    history: keys "ranges-and-the-history";
+    installing: start "install";
+    leader: members "leader-changes-and-failover";
+    lines: http "the-line-protocol", messages "error-codes";
+    live_page: monitoring "the-live-page";
+    locks: coordination "locks-and-elections";
+    overload: monitoring "overload";
+    problems: messages "problems-and-notices";
+    programs: clients "the-rust-client", formats "frames";
+    python: clients "a-program-in-python";
+    recovery: on_call "disaster-recovery";
+    retries: clients "safe-retries";
+    runbooks: etcd "etcds-runbooks";
+    scripts: redis "lua-scripts";
+    service: production "packages-and-systemd";
+    sizing: production "size-the-machines", limits "figures-for-sizing";
+    slow: monitoring "slow-requests";
+    takeover: swap "the-takeover";
+    tls: security "tls-and-certificates";
+    transactions: keys "conditions-transactions-and-counters";
+    troubleshooting: messages "troubleshooting", on_call "no-leader-or-no-quorum-a-node-is-down", on_call "data-corruption";
+    tuning: monitoring "tuning";
+    undo: backups "undo-and-undelete";
+    users: security "users-permissions-and-quotas";
+    watches: coordination "watches";
+}
+
+/// The sections that have the content of the former page `name`, as in `security#the-audit-log`. Other names have no such sections.
+pub fn moved_to(name: &str) -> Vec<String> {
+    let page_name = |module: &str| module.replace('_', "-");
+    let sections = MOVED.iter().filter(|(module, _)| page_name(module) == name).flat_map(|(_, sections)| *sections);
+    sections.map(|(module, anchor)| format!("{}#{anchor}", page_name(module))).collect()
+}

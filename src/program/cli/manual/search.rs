@@ -1,0 +1,151 @@
+//! Finds the sections and the options of the manual that mention some words.
+
+use std::cmp::Reverse;
+
+use raftkv_manual::PAGES;
+
+use super::section::{Excerpt, Section};
+
+/// A common word is in dozens of sections. A search prints only the headings of the further ones.
+const WHOLE_SECTIONS_MAX: usize = 5;
+/// This page mentions nearly every word, and has long sections. A search prints its sections only if no other page has
+/// the word.
+const REFERENCE: &str = "reference";
+const OPTIONS_MAX: usize = 5;
+
+/// The sections with the phrase `wanted`, or else those with all of its words. The best match comes first.
+pub fn search(wanted: &str) -> Vec<Excerpt> {
+    let phrase = normalize(wanted);
+    let (reference, others): (Vec<Section>, Vec<Section>) =
+        PAGES.iter().flat_map(Section::all_of).partition(|section| section.page.name == REFERENCE);
+    let options = options_named(&phrase, &reference);
+    let mut found = best_sections(&phrase, &others);
+    if found.is_empty() && options.is_empty() {
+        found = best_sections(&phrase, &reference);
+    }
+    let (best, further) = found.split_at(found.len().min(WHOLE_SECTIONS_MAX));
+    let mut excerpts: Vec<Excerpt> = best.iter().map(with_list_of_subsections).collect();
+    if !further.is_empty() {
+        excerpts.push(Excerpt { page: "", markdown: format!("Further sections:\n\n{}", commands_for(further)) });
+    }
+    if !options.is_empty() {
+        excerpts.push(Excerpt::quoting(&reference[0], &options.concat()));
+    }
+    excerpts
+}
+
+/// The subsections can be long, so a search only names them.
+fn with_list_of_subsections(section: &Section) -> Excerpt {
+    let mut inner = Section::all_of(section.page);
+    inner.retain(|other| section.whole_text[section.own_text.len()..].contains(other.whole_text));
+    if inner.is_empty() {
+        return Excerpt::quoting(section, section.own_text);
+    }
+    Excerpt::quoting(section, &format!("{}Its sections:\n\n{}", section.own_text, commands_for(&inner)))
+}
+
+fn commands_for(sections: &[Section]) -> String {
+    sections.iter().map(|section| format!("    raftkv manual {}\n", section.link())).collect()
+}
+
+fn best_sections(phrase: &str, sections: &[Section]) -> Vec<Section> {
+    let found = sections_with(&[phrase], sections);
+    if found.is_empty() { sections_with(&phrase.split(' ').collect::<Vec<_>>(), sections) } else { found }
+}
+
+/// One line for each option whose name has `phrase`. It begins with the first command that takes the option.
+fn options_named(phrase: &str, reference: &[Section]) -> Vec<String> {
+    let mut options: Vec<(&str, &str)> = Vec::new();
+    for section in reference {
+        let entries = section.own_text.lines().filter_map(|line| line.strip_prefix("- "));
+        for entry in entries.filter(|entry| entry.starts_with("`-")) {
+            let name = entry.split(['<', ':']).next().unwrap_or_default();
+            if count_mentions(name, phrase) > 0 && options.iter().all(|(_, known)| *known != entry) {
+                options.push((section.heading, entry));
+            }
+        }
+    }
+    options.iter().take(OPTIONS_MAX).map(|(command, entry)| format!("- {command}, {entry}\n")).collect()
+}
+
+/// The sections that mention all `terms`. They are ranked by their heading, then by their page's title, and then by their text.
+fn sections_with(terms: &[&str], sections: &[Section]) -> Vec<Section> {
+    let fewest_mentions = |text: &str| terms.iter().map(|term| count_mentions(text, term)).min().unwrap_or(0);
+    let mut found: Vec<_> = sections.iter().copied().filter(|section| fewest_mentions(section.own_text) > 0).collect();
+    let terms_in = |line: &str| terms.iter().filter(|term| count_mentions(line, term) > 0).count();
+    found.sort_by_cached_key(|section| {
+        Reverse((terms_in(section.heading), terms_in(section.page.title()), fewest_mentions(section.own_text)))
+    });
+    found
+}
+
+/// Lower case, with one space between words. A hyphen separates words too, except at the start of an option.
+fn normalize(text: &str) -> String {
+    let words = text.split_whitespace().map(|word| word.replace('-', " ").replace("  ", "--"));
+    words.collect::<Vec<_>>().join(" ").trim().to_lowercase()
+}
+
+/// How many words of `text` begin with the normalized `term`, which may be a phrase.
+fn count_mentions(text: &str, term: &str) -> usize {
+    if term.is_empty() {
+        return 0;
+    }
+    let text = normalize(text);
+    text.match_indices(term).filter(|(at, _)| !text[..*at].ends_with(char::is_alphanumeric)).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn output(wanted: &str) -> String {
+        search(wanted).into_iter().map(|excerpt| excerpt.markdown).collect()
+    }
+
+    #[test]
+    fn a_section_is_found_by_its_words() {
+        for word in ["inspect", "verify", "passphrase", "json", "systemd", "exit status", "--every", "--data-mib"] {
+            assert!(output(word).starts_with("(from raftkv manual "), "{word}");
+        }
+    }
+
+    #[test]
+    fn the_usual_terms_lead_to_the_page_about_them_first() {
+        for (term, pages) in [
+            ("point-in-time recovery", &["backups"][..]),
+            ("point in time recovery", &["backups"]),
+            ("acl", &["security"]),
+            ("rbac", &["security"]),
+            ("retention", &["backups", "keys"]),
+            ("rollback", &["upgrades"]),
+            ("slow log", &["monitoring"]),
+            ("ttl", &["keys"]),
+            ("quorum", &["how-it-works", "on-call"]),
+            ("node dead replace", &["members"]),
+            ("node down", &["on-call"]),
+            ("permission_denied", &["messages"]),
+            ("quota", &["security"]),
+            ("undelete", &["backups"]),
+            ("full disk", &["on-call"]),
+        ] {
+            let page = search(term)[0].page;
+            assert!(pages.contains(&page), "{term}: {page}");
+        }
+    }
+
+    #[test]
+    fn a_search_for_a_common_word_lists_the_further_sections() {
+        let found = output("restore");
+        assert_eq!(found.matches("(from raftkv manual ").count(), WHOLE_SECTIONS_MAX);
+        assert!(found.contains("\nFurther sections:\n\n    raftkv manual "), "{found}");
+    }
+
+    #[test]
+    fn a_search_takes_only_the_matching_options_from_the_reference() {
+        let found = output("--heartbeat-ms");
+        assert!(found.contains("\n- raftkv node, `--heartbeat-ms <MS>`: Time between"), "{found}");
+        for word in ["--heartbeat-ms", "json", "timeout", "backup file"] {
+            assert!(!output(word).contains("\n## raftkv "), "{word}");
+        }
+    }
+}
