@@ -5,6 +5,7 @@ mod common;
 mod data;
 mod health;
 mod latency;
+mod manual;
 mod next_step;
 mod output;
 mod past;

@@ -6,6 +6,7 @@
 //! | file | content |
 //! |---|---|
 //! | `groups` | the commands by task |
+//! | `node_options` | the options of a node by subject |
 //! | `notes` | splits the notes of a command into prose, tables and examples |
 //! | `terminal` | `--help` and `raftkv help` |
 //! | `man_pages` | `raftkv man-pages` |
@@ -13,6 +14,7 @@
 
 mod groups;
 pub(crate) mod man_pages;
+pub(crate) mod node_options;
 mod notes;
 pub(crate) mod reference;
 pub(crate) mod terminal;

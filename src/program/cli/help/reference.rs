@@ -23,9 +23,6 @@ This page lists every command with its options and examples. [`raftkv node`](#ra
 
 Other pages explain [addresses and units](commands.md), [exit statuses](messages.md#exit-statuses-exit-codes), the node's
 [configuration file and variables](commands.md#configuration), and [etcd's flags](etcd-flags.md).
-
-This page is generated from the help. To change it, edit the help, and run
-`RAFTKV_REGENERATE=1 cargo test --test repository reference`.
 ";
 
 /// An option or a positional argument.
@@ -34,6 +31,8 @@ struct Entry {
     /// As in `--ttl <TIME>`.
     syntax: String,
     help: String,
+    /// The heading of a node's option.
+    group: Option<String>,
 }
 
 /// The entries that the page explains in one place, and that other sections only refer to.
@@ -140,16 +139,22 @@ fn entry(argument: &Arg) -> Entry {
         Some(letter) => format!("-{letter}, {argument}"),
         None => argument.to_string(),
     };
-    Entry { syntax, help: sentences.join(". ") + "." }
+    Entry { syntax, help: sentences.join(". ") + ".", group: argument.get_help_heading().map(String::from) }
 }
 
 /// Each entry has one line, so that `grep` and `raftkv manual OPTION` show it whole.
 fn list(entries: &[Entry]) -> String {
-    if entries.is_empty() {
-        return String::new();
+    let mut entries_by_group = Vec::from_iter(entries);
+    entries_by_group.sort_by_key(|entry| entries.iter().position(|first| first.group == entry.group));
+    let mut text = String::new();
+    for members in entries_by_group.chunk_by(|one, other| one.group == other.group) {
+        if let Some(heading) = &members[0].group {
+            text += &format!("\n**{heading}**\n");
+        }
+        text += "\n";
+        text.extend(members.iter().map(|entry| format!("- `{}`: {}\n", entry.syntax, markdown(&entry.help))));
     }
-    let item = |entry: &Entry| format!("- `{}`: {}\n", entry.syntax, markdown(&entry.help));
-    "\n".to_string() + &entries.iter().map(item).collect::<String>()
+    text
 }
 
 fn block_markdown(block: &Block) -> String {

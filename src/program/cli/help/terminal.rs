@@ -8,6 +8,7 @@ use clap::{Arg, Command, CommandFactory, Error};
 use rustix::termios::tcgetwinsize;
 
 use super::groups::{GROUPS, summary};
+use super::node_options::with_short_help;
 use super::notes::{self, Block, Row};
 use crate::Arguments;
 use crate::output::{emit, tell};
@@ -50,7 +51,7 @@ pub fn render(arguments: &[OsString], width: usize) -> Help {
     let program = Arguments::command();
     let blocks = notes::of(asked_about(&program, arguments));
     let template = program_template(program.clone(), width);
-    let parser = own_options_first(notes::removed(program)).help_template(template).term_width(width);
+    let parser = with_short_help(own_options_first(notes::removed(program))).help_template(template).term_width(width);
     let options = parser.try_get_matches_from(arguments).expect_err("these arguments ask for help");
     Help { options, notes: blocks.iter().map(|block| format!("\n{}", block_text(block, width))).collect() }
 }
@@ -68,7 +69,7 @@ fn own_options_first(command: Command) -> Command {
     command.mut_args(reorder).mut_subcommands(own_options_first)
 }
 
-fn terminal_width() -> usize {
+pub fn terminal_width() -> usize {
     let size =
         tcgetwinsize(io::stdout()).or_else(|_| tcgetwinsize(io::stderr())).or_else(|_| tcgetwinsize(io::stdin()));
     let of_terminal = size.ok().map(|size| usize::from(size.ws_col)).filter(|columns| *columns > 0);

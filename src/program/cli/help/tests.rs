@@ -82,6 +82,21 @@ fn the_own_options_of_a_command_come_before_the_shared_ones() {
 }
 
 #[test]
+fn the_long_help_of_a_node_groups_all_options_and_the_short_help_has_the_main_ones() {
+    let long = help_text("raftkv node --help", 100);
+    let program = program();
+    let options = program.find_subcommand("node").unwrap().get_arguments();
+    for option in options.filter(|option| !option.is_hide_set() && option.get_id() != "help") {
+        let heading = option.get_help_heading().unwrap_or_else(|| panic!("add {option} to help/node_options.rs"));
+        assert!(long.split_once(&format!("\n{heading}:\n")).unwrap().1.contains(&option.to_string()), "{option}");
+    }
+    assert!(long.contains("raftkv-0 is node 1"), "{long}");
+    let short = help_text("raftkv node -h", 100);
+    assert!(short.contains("--data-dir") && short.contains("see more with '--help'"), "{short}");
+    assert!(short.lines().count() <= 40, "{short}");
+}
+
+#[test]
 fn no_width_of_the_terminal_tears_an_example() {
     let program = program();
     for command in all_commands(&program).into_iter().filter(|command| !examples_of(command).is_empty()) {

@@ -5,17 +5,28 @@
 //! | `section` | splits a page at its headings |
 //! | `names` | resolves names, abbreviations and links |
 //! | `search` | finds words |
+//! | `layout` | turns Markdown into text for a terminal |
+//! | `pager` | shows that text |
 
+mod layout;
 mod names;
+mod pager;
 mod search;
 mod section;
 
+use std::io::{self, IsTerminal};
+
+use anstream::adapter::strip_str;
+use anstream::{AutoStream, ColorChoice};
 use clap::Args;
 use raftkv_manual::{EXAMPLES, GROUPS};
 
 use self::section::Excerpt;
 use super::Exit;
+use super::help::terminal::terminal_width;
 use super::output::{complain, emit};
+
+const LINKS_HINT: &str = "To follow a [link], run raftkv manual LINK.\n\n";
 
 /// Prints a page of the manual, the sections with a word, or the list of pages
 #[derive(Args, Debug)]
@@ -24,7 +35,10 @@ Examples:
   raftkv manual
   raftkv manual production
   raftkv manual keys#expiry               one section, as a link names it
-  raftkv manual slow log                  the sections with these words, the best match first")]
+  raftkv manual slow log                  the sections with these words, the best match first
+
+On a terminal, the pages go through less, or the program in the variable PAGER. An empty PAGER turns that off, and \
+NO_COLOR turns off the styles. A pipe or a file gets Markdown.")]
 pub struct ManualArgs {
     /// The page's name or its first letters, a link, or words to look for [default: lists the pages]
     #[arg(allow_hyphen_values = true)]
@@ -68,7 +82,15 @@ fn find(wanted: &str) -> Result<Vec<Excerpt>, String> {
 }
 
 fn print(excerpts: &[Excerpt]) -> Exit {
-    emit(Vec::from_iter(excerpts.iter().map(|excerpt| excerpt.markdown.as_str())).join("\n").as_bytes())
+    if !io::stdout().is_terminal() {
+        return emit(Vec::from_iter(excerpts.iter().map(|excerpt| excerpt.markdown.as_str())).join("\n").as_bytes());
+    }
+    let mut text = LINKS_HINT.to_string();
+    text.extend(excerpts.iter().map(|excerpt| layout::lay_out(excerpt, terminal_width())));
+    if AutoStream::choice(&io::stdout()) == ColorChoice::Never {
+        text = strip_str(&text).to_string();
+    }
+    pager::show(&text)
 }
 
 fn list() -> String {

@@ -46,6 +46,7 @@ const BUFFERED_MIB: RangeInclusive<u64> = limits::CONNECTION_BUFFERED_BYTES_MAX 
 
 /// Runs one node of a cluster until a signal stops it.
 #[derive(Args, Clone, Debug)]
+#[command(mut_args = crate::help::node_options::grouped)]
 #[command(after_help = "\
 Examples:
   raftkv node --id 1 --listen 127.0.0.1:5001 --peer 2=localhost:5002 --peer 3=localhost:5003
