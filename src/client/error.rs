@@ -9,6 +9,8 @@ use raftkv_api::{Applied, Outcome};
 use super::login::is_login_refusal;
 
 /// Why a call failed. [`Error::applied`] tells whether a write may have taken effect.
+///
+/// Later versions may add variants, so a `match` needs a wildcard arm.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

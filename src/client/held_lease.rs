@@ -70,6 +70,22 @@ struct LeaseValidity {
 
 impl Client {
     /// Grants a lease, and keeps it alive in a thread.
+    ///
+    /// ```no_run
+    /// # mod raftkv { pub use {raftkv_api as api, raftkv_client as client}; }
+    /// use std::time::Duration;
+    ///
+    /// use raftkv::api::Lifetime;
+    /// use raftkv::client::{Client, ClientSettings};
+    ///
+    /// let mut client = Client::new(vec!["localhost:5001".to_string()], ClientSettings::default());
+    /// client.put_expiring("code", "4711", Lifetime::Ttl(Duration::from_secs(30))).unwrap();
+    /// loop {
+    ///     let lease = client.hold_lease(Duration::from_secs(10)).unwrap();
+    ///     client.put_expiring("services/web/1", "10.0.0.7:80", Lifetime::Lease(lease.id())).unwrap();
+    ///     lease.wait_lost(Duration::MAX); // After a long outage, the service registers again.
+    /// }
+    /// ```
     pub fn hold_lease(&mut self, ttl: Duration) -> Result<HeldLease, Error> {
         let (id, until) = self.grant_in_time(ttl)?;
         let validity = Arc::new(LeaseValidity { until: Mutex::new(until), ..LeaseValidity::default() });

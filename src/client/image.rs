@@ -64,6 +64,9 @@ enum ImageConnection {
 impl Client {
     /// Begins an image of the keys that start with `prefix`. The image includes every write that was acknowledged
     /// before this call. The client asks one node after the other until a node begins the image.
+    ///
+    /// If that node restarts before the last chunk, the error is `no_snapshot`, and you must begin a new image. After
+    /// you have stored the image, call [`Image::confirm`].
     pub fn image(&mut self, prefix: impl IntoBytes) -> Result<Image, Error> {
         self.image_avoiding(&[], prefix)
     }

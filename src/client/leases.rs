@@ -38,6 +38,10 @@ impl Client {
     }
 
     /// Revokes a lease, and waits until its keys are deleted. Returns the number of these keys.
+    ///
+    /// A large lease loses its keys over several revisions. A second request to end it also waits for the last key, and
+    /// then gets `lease_expired`. If the deletion outlasts the request timeout, the node answers `outcome_unknown`, and
+    /// the deletion continues.
     pub fn end_lease(&mut self, id: LeaseId) -> Result<u64, Error> {
         let request = Request::Lease(LeaseCommand::End(id));
         match self.call(&request)? {
@@ -47,6 +51,9 @@ impl Client {
     }
 
     /// The time until a key expires. Returns `None` if the key is absent, or never expires.
+    ///
+    /// The time is normally exact, or a little too short. A leader that was paused or restarted may report too much
+    /// time. For a lease, the next keep-alive corrects the figure.
     pub fn key_time_left(&mut self, key: impl IntoBytes) -> Result<Option<TimeLeft>, Error> {
         self.time_left(&Request::KeyTimeLeft(key.into_bytes()))
     }

@@ -88,6 +88,39 @@ enum WaitOutcome {
 impl Client {
     /// Waits until this program holds the lock `name`. If the program dies, the lock is free after `ttl`. An outage
     /// longer than the client's timeout ends the wait with an error.
+    ///
+    /// The library can't stop your code when the lock is lost. So check `lock.lease().time_left()` before each step,
+    /// and protect each write with [`Lock::condition`] or [`Lock::fencing`]. A lock uses one connection for its
+    /// keep-alives, and another to check its key. The example also shows an election, which is a lock whose holder publishes
+    /// a value.
+    ///
+    /// ```no_run
+    /// # mod raftkv { pub use {raftkv_api as api, raftkv_client as client}; }
+    /// use std::time::Duration;
+    ///
+    /// use raftkv::api::{Action, Transaction};
+    /// use raftkv::client::{Client, ClientSettings};
+    ///
+    /// let mut client = Client::new(vec!["localhost:5001".to_string()], ClientSettings::default());
+    /// let ttl = Duration::from_secs(10);
+    ///
+    /// let lock = client.lock("report", ttl).unwrap(); // `try_lock` limits the wait.
+    /// let write = Transaction::new().when(lock.condition()).then(Action::put("report", "done"));
+    /// assert!(client.transact(write).unwrap().is_committed(), "the lock was lost");
+    /// lock.unlock().unwrap();
+    ///
+    /// let leadership = client.elect("scheduler", "10.0.0.7:80", ttl).unwrap(); // Waits until this program leads.
+    /// while !leadership.lease().wait_lost(Duration::from_secs(1)) {
+    ///     println!("leading with the fencing number {}", leadership.fencing());
+    /// }
+    /// leadership.resign().unwrap();
+    ///
+    /// let mut observer = client.observe("scheduler").unwrap();
+    /// loop {
+    ///     println!("the leader is {:?}", observer.leader().map(|leader| &leader.value));
+    ///     observer.wait_changed(Duration::MAX).unwrap();
+    /// }
+    /// ```
     pub fn lock(&mut self, name: impl IntoBytes, ttl: Duration) -> Result<Lock, Error> {
         LockQueue::of_lock(&name.into_bytes())?.acquire(self, &Bytes::new(), ttl)
     }

@@ -57,6 +57,16 @@ impl Client {
     /// Makes the client log in on each connection. Its watchers, images, leases and locks log in, too.
     ///
     /// Wrong credentials end a call with [`ErrorCode::LoginFailed`]. Without TLS, the credentials travel as plain text.
+    ///
+    /// ```no_run
+    /// # mod raftkv { pub use {raftkv_api as api, raftkv_client as client}; }
+    /// use raftkv::client::{Client, ClientSettings, Credentials};
+    ///
+    /// let token = std::fs::read_to_string("shop.token").unwrap();
+    /// let client = Client::new(vec!["localhost:5001".to_string()], ClientSettings::default());
+    /// let mut client = client.with_credentials(Credentials::token(token.trim()));
+    /// client.put("cart", "empty").unwrap();
+    /// ```
     pub fn with_credentials(mut self, credentials: Credentials) -> Client {
         self.set_credentials(credentials);
         self

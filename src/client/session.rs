@@ -73,8 +73,8 @@ struct PendingWrite {
 }
 
 impl Client {
-    /// Makes the client write without a session. Its first write then saves one round trip, but every lost answer ends
-    /// in [`Error::OutcomeUnknown`]. The client still repeats keep-alives.
+    /// Makes the client write without a session. Its first write then saves one round trip and one durable write, but every
+    /// lost answer ends in [`Error::OutcomeUnknown`]. The client still repeats keep-alives.
     pub fn without_session(mut self) -> Client {
         self.session = SessionState::Disabled;
         self

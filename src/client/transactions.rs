@@ -10,6 +10,26 @@ use super::{Client, Error};
 
 impl Client {
     /// Runs a transaction. An unmet condition is not an error: the result reports it.
+    ///
+    /// ```no_run
+    /// # mod raftkv { pub use {raftkv_api as api, raftkv_client as client}; }
+    /// use raftkv::api::{Action, Condition, Transaction};
+    /// use raftkv::client::{Client, Error};
+    ///
+    /// /// Appends to a value, and loses no change of another client.
+    /// fn append(client: &mut Client, key: &str, more: &[u8]) -> Result<(), Error> {
+    ///     loop {
+    ///         let (unchanged, value) = match client.get(key)? {
+    ///             Some(found) => (Condition::revision(key, found.mod_revision), [&found.value, more].concat()),
+    ///             None => (Condition::absent(key), more.to_vec()),
+    ///         };
+    ///         let change = Transaction::new().when(unchanged).then(Action::put(key, value)).then(Action::add("changes", 1));
+    ///         if client.transact(change)?.is_committed() {
+    ///             return Ok(());
+    ///         }
+    ///     }
+    /// }
+    /// ```
     pub fn transact(&mut self, transaction: Transaction) -> Result<TransactionResult, Error> {
         let request = transaction.into();
         match self.call(&request)? {
@@ -31,6 +51,9 @@ impl Client {
     /// Deletes all keys of a range at one revision, and returns their number. The range may have any size once all
     /// members run version 0.3.2 or later. Before that, a range with more than
     /// [`TRANSACTION_KEYS_MAX`](raftkv_base::limits::TRANSACTION_KEYS_MAX) keys is refused, and no key is deleted.
+    ///
+    /// Each range delete takes a log entry of its own, whereas small writes can share an entry. So many tiny range
+    /// deletes are slower than plain deletes.
     pub fn delete_range(&mut self, range: KeyRange) -> Result<u64, Error> {
         let request = Action::DeleteRange(range).into_request(Vec::new());
         let outcome = self.call(&request)?;

@@ -90,6 +90,25 @@ struct Progress {
 
 impl Client {
     /// An empty set of watches, with a connection of its own. It connects when it gets its first watch.
+    ///
+    /// The node sends each change only once, even if several watches of the set cover its key.
+    ///
+    /// ```no_run
+    /// # mod raftkv { pub use {raftkv_api as api, raftkv_client as client}; }
+    /// use raftkv::api::Watch;
+    /// use raftkv::client::{Client, ClientSettings, WatchEvent};
+    ///
+    /// let client = Client::new(vec!["localhost:5001".to_string()], ClientSettings::default());
+    /// let mut set = client.watch_set();
+    /// set.add_all((0..1000).map(|tenant| Watch::prefix(format!("tenants/{tenant}/")))).unwrap();
+    /// loop {
+    ///     match set.next_event().unwrap() {
+    ///         WatchEvent::Changed { watch, changes } => println!("{watch:?}: {} changes", changes.len()),
+    ///         WatchEvent::Ended { watch, error } => println!("{watch:?} has ended: {error}"),
+    ///         _ => {}
+    ///     }
+    /// }
+    /// ```
     pub fn watch_set(&self) -> WatchSet {
         WatchSet {
             client: self.sibling(self.settings().clone()),
@@ -108,6 +127,9 @@ impl Client {
 impl WatchSet {
     /// Starts a watch. If `watch` has no start revision, the set delivers every write that begins after this method
     /// returns.
+    ///
+    /// A watch that starts at a past revision must first catch up. After 64 such calls, the next call can get `busy`
+    /// until you read the set's events. To avoid that, add these watches together with [`WatchSet::add_all`].
     pub fn add(&mut self, watch: Watch) -> Result<WatchId, Error> {
         Ok(self.add_all([watch])?[0])
     }

@@ -48,6 +48,24 @@ pub struct Watcher {
 impl Client {
     /// Starts a watch. If `watch` has no start revision, the watcher delivers every write that begins after this
     /// method returns.
+    ///
+    /// The watcher returns all changes of a revision at once, so the delete of a large range needs memory for all
+    /// deleted keys. By default, the watcher notices a frozen node after 6 s.
+    ///
+    /// ```no_run
+    /// # mod raftkv { pub use {raftkv_api as api, raftkv_client as client}; }
+    /// use raftkv::api::Watch;
+    /// use raftkv::client::{Client, ClientSettings};
+    ///
+    /// let client = Client::new(vec!["localhost:5001".to_string()], ClientSettings::default());
+    /// let mut watcher = client.watch(Watch::prefix("services/").with_previous()).unwrap();
+    /// loop {
+    ///     // All changes of one revision.
+    ///     for change in watcher.next_changes().unwrap() {
+    ///         println!("{:?}: {:?} after {:?}", change.key, change.current, change.previous);
+    ///     }
+    /// }
+    /// ```
     pub fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
         let client = self.sibling(self.settings().clone());
         let mut watcher = Watcher {

@@ -73,5 +73,8 @@ groups! {
 }
 
 /// The name and the source of each example program. The pages link to them as `examples/NAME`.
-pub const EXAMPLES: &[(&str, &str)] =
-    &[("tickets.py", include_str!("examples/tickets.py")), ("tickets.go", include_str!("examples/tickets.go"))];
+pub const EXAMPLES: &[(&str, &str)] = &[
+    ("drill.sh", include_str!("examples/drill.sh")),
+    ("tickets.py", include_str!("examples/tickets.py")),
+    ("tickets.go", include_str!("examples/tickets.go")),
+];

@@ -14,15 +14,15 @@ macro_rules! moved {
 
 moved! {
     audit: security "the-audit-log", formats "audit-events-of-one-node", formats "audit-events-of-all-nodes";
-    channels: redis "pubsub-channels";
+    channels: redis "pubsub-channels", limits "limits-of-channels";
     cluster: start "run-a-cluster", members "split-brain", on_call "the-wrong-cluster";
     configuration: commands "configuration";
-    data: formats "the-data-directory", on_call "full-disk";
+    data: formats "the-data-directory", on_call "full-disk", backups "never-start-a-node-on-an-old-copy";
     durability: how_it_works "what-is-durable-when";
     embedding: clients "embed-a-cluster";
     expiry: keys "expiry", coordination "leases";
     export: keys "export-and-import";
-    go: clients "a-program-in-go";
+    go: clients "a-program-in-go", clients "run-the-examples-with-tls-and-a-login";
     history: keys "ranges-and-the-history";
     installing: start "install";
     leader: members "leader-changes-and-failover";
@@ -30,23 +30,23 @@ moved! {
     live_page: monitoring "the-live-page";
     locks: coordination "locks-and-elections";
     overload: monitoring "overload";
-    problems: messages "problems-and-notices";
     programs: clients "the-rust-client", formats "frames";
-    python: clients "a-program-in-python";
+    python: clients "a-program-in-python", clients "run-the-examples-with-tls-and-a-login";
     recovery: on_call "disaster-recovery";
     retries: clients "safe-retries";
     runbooks: etcd "etcds-runbooks";
-    scripts: redis "lua-scripts";
+    scripts: redis "lua-scripts", limits "limits-of-scripts";
     service: production "packages-and-systemd";
     sizing: production "size-the-machines", limits "figures-for-sizing";
-    slow: monitoring "slow-requests";
+    slow: monitoring "slow-requests", messages "causes-of-slow-requests";
     takeover: swap "the-takeover";
-    tls: security "tls-and-certificates";
+    tls: security "tls-and-certificates", etcd_flags "tls-with-the-flags-of-etcd";
     transactions: keys "conditions-transactions-and-counters";
-    troubleshooting: messages "troubleshooting", on_call "no-leader-or-no-quorum-a-node-is-down", on_call "data-corruption";
+    troubleshooting: messages "troubleshooting", on_call "no-leader-or-no-quorum-a-node-is-down", on_call "data-corruption",
+        on_call "two-processes-with-one-id";
     tuning: monitoring "tuning";
     undo: backups "undo-and-undelete";
-    users: security "users-permissions-and-quotas";
+    users: security "users-permissions-and-quotas", security "the-threat-model";
     watches: coordination "watches";
 }
 

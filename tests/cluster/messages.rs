@@ -56,7 +56,7 @@ fn roles_are_logged_with_term_and_why_and_peers_when_they_come_and_go() {
     cluster.await_log(leader, &up, ups + 1);
 }
 
-/// The commands in the README listen on 127.0.0.1, and name the peers localhost.
+/// The commands of the page `start` listen on 127.0.0.1, and name the peers localhost.
 #[test]
 fn a_cluster_whose_addresses_are_written_in_two_ways_is_one_cluster_of_three() {
     let mut cluster = Processes::start_as("localhost", 3, &[]);

@@ -17,13 +17,13 @@ fn a_terminal_gets_styles_and_the_pager_but_a_pipe_gets_markdown() {
     require!("script");
     expect("PAGER=cat MANUAL", "\x1b[1mRecipes");
     expect("NO_COLOR=1 PAGER='sed s/^/paged:/' MANUAL", "paged:## Recipes");
-    expect("PAGER=false MANUAL | cat", "```sh");
+    expect("PAGER=true MANUAL | cat", "```sh");
 }
 
 #[test]
 fn the_text_appears_without_a_pager() {
     require!("script");
-    for line in ["PAGER= MANUAL", "PAGER=/nowhere MANUAL", "PATH=/nowhere MANUAL", "PAGER=true MANUAL </dev/null"] {
+    for line in ["PAGER= MANUAL", "PAGER=false MANUAL", "PATH=/nowhere MANUAL", "PAGER=true MANUAL </dev/null"] {
         expect(line, "raftkv lease register");
     }
 }

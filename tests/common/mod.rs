@@ -77,7 +77,7 @@ impl Processes {
         Processes::start_as("127.0.0.1", nodes, extra)
     }
 
-    /// [`Processes::start_with`], but the options name the peers by `peer_host`. The README, for example, uses
+    /// [`Processes::start_with`], but the options name the peers by `peer_host`. The manual, for example, uses
     /// localhost.
     pub fn start_as(peer_host: &'static str, nodes: usize, extra: &[&str]) -> Processes {
         let mut cluster = Processes::prepare(nodes);

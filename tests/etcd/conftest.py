@@ -1,4 +1,17 @@
-"""The options and fixtures of all tests."""
+"""The options and fixtures of all tests. The files test_NAME.py have these subjects:
+
+random, requests   seeded random requests and watches; bad input, expiry, a lost leader, Lock and Election
+etcdctl, grpcurl   the output of etcdctl; reflection
+users              users and permissions
+alerts             Prometheus' alerts for no leader, frequent elections, a slow fsync and a full quota
+kubernetes         kube-apiserver, with TLS and without, while the leader dies and all nodes restart
+cut_off            kube-apiserver, kube-scheduler and streams, while a member has lost its peers
+moving             kube-apiserver moves from etcd by a snapshot, and back
+kubeadm            kubeadm's manifests and certificates, the swap of the program, and the calls of Cluster API
+programs           CoreDNS, Traefik, Vault and the Python library etcd3
+large              the largest deletes, ranges and requests; thousands of waiters and watches
+manual             the manual's example programs
+"""
 
 import os
 from collections.abc import Iterator

@@ -121,6 +121,7 @@ def test_the_program_works_with_tls_and_a_login(example: Example, stores: Stores
 
     site.run([store.raftkv, "certs", "add-user", "certs", "root"])
     as_root("raftkv user add root --role root --no-password; raftkv auth enable")
-    as_root(example.section.block("sh", "user add"))
-    example.check_output(store, setup=example.section.block("sh", "export"))
+    section = Section("Run the examples with TLS and a login")
+    as_root(section.block("sh", "user add"))
+    example.check_output(store, setup=section.block("sh", "export"))
     assert as_root("raftkv get shop/tickets/stock") == "9\n"

@@ -56,7 +56,7 @@ fn read(path: impl AsRef<Path>) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.as_ref().display()))
 }
 
-fn files_below(path: PathBuf) -> BTreeSet<PathBuf> {
+pub fn files_below(path: PathBuf) -> BTreeSet<PathBuf> {
     if !path.is_dir() {
         return BTreeSet::from([path]);
     }

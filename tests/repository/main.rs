@@ -9,6 +9,7 @@ mod generated_code;
 mod layers;
 mod licenses;
 mod limits;
+mod links;
 mod manual;
 mod mutants;
 mod problems;

@@ -1,4 +1,7 @@
 //! The first phase after the faults. They end only for a majority of the nodes, which must serve every client and converge.
+//!
+//! That majority must also complete each pending rejoin. A cluster that has lost a majority of its directories must commit nothing until
+//! they return.
 
 use raftkv_base::{NodeId, Role};
 use raftkv_health::Problem;

@@ -84,7 +84,7 @@ kinds! {
     // The stored data.
     EntryLost: "entry_lost", Critical, [], OnChange,
         "Every copy of a log entry is damaged.",
-        "Start the nodes that are down. Otherwise see raftkv manual troubleshooting.";
+        "Start the nodes that are down. Otherwise see raftkv manual on-call#data-corruption.";
     AllLogsIncomplete: "all_logs_incomplete", Critical, [], OnChange,
         "Every voter has lost the end of its log.",
         "Bring back a node with a sound disk. Otherwise see raftkv manual recovery.";
@@ -151,7 +151,7 @@ kinds! {
     // The members.
     WrongCluster: "wrong_cluster", Critical, [Unready, NoVote], OnChange,
         "The node has formed a cluster of its own by mistake, and serves nobody.",
-        "Stop it, and see raftkv manual cluster.";
+        "Stop it, and see raftkv manual on-call#the-wrong-cluster.";
     Uncounted: "uncounted", Warning, [BlocksStop, Unready, NoVote], OnChange,
         "The cluster has removed the node, or knows another data directory for it.",
         "Start it with its previous directory, or let it rejoin.";

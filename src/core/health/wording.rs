@@ -241,7 +241,7 @@ fn awaited_data(source: DataSource) -> String {
 pub fn without_snapshot(disk: &str) -> String {
     format!(
         "no snapshot on {disk} is sound: the node serves no client before another one has sent it the data; start all \
-         nodes, and if none has a sound snapshot, fill a new cluster from a backup (raftkv manual troubleshooting)"
+         nodes, and if none has a sound snapshot, fill a new cluster from a backup (raftkv manual on-call#data-corruption)"
     )
 }
 

@@ -48,6 +48,8 @@ func run(endpoints []string) error {
 	return showRegistration(ctx, client)
 }
 
+// connect returns a client that spreads its calls over all endpoints, and logs each failed call to standard error.
+// A wrong login fails at once.
 func connect(endpoints []string) (*clientv3.Client, error) {
 	config := clientv3.Config{
 		Endpoints:   endpoints,
@@ -109,7 +111,8 @@ func readStock(ctx context.Context, client *clientv3.Client) (int, int64, error)
 	return left, found.Kvs[0].ModRevision, err
 }
 
-// sell takes one ticket from the stock, unless the key receipt exists.
+// sell takes one ticket from the stock, unless the key receipt exists. So a retry sells no second ticket.
+// The receipts are permanent. Delete a receipt once nobody can repeat its order.
 func sell(ctx context.Context, client *clientv3.Client, receipt string) error {
 	for {
 		left, revision, err := readStock(ctx, client)
@@ -221,6 +224,8 @@ func showRegistration(ctx context.Context, client *clientv3.Client) error {
 	// The watch starts right after the revision of the read, so it misses no change.
 	changes := client.Watch(ctx, sellersPrefix, clientv3.WithPrefix(), clientv3.WithRev(sellers.Header.Revision+1))
 	for response := range changes {
+		// A resumed watch misses no change. But after rpctypes.ErrCompacted, its next revision has left the history.
+		// A service would then read the keys again, and start a new watch.
 		if err := response.Err(); err != nil {
 			return err
 		}
@@ -229,7 +234,7 @@ func showRegistration(ctx context.Context, client *clientv3.Client) error {
 			if event.Type == clientv3.EventTypeDelete {
 				return nil
 			}
-			// Acts like a crash, so that the lease expires.
+			// Acts like a crash, so that the lease expires. client.Revoke would delete the key at once.
 			stopKeepAlives()
 		}
 	}

@@ -13,6 +13,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 STOCK = "tickets/stock"
+# A receipt must outlast all retries of its order. Otherwise a late retry would sell a second ticket.
 RECEIPT_TTL_S = 24 * 3600
 RETRY_FOR_S = 30
 TRANSIENT_CODES = ("no_leader:", "busy:", "timeout:", "rate_limited:", "outcome_unknown:")

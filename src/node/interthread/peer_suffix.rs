@@ -8,6 +8,8 @@
 //! | in the log, or from another node | does not dial it |
 //! | in a handshake, as the sender's own | refuses the link |
 //! | in an answer for a client | names [another address](PeerSuffix::address_of) |
+//!
+//! The suffix does not restrict `--http-advertise`.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 

@@ -124,7 +124,8 @@ impl SplitTls {
         } else if self.tls_of_clients(local).is_some() {
             "this port requires TLS from clients, as the client URL does; name the folder of a client's files with --certs DIR".into()
         } else {
-            "this port serves only peers, because no client URL listens on its IP address; see raftkv manual tls".into()
+            "this port serves only peers, because no client URL listens on its IP address; see raftkv manual etcd-flags"
+                .into()
         }
     }
 

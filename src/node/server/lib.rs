@@ -9,6 +9,9 @@
 //!
 //! A node that joins a cluster also has the thread `join`, until the cluster has taken it in. A cluster of one node has a thread
 //! `peer check` for each address in `--peer` and `--join`.
+//!
+//! A new option of a node begins in `src/program/cli/node/args`, and passes through `settings`. It reaches the consensus, wal and
+//! background threads through `src/node/workers/assembly.rs`.
 
 #[doc(hidden)]
 pub mod limits;

@@ -16,7 +16,7 @@ pub const HTTP_JSON_MARKS_MAX: usize = 16 * TRANSACTION_KEYS_MAX;
 /// Memory of all connections together. Reached: the connection with the largest buffers closes.
 pub const HTTP_BUFFERED_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// A write reserves memory for its largest possible answer, but only up to this total. Reached: the write waits, and
-/// gets `busy` after the request timeout.
+/// gets `busy` after twice the request timeout.
 pub const HTTP_ANSWER_ROOM_BYTES: usize = HTTP_BUFFERED_BYTES_MAX / 4 * 3;
 /// Time for a whole request. Reached: the connection closes. A stuck stream of HTTP/2 is reset after the same time.
 pub const HTTP_DEADLINE: Duration = Duration::from_secs(30);

@@ -511,10 +511,8 @@ fn the_service_keeps_the_newest_backups_and_survives_a_restart_of_the_cluster() 
 /// Runs the commands as the manual shows them, in the directory of a user whose variables name another cluster. Only the
 /// ports differ.
 fn run_drill(ports: &[u16], user: &Path, servers: &[String]) -> Output {
-    let page = include_str!("../../../src/manual/backups.md");
-    let (_, section) = page.split_once("## Restore drill").expect("the page has a drill");
-    let (_, commands) = section.split_once("```sh\n").expect("the drill has commands");
-    let (commands, _) = commands.split_once("```").expect("the commands end");
+    let printed = Command::new(RAFTKV).args(["manual", "examples/drill.sh"]).output().expect("raftkv runs");
+    let commands = String::from_utf8_lossy(&printed.stdout);
     assert!(["backup", "rm -r", "restore", "member add"].iter().all(|step| commands.contains(step)));
     let with_port = |commands: String, (shown, port): (u16, &u16)| {
         let shown = format!("127.0.0.1:{shown}");

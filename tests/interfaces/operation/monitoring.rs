@@ -13,6 +13,40 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
     words.map(|name| name.trim_end_matches("_bucket").trim_end_matches("_sum").trim_end_matches("_count")).collect()
 }
 
+/// Generates the table at the end of the page `metrics`. Only its labels are written by hand, because a metric can lack samples.
+fn assert_manual_describes(scrape: &str) {
+    const PAGE: &str = "src/manual/metrics.md";
+    const HEAD: &str = "| metric | labels | type | meaning |\n|---|---|---|---|\n";
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    let (introduction, old_rows) = page.split_once(HEAD).unwrap();
+    let mut generated = [introduction, HEAD].concat();
+    for family in scrape.split("# HELP ").filter(|text| text.starts_with("raftkv_") || text.starts_with("process_")) {
+        let mut lines = family.lines();
+        let (name, meaning) = lines.next().unwrap().split_once(' ').unwrap();
+        let kind = lines.next().unwrap().rsplit(' ').next().unwrap();
+        let old_row = old_rows.lines().find(|row| row.starts_with(&format!("| `{name}` |")));
+        let labels = old_row.and_then(|row| row.split('|').nth(2)).unwrap_or_default().trim();
+        let pairs = lines.flat_map(|sample| sample.split(['{', ','])).filter_map(|pair| pair.split_once("=\""));
+        for (label, _) in pairs.filter(|(label, _)| *label != "le") {
+            assert!(labels.contains(&format!("`{label}`")), "add a row for {name} with the label {label} to {PAGE}");
+        }
+        // rustdoc would print the two hyphens of an option as a dash.
+        generated += &format!("| `{name}` | {labels} | {kind} | {} |\n", with_options_as_code(meaning));
+    }
+    if std::env::var_os("RAFTKV_REGENERATE").is_some() {
+        return std::fs::write(PAGE, generated).unwrap();
+    }
+    assert!(page == generated, "{PAGE} is out of date; run this test with RAFTKV_REGENERATE=1");
+}
+
+fn with_options_as_code(sentence: &str) -> String {
+    let mark = |word: &str| {
+        let bare = word.trim_end_matches(['.', ',']);
+        if bare.starts_with("--") { word.replace(bare, &format!("`{bare}`")) } else { word.to_string() }
+    };
+    Vec::from_iter(sentence.split(' ').map(mark)).join(" ")
+}
+
 #[test]
 fn the_metrics_count_requests_and_are_those_of_the_manual_the_alerts_and_the_dashboard() {
     require!("curl");
@@ -27,7 +61,7 @@ fn the_metrics_count_requests_and_are_those_of_the_manual_the_alerts_and_the_das
     {
         assert!(text.lines().any(|line| line.ends_with(sample)), "{sample}: {text}");
     }
-    assert_eq!(metrics_in(&text), metrics_in(include_str!("../../../src/manual/metrics.md")));
+    assert_manual_describes(&text);
     for file in
         [include_str!("../../../tools/monitoring/alerts.yml"), include_str!("../../../tools/monitoring/dashboard.json")]
     {

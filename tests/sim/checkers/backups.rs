@@ -1,4 +1,6 @@
 //! An image has exactly the keys of one committed revision, and a page of the log has only committed entries, without a gap.
+//!
+//! An image also has all writes that were acknowledged before it.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
 //! The model's leases and expiring keys. Its only clock is the highest stamp in the committed log.
 //!
 //! The model refuses every use of a lease after its deadline. So an ended lease that comes back causes a wrong answer.
+//! A marked lease is the exception: it outlives its deadline until an entry removes the mark.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

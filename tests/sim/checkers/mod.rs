@@ -2,6 +2,18 @@
 //!
 //! Each checker is told what has happened, and returns a violation if that breaks its property. The first violation
 //! ends the run.
+//!
+//! | subject | files |
+//! |---|---|
+//! | consensus | `leaders`, `matching`, `completeness`, `commit`, `members`, `state`; `lease` for the leader lease |
+//! | storage | `durable`, `recovery`, `ends`, `backups`, `levels` |
+//! | answers | `linear`, `replies`, `order`, `transactions`, `sessions`, `scripts`, `past`, `watches` |
+//! | leases and TTLs | `early`, `late`, `keep_alives`, `holders`, `locks`; `steadiness` defines an undisturbed leader |
+//! | users | `rights`, `audit` |
+//! | resources | `memory`, `refusals`, `shares`, `reconnections` |
+//! | the naive models | `model`, `bulk`, `lifetimes`, `users` |
+//!
+//! `healing` and `client::monitor` check the reports of health. `drills::long_entries` checks the clients beside a long entry.
 
 pub mod audit;
 pub mod backups;

@@ -1,4 +1,5 @@
 //! A watch delivers exactly the model's changes, in order. Only a committed trim or lost history ends a watch.
+//! A watch without a start revision begins between its request and its answer.
 //!
 //! The checker keeps its own position, so it notices the mistakes of the watcher's cursor too.
 

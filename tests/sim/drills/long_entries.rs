@@ -1,7 +1,7 @@
 //! The drill about the other clients beside a long entry.
 //!
 //! In other runs, a turn of consensus takes no time, so nothing happens between the slices of an entry. Here each slice takes time,
-//! and the delete of the filler's keys outlasts the TTL of a lease. No node or link fails.
+//! and the delete of the filler's keys outlasts the TTL of a lease. No node or link fails, and the delete must start no election.
 //!
 //! Chance chooses the kind of each round. The course of a round, and the bug that it finds:
 //!

@@ -3,6 +3,7 @@
 //! The cluster is *whole* if each client has written, each member has caught up, each voter votes, and the feature level is the highest
 //! that the versions and the holds allow. It must be whole, and pass `status --check`, within [`HEALING_MAX`]. If a fault does not end by
 //! itself, a node must report it. The operator then takes the next step of that problem, and the time begins again.
+//! A state that needs `raftkv recover` ends the run.
 //!
 //! | file | content |
 //! |---|---|

@@ -1033,7 +1033,7 @@ pub struct Health {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Problem {
-    /// A stable word. `raftkv manual problems` lists the codes.
+    /// A stable word. `raftkv manual messages#problems` lists the codes.
     #[prost(string, tag = "1")]
     pub code: ::prost::alloc::string::String,
     /// 0 notice, 1 warning, 2 critical. Any other number counts as critical.

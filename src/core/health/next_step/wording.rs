@@ -70,7 +70,7 @@ impl fmt::Display for NextStep {
             ),
             NextStep::SeparateClusters => f.write_str(
                 "the nodes have the data of different clusters, so keep all data directories, and find the right cluster with \
-                 raftkv manual cluster",
+                 raftkv manual on-call#the-wrong-cluster",
             ),
             NextStep::AwaitFormation => f.write_str(
                 "all nodes are empty, so wait until a new cluster has formed; if none does, their logs say why. If the cluster had \

@@ -27,6 +27,8 @@
 //! any past version, nor on [`History::oldest`]. The digest keeps the trimmed versions, and snapshots keep the index.
 //! A node also drops versions that its memory can't hold (`eviction`), also within a large delete (`deletes`). It keeps their index in
 //! a packed form (`lost_index`, `index_page`). `refill` gets such versions back from another node.
+//!
+//! `compression` keeps large past versions compressed. `write_order` keeps the order of a routine's writes, for the events of etcd's Txn.
 
 pub(super) mod block;
 mod blocks;

@@ -1,6 +1,11 @@
 //! Tells the loops of clients whether this node may call a credential unknown. Only consensus writes it. Pure.
 //!
 //! Clients give up for good after "wrong password" or "log in". So a node that may lack a user answers `no_leader` instead.
+//!
+//! | file | content |
+//! |---|---|
+//! | `login_gate` | keeps clients out until authentication is on, if the node's options demand logins |
+//! | `unverified_peers` | the rule for authentication while peers show no certificate |
 
 pub mod login_gate;
 pub mod unverified_peers;

@@ -28,7 +28,7 @@ impl UnverifiedPeers {
         }
         format!(
             "use peer URLs with https:// and --peer-trusted-ca-file, or accept the risk with {TRUST_VARIABLE}=on on all members; \
-             see raftkv manual tls"
+             see raftkv manual etcd-flags#peers"
         )
     }
 

@@ -17,6 +17,7 @@ use crate::writes::budget::DataBudget;
 const STOP_WAIT_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The members that wait until they can be stopped, with the time of each last request. They learn here of each other.
+/// With authentication, only the requests of `root` count.
 #[derive(Debug, Default)]
 pub struct StopWaiters(BTreeMap<NodeId, Moment>);
 

@@ -4,6 +4,8 @@
 //! sender's [`Fitness`]. The leader compares the voters, and starts an ordinary leadership transfer. So no safety depends on
 //! this module. An older version sends no reports, and is never chosen.
 //!
+//! With `RUST_LOG=info,raftkv_replica::placement=trace`, a node logs its scheduling delay and its round trip.
+//!
 //! | file | content |
 //! |---|---|
 //! | this one | the rounds, and the facts from the Raft state |

@@ -7,6 +7,13 @@
 //! If a follower's turn holds only appends and completed fsyncs, it passes the entries to the wal, and *defers*
 //! applying. A later turn applies the entries of many appends together, while the store is in the processor's cache.
 //! Every other kind of turn begins by applying the deferred entries, so no read, election or snapshot sees the delay.
+//!
+//! | file | content |
+//! |---|---|
+//! | `events`, `handling`, `passing_on` | the events of a turn; their way to the replica; the effects' way to the other threads |
+//! | `timer` | when a turn includes a tick, and how long the thread may sleep |
+//! | `compression` | the pace at which the thread compresses the history |
+//! | `incidents`, `tracer` | the evidence about slow requests; the steps of traced requests |
 
 mod compression;
 mod events;

@@ -175,7 +175,8 @@ pub fn finish(
             if restoring.access_mode() == AccessMode::On {
                 complain(
                     "authentication is on in the new cluster, with the users and passwords of the old one; start its nodes \
-                     with --certs unless they listen on loopback. For a lost password, see raftkv manual users",
+                     with --certs unless they listen on loopback. For a lost password, see \
+                     raftkv manual security#a-lost-root-password",
                 );
             }
             if is_restored_after(restored.revision, raftkv_clock::unix_ms(SystemTime::now())) {

@@ -1,4 +1,5 @@
 //! `raftkv lease list`: prints the leases page by page, so that their number does not matter for the memory.
+//! The list may therefore lack a lease that begins or ends while the command runs.
 
 use std::ops::ControlFlow;
 use std::time::Duration;

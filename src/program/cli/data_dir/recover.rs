@@ -195,7 +195,7 @@ fn check_others_are_gone(survivor: &RecoveredState, old: &Identity) -> Result<()
     let logs = alive.iter().map(|(id, fact)| format!("node {id} still runs, and {fact}"));
     Err(format!(
         "nothing has changed: {}; the log here ends with entry {}. Stop the nodes of the old cluster, and recover the directory \
-         with the longest log",
+         whose last entry has the highest term, and among those the longest log; raftkv inspect DIR shows both",
         logs.collect::<Vec<_>>().join("; "),
         survivor.about.last.index
     ))

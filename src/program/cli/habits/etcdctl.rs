@@ -54,7 +54,7 @@ pub const HABITS: &[Habit] = &[
         "snapshot save FILE",
         Noted(
             "backup {FILE} --format etcd",
-            "without --format etcd, the file has raftkv's own format; see raftkv manual backups",
+            "without --format etcd, the file has raftkv's own format; see raftkv manual swap#snapshots-for-etcd",
         ),
     ),
     ("snapshot restore FILE", Translate(restore)),

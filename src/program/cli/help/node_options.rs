@@ -36,12 +36,15 @@ pub(super) fn with_short_help(command: Command) -> Command {
         None => option,
         Some(MAIN_GROUP) => {
             let whole = option.get_help().map(ToString::to_string).unwrap_or_default();
-            let first_sentence = whole.split(". ").next().unwrap_or_default();
-            // A default of several sentences would lose its end.
-            let short = if first_sentence.ends_with(']') { None } else { first_sentence.split(" [").next() };
-            option.help(short.unwrap_or(first_sentence).to_string()).long_help(whole)
+            option.help(first_sentence(&whole).to_string()).long_help(whole)
         }
         Some(_) => option.hide_short_help(true),
     };
     command.mut_args(shorten).mut_subcommands(with_short_help)
+}
+
+fn first_sentence(help: &str) -> &str {
+    let Some((sentence, _)) = help.split_once(". ") else { return help };
+    // The cut may have left a `[default: ...` unclosed.
+    sentence.split_once(" [").map_or(sentence, |(before, _)| before)
 }

@@ -88,6 +88,7 @@ impl DeletedRange {
     }
 
     /// `None`: the cluster does not tell. No request is refused, so none appears in the audit log.
+    /// A user without the role `root` or `monitor` learns only whether the old values are gone already.
     fn ask_about_old_values(&self, client: &mut Client) -> Result<Option<OldValues>, Error> {
         if !own::may_monitor(client)? {
             let key = if self.first.is_empty() { &[0] } else { &self.first[..] };

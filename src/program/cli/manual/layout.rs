@@ -228,11 +228,12 @@ mod tests {
     fn no_page_loses_a_word() {
         for page in PAGES {
             let output = shown(page.text, 80);
-            // A table in the form of a list omits the name of its first column.
-            let lines = Vec::from_iter(page.text.lines());
+            let mut rest = output.as_str();
+            // A table in the form of a list has no head.
+            let lines = Vec::from_iter(page.text.lines().chain([""]));
             let kept = lines.windows(2).filter(|pair| !pair[1].contains("|---")).map(|pair| pair[0]);
             for word in kept.flat_map(|line| line.split(' ')).filter(|word| word.chars().all(char::is_alphabetic)) {
-                assert!(output.contains(word), "{}: {word}", page.name);
+                rest = rest.split_once(word).unwrap_or_else(|| panic!("{}: {word}", page.name)).1;
             }
         }
     }

@@ -3,6 +3,7 @@
 use raftkv_manual::{PAGES, moved_to};
 
 use super::section::Section;
+use crate::output::complain;
 
 /// The pages that each release has added, from 0.2.0 on. An abbreviation keeps the meaning that it had first.
 const RELEASED_NAMES: [&str; 4] = [
@@ -20,17 +21,19 @@ pub fn resolve(wanted: &str) -> Result<Vec<Section>, String> {
     if file.is_empty() {
         return Ok(with_anchor(anchor));
     }
-    let Some(name) = complete(file.strip_suffix(".md").unwrap_or(file))? else { return Ok(Vec::new()) };
+    // The module of a page has underscores.
+    let start = file.trim_end_matches(".md").replace('_', "-");
+    let Some(name) = complete(&start)? else { return Ok(Vec::new()) };
     let named = sections_named(name);
     if anchor.is_empty() {
         return Ok(named);
     }
-    let is_in_named_page = |section: &Section| named.iter().any(|other| other.page.name == section.page.name);
-    let (near, elsewhere): (Vec<_>, Vec<_>) = with_anchor(anchor).into_iter().partition(is_in_named_page);
-    // A link of an older version may name a section that has moved to another page.
-    let found = if near.is_empty() { elsewhere } else { near };
+    let mut found = with_anchor(anchor);
+    found.retain(|section| named.iter().any(|outer| outer.contains(section)));
     if found.is_empty() {
-        return Err(format!("the page {name} has no section {anchor:?}; raftkv manual {name} prints all its sections"));
+        // The link may come from another version, for example in an alert.
+        complain(&format!("warning: the page {name} has no section {anchor:?}, so all its sections follow"));
+        return Ok(named);
     }
     Ok(found)
 }
@@ -111,9 +114,13 @@ mod tests {
         for link in ["coordination#leases", "coordination.md#leases", "expiry.md#leases"] {
             assert_eq!(links(link), ["coordination#leases"]);
         }
-        for link in ["#fencing-tokens", "keys#fencing-tokens"] {
-            assert_eq!(links(link), ["coordination#fencing-tokens"]);
-        }
-        assert!(resolve("keys#xyz").unwrap_err().contains("has no section"));
+        assert_eq!(links("#fencing-tokens"), ["coordination#fencing-tokens"]);
+        assert_eq!(links("on_call"), ["on-call"]);
+    }
+
+    #[test]
+    fn a_link_to_a_missing_section_opens_its_page() {
+        assert_eq!(links("keys#fencing-tokens"), ["keys"]);
+        assert_eq!(links("watches#leases"), ["coordination#watches"]);
     }
 }

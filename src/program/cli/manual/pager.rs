@@ -10,16 +10,13 @@ use signal_hook::consts::SIGINT;
 use crate::Exit;
 use crate::output::emit;
 
-/// The statuses with which a shell reports that it can't run a program.
-const NOT_STARTED: [i32; 2] = [126, 127];
-
 pub fn show(text: &str) -> Exit {
     // Without a keyboard, nobody could end the pager.
     let is_interactive = io::stdin().is_terminal() && env::var_os("TERM").is_some_and(|name| name != "dumb");
     if is_interactive && page(text).is_ok() { Exit::Done } else { emit(text.as_bytes()) }
 }
 
-/// Fails if no pager has run, as in an image without `less`.
+/// Fails if the pager fails or is missing, as in an image without `less`.
 fn page(text: &str) -> io::Result<()> {
     let mut command = Command::new("less");
     if let Some(line) = env::var_os("PAGER") {
@@ -36,8 +33,5 @@ fn page(text: &str) -> io::Result<()> {
     let mut pager = command.stdin(Stdio::piped()).spawn()?;
     // The reader may quit before the end of the text.
     let _ = pager.stdin.take().expect("it is piped").write_all(text.as_bytes());
-    match pager.wait()?.code() {
-        Some(code) if NOT_STARTED.contains(&code) => Err(io::ErrorKind::NotFound.into()),
-        _ => Ok(()),
-    }
+    if pager.wait()?.success() { Ok(()) } else { Err(io::Error::other("the pager has failed")) }
 }

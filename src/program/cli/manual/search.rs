@@ -37,7 +37,7 @@ pub fn search(wanted: &str) -> Vec<Excerpt> {
 /// The subsections can be long, so a search only names them.
 fn with_list_of_subsections(section: &Section) -> Excerpt {
     let mut inner = Section::all_of(section.page);
-    inner.retain(|other| section.whole_text[section.own_text.len()..].contains(other.whole_text));
+    inner.retain(|other| section.contains(other) && other.heading != section.heading);
     if inner.is_empty() {
         return Excerpt::quoting(section, section.own_text);
     }

@@ -46,6 +46,11 @@ impl Section {
         if self.is_whole_page() { self.page.name.to_string() } else { format!("{}#{}", self.page.name, self.anchor()) }
     }
 
+    /// A section also contains itself.
+    pub fn contains(&self, other: &Section) -> bool {
+        self.page.name == other.page.name && self.whole_text.contains(other.whole_text)
+    }
+
     pub fn is_whole_page(&self) -> bool {
         self.whole_text.len() == self.page.text.len()
     }

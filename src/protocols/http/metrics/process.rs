@@ -18,7 +18,15 @@ pub fn text() -> String {
     out.one("virtual_memory_bytes", "Mapped address space.", process::virtual_bytes());
     out.one("virtual_memory_max_bytes", "The limit on the address space.", process::virtual_bytes_max());
     let (received, sent) = process::network_bytes().unzip();
-    out.one("network_receive_bytes_total", "Bytes that the network namespace has received.", received);
-    out.one("network_transmit_bytes_total", "Bytes that the network namespace has sent.", sent);
+    out.one(
+        "network_receive_bytes_total",
+        "The bytes that the whole network namespace has received, and not only this process.",
+        received,
+    );
+    out.one(
+        "network_transmit_bytes_total",
+        "The bytes that the whole network namespace has sent, and not only this process.",
+        sent,
+    );
     out.into_text()
 }

@@ -10,10 +10,15 @@ use crate::rules::ListenerRules;
 pub fn write(out: &mut Exposition, summary: Option<&QuotaSummary>, rules: &ListenerRules) {
     out.one(
         "quotas_nearly_full",
-        "Quotas of prefixes that have reached 90 % of a bound.",
+        "The number of quotas that have reached 90 % of a bound.",
         summary.map(|summary| summary.nearly_full),
     );
-    out.head("quota_used_ratio", "gauge", "The used part of each bound of the fullest quotas.");
+    out.head(
+        "quota_used_ratio",
+        "gauge",
+        "The used part of a quota's bound on keys or bytes; 1 means full. Only the 20 fullest quotas have series. A \
+         prefix with spaces or special bytes is quoted, as in raftkv quota list.",
+    );
     // A prefix needs the role monitor, as in `raftkv quota list`. Open metrics check no login.
     let Some(summary) = summary.filter(|_| !rules.has_open_metrics) else { return };
     for QuotaInfo { prefix, quota, used } in &summary.fullest {

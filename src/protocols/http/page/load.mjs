@@ -1,4 +1,10 @@
 // Polls the samples of all members, and charts the load of the whole cluster or of the chosen node.
+//
+// A request counts at the node to which its client is connected. Its latency lasts from its arrival there until its answer.
+// The buckets are coarser than those of `raftkv status`, so a latency can appear up to 12.5 % too high. A follower with several
+// network threads measures only the latency of writes.
+// The line of revisions always covers the whole cluster. The line of errors omits `not_leader`, which only redirects a client.
+// The requests of live pages count only in their own line, although admission, rate limits and the metrics include them.
 
 /** @import { Cluster, Load, LoadSample } from "./types.mjs" */
 /** @import { Slot } from "./sums.mjs" */

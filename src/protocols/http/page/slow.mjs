@@ -1,4 +1,7 @@
 // Shows the largest clients and the slow requests, of the whole cluster or of the chosen node.
+//
+// The live pages get no row among the clients. A node tells clients apart only by user and IP address. So the tables also hide
+// a program with the browser's user and address, if it causes less load than the page. `raftkv slow` hides no client.
 
 /** @import { Cluster, Share, SlowList, SlowRequest } from "./types.mjs" */
 import { bytesOf } from "./bytes.mjs";

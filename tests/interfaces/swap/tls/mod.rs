@@ -211,6 +211,7 @@ fn the_peer_port_serves_no_client_at_an_address_without_a_client_url() {
 #[test]
 fn a_cluster_with_one_authority_has_no_problems_and_only_client_cert_auth_makes_users() {
     require!("openssl");
+    require!("etcdctl");
     let authority = Authority::new();
     let (peer, server, root) = (authority.server("peer"), authority.server("server"), authority.client("root"));
     let mut members = cluster(["a", "b", "c"].map(|name| member(name, Some(&peer), Some(&server))));

@@ -14,6 +14,9 @@
 //! | `demand` | the class and the cost of a request |
 //! | `window` | counts the admitted cost |
 //! | `delay_control` | sizes a window by measured delays |
+//!
+//! The requests of one connection take effect in order. Only the streams of an HTTP/2 connection can overtake each
+//! other. A gRPC call that is canceled or times out in the queue has no effect.
 
 mod delay_control;
 pub(crate) mod demand;

@@ -20,6 +20,8 @@
 //! stop with the next failure. Users learn about a refused put at once, and can delete keys.
 //!
 //! Only the leader decides, when it accepts a write. All members apply the same entries, whatever their memory.
+//! A new leader must apply the writes that it finds in its log. So just after a failover, the data can exceed the budget by up to
+//! 40 MB. With tiny keys and values, the overhead of each key raises this excess to 320 MB.
 //!
 //! `history` gives the history the space that the data leave. With a `quota`, the history stays, and counts like the data.
 

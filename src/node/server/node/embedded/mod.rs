@@ -91,6 +91,14 @@ pub enum EmbeddedError {
 
 /// A running cluster: see the example on the [first page](crate#test-your-program). Dropping it ends all nodes at once,
 /// as a kill would.
+///
+/// No further node can join an embedded cluster. Your program has full access, even if you have set up users. The
+/// cluster has no leader priorities, and its leader never hands over for being slow. By default, it has no data
+/// limit. Unlike an ordinary node, it does not check at its start whether its stored data and history fit into
+/// memory.
+///
+/// Embedded nodes run no Lua scripts. If latency matters, turn off transparent huge pages with
+/// `prctl(PR_SET_THP_DISABLE)`, as the program `raftkv` does. They can stall a thread for milliseconds.
 pub struct EmbeddedCluster {
     settings: EmbeddedSettings,
     more: MoreSettings,

@@ -1,4 +1,4 @@
-//! The differences from etcd that concern one member's flags and data. The manual's page `swap` lists all differences.
+//! The differences from etcd that concern one member's flags and data. The manual's pages on etcd list all differences.
 
 use raftkv_base::{counted, time_text};
 use raftkv_interthread::users::unverified_peers::{TRUST_VARIABLE, UnverifiedPeers};

@@ -15,7 +15,7 @@ COPY_SETTINGS = Block("swap", "Move to raftkv's own service", "ETCD_WAL_DIR")
 MOVE = Block("swap", "Move to raftkv's own service", "systemctl mask")
 PURGE = Block("swap", "Move to raftkv's own service", "apt purge")
 ROLLBACK = Block("swap", "Rollback: go back to etcd", "snapshot restore")
-ROLLBACK_LOG = Block("swap", "Rollback: go back to etcd", "wal_dir=")
+ROLLBACK_LOG = Block("swap", "Replace the log in a separate folder")
 UNDO_MOVE = Block("swap", "Rollback after a move")
 
 ETCD_PATH = "/usr/bin/etcd"
