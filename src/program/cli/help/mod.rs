@@ -15,7 +15,7 @@
 mod groups;
 pub(crate) mod man_pages;
 pub(crate) mod node_options;
-mod notes;
+pub(crate) mod notes;
 pub(crate) mod reference;
 pub(crate) mod terminal;
 #[cfg(test)]

@@ -106,12 +106,17 @@ pub fn script(examples: &[Example], width: usize) -> Vec<String> {
     lines
 }
 
+/// The characters of `text` without its ANSI styles.
+pub fn display_width(text: &str) -> usize {
+    anstream::adapter::strip_str(text).map(|part| part.chars().count()).sum()
+}
+
 /// The words of `text` in lines of at most `width` characters. A longer word gets a line of its own.
 pub fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         match lines.last_mut() {
-            Some(line) if line.chars().count() + 1 + word.chars().count() <= width => line.extend([" ", word]),
+            Some(line) if display_width(line) + 1 + display_width(word) <= width => line.extend([" ", word]),
             _ => lines.push(word.to_string()),
         }
     }

@@ -5,10 +5,9 @@
 use std::mem::take;
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
-use textwrap::WordSplitter;
-use textwrap::core::display_width;
 
 use super::section::Excerpt;
+use crate::help::notes::{self, display_width};
 
 const BOLD: &str = "\x1b[1m";
 const CYAN: &str = "\x1b[36m";
@@ -161,13 +160,9 @@ fn bold(text: &str) -> String {
 
 /// The later lines are indented as far as the `prefix` reaches. No option or link is split.
 fn wrapped(prefix: &str, text: &str, width: usize) -> String {
-    // textwrap would drop the prefix of an empty text.
-    if text.is_empty() {
-        return format!("{}\n", prefix.trim_end());
-    }
     let indent = " ".repeat(display_width(prefix));
-    let options = textwrap::Options::new(width).break_words(false).word_splitter(WordSplitter::NoHyphenation);
-    textwrap::fill(text, options.initial_indent(prefix).subsequent_indent(&indent)).trim_end().to_string() + "\n"
+    let lines = notes::wrapped(text, width.saturating_sub(indent.len())).join(&format!("\n{indent}"));
+    format!("{prefix}{lines}").trim_end().to_string() + "\n"
 }
 
 fn table(rows: &[Vec<String>], width: usize) -> String {
