@@ -11,7 +11,8 @@ use raftkv::base::limits::PERSIST_STALL;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::common::secluded::{self, shell};
-use crate::common::{self, Processes, RAFTKV, WAIT_MAX, eventually, repeat_until};
+use crate::common::site::Site;
+use crate::common::{self, Processes, RAFTKV, WAIT_MAX, eventually, repeat_until, require};
 use crate::load::{Figures, Load, Progress, report_rounds, under_load};
 
 /// The exit status of a node that ends because its disk has failed.
@@ -196,13 +197,22 @@ fn a_node_whose_write_or_fdatasync_fails_ends_and_has_all_acknowledged_writes_af
 
 // ---- stalled ---------------------------------------------------------------------------------------------------
 
-/// No fsync of `node` returns until the returned strace ends.
-fn stall_disk_of(cluster: &Processes, node: usize) -> Child {
+/// The strace that holds up each fsync of a node. A drop ends the stall.
+struct DiskStall(Child);
+
+impl Drop for DiskStall {
+    fn drop(&mut self) {
+        kill_process(Pid::from_child(&self.0), Signal::TERM).expect("strace runs");
+        self.0.wait().expect("strace ends");
+    }
+}
+
+fn stall_disk_of(cluster: &Processes, node: usize) -> DiskStall {
     let pid = cluster.pid(node).as_raw_nonzero().to_string();
-    let delay = "inject=fsync,fdatasync:delay_enter=60000000";
+    let delay = "inject=fsync,fdatasync:delay_enter=300000000";
     let mut tracer = trace(&["-e", "trace=fsync,fdatasync", "-e", delay, "-p", &pid]);
     assert!(common::attached(&mut tracer), "strace can't attach to node {node}");
-    tracer
+    DiskStall(tracer)
 }
 
 #[test]
@@ -224,11 +234,73 @@ fn each_node_answers_keep_alives_beside_a_blocked_write_while_all_disks_stall() 
     let put = Request::Write(Operation::Put { key: "blocked".into(), value: "v".into() });
     assert!(cluster.client_of(&[leader], 2 * PERSIST_STALL).call(&put).is_err());
     let renewals = [1, 2, 3].map(|node| cluster.client_of(&[node], 5 * PERSIST_STALL).keep_lease(id));
-    for mut tracer in tracers {
-        kill_process(Pid::from_child(&tracer), Signal::TERM).expect("strace runs");
-        tracer.wait().expect("strace ends");
-    }
+    drop(tracers);
     assert_eq!(renewals, [Ok(ttl), Ok(ttl), Ok(ttl)]);
+}
+
+/// Stalls the disks of `stalled` while node 1 leads, and sends one put. The `unhealthy` nodes must report that until the stall ends.
+fn check_stall(nodes: usize, stalled: &[usize], unhealthy: &[usize], meanwhile: impl FnOnce(&Site)) {
+    require!("curl");
+    require!("etcdctl");
+    let _alone = crate::alone();
+    if !may_trace() {
+        return;
+    }
+    let mut site =
+        Site::prepare(nodes).start(&["--election-timeout-min-ms", "1500", "--election-timeout-max-ms", "2000"]);
+    site.cluster.make_leader(1);
+    site.cluster.await_log(1, "feature level 20", 1);
+    let is_well = || site.shell("raftkv status --check --server $NODE").0 == 0;
+    let passes = |node, path| site.shell(&format!("curl -f '{}{path}'", site.http(node))).0 == 0;
+    eventually("the cluster is well", is_well);
+
+    let stalls = Vec::from_iter(stalled.iter().map(|node| stall_disk_of(&site.cluster, *node)));
+    site.shell("raftkv put k v --server $NODE");
+    for &node in stalled {
+        site.cluster.await_log(node, "its disk is stalled", 1);
+        site.expect(&format!("curl {}/metrics", site.http(node)), 0, r#"code="disk_stalled""#);
+    }
+    site.expect("raftkv status --check --server $NODE", 1, "its disk is stalled");
+    for node in 1..=nodes {
+        let is_healthy = !unhealthy.contains(&node);
+        for path in ["/readyz", "/health?serializable=false"] {
+            eventually(&format!("{path} at node {node} follows the stall"), || passes(node, path) == is_healthy);
+        }
+        let (status, text) = site.shell(&format!("etcdctl --endpoints {} endpoint health", site.http(node)));
+        assert_eq!(status == 0, is_healthy, "{text}");
+        for path in ["/ready", "/livez", "/health", "/health?exclude=NOSPACE&serializable=true"] {
+            assert!(passes(node, path), "{path} at node {node}");
+        }
+    }
+    meanwhile(&site);
+
+    drop(stalls);
+    eventually("the stall ends", || is_well() && (1..=nodes).all(|node| passes(node, "/readyz")));
+}
+
+#[test]
+fn a_single_node_is_unhealthy_while_its_disk_stalls() {
+    check_stall(1, &[1], &[1], |_| {});
+}
+
+#[test]
+fn all_nodes_are_unhealthy_while_the_disks_of_a_majority_stall() {
+    for stalled in [&[1, 2, 3][..], &[1, 2], &[2, 3]] {
+        check_stall(3, stalled, &[1, 2, 3], |site| {
+            site.expect("raftkv status --safe-to-stop 3 --server $NODE", 1, "is stalled");
+        });
+    }
+}
+
+#[test]
+fn only_the_node_whose_disk_stalls_is_unhealthy_and_safe_to_stop() {
+    for node in [1, 3] {
+        check_stall(3, &[node], &[node], |site| {
+            let ask = |id| site.shell(&format!("raftkv status --safe-to-stop {id} --server $NODE"));
+            eventually("the leader lists the stall", || ask(2).1.contains("has acknowledged no log entry"));
+            assert_eq!([ask(2).0, ask(node).0], [1, 0]);
+        });
+    }
 }
 
 // ---- rotten ----------------------------------------------------------------------------------------------------

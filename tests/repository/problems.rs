@@ -34,6 +34,7 @@ fn effect(consequence: &Consequence) -> &'static str {
         Consequence::BlocksStop => "`--safe-to-stop` does not count on the member",
         Consequence::Unready | Consequence::Incomplete => "`/ready` and `/readyz` fail",
         Consequence::NoVote => "etcd's health checks fail",
+        Consequence::NoProgress => "`/readyz` and etcd's health checks fail",
         Consequence::NoSpaceAlarm => "the alarm `NOSPACE`; `/ready?write` fails",
         Consequence::CorruptAlarm => "the alarm `CORRUPT`; `/readyz` fails",
         Consequence::PassesScrub => "`scrub` passes",

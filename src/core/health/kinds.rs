@@ -7,7 +7,7 @@
 use raftkv_api::health::Severity::{self, Critical, Notice, Warning};
 
 use self::Consequence::{
-    AwaitedByCheck, BlocksStop, CorruptAlarm, Incomplete, NoSpaceAlarm, NoVote, PassesScrub, Unready,
+    AwaitedByCheck, BlocksStop, CorruptAlarm, Incomplete, NoProgress, NoSpaceAlarm, NoVote, PassesScrub, Unready,
 };
 use self::Logging::{AtSource, Never, OnChange, Once, Rarely};
 
@@ -22,6 +22,9 @@ pub enum Consequence {
     Incomplete,
     /// etcd's health checks fail, so that a runbook stops no other member.
     NoVote,
+    /// `/readyz` and etcd's health checks fail with the code `stalled`. `/ready` ignores this consequence. Otherwise a stall of all
+    /// nodes would empty their load balancer, although they still serve reads and keep-alives.
+    NoProgress,
     /// etcd's alarm NOSPACE is raised, and `/ready?write` fails. A refused put must raise the alarm at once. So this consequence is the
     /// cause of its problem, and only the manual reads it.
     NoSpaceAlarm,
@@ -118,6 +121,17 @@ kinds! {
     HistoryLost: "history_lost", Warning, [], AtSource,
         "The node lacks a part of the history. Its current data are complete.",
         "Wait until it has fetched that part, or give it more memory.";
+
+    // Progress.
+    DiskStalled: "disk_stalled", Warning, [BlocksStop, NoProgress], OnChange,
+        "The node's disk has completed no write of the log for several seconds.",
+        "Check the disk; see raftkv manual on-call#stalled-writes.";
+    LogStalled: "log_stalled", Warning, [BlocksStop, NoProgress], OnChange,
+        "The node has committed or applied none of its pending log entries for several seconds.",
+        "Check the disks of all nodes, and the network; see raftkv manual on-call#stalled-writes.";
+    MemberStalled: "member_stalled", Warning, [BlocksStop], Once,
+        "A voter answers the leader, but has acknowledged none of its pending log entries for several seconds.",
+        "Check its disk and the network, and stop no other member.";
 
     // Space and memory.
     NoSpace: "no_space", Warning, [NoSpaceAlarm], Never,

@@ -25,5 +25,5 @@ pub mod stop_safety;
 pub mod wording;
 
 pub use kinds::{Consequence, KindRow, Logging, ProblemKind};
-pub use problem::{DataLimit, DataSource, DirectoryAdvice, HistoryLoss, LogDamage, Problem, QuotaUse};
+pub use problem::{DataLimit, DataSource, DirectoryAdvice, HistoryLoss, LogDamage, Problem, QuotaUse, StalledStage};
 pub use reports::{reports_of, status_sentences};

@@ -40,6 +40,10 @@ pub enum Problem {
         loss: HistoryLoss,
     },
 
+    // ---- progress
+    Stalled(StalledStage),
+    MemberStalled(NodeId),
+
     // ---- space and memory
     /// With etcd's `quota`, the alarm lasts until an operator disarms it.
     NoSpace {
@@ -200,6 +204,18 @@ pub enum LogDamage {
     NothingMissing,
 }
 
+/// The stage at which a node's pending log entries make no progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StalledStage {
+    Persist,
+    Commit,
+    Apply,
+}
+
+impl StalledStage {
+    pub const ALL: [StalledStage; 3] = [StalledStage::Persist, StalledStage::Commit, StalledStage::Apply];
+}
+
 /// Where a node without its data will get them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataSource {
@@ -268,6 +284,9 @@ impl Problem {
             Problem::SnapshotFailed(_) => Kind::SnapshotFailed,
             Problem::AwaitsData(_) => Kind::AwaitsData,
             Problem::HistoryLost { .. } => Kind::HistoryLost,
+            Problem::Stalled(StalledStage::Persist) => Kind::DiskStalled,
+            Problem::Stalled(StalledStage::Commit | StalledStage::Apply) => Kind::LogStalled,
+            Problem::MemberStalled(_) => Kind::MemberStalled,
             Problem::NoSpace { .. } => Kind::NoSpace,
             Problem::OwnDiskShort { space: Space::Low, .. } | Problem::MemberDiskShort { space: Space::Low, .. } => {
                 Kind::DiskNearlyFull
@@ -322,6 +341,7 @@ impl Problem {
     pub fn member(&self) -> Option<NodeId> {
         match *self {
             Problem::OldDirectory(member)
+            | Problem::MemberStalled(member)
             | Problem::MemberStateDiffers { member, .. }
             | Problem::MemberDiskShort { member, .. }
             | Problem::MemoryNearlyFull { member, own_limit_bytes: None, .. }

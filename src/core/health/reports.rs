@@ -4,7 +4,7 @@ use raftkv_api::health::{ProblemReport, Severity};
 use raftkv_api::sentences::{RefusalCause, refusal_cause};
 use raftkv_api::{Status, StoredData};
 
-use crate::{KindRow, Problem, ProblemKind};
+use crate::{KindRow, Problem, ProblemKind, StalledStage, wording};
 
 impl ProblemKind {
     pub fn report(self, message: String) -> ProblemReport {
@@ -31,6 +31,9 @@ pub fn reports_of(status: &Status, stored: Option<&StoredData>) -> Vec<ProblemRe
         return health.problems.clone();
     }
     let classify = |sentence: &String| {
+        if let Some(stage) = StalledStage::ALL.into_iter().find(|stage| wording::stall(*stage) == sentence) {
+            return Problem::Stalled(stage).report();
+        }
         let kind = match refusal_cause(sentence) {
             Some(RefusalCause::UserRate) => ProblemKind::RateLimited,
             Some(RefusalCause::Load) => ProblemKind::Overloaded,

@@ -1,9 +1,9 @@
 //! Whether the cluster goes on without a node, for `raftkv status --safe-to-stop`.
 
-use raftkv_api::{MemberList, MemberRole, MemberStatus};
+use raftkv_api::{MemberList, MemberRole, MemberStatus, Status};
 use raftkv_base::{LogIndex, NodeId, counted};
 
-use crate::ProblemKind;
+use crate::{Consequence, ProblemKind, reports_of};
 
 /// The answer, and its reason.
 #[derive(Debug, PartialEq, Eq)]
@@ -58,6 +58,18 @@ pub fn assess(list: &MemberList, id: NodeId, goal: LogIndex) -> StopSafety {
         StopSafety::NeverSafe(format!("{why}; all voters that run wait to stop, so the wait can't save the quorum"))
     } else {
         StopSafety::Unsafe(why)
+    }
+}
+
+/// Adds a stall from a member's own `status` to the leader's list. A leader can't see that a follower applies nothing, and a leader
+/// of an older version lists no stall at all.
+pub fn add_stall(list: &mut MemberList, status: &Status) {
+    let is_stall = |code: &str| ProblemKind::of_code(code).is_some_and(|kind| kind.has(Consequence::NoProgress));
+    if let Some(stall) = reports_of(status, None).into_iter().find(|report| is_stall(&report.code))
+        && let Some(member) = list.members.iter_mut().find(|member| member.id == status.id)
+    {
+        member.problem = stall.message;
+        member.problem_code = stall.code;
     }
 }
 

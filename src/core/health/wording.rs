@@ -10,10 +10,11 @@ use raftkv_base::{
     EntryId, NodeId, NodeOption, OptionNames, Revision, Space, SpaceShortage, Worded, counted, mebibytes, words,
 };
 
-use crate::{DataLimit, DataSource, DirectoryAdvice, HistoryLoss, LogDamage, Problem, QuotaUse};
+use crate::{DataLimit, DataSource, DirectoryAdvice, HistoryLoss, LogDamage, Problem, QuotaUse, StalledStage};
 
 /// With etcd's quota, a delete alone frees nothing, because the history keeps the value.
 pub const COMPACTION_ADVICE: &str = "delete unneeded keys and compact the history (etcdctl compact)";
+const MEMBER_STALL: &str = "has acknowledged no log entry for several seconds: check its disk and the network";
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -65,6 +66,9 @@ impl Worded for Problem {
             Problem::SnapshotFailed(why) => format!("it can't write a snapshot, so its log grows: {why}"),
             Problem::AwaitsData(source) => awaited_data(*source),
             Problem::HistoryLost { before, loss } => history_loss(*before, *loss),
+
+            Problem::Stalled(stage) => stall(*stage).into(),
+            Problem::MemberStalled(member) => format!("node {member} {MEMBER_STALL}"),
 
             Problem::NoSpace { quota: None } => "the alarm NOSPACE is raised, because puts get no_space".into(),
             Problem::NoSpace { quota: Some(quota) } => format!(
@@ -190,6 +194,7 @@ impl Problem {
         match self {
             Problem::MemberDown { why, .. } => why.clone(),
             Problem::MemberSilent { silence, .. } => format!("silent for {:.1} s", silence.as_secs_f64()),
+            Problem::MemberStalled(_) => format!("it {MEMBER_STALL}"),
             Problem::OldDirectory(_) => "it runs on an old copy of its data directory".into(),
             Problem::MemberStateDiffers { .. } => "its state differs from the majority's".into(),
             Problem::OwnDiskShort { space, .. } | Problem::MemberDiskShort { space, .. } => {
@@ -202,6 +207,22 @@ impl Problem {
 
 fn list(ids: &[NodeId]) -> String {
     words::nodes(ids).unwrap_or_default()
+}
+
+/// Keep these sentences as they are. A node whose disk hangs may send no codes, and [`crate::reports_of`] then compares the sentence.
+pub(crate) fn stall(stage: StalledStage) -> &'static str {
+    match stage {
+        StalledStage::Persist => {
+            "its disk is stalled, and has completed no write of the log for several seconds: check the disk"
+        }
+        StalledStage::Commit => {
+            "its log is stalled, and no pending entry has been committed for several seconds: check the disks of all nodes, and \
+             the network"
+        }
+        StalledStage::Apply => {
+            "its log is stalled, and it has applied no committed entry for several seconds: check whether its disk can be read"
+        }
+    }
 }
 
 fn log_damage(damage: LogDamage) -> String {

@@ -111,7 +111,15 @@ impl Durability {
     /// Otherwise each leader of a cluster with such disks would resign under load.
     pub fn stall(&self, now: Moment, stall_min: Duration) -> Option<Duration> {
         let age = now.since(self.in_flight.front()?.queued_at);
-        (age >= stall_min && age >= self.write_time() * QUEUED_SYNCS_MAX).then_some(age)
+        (age >= self.stall_threshold(stall_min)).then_some(age)
+    }
+
+    pub fn stall_threshold(&self, stall_min: Duration) -> Duration {
+        stall_min.max(self.write_time() * QUEUED_SYNCS_MAX)
+    }
+
+    pub fn oldest_in_flight(&self) -> Option<PersistSeq> {
+        self.in_flight.front().map(|batch| batch.seq)
     }
 }
 

@@ -1,10 +1,22 @@
 //! Queues entries, terms and votes for the wal, and holds back the messages that promise them.
 
+use std::time::Duration;
+
 use raftkv_base::{Entry, HardState, LogIndex, Moment, PersistSeq};
 
 use super::{Body, Install, Message, Outputs, Persist, Raft, RoleState};
 
 impl Raft {
+    /// The oldest persist that the wal has not completed.
+    pub fn awaited_persist(&self) -> Option<PersistSeq> {
+        self.durability.oldest_in_flight()
+    }
+
+    /// How long an entry may wait in a working cluster with this node's disk. A follower may learn of a commit only from a heartbeat.
+    pub fn stall_threshold(&self) -> Duration {
+        self.durability.stall_threshold(self.config.persist_stall).max(self.config.heartbeat.saturating_mul(3))
+    }
+
     pub(super) fn on_persisted(&mut self, now: Moment, seq: PersistSeq, out: &mut Outputs) {
         let was_vote_durable = self.is_hard_state_durable();
         self.durability.on_persisted(seq, now);

@@ -109,6 +109,15 @@ impl Raft {
         leading.peers.iter().map(describe).collect()
     }
 
+    /// The followers that owe this leader an acknowledgement, with their match indexes. A follower owes none while it needs a snapshot,
+    /// or while its disk is full.
+    pub fn awaited_followers(&self) -> impl Iterator<Item = (NodeId, LogIndex)> {
+        self.followers()
+            .filter(|(_, progress)| progress.matched < self.log.last_index())
+            .filter(|(_, progress)| !matches!(progress.mode, Mode::Snapshot) && progress.space < Space::Exhausted)
+            .map(|(id, progress)| (*id, progress.matched))
+    }
+
     /// The time since `peer` last answered this leader, if it is longer than any election timeout.
     pub fn silence_of(&self, peer: NodeId, now: Moment) -> Option<Duration> {
         let RoleState::Leader(leading) = &self.state else { return None };

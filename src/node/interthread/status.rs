@@ -150,11 +150,13 @@ pub enum NodeCondition {
     Voting,
     /// The node gets its data from another node, or waits for that.
     AwaitsData,
+    /// The node's pending log entries have made no progress for several seconds.
+    Stalled,
 }
 
 /// One flag for each [`NodeCondition`].
 #[derive(Debug, Default)]
-pub struct NodeConditions([AtomicBool; 11]);
+pub struct NodeConditions([AtomicBool; 12]);
 
 impl NodeConditions {
     #[inline]

@@ -130,6 +130,8 @@ pub trait CallHost {
     fn is_removed(&self) -> bool;
     /// Whether the node is empty, rejoins or joins, and so lacks a vote that it is meant to have.
     fn awaits_vote(&self) -> bool;
+    /// Whether the node's pending log entries have made no progress for several seconds.
+    fn is_stalled(&self) -> bool;
 
     // ---- limits and metrics ------------------------------------------------------------------------------------
 

@@ -173,6 +173,10 @@ impl CallHost for EtcdNode<'_, '_> {
         self.context.shared().status.conditions.awaits_vote()
     }
 
+    fn is_stalled(&self) -> bool {
+        self.context.shared().status.conditions.has(NodeCondition::Stalled)
+    }
+
     fn is_diverged(&self) -> bool {
         self.context.shared().status.conditions.has(NodeCondition::Diverged)
     }

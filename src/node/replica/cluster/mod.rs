@@ -23,6 +23,7 @@ use bytes::Bytes;
 use raftkv_api::protobuf::version_of_envelope;
 use raftkv_api::{Answer, Envelope, Leader, Reply};
 use raftkv_base::{EntryKind, LogIndex, Moment, NodeId, OptionNames, Role, SpaceShortage, Term};
+use raftkv_health::Problem;
 use raftkv_raft::ReadId;
 use raftkv_raft::{Input, Outputs, ProposeRefused, Proposed, Raft, Recovered};
 
@@ -61,6 +62,8 @@ pub struct ClusterState {
     wrong_cluster: Option<Box<WrongCluster>>,
     /// Why this node's disk can't take the next log entries.
     shortage: Option<SpaceShortage>,
+    /// The stalls of this node and of its followers, as of the last tick.
+    stalls: Vec<Problem>,
     stopping: Stopping,
     last_read_id: ReadId,
     last_access_change: LogIndex,
@@ -93,6 +96,7 @@ impl ClusterState {
             leaderless_pauses: Duration::ZERO,
             wrong_cluster: None,
             shortage: None,
+            stalls: Vec::new(),
             stopping: Stopping::No,
             last_read_id: ReadId(0),
             last_access_change: LogIndex::ZERO,
@@ -185,6 +189,14 @@ impl ClusterState {
 
     pub fn on_shortage(&mut self, shortage: Option<SpaceShortage>) {
         self.shortage = shortage;
+    }
+
+    pub fn stalls(&self) -> &[Problem] {
+        &self.stalls
+    }
+
+    pub fn set_stalls(&mut self, stalls: Vec<Problem>) {
+        self.stalls = stalls;
     }
 
     pub fn propose(&mut self, now: Moment, data: Bytes, out: &mut Outputs) -> Result<Proposed, ProposeRefused> {

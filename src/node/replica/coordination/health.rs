@@ -59,6 +59,7 @@ impl Replica {
         let conditions = &self.state.shared().status.conditions;
         conditions.publish(NodeCondition::Diverged, has(Consequence::CorruptAlarm));
         conditions.publish(NodeCondition::AwaitsData, has(Consequence::Incomplete));
+        conditions.publish(NodeCondition::Stalled, has(Consequence::NoProgress));
         conditions.publish(NodeCondition::Voting, !has(Consequence::NoVote));
         conditions.publish(NodeCondition::Counted, !has(Consequence::Unready));
         self.known_problems = KnownProblems { problems, is_outdated: false };

@@ -79,6 +79,7 @@ impl Replica {
         self.state.shared().read_samples.tick(now);
         self.health.observer().tick(&self.cluster, self.state.shared(), now);
         self.health.track_refusals(&self.state, now);
+        self.health.track_stalls(&mut self.cluster, &self.state, now);
         self.publish_problems(now);
     }
 

@@ -3,6 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `problems` | the problems that the Raft state shows |
+//! | `stalls` | whether the pending log entries make progress |
 //! | `refusal_report` | the refusals at this node's limits |
 //! | `observer` | the events of the cluster, for the live page |
 //! | `draining` | when a node that can't serve closes the connections of its clients |
@@ -13,6 +14,7 @@ mod observer;
 pub(crate) mod problems;
 mod quorum_contact;
 mod refusal_report;
+mod stalls;
 
 use std::collections::BTreeMap;
 
@@ -27,6 +29,7 @@ use crate::effects::Effects;
 use crate::health::draining::update_drain_cause;
 use crate::health::observer::ClusterObserver;
 use crate::health::refusal_report::RefusalReport;
+use crate::health::stalls::StallDetector;
 use crate::state_machine::{StateMachine, StateSummary};
 
 /// Keeps the problems that other threads have reported.
@@ -44,6 +47,7 @@ pub struct NodeHealth {
     duplicate_ids: BTreeMap<NodeId, (Moment, String)>,
     refusal_report: RefusalReport,
     observer: ClusterObserver,
+    stall_detector: StallDetector,
     /// The time of the last [`ToNet::DrainClients`].
     drained_at: Moment,
 }
@@ -58,6 +62,7 @@ impl NodeHealth {
             duplicate_ids: BTreeMap::new(),
             refusal_report: RefusalReport::default(),
             observer: ClusterObserver::default(),
+            stall_detector: StallDetector::default(),
             drained_at: now,
         }
     }
@@ -85,6 +90,10 @@ impl NodeHealth {
 
     pub fn track_refusals(&mut self, state: &StateMachine, now: Moment) {
         self.refusal_report.tick(now, &state.shared().refusals, state.shared().option_names);
+    }
+
+    pub fn track_stalls(&mut self, cluster: &mut ClusterState, state: &StateMachine, now: Moment) {
+        cluster.set_stalls(self.stall_detector.tick(cluster, state, now));
     }
 
     pub fn maybe_drain_clients(

@@ -55,7 +55,7 @@ fn uncounted_problem(cluster: &ClusterState, names: OptionNames) -> Option<Probl
     })
 }
 
-/// Adds the problems that this node knows of each member. Of its own, only those of the disk belong here.
+/// Adds the problems that this node knows of each member. Of its own, only a full disk and a stall belong here.
 pub fn add_member_problems(cluster: &ClusterState, now: Moment, problems: &mut Vec<Problem>) {
     let raft = cluster.raft();
     problems.extend(raft.went_back().map(Problem::OldDirectory));
@@ -69,6 +69,7 @@ pub fn add_member_problems(cluster: &ClusterState, now: Moment, problems: &mut V
     for (&member, &after) in raft.differing().iter().filter(|(member, _)| **member != cluster.id()) {
         problems.push(Problem::MemberStateDiffers { member, after });
     }
+    problems.extend_from_slice(cluster.stalls());
     for (&member, link) in cluster.peers().iter() {
         if let Some(silence) = cluster.silence_of(member, now).filter(|silence| *silence >= SILENCE_REPORT_AFTER) {
             problems.push(Problem::MemberSilent { member, address: link.address().clone(), silence });

@@ -24,7 +24,7 @@ pub(super) fn leader_with_comparisons(count: usize) -> Rig {
     rig
 }
 
-fn commit_comparisons(rig: &mut Rig, count: usize) {
+pub(super) fn commit_comparisons(rig: &mut Rig, count: usize) {
     let all_exist = RoutineCondition::Each {
         range: KeyRange::prefix("k"),
         how: Comparison::Greater,

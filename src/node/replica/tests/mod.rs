@@ -24,6 +24,7 @@ mod scripts;
 mod snapshot_requests;
 mod snapshots;
 mod staggering;
+mod stalls;
 mod transactions;
 mod watches;
 

@@ -15,7 +15,7 @@
 //! | file | content |
 //! |---|---|
 //! | `get` | the fast path for one key without options |
-//! | `health` | the read of `etcdctl endpoint health`, at a member without its vote |
+//! | `health` | the read of `etcdctl endpoint health`, at a member that is stalled or lacks its vote |
 //! | `query`, `revision` | the options of a request; the state that a read shows |
 //! | `read` | reads a range in slices; transactions and locks use it too |
 //! | `ranking`, `count` | sorts by anything but the key; counts the keys of a range |
@@ -127,8 +127,8 @@ fn find_needed_revision<R: RequestedRead>(
 
 pub(crate) fn range(cx: &mut Context<'_>) -> StepResult {
     let request: RangeRequest = take_request(cx)?;
-    if health::must_await_vote(&request, cx) {
-        return health::read_after_vote(request);
+    if health::is_failing_check(&request, cx) {
+        return health::read_when_healthy(request);
     }
     read_range(request, cx)
 }

@@ -1,4 +1,4 @@
-//! The read of `etcdctl endpoint health` at a member that waits for its vote.
+//! The read of `etcdctl endpoint health` at a member that waits for its vote, or is stalled.
 
 use std::time::Duration;
 
@@ -22,6 +22,18 @@ fn the_health_check_passes_only_with_the_vote() {
         let mut caller = node.begin_with(GO, RANGE, &check());
         assert_eq!(caller.end, None);
         node.awaits_vote = !gets_vote;
+        node.pass(Duration::from_secs(1), &mut caller);
+        assert_eq!(caller.end.unwrap().map_err(|status| status.code), end);
+    }
+}
+
+#[test]
+fn the_health_check_fails_while_a_stall_lasts() {
+    for (lasts, end) in [(true, Err(Code::Unavailable)), (false, Ok(()))] {
+        let mut node = node_with_lease();
+        node.reports_stall = true;
+        let mut caller = node.begin_with(GO, RANGE, &check());
+        node.reports_stall = lasts;
         node.pass(Duration::from_secs(1), &mut caller);
         assert_eq!(caller.end.unwrap().map_err(|status| status.code), end);
     }

@@ -42,6 +42,7 @@ pub struct Follower {
     pub is_quorum_silent: bool,
     pub hears_no_majority: bool,
     pub awaits_vote: bool,
+    pub reports_stall: bool,
     /// The node loses its leader directly after the next write.
     pub loses_leader_after_write: bool,
     /// The number of writes that the node has got, whatever their result.
@@ -94,6 +95,7 @@ impl Follower {
             is_quorum_silent: false,
             hears_no_majority: false,
             awaits_vote: false,
+            reports_stall: false,
             loses_leader_after_write: false,
             asked_writes: 0,
             returning_calls: RefCell::default(),
@@ -322,6 +324,10 @@ impl CallHost for Follower {
 
     fn awaits_vote(&self) -> bool {
         self.awaits_vote
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.reports_stall
     }
 
     fn is_diverged(&self) -> bool {

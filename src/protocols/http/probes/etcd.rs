@@ -64,6 +64,8 @@ fn examine(read: Option<Request>, then: impl FnOnce(ProbeFindings, &Site) -> Han
             };
             let read_failure = match (read, &status) {
                 (None, _) => None,
+                // The read needs no disk here, so it would hide a stall. etcd's read fails then.
+                (Some(_), Ok(_)) if site.shared.status.conditions.has(NodeCondition::Stalled) => Some("stalled"),
                 (Some(read), Ok(status)) => check_reads(read, status, site).err().map(|error| error.code),
                 (Some(_), Err(error)) => Some(error.code),
             };

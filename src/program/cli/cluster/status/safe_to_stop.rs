@@ -3,9 +3,10 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use raftkv_api::{MemberList, MemberRole, Status};
 use raftkv_base::NodeId;
-use raftkv_client::{Client, Deadline, Error};
-use raftkv_health::stop_safety::{StopSafety, assess};
+use raftkv_client::{ClientSettings, Deadline, Error};
+use raftkv_health::stop_safety::{StopSafety, add_stall, assess};
 use serde_json::json;
 
 use super::{CATCH_UP, LOOK_AGAIN};
@@ -19,6 +20,8 @@ const CONNECT_AGAIN: Duration = Duration::from_secs(1);
 const NEVER_SAFE_MIN: Duration = Duration::from_secs(10);
 /// Each waiting member asks again within this time.
 const OTHERS_ASK_WITHIN: Duration = Duration::from_secs(3);
+/// The command may reach only the leader. For a member that does not answer within this time, the leader's list alone counts.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the command waits while the cluster needs the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +38,7 @@ pub fn run(server: &ServerArgs, id: NodeId, wait: Wait) -> Exit {
     let mut never_safe_since = None;
     let (is_safe, why) = loop {
         // Each round connects anew. An open connection would hide that the nodes' names are gone with their Service.
-        let safety = ask(&mut server.client(), id, wait);
+        let safety = ask(server, id, wait);
         let is_never_safe = matches!(safety, Ok(StopSafety::NeverSafe(_)));
         never_safe_since = is_never_safe.then(|| never_safe_since.unwrap_or_else(Instant::now));
         match safety {
@@ -81,14 +84,21 @@ pub fn run(server: &ServerArgs, id: NodeId, wait: Wait) -> Exit {
 }
 
 /// Asks the leader, and repeats the question for as long as `wait` and the client's timeout allow.
-fn ask(client: &mut Client, id: NodeId, wait: Wait) -> Result<StopSafety, Error> {
+fn ask(server: &ServerArgs, id: NodeId, wait: Wait) -> Result<StopSafety, Error> {
+    let mut client = server.client();
     let timeout = client.settings().timeout;
     let waits = wait == Wait::UntilTimeout;
     let until = Instant::now() + if waits { timeout } else { CATCH_UP.min(timeout / 2) };
     let mut goal = None;
     loop {
-        let list = if wait == Wait::WhileNeeded { client.members_before_stop(id)? } else { client.members()? };
-        let safety = assess(&list, id, *goal.get_or_insert(list.commit));
+        let mut list = if wait == Wait::WhileNeeded { client.members_before_stop(id)? } else { client.members()? };
+        let goal = *goal.get_or_insert(list.commit);
+        if matches!(assess(&list, id, goal), StopSafety::Safe(_)) {
+            for status in ask_other_voters(server, &list, id) {
+                add_stall(&mut list, &status);
+            }
+        }
+        let safety = assess(&list, id, goal);
         let asks_again = match safety {
             StopSafety::Safe(_) => false,
             StopSafety::NotYet(_) => true,
@@ -98,5 +108,44 @@ fn ask(client: &mut Client, id: NodeId, wait: Wait) -> Result<StopSafety, Error>
             return Ok(safety);
         }
         Deadline::until(until).pause(LOOK_AGAIN);
+    }
+}
+
+/// The statuses of the voters on which a stop of node `id` would rely.
+fn ask_other_voters(server: &ServerArgs, list: &MemberList, id: NodeId) -> Vec<Status> {
+    let settings = server.answers.settings();
+    let client = server.list.client(ClientSettings { timeout: STATUS_TIMEOUT.min(settings.timeout / 2), ..settings });
+    let voters = list.members.iter().filter(|member| member.role == MemberRole::Voter);
+    let others = voters.filter(|voter| voter.id != id && voter.problem.is_empty());
+    thread::scope(|scope| {
+        let threads = Vec::from_iter(others.map(|voter| scope.spawn(|| client.status(&voter.address))));
+        threads
+            .into_iter()
+            .filter_map(|thread| thread.join().expect("asking for a status does not panic").ok())
+            .collect()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_api::MemberStatus;
+    use raftkv_base::{LogIndex, Role};
+    use raftkv_health::{Problem, StalledStage};
+
+    use super::*;
+    use crate::cluster::status::tests::{id, node};
+
+    #[test]
+    fn a_stall_that_only_the_member_itself_reports_forbids_the_stop_of_another_voter() {
+        let stalls = StalledStage::ALL.map(|stage| (Problem::Stalled(stage), false));
+        for (problem, is_safe) in stalls.into_iter().chain([(Problem::MemberStalled(id(3)), true)]) {
+            let mut list = MemberList::default();
+            list.members =
+                (1..=3).map(|number| MemberStatus::new(id(number), "h:1".into(), MemberRole::Voter)).collect();
+            let mut status = node(2, Role::Follower, 4).status.unwrap();
+            status.problems.push(problem.to_string());
+            add_stall(&mut list, &status);
+            assert_eq!(matches!(assess(&list, id(3), LogIndex::ZERO), StopSafety::Safe(_)), is_safe, "{problem}");
+        }
     }
 }
