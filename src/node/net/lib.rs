@@ -29,6 +29,7 @@
 //! | `listening` | the listening sockets of a port, each with its TLS and its pool of connections |
 //! | `mailbox` | the inbox of a loop |
 //! | `split_tls` | the TLS rules of the node's own port, if peers and clients have separate rules |
+//! | `tls_report` | the expiry and the problems of all certificates, for the node's reports |
 //! | `traffic` | the count of the bytes on all sockets |
 //! | `local`, `roster` | the handles that other threads use; the list of members that other threads read |
 //! | `limits`, `settings` | the constants of this crate; the limits that a node or a test can change |
@@ -73,6 +74,7 @@ mod split_tls;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tls_report;
 pub mod traffic;
 mod warning_limit;
 
@@ -126,7 +128,7 @@ pub struct NetConfig {
     /// The listening sockets. The caller has bound them already, so the node fails to start if a port is in use.
     pub listeners: Vec<TcpListener>,
     pub tls: Option<NodeTls>,
-    /// Separate TLS rules for peers and for clients. They replace `tls` at the node's own port.
+    /// Separate TLS rules for peers and for clients. They replace `tls` at the node's own port. The HTTP port only reports them.
     pub split_tls: Option<SplitTls>,
     pub limits: NetLimits,
     /// How long the thread spins (busy-waits) for the next event before it sleeps.
@@ -141,6 +143,14 @@ pub struct NetConfig {
     pub clock: fn() -> Moment,
     /// The histograms for the stages of requests. It is `None` if this node does not measure.
     pub stages: Option<Arc<Stages>>,
+}
+
+impl NetConfig {
+    /// Each set of certificates of the node. With separate rules, `tls` is the set for clients.
+    #[doc(hidden)]
+    pub fn all_tls(&self) -> impl Iterator<Item = &NodeTls> {
+        self.split_tls.iter().flat_map(|split| &split.peers).chain(&self.tls)
+    }
 }
 
 // The names in the released versions.

@@ -16,6 +16,7 @@ use raftkv_redis::SharedRedis;
 
 use crate::event_loop::group::GroupMessage;
 use crate::tls::TlsPolicy;
+use crate::tls_report::TlsReport;
 use crate::{LoopMessage, Mailbox, NetConfig, NetLimits, SharedRoster};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +37,7 @@ pub struct PortHandles {
     pub redis: Arc<SharedRedis>,
     pub roster: SharedRoster,
     pub tls: TlsPolicy,
+    pub tls_report: TlsReport,
     pub counts: Arc<PortCounts>,
     pub clock: fn() -> Moment,
     pub stages: Option<Arc<Stages>>,
@@ -51,6 +53,7 @@ impl PortHandles {
             refusals: config.shared.refusals.clone(),
             acceptor: OnceLock::new(),
         };
+        let split_tls = config.split_tls.clone().filter(|_| kind != PortKind::Multiplexed);
         PortHandles {
             node: config.me.id,
             kind,
@@ -58,7 +61,8 @@ impl PortHandles {
             shared: Arc::clone(&config.shared),
             redis: Arc::clone(&config.redis),
             roster,
-            tls: TlsPolicy::new(config.tls.clone()).with_split(config.split_tls.clone()),
+            tls: TlsPolicy::new(config.tls.clone()).with_split(split_tls),
+            tls_report: TlsReport::new(config),
             counts: Arc::new(counts),
             clock: config.clock,
             stages: config.stages.clone(),

@@ -1,9 +1,7 @@
 //! The TLS policy of one port: which connections it accepts, and when it checks the certificates of open connections
 //! again.
 //!
-//! Consensus answers status requests, but knows nothing about TLS. So the policy adds any problems with the node's own
-//! certificate to these answers. All event loops of the port share one policy. `connections/transport.rs` runs the
-//! handshakes.
+//! All event loops of the port share one policy. `connections/transport.rs` runs the handshakes.
 //!
 //! A connection is *unauthenticated* if it needs a certificate and has not shown it yet. Anybody can open such
 //! connections, so each IP address may fill only a limited part of the port with them. This part is the address's
@@ -16,23 +14,18 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use raftkv_api::access::AccessMode;
-use raftkv_api::{Outcome, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{TLS_RELOAD_INTERVAL, WARNING_PAUSE};
-use raftkv_clock::unix_ms;
-use raftkv_health::{Problem, status_sentences};
-use raftkv_interthread::SharedState;
 use raftkv_interthread::events::ConnectionId;
 use raftkv_interthread::users::unverified_peers::UnverifiedPeers;
 use raftkv_tls::{Anonymous, Certificates, TlsMode, Trust};
 
+use crate::SplitTls;
 use crate::connections::socket::Socket;
 use crate::connections::transport::Transport;
 use crate::limits::{TLS_RECHECK_INTERVAL, TURN_HANDSHAKES_MAX, UNAUTHENTICATED_SHARES};
 use crate::port::PortKind;
 use crate::warning_limit::WarningLimit;
-use crate::{SharedRoster, SplitTls};
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop::gate";
@@ -167,6 +160,20 @@ impl TlsPolicy {
         }
     }
 
+    /// Checks the certificate of an open connection again. The error says why the caller must close the connection.
+    ///
+    /// A connection keeps the certificate of its handshake, which the other side has usually renewed long ago. So an expiry is no
+    /// fault here. Without a renewal, the next handshake fails, and logs the expiry.
+    pub fn recheck(&self, remote: SocketAddr, transport: &Transport) -> Result<(), String> {
+        transport.recheck().map_err(|error| {
+            if raftkv_tls::is_expiry(&error) {
+                return "the connection needs a new TLS handshake with the current certificates".to_string();
+            }
+            self.report(remote, &error);
+            error.to_string()
+        })
+    }
+
     /// Call this when a password or a token has arrived from `remote`. Logs a warning if others on the network could
     /// have read the secret.
     #[cold]
@@ -178,49 +185,6 @@ impl TlsPolicy {
                 WARNING_PAUSE.as_secs()
             );
         }
-    }
-
-    /// Adds this node's TLS problems to its own reports, and the expiry of its certificate.
-    #[inline]
-    pub fn add_certificate_facts(&self, reply: &mut Reply, roster: &SharedRoster, shared: &SharedState) {
-        if self.tls.is_none() {
-            return;
-        }
-        match &mut reply.result {
-            Ok(Outcome::Status(status)) if Some(status.id) == roster.own() => {
-                status.problems.extend(status_sentences(&self.problems(roster, shared)));
-            }
-            Ok(Outcome::Storage(stored)) => {
-                // The report may come from another member.
-                let Some(health) = stored.health.as_mut().filter(|health| Some(health.node) == roster.own()) else {
-                    return;
-                };
-                health.problems.extend(self.problems(roster, shared).iter().map(Problem::report));
-                stored.certificate_expires_ms = self.certificates().map(Certificates::expires).min().map(unix_ms);
-            }
-            _ => {}
-        }
-    }
-
-    #[cold]
-    fn problems(&self, roster: &SharedRoster, shared: &SharedState) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        for certificates in self.certificates() {
-            problems.extend(certificates.expiry_problem().map(Problem::CertificateExpires));
-            problems.extend(certificates.file_problems().into_iter().map(Problem::CertificateFiles));
-        }
-        // The other problems are about an unfinished change to TLS. They don't apply if peers and clients have separate rules.
-        // The TLS mode then follows from the operator's URLs, and is permanent.
-        let Some(tls) = self.tls.as_ref().filter(|tls| tls.certificates.counterpart().is_none()) else {
-            return problems;
-        };
-        if tls.mode == TlsMode::Optional {
-            problems.push(Problem::TlsOptional { plain_link: roster.get().plain_links.first().copied() });
-        }
-        if tls.mode == TlsMode::Login && shared.served.access_mode() != AccessMode::On {
-            problems.push(Problem::AuthenticationOff);
-        }
-        problems
     }
 }
 

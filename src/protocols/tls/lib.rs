@@ -60,6 +60,7 @@ pub use {
     peer_stream::PeerStream,
     pem::{Block, BlockKind, pem_blocks, pem_text},
     protocols::{Protocols, TlsVersion},
+    reasons::is_expiry,
     rules::{Counterpart, TlsRules},
     session::TlsSession,
     trust::{AUTHORITY_NAME, Anonymous, ClientVerdict, Trust},

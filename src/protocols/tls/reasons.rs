@@ -1,14 +1,31 @@
 //! Sentences for the errors of rustls.
 
-use std::io;
+use std::{fmt, io};
 
 use rustls::{AlertDescription as Alert, CertificateError as Fault, Error};
 
 use super::go_rules::Violation;
 
+#[derive(Debug)]
+struct TlsRefusal(Error);
+
+impl fmt::Display for TlsRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "TLS: {}", reason(&self.0))
+    }
+}
+
+impl std::error::Error for TlsRefusal {}
+
 /// The error of a connection. No socket returns its kind for a read or a write.
 pub fn refusal(error: &Error) -> io::Error {
-    io::Error::new(io::ErrorKind::PermissionDenied, format!("TLS: {}", reason(error)))
+    io::Error::new(io::ErrorKind::PermissionDenied, TlsRefusal(error.clone()))
+}
+
+/// Whether a check has failed because the other side's certificate or its authority has expired.
+pub fn is_expiry(error: &io::Error) -> bool {
+    let refusal = error.get_ref().and_then(|inner| inner.downcast_ref::<TlsRefusal>());
+    matches!(refusal, Some(TlsRefusal(Error::InvalidCertificate(Fault::Expired | Fault::ExpiredContext { .. }))))
 }
 
 pub fn reason(error: &Error) -> String {

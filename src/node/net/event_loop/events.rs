@@ -79,7 +79,7 @@ impl Net {
         let consensus = &mut **consensus;
         match event {
             ToNet::Reply { origin, mut reply, ready } => {
-                port.tls.add_certificate_facts(&mut reply, &port.roster, &port.shared);
+                port.tls_report.add_to(&mut reply, &port.roster, &port.shared);
                 clients.on_reply(table, origin, reply, ready);
             }
             ToNet::WatchSignal(_) => clients.on_watch_signal(),
@@ -93,7 +93,8 @@ impl Net {
                 let (links, mut io) = peers.with_sockets(table, consensus);
                 links.on_forward(&mut io, to, ForwardedRequest { id, term, caller, request });
             }
-            ToNet::ForwardReply { to, id, reply } => {
+            ToNet::ForwardReply { to, id, mut reply } => {
+                port.tls_report.add_to(&mut reply, &port.roster, &port.shared);
                 let (links, mut io) = peers.with_sockets(table, consensus);
                 links.on_forward_reply(&mut io, to, id, reply);
             }

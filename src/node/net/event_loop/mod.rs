@@ -251,15 +251,14 @@ impl Net {
         }
         for id in self.certificate_checks.due_for_check(&self.port.tls, self.table.now(), || self.table.ids()) {
             let Some(connection) = self.table.get(id) else { continue };
-            let Err(error) = connection.transport.recheck() else { continue };
-            self.port.tls.report(connection.remote, &error);
+            let Err(why) = self.port.tls.recheck(connection.remote, &connection.transport) else { continue };
             match connection.role {
                 ConnectionRole::Dialed { peer, .. } => self.peers.lose_link(
                     &mut self.table,
                     &mut *self.consensus,
                     peer,
                     CloseReason::Unauthenticated,
-                    &error.to_string(),
+                    &why,
                 ),
                 _ => self.close(id, CloseReason::Unauthenticated),
             }

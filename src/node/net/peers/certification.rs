@@ -89,7 +89,10 @@ impl Peers {
         let Some(id) = self.links.inbound_connection(peer).filter(|_| self.tls.split().is_some()) else { return };
         let Some(connection) = table.get_mut(id) else { return };
         if let Err(why) = self.certify(&mut connection.transport, peer, address) {
-            self.tls.report(connection.remote, &io::Error::other(why));
+            // The peer may have renewed an expired certificate since the handshake: see `TlsPolicy::recheck`.
+            if !connection.transport.recheck().is_err_and(|error| raftkv_tls::is_expiry(&error)) {
+                self.tls.report(connection.remote, &io::Error::other(why));
+            }
             self.close(table, consensus, id, CloseReason::Unauthenticated);
         }
     }

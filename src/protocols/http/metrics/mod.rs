@@ -289,7 +289,7 @@ fn storage(out: &mut Exposition, stored: &StoredData) {
     );
     out.one(
         "certificate_expiry_timestamp_seconds",
-        "Date at which this node's certificate expires.",
+        "The first date at which one of this node's certificates for clients and peers expires, or its authority.",
         seconds(stored.certificate_expires_ms),
     );
 }

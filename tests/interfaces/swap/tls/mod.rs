@@ -1,6 +1,7 @@
 //! etcd's flags for TLS, and the admission of clients and peers at the peer port.
 
 mod before_fence;
+mod expiry;
 mod kinds;
 mod peer_url;
 mod pki;

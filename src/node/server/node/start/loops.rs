@@ -127,7 +127,7 @@ impl Node {
             optional_addresses: Vec::new(),
             listeners: Vec::new(),
             tls: self.access.tls.clone(),
-            split_tls: None,
+            split_tls: self.split_tls.clone(),
             limits,
             spin: Spin::OFF,
             seed: 0,

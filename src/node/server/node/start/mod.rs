@@ -107,6 +107,7 @@ pub struct Node {
     /// `None`: the node needs no cluster to take it in.
     joining: Option<JoinThread>,
     peer_check: Option<PeerCheck>,
+    split_tls: Option<raftkv_net::SplitTls>,
     _reloading: Vec<CertificateReloader>,
 }
 
@@ -293,7 +294,7 @@ impl Node {
     ) -> Result<Node, NodeError> {
         let (me, peer_credit) = (config.me.clone(), PeerCredit::default());
         let tls = config.tls.clone();
-        let sets = tls.iter().chain(more.split_tls.iter().flat_map(|split| &split.peers));
+        let sets = config.all_tls();
         let reloading: Result<_, _> = sets.map(|tls| CertificateReloader::begin(tls.certificates.clone())).collect();
         let _reloading = reloading.map_err(|source| io("the thread for the certificates can't be started", source))?;
         monitor::spawn(&opened.shared, config.seed, raftkv_net::traffic::total_bytes)
@@ -328,6 +329,7 @@ impl Node {
             address,
             joining,
             peer_check,
+            split_tls: more.split_tls.clone(),
             _reloading,
         })
     }
