@@ -10,6 +10,7 @@ use raftkv_base::Revision;
 
 use super::records::Records;
 use super::revisions::Revisions;
+use super::size::record_bytes;
 use super::tree::Tree;
 use crate::limits::{DEFRAGMENTATION_STEP_BYTES, DEFRAGMENTATION_STEP_RECORDS};
 
@@ -38,6 +39,7 @@ impl Default for Defragmentation {
 pub(super) struct MoveBudget {
     records: usize,
     bytes: usize,
+    moved_bytes: u64,
 }
 
 impl MoveBudget {
@@ -48,12 +50,20 @@ impl MoveBudget {
         self.bytes = self.bytes.saturating_sub(value_bytes);
         fits
     }
+
+    pub fn count_moved(&mut self, record: &Record) {
+        self.moved_bytes += record_bytes(record.key().len(), record.value().len());
+    }
 }
 
 impl Defragmentation {
-    /// Moves the next records, and notes where the pass goes on.
-    pub(crate) fn step(&mut self, records: &mut Records, revisions: &mut Revisions) {
-        let budget = &mut MoveBudget { records: DEFRAGMENTATION_STEP_RECORDS, bytes: DEFRAGMENTATION_STEP_BYTES };
+    /// Moves the next records, and notes where the pass goes on. Returns the memory of the moved records.
+    pub(crate) fn step(&mut self, records: &mut Records, revisions: &mut Revisions) -> u64 {
+        let budget = &mut MoveBudget {
+            records: DEFRAGMENTATION_STEP_RECORDS,
+            bytes: DEFRAGMENTATION_STEP_BYTES,
+            moved_bytes: 0,
+        };
         *self = match self {
             Defragmentation::Records { from } => {
                 let share = |moved: &Record| {
@@ -81,6 +91,7 @@ impl Defragmentation {
             }
             Defragmentation::Done => Defragmentation::Done,
         };
+        budget.moved_bytes
     }
 
     pub(crate) fn moved_percent(&self, records: &Tree<Record>) -> u32 {

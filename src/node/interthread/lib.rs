@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`events`], `charge` | the events between consensus and the event loops; a request's part of an admission window |
 //! | [`reads`] | the applied state, as other threads read it |
+//! | [`open_lists`] | the records that large reads hold, and their share of the memory |
 //! | [`watch_index`], [`range_index`] | the watched ranges, and the signals for their changes |
 //! | [`subscribers`], [`script_jobs`] | the notifications for the subscribers of channels; the jobs of the script worker |
 //! | [`lease_ends`] | the ends of the leases that the leader renews without a write |
@@ -31,6 +32,7 @@ pub mod fair_queue;
 pub mod lease_ends;
 pub mod light_writers;
 pub mod load_samples;
+pub mod open_lists;
 pub mod peer_suffix;
 pub mod quota;
 pub mod range_index;
@@ -45,6 +47,7 @@ pub mod watch_index;
 #[derive(Debug, Default)]
 pub struct SharedState {
     pub served: reads::Served,
+    pub open_lists: std::sync::Arc<open_lists::OpenLists>,
     pub status: status::NodeStatus,
     pub call_limits: call_limits::CallLimits,
     /// `None`: a member may have any address.

@@ -4,6 +4,9 @@
 //! node's other memory, such as buffers. The excess that a defragmentation has left is *explained*. Only the rest counts as
 //! holes, so the node does not repeat a useless defragmentation.
 //!
+//! The old records that open lists keep are no holes either. But a pass does not wait for lists, because a steady series of them would
+//! starve it. Its copies count against the lists' bound instead, like writes (`memory::lists`).
+//!
 //! | stage | event | next stage |
 //! |---|---|---|
 //! | watching | a snapshot or a backup holds a frozen copy of the state | settling |
@@ -20,6 +23,7 @@ use raftkv_kv::Defragmentation;
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
 use crate::limits::HOLES_BYTES_MIN;
+use crate::memory::lists::ListLimiter;
 use crate::state_machine::StateMachine;
 use crate::writes::budget::MemoryUse;
 
@@ -31,6 +35,9 @@ const STEP_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The same, while the memory is tight.
 const HURRIED_STEP_INTERVAL: Duration = Duration::from_micros(200);
+
+/// The same, while open lists keep many of the moved records.
+const SLOWED_STEP_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The allocator (mimalloc) returns an empty page within 1 s.
 pub const RETURN_DELAY: Duration = Duration::from_secs(2);
@@ -47,6 +54,8 @@ pub struct Defragmenter {
     estimated_before: u64,
     resident_before: u64,
     is_tight: bool,
+    /// The part of the last sample that open lists may explain.
+    kept_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -84,11 +93,13 @@ impl Defragmenter {
         state: &StateMachine,
         now: Moment,
         memory: MemoryUse,
+        kept_bytes: u64,
         effects: &mut Effects,
     ) {
         if cluster.raft().lacks_state() {
             return;
         }
+        self.kept_bytes = kept_bytes;
         let estimated = state.data_and_history_bytes();
         let store = state.store();
         let is_excess_large = self.update_stage(now, memory, estimated, store.has_copies());
@@ -100,7 +111,7 @@ impl Defragmenter {
         let excess = memory.resident.saturating_sub(estimated);
         self.is_tight = memory.is_tight();
         let unexplained = excess.saturating_sub(*self.explained_bytes.get_or_insert(excess));
-        let is_large = unexplained > holes_bytes_max(memory, estimated);
+        let is_large = unexplained.saturating_sub(self.kept_bytes) > holes_bytes_max(memory, estimated);
         match self.stage {
             DefragmenterStage::Watching | DefragmenterStage::Settling { .. } if has_copies => {
                 self.stage = DefragmenterStage::Settling { until: now + RETURN_DELAY };
@@ -128,7 +139,7 @@ impl Defragmenter {
         is_large
     }
 
-    pub fn tick(&mut self, state: &StateMachine, now: Moment) {
+    pub fn tick(&mut self, state: &StateMachine, lists: &mut ListLimiter, now: Moment) {
         let Defragmenter { stage, is_tight, .. } = self;
         let DefragmenterStage::Moving { pass, step_at } = stage else { return };
         if step_at.is_some_and(|at| now < at) {
@@ -138,8 +149,9 @@ impl Defragmenter {
             *step_at = None;
             return;
         }
-        state.shared().served.write().store.defragment(pass);
-        *step_at = Some(now + if *is_tight { HURRIED_STEP_INTERVAL } else { STEP_INTERVAL });
+        lists.on_moved(state.shared().served.write().store.defragment(pass));
+        let usual_interval = if *is_tight { HURRIED_STEP_INTERVAL } else { STEP_INTERVAL };
+        *step_at = Some(now + if lists.needs_time() { SLOWED_STEP_INTERVAL } else { usual_interval });
         if matches!(pass, Defragmentation::Done) {
             *stage = DefragmenterStage::Returning { until: now + RETURN_DELAY };
         }
@@ -193,6 +205,14 @@ mod tests {
         ] {
             assert_eq!(begins(&mut started(), resident, estimated, false), is_worth, "{estimated} of {resident} MiB");
             assert!(!begins(&mut started(), resident, estimated, true), "a frozen copy explains any excess");
+        }
+    }
+
+    #[test]
+    fn open_lists_explain_only_the_records_that_they_keep() {
+        for (kept_mib, is_worth) in [(500, false), (10, true)] {
+            let mut defragmenter = Defragmenter { kept_bytes: kept_mib * MIB, ..started() };
+            assert_eq!(begins(&mut defragmenter, 1600, 1000, false), is_worth);
         }
     }
 

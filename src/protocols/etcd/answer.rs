@@ -5,6 +5,8 @@
 //! Encoding them all at once could take gigabytes. So [`Pairs`] holds only a reference to each stored record, and adds
 //! up the encoded length. [`ChunkedMessage`] then copies the values into the output as fast as the client reads them,
 //! and decompresses each value just before it is copied.
+//!
+//! The references keep old records alive. So a message parks its pairs while it waits for its client (`list_memory`).
 
 use std::collections::VecDeque;
 
@@ -13,12 +15,15 @@ use raftkv_api::access::Home;
 use raftkv_api::protobuf::fields::{Append, Fields, Measured, Message};
 use raftkv_api::{Record, RecordParts};
 use raftkv_base::LeaseId;
+use raftkv_interthread::open_lists::ListPart;
 use raftkv_kv::{DeltaChain, RevisionError};
 
-use crate::call::OUTPUT_BYTES_TARGET;
+use crate::call::{ClientLibrary, OUTPUT_BYTES_TARGET};
 use crate::encoding::{Output, PairView, nested_bytes, put_nested, put_prefix};
+use crate::list_memory::park;
 use crate::messages::etcdserverpb::ResponseHeader;
 use crate::messages::mvccpb::KeyValue;
+use crate::padding::PaddedRest;
 use crate::status::{CallError, Code};
 use crate::step::{Context, HandlerStep, StepResult, WakeOn, wait};
 
@@ -26,6 +31,8 @@ use crate::step::{Context, HandlerStep, StepResult, WakeOn, wait};
 pub(crate) const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 /// One step of the call fills the output up to this size. Only a single large pair can exceed it.
 const STEP_BYTES_MAX: usize = 2 * OUTPUT_BYTES_TARGET;
+/// The memory of a record beside its key and value.
+const RECORD_OVERHEAD_BYTES: usize = 48;
 
 pub(crate) fn too_large(bytes: usize) -> CallError {
     CallError::new(
@@ -41,6 +48,10 @@ pub(crate) struct LeasedRecord {
 }
 
 impl LeasedRecord {
+    pub fn record_bytes(&self) -> usize {
+        self.record.key().len() + self.record.value().len() + RECORD_OVERHEAD_BYTES
+    }
+
     pub fn to_message(&self, home: &Home) -> KeyValue {
         let RecordParts { key, value, create_revision, mod_revision, version } = self.record.parts();
         KeyValue {
@@ -72,6 +83,8 @@ pub(crate) struct Pairs {
     /// record shows which pair the value belongs to.
     compressed: VecDeque<(Record, DeltaChain)>,
     encoded_bytes: usize,
+    /// The size of the values that the response omits. The references keep them alive too. This sum never falls.
+    omitted_bytes: usize,
 }
 
 impl Pairs {
@@ -94,8 +107,38 @@ impl Pairs {
         self.encoded_bytes
     }
 
+    /// An upper estimate of the memory that the pairs refer to. A compressed value refers to buffers and to a newer
+    /// record, whose sizes are unknown.
+    pub fn record_bytes_max(&self) -> usize {
+        if !self.compressed.is_empty() {
+            return usize::MAX;
+        }
+        self.encoded_bytes + self.omitted_bytes + self.len() * (self.home_bytes + RECORD_OVERHEAD_BYTES)
+    }
+
+    /// Takes pairs without counting them. Only [`Pairs::free_some`] may follow.
+    pub fn add_for_freeing(&mut self, pairs: impl Iterator<Item = LeasedRecord>) {
+        self.pairs.extend(pairs);
+    }
+
+    /// See [`ListPart::free_some`].
+    pub fn free_some(&mut self, count: &mut usize) {
+        let freed = self.len().min(*count);
+        *count -= freed;
+        self.pairs.truncate(self.len() - freed);
+        self.compressed.truncate(self.len());
+    }
+
+    #[inline(always)]
+    fn count(&mut self, pair: &LeasedRecord) {
+        self.encoded_bytes += self.view(pair).field_bytes();
+        if self.content == PairContent::WithoutValue {
+            self.omitted_bytes += pair.record.value().len();
+        }
+    }
+
     pub fn push_back(&mut self, pair: LeasedRecord) {
-        self.encoded_bytes += self.view(&pair).field_bytes();
+        self.count(&pair);
         self.pairs.push_back(pair);
     }
 
@@ -119,7 +162,7 @@ impl Pairs {
     }
 
     pub fn push_front(&mut self, pair: LeasedRecord) {
-        self.encoded_bytes += self.view(&pair).field_bytes();
+        self.count(&pair);
         self.pairs.push_front(pair);
     }
 
@@ -155,12 +198,45 @@ impl Pairs {
 pub(crate) struct ChunkedMessage {
     /// The encoding of all fields except the pairs.
     encoded: Vec<u8>,
-    /// The lists of pairs that are not written yet.
-    lists: VecDeque<PairList>,
+    lists: UnsentPairs,
     /// The encoded length of these lists.
     pairs_bytes: usize,
     /// The number of bytes of `encoded` that have gone into the output.
     written_bytes: usize,
+    kind: ResponseKind,
+}
+
+/// Decides how a call fails if it can't complete its message.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum ResponseKind {
+    /// The client should repeat the call. See `padding`.
+    UnaryRead,
+    /// The client must not repeat the call.
+    AfterWrite,
+    #[default]
+    Other,
+}
+
+impl ResponseKind {
+    fn adapt(self, status: CallError) -> CallError {
+        if self == ResponseKind::AfterWrite { status.after_write() } else { status }
+    }
+}
+
+/// The lists of pairs that are not written yet.
+#[derive(Default)]
+pub(crate) struct UnsentPairs(VecDeque<PairList>);
+
+impl ListPart for UnsentPairs {
+    fn kept_bytes_max(&self) -> usize {
+        let bytes_of =
+            |pairs: &Pairs| pairs.record_bytes_max().saturating_add(pairs.pairs.capacity() * size_of::<LeasedRecord>());
+        self.0.iter().map(|list| bytes_of(&list.pairs)).fold(0, usize::saturating_add)
+    }
+
+    fn free_some(&mut self, count: &mut usize) {
+        self.0.iter_mut().for_each(|list| list.pairs.free_some(count));
+    }
 }
 
 struct PairList {
@@ -190,15 +266,15 @@ impl ChunkedMessage {
     pub fn with_pairs(mut self, field: u32, pairs: Pairs) -> ChunkedMessage {
         if pairs.len() > 0 {
             self.pairs_bytes += pairs.encoded_bytes;
-            self.lists.push_back(PairList { offset: self.encoded.len(), field, pairs });
+            self.lists.0.push_back(PairList { offset: self.encoded.len(), field, pairs });
         }
         self
     }
 
     pub fn with_nested(mut self, field: u32, inner: ChunkedMessage) -> ChunkedMessage {
         put_nested(field, inner.bytes(), &mut Append(&mut self.encoded));
-        for list in inner.lists {
-            self.lists.push_back(PairList { offset: self.encoded.len() + list.offset, ..list });
+        for list in inner.lists.0 {
+            self.lists.0.push_back(PairList { offset: self.encoded.len() + list.offset, ..list });
         }
         self.encoded.extend_from_slice(&inner.encoded);
         self.pairs_bytes += inner.pairs_bytes;
@@ -216,16 +292,17 @@ impl ChunkedMessage {
     fn write_some(&mut self, out: &mut BytesMut) -> Result<bool, RevisionError> {
         let left_bytes = self.bytes() - self.written_bytes;
         out.reserve(left_bytes.min(STEP_BYTES_MAX.saturating_sub(out.len())));
-        while let Some(list) = self.lists.front_mut() {
+        while let Some(list) = self.lists.0.front_mut() {
             out.extend_from_slice(&self.encoded[self.written_bytes..list.offset]);
             self.written_bytes = list.offset;
             let before = out.len();
             list.pairs.write_some(list.field, out)?;
             self.pairs_bytes -= out.len() - before;
+            list.pairs.encoded_bytes -= out.len() - before;
             if list.pairs.len() > 0 {
                 return Ok(false);
             }
-            self.lists.pop_front();
+            self.lists.0.pop_front();
         }
         out.extend_from_slice(&self.encoded[self.written_bytes..]);
         Ok(true)
@@ -236,6 +313,10 @@ impl ChunkedMessage {
         self.send(cx, |_| Ok(HandlerStep::Done))
     }
 
+    pub fn finish_as(self, kind: ResponseKind, cx: &mut Context<'_>) -> StepResult {
+        ChunkedMessage { kind, ..self }.finish(cx)
+    }
+
     /// Sends the message, over several turns of the loop if it is large, and then calls `then`.
     pub fn send(
         self,
@@ -244,14 +325,14 @@ impl ChunkedMessage {
     ) -> StepResult {
         let bytes = self.bytes();
         if bytes > MESSAGE_BYTES_MAX {
-            return Err(too_large(bytes));
+            return Err(self.kind.adapt(too_large(bytes)));
         }
         if cx.is_gateway() && bytes > STEP_BYTES_MAX {
             // Write only the length for now. The gateway reads it, and may then wait until there is memory for the
             // whole JSON text. The call must not copy values before that wait, because the copies would use up the
             // awaited memory.
             put_prefix(bytes, 0, &mut cx.call.out);
-            return wait(WakeOn::NextTurn, |cx| self.send_rest(cx, then));
+            return self.await_client(cx, then);
         }
         put_prefix(bytes, bytes.min(STEP_BYTES_MAX), &mut cx.call.out);
         self.send_rest(cx, then)
@@ -262,11 +343,40 @@ impl ChunkedMessage {
         cx: &mut Context<'_>,
         then: impl FnOnce(&mut Context<'_>) -> StepResult + Send + 'static,
     ) -> StepResult {
-        if self.write_some(&mut cx.call.out)? {
-            then(cx)
-        } else {
-            wait(WakeOn::NextTurn, |cx| self.send_rest(cx, then))
+        match self.write_some(&mut cx.call.out) {
+            Ok(true) => then(cx),
+            Ok(false) => self.await_client(cx, then),
+            Err(error) => Err(self.kind.adapt(error.into())),
         }
+    }
+
+    fn await_client(
+        mut self,
+        cx: &mut Context<'_>,
+        then: impl FnOnce(&mut Context<'_>) -> StepResult + Send + 'static,
+    ) -> StepResult {
+        let gaps = Vec::from_iter(self.lists.0.iter().map(|list| (list.offset, list.pairs.encoded_bytes)));
+        let parked = park(std::mem::take(&mut self.lists), cx);
+        wait(WakeOn::NextTurn, move |cx| match parked.take(cx) {
+            Ok(lists) => ChunkedMessage { lists, ..self }.send_rest(cx, then),
+            Err(status) if self.kind == ResponseKind::UnaryRead && cx.call.options.library == ClientLibrary::Go => {
+                self.padded_rest(&gaps).send_and_fail(status, cx)
+            }
+            Err(status) => Err(self.kind.adapt(status)),
+        })
+    }
+
+    /// `gaps` has the offset and the encoded length of each lost list.
+    fn padded_rest(&self, gaps: &[(usize, usize)]) -> PaddedRest {
+        let mut rest = PaddedRest::default();
+        let mut start = self.written_bytes;
+        for &(offset, bytes) in gaps {
+            rest.push_encoded(&self.encoded[start..offset]);
+            rest.push_padding(bytes);
+            start = offset;
+        }
+        rest.push_encoded(&self.encoded[start..]);
+        rest
     }
 }
 

@@ -14,6 +14,7 @@ use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_interthread::counters::WatchCounters;
 use raftkv_interthread::defragment_calls::DefragmentCalls;
+use raftkv_interthread::open_lists::OpenLists;
 use raftkv_interthread::quota::SharedQuota;
 use raftkv_interthread::watch_index::WatchIndex;
 use raftkv_kv::View;
@@ -137,6 +138,7 @@ pub trait CallHost {
 
     fn limits(&self) -> &CallLimits;
     fn quota(&self) -> &SharedQuota;
+    fn open_lists(&self) -> &Arc<OpenLists>;
     fn defragment_calls(&self) -> &DefragmentCalls;
     /// Whether the port has memory for further large answers.
     fn has_memory(&self) -> bool;

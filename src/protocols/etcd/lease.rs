@@ -173,6 +173,8 @@ struct LeaseListing {
 }
 
 impl SlicedRead for LeaseListing {
+    const IS_LIST: bool = true;
+
     fn needs(&self) -> ReadNeeds {
         ReadNeeds::Login
     }

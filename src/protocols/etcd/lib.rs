@@ -30,6 +30,7 @@
 //! | `redirection`, `returning_calls` | sends the callers of a cut-off member elsewhere; recognizes those that come back |
 //! | `state` | waits until the node's state is new enough, and reads it in slices |
 //! | `status`, `encoding`, `answer` | errors; fast encoders for frequent responses; large responses |
+//! | `list_memory`, `padding` | lets the node bound the memory of large reads; completes the response of an ended read |
 //! | `messages`, `schema` | the generated code for the files in `proto`; their descriptors |
 //! | `access`, `auth` | the user of a call, and the rights of its reads; the service Auth |
 //! | `range`, `txn`, `compaction` | the service KV |
@@ -49,9 +50,11 @@ mod encoding;
 mod host;
 mod inbox;
 mod lease;
+mod list_memory;
 mod maintenance;
 pub mod messages;
 mod methods;
+mod padding;
 mod pending;
 mod queue;
 mod range;

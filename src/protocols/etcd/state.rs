@@ -12,21 +12,24 @@ use std::time::Duration;
 
 use raftkv_api::access::Privilege;
 use raftkv_api::{ErrorCode, KeyRange, Outcome, Request, SetId, WatchPoll};
+use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_base::{Moment, Revision, Role};
+use raftkv_interthread::open_lists::ListPart;
 use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
 use crate::host::CallHost;
+use crate::list_memory::{count_gathered, lack_of_memory, park};
 use crate::retries::retry_time;
 use crate::status::CallError;
 use crate::step::{Answer, Context, Continuation, HandlerStep, StepResult, WakeOn, wait};
 
 /// How long a read waits for a state that is unreadable or too old. A long election timeout extends this time.
 const STATE_AWAITED_MAX: Duration = Duration::from_secs(10);
-/// The most memory that one call may hold for its answer. That is enough for the references to about four million keys.
-const GATHERED_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// A call may hold this much even while the port is short of memory.
-const GATHERED_BYTES_SMALL: usize = 256 * 1024;
+/// How long a list waits for the memory that other lists hold.
+const MEMORY_AWAITED_MAX: Duration = Duration::from_secs(30);
+/// The length of a small list's slice while other lists hold that memory. Whole slices would add up over many lists.
+const SHORT_SLICE_VISITS: usize = 256;
 
 /// Asks consensus for the current revision, by a linearizable read without a key. This *confirmation* also makes a
 /// follower catch up with the leader. All confirmations in one turn of the loop share one request.
@@ -76,6 +79,9 @@ pub(crate) fn await_applied(revision: Revision, cx: &mut Context<'_>, then: impl
 /// A read of the node's own state that may be too long for one turn of the loop. Each *slice* holds the read lock of
 /// the state, so consensus waits for it. Between two slices, consensus applies writes, and the loop serves other calls.
 pub(crate) trait SlicedRead: Sized + Send + 'static {
+    /// Whether the read's memory grows with its slices.
+    const IS_LIST: bool = false;
+
     /// The rights that the read needs. The node checks them before each slice, because the rules may change in between.
     fn needs(&self) -> ReadNeeds;
 
@@ -88,6 +94,14 @@ pub(crate) trait SlicedRead: Sized + Send + 'static {
         0
     }
 
+    /// See [`ListPart::kept_bytes_max`]. It includes the gathered memory.
+    fn kept_bytes_max(&self) -> usize {
+        self.gathered_bytes()
+    }
+
+    /// See [`ListPart::free_some`].
+    fn free_some(&mut self, _count: &mut usize) {}
+
     /// Waits until this node has applied the revision `needed`, and runs all slices. Then it calls `then` with the
     /// complete read, or with its error.
     fn run(
@@ -96,6 +110,9 @@ pub(crate) trait SlicedRead: Sized + Send + 'static {
         cx: &mut Context<'_>,
         then: impl Continuation<Result<Self, CallError>>,
     ) -> StepResult {
+        if Self::IS_LIST {
+            cx.call.list.restart();
+        }
         SliceRunner { read: self, needed, stalled_since: None, has_confirmed_rules: false }.resume(cx, then)
     }
 }
@@ -106,28 +123,49 @@ pub(crate) trait SlicedRead: Sized + Send + 'static {
 /// |---|---|
 /// | the read is complete, or has failed | calls the continuation |
 /// | the read needs a further slice | waits for the next turn |
+/// | other lists hold the memory | waits in pauses or sweeps; fails after [`MEMORY_AWAITED_MAX`] |
 /// | the rules refuse the read | asks for a confirmation; fails at the second refusal |
 /// | the state is unreadable or too old | asks for a confirmation, and later waits in pauses; fails after [`STATE_AWAITED_MAX`] |
 struct SliceRunner<R> {
     read: R,
     needed: Revision,
-    /// The state has been unreadable or too old since this time.
+    /// The read has waited for the state or for memory since this time.
     stalled_since: Option<Moment>,
     /// Whether the access rules have already refused the read once. The node has then caught up, so the next refusal is
     /// final.
     has_confirmed_rules: bool,
 }
 
+impl<R: SlicedRead> ListPart for SliceRunner<R> {
+    fn kept_bytes_max(&self) -> usize {
+        self.read.kept_bytes_max()
+    }
+
+    fn free_some(&mut self, count: &mut usize) {
+        self.read.free_some(count);
+    }
+}
+
 impl<R: SlicedRead> SliceRunner<R> {
     fn resume(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> StepResult {
+        let mut skipped_visits = 0;
+        if R::IS_LIST {
+            if cx.call.list.is_small() {
+                if cx.node.open_lists().is_share_full() {
+                    skipped_visits = SCAN_VISITS_MAX - SHORT_SLICE_VISITS;
+                }
+            } else if !cx.call.list.try_grow() {
+                return self.await_memory(cx, then);
+            }
+        }
         // A cluster without users checks no rights, so the read passes a cheap placeholder instead of its real needs.
         // The placeholder demands a privilege that no client has. So if the first user is added right after this check,
         // the node refuses the slice. The next attempt then uses the real needs.
         let needs = if cx.has_users() { self.read.needs() } else { ReadNeeds::Privilege("read", Privilege::Node) };
-        let mut visits = 0;
+        let mut visits = skipped_visits;
         let attempt =
             cx.read(&needs, |view| (view.revision() >= self.needed).then(|| self.read.read_some(view, &mut visits)));
-        cx.node.count_visits(cx.call.caller(), visits);
+        cx.node.count_visits(cx.call.caller(), visits - skipped_visits);
         let result = match attempt.map(Option::flatten) {
             Ok(Some(result)) => result,
             Ok(None) => return self.await_state(cx, then),
@@ -136,16 +174,48 @@ impl<R: SlicedRead> SliceRunner<R> {
             // the grant. Catch up, and try again.
             Err(_) => {
                 self.has_confirmed_rules = true;
-                return request_confirmation(|_, cx| self.resume(cx, then));
+                return self.resume_after_confirmation(cx, then);
             }
         };
         self.stalled_since = None;
-        cx.call.gathered_bytes = self.read.gathered_bytes();
-        match result.and_then(|is_complete| check_memory(cx).map(|()| is_complete)) {
+        match result.and_then(|is_complete| count_gathered(self.read.gathered_bytes(), cx).map(|()| is_complete)) {
             Ok(true) => then(Ok(self.read), cx),
-            Ok(false) => wait(WakeOn::NextTurn, |cx| self.resume(cx, then)),
+            Ok(false) => {
+                cx.call.list.reserve_growth();
+                wait(WakeOn::NextTurn, self.suspend(cx, then))
+            }
             Err(status) => then(Err(status), cx),
         }
+    }
+
+    /// Parks the read for a wait, and returns the function that resumes it.
+    fn suspend<C: Continuation<Result<R, CallError>>>(
+        self,
+        cx: &mut Context<'_>,
+        then: C,
+    ) -> impl FnOnce(&mut Context<'_>) -> StepResult + Send + use<R, C> {
+        let parked = park(self, cx);
+        move |cx: &mut Context<'_>| match parked.take(cx) {
+            Ok(runner) => runner.resume(cx, then),
+            Err(status) => then(Err(status), cx),
+        }
+    }
+
+    fn resume_after_confirmation(
+        self,
+        cx: &mut Context<'_>,
+        then: impl Continuation<Result<R, CallError>>,
+    ) -> StepResult {
+        let resume = self.suspend(cx, then);
+        request_confirmation(|_, cx| resume(cx))
+    }
+
+    fn await_memory(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> StepResult {
+        let now = cx.node.now();
+        if now.since(*self.stalled_since.get_or_insert(now)) >= MEMORY_AWAITED_MAX {
+            return then(Err(lack_of_memory("other large reads hold the node's memory for lists", cx)), cx);
+        }
+        wait(cx.call.list.next_attempt(), self.suspend(cx, then))
     }
 
     /// Waits until the state is readable and new enough. The first wait is for a confirmation. A confirmation makes a
@@ -155,28 +225,13 @@ impl<R: SlicedRead> SliceRunner<R> {
         let now = cx.node.now();
         let Some(since) = self.stalled_since else {
             self.stalled_since = Some(now);
-            return request_confirmation(|_, cx| self.resume(cx, then));
+            return self.resume_after_confirmation(cx, then);
         };
         if now.since(since) >= STATE_AWAITED_MAX.max(retry_time(cx.node)) {
             let cause = format!("this node lacks the data of revision {}; ask another node", self.needed);
             return then(Err(CallError::of(ErrorCode::Timeout, cause)), cx);
         }
-        wait(WakeOn::Pause, |cx| self.resume(cx, then))
-    }
-}
-
-/// Fails if the call holds more memory than it may.
-fn check_memory(cx: &Context<'_>) -> Result<(), CallError> {
-    match cx.call.gathered_bytes {
-        ..=GATHERED_BYTES_SMALL => Ok(()),
-        GATHERED_BYTES_MAX.. => {
-            Err(CallError::invalid("the answer has too many keys for one message; ask with a limit"))
-        }
-        _ if cx.node.has_memory() => Ok(()),
-        _ => {
-            cx.node.count_refusal(raftkv_api::CapacityLimit::Buffers);
-            Err(CallError::of(ErrorCode::Busy, "other large answers take the memory of the HTTP port; try again"))
-        }
+        wait(WakeOn::Pause, self.suspend(cx, then))
     }
 }
 

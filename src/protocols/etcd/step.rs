@@ -27,6 +27,7 @@ use crate::call::{CallOptions, Dialect};
 use crate::encoding::put_prefix;
 use crate::host::CallHost;
 use crate::inbox::MessageQueue;
+use crate::list_memory::ListMemory;
 use crate::messages::etcdserverpb::ResponseHeader;
 use crate::returning_calls::Fingerprint;
 use crate::state::await_applied;
@@ -81,6 +82,7 @@ pub(crate) struct CallIo {
     pub out: BytesMut,
     /// The memory that the handler holds between its steps. It counts against the port's budget.
     pub gathered_bytes: usize,
+    pub list: ListMemory,
     /// A request that the call sends if it fails or is canceled. For example, the request deletes the key of a lock.
     pub clean_up: Option<Box<Request>>,
     /// Identifies the client's first message. Only a call that begins without a leader computes it.

@@ -17,6 +17,7 @@ use raftkv_etcd::{Answer, CallAttempt, CallHost, ReadNeeds};
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_interthread::counters::WatchCounters;
 use raftkv_interthread::defragment_calls::DefragmentCalls;
+use raftkv_interthread::open_lists::OpenLists;
 use raftkv_interthread::quota::SharedQuota;
 use raftkv_interthread::status::NodeCondition;
 use raftkv_interthread::watch_index::WatchIndex;
@@ -187,6 +188,10 @@ impl CallHost for EtcdNode<'_, '_> {
 
     fn quota(&self) -> &SharedQuota {
         &self.site.shared.status.quota
+    }
+
+    fn open_lists(&self) -> &Arc<OpenLists> {
+        &self.site.shared.open_lists
     }
 
     fn defragment_calls(&self) -> &DefragmentCalls {

@@ -22,4 +22,6 @@ mod redis_stops;
 pub mod resp;
 pub mod rest;
 mod sentinels;
+#[cfg(target_os = "linux")]
+mod slow_lists;
 mod templates;

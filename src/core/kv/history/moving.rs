@@ -27,6 +27,7 @@ impl History {
             if let Some(record) = self.versions.shared_mut(at) {
                 let moved = maker.restore(record.parts());
                 *record = moved.clone();
+                budget.count_moved(&moved);
                 self.share_creation(&moved);
             }
             at += 1;

@@ -178,6 +178,7 @@ impl Records {
                 return Some(record.key().to_vec());
             }
             let moved = self.maker.restore(record.parts());
+            budget.count_moved(&moved);
             on_moved(&moved);
             self.tree.insert(&moved);
         }

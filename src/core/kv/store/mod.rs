@@ -151,8 +151,9 @@ impl Store {
     }
 
     /// Does the next step of `pass`. Call it only while no frozen copy exists, because the copy keeps the old records.
-    pub fn defragment(&mut self, pass: &mut Defragmentation) {
-        pass.step(&mut self.records, &mut self.revisions);
+    /// Returns the memory of the moved records.
+    pub fn defragment(&mut self, pass: &mut Defragmentation) -> u64 {
+        pass.step(&mut self.records, &mut self.revisions)
     }
 
     /// The share of the current records that `pass` has moved, in percent.

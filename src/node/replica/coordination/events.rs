@@ -200,7 +200,8 @@ impl Replica {
         self.budget.on_memory(memory.is_short().then_some(memory));
         self.budget.history_mut().on_resident(&self.cluster, &self.state, now, memory);
         self.memory_enforcer.on_resident(&self.cluster, &self.state, now, memory.resident);
-        self.defragmenter.on_resident(&self.cluster, &self.state, now, memory, effects);
+        let kept_bytes = self.list_limiter.on_resident(&self.state, now, memory);
+        self.defragmenter.on_resident(&self.cluster, &self.state, now, memory, kept_bytes, effects);
     }
 
     /// Takes the results of the script worker. It may have run only the first scripts of its job.

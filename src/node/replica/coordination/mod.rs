@@ -55,6 +55,7 @@ use crate::members::{MembershipManager, is_only_for_learners};
 use crate::memory::announcer::LimitAnnouncer;
 use crate::memory::enforcer::MemoryEnforcer;
 use crate::memory::freeing::HistoryFreer;
+use crate::memory::lists::ListLimiter;
 use crate::node_requests::NodeRequests;
 use crate::placement::LeaderPlacement;
 use crate::reads::PendingReads;
@@ -147,6 +148,7 @@ pub struct Replica {
     memory_enforcer: MemoryEnforcer,
     lease_budget: LeaseBudget,
     freer: HistoryFreer,
+    list_limiter: ListLimiter,
     defragmenter: Defragmenter,
     health: NodeHealth,
     known_problems: KnownProblems,
@@ -198,6 +200,7 @@ impl Replica {
             memory_enforcer: MemoryEnforcer::default(),
             lease_budget: LeaseBudget::default(),
             freer: HistoryFreer::default(),
+            list_limiter: ListLimiter::default(),
             defragmenter: Defragmenter::default(),
             health: NodeHealth::new(now),
             known_problems: KnownProblems::outdated(),

@@ -24,6 +24,7 @@ impl Replica {
             keep_alives,
             refiller,
             freer,
+            list_limiter,
             defragmenter,
             // `is_idle` asks these for their requests.
             writes: _,
@@ -63,6 +64,7 @@ impl Replica {
         access.plan_ticks(&mut plan);
         refiller.plan_ticks(&mut plan);
         plan.tick_at(freer.step_at());
+        plan.tick_at(list_limiter.step_at());
         plan.tick_at(defragmenter.step_at());
         plan.wake_by(|| expiry.due_at(cluster, state, time, now));
         plan.wake_by(|| keep_alives.due_at(time));

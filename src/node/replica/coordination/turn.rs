@@ -46,7 +46,8 @@ impl Replica {
         self.budget.update_history(&self.cluster, &self.state, now, effects);
         self.limit_announcer.tick(now, effects);
         self.freer.tick(&self.state, now);
-        self.defragmenter.tick(&self.state, now);
+        self.list_limiter.tick(&self.state, now);
+        self.defragmenter.tick(&self.state, &mut self.list_limiter, now);
         self.snapshots.tick(&mut self.cluster, &self.state, &mut self.forwarder, now, effects);
         self.tick_history(now, effects);
     }

@@ -9,11 +9,13 @@
 //! | `announcer` | tells the peers a changed limit on the data |
 //! | `enforcer` | keeps the state within the memory while the node applies the log |
 //! | `freeing` | frees the memory of large trims in steps |
+//! | `lists` | ends the open lists that keep too many old records |
 
 mod allowance;
 pub(crate) mod announcer;
 pub(crate) mod enforcer;
 pub(crate) mod freeing;
+pub(crate) mod lists;
 
 use raftkv_base::limits::HISTORY_DATA_PERCENT;
 use raftkv_base::{NodeOption, OptionNames, mebibytes};

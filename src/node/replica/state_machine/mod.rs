@@ -197,6 +197,8 @@ impl StateMachine {
         self.report_gap(locked.store.view().revision());
         let old = locked.store.take_data();
         drop(locked);
+        // An open list would keep the old data beside the new ones.
+        self.shared.open_lists.end_all();
         // A read that is confirmed now must wait for the new state.
         self.applied = LogIndex::ZERO;
         old.into_frozen()

@@ -4,6 +4,7 @@ use raftkv_api::Envelope;
 use raftkv_api::incident::PeerNote;
 use raftkv_api::protobuf::encode_envelope;
 use raftkv_base::limits::LEAN_STORAGE_LEVEL;
+use raftkv_interthread::open_lists::ListPart;
 
 use super::history_space::flooded_leader;
 use super::*;
@@ -55,6 +56,34 @@ fn a_lower_limit_of_any_voter_refuses_growth_and_trims_the_history_until_it_rise
         assert!(rig.replica.store().view().get(b"a").is_some());
         set_limit(&mut rig, 100_000);
         assert!(is_added(&mut rig, "b"));
+    }
+}
+
+struct ListOfAllKeys;
+
+impl ListPart for ListOfAllKeys {
+    fn kept_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+
+    fn free_some(&mut self, _: &mut usize) {}
+}
+
+#[test]
+fn a_defragmentation_ends_an_open_list_only_if_its_copies_do_not_fit() {
+    for (limit, is_ended) in [(100 * MB, false), (MB, true)] {
+        let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
+        assert!(is_added(&mut rig, "a"));
+        let mut list = rig.shared.open_lists.open();
+        list.park(Box::new(ListOfAllKeys), 0);
+        for resident in [0, limit / 100 * 89] {
+            rig.turn(|replica, now, effects| replica.on_resident(now, MemoryUse { resident, limit }, effects));
+        }
+        for _ in 0..5 {
+            rig.now = rig.now + Duration::from_millis(10);
+            rig.tick();
+        }
+        assert_eq!(list.take::<ListOfAllKeys>().is_none(), is_ended);
     }
 }
 

@@ -38,6 +38,7 @@ use self::deadline::ClientDeadline;
 use crate::access::explain_refusal;
 use crate::host::CallHost;
 use crate::inbox::MessageQueue;
+use crate::list_memory::ListMemory;
 use crate::methods::{self, Method};
 use crate::pending::{KeepAliveBatch, PendingRequests, Resumption, SentRequest};
 use crate::redirection::{self, should_redirect};
@@ -141,6 +142,7 @@ impl Call {
                 has_input_ended: false,
                 out: BytesMut::new(),
                 gathered_bytes: 0,
+                list: ListMemory::default(),
                 clean_up: None,
                 fingerprint: Fingerprint::default(),
                 handler_redirects: false,
@@ -345,6 +347,7 @@ impl Call {
     #[inline(always)]
     fn resume(&mut self, node: &mut dyn CallHost, next: impl FnOnce(&mut Context<'_>) -> StepResult) {
         let step = next(&mut Context { node, call: &mut self.io });
+        self.io.list.close_if_unused();
         self.take_step(step, node);
     }
 
@@ -388,6 +391,7 @@ impl Call {
         self.state = CallState::Ended(status);
         self.io.inbox.clear();
         self.io.gathered_bytes = 0;
+        self.io.list = ListMemory::default();
     }
 
     /// Rewords an error in the way that etcd's clients expect for this method.

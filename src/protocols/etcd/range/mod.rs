@@ -38,7 +38,8 @@ use self::get::KeyRead;
 use self::read::{KVS_FIELD, RangeRead};
 use self::revision::ReadTarget;
 use crate::access::{authorize_by_consensus, needs_consensus_check};
-use crate::answer::ChunkedMessage;
+use crate::answer::{ChunkedMessage, ResponseKind};
+use crate::list_memory::park;
 use crate::messages::etcdserverpb::RangeRequest;
 use crate::messages::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::methods::take_request;
@@ -154,7 +155,7 @@ fn read_whole(read: RangeRead, needed: Revision, mut restarts: ListingRestarts, 
     read.run(needed, cx, move |read, cx| match (read, next_attempt) {
         (Ok(read), _) => {
             let header = cx.header_at(read.store_revision());
-            read.into_answer(header).finish(cx)
+            read.into_answer(header).finish_as(ResponseKind::UnaryRead, cx)
         }
         (Err(status), Some(next_attempt)) if status.is_compacted() => {
             restarts.try_another()?;
@@ -188,7 +189,9 @@ fn send_chunk(mut read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> St
         return ChunkedMessage::default().with_nested(RANGE_RESPONSE_FIELD, read.into_answer(header)).finish(cx);
     }
     let chunk = ChunkedMessage::default().with_pairs(KVS_FIELD, read.take_chunk());
+    let parked = park(read, cx);
     let read_next = move |cx: &mut Context<'_>| {
+        let read = parked.take(cx)?;
         if read.is_complete() { send_chunk(read, needed, cx) } else { read_chunk(read, needed, cx) }
     };
     ChunkedMessage::default().with_nested(RANGE_RESPONSE_FIELD, chunk).send(cx, |_| wait(WakeOn::NextTurn, read_next))

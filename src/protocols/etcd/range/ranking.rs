@@ -17,6 +17,8 @@ pub(super) struct Ranking {
     limit: usize,
     /// The pair that sorts last is on top. When the heap is full, a pair that sorts earlier replaces the top pair.
     heap: BinaryHeap<Ranked>,
+    /// The memory of the records in the heap.
+    record_bytes: usize,
 }
 
 #[derive(Clone, Copy)]
@@ -68,7 +70,7 @@ impl Eq for Ranked {}
 
 impl Ranking {
     pub fn new(target: SortTarget, order: Order, limit: usize) -> Ranking {
-        Ranking { rule: SortRule { target, order }, limit, heap: BinaryHeap::new() }
+        Ranking { rule: SortRule { target, order }, limit, heap: BinaryHeap::new(), record_bytes: 0 }
     }
 
     /// Whether the ranking would keep a pair with these `parts`. Below the limit, the ranking keeps every pair. At the
@@ -81,18 +83,37 @@ impl Ranking {
     /// Adds a pair that [`Ranking::admits`] has accepted.
     pub fn push(&mut self, pair: LeasedRecord) {
         if self.heap.len() == self.limit {
-            self.heap.pop();
+            self.pop();
         }
+        self.record_bytes += pair.record_bytes();
         self.heap.push(Ranked { pair, rule: self.rule });
+    }
+
+    fn pop(&mut self) -> Option<LeasedRecord> {
+        let pair = self.heap.pop()?.pair;
+        self.record_bytes -= pair.record_bytes();
+        Some(pair)
     }
 
     /// Moves up to `count` pairs to the front of `pairs`, the last pair first. Returns whether the ranking is now
     /// empty.
     pub fn move_some(&mut self, count: usize, pairs: &mut Pairs) -> bool {
-        for ranked in std::iter::from_fn(|| self.heap.pop()).take(count) {
-            pairs.push_front(ranked.pair);
+        for pair in std::iter::from_fn(|| self.pop()).take(count) {
+            pairs.push_front(pair);
+        }
+        if self.heap.len() <= self.heap.capacity() / 4 {
+            self.heap.shrink_to_fit();
         }
         self.heap.is_empty()
+    }
+
+    pub fn record_bytes(&self) -> usize {
+        self.record_bytes
+    }
+
+    /// Gives up the order, so that dropping a pair needs no comparisons.
+    pub fn into_unsorted(self) -> impl Iterator<Item = LeasedRecord> {
+        self.heap.into_iter().map(|ranked| ranked.pair)
     }
 
     pub fn held_bytes(&self) -> usize {

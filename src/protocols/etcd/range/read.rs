@@ -19,6 +19,7 @@ use raftkv_api::access::Home;
 use raftkv_api::{KeyRange, Order, RecordMaker, RecordParts};
 use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_base::{LeaseId, Revision};
+use raftkv_interthread::open_lists::ListPart;
 use raftkv_kv::{PlainRecord, RangeWalk, RevisionError, StoredRecord, Version, View};
 
 use super::count::Counting;
@@ -329,6 +330,8 @@ impl RangeRead {
 }
 
 impl SlicedRead for RangeRead {
+    const IS_LIST: bool = true;
+
     fn needs(&self) -> ReadNeeds {
         ReadNeeds::Range(self.query.range.clone())
     }
@@ -363,5 +366,27 @@ impl SlicedRead for RangeRead {
     fn gathered_bytes(&self) -> usize {
         let ranked_bytes = self.ranking.as_ref().map_or(0, Ranking::held_bytes);
         self.pairs.len() * size_of::<LeasedRecord>() + ranked_bytes + self.copied_bytes.min(self.copied_bytes_max())
+    }
+
+    fn kept_bytes_max(&self) -> usize {
+        let ranked_bytes = self.ranking.as_ref().map_or(0, Ranking::record_bytes);
+        self.pairs.record_bytes_max().saturating_add(ranked_bytes + self.gathered_bytes())
+    }
+
+    fn free_some(&mut self, count: &mut usize) {
+        if let Some(ranking) = self.ranking.take() {
+            self.pairs.add_for_freeing(ranking.into_unsorted());
+        }
+        self.pairs.free_some(count);
+    }
+}
+
+impl ListPart for RangeRead {
+    fn kept_bytes_max(&self) -> usize {
+        SlicedRead::kept_bytes_max(self)
+    }
+
+    fn free_some(&mut self, count: &mut usize) {
+        SlicedRead::free_some(self, count);
     }
 }

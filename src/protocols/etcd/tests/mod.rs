@@ -4,6 +4,7 @@ mod health;
 mod keep_alives;
 mod leaderless;
 mod limits;
+mod list_memory;
 mod node;
 mod overload;
 mod range_stream;

@@ -13,6 +13,7 @@ use raftkv_base::{ClusterId, Members, Moment, NodeId, Revision, Role};
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_interthread::counters::WatchCounters;
 use raftkv_interthread::defragment_calls::DefragmentCalls;
+use raftkv_interthread::open_lists::OpenLists;
 use raftkv_interthread::quota::SharedQuota;
 use raftkv_interthread::watch_index::WatchIndex;
 use raftkv_kv::{CommandResult, Store, View};
@@ -64,6 +65,7 @@ pub struct Follower {
     pub watch_counters: Arc<WatchCounters>,
     quota: SharedQuota,
     defragment_calls: DefragmentCalls,
+    open_lists: Arc<OpenLists>,
     /// The poll that waits for a change.
     poll: Option<Request>,
 }
@@ -111,6 +113,7 @@ impl Follower {
             watch_counters: Arc::default(),
             quota: SharedQuota::default(),
             defragment_calls: DefragmentCalls::default(),
+            open_lists: Arc::default(),
             poll: None,
         }
     }
@@ -340,6 +343,10 @@ impl CallHost for Follower {
 
     fn quota(&self) -> &SharedQuota {
         &self.quota
+    }
+
+    fn open_lists(&self) -> &Arc<OpenLists> {
+        &self.open_lists
     }
 
     fn defragment_calls(&self) -> &DefragmentCalls {

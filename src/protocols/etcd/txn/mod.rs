@@ -37,6 +37,7 @@ use self::plan::TxnPlan;
 pub(crate) use self::routine::expiry_of_lease;
 use self::routine::{EventOrder, InstructionSet};
 use crate::access::ReadNeeds;
+use crate::answer::ResponseKind;
 use crate::encoding::KeyResponse;
 use crate::messages::etcdserverpb::PutRequest;
 use crate::messages::etcdserverpb::request_op::Request as OperationRequest;
@@ -215,11 +216,9 @@ impl TxnCall {
             return outcome.into_answer(cx.header_at(revision)).finish(cx);
         }
         let has_written = outcome.has_written();
+        let kind = if has_written { ResponseKind::AfterWrite } else { ResponseKind::UnaryRead };
         outcome.run(revision, cx, move |outcome, cx| match outcome {
-            Ok(outcome) if has_written => {
-                outcome.into_answer(cx.header_at(revision)).finish(cx).map_err(CallError::after_write)
-            }
-            Ok(outcome) => outcome.into_answer(cx.header_at(revision)).finish(cx),
+            Ok(outcome) => outcome.into_answer(cx.header_at(revision)).finish_as(kind, cx),
             Err(status) if has_written => Err(status.after_write()),
             Err(status) if status.is_compacted() => {
                 self.restarts.try_another()?;

@@ -226,6 +226,8 @@ impl TxnOutcome {
 }
 
 impl SlicedRead for TxnOutcome {
+    const IS_LIST: bool = true;
+
     fn needs(&self) -> ReadNeeds {
         ReadNeeds::Ranges(self.reads.iter().map(|read| read.range().clone()).collect())
     }
@@ -247,6 +249,14 @@ impl SlicedRead for TxnOutcome {
 
     fn gathered_bytes(&self) -> usize {
         self.done_bytes + self.reads.get(self.done).map_or(0, RangeRead::gathered_bytes)
+    }
+
+    fn kept_bytes_max(&self) -> usize {
+        self.reads.iter().map(RangeRead::kept_bytes_max).fold(0, usize::saturating_add)
+    }
+
+    fn free_some(&mut self, count: &mut usize) {
+        self.reads.iter_mut().for_each(|read| read.free_some(count));
     }
 }
 
