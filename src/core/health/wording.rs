@@ -99,7 +99,8 @@ impl Worded for Problem {
             Problem::QuotaNearlyFull(quota) => format!("{quota}, and puts get no_space at that limit; {}", quota.way_out()),
             Problem::HistoryNearLimit { compacted, bytes, bytes_max, way_out } => format!(
                 "the history since the compaction at revision {compacted} takes {} of {}, and beyond that the oldest \
-                 revisions are dropped early: compact more often, or {way_out}",
+                 revisions are dropped early: compact more often, or {way_out}; with --history-seconds, the history's \
+                 limits apply again once clients stop compacting",
                 mebibytes(*bytes),
                 mebibytes(*bytes_max)
             ),

@@ -20,6 +20,8 @@ const DELETE_HOLD_S: u64 = 60;
 pub(super) struct Retention {
     /// The revision of the last compaction by a client.
     compacted: Option<Revision>,
+    /// See [`View::is_compacted_once`]. This is no part of the state.
+    is_compacted_once: bool,
     /// The holds are no part of the state.
     for_reads: Holds,
     for_watchers: Holds,
@@ -53,7 +55,13 @@ impl Retention {
 
     /// A compaction never goes back.
     pub fn compact(&mut self, revision: Revision) {
+        self.is_compacted_once = self.compacted.is_none();
         self.compacted = self.compacted.max(Some(revision));
+    }
+
+    /// Takes the last compaction from a snapshot.
+    pub fn restore(&mut self, revision: Revision) {
+        self.compacted = Some(revision);
     }
 
     /// The last compaction as an item of the auxiliary state.
@@ -81,6 +89,12 @@ impl View<'_> {
     #[inline]
     pub fn compacted(self) -> Option<Revision> {
         self.retention().compacted()
+    }
+
+    /// Whether this node knows that exactly one compaction has happened. A snapshot does not record their number. So nodes may
+    /// differ here, and applying must not read this.
+    pub fn is_compacted_once(self) -> bool {
+        self.retention().is_compacted_once
     }
 
     /// The first revision that etcd's clients may read.

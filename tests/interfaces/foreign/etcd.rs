@@ -55,6 +55,16 @@ fn a_range_and_a_compaction_cover_many_pages() {
 }
 
 #[test]
+fn the_age_that_the_operator_has_set_applies_again_after_one_compaction() {
+    let site = Site::prepare(1).start(&["--history-seconds", "1"]);
+    site.succeed("raftkv put password first");
+    Gateway::to(&site.http(1)).succeed(r#"kv/compaction {"revision":1}"#);
+    site.succeed("raftkv put password leaked; raftkv put password new; raftkv put other 1");
+    eventually("the leader trims", || !site.succeed("raftkv history password").contains("leaked"));
+    site.expect("raftkv status", 0, "(--history-seconds)");
+}
+
+#[test]
 fn the_history_reaches_back_to_a_compaction_within_the_space_that_the_data_leave() {
     let site = Site::prepare(1).start(&["--history-mib", "1", "--data-mib", "13"]);
     let (mut client, mut gateway) = (site.cluster.client(), Gateway::to(&site.http(1)));

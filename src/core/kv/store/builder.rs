@@ -134,7 +134,7 @@ impl StoreBuilder {
             }
             AuxiliaryItem::Compaction(compacted) => {
                 require(compacted <= revision && retention.compacted().is_none())?;
-                retention.compact(compacted);
+                retention.restore(compacted);
             }
             AuxiliaryItem::Url(node, url) => self.store.urls.insert(node, Bytes::copy_from_slice(url)),
             AuxiliaryItem::Staged(part) => self.store.staged.restore(part),

@@ -137,6 +137,16 @@ fn a_compaction_hides_earlier_revisions_and_only_moves_forward() {
     assert_eq!(view.url_of(NodeId::new(2).unwrap()).unwrap(), "http://two:1");
 }
 
+#[test]
+fn a_compaction_counts_as_the_only_one_until_a_second_one_or_a_reload() {
+    let store = &mut with_keys(8);
+    perform(store, Instruction::Compact(Revision(5))).unwrap();
+    assert!(store.view().is_compacted_once());
+    assert!(!reloaded(store).view().is_compacted_once());
+    perform(store, Instruction::Compact(Revision(6))).unwrap();
+    assert!(!store.view().is_compacted_once());
+}
+
 /// The cluster time at which the next keys expire, and the number of keys that stay.
 fn expire_next(store: &mut Store) -> (u64, usize) {
     let last_ms = store.view().next_deadline_ms().unwrap() - 1;

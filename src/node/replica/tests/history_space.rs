@@ -107,6 +107,68 @@ fn only_a_compaction_extends_the_history_beyond_the_options() {
     assert!(status.contains("compact more often, or make room on the disk of node 5"), "{status}");
 }
 
+/// A leader with an age limit of a minute. Only the compactions keep its history above its limit of [`SHARE`].
+fn compacted_leader(limits: HistoryBudget, compactions: u64) -> Rig {
+    let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
+    rig.replica =
+        rig.replica.keeping_history(HistoryBudget { bytes_max: SHARE, age_max: Duration::from_secs(60), ..limits });
+    for revision in 1..=compactions {
+        rig.ask(Instruction::Compact(Revision(revision)).into());
+    }
+    commit(&mut rig);
+    assert_trims_to(&mut rig, BUDGET);
+    rig
+}
+
+fn resuming() -> HistoryBudget {
+    HistoryBudget { resumes_after_compaction: true, ..HistoryBudget::default() }
+}
+
+/// Also checks that the status and the problems agree with the trims.
+#[track_caller]
+fn limits_apply_after(rig: &mut Rig, seconds: u64) -> bool {
+    rig.now = rig.now + Duration::from_secs(seconds);
+    for _ in 0..3 {
+        let (term, matched) = (rig.replica.view().term, rig.replica.view().last);
+        for peer in [2, 3] {
+            rig.receive(peer, term.0, Body::AppendAccepted { matched, round: 0 });
+        }
+        rig.tick();
+    }
+    let is_trimmed = rig.replica.store().view().history().unwrap().bytes() <= SHARE;
+    assert_eq!(rig.replica.data_in_memory(rig.now).history_retention.unwrap().age_max.is_some(), is_trimmed);
+    assert_eq!(rig.problems().concat().contains("--history-seconds"), !is_trimmed, "{:?}", rig.problems());
+    is_trimmed
+}
+
+#[test]
+fn the_limits_resume_after_their_age_and_an_hour_after_repeated_compactions() {
+    for (compactions, wait_s) in [(1, 60), (2, 3600)] {
+        let mut rig = compacted_leader(resuming(), compactions);
+        assert!(!limits_apply_after(&mut rig, wait_s - 1));
+        assert!(limits_apply_after(&mut rig, 1));
+
+        rig.ask(Instruction::Compact(Revision(3000)).into());
+        flood(&mut rig);
+        assert_eq!([0, 3599, 1].map(|seconds| limits_apply_after(&mut rig, seconds)), [false, false, true]);
+    }
+}
+
+#[test]
+fn by_default_a_compaction_ends_the_limits_for_good() {
+    assert!(!limits_apply_after(&mut compacted_leader(HistoryBudget::default(), 1), 1_000_000));
+}
+
+#[test]
+fn a_new_leader_begins_the_wait_for_a_compaction_anew() {
+    let mut rig = compacted_leader(resuming(), 2);
+    assert!(!limits_apply_after(&mut rig, 3000));
+    rig.receive(2, 3, Body::AppendAccepted { matched: LogIndex::ZERO, round: 0 });
+    rig.now = rig.now + Duration::from_secs(60);
+    rig.win_term(4, [(2, false), (3, false)]);
+    assert_eq!([0, 3599, 1].map(|seconds| limits_apply_after(&mut rig, seconds)), [false, false, true]);
+}
+
 #[test]
 fn a_full_history_is_no_problem_if_its_revisions_are_compacted() {
     let mut rig = full_leader();

@@ -17,7 +17,7 @@ const LARGE: u64 = 2 << 30;
 fn leader(quota_bytes: u64, data_bytes_max: u64) -> Rig {
     let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
     let policy = RetentionPolicy { quota_bytes: Some(quota_bytes), auto_compaction: None };
-    let nothing = HistoryBudget { bytes_max: 0, age_max: Duration::ZERO };
+    let nothing = HistoryBudget { bytes_max: 0, age_max: Duration::ZERO, resumes_after_compaction: true };
     rig.replica = rig.replica.limited(Some(data_bytes_max)).keeping_history(nothing).retaining(Some(policy));
     rig.tick();
     rig

@@ -5,6 +5,7 @@
 //! dropped while a member is short of memory.
 //!
 //! etcd's clients can ask for more (`kv::retention`). The history that they need may take all that space, at any age.
+//! With [`HistoryBudget::resumes_after_compaction`], the limits apply again once the compactions have stopped.
 //!
 //! With a quota (`writes::budget::quota`), the trims only follow the compactions, and puts are refused instead. But a delete needs
 //! memory too, and is never refused. If deletes use up a member's memory, the leader drops the excess, and reports that.
@@ -45,11 +46,14 @@ pub struct HistoryBudget {
     pub bytes_max: u64,
     /// The time for which a version stays after it was replaced or deleted.
     pub age_max: Duration,
+    /// A compaction by a client of etcd suspends both limits. If this is set, they apply again once no client has compacted for
+    /// `age_max`. After repeated compactions, that wait lasts at least an hour.
+    pub resumes_after_compaction: bool,
 }
 
 impl Default for HistoryBudget {
     fn default() -> HistoryBudget {
-        HistoryBudget { bytes_max: HISTORY_BYTES, age_max: HISTORY_AGE }
+        HistoryBudget { bytes_max: HISTORY_BYTES, age_max: HISTORY_AGE, resumes_after_compaction: false }
     }
 }
 
@@ -63,9 +67,23 @@ pub(crate) fn retained_bytes_min() -> u64 {
     lowered(LoweredLimit::RetainedBytes, RETAINED_BYTES_MIN)
 }
 
+/// A client that compacts regularly needs the history between two compactions, also across its own outage. Kubernetes compacts
+/// every five minutes.
+const REPEATED_COMPACTION_WAIT_MIN: Duration = Duration::from_secs(3600);
+
+/// A leader's wait for the next compaction by a client. The state has no date of a compaction, so each leader waits anew.
+#[derive(Clone, Copy, Debug)]
+struct CompactionWait {
+    term: Term,
+    compacted: Revision,
+    since: Moment,
+    is_over: bool,
+}
+
 #[derive(Debug, Default)]
 pub struct HistoryTrimmer {
     limits: HistoryBudget,
+    compaction_wait: Option<CompactionWait>,
     /// The last trim that this node has proposed, and its term.
     proposed: (Term, Revision),
     /// The log had no capacity for the last trim.
@@ -138,13 +156,17 @@ impl HistoryTrimmer {
         effects: &mut Effects,
     ) {
         if !state.has_applied_own_entry(cluster) && holds(Guard::TrimByEntry) {
+            self.compaction_wait = None;
             return;
         }
         if !state.is_settled() {
             return;
         }
-        self.maybe_warn(cluster, state, budget, now);
         let (term, _) = cluster.raft().term_and_leader();
+        if self.limits.resumes_after_compaction {
+            self.update_compaction_wait(term, state.store().view(), now);
+        }
+        self.maybe_warn(cluster, state, budget, now);
         for _ in 0..TICK_TRIMS_MAX {
             let Some(oldest) = self.next_trim(cluster, state, time, budget) else { return };
             #[cfg(feature = "mutants")]
@@ -160,6 +182,21 @@ impl HistoryTrimmer {
                 self.forced = Some(oldest);
             }
         }
+    }
+
+    fn update_compaction_wait(&mut self, term: Term, view: View<'_>, now: Moment) {
+        let Some(compacted) = view.compacted() else { return };
+        let running = self.compaction_wait.filter(|wait| wait.term == term && wait.compacted == compacted);
+        let since = running.map_or(now, |wait| wait.since);
+        let wait_min = if view.is_compacted_once() { Duration::ZERO } else { REPEATED_COMPACTION_WAIT_MIN };
+        let is_over = now.since(since) >= self.limits.age_max.max(wait_min);
+        self.compaction_wait = Some(CompactionWait { term, compacted, since, is_over });
+    }
+
+    /// Whether a client's compaction suspends the limits for all later revisions.
+    fn is_suspended(&self, view: View<'_>) -> bool {
+        let expired = self.compaction_wait.filter(|wait| wait.is_over).map(|wait| wait.compacted);
+        view.compacted() > expired
     }
 
     /// The plain size that the options ask for, and that the fixed share allows.
@@ -229,7 +266,8 @@ impl HistoryTrimmer {
         }
         let usual = for_options.max(for_space)?;
         let held = view.held_from(time.now_ms());
-        let Some(kept) = view.kept_for_compaction().into_iter().chain(held).min() else { return Some(usual) };
+        let for_compaction = view.kept_for_compaction().filter(|_| self.is_suspended(view));
+        let Some(kept) = for_compaction.into_iter().chain(held).min() else { return Some(usual) };
         let if_new = |oldest: Revision| (oldest > trimmed).then_some(oldest);
         if let Some(unneeded) = if_new(usual.min(kept)) {
             return Some(unneeded);
@@ -267,7 +305,7 @@ impl HistoryTrimmer {
         if budget.has_quota() {
             retention.limited_by = HistoryLimitKind::Quota;
             retention.plain_bytes_max = quota_bytes_max;
-        } else if view.compacted().is_some() {
+        } else if self.is_suspended(view) {
             // A client compacts, so the options don't apply to the revisions since its last compaction.
             retention.plain_bytes_max = Some(room_bytes);
         } else {
@@ -290,6 +328,9 @@ impl HistoryTrimmer {
         if budget.has_quota() {
             let before = self.forced.filter(|forced| Some(*forced) > state.store().view().compacted())?;
             return Some(Problem::HistoryDropped { before });
+        }
+        if !self.is_suspended(state.store().view()) {
+            return None;
         }
         let compacted = state.store().view().compacted()?;
         let HistorySize { stored_bytes, stored_bytes_max, .. } = self.history_size(state, budget)?;

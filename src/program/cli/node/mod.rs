@@ -39,6 +39,7 @@ use log::{Level, LevelFilter};
 use options_error::OptionsError;
 use parking_lot::Mutex;
 use raftkv_base::NodeId;
+use raftkv_base::NodeOption;
 use raftkv_disk::{OpenError, OwnerRights};
 use raftkv_server::node::settings::{MoreSettings, Settings};
 use raftkv_server::node::start::failure::StartFailure;
@@ -56,13 +57,14 @@ use super::{Exit, VERSION};
 
 /// Runs a node until it ends, and returns its exit status.
 pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
-    let (settings, more, audit_log) = match prepare(&args) {
+    let (settings, mut more, audit_log) = match prepare(&args) {
         Ok(settings) => settings,
         Err(error) => {
             complain(&sources.explain(error));
             return Exit::NodeConfiguration.into();
         }
     };
+    more.history.resumes_after_compaction = sources.has(NodeOption::HistorySeconds);
     let filters = std::env::var("RUST_LOG").unwrap_or_default();
     logger(args.id, args.log_level, &filters).init();
     let stop = match prepare_process() {

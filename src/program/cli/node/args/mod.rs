@@ -208,7 +208,8 @@ pub struct NodeArgs {
     #[arg(long, value_name = "MIB", default_value_t = limits::HISTORY_BYTES / MIB, value_parser = Unit::MIB.advising(HISTORY_MIB))]
     pub history_mib: u64,
 
-    /// How long a replaced or deleted version stays readable, in seconds. The leader's setting applies
+    /// How long a replaced or deleted version stays readable, in seconds. If you set this option, a compaction by a
+    /// client of etcd suspends the history's limits only for a time. The leader's setting applies
     #[arg(long, value_name = "SECONDS", default_value_t = limits::HISTORY_AGE.as_secs(), value_parser = Unit::SECONDS.advising(HISTORY_SECONDS))]
     pub history_seconds: u64,
 

@@ -18,6 +18,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Subcommand};
 pub use file::parse_file;
 use raftkv_api::release::HOLD_VARIABLE;
+use raftkv_base::NodeOption;
 use raftkv_server::node::start::listen::about_open_port;
 use raftkv_server::node::start::load_tls;
 use serde_json::{Value, json};
@@ -222,6 +223,11 @@ impl Sources {
             }
         }
         Ok(())
+    }
+
+    /// Whether the operator has set the option, even to its default value.
+    pub fn has(&self, option: NodeOption) -> bool {
+        self.0.contains_key(option.long())
     }
 
     fn further(&self) -> impl Iterator<Item = (&String, &Sourced)> {
