@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_api::{CommandKind, Instruction, Routine};
 use raftkv_base::limits::{ETCD_LEVEL, KEY_BYTES_MAX};
-use raftkv_base::{LogIndex, Moment, NodeId, Term};
+use raftkv_base::{Moment, NodeId, Term};
 
 use crate::cluster::ClusterState;
 use crate::effects::Effects;
@@ -18,8 +18,9 @@ use crate::time::ClusterTime;
 pub struct MemberUrls {
     /// The last announcement of each node with an HTTP port.
     announced: BTreeMap<NodeId, Bytes>,
-    /// The last entry that this node has proposed. The next one waits until that entry is applied.
-    proposed: (Term, LogIndex),
+    /// The last URL that this node has proposed for each member, and the term of that entry. A leader never repeats a proposal:
+    /// a state with the maximum number of URLs drops that of the lowest id at once, even if that node is still a member.
+    proposed: BTreeMap<NodeId, (Term, Bytes)>,
 }
 
 impl MemberUrls {
@@ -40,24 +41,24 @@ impl MemberUrls {
         if self.announced.is_empty() || cluster.level() < ETCD_LEVEL || !time.may_timestamp(cluster, state) {
             return;
         }
-        if self.proposed > (cluster.raft().term_and_leader().0, state.applied()) {
-            return;
-        }
+        let (term, _) = cluster.raft().term_and_leader();
         let members = cluster.raft().view().members;
         let store = state.store();
         let is_news = |(node, url): &(&NodeId, &Bytes)| {
             let is_in_profile = members.profiles.get(*node).is_some_and(|profile| profile.lists_client_urls());
-            members.get(**node).is_some() && !is_in_profile && store.view().url_of(**node) != Some(*url)
+            let is_proposed = self.proposed.get(*node).is_some_and(|(at, proposed)| *at == term && proposed == *url);
+            members.get(**node).is_some() && !is_in_profile && !is_proposed && store.view().url_of(**node) != Some(*url)
         };
-        let news = self.announced.iter().filter(is_news);
-        let notes: Vec<_> = news.map(|(node, url)| Instruction::NoteUrl { node: *node, url: url.clone() }).collect();
+        let news: Vec<_> = self.announced.iter().filter(is_news).collect();
         drop(store);
-        if notes.is_empty() {
+        if news.is_empty() {
             return;
         }
+        let notes: Vec<_> =
+            news.iter().map(|&(node, url)| Instruction::NoteUrl { node: *node, url: url.clone() }).collect();
         let routine = Arc::new(Routine::new(Instruction::all(notes)));
-        if let Ok(proposed) = time.propose_with_timestamp(cluster, state, now, CommandKind::Routine(routine), effects) {
-            self.proposed = (proposed.term, proposed.index);
+        if time.propose_with_timestamp(cluster, state, now, CommandKind::Routine(routine), effects).is_ok() {
+            self.proposed.extend(news.into_iter().map(|(node, url)| (*node, (term, url.clone()))));
         }
     }
 }

@@ -26,6 +26,7 @@ mod snapshots;
 mod staggering;
 mod stalls;
 mod transactions;
+mod urls;
 mod watches;
 
 use std::time::Duration;
