@@ -1,16 +1,16 @@
 //! Assertions about a node's state, and about the change in each step. Debug builds check them after every step.
+//! `safety` has the assertions that release builds check too.
 //!
 //! A failed assertion is a bug in this program. The node stops, because it could otherwise create two histories.
 
 use raftkv_base::guard::asserting;
-use raftkv_base::{HardState, LogIndex, Moment, NodeId, Role, Term};
+use raftkv_base::{HardState, LogIndex, Moment, Role, Term};
 
 use super::{Body, Input, Message, Raft, RoleState};
 
 /// The parts of the state before a step that the state after it is compared with.
 pub(super) struct StateBeforeStep {
     hard_state: HardState,
-    leader: Option<NodeId>,
     is_leader: bool,
     commit: LogIndex,
     commit_term: Option<Term>,
@@ -26,7 +26,6 @@ impl StateBeforeStep {
     pub fn of(raft: &Raft, input: &Input) -> StateBeforeStep {
         StateBeforeStep {
             hard_state: raft.hard_state,
-            leader: raft.leader,
             is_leader: matches!(raft.state, RoleState::Leader(_)),
             commit: raft.commit,
             commit_term: raft.log.term(raft.commit),
@@ -51,7 +50,6 @@ pub(super) fn check(raft: &Raft) {
     check_log(raft);
     match &raft.state {
         RoleState::Leader(leading) => {
-            assert_eq!(raft.hard_state.vote, Some(raft.config.id), "a leader has not voted for itself");
             assert_eq!(raft.leader, Some(raft.config.id), "a leader does not know itself");
             assert_eq!(raft.log.last_term(), raft.hard_state.term, "a leader's log does not end in its own term");
             let has_first = raft.log.matches(leading.first_index, raft.hard_state.term);
@@ -62,10 +60,7 @@ pub(super) fn check(raft: &Raft) {
                 assert!(matched < next && next <= last.next(), "{peer}: matched {matched} next {next} last {last}");
             }
         }
-        RoleState::Candidate(_) => {
-            assert_eq!(raft.hard_state.vote, Some(raft.config.id), "a candidate has not voted for itself");
-            assert_eq!(raft.leader, None, "a candidate knows a leader");
-        }
+        RoleState::Candidate(_) => assert_eq!(raft.leader, None, "a candidate knows a leader"),
         RoleState::PreCandidate { .. } => assert_eq!(raft.leader, None, "a pre-candidate knows a leader"),
         RoleState::Follower => assert_ne!(raft.leader, Some(raft.config.id), "a follower believes that it leads"),
     }
@@ -107,33 +102,17 @@ fn check_log(raft: &Raft) {
 /// Compares the states before and after a step.
 pub(super) fn check_step(now: Moment, before: &StateBeforeStep, raft: &Raft) {
     check_promise(now, before, raft);
-    let after = raft.hard_state;
-    assert_eq!(raft.durability.queued_hard_state(), after, "the current term or vote is not queued for the disk");
-    assert!(after.term >= before.hard_state.term, "the term went back");
-    if after.term == before.hard_state.term {
-        let kept = before.hard_state.vote.is_none() || after.vote == before.hard_state.vote;
-        assert!(kept, "the vote of term {} changed", after.term);
-        let replaced = before.leader.is_some() && raft.leader.is_some() && before.leader != raft.leader;
-        assert!(!replaced, "term {} has two leaders: {:?} and {:?}", after.term, before.leader, raft.leader);
+    if raft.hard_state.term == before.hard_state.term {
         let shortened = before.is_leader && raft.log.last_index() < before.last_index;
-        assert!(!shortened, "a leader's log became shorter");
+        assert!(!shortened, "a leader has cut its log while it stepped down");
     }
-    assert!(raft.commit >= before.commit, "the commit index went back");
-    assert!(raft.delivery.delivered >= before.delivered, "entries are handed out twice");
+    assert!(raft.delivery.delivered >= before.delivered, "a loaded state takes back entries that were handed out");
     let is_same = raft.log.term(before.commit) == before.commit_term || before.commit < raft.log.start().index;
     assert!(is_same, "committed entry {} changed", before.commit);
-    if let RoleState::Leader(_) = raft.state
-        && before.is_leader
-        && raft.commit > before.commit
-    {
-        let own = raft.log.matches(raft.commit, after.term);
-        assert!(own, "a leader committed entry {} of an earlier term by counting", raft.commit);
-    }
 }
 
 /// A node keeps its promise to help no other node to lead, and no lease is longer than the longest promise.
 fn check_promise(now: Moment, before: &StateBeforeStep, raft: &Raft) {
-    assert!(raft.promised_until >= before.promised_until, "a promise was taken back");
     if now < before.promised_until && !before.is_transfer {
         let (voted, had_voted) = (raft.hard_state.vote, before.hard_state.vote);
         let same_vote = voted == had_voted && raft.hard_state.term == before.hard_state.term;

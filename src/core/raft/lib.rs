@@ -57,6 +57,7 @@
 //! | `membership.rs`, `quorum.rs` | the members; what a majority is |
 //! | `changes.rs` | how the members change |
 //! | `invariants.rs` | assertions after every step in debug builds |
+//! | `safety.rs` | the assertions that release builds check too |
 //! | `mutants.rs` | planted bugs, only with the feature `mutants` |
 //! | `limits` | the limits of this crate |
 //!
@@ -108,6 +109,7 @@ mod reads;
 mod repair;
 mod replication;
 mod round_trip;
+mod safety;
 mod space;
 mod step;
 mod transfer;

@@ -6,13 +6,15 @@ use raftkv_base::{Moment, NodeId};
 
 use super::{
     Body, COUNTER_MAX, DiskEvent, Input, Message, Outputs, Raft, RoleState, SnapshotRead, election, follow, invariants,
-    repair, replication,
+    repair, replication, safety,
 };
 
 impl Raft {
     /// Handles one input at `now`, and appends the resulting requests to `out`.
     pub fn step(&mut self, now: Moment, input: Input, out: &mut Outputs) {
         let before = (cfg!(debug_assertions) && asserting()).then(|| invariants::StateBeforeStep::of(self, &input));
+        let safety_before = safety::SafetyState::of(self);
+        let exemption = safety::Exemption::of(&input);
         match input {
             Input::Tick => self.on_tick(now, out),
             Input::Message(message) => self.on_message(now, message, out),
@@ -36,6 +38,9 @@ impl Raft {
         self.report_wrong_state(out);
         self.deliver_committed(out);
         self.log.forget(self.settled(), self.config.log_memory_bytes_max);
+        if asserting() {
+            safety::SafetyState::of(self).check_step(now, &safety_before, exemption);
+        }
         if let Some(before) = before {
             invariants::check(self);
             invariants::check_step(now, &before, self);
