@@ -89,8 +89,7 @@ impl LogFollower {
         Ok(page)
     }
 
-    /// Tells all nodes that the backup is stopped on purpose, because each earlier source still reports its lag. A node that misses this
-    /// keeps doing so, which is the safe side.
+    /// Tells all nodes that a signal has stopped the backup, so that each of them reports the date of the stop.
     pub fn announce_stop(&self, last: LogPoll) {
         let request = Request::Log(Box::new(LogPoll { is_last: true, ..last }));
         let announce = |address: &String| {

@@ -117,13 +117,11 @@ groups:
           description: See raftkv manual backups.
       - alert: RaftkvBackupLags
         # Only the node that the backup reads from knows its present lag. A restart makes a node forget the backup.
-        # A forgotten backup was stopped on purpose if that stop is not older than its last lag. The clocks may differ a little.
+        # A clean stop excuses nothing: a reboot sends the same signal, and the service may fail to start afterwards.
         expr: >-
           min by (job) (raftkv_backup_lag_seconds) > 60
           or (max by (job) (max_over_time(raftkv_backup_lag_seconds[1d]))
-          unless max by (job) (raftkv_backup_lag_seconds)
-          unless max by (job) (max_over_time(raftkv_backup_stop_timestamp_seconds[1d])) + 120
-          >= max by (job) (max_over_time(timestamp(raftkv_backup_lag_seconds)[1d:1m])))
+          unless max by (job) (raftkv_backup_lag_seconds))
         for: 5m
         labels: { severity: warning }
         annotations:

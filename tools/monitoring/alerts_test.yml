@@ -35,9 +35,7 @@ tests:
       - { series: 'raftkv_backup_lag_seconds{job="raftkv-stopped", instance="one"}', values: 0+300x24 }
       # This backup has stopped, and its node has restarted.
       - { series: 'raftkv_backup_lag_seconds{job="raftkv-forgotten", instance="one"}', values: 0.2x3 }
-      # Its earlier stop on purpose excuses nothing.
-      - { series: 'raftkv_backup_stop_timestamp_seconds{job="raftkv-forgotten", instance="three"}', values: 60x24 }
-      # This backup was stopped on purpose.
+      # A signal has stopped this backup. A node of 0.3.3 then reports no lag.
       - { series: 'raftkv_backup_lag_seconds{job="raftkv-ended", instance="one"}', values: 0.2x3 stale }
       - { series: 'raftkv_backup_stop_timestamp_seconds{job="raftkv-ended", instance="one"}', values: _x4 910x20 }
     alert_rule_test:
@@ -47,6 +45,10 @@ tests:
           - exp_labels: { severity: warning, job: raftkv-stopped }
             exp_annotations:
               summary: the continuous backup of raftkv-stopped lags, or has stopped
+              description: Read the log of raftkv backup --follow.
+          - exp_labels: { severity: warning, job: raftkv-ended }
+            exp_annotations:
+              summary: the continuous backup of raftkv-ended lags, or has stopped
               description: Read the log of raftkv backup --follow.
           - exp_labels: { severity: warning, job: raftkv-forgotten }
             exp_annotations:

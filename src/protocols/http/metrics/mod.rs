@@ -241,8 +241,8 @@ fn continuous_backup(out: &mut Exposition, site: &Site) {
     let stopped_s = stopped_at.map(|date| raftkv_clock::unix_ms(date) / 1000);
     out.one(
         "backup_stop_timestamp_seconds",
-        "The date at which the continuous backup was stopped on purpose. The node reports this date in place of the \
-         lag, until the backup reads from it again.",
+        "The date at which a signal stopped the continuous backup. The node reports this date \
+         until the backup reads from it again.",
         stopped_s,
     );
     out.head(
@@ -251,7 +251,7 @@ fn continuous_backup(out: &mut Exposition, site: &Site) {
         "How far the continuous backup is behind. Use the minimum over all nodes, because only the node that the \
          backup reads from knows the present lag.",
     );
-    if let Some(backup) = backup.filter(|backup| !backup.is_stopped) {
+    if let Some(backup) = backup {
         out.sample("backup_lag_seconds", "", format_args!("{:.3}", backup.lag.as_secs_f64()));
     }
 }

@@ -119,7 +119,7 @@ function healthOfNodes(cluster) {
   if (continuous?.running && continuous.lag_ms > BACKUP_LAG_MAX_MS) {
     return backupWarning("backup lags", `The continuous backup is ${duration(continuous.lag_ms)} behind.`);
   }
-  if (continuous && !continuous.running && !continuous.stopped_on_purpose) {
+  if (continuous && !continuous.running) {
     return backupWarning("backup stopped", "The continuous backup has stopped. Start raftkv backup --follow again.");
   }
   return { headline: hasAllReports ? "Healthy" : `Healthy, as node ${status.id} sees it`, tone: "good", problems };

@@ -41,8 +41,7 @@ function backupFacts(cluster) {
   const name = "Continuous backup";
   if (!continuous) return [taken, fact(name, hasAllReports ? "none seen" : absent, "since the nodes started", "dim")];
   if (continuous.running) return [taken, fact(name, `lag ${duration(continuous.lag_ms)}`, "running")];
-  const tone = continuous.stopped_on_purpose ? "dim" : "warning";
-  return [taken, fact(name, "stopped", `${duration(continuous.since_poll_ms)} ago`, tone)];
+  return [taken, fact(name, "stopped", `${duration(continuous.since_poll_ms)} ago`, "warning")];
 }
 
 /**

@@ -160,7 +160,7 @@ fn assert_counted(site: &Site, options: &str, revisions: &[u64]) {
 }
 
 #[test]
-fn a_clean_stop_ends_the_lag_at_all_nodes_but_a_crash_does_not() {
+fn the_nodes_report_the_lag_after_a_crash_and_after_a_clean_stop() {
     require!("curl");
     let site = site(3);
     let metrics =
@@ -174,7 +174,8 @@ fn a_clean_stop_ends_the_lag_at_all_nodes_but_a_crash_does_not() {
     await_stored(&site, "", count(&mut site.cluster.client(), 1..=1));
     service.stop();
     let after_stop = metrics();
-    assert!(!after_stop.contains("\nraftkv_backup_lag_seconds "), "{after_stop}");
+    assert!(after_stop.contains("\nraftkv_backup_lag_seconds "), "{after_stop}");
     assert_eq!(after_stop.matches("\nraftkv_backup_stop_timestamp_seconds ").count(), 3);
-    site.expect("raftkv status", 0, "continuous backup: stopped on purpose");
+    let status = site.expect("raftkv status", 0, "continuous backup: not running");
+    assert!(status.contains("stopped on purpose"), "{status}");
 }

@@ -157,10 +157,10 @@ impl Stored<'_> {
     fn continuous_backup_text(&self, style: Style) -> String {
         let Some((_, backup)) = self.continuous_backup() else { return "none that these nodes know of".to_string() };
         let lag = style.duration(backup.lag);
-        if backup.is_stopped {
-            format!("stopped on purpose {} ago", style.duration(backup.since_poll))
-        } else if !backup.is_running() {
-            format!("not running, last seen {} ago, lag {lag}", style.duration(backup.since_poll))
+        if !backup.is_running() {
+            // Scripts search for both "not running" and "stopped on purpose".
+            let cause = if backup.is_stopped { "; stopped on purpose, or by a reboot" } else { "" };
+            format!("not running, last seen {} ago, lag {lag}{cause}", style.duration(backup.since_poll))
         } else if backup.lag >= BACKUP_LAG_WARNING {
             format!("running, lag {lag}; it is behind or has lost its files, so read its log")
         } else {
