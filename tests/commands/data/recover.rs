@@ -4,12 +4,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use raftkv::api::release::HOLD_VARIABLE;
 use raftkv::base::Revision;
 use raftkv::base::limits::RESTORE_REVISION_GAP;
 
 use crate::common;
+use crate::common::site::Site;
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, RAFTKV};
+use crate::common::{Processes, RAFTKV, eventually};
 
 const KEYS: usize = 50;
 
@@ -93,6 +95,29 @@ fn one_survivor_becomes_a_cluster_that_other_nodes_join() {
     }
     cluster.converge();
     assert_has_all(&cluster, 2);
+}
+
+#[test]
+fn the_printed_commands_keep_a_hold() {
+    // The data don't show a hold at a release of the newest level, so only the command's variable names it.
+    for (release, variable, format) in [("0.3.1", "", 14), ("0.3.2", "", 17), ("0.3.3", "0.3.3", 18)] {
+        let mut site = Site::prepare(2);
+        site.cluster.hold_at(2, release);
+        let mut site = site.start(&[]);
+        eventually("the level is the held one", || site.cluster.data_format(1) == format);
+        site.succeed("raftkv put k v");
+        (1..=2).for_each(|node| site.cluster.kill(node));
+        let program = format!("{HOLD_VARIABLE}={variable} raftkv");
+        let hold = format!("{HOLD_VARIABLE}={release}");
+        let directory = site.cluster.data_dir(1);
+        let said = site.succeed(&format!("{program} recover --new-cluster --yes --data-dir {}", directory.display()));
+        assert_eq!(said.matches(&format!(": env {hold} raftkv node --id ")).count(), 2, "{said}");
+
+        site.cluster.hold_at(1, release);
+        site.cluster.spawn(1);
+        site.cluster.client_of(&[1], common::WAIT_MAX).put("after", "1").expect("the node leads alone");
+        assert_eq!(site.cluster.data_format(1), format);
+    }
 }
 
 #[test]

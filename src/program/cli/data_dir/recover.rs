@@ -6,9 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use clap::{Args, ValueHint};
 use raftkv_api::ErrorCode;
+use raftkv_api::release::{HOLD_VARIABLE, RELEASES, Release, UpgradeHold};
 use raftkv_api::restored_revision::RevisionFloor;
 use raftkv_backup::{ImageReader, ImageSource, RestoreError, Restoring};
-use raftkv_base::limits::SEGMENT_BYTES_MIN;
+use raftkv_base::limits::{PEER_PROTOCOL_LEVEL, SEGMENT_BYTES_MIN};
 use raftkv_base::words::shell_word;
 use raftkv_base::{ClusterId, Members, NodeId, counted};
 use raftkv_client::{Client, ClientSettings, Seen};
@@ -259,12 +260,28 @@ pub(crate) fn address_of(members: &Members, node: NodeId) -> String {
     members.get(node).map_or("127.0.0.1:5001".to_string(), |member| member.address.to_string())
 }
 
+/// The hold that keeps the way back for data of this feature level. No file records a hold. So it follows from this command's
+/// variable, or from data that are still at the level of an older release.
+fn hold_to_keep(level: u32) -> Option<Release> {
+    let older = RELEASES.iter().filter(|(_, known)| *known == level && level < PEER_PROTOCOL_LEVEL);
+    let names = std::env::var(HOLD_VARIABLE).into_iter().chain(older.map(|(release, _)| release.to_string()));
+    let mut holds = names.filter_map(|name| name.parse::<UpgradeHold>().ok());
+    holds.find(|hold| hold.level >= level).map(|hold| hold.release)
+}
+
 /// Prints the result, and the commands that come next.
 fn say(directory: &ReplacedDirectory, data_dir: &Path) -> Result<Exit, String> {
     let (Identity { node, cluster_name, .. }, about) = directory.describe_new().map_err(explain)?;
     let (cluster, keys) = (about.members.1.cluster, counted(about.records, "key", "keys"));
     let address = address_of(&about.members.1, node);
-    let start = how_to_start(&start_command(node, &address, data_dir, &cluster_name), data_dir);
+    let hold = hold_to_keep(about.level);
+    if let Some(release) = hold {
+        complain(&format!("to keep the way back to raftkv {release}, start the nodes with {HOLD_VARIABLE}={release}"));
+    }
+    // With env, the command also works after sudo, nohup or exec.
+    let prefix = hold.map(|release| format!("env {HOLD_VARIABLE}={release} ")).unwrap_or_default();
+    let command = start_command(node, &address, data_dir, &cluster_name);
+    let start = how_to_start(&format!("{prefix}{command}"), data_dir);
     let join = format!("--cluster {} --join {address}", shell_word(&cluster_name));
     let [own_start, further_starts] = if is_fenced_against_etcd(data_dir) {
         [
@@ -277,7 +294,7 @@ fn say(directory: &ReplacedDirectory, data_dir: &Path) -> Result<Exit, String> {
         [
             start,
             format!(
-                "add others, each with an empty directory: raftkv node --id ID --listen HOST:PORT --data-dir DIR {join}"
+                "add others, each with an empty directory: {prefix}raftkv node --id ID --listen HOST:PORT --data-dir DIR {join}"
             ),
         ]
     };
