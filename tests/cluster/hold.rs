@@ -61,6 +61,19 @@ fn one_held_member_holds_the_cluster_through_restarts_and_is_no_problem() {
 }
 
 #[test]
+fn a_hold_at_0_3_3_keeps_its_format_and_is_no_problem() {
+    let mut site = Site::prepare(1);
+    site.cluster.hold_at(1, "0.3.3");
+    let mut site = site.start(&[]);
+    site.cluster.await_log(1, "the cluster turns on nothing that raftkv 0.3.3 can't read", 1);
+    assert_eq!(formats_after_a_write(&mut site.cluster), [18]);
+    site.succeed("raftkv status --check --wait --timeout-ms 60000");
+    let status: Value = serde_json::from_str(&site.succeed("raftkv status --json")).unwrap();
+    let hold = json!({ "release": "0.3.3", "nodes": [1], "has_effect": true });
+    assert_eq!(status["compatibility"], json!({ "oldest_release": "0.3.3", "holds": [hold] }));
+}
+
+#[test]
 fn a_request_that_needs_a_newer_level_names_the_hold_of_a_single_node() {
     let mut cluster = Processes::prepare(1);
     cluster.hold_at(1, "0.3.1");

@@ -87,7 +87,10 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     }
     assert_links_stay(cluster, progress);
     assert_eq!(formats(cluster), old_formats, "node {last} still runs the old version");
-    assert!((1..=3).all(|node| !cluster.log(node).contains(&level)), "the level has risen too early");
+    let has_new_format = old_formats != [DATA_FORMAT_VERSION; 3];
+    if has_new_format {
+        assert!((1..=3).all(|node| !cluster.log(node).contains(&level)), "the level has risen too early");
+    }
     // Later releases have transactions and routines already.
     if old_formats == [2; 3] {
         assert_eq!(transact(cluster), Err("upgrade_needed"));
@@ -101,6 +104,12 @@ fn upgrade(cluster: &mut Processes, progress: &Progress) -> u64 {
     assert_eq!(transact(cluster), Ok(()));
     assert_eq!(delete_by_resp(cluster, first), ":0");
 
+    if !has_new_format {
+        // The way back stays open, even without a hold.
+        restart(cluster, first, |cluster| use_old_program(cluster, first));
+        assert_links_stay(cluster, progress);
+        return restarts;
+    }
     // Now the old program refuses the directory, and names the version to use.
     assert_eq!(cluster.stop(first), Some(0));
     use_old_program(cluster, first);
@@ -128,7 +137,7 @@ fn a_cluster_is_upgraded_under_load_one_node_after_the_other() {
 
 /// For each release: its data format, and the commands that its nodes were the first to serve, with a part of their output.
 /// `$ROUND` keeps the keys and files of two runs apart.
-const COMMANDS: [(u32, &[(&str, &str)]); 5] = [
+const COMMANDS: [(u32, &[(&str, &str)]); 6] = [
     (
         2,
         &[
@@ -176,6 +185,7 @@ const COMMANDS: [(u32, &[(&str, &str)]); 5] = [
     ),
     (14, &[("raftkv backup $ROUND.db --format etcd && raftkv verify $ROUND.db", "")]),
     (17, &[("raftkv lease list", "LEASE")]),
+    (18, &[("raftkv status", "data readable by: raftkv 0.3.3")]),
 ];
 
 /// Runs the commands of this version that nodes with this data format can serve. The old nodes come first in the addresses.

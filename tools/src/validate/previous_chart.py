@@ -1,11 +1,11 @@
-"""Checks the upgrade from the chart 0.3.2, which comes from git's history."""
+"""Checks the upgrade from the chart 0.3.3, which comes from git's history."""
 
 from . import Object, expect
 from .namespace import CLAIMS, Namespace, output_of
 from .servers import Servers
 from .values import ALL_PODS
 
-COMMIT = "9a182c7"
+COMMIT = "d96c390"
 # Each with the release's name and values. With --reuse-values, the new chart gets none of its own default values.
 UPGRADES: list[tuple[str, str, Object]] = [
     ("--reset-then-reuse-values", "raftkv", {"backup": {"enabled": True}}),
