@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv::base::limits::{GRPC_MESSAGE_BYTES_MAX, HTTP_BODY_BYTES_MAX, HTTP_BUFFERED_BYTES_MAX, HTTP_DEADLINE};
+use raftkv::base::limits::{GRPC_MESSAGE_BYTES_MAX, HTTP_BODY_BYTES_MAX, HTTP_DEADLINE};
 use raftkv::net::ConnectionPhase;
 use raftkv_etcd::messages::etcdserverpb::{PutRequest, RangeRequest};
 
@@ -206,11 +206,11 @@ fn a_compressed_message_is_bounded_and_checked() {
 #[test]
 fn only_a_large_decompressed_message_waits_for_memory() {
     let mut peer = Peer::new();
-    peer.0.state.buffered_bytes = HTTP_BUFFERED_BYTES_MAX;
+    peer.0.state.memory.request_bytes = 2 * peer.0.state.memory.budget_bytes;
     peer.call(1, PUT, GZIP, &compressed(&put_of(100_000)));
     peer.call(3, PUT, GZIP, &compressed(&put_of(1000)));
     assert_eq!([peer.status(1), peer.status(3)], ["", WRITE_STATUS]);
-    peer.0.state.buffered_bytes = 0;
+    peer.0.state.memory.request_bytes = 0;
     peer.wait(1);
     assert_eq!(peer.status(1), WRITE_STATUS);
 }
@@ -347,32 +347,56 @@ fn a_queued_call_leaves_at_its_cancel_or_deadline() {
 }
 
 #[test]
-fn a_large_body_of_http1_waits_while_a_backlog_takes_the_memory() {
-    let (mut peer, _) = Peer::with_backlog();
-    peer.0.state.buffered_bytes = HTTP_BUFFERED_BYTES_MAX / 2;
-    let clients = [1000, MIB].map(|bytes| peer.begin_http1_put(bytes, 1));
-    assert_eq!(clients.map(|client| peer.0.connections[client].protocol.wants_input()), [true, false]);
-    peer.wait(2 * HTTP_DEADLINE.as_secs());
-    peer.0.release_writes();
-    peer.wait(1);
-    assert!(peer.0.connections[clients[1]].protocol.wants_input());
+fn the_wait_for_memory_does_not_count_against_the_deadline_of_a_body() {
+    let mut peer = Peer::new();
+    let client = peer.begin_http1_put(MIB, 1);
+    for has_awaited_turn in [true, false] {
+        peer.0.state.has_awaited_turn = has_awaited_turn;
+        peer.wait(2 * HTTP_DEADLINE.as_secs());
+        assert_eq!(peer.0.connections[client].protocol.wants_input(), has_awaited_turn);
+    }
 }
 
 #[test]
 fn one_upload_goes_on_while_waiting_streams_take_the_memory() {
     let mut peer = Peer::new();
-    peer.0.state.buffered_bytes = HTTP_BUFFERED_BYTES_MAX / 2;
+    peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes / 2;
     for stream in [1, 3] {
         peer.send(&[open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(MIB))].concat());
     }
     assert_eq!([1, 3].map(|stream| peer.has_window(stream)), [true, false]);
+    peer.wait(5);
+    assert!(!peer.payloads(RESET, 1).is_empty() && peer.has_window(3), "a stalled upload gives way");
+}
+
+#[test]
+fn an_upload_is_not_stalled_while_its_connection_sends_another_one() {
+    let mut peer = Peer::new();
+    for stream in [1, 3] {
+        peer.send(&[open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(MIB))].concat());
+    }
+    peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes / 2;
+    for _ in 0..10 {
+        peer.send(&frame(DATA, 0, 1, &[0; 16_000]));
+        peer.wait(1);
+    }
+    assert!(peer.payloads(RESET, 3).is_empty());
+}
+
+#[test]
+fn new_watches_leave_the_memory_for_one_upload() {
+    let mut peer = Peer::new();
+    peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes;
+    peer.send(&open(1, "/etcdserverpb.Watch/Watch", &[]));
+    peer.send(&[open(3, PUT, &[]), frame(DATA, 0, 3, &message_prefix(MIB))].concat());
+    assert!(peer.status(1) == "8" && peer.has_window(3));
 }
 
 #[test]
 fn a_small_answer_does_not_wait_for_the_memory_of_large_ones() {
     for (value_bytes, must_wait) in [(20_000, false), (MIB, true)] {
         let mut port = PurePort::new(vec![b'v'; value_bytes].into());
-        port.state.buffered_bytes = HTTP_BUFFERED_BYTES_MAX / 2;
+        port.state.memory.answer_bytes = port.state.memory.answer_bytes_max(raftkv::net::AnswerKind::Read);
         let client = port.connect();
         port.send(client, b"GET /v1/kv/a HTTP/1.1\r\n\r\n");
         assert_eq!(port.connections[client].output.is_empty(), must_wait);

@@ -325,12 +325,11 @@ pub const CONNECTIONS_MAX: usize = 10_000;
 /// Most bytes in the input and output buffers of one connection. Reached: the node stops reading from the connection. A
 /// connection whose unread answers take more than twice this limit is closed.
 pub const CONNECTION_BUFFERED_BYTES_MAX: usize = 24 * 1024 * 1024;
-/// Most bytes in the buffers of all connections. From three quarters on, the node reads only from connections that hold
-/// at most [`SMALL_CLIENT_BYTES`]; the others get one answer at a time. From seven eighths on, a read whose answer
-/// would take its connection above that size gets `busy`. Reached: the node reads from no client.
+/// Most bytes in the buffers of all connections to a node's own port. By default, a node with less than 4 GiB has less.
+/// Large requests and answers wait for this memory.
 pub const BUFFERED_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// A connection that buffers at most this much is still served while the buffers of all connections are nearly full. It
-/// is enough for one or two reads, with headroom.
+/// A connection that buffers at most this much never gets `busy` for lack of buffers. It is enough for one or two reads,
+/// with headroom.
 pub const SMALL_CLIENT_BYTES: usize = 256 * 1024;
 /// An answer of at least this size counts towards [`BUFFERED_BYTES_MAX`] as soon as it arrives, since one turn may
 /// bring many of them. Smaller answers are counted when their connection is served next.

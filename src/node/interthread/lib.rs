@@ -11,6 +11,7 @@
 //! | [`light_writers`] | whether a client needs short queues |
 //! | [`status`], [`users`] | the facts that consensus publishes about the node, and about its knowledge of the users |
 //! | [`quota`], [`call_limits`] | the use of the storage quota; the operator's limits for etcd's clients |
+//! | [`memory_shares`] | what may take the node's memory, and how much |
 //! | [`peer_suffix`] | the DNS suffix that tells this cluster's addresses from those of a copy |
 //! | [`defragment_calls`] | the calls of etcd's Defragment that wait for consensus |
 //! | [`fair_queue`] | the order in which the waiting work of clients is served |
@@ -32,6 +33,7 @@ pub mod fair_queue;
 pub mod lease_ends;
 pub mod light_writers;
 pub mod load_samples;
+pub mod memory_shares;
 pub mod open_lists;
 pub mod peer_suffix;
 pub mod quota;
@@ -49,6 +51,7 @@ pub struct SharedState {
     pub served: reads::Served,
     pub open_lists: std::sync::Arc<open_lists::OpenLists>,
     pub status: status::NodeStatus,
+    pub memory: memory_shares::PublishedMemory,
     pub call_limits: call_limits::CallLimits,
     /// `None`: a member may have any address.
     pub peer_suffix: Option<peer_suffix::PeerSuffix>,

@@ -55,7 +55,7 @@ pub struct WatchStatus {
     pub mode: WatchMode,
     /// Each answer names the leader.
     pub leader: Option<Leader>,
-    /// The memory for the sets of all connections in frames.
+    /// The memory for the sets of all connections in frames, and of all streams of etcd's clients.
     pub sets_bytes_max: usize,
 }
 

@@ -24,6 +24,7 @@
 //! | `clients` | reads from clients and writes to them, on both ports |
 //! | `pipeline` | decodes the requests of one client of the own port, orders them, and encodes the answers. Pure |
 //! | `dispatcher` | for all protocols: fair admission, local reads, runs, and the way to consensus and back. Pure |
+//! | `memory` | the limits on the memory of all connections of a port |
 //! | `peers` | the links to peers, and the messages from them |
 //! | `port`, `tls`, `shared_budget` | the shared state of a port's loops: settings and counts, TLS rules, budgets |
 //! | `listening` | the listening sockets of a port, each with its TLS and its pool of connections |
@@ -42,10 +43,9 @@
 //! while the client's requests wait for admission (`dispatcher/waiting.rs`). The loop closes a connection if the client
 //! takes too long to read its answers or to complete a request.
 //!
-//! All connections of a port share one budget for buffers. When the budget is nearly used up, a loop reads only from
-//! clients with small buffers. If the shortage lasts, the loop closes the clients with the largest buffers. Peers have
-//! separate limits, so they never wait for clients. The send queue for each peer is bounded, and so are the received
-//! messages that wait for consensus.
+//! All connections of a port share one budget for buffers, for which large requests and answers wait (`memory`). Peers
+//! have separate limits, so they never wait for clients. The send queue for each peer is bounded, and so are the
+//! received messages that wait for consensus.
 //!
 //! **Not done here.** A loop repeats no request, and drops the answer for a closed connection. A loop checks
 //! certificates only if TLS is on. Without TLS, any program can connect as a client or as a peer. A loop does not
@@ -61,6 +61,7 @@ pub mod limits;
 pub mod listening;
 mod local;
 mod mailbox;
+mod memory;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod peers;
@@ -97,6 +98,14 @@ pub use event_loop::Net;
 pub use event_loop::group::LoopRole;
 pub use local::LocalAccess;
 pub use mailbox::{LoopMessage, Mailbox, send_all};
+#[doc(hidden)]
+pub use memory::budget::{AnswerKind, BudgetSizing, PortMemory};
+#[doc(hidden)]
+pub use memory::progress::{PROGRESS_BYTES_MIN, StalledClient};
+#[doc(hidden)]
+pub use memory::shared_output::{OutputPool, SharedOutput};
+#[doc(hidden)]
+pub use memory::upload_queue::PendingInput;
 pub use peers::addresses::PeerAddresses;
 pub use peers::dial::Backoff;
 pub use peers::handshake::Me;
@@ -104,6 +113,8 @@ pub use peers::link_queue::{LinkQueue, QueueFull, Urgency};
 #[doc(hidden)]
 pub use peers::links::{ForwardedRequest, HelloSource, Link, LinkIo, LinkSettings, Links};
 pub use peers::query::{MemberQuery, QueryAnswer, QueryError};
+#[doc(hidden)]
+pub use pipeline::request_queue::deferred_read::is_repeatable;
 pub use pipeline::request_queue::{PendingRequest, RequestQueue};
 pub use pipeline::{OtherSide, RequestPipeline};
 use raftkv_base::{Moment, NodeId};
@@ -131,6 +142,7 @@ pub struct NetConfig {
     /// Separate TLS rules for peers and for clients. They replace `tls` at the node's own port. The HTTP port only reports them.
     pub split_tls: Option<SplitTls>,
     pub limits: NetLimits,
+    pub budget_sizing: BudgetSizing,
     /// How long the thread spins (busy-waits) for the next event before it sleeps.
     pub spin: Spin,
     /// Seed for the random part of the pauses between attempts to connect.

@@ -28,9 +28,8 @@ pub const RESP_MERGED_SETS_MAX: usize = 64;
 /// Most bytes of writes that one Redis client has in flight. Reached: its further writes wait, so a bulk load does not
 /// get `busy`.
 pub const STRICT_WRITING_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// How long the buffers of all connections may stay above a threshold. The threshold is three quarters of
-/// `BUFFERED_BYTES_MAX`. Above the threshold, the node does not read from clients with large buffers. Reached: the node
-/// closes the connections with the largest buffers, until the total is a quarter below the threshold.
+/// While others need its memory, a client may stop sending for twice this time, and reading for six times this time. A watcher
+/// has ten times this time. Reached: the node closes the connection.
 pub const JAM_DEADLINE: Duration = Duration::from_millis(500);
 /// A peer's handshake must be complete within this time of its first byte. Reached: the node closes the connection.
 pub const HELLO_DEADLINE: Duration = Duration::from_secs(5);

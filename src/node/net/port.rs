@@ -17,7 +17,7 @@ use raftkv_redis::SharedRedis;
 use crate::event_loop::group::GroupMessage;
 use crate::tls::TlsPolicy;
 use crate::tls_report::TlsReport;
-use crate::{LoopMessage, Mailbox, NetConfig, NetLimits, SharedRoster};
+use crate::{BudgetSizing, LoopMessage, Mailbox, NetConfig, NetLimits, OutputPool, SharedRoster};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PortKind {
@@ -33,6 +33,8 @@ pub struct PortHandles {
     pub node: NodeId,
     pub kind: PortKind,
     pub limits: Arc<NetLimits>,
+    pub budget_sizing: BudgetSizing,
+    pub output_pool: OutputPool,
     pub shared: Arc<SharedState>,
     pub redis: Arc<SharedRedis>,
     pub roster: SharedRoster,
@@ -58,6 +60,8 @@ impl PortHandles {
             node: config.me.id,
             kind,
             limits: Arc::new(config.limits.clone()),
+            budget_sizing: config.budget_sizing,
+            output_pool: OutputPool::default(),
             shared: Arc::clone(&config.shared),
             redis: Arc::clone(&config.redis),
             roster,

@@ -46,17 +46,13 @@ pub struct NetLimits {
     pub dial_backoff_max: Duration,
 }
 
-/// How full the shared budget for the buffers of all connections is. As it fills, clients with large buffers are slowed
-/// down first.
+/// How full the memory for the answers of all connections is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryPressure {
-    /// Less than three quarters are full.
     Low,
-    /// At least three quarters are full. The loop reads only from clients that hold at most
-    /// [`limits::SMALL_CLIENT_BYTES`]. A request whose answer may exceed this size waits until the earlier answers are
-    /// written.
+    /// Large answers wait, and each connection gets one answer at a time.
     High,
-    /// At least seven eighths are full. In addition, a read gets `busy` if its answer would take the connection above
+    /// In addition, a read that can't wait gets `busy` if its answer would take the connection above
     /// [`limits::SMALL_CLIENT_BYTES`].
     Critical,
 }
@@ -70,8 +66,9 @@ impl MemoryPressure {
     pub const Short: MemoryPressure = MemoryPressure::Critical;
 }
 
+/// The thresholds of the released versions, for the programs that call these functions. The node uses [`crate::PortMemory`].
+#[doc(hidden)]
 impl NetLimits {
-    /// The memory pressure while the buffers of all connections hold `buffered_bytes`.
     pub fn memory(&self, buffered_bytes: usize) -> MemoryPressure {
         match buffered_bytes {
             bytes if bytes < self.scarce_from_bytes() => MemoryPressure::Low,
@@ -80,7 +77,6 @@ impl NetLimits {
         }
     }
 
-    /// The memory pressure is high when the buffers of all connections hold at least this many bytes.
     pub fn scarce_from_bytes(&self) -> usize {
         self.buffered_bytes_max / 4 * 3
     }
@@ -89,8 +85,6 @@ impl NetLimits {
         self.buffered_bytes_max / 8 * 7
     }
 
-    /// Returns the backpressure threshold for a client whose own buffers hold `bytes`. The loop stops reading from this
-    /// client when the buffers of all connections together reach the threshold.
     pub fn not_read_from_bytes(&self, bytes: usize) -> usize {
         if bytes <= limits::SMALL_CLIENT_BYTES { self.buffered_bytes_max } else { self.scarce_from_bytes() }
     }

@@ -230,6 +230,18 @@ impl ConnectionSets {
         polled
     }
 
+    /// An empty page that leaves the set where it is. Returns `None` if a search would find no event anyway.
+    pub fn page_before_changes(
+        &mut self,
+        address: ReplyAddress,
+        id: SetId,
+        quiet_after: Revision,
+    ) -> Option<WatchSetPage> {
+        let open = self.find(address, id)?;
+        let may_have_events = quiet_after > open.set.complete_revision() || open.set.lagging_groups() > 0;
+        may_have_events.then(|| WatchSetPage { is_unfinished: open.is_unfinished, ..WatchSetPage::default() })
+    }
+
     /// Counts a page as a successful call, so that the set expects the next [number](WatchSetCall::number).
     pub fn count_page(&mut self, address: ReplyAddress) {
         if let Some(open) = self.open.get_mut(&address) {

@@ -43,8 +43,10 @@ const POLL_COST_BYTES: usize = 1024;
 /// The cost of visiting one change in the history.
 const VISIT_COST_BYTES: usize = 16;
 
-/// If the state is unreadable, the engine tries again after this pause.
+/// If the state is unreadable, or a poll waits for memory, the engine tries again after this pause.
 const RETRY_PAUSE: Duration = Duration::from_millis(2);
+/// One batch resumes this many polls that have waited for memory. More would only be searched, and postponed again.
+const RESUMED_POLLS_MAX: usize = 4;
 
 /// Limits one batch of [`WatchEngine::serve`]. A batch also ends after it has visited [`SCAN_VISITS_MAX`] changes.
 #[derive(Clone, Copy, Debug)]
@@ -52,11 +54,14 @@ pub struct WatchBudget {
     pub polls_max: usize,
     /// The batch ends with the answer that reaches this size.
     pub bytes_max: usize,
+    /// The owner has no memory for a larger page. Such a page stays in the history, and its poll waits.
+    pub page_bytes_max: usize,
 }
 
 impl WatchBudget {
     /// For a caller that has no other clients.
-    pub const UNLIMITED: WatchBudget = WatchBudget { polls_max: usize::MAX, bytes_max: usize::MAX };
+    pub const UNLIMITED: WatchBudget =
+        WatchBudget { polls_max: usize::MAX, bytes_max: usize::MAX, page_bytes_max: usize::MAX };
 }
 
 /// Serves the watches of one event loop, or of one embedded client.
@@ -96,6 +101,8 @@ pub struct WatchEngine {
     has_signals: bool,
     /// The last batch could not read the state. The next batch waits until this time.
     retry_at: Option<Moment>,
+    /// Polls wait for memory. No event reports free memory, so the engine needs a batch at this time.
+    memory_check_at: Option<Moment>,
     is_active: bool,
     has_stopped: bool,
 }
@@ -113,6 +120,7 @@ impl WatchEngine {
             refused: Vec::new(),
             has_signals: false,
             retry_at: None,
+            memory_check_at: None,
             is_active: false,
             has_stopped: false,
         }
@@ -238,6 +246,10 @@ impl WatchEngine {
         self.is_active && self.retry_at.is_none() && (self.needs_state() || self.has_memory_to_free())
     }
 
+    pub fn awaits_memory(&self) -> bool {
+        self.polls.has_postponed()
+    }
+
     fn needs_state(&self) -> bool {
         self.has_signals || self.polls.has_due() || self.set_changes.has_work() || !self.refused.is_empty()
     }
@@ -248,7 +260,9 @@ impl WatchEngine {
 
     /// The time at which [`WatchEngine::serve`] has work without a further event.
     pub fn deadline(&self) -> Option<Moment> {
-        self.retry_at.or_else(|| self.polls.deadline().into_iter().chain(self.singles.deadline()).min())
+        self.retry_at.or_else(|| {
+            self.polls.deadline().into_iter().chain(self.singles.deadline()).chain(self.memory_check_at).min()
+        })
     }
 
     /// Does one batch of work, and appends its answers to `answers`.
@@ -264,6 +278,9 @@ impl WatchEngine {
         }
         self.retry_at = None;
         self.polls.end_overdue(now);
+        if budget.page_bytes_max == usize::MAX && self.awaits_memory() {
+            self.polls.resume_postponed(RESUMED_POLLS_MAX);
+        }
         self.free_memory(now);
         if self.needs_state() {
             let shared = Arc::clone(&self.shared);
@@ -275,13 +292,14 @@ impl WatchEngine {
                 self.retry_at = Some(now + RETRY_PAUSE);
             }
         }
+        self.memory_check_at = self.awaits_memory().then(|| now + RETRY_PAUSE);
         self.is_active =
             !self.polls.is_empty() || !self.singles.is_empty() || self.needs_state() || self.has_memory_to_free();
     }
 
     fn free_memory(&mut self, now: Moment) {
         self.singles.free_idle(now);
-        if !self.polls.has_due() || self.pages.is_full() {
+        if !self.polls.has_due() || self.pages.is_full(self.shared.memory.shares()) {
             self.pages.clear();
         }
         self.connection_sets.free_some();
@@ -314,8 +332,9 @@ impl WatchEngine {
                 // The poll's wait has ended without a signal, so its keys are unchanged up to the present revision.
                 skip_to(self.polls.get_mut(id), view.revision().next(), &mut self.connection_sets);
             }
-            match self.search(id, view, mode, &mut visits) {
+            match self.search(id, view, mode, budget, &mut visits) {
                 Verdict::Park => self.polls.park(id),
+                Verdict::Postpone => self.polls.postpone(id),
                 Verdict::Answer(result) => {
                     let poll = self.polls.remove(id);
                     self.leave_set(now, &poll);
@@ -406,7 +425,14 @@ impl WatchEngine {
         Ok(Outcome::WatchSet { revision: view.revision(), page: Box::default() })
     }
 
-    fn search(&mut self, id: PollId, view: View<'_>, mode: WatchMode, visits: &mut usize) -> Verdict {
+    fn search(
+        &mut self,
+        id: PollId,
+        view: View<'_>,
+        mode: WatchMode,
+        budget: WatchBudget,
+        visits: &mut usize,
+    ) -> Verdict {
         let poll = &*self.polls.get_mut(id);
         // In the mode `Closed`, the node expects no further change. A poll that has waited gets a last page. A new poll
         // goes to consensus, which refuses it.
@@ -428,6 +454,7 @@ impl WatchEngine {
             view,
             quiet_after: quiet_after.unwrap_or(view.revision()),
             may_park: poll.may_wait() && set_exists,
+            page_bytes_max: budget.page_bytes_max,
         };
         match &poll.kind {
             PollKind::Single { request, arrival } => {

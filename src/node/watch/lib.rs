@@ -58,4 +58,4 @@ mod work_queue;
 pub use engine::{WatchBudget, WatchEngine};
 pub use groups::SearchResult;
 pub use route::{EngineRequest, WatchRoute};
-pub use set::{SetMember, WatchSet, Watches};
+pub use set::{SetMember, WatchSet, Watches, watch_bytes};

@@ -9,6 +9,8 @@
 //! | new | | due |
 //! | due | the search finds events, or the wait is over | removed, and answered |
 //! | due | the search finds no event | parked |
+//! | due | the page is large, and memory is short | postponed |
+//! | postponed | there is memory, or the wait is over | due |
 //! | parked | its set gets a signal | due |
 //! | parked | its wait is over | both parked and due |
 //!
@@ -66,6 +68,8 @@ enum Parking {
     NeverParked,
     Parked,
     Woken,
+    /// The poll has events, and waits for memory with this number in line.
+    Postponed(u64),
 }
 
 /// A poll that [`Polls::next_due`] has taken from the fair queue.
@@ -95,6 +99,8 @@ pub struct Polls {
     waiting: BTreeMap<ReplyAddress, PollId>,
     /// The polls whose wait is not over, by their deadline.
     deadlines: BTreeSet<(Moment, PollId)>,
+    /// The polls that wait for memory, by their numbers in line.
+    postponed: BTreeMap<u64, PollId>,
 }
 
 impl Polls {
@@ -222,9 +228,37 @@ impl Polls {
     fn end(&mut self, id: PollId) {
         let poll = self.get_mut(id);
         let until = poll.until.take().expect("the poll was waiting");
-        if poll.parking == Parking::Parked {
-            self.due.push(id);
+        match poll.parking {
+            Parking::Parked => self.due.push(id),
+            Parking::Postponed(number) => self.resume(number, id),
+            Parking::NeverParked | Parking::Woken => {}
         }
         self.deadlines.remove(&(until, id));
+    }
+
+    /// Lets a poll wait for memory. Its wait for changes must not be over.
+    pub fn postpone(&mut self, id: PollId) {
+        let number = self.postponed.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.get_mut(id).parking = Parking::Postponed(number);
+        self.postponed.insert(number, id);
+    }
+
+    #[inline]
+    pub fn has_postponed(&self) -> bool {
+        !self.postponed.is_empty()
+    }
+
+    /// Makes the `count` oldest postponed polls due.
+    pub fn resume_postponed(&mut self, count: usize) {
+        for _ in 0..count {
+            let Some((&number, &id)) = self.postponed.first_key_value() else { return };
+            self.resume(number, id);
+        }
+    }
+
+    fn resume(&mut self, number: u64, id: PollId) {
+        self.postponed.remove(&number);
+        self.get_mut(id).parking = Parking::Woken;
+        self.due.push(id);
     }
 }

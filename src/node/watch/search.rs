@@ -9,8 +9,9 @@
 //! consensus decides about the poll, because this node may not have applied a recent grant yet.
 
 use bytes::Bytes;
-use raftkv_api::{Answer, ChangePage, Outcome, WatchPoll, WatchSetCall};
+use raftkv_api::{Answer, Change, ChangePage, Outcome, WatchPoll, WatchSetCall};
 use raftkv_base::Revision;
+use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_interthread::reads::Permit;
 use raftkv_kv::View;
 
@@ -24,6 +25,8 @@ pub enum Verdict {
     Answer(Answer),
     /// The history has no event for the poll. The poll waits for a signal or for its deadline.
     Park,
+    /// The poll has events, but must wait for memory.
+    Postpone,
     /// The engine passes the poll on to consensus, which decides about it.
     AskConsensus,
 }
@@ -36,9 +39,17 @@ pub struct PollSearch<'a> {
     pub quiet_after: Revision,
     /// Whether the poll may keep waiting. This is true if its wait is not over and its set still exists.
     pub may_park: bool,
+    /// See [`WatchBudget::page_bytes_max`](crate::WatchBudget::page_bytes_max).
+    pub page_bytes_max: usize,
 }
 
 impl PollSearch<'_> {
+    #[inline]
+    fn is_too_large(&self, page: &ChangePage) -> bool {
+        self.page_bytes_max < usize::MAX
+            && page.changes.iter().map(Change::cost_bytes).sum::<usize>() > self.page_bytes_max
+    }
+
     /// Reads the next page of a single watch. Equal polls share that page.
     #[inline]
     pub fn for_single_watch(
@@ -59,6 +70,18 @@ impl PollSearch<'_> {
         let set = SearchedSet { id: poll.set, quiet_after, has_other_polls: singles.polls_of(poll.set) > 1 };
         match pages.page(&permit, arrival, set, visits) {
             Ok((_, page)) if self.may_park && page.changes.is_empty() && page.next > present => Verdict::Park,
+            Ok((revision, page)) if self.is_too_large(&page) => {
+                if self.may_park {
+                    return Verdict::Postpone;
+                }
+                // The wait is over. An empty page makes the watcher poll again from the same position.
+                let page = ChangePage::new(
+                    Vec::new(),
+                    request.watch.from.unwrap_or(page.changes[0].revision),
+                    request.from_key.clone(),
+                );
+                Verdict::Answer(Ok(Outcome::Changes { revision, page: Box::new(page) }))
+            }
             Ok((revision, page)) => Verdict::Answer(Ok(Outcome::Changes { revision, page: Box::new(page) })),
             Err(error) => Verdict::Answer(Err(error)),
         }
@@ -70,7 +93,18 @@ impl PollSearch<'_> {
         let PollSearch { poll, view, .. } = *self;
         let Ok(permit) = Permit::new(view, poll.origin.requester.caller, call) else { return Verdict::AskConsensus };
         let address = poll.origin.address;
-        match sets.poll(address, poll.set, &permit, self.quiet_after, visits) {
+        // A search moves the set forward, so the poll must wait before it knows the size of its page.
+        let empty_page = if self.page_bytes_max > SMALL_ANSWER_BYTES {
+            None
+        } else {
+            sets.page_before_changes(address, poll.set, self.quiet_after)
+        };
+        let polled = match empty_page {
+            Some(_) if self.may_park => return Verdict::Postpone,
+            Some(page) => Ok(SetPoll::Page(page)),
+            None => sets.poll(address, poll.set, &permit, self.quiet_after, visits),
+        };
+        match polled {
             Ok(SetPoll::Idle(_)) if self.may_park => Verdict::Park,
             Ok(SetPoll::Idle(page) | SetPoll::Page(page)) => {
                 sets.count_page(address);

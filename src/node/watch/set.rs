@@ -20,7 +20,7 @@ const WATCH_BYTES: usize = 512;
 const RANGE_WATCH_BYTES: usize = 1024;
 
 /// The estimated memory of a watch of `range`.
-pub(crate) fn watch_bytes(range: &KeyRange) -> usize {
+pub fn watch_bytes(range: &KeyRange) -> usize {
     let is_simple = range.only_key().is_some() || range.is_prefix();
     range.bytes() + if is_simple { WATCH_BYTES } else { RANGE_WATCH_BYTES }
 }

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use raftkv_api::{Change, ChangePage, Error, PageEncodings, SetId, WatchPoll};
 use raftkv_base::Revision;
 use raftkv_base::guard::{Guard, holds};
+use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_interthread::reads::{Permit, revision_error};
 
 use crate::limits::SHARED_PAGES_BYTES_MAX;
@@ -99,8 +100,8 @@ impl SharedPages {
         self.pages.is_empty()
     }
 
-    pub fn is_full(&self) -> bool {
-        self.bytes >= SHARED_PAGES_BYTES_MAX
+    pub fn is_full(&self, shares: MemoryShares) -> bool {
+        self.bytes >= SHARED_PAGES_BYTES_MAX.min(shares.shared_pages_bytes())
     }
 
     pub fn clear(&mut self) {

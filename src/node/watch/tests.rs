@@ -137,6 +137,20 @@ fn watchers_of_the_same_keys_share_the_encoding_of_one_page_across_batches() {
 }
 
 #[test]
+fn without_memory_only_a_large_page_waits_and_no_change_is_lost() {
+    let short = WatchBudget { page_bytes_max: 1000, ..UNLIMITED };
+    let mut rig = Rig::with_watchers(2);
+    rig.poll(2, "small", 2);
+    rig.apply(Operation::Put { key: "k".into(), value: vec![0; 100_000].into() }.into());
+    rig.put("small");
+    assert_eq!(rig.served_clients(short), [2]);
+    assert!(rig.engine.deadline() < Some(rig.now + Duration::from_secs(1)));
+    rig.engine.end_wait(origin(1).address);
+    assert_eq!(Vec::from_iter(rig.serve(short).into_iter().map(summary)), [(1, vec![], 2)]);
+    assert_eq!(rig.pages(), [(0, vec![2], 4)]);
+}
+
+#[test]
 fn polls_of_other_keys_or_options_get_their_own_pages() {
     let mut rig = Rig::new();
     ["k", "k", "l"].into_iter().for_each(|key| rig.put(key));
@@ -279,6 +293,20 @@ fn rig_within_a_large_change() -> Rig {
     assert!(rig.serve(UNLIMITED).is_empty() && rig.engine.has_work());
     assert!(!rig.shared.watch_index.lock().is_watched(b"last"));
     rig
+}
+
+#[test]
+fn without_memory_the_poll_of_a_set_waits_and_keeps_its_event() {
+    let mut rig = rig_within_a_large_change();
+    while rig.serve(UNLIMITED).is_empty() {}
+    rig.put("last");
+    rig.submit(
+        0,
+        Request::WatchSet(Box::new(WatchSetCall { number: 1, wait: POLL_WAIT_MAX, ..WatchSetCall::default() })),
+    );
+    assert!(rig.serve(WatchBudget { page_bytes_max: 0, ..UNLIMITED }).is_empty() && rig.engine.awaits_memory());
+    let [(_, reply)] = &rig.serve(UNLIMITED)[..] else { panic!("the poll gets one answer") };
+    assert!(matches!(&reply.result, Ok(Outcome::WatchSet { page, .. }) if page.events.len() == 1), "{reply:?}");
 }
 
 #[test]

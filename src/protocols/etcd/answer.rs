@@ -15,6 +15,7 @@ use raftkv_api::access::Home;
 use raftkv_api::protobuf::fields::{Append, Fields, Measured, Message};
 use raftkv_api::{Record, RecordParts};
 use raftkv_base::LeaseId;
+use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_interthread::open_lists::ListPart;
 use raftkv_kv::{DeltaChain, RevisionError};
 
@@ -33,6 +34,17 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 const STEP_BYTES_MAX: usize = 2 * OUTPUT_BYTES_TARGET;
 /// The memory of a record beside its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 48;
+
+/// How far one step fills the output. Below `bytes_target`, it adds a pair of any size.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct StepSize {
+    bytes_target: usize,
+    bytes_max: usize,
+}
+
+const FULL_STEP: StepSize = StepSize { bytes_target: OUTPUT_BYTES_TARGET, bytes_max: STEP_BYTES_MAX };
+/// While the port is short of memory, a list goes on only with small pairs.
+const SHORT_STEP: StepSize = StepSize { bytes_target: 0, bytes_max: SMALL_ANSWER_BYTES };
 
 pub(crate) fn too_large(bytes: usize) -> CallError {
     CallError::new(
@@ -174,17 +186,17 @@ impl Pairs {
     }
 
     /// Encodes pairs into `out` until it is full, or until no pair is left.
-    fn write_some(&mut self, field: u32, out: &mut BytesMut) -> Result<(), RevisionError> {
+    fn write_some(&mut self, field: u32, step: StepSize, out: &mut BytesMut) -> Result<(), RevisionError> {
         loop {
             if !self.compressed.is_empty() {
-                if out.len() >= OUTPUT_BYTES_TARGET {
+                if out.len() >= step.bytes_target {
                     return Ok(());
                 }
                 self.decompress_front()?;
             }
             let Some(pair) = self.pairs.front() else { return Ok(()) };
             let view = Measured::new(self.view(pair));
-            if out.len() >= OUTPUT_BYTES_TARGET && out.len() + nested_bytes(field, view.length()) > STEP_BYTES_MAX {
+            if out.len() >= step.bytes_target && out.len() + nested_bytes(field, view.length()) > step.bytes_max {
                 return Ok(());
             }
             Output(out).message(field, &view);
@@ -289,14 +301,17 @@ impl ChunkedMessage {
     }
 
     /// Writes the next piece of the message. Returns whether the message is complete.
-    fn write_some(&mut self, out: &mut BytesMut) -> Result<bool, RevisionError> {
+    fn write_some(&mut self, step: StepSize, out: &mut BytesMut) -> Result<bool, RevisionError> {
         let left_bytes = self.bytes() - self.written_bytes;
-        out.reserve(left_bytes.min(STEP_BYTES_MAX.saturating_sub(out.len())));
+        // A short step may write nothing. The empty buffers of many waiting lists would fill the awaited memory.
+        if step == FULL_STEP {
+            out.reserve(left_bytes.min(step.bytes_max.saturating_sub(out.len())));
+        }
         while let Some(list) = self.lists.0.front_mut() {
             out.extend_from_slice(&self.encoded[self.written_bytes..list.offset]);
             self.written_bytes = list.offset;
             let before = out.len();
-            list.pairs.write_some(list.field, out)?;
+            list.pairs.write_some(list.field, step, out)?;
             self.pairs_bytes -= out.len() - before;
             list.pairs.encoded_bytes -= out.len() - before;
             if list.pairs.len() > 0 {
@@ -327,12 +342,12 @@ impl ChunkedMessage {
         if bytes > MESSAGE_BYTES_MAX {
             return Err(self.kind.adapt(too_large(bytes)));
         }
-        if cx.is_gateway() && bytes > STEP_BYTES_MAX {
+        if (cx.is_gateway() && bytes > STEP_BYTES_MAX) || !cx.has_memory_for(bytes) {
             // Write only the length for now. The gateway reads it, and may then wait until there is memory for the
             // whole JSON text. The call must not copy values before that wait, because the copies would use up the
             // awaited memory.
             put_prefix(bytes, 0, &mut cx.call.out);
-            return self.await_client(cx, then);
+            return self.await_client(WakeOn::NextTurn, cx, then);
         }
         put_prefix(bytes, bytes.min(STEP_BYTES_MAX), &mut cx.call.out);
         self.send_rest(cx, then)
@@ -343,21 +358,25 @@ impl ChunkedMessage {
         cx: &mut Context<'_>,
         then: impl FnOnce(&mut Context<'_>) -> StepResult + Send + 'static,
     ) -> StepResult {
-        match self.write_some(&mut cx.call.out) {
+        let pairs_bytes = self.pairs_bytes;
+        let step = if cx.has_memory_for(pairs_bytes) { FULL_STEP } else { SHORT_STEP };
+        match self.write_some(step, &mut cx.call.out) {
             Ok(true) => then(cx),
-            Ok(false) => self.await_client(cx, then),
+            Ok(false) if self.pairs_bytes == pairs_bytes => self.await_client(WakeOn::Pause, cx, then),
+            Ok(false) => self.await_client(WakeOn::NextTurn, cx, then),
             Err(error) => Err(self.kind.adapt(error.into())),
         }
     }
 
     fn await_client(
         mut self,
+        until: WakeOn,
         cx: &mut Context<'_>,
         then: impl FnOnce(&mut Context<'_>) -> StepResult + Send + 'static,
     ) -> StepResult {
         let gaps = Vec::from_iter(self.lists.0.iter().map(|list| (list.offset, list.pairs.encoded_bytes)));
         let parked = park(std::mem::take(&mut self.lists), cx);
-        wait(WakeOn::NextTurn, move |cx| match parked.take(cx) {
+        wait(until, move |cx| match parked.take(cx) {
             Ok(lists) => ChunkedMessage { lists, ..self }.send_rest(cx, then),
             Err(status) if self.kind == ResponseKind::UnaryRead && cx.call.options.library == ClientLibrary::Go => {
                 self.padded_rest(&gaps).send_and_fail(status, cx)
@@ -401,7 +420,7 @@ mod tests {
         let mut message = read.into_answer(ResponseHeader::default());
         let announced_bytes = message.bytes();
         let (mut whole, mut out) = (BytesMut::new(), BytesMut::new());
-        while !message.write_some(&mut out).unwrap() {
+        while !message.write_some(FULL_STEP, &mut out).unwrap() {
             whole.unsplit(out.split());
         }
         whole.unsplit(out);

@@ -140,8 +140,12 @@ pub trait CallHost {
     fn quota(&self) -> &SharedQuota;
     fn open_lists(&self) -> &Arc<OpenLists>;
     fn defragment_calls(&self) -> &DefragmentCalls;
-    /// Whether the port has memory for further large answers.
-    fn has_memory(&self) -> bool;
+    /// Whether the port has memory for an answer of this size. If not, the call must wait, and the port counts that wait.
+    fn request_answer_memory(&self, bytes: usize) -> bool;
+    /// The size of the events for which the port has memory now. `usize::MAX`: it has memory for any response.
+    fn event_bytes_max(&self) -> usize;
+    /// Notes that events wait for memory, so that the port closes the clients that have stopped reading.
+    fn count_memory_wait(&self);
     /// Charges `caller` for the keys or versions that a read has visited, so that the scheduler shares the node fairly.
     fn count_visits(&mut self, caller: Caller, visits: usize);
     /// Counts in the metrics that a call has reached this limit.

@@ -20,6 +20,7 @@ pub use raftkv_api::Answer;
 use raftkv_api::access::{Caller, Home, Identity, Secret};
 use raftkv_api::{Instruction, Outcome, Request, RoutineResult};
 use raftkv_base::Revision;
+use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
@@ -90,6 +91,10 @@ pub(crate) struct CallIo {
     /// The handler itself ends its stream if this member is cut off. The call then passes it the errors of its requests,
     /// and does not repeat these requests.
     pub handler_redirects: bool,
+    /// The memory for a response that the handler is still collecting.
+    pub collected_bytes: usize,
+    /// The host has reserved the memory for the whole response.
+    pub has_reservation: bool,
 }
 
 impl CallIo {
@@ -142,6 +147,12 @@ impl Context<'_> {
         let bytes = message.encoded_len();
         put_prefix(bytes, bytes, &mut self.call.out);
         message.encode_raw(&mut self.call.out);
+    }
+
+    /// Whether the handler may copy `bytes` of a response into its output now. Otherwise it must pause.
+    #[inline]
+    pub fn has_memory_for(&self, bytes: usize) -> bool {
+        bytes <= SMALL_ANSWER_BYTES || self.call.has_reservation || self.node.request_answer_memory(bytes)
     }
 
     /// Sends the last response, and ends the call.

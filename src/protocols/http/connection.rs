@@ -8,8 +8,6 @@
 //! | state | event | next state |
 //! |---|---|---|
 //! | idle | the first bytes of a request arrive | reading |
-//! | reading | the body is large, and queued requests take the port's memory | throttled |
-//! | throttled | memory becomes free, or the scheduler's backlog ends | reading |
 //! | idle, reading | the request is complete | answering |
 //! | answering | the answer is complete | idle; finished after the last request, or after a streamed answer |
 //! | idle, reading | the client closes its side | finished |
@@ -18,7 +16,6 @@
 
 use std::mem::take;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_api::{Answer, CloseReason};
@@ -26,21 +23,19 @@ use raftkv_base::Moment;
 use raftkv_http2::PREFACE;
 use raftkv_interthread::client_shares::ClientActivity;
 use raftkv_interthread::status::NodeCondition;
-use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, PortState, RequestContext};
-use raftkv_wire::input::take_with;
+use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, PendingInput, PortState, RequestContext};
+use raftkv_wire::input::{append, take_with};
 
 use super::etcd_node::{EtcdNode, KnownUsers};
 use super::exchange::HttpExchange;
 use super::http2::Http2Connection;
-use super::port::{PAUSE, Site, has_memory};
+use super::port::Site;
 use super::request::RequestParser;
 use super::response::{HttpProgress, HttpResponse};
 use crate::limits::{HTTP_DEADLINE, HTTP_HEAD_BYTES_MAX, HTTP_IDLE_DEADLINE};
 
 /// The most steps of one connection in one turn of the loop.
 const TURN_STEPS_MAX: usize = 4;
-/// A longer body stays in the socket while queued requests take the port's memory.
-const SMALL_BODY_BYTES_MAX: usize = 128 * 1024;
 
 pub struct HttpConnection {
     site: Arc<Site>,
@@ -69,8 +64,6 @@ pub struct HttpConnection {
 enum HttpState {
     Idle,
     Reading,
-    /// The connection does not read. The client can't send meanwhile, so its deadline stands still with this time left.
-    Throttled(Duration),
     Answering,
     Finished,
     Broken(CloseReason),
@@ -112,11 +105,6 @@ impl HttpConnection {
     fn step(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>) {
         match self.state {
             HttpState::Idle | HttpState::Reading => self.read_request(out, context),
-            HttpState::Throttled(time_left) => {
-                self.state = HttpState::Reading;
-                self.until = context.port.unpaused_time() + time_left;
-                self.read_request(out, context);
-            }
             HttpState::Answering if self.has_input_ended && self.exchange.waits_for_others() => self.on_close(context),
             HttpState::Answering => {
                 let progress = self.with_exchange(context, |exchange, node| exchange.step(out, node));
@@ -134,8 +122,7 @@ impl HttpConnection {
             self.input = BytesMut::new();
         }
         let Some(parsed) = parsed.transpose() else {
-            self.await_request(out, context.port.unpaused_time());
-            return self.admit_body(context);
+            return self.await_request(out, &context.port);
         };
         let request = parsed.as_ref().ok();
         self.is_last_request = context.port.lacks_certificate || request.is_none_or(|request| request.is_last);
@@ -148,8 +135,10 @@ impl HttpConnection {
     }
 
     /// The input holds no complete request. Waits for more, or closes the connection after its deadline.
-    fn await_request(&mut self, out: &mut BytesMut, now: Moment) {
-        if self.state == HttpState::Idle && (self.parser.has_begun() || !self.input.is_empty()) {
+    fn await_request(&mut self, out: &mut BytesMut, port: &PortState) {
+        let now = port.unpaused_time();
+        let has_begun = self.parser.has_begun() || !self.input.is_empty();
+        if has_begun && (self.state == HttpState::Idle || port.has_awaited_turn) {
             self.state = HttpState::Reading;
             self.until = now + HTTP_DEADLINE;
         }
@@ -162,22 +151,6 @@ impl HttpConnection {
             _ if self.has_input_ended || now >= self.until => HttpState::Finished,
             waiting => waiting,
         };
-    }
-
-    /// While requests wait for the scheduler, a large body must reserve all its memory at once, or wait. Otherwise many
-    /// incomplete bodies could fill the port's memory, and none of them could finish.
-    fn admit_body(&mut self, context: &RequestContext<'_>) {
-        let Some(bytes) = self.parser.awaited_body_bytes() else { return };
-        let needs_memory = !self.input.is_empty() && bytes > self.input.capacity().max(SMALL_BODY_BYTES_MAX);
-        if !(needs_memory && self.state == HttpState::Reading && context.has_backlog()) {
-            return;
-        }
-        if has_memory(&context.port) {
-            self.input.reserve(bytes - self.input.len());
-        } else {
-            self.state = HttpState::Throttled(self.until.since(context.port.unpaused_time()));
-            self.until = context.port.unpaused_time() + PAUSE;
-        }
     }
 
     fn on_progress(&mut self, progress: HttpProgress, out: &mut BytesMut, port: &PortState) {
@@ -207,7 +180,7 @@ impl HttpConnection {
 impl MultiplexedProtocol for HttpConnection {
     fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn MultiplexedProtocol>> {
         if !self.exchange.is_streaming() {
-            self.input.extend_from_slice(bytes);
+            append(&mut self.input, bytes, self.parser.awaited_body_bytes().unwrap_or(0));
             self.may_step = true;
         }
         if !(self.is_new() && self.input.starts_with(PREFACE)) {
@@ -266,6 +239,15 @@ impl MultiplexedProtocol for HttpConnection {
 
     fn held_bytes(&self) -> usize {
         self.input.capacity() + self.parser.held_bytes() + self.exchange.held_bytes()
+    }
+
+    fn answer_bytes(&self) -> usize {
+        self.exchange.answer_bytes()
+    }
+
+    fn pending_input(&self) -> PendingInput {
+        let bytes = self.input.len() + self.parser.held_bytes();
+        PendingInput { request_number: self.call.into(), bytes, incomplete_bytes: bytes }
     }
 
     fn activity(&self, last_input: Option<&[u8]>) -> ClientActivity {

@@ -22,9 +22,9 @@ use raftkv_interthread::quota::SharedQuota;
 use raftkv_interthread::status::NodeCondition;
 use raftkv_interthread::watch_index::WatchIndex;
 use raftkv_kv::View;
-use raftkv_net::{CallTag, RequestContext};
+use raftkv_net::{AnswerKind, CallTag, RequestContext};
 
-use super::port::{Site, has_memory};
+use super::port::Site;
 
 /// The node, as one call sees it during one step. Plain HTTP requests use it too.
 pub struct EtcdNode<'a, 'v> {
@@ -202,8 +202,16 @@ impl CallHost for EtcdNode<'_, '_> {
         &self.site.shared.call_limits
     }
 
-    fn has_memory(&self) -> bool {
-        has_memory(&self.context.port)
+    fn request_answer_memory(&self, bytes: usize) -> bool {
+        self.context.request_memory(AnswerKind::Read, bytes)
+    }
+
+    fn event_bytes_max(&self) -> usize {
+        self.context.port.memory.admitted_bytes(AnswerKind::WatchPage)
+    }
+
+    fn count_memory_wait(&self) {
+        self.context.output_pool().count_wait();
     }
 
     fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error> {

@@ -56,6 +56,11 @@ pub fn check_long_lived_limit(shape: CallShape, port: &PortState, site: &Site) -
     } else {
         ("watch", 8)
     };
+    if shape == CallShape::Watch && !port.memory.admits_watches() {
+        site.shared.refusals.count(CapacityLimit::Buffers);
+        let why = "open calls take the memory of the HTTP port; ask another node, or give this node more memory";
+        return Err(api::Error::new(ErrorCode::Busy, why));
+    }
     if site.connections_max.is_none_or(|slots| port.long_lived_connections < slots - slots / parts) {
         return Ok(());
     }

@@ -13,41 +13,36 @@
 //! | awaiting memory | enough memory is free | asking |
 //! | awaiting memory | the deadline passes | answered, with `busy` |
 //! | asking | the answer arrives, or the deadline passes; a wait for the scheduler extends it | answered |
-//! | answered | there is memory for the answer's text, or the deadline passes | performing |
+//! | answered | the answer to a read is large, and memory is short | deferred: the exchange drops the answer |
+//! | deferred | there is memory | asking |
+//! | answered | any other answer | performing |
 //! | performing | the request is for etcd's gateway | calling |
 //! | performing, calling | the answer is complete | idle |
 
 use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use raftkv_api::{Answer, CapacityLimit, Error, ErrorCode, Request};
 use raftkv_base::Moment;
-use raftkv_base::limits::COUNTED_AT_ONCE_BYTES;
 use raftkv_interthread::events::result_cost_bytes;
-use raftkv_net::CallTag;
+use raftkv_interthread::memory_shares::{MODERATE_ANSWER_BYTES, SMALL_ANSWER_BYTES};
+use raftkv_net::{AnswerKind, CallTag, is_repeatable};
 
 use super::activity::is_failure;
 use super::etcd_node::EtcdNode;
 use super::gateway::GatewayCall;
 use super::login::{HttpUser, after_login, challenge, check_certificate};
 use super::origin::{allowed_origin, share_with};
-use super::port::{PAUSE, SPARE_MEMORY_END_BYTES, SWEEP_INTERVAL, Site, has_memory};
+use super::port::{PAUSE, SWEEP_INTERVAL, Site};
 use super::request::HttpRequest;
 use super::response::{HttpError, HttpProgress, ResponseSink};
 use super::routes::{ClientTrust, Continuation, Handled, HttpStep, is_watch, route};
-use crate::limits::{HTTP_ANSWER_ROOM_BYTES, HTTP_BUFFERED_BYTES_MAX, HTTP_HEAD_BYTES_MAX};
+use crate::limits::HTTP_ANSWER_ROOM_BYTES;
 
 /// A request can keep this many copies of its key. A watch has one in each end of its range, and one in the node's
 /// watch index.
 const KEY_COPIES: usize = 3;
-
-/// A large answer waits this long for memory, and is then encoded anyway. The loop may then close the connections with
-/// the largest buffers.
-const MEMORY_AWAITED_MAX: Duration = Duration::from_secs(2);
-/// An answer up to this size may use the port's spare memory, and so need not wait behind large requests and answers.
-const SMALL_ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Default)]
 pub struct HttpExchange {
@@ -65,6 +60,11 @@ pub struct HttpExchange {
     has_watch: bool,
     /// The memory that is reserved for the answer to the write in progress.
     reserved_answer_bytes: usize,
+    /// A copy of the read in progress, in case its answer finds no memory.
+    read: Option<Request>,
+    /// The size of the dropped answer to the read in progress. It counts against the budget, so that not all deferred reads
+    /// start at once.
+    expected_answer_bytes: usize,
     /// The size of the request's body, which the handler may keep until the answer.
     request_bytes: usize,
     /// The memory of the keys and credentials from the request's head. It matters in HTTP/2, where a connection can
@@ -89,6 +89,11 @@ enum ExchangeState {
         if_lost: ErrorCode,
     },
     Answered(Box<Answer>, Continuation),
+    Deferred {
+        read: Box<Request>,
+        answer_bytes: usize,
+        then: Continuation,
+    },
     Calling(Box<GatewayCall>),
 }
 
@@ -124,7 +129,12 @@ impl HttpExchange {
 
     pub fn held_bytes(&self) -> usize {
         let of_call = if let ExchangeState::Calling(call) = &self.state { call.held_bytes() } else { 0 };
-        self.head_bytes + self.request_bytes + self.reserved_answer_bytes + of_call
+        self.head_bytes + self.request_bytes + self.expected_answer_bytes + of_call
+    }
+
+    /// The part of [`HttpExchange::held_bytes`] for the answer.
+    pub fn answer_bytes(&self) -> usize {
+        if let ExchangeState::Calling(call) = &self.state { call.answer_bytes() } else { self.expected_answer_bytes }
     }
 
     /// Routes a request, and takes its first step.
@@ -174,6 +184,13 @@ impl HttpExchange {
             }
             asking @ ExchangeState::Asking { .. } => self.wait_in(asking, self.until),
             ExchangeState::Answered(answer, then) => self.continue_with_answer(answer, then, out, node),
+            ExchangeState::Deferred { read, answer_bytes, then } if self.has_memory_for(answer_bytes, node) => {
+                self.expected_answer_bytes = answer_bytes;
+                self.ask(*read, then, node)
+            }
+            deferred @ ExchangeState::Deferred { .. } => {
+                self.wait_in(deferred, node.context.port.unpaused_time() + PAUSE)
+            }
             ExchangeState::Calling(call) => self.run_call(call, out, node),
             ExchangeState::Idle => HttpProgress::Aborted,
         }
@@ -267,24 +284,27 @@ impl HttpExchange {
         }
     }
 
-    /// Sends a request to the node. If memory is short, the node can refuse the large answer to a read. A write has
+    /// Sends a request to the node. If memory is short, the exchange can drop the answer to a read. A write has
     /// taken effect by then, and must get its answer. So a write first reserves memory for its largest answer, both as
     /// values and as JSON.
     fn ask(&mut self, request: Request, then: Continuation, node: &mut EtcdNode<'_, '_>) -> HttpProgress {
         let EtcdNode { site, context, call, .. } = node;
         let now = context.port.unpaused_time();
         let wanted_bytes = if request.is_write() { 2 * request.describe().answer_bytes_max() } else { 0 };
-        // The waiting requests hold memory too, and could wait for each other for ever. So if no other write is in
-        // progress, this one may use all memory of the port.
-        let is_only_write = site.reserved_answer_bytes.load(Relaxed) == 0;
-        let limit_bytes = if is_only_write { HTTP_BUFFERED_BYTES_MAX } else { HTTP_ANSWER_ROOM_BYTES };
-        if wanted_bytes > 0 && context.port.buffered_bytes + wanted_bytes > limit_bytes {
+        let others_bytes = site.reserved_answer_bytes.load(Relaxed);
+        let is_only_write = others_bytes == 0;
+        let fits = is_only_write
+            || others_bytes + wanted_bytes <= HTTP_ANSWER_ROOM_BYTES.min(context.port.memory.budget_bytes);
+        // Most answers are far below their bound, so the write does not wait behind large reads.
+        if wanted_bytes > SMALL_ANSWER_BYTES
+            && !(fits && context.request_memory(AnswerKind::Read, wanted_bytes.min(MODERATE_ANSWER_BYTES)))
+        {
             // The writes that hold the reservations may still wait for the scheduler. That time does not count against
             // this write.
             if !is_only_write && context.has_backlog() {
                 self.until = now + site.node_timeout;
             }
-            if now < self.until && (!is_only_write || self.request_bytes <= HTTP_HEAD_BYTES_MAX) {
+            if now < self.until {
                 return self.wait_in(ExchangeState::AwaitingMemory(Box::new(request), then), now + PAUSE);
             }
             site.shared.refusals.count(CapacityLimit::Buffers);
@@ -299,15 +319,16 @@ impl HttpExchange {
         if self.is_from_page {
             context.page_counters().count_request(&request);
         }
+        // The watch engine waits for memory before it answers a waiting poll.
+        self.read = (!request.is_write() && request.describe().wait().is_none()).then(|| request.clone());
         match context.ask(CallTag { call: *call, part: self.request_number }, self.user.caller(), request) {
             Some(answer) => self.take_answer(answer, then),
             None => self.await_answer(ExchangeState::Asking { then, if_lost }, node),
         }
     }
 
-    /// Passes the node's answer to the handler, once there is memory for its text. Until then the answer costs little,
-    /// because it shares its values with the store. Without this wait, one put that wakes all watchers could exhaust
-    /// the port's memory.
+    /// Passes the node's answer to the handler, if there is memory for its text. The answer can't wait for that memory, because
+    /// it would keep replaced values alive.
     fn continue_with_answer(
         &mut self,
         mut answer: Box<Answer>,
@@ -315,11 +336,14 @@ impl HttpExchange {
         out: &mut dyn ResponseSink,
         node: &mut EtcdNode<'_, '_>,
     ) -> HttpProgress {
-        let port = &node.context.port;
-        if self.reserved_answer_bytes == 0 && !has_memory(port) && !self.fits_spare_memory(&answer, node) {
-            self.until = self.until.min(port.unpaused_time() + MEMORY_AWAITED_MAX);
-            if port.unpaused_time() < self.until {
-                return self.wait_in(ExchangeState::Answered(answer, then), port.unpaused_time() + PAUSE);
+        let is_repeated = take(&mut self.expected_answer_bytes) > 0;
+        if let Some(read) =
+            self.read.take().filter(|_| !is_repeated && matches!(&*answer, Ok(outcome) if is_repeatable(outcome)))
+        {
+            let answer_bytes = result_cost_bytes(&answer);
+            if !self.has_memory_for(answer_bytes, node) {
+                let deferred = ExchangeState::Deferred { read: Box::new(read), answer_bytes, then };
+                return self.wait_in(deferred, node.context.port.unpaused_time() + PAUSE);
             }
         }
         self.release_reservation(node.site);
@@ -331,11 +355,8 @@ impl HttpExchange {
         self.perform(handled, out, node)
     }
 
-    fn fits_spare_memory(&self, answer: &Answer, node: &EtcdNode<'_, '_>) -> bool {
-        let bytes = result_cost_bytes(answer);
-        let used_bytes = node.context.port.buffered_bytes.saturating_sub(node.site.reserved_answer_bytes.load(Relaxed));
-        bytes < COUNTED_AT_ONCE_BYTES
-            || (bytes <= SMALL_ANSWER_BYTES_MAX && !self.has_watch && used_bytes < SPARE_MEMORY_END_BYTES)
+    fn has_memory_for(&self, answer_bytes: usize, node: &EtcdNode<'_, '_>) -> bool {
+        node.context.request_memory(if self.has_watch { AnswerKind::WatchPage } else { AnswerKind::Read }, answer_bytes)
     }
 
     fn release_reservation(&mut self, site: &Site) {

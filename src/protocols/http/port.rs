@@ -12,7 +12,9 @@ use raftkv_interthread::SharedState;
 use raftkv_interthread::audit::AuditSink;
 use raftkv_metrics::{NetCounters, Stages};
 use raftkv_net::listening::{ConnectionPool, ListenerSettings, ListeningSocket};
-use raftkv_net::{LocalAccess, MultiplexedProtocol, MultiplexedSettings, NetLimits, NodeTls, PortState, SharedRoster};
+use raftkv_net::{
+    BudgetSizing, LocalAccess, MultiplexedProtocol, MultiplexedSettings, NetLimits, NodeTls, SharedRoster,
+};
 use raftkv_server::node::start::{Node, NodeError};
 use raftkv_tls::{Certificates, TlsMode};
 
@@ -27,9 +29,6 @@ use crate::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
 pub const PAUSE: Duration = Duration::from_millis(10);
 /// The time between two *sweeps*, in which a connection checks the timeouts of its calls.
 pub const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
-/// The memory between the limit of [`has_memory`] and this limit is the *spare memory*. The port uses it only for small
-/// answers, and for one large request at a time.
-pub const SPARE_MEMORY_END_BYTES: usize = HTTP_BUFFERED_BYTES_MAX / 32 * 23;
 
 pub struct HttpListener {
     pub socket: ListeningSocket,
@@ -93,16 +92,15 @@ pub struct Site {
 }
 
 impl Site {
+    /// The port's present budget for buffers.
+    pub(crate) fn budget_bytes(&self) -> usize {
+        BudgetSizing::WithinShare.budget_bytes(HTTP_BUFFERED_BYTES_MAX, self.shared.memory.shares())
+    }
+
     /// The sum of a counter over all loops.
     pub fn total(&self, count: impl Fn(&NetCounters) -> u64) -> u64 {
         self.counters.iter().map(|counters| counters.total(&count)).sum()
     }
-}
-
-/// Whether the port may begin a further large request or answer. This limit is well below the one at which the loop
-/// stops reading. So the requests that have already begun can still arrive completely.
-pub fn has_memory(port: &PortState) -> bool {
-    port.buffered_bytes < HTTP_BUFFERED_BYTES_MAX / 2
 }
 
 /// Creates the protocol for a new connection. `now` is the loop's unpaused time.

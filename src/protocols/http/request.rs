@@ -129,7 +129,7 @@ impl RequestParser {
     }
 
     pub fn held_bytes(&self) -> usize {
-        self.begun.as_ref().map_or(0, |(request, _)| HTTP_HEAD_BYTES_MAX + request.body.capacity())
+        self.begun.as_ref().map_or(0, |(request, _)| request.held_bytes())
     }
 
     /// The `Content-Length` of the request whose body is incomplete.

@@ -112,6 +112,11 @@ impl TlsSession {
         self.input.capacity() + self.uncounted_bytes
     }
 
+    /// The part of [`TlsSession::held_bytes`] that is output.
+    pub fn unsent_bytes(&self) -> usize {
+        self.uncounted_bytes
+    }
+
     /// All bytes that the socket has delivered.
     pub fn received_bytes(&self) -> usize {
         self.received_bytes

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Buf;
-use raftkv::base::limits::HTTP_BUFFERED_BYTES_MAX;
 use raftkv::net::ConnectionPhase;
 
 use super::port::PurePort;
@@ -53,7 +52,11 @@ pub fn grpc_session(bytes: &[u8]) -> bool {
         port.fill_window();
     }
     port.state.lacks_certificate = flags & LACKS_CERTIFICATE != 0;
-    port.state.buffered_bytes = if flags & SHORT_OF_MEMORY != 0 { HTTP_BUFFERED_BYTES_MAX } else { 0 };
+    if flags & SHORT_OF_MEMORY != 0 {
+        let memory = &mut port.state.memory;
+        memory.request_bytes = 2 * memory.budget_bytes;
+        memory.answer_bytes = memory.budget_bytes;
+    }
     let pause = Duration::from_millis(if flags & SLOW_CLIENT != 0 { 600 } else { 1 });
     let client = port.connect();
     let pieces = input.chunks(1 + usize::from(*piece_size));

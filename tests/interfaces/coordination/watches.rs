@@ -90,18 +90,20 @@ fn all_watchers_get_a_value_although_their_pages_exceed_the_buffers() {
 
 #[test]
 fn a_watcher_that_is_closed_for_full_buffers_learns_where_to_resume() {
-    let (cluster, value) = (Processes::start_with(1, &["--buffered-mib", "64"]), "v".repeat(10_000));
+    let (cluster, value) =
+        (Processes::start_with(1, &["--memory-mib", "256", "--data-mib", "230"]), "v".repeat(10_000));
     let mut client = cluster.client();
     let puts =
         (0..100).fold(Transaction::new(), |puts, key| puts.then(Action::put(format!("k{key:02}"), value.clone())));
-    (0..12).for_each(|_| assert!(client.call(&puts.clone().into()).is_ok()));
+    (0..30).for_each(|_| assert!(client.call(&puts.clone().into()).is_ok()));
     // The node serves the watchers in turns, so its own buffers fill only after nearly all sockets have. On a busy machine, filling
     // large sockets can take longer than the node waits for a client that does not read.
-    let mut watchers: Vec<_> = (0..100).map(|_| netcat_with_small_buffers(&cluster, 1)).collect();
-    watchers.iter_mut().for_each(|talk| _ = talk.say("WATCH FROM 1"));
+    let mut watchers: Vec<_> = (1..=30).map(|first| (first, netcat_with_small_buffers(&cluster, 1))).collect();
+    // Watchers at the same revision would share the memory of their page.
+    watchers.iter_mut().for_each(|(first, talk)| _ = talk.say(&format!("WATCH FROM {first}")));
     cluster.await_log(1, "with the largest buffers are closed", 1);
-    let ended = watchers.into_iter().find_map(|mut talk| {
-        let mut lines = (0..1200).map(|at| (at / 100 + 1, at % 100, talk.line()));
+    let ended = watchers.into_iter().find_map(|(first, mut talk)| {
+        let mut lines = (first * 100..3100).map(|at| (at / 100, at % 100, talk.line()));
         lines
             .find(|(revision, key, line)| *line != format!("{revision} PUT k{key:02} {value}"))
             .filter(|(.., line)| line.starts_with("ERR"))

@@ -64,14 +64,18 @@ fn an_unread_list_ends_before_its_old_values_fill_the_memory() {
 }
 
 #[test]
-fn a_defragmentation_does_not_wait_for_an_unread_list() {
+fn a_defragmentation_does_not_wait_for_a_steady_series_of_lists() {
     let site = filled_site();
+    let mut list = stalled_list(&site);
     let deleted = (0..KEYS).filter(|key| key % 4 > 0).map(|key| Operation::Delete { key: format!("k{key:04}").into() });
     for batch in Vec::from_iter(deleted).chunks(1000) {
         site.cluster.client().write_all(batch).unwrap();
     }
-    let _list = stalled_list(&site);
-    site.cluster.await_log(1, "defragmented the memory", 1);
+    eventually("the node defragments its memory", || {
+        // The next list begins before the last one ends.
+        drop(std::mem::replace(&mut list, stalled_list(&site)));
+        site.cluster.log(1).contains("defragmented the memory")
+    });
     assert_within_memory(&site);
 }
 

@@ -9,7 +9,7 @@ use crate::faults::Fault;
 use crate::world::World;
 
 /// So small, that other events come between the answers for one change.
-const TURN_BUDGET: WatchBudget = WatchBudget { polls_max: 2, bytes_max: usize::MAX };
+const TURN_BUDGET: WatchBudget = WatchBudget { polls_max: 2, ..WatchBudget::UNLIMITED };
 
 impl World {
     fn with_watch_engine(&mut self, at: usize, work: impl FnOnce(&mut WatchEngine, Moment, &mut dyn Deliver)) {

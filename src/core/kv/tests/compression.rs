@@ -80,7 +80,9 @@ fn compression_changes_no_answer_through_trims_restarts_and_defragmentations() {
                 0 => store = reloaded(&store),
                 1 => {
                     let mut pass = Defragmentation::default();
-                    (0..5).for_each(|_| store.defragment(&mut pass));
+                    for _ in 0..5 {
+                        store.defragment(&mut pass);
+                    }
                 }
                 2 => store = lost_history::load(&store, &lost_history::blocks(&store)),
                 _ => compress_some(&mut store, random),

@@ -12,22 +12,15 @@
 //! | linger | one last output, usually an error that names the reason |
 //! | drain | the answers to all its open requests |
 
-use std::cmp::Reverse;
-use std::io;
-
 use bytes::BytesMut;
 use raftkv_api::CloseReason;
 use raftkv_base::Moment;
-use raftkv_base::limits::WARNING_PAUSE;
 use raftkv_interthread::events::{ConnectionId, Deliver, DrainCause};
 
 use crate::clients::recipients::TableRecipients;
 use crate::clients::{ClientPort, Clients, LoopPhase};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
-
-/// The log target differs from the module path, because users' log filters rely on this name.
-const LOG_TARGET: &str = "raftkv_server::net::event_loop::memory_budget";
 
 impl Clients {
     /// Closes a client's connection at once.
@@ -57,7 +50,7 @@ impl Clients {
     /// output that is not written yet.
     fn end_protocol(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> Option<BytesMut> {
         let connection = table.get_mut(id)?;
-        match &self.port {
+        match &mut self.port {
             ClientPort::Ordered(_) => {
                 self.dispatcher.close_ordered(connection.ordered()?, &mut Vec::new());
                 None
@@ -94,63 +87,6 @@ impl Clients {
             }
         }
         self.close(table, id, reason);
-    }
-
-    // ---- memory --------------------------------------------------------------------------------------------
-
-    /// Ends the clients with the largest buffers, because the memory pressure has been high for too long.
-    #[cold]
-    pub fn evict_largest(&mut self, table: &mut ConnectionTable) {
-        let mut holders: Vec<_> = table.client_buffers().collect();
-        holders.sort_unstable_by_key(|(bytes, _)| Reverse(*bytes));
-        // Leave out the peers' buffers, because closing clients can't free them. Otherwise large buffers of peers would
-        // make the loop close even idle clients.
-        let peers_bytes = table.memory().buffered_bytes() - holders.iter().map(|(bytes, _)| bytes).sum::<usize>();
-        // Requests that wait for admission will free their memory without a close. So add their size to the target.
-        let waiting_bytes = self.dispatcher.waiting().bytes();
-        let target_bytes = waiting_bytes + self.limits.scarce_from_bytes() / 4 * 3;
-        let total_before = table.memory().total_bytes();
-        let mut closed = 0;
-        for (_, id) in holders {
-            if !table.memory().exceeds(target_bytes, peers_bytes) {
-                break;
-            }
-            self.evict(table, id);
-            closed += 1;
-        }
-        if closed > 0 && self.eviction_warnings.allows(table.now()) {
-            log::warn!(target: LOG_TARGET,
-                "net: requests and answers filled {} MiB of buffers for {} ms; the limit is {} MiB. The {closed} \
-                 connections with the largest buffers are closed: do these clients read their answers? (logged at \
-                 most every {} s)",
-                total_before >> 20,
-                self.limits.jam_deadline.as_millis(),
-                self.limits.buffered_bytes_max >> 20,
-                WARNING_PAUSE.as_secs()
-            );
-        }
-    }
-
-    /// Ends one client's connection to free its buffers. A watcher of the line protocol still gets the rest of its
-    /// current line, and the revision at which to resume.
-    fn evict(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
-        // TLS may have encrypted the first bytes of the output already, so those bytes must stay.
-        if let Some(OpenConnection { role: ConnectionRole::Ordered(client), transport, .. }) = table.get_mut(id)
-            && let Some(output) = client.pipeline.cut_watch(transport.held_bytes())
-        {
-            self.linger(table, id, output, CloseReason::BufferBudgetFull);
-            return self.recount_memory(table, id);
-        }
-        self.close(table, id, CloseReason::BufferBudgetFull);
-    }
-
-    /// Closes the connection with the largest buffers, because the buffers of the HTTP port exceed their budget.
-    #[cold]
-    pub(super) fn close_largest(&mut self, table: &mut ConnectionTable) {
-        let (_, id) = table.client_buffers().max().expect("a connection holds the bytes");
-        let remote = table.get(id).expect("the table has just listed it").remote;
-        self.tls.report(remote, &io::Error::other("the buffers of the HTTP port are full, and it has the largest"));
-        self.close(table, id, CloseReason::BufferBudgetFull);
     }
 
     // ---- a node that can't serve ---------------------------------------------------------------------------
@@ -209,7 +145,6 @@ impl Clients {
     pub fn stop(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver) {
         self.write_last_pages(table, consensus);
         self.phase = LoopPhase::Stopping;
-        self.resume_pages(table);
         if let ClientPort::Multiplexed(port) = &mut self.port {
             port.begin_drain(table);
             self.dispatcher.stop(&mut TableRecipients { table, ready: Moment::ZERO });

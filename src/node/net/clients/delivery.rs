@@ -79,9 +79,10 @@ impl Clients {
         self.meter.on_reply(table, &self.dispatcher, &origin, &reply, ready);
         // A large answer must count against the buffer budget at once, because many such answers may arrive together.
         // `connection()` is `None` for the HTTP port, so this rule applies only to the node's own port.
-        match origin.address.connection().map(|_| reply_cost_bytes(&reply)) {
-            Some(bytes @ COUNTED_AT_ONCE_BYTES..) => self.pass_or_postpone(table, origin, reply, bytes, ready),
-            _ => self.pass_reply(table, &origin, reply, ready),
+        let of_large_answer = origin.address.connection().filter(|_| reply_cost_bytes(&reply) >= COUNTED_AT_ONCE_BYTES);
+        self.pass_reply(table, &origin, reply, ready);
+        if let Some(id) = of_large_answer {
+            self.recount_memory(table, id);
         }
     }
 

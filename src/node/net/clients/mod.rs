@@ -12,19 +12,21 @@
 //! | `writing` | encodes the answers, and writes them to the socket |
 //! | `ordered`, `multiplexed` | the parts of these steps that differ between the node's own port and the HTTP port |
 //! | `closing`, `lingering` | ends connections; the last steps of a closing connection |
+//! | `eviction` | closes the stalled clients whose memory others need |
 //! | `recipients` | lets the dispatcher reach the connections |
 //! | `budget`, `cost_sampler` | limits the work of a turn; estimates each client's share of that work |
 //! | `meter`, `in_flight` | measures the stages of requests; finds slow requests, and builds traces |
 //! | `latency_sampler` | measures the latency of whole requests, in a sample of the turns |
 //! | `notifications` | delivers messages to the subscribers of Redis's channels |
 //! | `resp_host`, `bounded_cache` | the state that all connections in Redis's protocol share |
-//! | `watches`, `postponed_pages` | runs the watch engine; holds back large pages until there is memory |
+//! | `watches` | runs the watch engine |
 
 mod bounded_cache;
 mod budget;
 mod closing;
 mod cost_sampler;
 mod delivery;
+mod eviction;
 pub(crate) mod in_flight;
 mod latency_sampler;
 pub(crate) mod lingering;
@@ -32,7 +34,6 @@ mod meter;
 pub(crate) mod multiplexed;
 mod notifications;
 pub(crate) mod ordered;
-mod postponed_pages;
 mod reading;
 mod recipients;
 pub(crate) mod resp_host;
@@ -48,23 +49,23 @@ use raftkv_api::CloseReason;
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::events::{ConnectionId, LoopId};
 use raftkv_interthread::fair_queue::Flow;
+use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_metrics::NetCounters;
 use raftkv_redis::SharedRedis;
 use raftkv_wire::Hello;
 
 use crate::clients::budget::TurnBudget;
 use crate::clients::cost_sampler::CostSampler;
+use crate::clients::eviction::EvictionState;
 use crate::clients::meter::RequestMeter;
 use crate::clients::multiplexed::MultiplexedPort;
 use crate::clients::notifications::NotificationQueue;
 use crate::clients::ordered::OrderedPort;
-use crate::clients::postponed_pages::PostponedPages;
 use crate::clients::watches::LoopWatches;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::connections::{ConnectionTable, earliest};
 use crate::port::PortHandles;
 use crate::tls::TlsPolicy;
-use crate::warning_limit::WarningLimit;
 use crate::{Admission, BudgetShare, Dispatcher, NetLimits};
 
 /// The log target differs from the module path, because users' log filters rely on this name.
@@ -95,6 +96,8 @@ pub enum NextStep {
     Continue,
     /// Read from the socket again, as soon as the buffer budget allows it.
     Read,
+    /// Serve the connection again when there is memory for an answer of this size.
+    AwaitMemory(usize),
     /// Shut down the output, and wait until the client closes its side too.
     Linger(CloseReason),
     /// Close the socket now.
@@ -116,19 +119,19 @@ pub struct Clients {
     notifications: NotificationQueue,
     redis: Arc<SharedRedis>,
     watches: LoopWatches,
-    postponed: PostponedPages,
     /// The buffer for one read. All clients share it.
     chunk: Vec<u8>,
     /// The connections that have sent a *hello*, the first message of another node. They wait here until the loop
     /// passes them to the module `peers`.
     hellos: VecDeque<(ConnectionId, Box<Hello>)>,
-    eviction_warnings: WarningLimit,
+    eviction: EvictionState,
 }
 
 impl Clients {
     pub fn new(loop_id: LoopId, handles: &PortHandles, port: ClientPort, counters: Arc<NetCounters>) -> Clients {
         let PortHandles { limits, shared, .. } = handles;
-        let dispatcher = Dispatcher::new(loop_id, Arc::clone(shared), Arc::clone(&counters), limits.requests_max);
+        let mut dispatcher = Dispatcher::new(loop_id, Arc::clone(shared), Arc::clone(&counters), limits.requests_max);
+        dispatcher.output_pool = handles.output_pool.clone();
         dispatcher.publish_gauges();
         Clients {
             node: handles.node,
@@ -144,10 +147,9 @@ impl Clients {
             notifications: NotificationQueue::default(),
             redis: Arc::clone(&handles.redis),
             watches: LoopWatches::new(loop_id, Arc::clone(shared), Instant::now()),
-            postponed: PostponedPages::default(),
             chunk: vec![0; limits.read_chunk_bytes],
             hellos: VecDeque::new(),
-            eviction_warnings: WarningLimit::default(),
+            eviction: EvictionState::default(),
         }
     }
 
@@ -205,7 +207,6 @@ impl Clients {
     #[inline]
     pub fn end_turn(&mut self, table: &mut ConnectionTable) {
         self.meter.end_turn(table);
-        self.resume_pages(table);
         if let ClientPort::Multiplexed(port) = &mut self.port {
             port.maybe_end_drain(table);
         }
@@ -219,9 +220,16 @@ impl Clients {
 
     /// The next time at which the clients need a turn, even without an event.
     #[inline]
-    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+    pub fn deadline(&self) -> Option<Instant> {
         let drain = if let ClientPort::Multiplexed(port) = &self.port { port.deadline() } else { None };
-        earliest(drain, earliest(self.postponed.deadline(now), self.watches.deadline()))
+        earliest(drain, self.watches.deadline())
+    }
+
+    /// Derives all limits from the node's present memory.
+    #[cold]
+    pub fn set_memory_shares(&mut self, table: &mut ConnectionTable, shares: MemoryShares) {
+        table.ledger_mut().set_shares(shares);
+        self.dispatcher.set_budget(table.ledger().port().budget_bytes);
     }
 
     /// Tells the dispatcher how full the buffer budget is.

@@ -14,6 +14,7 @@ use raftkv_api::access::Need;
 use raftkv_base::limits::SMALL_CLIENT_BYTES;
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, LoopId};
+use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_interthread::subscribers::Notification;
 use raftkv_redis::Delivery;
 use raftkv_redis::SharedRedis;
@@ -49,8 +50,8 @@ impl NotificationQueue {
 
     /// Appends notifications. If the queue is over its limit, drops the old and the new notifications, and queues a
     /// `Notification::Gap` instead. Delivering the gap ends the subscribers' connections.
-    pub fn add(&mut self, mut notifications: Vec<Notification>) {
-        if self.bytes > WAITING_BYTES_MAX {
+    pub fn add(&mut self, mut notifications: Vec<Notification>, budget_bytes: usize) {
+        if self.bytes > WAITING_BYTES_MAX.min(budget_bytes) {
             *self = NotificationQueue::default();
             notifications = vec![Notification::Gap];
         }
@@ -64,8 +65,8 @@ impl NotificationQueue {
 }
 
 impl Clients {
-    pub fn add_notifications(&mut self, notifications: Vec<Notification>) {
-        self.notifications.add(notifications);
+    pub fn add_notifications(&mut self, table: &ConnectionTable, notifications: Vec<Notification>) {
+        self.notifications.add(notifications, table.ledger().port().budget_bytes);
     }
 
     /// Delivers the waiting notifications, until the work budget of this turn is spent.
@@ -166,6 +167,9 @@ fn push(
         return Err(CloseReason::TooMuchUnread);
     }
     pipeline.push(delivery);
+    if delivery.message.len() > SMALL_ANSWER_BYTES && table.ledger().port().should_share_output() {
+        table.share_output(id);
+    }
     table.recount_memory(id);
     table.schedule_write(id);
     Ok(())

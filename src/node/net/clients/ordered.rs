@@ -260,6 +260,8 @@ impl OrderedPort {
         let has_unread_input = connection.readable && pipeline.wants_input() && holds(Guard::UnreadRemembered);
         if has_work {
             NextStep::Continue
+        } else if let Some(answer_bytes) = pipeline.requests().awaited_answer_bytes() {
+            NextStep::AwaitMemory(answer_bytes)
         } else if has_unread_input {
             NextStep::Read
         } else {

@@ -28,11 +28,11 @@ impl Clients {
     #[inline]
     fn read(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         for _ in 0..self.limits.turn_reads_max {
-            let Some(connection) = table.readable_client(id) else { return };
+            let Some((connection, rationed_bytes)) = table.readable_client(id) else { return };
             if connection.transport.is_handshaking() && holds(Guard::TurnHandshakesBounded) {
                 self.budget.spend_handshake();
             }
-            let bytes_max = self.chunk.len().min(self.dispatcher.waiting().read_bytes_max());
+            let bytes_max = self.chunk.len().min(self.dispatcher.waiting().read_bytes_max()).min(rationed_bytes);
             match connection.read(&mut self.chunk[..bytes_max]) {
                 Ok(None) => return,
                 Ok(Some(length)) => {
@@ -124,9 +124,8 @@ impl Clients {
             ClientPort::Multiplexed(port) => {
                 self.budget.spend(port.advance(table, id, &mut self.dispatcher));
                 table.recount_memory(id);
-                // The buffers of the HTTP port must never stay above their budget.
-                while table.memory().exceeds(self.limits.buffered_bytes_max, 0) {
-                    self.close_largest(table);
+                if table.ledger().port().is_overdrawn() {
+                    self.end_overdraft(table);
                 }
             }
         }

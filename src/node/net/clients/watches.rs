@@ -19,10 +19,10 @@ use raftkv_interthread::events::{Deliver, LoopId, Origin};
 use raftkv_interthread::watch_index::EngineId;
 use raftkv_watch::{WatchBudget, WatchEngine};
 
-use crate::Outgoing;
 use crate::clients::Clients;
 use crate::connections::ConnectionTable;
 use crate::connections::work_queues::QueueKind;
+use crate::{AnswerKind, Outgoing};
 
 /// The watch engine of a loop. This type converts between the loop's clock and the engine's.
 pub struct LoopWatches {
@@ -81,9 +81,15 @@ impl Clients {
     #[inline(never)]
     fn serve_engine(&mut self, table: &ConnectionTable, consensus: &mut dyn Deliver) {
         let now = Moment::ZERO + (table.now() - self.watches.began);
-        let budget =
-            WatchBudget { polls_max: self.limits.turn_connections_max, bytes_max: self.limits.turn_client_bytes_max };
+        let budget = WatchBudget {
+            polls_max: self.limits.turn_connections_max,
+            bytes_max: self.limits.turn_client_bytes_max,
+            page_bytes_max: table.ledger().port().admitted_bytes(AnswerKind::WatchPage),
+        };
         self.watches.engine.serve(now, budget, &mut self.watches.answers, consensus);
+        if self.watches.engine.awaits_memory() {
+            table.ledger().pool().count_wait();
+        }
     }
 
     /// Writes the pages from [`Clients::read_pages`] to their connections.

@@ -33,6 +33,7 @@ impl Clients {
                     table.make_ready(id);
                 }
             }
+            NextStep::AwaitMemory(answer_bytes) => table.await_answer_memory(id, answer_bytes),
             NextStep::Linger(reason) => self.linger(table, id, BytesMut::new(), reason),
             NextStep::Close(reason) => self.close(table, id, reason),
         }
@@ -63,7 +64,7 @@ impl Clients {
     /// Writes output until the socket is full, but at most `turn_connection_bytes_max` bytes.
     #[inline]
     fn write(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> NextStep {
-        let port_bytes = table.memory().total_bytes();
+        let spare_bytes = (table.ledger().port().budget_bytes / 8).saturating_sub(table.buffered_bytes());
         let bytes_max = self.limits.turn_connection_bytes_max;
         let Some(connection) = table.get_mut(id) else { return NextStep::Wait };
         if let ConnectionRole::Lingering { .. } = connection.role {
@@ -82,7 +83,9 @@ impl Clients {
         self.meter.on_written(connection, written_bytes);
         match &self.port {
             ClientPort::Ordered(port) => port.next_step(connection, self.dispatcher.admission(), self.phase),
-            ClientPort::Multiplexed(_) => MultiplexedPort::next_step(connection, written_bytes, port_bytes, self.phase),
+            ClientPort::Multiplexed(_) => {
+                MultiplexedPort::next_step(connection, written_bytes, spare_bytes, self.phase)
+            }
         }
     }
 }

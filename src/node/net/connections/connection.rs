@@ -17,13 +17,15 @@ use raftkv_base::{InstanceId, Moment, NodeId, Step};
 use raftkv_interthread::events::Requester;
 use raftkv_metrics::Unwritten;
 use raftkv_wire::input;
+use smallvec::SmallVec;
 
 use crate::clients::lingering::LingerState;
 use crate::clients::multiplexed::MultiplexedClient;
+use crate::connections::backpressure::ClientMemory;
 use crate::connections::deadlines::OutputDeadline;
 use crate::connections::transport::Transport;
 use crate::listening::ConnectionPool;
-use crate::{OrderedClient, UnreadAnswer};
+use crate::{OrderedClient, OutputPool, PendingInput, SharedOutput, UnreadAnswer};
 
 #[derive(Debug)]
 pub struct OpenConnection {
@@ -48,11 +50,11 @@ pub struct OpenConnection {
     /// The estimated cost of serving the connection once. The fair queue orders the deferred clients by this cost.
     pub(super) service_cost: u64,
 
-    /// `Some` while the client waits for memory. The loop reads from the client again when the buffers of all
-    /// connections hold fewer bytes than this value.
-    pub(super) waits_below_bytes: Option<usize>,
-    /// The number of bytes that the buffer budget currently counts for this connection.
-    pub(super) counted_bytes: usize,
+    pub memory: ClientMemory,
+    /// The output that comes before the bytes in the role's buffer.
+    pub shared_output: SharedOutput,
+    /// The bytes that the client has sent since the connection began.
+    pub(super) read_bytes: u64,
     /// The time of this connection's earliest entry in the heap of deadlines.
     pub(super) scheduled_check: Option<Instant>,
     /// `Some` if the connection is in the *reserve*: the few extra connections that a full port accepts, so that peers
@@ -127,8 +129,9 @@ impl OpenConnection {
             is_deferred: false,
             service_cost: 0,
 
-            waits_below_bytes: None,
-            counted_bytes: 0,
+            memory: ClientMemory::default(),
+            shared_output: SharedOutput::default(),
+            read_bytes: 0,
             scheduled_check: None,
             reserve_deadline: None,
 
@@ -177,12 +180,16 @@ impl OpenConnection {
 
     /// Whether the socket of a client may have input that the client's protocol can take now.
     pub fn has_wanted_input(&self) -> bool {
-        self.readable
-            && match &self.role {
-                ConnectionRole::Ordered(client) => client.pipeline.wants_input(),
-                ConnectionRole::Multiplexed(client) => client.wants_input(),
-                _ => false,
-            }
+        self.readable && self.wants_input()
+    }
+
+    #[inline]
+    pub fn wants_input(&self) -> bool {
+        match &self.role {
+            ConnectionRole::Ordered(client) => client.pipeline.wants_input(),
+            ConnectionRole::Multiplexed(client) => client.wants_input(),
+            _ => false,
+        }
     }
 
     /// Whether the other side is a peer. A peer with an unchecked hello does not count yet.
@@ -205,6 +212,55 @@ impl OpenConnection {
                 ConnectionRole::Introduced { input } | ConnectionRole::Dialed { input, .. } => input.capacity(),
                 ConnectionRole::Lingering { output, .. } => output.capacity(),
             }
+    }
+
+    /// The part of [`OpenConnection::buffered_bytes`] that only the client's reading can free.
+    pub fn answer_bytes(&self) -> usize {
+        match &self.role {
+            ConnectionRole::Ordered(client) => client.pipeline.answer_bytes() + self.transport.unsent_bytes(),
+            ConnectionRole::Multiplexed(client) => client.answer_bytes() + self.transport.unsent_bytes(),
+            ConnectionRole::Lingering { .. } => self.buffered_bytes(),
+            _ => 0,
+        }
+    }
+
+    pub fn pending_input(&self) -> PendingInput {
+        match &self.role {
+            ConnectionRole::Ordered(client) => client.pipeline.pending_input(),
+            ConnectionRole::Multiplexed(client) => client.pending_input(),
+            _ => PendingInput::default(),
+        }
+    }
+
+    pub fn is_watcher(&self) -> bool {
+        match &self.role {
+            ConnectionRole::Ordered(client) => client.has_polled,
+            ConnectionRole::Multiplexed(client) => client.is_long_lived,
+            _ => false,
+        }
+    }
+
+    /// Moves a client's output into `pool`.
+    pub fn share_output(&mut self, pool: &OutputPool) {
+        match &mut self.role {
+            ConnectionRole::Ordered(client) => {
+                self.shared_output.take_from(client.pipeline.requests().output(), pool);
+                client.pipeline.requests().shared_output_bytes = self.shared_output.len();
+            }
+            ConnectionRole::Multiplexed(client) => client.share_output(&mut self.shared_output, pool),
+            ConnectionRole::Lingering { output, .. } => self.shared_output.take_from(output, pool),
+            _ => {}
+        }
+    }
+
+    /// See [`crate::RequestPipeline::cut_watch`]. The connection must end after this call.
+    pub fn cut_watch(&mut self) -> Option<BytesMut> {
+        let ConnectionRole::Ordered(client) = &mut self.role else { return None };
+        let mut unsent = std::mem::take(&mut self.shared_output).copy_front(usize::MAX);
+        unsent.extend_from_slice(client.pipeline.requests().output());
+        *client.pipeline.requests().output() = unsent;
+        // TLS may have encrypted the first bytes of the output already, so those bytes must stay.
+        client.pipeline.cut_watch(self.transport.unsent_bytes())
     }
 
     /// Whether the node should wait for this connection before it stops. An early close would drop the unwritten
@@ -257,13 +313,14 @@ impl OpenConnection {
     #[inline]
     pub fn on_client_input(&mut self, bytes: &[u8]) {
         self.readable &= !bytes.is_empty();
+        self.read_bytes += bytes.len() as u64;
         match &mut self.role {
             ConnectionRole::Ordered(client) if bytes.is_empty() => client.pipeline.on_end(),
             ConnectionRole::Ordered(client) => {
                 Step::BytesIn.pass(format_args!("{} bytes from {}", bytes.len(), self.remote));
                 client.pipeline.on_bytes(bytes);
             }
-            ConnectionRole::Multiplexed(client) => client.on_input(bytes, &self.transport.socket),
+            ConnectionRole::Multiplexed(client) => client.on_input(bytes, &mut self.transport.socket),
             _ => {}
         }
     }
@@ -283,11 +340,17 @@ impl OpenConnection {
         };
         let mut total = 0;
         while self.writable && !output.is_empty() && total < bytes_max {
-            match self.transport.write(&[io::IoSlice::new(&output[..output.len().min(bytes_max - total)])]) {
+            let part_bytes = (bytes_max - total).min(self.transport.socket.write_bytes_max());
+            let result = if self.shared_output.is_empty() {
+                let part = io::IoSlice::new(&output[..output.len().min(part_bytes)]);
+                self.transport.write(&[part]).inspect(|written| input::consume(output, *written))
+            } else {
+                write_shared(&mut self.transport, &mut self.shared_output, part_bytes)
+            };
+            match result {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     Step::BytesOut.pass(format_args!("{written} bytes to {}", self.remote));
-                    input::consume(output, written);
                     total += written;
                     self.output_deadline.written += written as u64;
                 }
@@ -296,6 +359,23 @@ impl OpenConnection {
                 Err(error) => return Err(error),
             }
         }
+        if let ConnectionRole::Ordered(client) = &mut self.role {
+            client.pipeline.requests().shared_output_bytes = self.shared_output.len();
+        }
         Ok(total)
     }
+}
+
+/// Writes at most `bytes_max` bytes of `output`, and removes them from it.
+#[cold]
+fn write_shared(transport: &mut Transport, output: &mut SharedOutput, bytes_max: usize) -> io::Result<usize> {
+    let mut bytes_left = bytes_max;
+    let parts = output.slices().map_while(|slice| {
+        let part = &slice[..slice.len().min(bytes_left)];
+        bytes_left -= part.len();
+        (!part.is_empty()).then(|| io::IoSlice::new(part))
+    });
+    let written = transport.write(&SmallVec::<[_; 16]>::from_iter(parts.take(16)))?;
+    output.advance(written);
+    Ok(written)
 }

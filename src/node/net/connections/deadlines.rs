@@ -41,7 +41,7 @@ impl ConnectionTable {
     #[inline]
     pub fn deadline(&self) -> Option<Instant> {
         let of_connections = self.deadlines.peek().map(|Reverse((by, _))| (*by).min(self.now + SLEEP_MAX));
-        earliest(of_connections, self.memory.deadline(self.now, &self.limits))
+        earliest(of_connections, self.backpressure.deadline(self.now))
     }
 
     /// Returns the next connection whose deadline has passed, with the reason for closing it. The heap also holds the
@@ -71,7 +71,8 @@ impl ConnectionTable {
     /// reads and writes on that connection.
     pub fn update_memory_and_deadline(&mut self, id: ConnectionId) {
         if let Some(connection) = self.slots.get_mut(id) {
-            self.memory.recount(connection);
+            self.backpressure.after_write(connection);
+            self.backpressure.recount(id, connection);
             connection.note_progress(self.now, &self.limits);
             if connection.may_need_check() {
                 self.schedule_check(id);
@@ -130,8 +131,9 @@ impl OpenConnection {
             }
         };
         // The deadline starts when the loop first sees the request. Further bytes of the same request don't extend the
-        // deadline.
+        // deadline. It starts anew after a wait for memory, during which the client can't send.
         self.incomplete_request = match (incomplete_request, self.incomplete_request) {
+            (Some(_), _) if self.memory.awaits_turn => None,
             (Some(number), Some((begun, since))) if number == begun => Some((begun, since)),
             (Some(number), _) => Some((number, now)),
             (None, _) => None,
@@ -141,7 +143,8 @@ impl OpenConnection {
         if output_bytes == 0 || !holds(Guard::SlowReaderClosed) {
             output_deadline.due = None;
         } else if drained {
-            output_deadline.due = Some((output_deadline.written + output_bytes as u64, now + limits.write_deadline));
+            let unsent_bytes = self.shared_output.len() + output_bytes;
+            output_deadline.due = Some((output_deadline.written + unsent_bytes as u64, now + limits.write_deadline));
         }
     }
 

@@ -11,11 +11,11 @@
 //! | `work_queues` | the lists of connections that must be read or written |
 //! | `deadlines` | the deadlines of the connections |
 //! | `pauses` | detects the time for which the process was stopped |
-//! | `memory_budget` | the budget for the buffers of all connections |
+//! | `backpressure` | counts the memory of the connections, and makes clients wait for it |
 
+pub(crate) mod backpressure;
 pub(crate) mod connection;
 mod deadlines;
-mod memory_budget;
 pub(crate) mod pauses;
 pub(crate) mod socket;
 pub(crate) mod transport;
@@ -34,15 +34,16 @@ use raftkv_api::CloseReason;
 use raftkv_interthread::events::ConnectionId;
 use raftkv_metrics::NetCounters;
 
+use crate::NetLimits;
 use crate::clients::lingering::LingerState;
+use crate::connections::backpressure::Backpressure;
 use crate::connections::connection::{ConnectionRole, OpenConnection, PeerInput};
-use crate::connections::memory_budget::MemoryBudget;
 use crate::connections::pauses::pause_in;
 use crate::connections::work_queues::WorkQueues;
 use crate::listening::ConnectionPool;
+use crate::memory::ledger::MemoryLedger;
 use crate::port::{PortCounts, PortHandles};
 use crate::slots::Slots;
-use crate::{BudgetShare, MemoryPressure, NetLimits};
 
 /// The log target differs from the module path, because users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop";
@@ -73,7 +74,7 @@ pub struct ConnectionTable {
     queues: WorkQueues,
     /// The times at which the loop must check a connection, earliest first.
     deadlines: BinaryHeap<Reverse<(Instant, ConnectionId)>>,
-    memory: MemoryBudget,
+    backpressure: Backpressure,
     limits: Arc<NetLimits>,
     counts: Arc<PortCounts>,
     counters: Arc<NetCounters>,
@@ -85,23 +86,19 @@ pub struct ConnectionTable {
 
 impl ConnectionTable {
     pub fn new(poll: Poll, port: &PortHandles, counters: Arc<NetCounters>) -> ConnectionTable {
+        let ledger = MemoryLedger::new(port.budget_sizing, port.limits.buffered_bytes_max, port.output_pool.clone());
         ConnectionTable {
             poll,
             slots: Slots::new(port.limits.connections_max),
             queues: WorkQueues::default(),
             deadlines: BinaryHeap::new(),
-            memory: MemoryBudget::new(),
+            backpressure: Backpressure::new(ledger),
             limits: Arc::clone(&port.limits),
             counts: Arc::clone(&port.counts),
             counters,
             now: Instant::now(),
             has_closed: false,
         }
-    }
-
-    /// Makes the buffer budget hold for all loops of the port together.
-    pub fn join_group(&mut self, buffers: BudgetShare, client_loops: usize) {
-        self.memory.join_group(buffers, client_loops);
     }
 
     pub fn registry(&self) -> &Registry {
@@ -162,7 +159,8 @@ impl ConnectionTable {
 
     /// Adds an accepted connection, and schedules its first read. The caller must already have incremented
     /// `counters.open`. Returns `None` if the socket can't be registered; the connection is then closed.
-    pub fn add_accepted(&mut self, connection: OpenConnection) -> Option<ConnectionId> {
+    pub fn add_accepted(&mut self, mut connection: OpenConnection) -> Option<ConnectionId> {
+        self.backpressure.on_accepted(&mut connection);
         let registered = connection.transport.socket.register(self.registry(), token_of(self.next_id()));
         let remote = connection.remote;
         let id = self.slots.insert(connection);
@@ -177,9 +175,9 @@ impl ConnectionTable {
     }
 
     fn remove(&mut self, id: ConnectionId) -> Option<OpenConnection> {
-        let connection = self.slots.remove(id)?;
+        let mut connection = self.slots.remove(id)?;
         self.counters.open.fetch_sub(1, Ordering::Relaxed);
-        self.memory.release(&connection);
+        self.backpressure.release(id, &mut connection);
         Some(connection)
     }
 
@@ -200,6 +198,11 @@ impl ConnectionTable {
     pub fn close(&mut self, id: ConnectionId, reason: CloseReason) {
         let Some(connection) = self.remove(id) else { return };
         log::debug!(target: LOG_TARGET, "net: {} closed: {}", connection.remote, reason.as_str());
+        if matches!(reason, CloseReason::BufferBudgetFull | CloseReason::Unread | CloseReason::TooMuchUnread)
+            && connection.transport.socket.kernel_memory().output_bytes > 0
+        {
+            connection.transport.socket.discard_output_at_close();
+        }
         self.counters.count_closed(reason);
         self.has_closed = true;
         if connection.pool == ConnectionPool::Monitoring {
@@ -223,6 +226,8 @@ impl ConnectionTable {
     /// longer counts against the limit for clients.
     pub fn make_peer(&mut self, id: ConnectionId, peer: PeerInput) {
         let Some(connection) = self.slots.get_mut(id) else { return };
+        self.backpressure.release(id, connection);
+        connection.transport.socket.limit_buffers(None);
         connection.role = ConnectionRole::Peer(peer);
         connection.reserve_deadline = None;
         self.counts.remove_client();
@@ -253,66 +258,5 @@ impl ConnectionTable {
         connection.role = ConnectionRole::Lingering { output, reason, state: LingerState::BothOpen, until };
         self.schedule_write(id);
         self.make_ready(id);
-    }
-
-    // ---- memory --------------------------------------------------------------------------------------------
-
-    pub fn memory(&self) -> &MemoryBudget {
-        &self.memory
-    }
-
-    /// How full the buffer budget of the whole port is.
-    #[inline]
-    pub fn memory_pressure(&self) -> MemoryPressure {
-        self.limits.memory(self.memory.total_bytes())
-    }
-
-    /// Publishes how much of the buffer budget this loop uses (its *claim*), and reads the claims of the port's other
-    /// loops.
-    pub fn exchange_memory_claims(&mut self) {
-        self.memory.exchange_claims();
-    }
-
-    /// Counts the present size of this connection's buffers.
-    pub fn recount_memory(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.slots.get_mut(id) {
-            self.memory.recount(connection);
-        }
-    }
-
-    /// Returns the client if it has input that the loop may read now. If the client has input but the buffers are too
-    /// full, the client waits for memory. [`ConnectionTable::resume_waiting`] makes the client ready later.
-    #[inline]
-    pub fn readable_client(&mut self, id: ConnectionId) -> Option<&mut OpenConnection> {
-        let connection = self.slots.get_mut(id)?;
-        (connection.has_wanted_input() && !self.memory.must_client_wait(id, connection, &self.limits))
-            .then_some(connection)
-    }
-
-    /// Puts the clients that have waited for memory back on the ready list, if there is enough memory now.
-    #[inline]
-    pub fn resume_waiting(&mut self) {
-        if !self.memory.may_have_waiting_clients() {
-            return;
-        }
-        for id in self.memory.take_resumable() {
-            if let Some(connection) = self.slots.get_mut(id) {
-                connection.waits_below_bytes = None;
-                self.make_ready(id);
-            }
-        }
-    }
-
-    /// See [`MemoryBudget::has_lasting_pressure`].
-    #[inline]
-    pub fn has_lasting_pressure(&mut self) -> bool {
-        self.memory.has_lasting_pressure(self.now, &self.limits)
-    }
-
-    /// The size of each client's buffers at their last count.
-    pub fn client_buffers(&self) -> impl Iterator<Item = (usize, ConnectionId)> {
-        self.iter()
-            .filter(|(_, connection)| connection.counts_as_client())
-            .map(|(id, client)| (client.counted_bytes, id))
     }
 }

@@ -14,6 +14,7 @@ use mio::{Interest, Registry, Token};
 use rustix::net::RecvFlags;
 use socket2::{SockRef, TcpKeepalive};
 
+use crate::memory::socket_buffers::{KernelMemory, SocketBuffers};
 use crate::traffic;
 
 /// Makes the kernel end a connection two minutes after the other side has vanished. After one minute of silence, the
@@ -31,13 +32,19 @@ const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(120);
 const PEER_UNSENT_BYTES: u32 = 128 * 1024;
 /// The limit on unsent bytes in the kernel's buffer for an HTTP/2 connection. Without this limit, a small answer would
 /// wait behind up to 4 MiB of a large answer.
-#[cfg(target_os = "linux")]
 const MULTIPLEXED_UNSENT_BYTES: u32 = 256 * 1024;
 
 #[derive(Debug)]
-pub struct Socket(TcpStream);
+pub struct Socket {
+    stream: TcpStream,
+    buffers: SocketBuffers,
+}
 
 impl Socket {
+    fn new(stream: TcpStream) -> Socket {
+        Socket { stream, buffers: SocketBuffers::default() }
+    }
+
     /// Sets the options of an accepted connection.
     pub fn accepted(stream: TcpStream) -> io::Result<Socket> {
         // The socket keeps the system's defaults for TCP's acknowledgements and congestion control. Other settings
@@ -47,31 +54,50 @@ impl Socket {
         socket.set_tcp_keepalive(&KEEPALIVE)?;
         #[cfg(target_os = "linux")]
         socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
-        Ok(Socket(stream))
+        Ok(Socket::new(stream))
     }
 
     /// Wraps a Unix domain socket in the type for TCP. Both kinds take the same system calls for their input and
     /// output.
     pub fn accepted_unix(stream: UnixStream) -> Socket {
-        Socket(TcpStream::from_std(OwnedFd::from(stream).into()))
+        Socket::new(TcpStream::from_std(OwnedFd::from(stream).into()))
     }
 
     /// The address to which the other side has connected. `None` for a Unix domain socket.
     pub fn local_ip(&self) -> Option<IpAddr> {
-        Some(self.0.local_addr().ok()?.ip().to_canonical())
+        Some(self.stream.local_addr().ok()?.ip().to_canonical())
     }
 
     /// Keeps the kernel's send queue short, so that HTTP/2 can choose which stream sends next. An error is ignored,
     /// because it costs only latency.
-    pub fn prepare_multiplexing(&self) {
-        #[cfg(target_os = "linux")]
-        let _ = SockRef::from(&self.0).set_tcp_notsent_lowat(MULTIPLEXED_UNSENT_BYTES);
+    pub fn prepare_multiplexing(&mut self) {
+        self.buffers.set_unsent_bytes_max(self.stream.as_fd(), MULTIPLEXED_UNSENT_BYTES);
+    }
+
+    /// See [`SocketBuffers::limit`].
+    pub fn limit_buffers(&mut self, bytes: Option<usize>) {
+        self.buffers.limit(self.stream.as_fd(), bytes);
+    }
+
+    /// See [`SocketBuffers::write_bytes_max`].
+    #[inline]
+    pub fn write_bytes_max(&self) -> usize {
+        self.buffers.write_bytes_max().unwrap_or(usize::MAX)
+    }
+
+    pub fn kernel_memory(&self) -> KernelMemory {
+        KernelMemory::of(self.as_fd())
+    }
+
+    /// Makes the close reset the connection. After an ordinary close, the kernel keeps the unsent output for minutes.
+    pub fn discard_output_at_close(&self) {
+        let _ = SockRef::from(self).set_linger(Some(Duration::ZERO));
     }
 
     /// Begins to connect to a peer. The socket becomes writable when the attempt has ended. [`Socket::connected`]
     /// then returns the result.
     pub fn connect(address: SocketAddr) -> io::Result<Socket> {
-        Ok(Socket(TcpStream::connect(address)?))
+        Ok(Socket::new(TcpStream::connect(address)?))
     }
 
     /// Whether the attempt to connect has succeeded. Returns `Ok(false)` while it continues.
@@ -79,7 +105,7 @@ impl Socket {
     /// The connection breaks when the peer does not acknowledge data within `silence`. Without this limit, TCP could
     /// wait a minute after a network partition before it retransmits. A new connection would work at once.
     pub fn connected(&self, silence: Duration) -> io::Result<bool> {
-        let Socket(stream) = self;
+        let Socket { stream, .. } = self;
         if let Some(error) = stream.take_error()? {
             return Err(error);
         }
@@ -128,13 +154,16 @@ impl Socket {
 
 impl AsFd for Socket {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.stream.as_fd()
     }
 }
 
 impl Read for Socket {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        (&*SockRef::from(&*self)).read(into).inspect(|bytes| traffic::count(*bytes))
+        let bytes = (&*SockRef::from(&*self)).read(into)?;
+        traffic::count(bytes);
+        self.buffers.on_read(self.stream.as_fd(), bytes);
+        Ok(bytes)
     }
 }
 
@@ -147,8 +176,11 @@ impl Write for Socket {
     /// files.
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let written = match slices {
-            [only] => self.0.write(only),
-            _ => self.0.write_vectored(slices),
+            _ if self.buffers.write_bytes_max().is_some() => {
+                SockRef::from(&*self).send_vectored_with_flags(slices, libc::MSG_EOR | libc::MSG_NOSIGNAL)
+            }
+            [only] => self.stream.write(only),
+            _ => self.stream.write_vectored(slices),
         };
         written.inspect(|bytes| traffic::count(*bytes))
     }
@@ -168,7 +200,7 @@ mod tests {
 
     /// How long the kernel waits for a silent side, according to the options of the socket.
     fn silence_timeout(socket: &Socket) -> Duration {
-        let Socket(stream) = socket;
+        let Socket { stream, .. } = socket;
         let socket = SockRef::from(stream);
         assert!(socket.keepalive().unwrap(), "no keep-alive packets are sent");
         let retry_time = socket.tcp_keepalive_interval().unwrap() * socket.tcp_keepalive_retries().unwrap();
@@ -192,7 +224,7 @@ mod tests {
         assert!(silence_timeout(&accepted) <= two_minutes && silence_timeout(&dialed) <= two_minutes);
         #[cfg(target_os = "linux")]
         for (socket, longest) in [(&accepted, two_minutes), (&dialed, silence)] {
-            let Socket(stream) = socket;
+            let Socket { stream, .. } = socket;
             let unacknowledged = SockRef::from(stream).tcp_user_timeout().unwrap();
             assert!(unacknowledged.is_some_and(|time| time <= longest), "{unacknowledged:?}");
         }

@@ -196,6 +196,11 @@ impl Transport {
         self.session().map_or(0, TlsSession::held_bytes)
     }
 
+    /// The output that TLS has encrypted, and that the socket has not taken completely.
+    pub fn unsent_bytes(&self) -> usize {
+        self.session().map_or(0, TlsSession::unsent_bytes)
+    }
+
     /// Checks that the other side may act as the node `peer`. Use this method at a port without separate rules for
     /// peers.
     pub fn certify(&mut self, peer: NodeId) -> Result<(), String> {

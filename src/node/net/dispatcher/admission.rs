@@ -37,6 +37,8 @@ pub struct Admission {
     /// Exchanges claims with the other loops. It is `None` if the port has only this loop.
     share: Option<BudgetShare>,
     memory_pressure: MemoryPressure,
+    /// The expected size of all answers that one ordered connection may have open.
+    pub(crate) pipelined_answers_bytes_max: usize,
     /// How many of the `requests` are polls that wait for a change. Such polls don't count against the limit, because
     /// each connection or call has at most one waiting poll.
     waiting_polls: usize,
@@ -51,6 +53,7 @@ impl Admission {
             own_max: requests_max,
             share: None,
             memory_pressure: MemoryPressure::Low,
+            pipelined_answers_bytes_max: usize::MAX,
             waiting_polls: 0,
             refusals,
         }

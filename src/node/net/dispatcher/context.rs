@@ -26,7 +26,7 @@ use crate::dispatcher::scheduler::demand::SCAN_COST_BYTES;
 use crate::dispatcher::waiting::CallRequest;
 use crate::dispatcher::write_pattern::StepWrites;
 use crate::limits::TURN_READ_COST_BYTES;
-use crate::{CallTag, Dispatcher, UnreadAnswer};
+use crate::{AnswerKind, CallTag, Dispatcher, OutputPool, PortMemory, UnreadAnswer};
 
 /// Facts about the port, for use by a connection's protocol.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,8 +37,10 @@ pub struct PortState {
     pub paused: Duration,
     /// The port requires a certificate, and this client has shown none.
     pub lacks_certificate: bool,
-    /// The size of the buffers of all connections of the port.
-    pub buffered_bytes: usize,
+    pub memory: PortMemory,
+    /// Since the last step, the loop has left input in the socket for lack of memory. That time must not count against the
+    /// client's deadline.
+    pub has_awaited_turn: bool,
     /// How many connections are [`crate::ConnectionPhase::LongLived`]. A protocol checks this count against its limit
     /// on such connections. If this connection is long-lived already, it has passed that check before, and the field is
     /// 0.
@@ -224,6 +226,20 @@ impl<'a> RequestContext<'a> {
     /// The present time, which may be later than [`PortState::now`].
     pub fn sample_clock(&self) -> Moment {
         (self.clock)()
+    }
+
+    /// Whether this answer may begin. If not, the call must wait, and the port closes the clients that have stopped reading.
+    #[inline]
+    pub fn request_memory(&self, kind: AnswerKind, bytes: usize) -> bool {
+        let has_memory = bytes <= self.port.memory.admitted_bytes(kind);
+        if !has_memory {
+            self.output_pool().count_wait();
+        }
+        has_memory
+    }
+
+    pub fn output_pool(&self) -> &OutputPool {
+        &self.dispatcher.output_pool
     }
 
     /// Whether requests of any connection wait in a fair queue. The node will free the memory of these requests by

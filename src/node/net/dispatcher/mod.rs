@@ -73,7 +73,7 @@ use crate::dispatcher::pending_calls::PendingCalls;
 use crate::dispatcher::read_rounds::ReadRounds;
 use crate::dispatcher::scheduler::Scheduler;
 use crate::dispatcher::waiting::{CallRequest, QueuedWork, WaitingRequests};
-use crate::{Admission, BudgetShare, MemoryPressure, Outgoing, PendingRequest};
+use crate::{Admission, BudgetShare, MemoryPressure, Outgoing, OutputPool, PendingRequest};
 
 const STOPPED: &str = "this node is stopping; ask another one";
 
@@ -147,6 +147,7 @@ pub struct Dispatcher {
     has_stopped: bool,
     /// The multiplexed connection of the present step belongs to a live page.
     pub(crate) serves_page: bool,
+    pub(crate) output_pool: OutputPool,
 }
 
 impl Dispatcher {
@@ -173,6 +174,7 @@ impl Dispatcher {
             outgoing: OutgoingQueue::default(),
             has_stopped: false,
             serves_page: false,
+            output_pool: OutputPool::default(),
         }
     }
 
@@ -199,6 +201,13 @@ impl Dispatcher {
     /// Whether all admission windows and fair queues are empty. Tests use this method to find leaked capacity.
     pub fn is_drained(&self) -> bool {
         self.scheduler.is_drained() && self.waiting.count() == 0 && self.waiting.bytes() == 0
+    }
+
+    /// Sets the port's budget for buffers, from which the limits on requests and on pipelined answers follow.
+    pub fn set_budget(&mut self, budget_bytes: usize) {
+        self.waiting.set_budget(budget_bytes);
+        self.scheduler.limit_windows(budget_bytes as u64 / 4);
+        self.admission.pipelined_answers_bytes_max = budget_bytes / 4;
     }
 
     /// See [`Admission::set_memory_pressure`].

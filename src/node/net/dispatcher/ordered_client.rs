@@ -39,6 +39,8 @@ pub struct OrderedClient {
     waiting_poll: Option<u64>,
     /// The client has used a set of watches, so the watch engine must be told when the connection ends.
     has_watch_set: bool,
+    /// The client has watched keys, so it gets more time to read its answers.
+    pub(crate) has_polled: bool,
     read_order: ReadOrder,
 }
 
@@ -79,6 +81,7 @@ impl OrderedClient {
             remote,
             waiting_poll: None,
             has_watch_set: false,
+            has_polled: false,
             read_order: ReadOrder::Direct,
         }
     }
@@ -123,6 +126,7 @@ impl OrderedClient {
         // `Admission` counts at most one waiting poll for each connection. So a second poll only replaces the stored
         // sequence number.
         if (is_first_poll || description.wait().is_some()) && self.waiting_poll.replace(sequence).is_none() {
+            self.has_polled = true;
             admission.begin_wait();
         }
         outgoing.push_request(self.id, origin, request, if_not_leading);

@@ -137,9 +137,33 @@ impl OrderedQueue {
     }
 }
 
+/// The values in force for [`SHARED_WEIGHT`], [`LARGE_MESSAGES_BYTES`] and [`CALLS_BYTES_MAX`]. A small budget lowers them.
+struct WaitingLimits {
+    shared_weight: usize,
+    large_messages_bytes: usize,
+    calls_bytes: usize,
+}
+
+impl WaitingLimits {
+    fn within(budget_bytes: usize) -> WaitingLimits {
+        WaitingLimits {
+            shared_weight: SHARED_WEIGHT.min(budget_bytes / 4),
+            large_messages_bytes: LARGE_MESSAGES_BYTES.min(budget_bytes / 8),
+            calls_bytes: CALLS_BYTES_MAX.min(budget_bytes),
+        }
+    }
+}
+
+impl Default for WaitingLimits {
+    fn default() -> WaitingLimits {
+        WaitingLimits::within(usize::MAX)
+    }
+}
+
 /// Totals over the requests that wait for admission at one loop.
 #[derive(Default)]
 pub struct WaitingRequests {
+    limits: WaitingLimits,
     count: usize,
     bytes: usize,
     weight: usize,
@@ -156,6 +180,10 @@ pub struct WaitingRequests {
 }
 
 impl WaitingRequests {
+    pub(super) fn set_budget(&mut self, budget_bytes: usize) {
+        self.limits = WaitingLimits::within(budget_bytes);
+    }
+
     pub fn count(&self) -> usize {
         self.count
     }
@@ -188,7 +216,7 @@ impl WaitingRequests {
     /// its share by one read. With thousands of waiting connections, the reads must therefore be small.
     #[inline]
     pub fn read_bytes_max(&self) -> usize {
-        ((2 * SHARED_WEIGHT).saturating_sub(self.weight) / 256).max(READ_BYTES_MIN)
+        ((2 * self.limits.shared_weight).saturating_sub(self.weight) / 256).max(READ_BYTES_MIN)
     }
 
     // ---- ordered connections -------------------------------------------------------------------------------
@@ -237,12 +265,12 @@ impl WaitingRequests {
     /// number of clean-ups is bounded.
     pub(super) fn accepts(&self, queued: &QueuedCall) -> bool {
         let (_, tag) = queued.call.address;
-        self.bytes < CALLS_BYTES_MAX || tag.part == CLEAN_UP_PART || self.fits_reserve(queued)
+        self.bytes < self.limits.calls_bytes || tag.part == CLEAN_UP_PART || self.fits_reserve(queued)
     }
 
     fn fits_reserve(&self, queued: &QueuedCall) -> bool {
         queued.is_small()
-            && self.bytes < CALLS_BYTES_MAX + RESERVE_BYTES
+            && self.bytes < self.limits.calls_bytes + RESERVE_BYTES
             && self.small_call_bytes.get(&queued.call.requester).is_none_or(|bytes| *bytes < CLIENT_RESERVE_BYTES)
     }
 
@@ -279,12 +307,14 @@ impl WaitingRequests {
     /// Whether the waiting calls of a multiplexed connection exceed its share. The loop then does not read from it.
     #[inline]
     pub fn is_over_share(&self, id: ConnectionId) -> bool {
-        self.connection_weights.get(&id).is_some_and(|weight| *weight > SHARED_WEIGHT.saturating_sub(self.weight) / 4)
+        self.connection_weights
+            .get(&id)
+            .is_some_and(|weight| *weight > self.limits.shared_weight.saturating_sub(self.weight) / 4)
     }
 
     #[inline]
     pub(super) fn may_receive_large(&self, id: ConnectionId) -> bool {
-        self.bytes < LARGE_MESSAGES_BYTES || !self.has_calls(id)
+        self.bytes < self.limits.large_messages_bytes || !self.has_calls(id)
     }
 
     #[inline]

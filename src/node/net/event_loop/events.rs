@@ -83,7 +83,7 @@ impl Net {
                 clients.on_reply(table, origin, reply, ready);
             }
             ToNet::WatchSignal(_) => clients.on_watch_signal(),
-            ToNet::Notifications(notifications) => clients.add_notifications(notifications),
+            ToNet::Notifications(notifications) => clients.add_notifications(&self.table, notifications),
             ToNet::DrainClients(cause) => clients.drain_connections(table, cause),
             ToNet::Send { message } => {
                 let (links, mut io) = peers.with_sockets(table, consensus);

@@ -23,9 +23,9 @@
 //!            watchers: read their pages from the history                       bounded
 //!            clients: encode answers and write; deliver unblocked requests     bounded for all clients together
 //!            watchers: write their pages
-//!            close the clients with the largest buffers, if the buffers were nearly full for too long
+//!            if memory is short: close stalled clients, and resume the clients that have waited for it
 //!            wake consensus, if anything was delivered since
-//!            resume the connections that wait for memory or credit, if there is enough now
+//!            resume the connections that wait for credit, if there is enough now
 //! ```
 //!
 //! The order of the steps matters little for the write rate. The loop could write answers before it reads requests. It
@@ -180,8 +180,8 @@ impl Net {
         self.clients.read_pages(&self.table, &mut *self.consensus);
         self.write_clients();
         self.clients.write_pages(&mut self.table, &mut *self.consensus);
-        if self.table.has_lasting_pressure() {
-            self.clients.evict_largest(&mut self.table);
+        if self.table.needs_memory_check() {
+            self.clients.check_memory(&mut self.table);
         }
         // Some requests had to wait for the answers of this turn, and `write_clients` has unblocked them. They must
         // reach consensus before the loop sleeps.
@@ -194,6 +194,10 @@ impl Net {
         let turns = self.counters.turns.fetch_add(1, Ordering::Relaxed);
         let now = Instant::now();
         self.table.begin_turn(now);
+        let shares = self.port.shared.memory.shares();
+        if shares != self.table.ledger().shares() {
+            self.clients.set_memory_shares(&mut self.table, shares);
+        }
         if self.group.is_some() {
             self.exchange_budget_claims();
             self.maybe_search_idle_again();
@@ -218,8 +222,6 @@ impl Net {
         self.consensus.turn_ends();
     }
 
-    /// Resumes the connections that wait for memory or credit. This step comes last, because the earlier steps may free
-    /// memory. Otherwise the loop could go to sleep although it has enough memory to serve these connections.
     fn end_turn(&mut self) {
         let has_closed = self.table.take_has_closed();
         if has_closed {
@@ -229,18 +231,20 @@ impl Net {
         if has_closed || self.group.is_some() {
             self.exchange_budget_claims();
         }
-        self.table.resume_waiting();
         self.peers.credit().resume_waiting(&mut self.table);
         self.clients.end_turn(&mut self.table);
         self.counters.watchers.store(self.clients.admission().waiting_polls(), Ordering::Relaxed);
-        self.counters.set_buffered(self.table.memory().buffered_bytes());
+        // The metrics add up all loops, so only the first one reports the shared output.
+        let is_first = matches!(self.role(), None | Some(LoopRole::First));
+        let shared_bytes = if is_first { self.port.output_pool.bytes() } else { 0 };
+        self.counters.set_buffered(self.table.buffered_bytes() + shared_bytes);
     }
 
     /// Publishes how much this loop has reserved of the port's budgets for buffers and requests. Also reads the
     /// reservations of the port's other loops.
     #[inline(never)]
     fn exchange_budget_claims(&mut self) {
-        self.table.exchange_memory_claims();
+        self.table.ledger_mut().refresh();
         self.clients.update_memory_pressure(&self.table);
     }
 

@@ -5,6 +5,7 @@
 //! port. [`Net::add_loops`] then adds further loops to a port, if the operator has asked for them.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
@@ -24,6 +25,8 @@ use crate::event_loop::group::{GroupMember, LoopGroup};
 use crate::event_loop::listener::{Listener, Listeners};
 use crate::event_loop::saturation::Saturation;
 use crate::listening::{ConnectionPool, ListenerSettings, ListeningSocket};
+use crate::memory::ledger::SharedLedger;
+use crate::memory::socket_buffers::prepare_listener;
 use crate::peers::Peers;
 use crate::port::{PortHandles, PortKind};
 use crate::tls::{CertificateChecks, TlsPolicy};
@@ -97,9 +100,13 @@ impl Net {
         let LoopSettings { id, me, listeners, spin, seed, counters, clients, peer_credit } = settings;
         let poll = Poll::new()?;
         let (mailbox, inbox) = inbox_with(Waker::new(poll.registry(), WAKER)?, Spin::OFF);
+        let shares = port.shared.memory.shares();
+        for listener in &listeners {
+            prepare_listener(listener.socket.as_fd(), shares.port_sockets_bytes());
+        }
         let listeners = Listeners::new(listeners, poll.registry())?;
         let saturation = Saturation::new(Instant::now(), port.shared.option_names);
-        let net = Net {
+        let mut net = Net {
             id,
             table: ConnectionTable::new(poll, &port, Arc::clone(&counters)),
             peers: Peers::new(me, &port, mailbox.clone(), peer_credit, seed),
@@ -120,6 +127,7 @@ impl Net {
             saturation,
             stopping: None,
         };
+        net.clients.set_memory_shares(&mut net.table, shares);
         Ok((net, mailbox))
     }
 
@@ -147,10 +155,10 @@ impl Net {
         self.port.counts.set_acceptor(self.mailbox.clone());
         let members: Arc<[GroupMember]> = members.into();
         let requests = BudgetShare::new(self.port.limits.requests_max, members.len());
-        let buffers = BudgetShare::new(self.port.limits.buffered_bytes_max, members.len());
+        let buffers = SharedLedger::new(self.table.ledger().port().budget_bytes, members.len());
         for (own_index, net) in [self].into_iter().chain(further.iter_mut().map(|(net, _)| net)).enumerate() {
             net.group = Some(Box::new(LoopGroup::new(Arc::clone(&members), own_index, &net.port.shared)));
-            net.table.join_group(buffers.clone(), client_loops);
+            net.table.ledger_mut().join_group(buffers.clone());
             net.clients.join_group(requests.clone());
         }
         Ok(further)

@@ -73,7 +73,7 @@ impl Net {
         let deadlines = [
             self.table.deadline(),
             self.peers.deadline(now),
-            self.clients.deadline(now),
+            self.clients.deadline(),
             self.listeners.retry_at(),
             self.next_idle_search(),
             self.port.tls.settings().map(|_| self.certificate_checks.deadline(now)),

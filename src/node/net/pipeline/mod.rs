@@ -42,9 +42,10 @@ use raftkv_wire::protocol::{Pacing, Protocol};
 use raftkv_wire::{Hello, input};
 
 use crate::dispatcher::runs;
+use crate::memory::ledger::UNCOUNTED_BYTES;
 use crate::pipeline::detection::Detection;
 use crate::pipeline::state::{InputState, Phase};
-use crate::{Admission, NetLimits, PendingRequest, RequestQueue};
+use crate::{Admission, NetLimits, PendingInput, PendingRequest, RequestQueue};
 
 /// The kind of program at the other end of the connection.
 #[derive(Debug)]
@@ -62,6 +63,8 @@ pub struct RequestPipeline {
     limits: Arc<NetLimits>,
     protocol: Box<dyn Protocol>,
     input: BytesMut,
+    /// The largest length of `input` since it was last copied. Its capacity omits the decoded bytes, which still take memory.
+    input_peak_bytes: usize,
     /// The number of requests that have been decoded so far.
     decoded_requests: u64,
     requests: RequestQueue,
@@ -93,6 +96,7 @@ impl RequestPipeline {
         RequestPipeline {
             protocol: Box::new(Detection::new(answering, limits.page_keys, resp_host, connection)),
             input: BytesMut::new(),
+            input_peak_bytes: 0,
             decoded_requests: 0,
             input_state: InputState::Open,
             phase: Phase::Serving,
@@ -112,6 +116,7 @@ impl RequestPipeline {
         if !self.phase.is_closing() {
             let announced = if self.input.is_empty() { 0 } else { self.protocol.announced_bytes(&self.input) };
             input::append(&mut self.input, bytes, announced);
+            self.input_peak_bytes = self.input_peak_bytes.max(self.input.len());
         }
     }
 
@@ -357,6 +362,23 @@ impl RequestPipeline {
         self.input.capacity() + self.protocol.held_bytes() + self.requests.buffered_bytes()
     }
 
+    /// The part of [`RequestPipeline::buffered_bytes`] that belongs to answers.
+    pub(crate) fn answer_bytes(&self) -> usize {
+        self.requests.answer_bytes()
+    }
+
+    /// An open transaction counts as one incomplete request, because only its end frees its memory.
+    pub(crate) fn pending_input(&self) -> PendingInput {
+        let transaction_bytes = self.protocol.open_transaction_bytes();
+        let incomplete_bytes = self.input.len() + transaction_bytes.unwrap_or(0);
+        let lasting_bytes = self.protocol.held_bytes().saturating_sub(UNCOUNTED_BYTES);
+        PendingInput {
+            request_number: if transaction_bytes.is_some() { u64::MAX } else { self.decoded_requests },
+            bytes: incomplete_bytes + self.requests.request_bytes() + lasting_bytes,
+            incomplete_bytes,
+        }
+    }
+
     /// Returns the reason to close the connection, or `None` if the connection must stay open. A connection stays open
     /// until it has written its last answer. The module `state` has the rules.
     pub fn finished(&self) -> Option<CloseReason> {
@@ -410,6 +432,10 @@ impl RequestPipeline {
 
     /// Frees the memory that an idle connection does not need. Call it after each write to the socket.
     pub fn shrink_buffers(&mut self) {
+        if self.input_peak_bytes > UNCOUNTED_BYTES && self.input.len() < self.input_peak_bytes / 2 {
+            self.input_peak_bytes = self.input.len();
+            self.input = BytesMut::from(&self.input[..]);
+        }
         input::release_drained(&mut self.input);
         self.protocol.release_drained();
         self.requests.shrink_buffers();

@@ -62,9 +62,9 @@ impl RequestPipeline {
         }
         let RequestPipeline { protocol, input, requests, limits, whole_key, unconfirmed_from, .. } = self;
         let first = protocol.simple_get(input).filter(|first| matches!(first.action, SimpleAction::Get(_)))?;
+        let bytes_target = limits.encoded_bytes_target.saturating_sub(requests.shared_output_bytes);
         let (out, user) = requests.output_and_user();
-        let codec =
-            GetCodec { protocol: &mut **protocol, input, first, out, bytes_target: limits.encoded_bytes_target };
+        let codec = GetCodec { protocol: &mut **protocol, input, first, out, bytes_target };
         Some(SimpleGets { codec, home: user.home(), whole_key, unconfirmed_from })
     }
 

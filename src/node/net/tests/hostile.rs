@@ -224,18 +224,16 @@ fn peak_of_half_frames(bound: usize, count: usize, bytes: usize) -> usize {
 #[test]
 fn near_the_buffer_budget_a_client_with_large_buffers_is_not_read_and_the_deadline_frees_the_memory() {
     let bound = 8 * 1024 * 1024;
-    let peak = peak_of_half_frames(bound, 16, usize::MAX);
-    // The node stops reading from large clients at three quarters of the budget. The last buffer to grow may double
-    // beyond that.
-    assert!((bound / 4 * 3..=2 * bound).contains(&peak), "{peak} bytes");
+    let peak = peak_of_half_frames(bound, 16, 3 * 1024 * 1024);
+    // The first upload in line may go beyond the budget.
+    assert!((bound / 2..=2 * bound).contains(&peak), "{peak} bytes");
 }
 
 #[test]
-fn above_the_bound_of_all_bytes_no_client_is_read() {
+fn many_incomplete_requests_of_moderate_size_take_bounded_memory() {
     let bound = 1024 * 1024;
-    // Each client sends only 32 KiB, but together they send twice the budget.
-    let peak = peak_of_half_frames(bound, 64, 32 * 1024);
-    assert!((bound..=bound + 128 * 1024).contains(&peak), "{peak} bytes");
+    let peak = peak_of_half_frames(bound, 32, 128 * 1024);
+    assert!((bound / 2..=2 * bound).contains(&peak), "{peak} bytes");
 }
 
 #[test]
@@ -294,28 +292,25 @@ fn a_client_with_small_buffers_is_read_while_others_hold_the_memory() {
         write_deadline: Duration::from_secs(3600),
         ..NetLimits::default()
     };
-    let scarce_from = limits.scarce_from_bytes();
     let node = Node::with_store(limits);
     let mut honest = node.connect();
-    assert_eq!(honest.ask(&format!("PUT a {}", "x".repeat(500_000))), "OK");
-    let hoard = || {
+    let mut random = raftkv_base::Random::new(1);
+    let mut hoarders = Vec::new();
+    for key in 0..100 {
+        // Equal values would share their memory.
+        let part = String::from_iter((0..1001).map(|_| char::from(b'a' + random.below(26) as u8)));
+        assert_eq!(honest.ask(&format!("PUT {key} {}", part.repeat(500))), "OK");
         let mut client = node.connect();
         socket2::SockRef::from(&client.0).set_recv_buffer_size(1).unwrap();
-        client.write("GET a\n".repeat(64));
-        client
-    };
-    let (mut hoarders, mut refused) = (Vec::new(), 0);
-    while refused < 5 {
-        assert!(hoarders.len() < 1000, "no large answer was refused");
-        hoarders.push(hoard());
+        client.write(format!("GET {key}\n").repeat(64));
+        hoarders.push(client);
         assert_eq!(honest.ask("GET absent"), "(nil)");
-        let mut new = node.connect();
-        assert_eq!(new.ask("GET absent"), "(nil)");
-        refused += usize::from(new.ask("GET a").starts_with("ERR busy "));
+        assert_eq!(node.connect().ask("GET absent"), "(nil)");
     }
     let peak = node.counters.buffered_bytes_peak.load(Ordering::Relaxed);
-    // Answers that were accepted below seven eighths take more memory when they are encoded.
-    assert!((scarce_from..=24 * 1024 * 1024).contains(&peak), "{peak} bytes, with {} hoarders", hoarders.len());
+    assert!((6 * 1024 * 1024..=16 * 1024 * 1024).contains(&peak), "{peak} bytes");
+    drop(hoarders);
+    assert_eq!(honest.ask("GET 0").len(), 500_500);
 }
 
 #[test]

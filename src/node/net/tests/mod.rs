@@ -137,6 +137,7 @@ fn known(peers: Vec<Member>) -> KnownMembers {
 
 fn config(id: u32, listener: TcpListener, peers: &[(u32, SocketAddr)], limits: NetLimits) -> NetConfig {
     NetConfig {
+        budget_sizing: crate::BudgetSizing::WithinShare,
         tls: None,
         split_tls: None,
         me: Me {

@@ -8,6 +8,7 @@ use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_auth::logins::JobResult;
 use raftkv_base::{EntryId, Moment, NodeId, SpaceShortage};
 use raftkv_interthread::events::{FromNet, ToNet};
+use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_interthread::script_jobs::ScriptResult;
 use raftkv_kv::{LoadedState, SnapshotAbout};
 use raftkv_raft::{DiskEvent, Input, StateDigest};
@@ -193,14 +194,18 @@ impl Replica {
             self.trimmer.on_more_memory();
         }
         self.budget.on_limits(limits);
+        self.state.shared().memory.publish(MemoryShares::of(Some(limits.memory_bytes)));
     }
 
     /// Takes a periodic sample of the memory of this process.
     pub fn on_resident(&mut self, now: Moment, memory: MemoryUse, effects: &mut Effects) {
-        self.budget.on_memory(memory.is_short().then_some(memory));
+        // A control group charges the sockets too, but neither a trim nor a defragmentation frees them.
+        let charged =
+            MemoryUse { resident: memory.resident + self.state.shared().memory.socket_bytes() as u64, ..memory };
+        self.budget.on_memory(charged.is_short().then_some(charged));
         self.budget.history_mut().on_resident(&self.cluster, &self.state, now, memory);
         self.memory_enforcer.on_resident(&self.cluster, &self.state, now, memory.resident);
-        let kept_bytes = self.list_limiter.on_resident(&self.state, now, memory);
+        let kept_bytes = self.list_limiter.on_resident(&self.state, now, charged);
         self.defragmenter.on_resident(&self.cluster, &self.state, now, memory, kept_bytes, effects);
     }
 

@@ -23,6 +23,12 @@ pub(super) const AMPLE_CHECK_INTERVAL: Duration = Duration::from_millis(900);
 /// The least time between two purges of the allocator, unless the memory is short. A purged page costs a fault at its next use.
 const PURGE_INTERVAL: Duration = Duration::from_millis(750);
 
+/// Writes can use up less headroom than this between two usual samples. While they do, the samples are more frequent.
+const SCARCE_HEADROOM_BYTES: u64 = 96 * 1024 * 1024;
+const SCARCE_CHECK_INTERVAL: Duration = Duration::from_millis(40);
+/// A smaller change between two samples shows a calm node.
+const CALM_CHANGE_BYTES: u64 = 256 * 1024;
+
 #[derive(Default)]
 pub struct MemoryWatch {
     /// `None`: the watch does nothing.
@@ -31,6 +37,8 @@ pub struct MemoryWatch {
     budget: Option<Arc<ProcessBudget>>,
     due_at: Moment,
     purge_at: Moment,
+    /// The last sample has found little headroom, and a changing use.
+    is_scarce: bool,
     /// The last reports.
     told: Option<MemoryUse>,
     told_limits: Option<MemoryLimits>,
@@ -70,14 +78,19 @@ impl MemoryWatch {
     pub fn step(&mut self, now: Moment, disk_free_bytes: Option<u64>, exits: &mut impl EventSink) {
         self.due_at = now + MEMORY_CHECK_INTERVAL;
         self.report_limits(now, exits);
-        if self.is_short() || now >= self.purge_at {
+        if self.is_short() || (self.is_scarce && self.is_tight()) || now >= self.purge_at {
             self.purge_at = now + PURGE_INTERVAL;
             allocator::purge();
         }
         let resident = self.budget.as_ref().map_or_else(resident, |budget| budget.gauge().resident_bytes());
         let (Some(limit), Some(resident)) = (self.limit, resident) else { return };
         let memory = MemoryUse { resident, limit };
-        self.told = Some(memory);
+        let is_changing =
+            self.told.replace(memory).is_some_and(|last| last.resident.abs_diff(resident) > CALM_CHANGE_BYTES);
+        self.is_scarce = is_changing && limit.saturating_sub(resident) < SCARCE_HEADROOM_BYTES.min(limit / 2);
+        if self.is_scarce {
+            self.due_at = now + SCARCE_CHECK_INTERVAL;
+        }
         let usable_bytes = self.told_limits.map_or(limit, |limits| limits.usable_bytes);
         if disk_free_bytes.unwrap_or(0).min(usable_bytes.saturating_sub(resident)) >= AMPLE_HEADROOM_BYTES {
             self.due_at = now + AMPLE_CHECK_INTERVAL;

@@ -146,6 +146,8 @@ impl Call {
                 clean_up: None,
                 fingerprint: Fingerprint::default(),
                 handler_redirects: false,
+                collected_bytes: 0,
+                has_reservation: false,
             },
             input_bytes: 0,
             deadline: ClientDeadline::default(),
@@ -285,7 +287,18 @@ impl Call {
     }
 
     pub fn held_bytes(&self) -> usize {
-        size_of::<Call>() + self.input_bytes + self.io.gathered_bytes + self.io.out.capacity()
+        size_of::<Call>() + self.input_bytes + self.io.gathered_bytes + self.answer_bytes()
+    }
+
+    /// The part of [`Call::held_bytes`] for responses.
+    #[inline]
+    pub fn answer_bytes(&self) -> usize {
+        self.io.collected_bytes + self.io.out.capacity()
+    }
+
+    /// Notes whether the host has reserved the memory for the whole response. The call then does not wait for memory.
+    pub fn set_has_reservation(&mut self, has_reservation: bool) {
+        self.io.has_reservation = has_reservation;
     }
 
     /// Whether [`Call::run`] would do something.

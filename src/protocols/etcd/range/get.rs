@@ -13,7 +13,7 @@ use crate::encoding::{KeyResponse, PairView};
 use crate::messages::etcdserverpb::RangeRequest;
 use crate::state::SlicedRead;
 use crate::status::CallError;
-use crate::step::{Context, HandlerStep, StepResult};
+use crate::step::{Context, HandlerStep, StepResult, WakeOn, wait};
 
 pub(super) struct KeyRead {
     /// The key. It begins with the user's key prefix (the *home*).
@@ -61,8 +61,11 @@ impl KeyRead {
 
     /// Reads the key once this node has applied the revision `needed`, and sends the response.
     pub fn read_and_respond(self, needed: Revision, cx: &mut Context<'_>) -> StepResult {
-        self.run(needed, cx, |read, cx| {
+        self.run(needed, cx, move |read, cx| {
             let read = read?;
+            if read.found.as_ref().is_some_and(|found| !cx.has_memory_for(found.record.value().len())) {
+                return KeyRead { found: None, ..read }.await_memory(needed);
+            }
             let pair = read.found.as_ref().map(|found| {
                 let parts = found.record.parts();
                 PairView { parts: RecordParts { key: &parts.key[cx.home().0.len()..], ..parts }, lease: found.lease }
@@ -70,6 +73,12 @@ impl KeyRead {
             KeyResponse::new(cx.header_at(read.revision), pair).put(&mut cx.call.out);
             Ok(HandlerStep::Done)
         })
+    }
+
+    /// Reads the key again when there is memory. Keeping the record meanwhile would keep a replaced value alive.
+    #[cold]
+    fn await_memory(self, needed: Revision) -> StepResult {
+        wait(WakeOn::Pause, move |cx| self.read_and_respond(needed, cx))
     }
 }
 

@@ -7,6 +7,7 @@ mod limits;
 mod list_memory;
 mod node;
 mod overload;
+mod port_memory;
 mod range_stream;
 mod redirection;
 mod resuming;

@@ -61,6 +61,9 @@ pub struct Follower {
     pub is_overloaded: bool,
     pub queued: Vec<(Request, Option<Moment>)>,
     pub visits: usize,
+    /// The memory for one answer.
+    pub free_bytes: usize,
+    watch_index: WatchIndex,
     pub limits: CallLimits,
     pub watch_counters: Arc<WatchCounters>,
     quota: SharedQuota,
@@ -109,6 +112,8 @@ impl Follower {
             is_overloaded: false,
             queued: Vec::new(),
             visits: 0,
+            free_bytes: usize::MAX,
+            watch_index: WatchIndex::default(),
             limits: CallLimits::default(),
             watch_counters: Arc::default(),
             quota: SharedQuota::default(),
@@ -250,7 +255,7 @@ impl Caller {
 
 impl CallHost for Follower {
     fn watch_index(&self) -> WatchIndex {
-        WatchIndex::default()
+        self.watch_index.clone()
     }
 
     fn watch_counters(&self) -> Arc<WatchCounters> {
@@ -357,8 +362,14 @@ impl CallHost for Follower {
         &self.limits
     }
 
-    fn has_memory(&self) -> bool {
-        true
+    fn event_bytes_max(&self) -> usize {
+        self.free_bytes
+    }
+
+    fn count_memory_wait(&self) {}
+
+    fn request_answer_memory(&self, bytes: usize) -> bool {
+        bytes <= self.free_bytes
     }
 
     fn read(&self, _: access::Caller, _: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error> {

@@ -73,12 +73,15 @@ enum LargeStage {
 pub(super) enum Delivered {
     Partly,
     Wholly,
+    /// The next events are large, and stay in the history until there is memory.
+    AwaitsMemory,
     /// The history no longer has the events, so the stream must cancel the watch. A new watch can begin at this
     /// revision.
     Compacted(Revision),
 }
 
 enum DeliveryError {
+    NoMemory,
     Damaged(Revision),
     Call(CallError),
 }
@@ -106,6 +109,14 @@ impl Delivery {
         matches!(stage, Some(LargeStage::Writing { .. } | LargeStage::Fragments { has_sent: true, .. }))
     }
 
+    /// The memory for a fragment that has begun. It counts in full, because the fragment is completed in any case.
+    pub fn collected_bytes(&self) -> usize {
+        match self.large.as_ref().map(|large| &large.stage) {
+            Some(LargeStage::Fragments { events, .. }) if !events.is_empty() => GATEWAY_FRAGMENT_BYTES_MAX,
+            _ => 0,
+        }
+    }
+
     /// Sends one response, or does one slice of a large revision.
     pub fn write_some(&mut self, source: EventSource<'_>, writer: &mut Writer<'_>) -> Result<Delivered, CallError> {
         let Some(&first) = self.revisions.front() else { return Ok(Delivered::Wholly) };
@@ -117,6 +128,9 @@ impl Delivery {
         if first < source.view.first_watchable() || self.lacks_previous_value(first, source, writer.dialect) {
             return if was_within_revision { Err(history_changed()) } else { Ok(Delivered::Compacted(first.next())) };
         }
+        if !writer.has_memory() && self.large.is_some() && self.collected_bytes() == 0 {
+            return Ok(Delivered::AwaitsMemory);
+        }
         let written = match self.large.take() {
             None => self.write_whole_revisions(source, writer),
             Some(large) => self.write_large(first, large, source, writer),
@@ -124,6 +138,7 @@ impl Delivery {
         match written {
             Ok(()) if self.revisions.is_empty() => Ok(Delivered::Wholly),
             Ok(()) => Ok(Delivered::Partly),
+            Err(DeliveryError::NoMemory) => Ok(Delivered::AwaitsMemory),
             Err(DeliveryError::Damaged(_)) if was_within_revision => Err(history_changed()),
             Err(DeliveryError::Damaged(revision)) => Ok(Delivered::Compacted(revision.next())),
             Err(DeliveryError::Call(error)) => Err(error),
@@ -167,6 +182,9 @@ impl Delivery {
             && (last.is_none() || (events.len() < OUTPUT_BYTES_TARGET && writer.has_visits_left()))
         {
             let Some(appended) = append_revision(revision, source, &mut events, writer)? else {
+                if last.is_none() && !writer.has_memory() {
+                    return Err(DeliveryError::NoMemory);
+                }
                 if last.is_none() {
                     self.large = Some(LargeRevision::new(watch));
                 }
@@ -313,19 +331,21 @@ impl LargeSlice<'_> {
     }
 }
 
-/// Appends all events of `revision` to `events`, and returns their number. If the events don't fit into one fragment or
-/// into the slice, this function appends nothing, and returns `None`.
+/// Appends all events of `revision` to `events`, and returns their number. If the events don't fit into one fragment,
+/// the slice or the memory, this function appends nothing, and returns `None`.
 fn append_revision(
     revision: Revision,
     source: EventSource<'_>,
     events: &mut Vec<u8>,
     writer: &mut Writer<'_>,
 ) -> Result<Option<u64>, DamagedRevision> {
+    let has_any_memory = writer.has_memory();
     let bytes_before = events.len();
     let mut count = 0;
     let next_key = source.offer_events(revision, None, &mut writer.visits, |event| {
         count += 1;
-        append_if_fits(event, events, writer.dialect)
+        let has_memory = has_any_memory || events.len() + event.field_bytes() <= writer.event_bytes_max;
+        has_memory && append_if_fits(event, events, writer.dialect)
     })?;
     if next_key.is_some() {
         events.truncate(bytes_before);

@@ -40,8 +40,9 @@ use raftkv_api::access::Caller;
 use raftkv_api::{ErrorCode, Instruction, KeyRange};
 use raftkv_base::limits::WATCH_SET_WATCHES_MAX;
 use raftkv_base::{Moment, Revision};
+use raftkv_interthread::watch_index::WatchIndex;
 use raftkv_kv::View;
-use raftkv_watch::WatchSet;
+use raftkv_watch::{WatchSet, watch_bytes};
 
 use self::delivery::{Delivered, Delivery};
 use self::events::EventSource;
@@ -71,7 +72,8 @@ const STEP_MESSAGES_MAX: usize = 1024;
 ///
 /// | step | waits for | next step |
 /// |---|---|---|
-/// | `advance` | the next turn, while events are left | itself; `confirm_messages`; `on_caught_up` |
+/// | `advance` | the next turn, while events are left | itself; `confirm_messages`; `on_caught_up`; `await_memory` |
+/// | `await_memory` | memory for large events, or a message of the client | `advance` |
 /// | `confirm_messages` | a confirmation, or the authorization of a new watch | `take_messages` |
 /// | `take_messages` | the next turn | `advance` |
 /// | `on_caught_up` | the next turn, if it has sent progress | `advance`; else `await_events`; `send_elsewhere` if this member is cut off |
@@ -84,6 +86,8 @@ struct WatchStream {
     checked_access_changes: u64,
     /// The stream's watches, by their ids.
     set: WatchSet<Subscription>,
+    /// Holds the node's budget for the memory of all watches.
+    index: WatchIndex,
     /// The search for an unused watch id begins here.
     next_id: i64,
     /// The unsent events from the last search, with one entry for each watch that has events.
@@ -109,6 +113,7 @@ struct ProgressRequests {
 /// The result of one slice of sending events.
 enum EventsState {
     MoreToSend,
+    AwaitsMemory,
     CaughtUp,
 }
 
@@ -117,6 +122,7 @@ pub(crate) fn watch(cx: &mut Context<'_>) -> StepResult {
         caller: cx.caller(),
         checked_access_changes: 0,
         set: WatchSet::new(&cx.node.watch_index()),
+        index: cx.node.watch_index(),
         next_id: 0,
         deliveries: VecDeque::new(),
         progress_requests: ProgressRequests::default(),
@@ -138,9 +144,14 @@ fn refuse(cancel_reason: String, revision: Revision, cx: &mut Context<'_>) {
     cx.send(&WatchResponse { created: true, canceled: true, cancel_reason, ..response_to(NO_WATCH, revision, cx) });
 }
 
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        self.index.lock().release_bytes(self.set.bytes());
+    }
+}
+
 impl WatchStream {
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> StepResult {
-        cx.call.gathered_bytes = self.set.bytes();
         if !cx.call.inbox.is_empty() && !self.deliveries.front().is_some_and(Delivery::is_within_revision) {
             return self.confirm_messages(cx);
         }
@@ -148,17 +159,36 @@ impl WatchStream {
             return Ok(HandlerStep::Done);
         }
         let mut writer = Writer::new(cx.node.header(), cx.call.options.dialect, &mut cx.call.out);
+        writer.event_bytes_max = cx.node.event_bytes_max();
         // The read demands only a login here, because `send_events` checks the rights of each watch itself.
         let sent = read_state(&*cx.node, self.caller, &ReadNeeds::Login, |view| self.send_events(view, &mut writer))?;
         cx.node.count_visits(self.caller, writer.visits);
         self.meter.count_events(writer.sent_events);
         self.meter.set_watches(self.set.watches().len(), self.deliveries.len());
+        cx.call.collected_bytes = self.deliveries.front().map_or(0, Delivery::collected_bytes);
         let Some(state) = sent.transpose()? else { return self.await_state(cx, WatchStream::advance) };
         self.stalled_since = None;
         match state {
             EventsState::MoreToSend => self.advance_in_next_turn(),
+            EventsState::AwaitsMemory => self.await_memory(cx),
             EventsState::CaughtUp => self.on_caught_up(cx),
         }
+    }
+
+    #[cold]
+    fn await_memory(self: Box<Self>, cx: &Context<'_>) -> StepResult {
+        let bytes_max = cx.node.event_bytes_max();
+        // Small events wait only until the client has read the earlier ones.
+        let has_output = !cx.call.out.is_empty();
+        if !has_output {
+            cx.node.count_memory_wait();
+        }
+        wait(WakeOn::Pause, move |cx| {
+            let may_advance = cx.node.event_bytes_max() > bytes_max
+                || !cx.call.inbox.is_empty()
+                || (has_output && cx.call.out.is_empty());
+            if may_advance { self.advance_in_next_turn() } else { self.await_memory(cx) }
+        })
     }
 
     fn advance_in_next_turn(self: Box<Self>) -> StepResult {
@@ -324,6 +354,10 @@ impl WatchStream {
         if self.set.watches().contains_key(&id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".into());
         }
+        if !self.index.lock().reserve_bytes(watch_bytes(&range)) {
+            cx.node.count_refusal(raftkv_api::CapacityLimit::Watches);
+            return Err("raftkv: the watches of this node take their share of its memory; ask another node".into());
+        }
         self.set.add(id, Subscription::new(request, range, present, cx));
         Ok(id)
     }
@@ -336,9 +370,11 @@ impl WatchStream {
 
     /// Returns whether the watch existed.
     fn remove(&mut self, id: i64) -> bool {
+        let bytes_before = self.set.bytes();
         if !self.set.remove(id) {
             return false;
         }
+        self.index.lock().release_bytes(bytes_before - self.set.bytes());
         // Drop the unsent events too. Otherwise a new watch with the same id would get them.
         self.deliveries.retain(|delivery| delivery.watch_id != id);
         true
@@ -365,11 +401,15 @@ impl WatchStream {
                 self.recheck_rights(view, writer)?;
             }
             if let Some(delivery) = self.deliveries.front_mut() {
+                if writer.out.len() >= writer.event_bytes_max {
+                    return Ok(EventsState::AwaitsMemory);
+                }
                 let id = delivery.watch_id;
                 let watch = self.set.get_mut(id).expect("a removed watch loses its deliveries");
                 watch.is_quiet = false;
                 match delivery.write_some(EventSource { view, watch }, writer)? {
                     Delivered::Partly => {}
+                    Delivered::AwaitsMemory => return Ok(EventsState::AwaitsMemory),
                     Delivered::Wholly => drop(self.deliveries.pop_front()),
                     Delivered::Compacted(first) => self.cancel_compacted(id, first.max(first_watchable), writer),
                 }

@@ -25,6 +25,8 @@ pub(super) struct Writer<'a> {
     /// The number of changes and versions that this slice has visited.
     pub visits: usize,
     pub sent_events: u64,
+    /// See [`crate::CallHost::event_bytes_max`].
+    pub event_bytes_max: usize,
     /// The events of the last response. Many watches of a stream may cover the same keys, and can then reuse this
     /// encoding.
     pub last: Option<EncodedEvents>,
@@ -41,12 +43,17 @@ pub(super) struct EncodedEvents {
 
 impl Writer<'_> {
     pub fn new(header: ResponseHeader, dialect: Dialect, out: &mut BytesMut) -> Writer<'_> {
-        Writer { header, dialect, out, visits: 0, sent_events: 0, last: None }
+        Writer { header, dialect, out, visits: 0, sent_events: 0, event_bytes_max: usize::MAX, last: None }
     }
 
     #[inline]
     pub fn has_visits_left(&self) -> bool {
         self.visits < SCAN_VISITS_MAX
+    }
+
+    #[inline]
+    pub fn has_memory(&self) -> bool {
+        self.event_bytes_max == usize::MAX
     }
 
     /// The head of a response for the watch `id`.

@@ -23,9 +23,10 @@ use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX};
 use raftkv_etcd::schema::SCHEMA;
 use raftkv_etcd::{
     Answer, Call, CallError, CallHost, CallOptions, CallProgress, CallShape, ClientLibrary, Dialect, ETCD_VERSION,
-    Method,
+    Method, PREFIX_BYTES,
 };
-use raftkv_net::PortState;
+use raftkv_net::{AnswerKind, PortState};
+use raftkv_wire::input::release_drained;
 
 use super::etcd_node::EtcdNode;
 use super::events::{check_long_lived_limit, stream_head};
@@ -43,6 +44,7 @@ const JSON: &str = "application/json";
 /// The longest JSON text that the gateway collects in order to send a `Content-Length`. The factor allows for base64
 /// and field names.
 const GATHERED_BYTES_MAX: usize = GATEWAY_RANGE_BYTES_MAX / 2 * 3;
+const CHUNK_FRAMING_BYTES: usize = 32;
 
 /// The paths that only a listener with [`crate::ListenerRules::has_administration`] serves, each with its method of
 /// gRPC.
@@ -70,6 +72,8 @@ pub struct GatewayCall {
     writer: JsonWriter,
     /// The JSON that is not in the connection's output yet.
     text: String,
+    /// The memory that `text` has got for a whole answer, or 0.
+    reserved_text_bytes: usize,
     /// The head of the answer is in the output.
     is_streaming: bool,
     awaits_memory_until: Option<Moment>,
@@ -137,6 +141,7 @@ impl GatewayCall {
             has_basic_login: request.header("authorization").is_some_and(is_basic),
             writer: JsonWriter::new(response_type, shape.has_output_stream()),
             text: String::new(),
+            reserved_text_bytes: 0,
             is_streaming: false,
             awaits_memory_until: None,
             pauses_until: None,
@@ -161,6 +166,10 @@ impl GatewayCall {
         self.call.held_bytes() + self.text.capacity()
     }
 
+    pub fn answer_bytes(&self) -> usize {
+        self.call.answer_bytes() + self.text.capacity()
+    }
+
     pub fn on_answer(&mut self, part: u16, answer: Answer) {
         self.call.on_answer(part, answer);
     }
@@ -183,18 +192,22 @@ impl GatewayCall {
         if self.must_await_memory(node) {
             return HttpProgress::Waits(node.now() + PAUSE);
         }
-        let reserved_bytes = self.text.capacity();
         while self.writer.write_some(self.call.output(), &mut self.text) {
             if matches!(self.shape, CallShape::Download | CallShape::Subscription | CallShape::Watch) {
                 self.send_text(out);
             }
         }
+        release_drained(self.call.output());
         if let Some(end) = self.end.take() {
             return self.finish(end, out);
         }
-        let has_memory = self.text.len() <= reserved_bytes || node.has_memory();
-        let may_gather = !self.is_streaming && self.text.len() <= GATHERED_BYTES_MAX && has_memory;
-        if self.text.len() >= ENCODED_BYTES_TARGET && !may_gather && !self.shape.has_output_stream() {
+        // Text without a reservation must leave before the call waits for memory, or else calls could wait for each other.
+        let may_gather = self.reserved_text_bytes > 0
+            && (self.text.len() <= self.reserved_text_bytes
+                || (self.text.len() <= GATHERED_BYTES_MAX
+                    && node.context.port.memory.has_memory_for(AnswerKind::Read)));
+        if !self.text.is_empty() && self.writer.is_within_message() && !may_gather && !self.shape.has_output_stream() {
+            self.reserved_text_bytes = 0;
             self.send_text(out);
         }
         if self.call.is_ready() { HttpProgress::Works } else { HttpProgress::Waits(wakes_at) }
@@ -232,13 +245,22 @@ impl GatewayCall {
 
     /// Reserves the memory for the whole text of a large answer. Returns true if the port has no memory, and the call
     /// must wait. After the node's timeout, the call continues without a reservation, and sends its answer in chunks.
-    fn must_await_memory(&mut self, node: &dyn CallHost) -> bool {
+    fn must_await_memory(&mut self, node: &EtcdNode<'_, '_>) -> bool {
         let text_bytes = self.writer.next_bytes(self.call.output()).map_or(0, |bytes| bytes / 2 * 3);
-        if self.shape.has_output_stream() || !(ENCODED_BYTES_TARGET..=GATHERED_BYTES_MAX).contains(&text_bytes) {
+        let bytes_max = GATHERED_BYTES_MAX.min(node.context.port.memory.answer_bytes_max(AnswerKind::Read));
+        // A short answer needs a reservation only if the call has written nothing but its length.
+        let is_complete = text_bytes < ENCODED_BYTES_TARGET && self.call.output().len() != PREFIX_BYTES;
+        if self.shape.has_output_stream()
+            || self.reserved_text_bytes > 0
+            || is_complete
+            || self.call.has_ended()
+            || text_bytes > bytes_max
+        {
             return false;
         }
-        if node.has_memory() {
+        if node.request_answer_memory(text_bytes) {
             self.text.reserve_exact(text_bytes);
+            self.reserved_text_bytes = text_bytes;
             return false;
         }
         node.now() < *self.awaits_memory_until.get_or_insert(node.now() + node.answers_within())
@@ -259,6 +281,7 @@ impl GatewayCall {
         if node.context.port.is_draining {
             self.call.on_drain(node);
         }
+        self.call.set_has_reservation(self.reserved_text_bytes > 0);
         match self.call.run(node) {
             CallProgress::Waits => {}
             CallProgress::Pauses => _ = self.pauses_until.get_or_insert(now + PAUSE),
@@ -283,6 +306,8 @@ impl GatewayCall {
         }
         let text = std::mem::take(&mut self.text);
         if has_chunks && !text.is_empty() {
+            // Without this, the last two bytes would double the buffer.
+            out.body().reserve(text.len() + CHUNK_FRAMING_BYTES);
             write!(out.body(), "{:x}\r\n{text}\r\n", text.len()).expect("the buffer grows");
         } else {
             out.body().extend_from_slice(text.as_bytes());

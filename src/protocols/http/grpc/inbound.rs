@@ -14,8 +14,7 @@ use raftkv_etcd::{Call, CallError, Code, PREFIX_BYTES};
 
 use crate::limits::{GRPC_MESSAGE_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
 
-/// A longer message counts as large. The limit is half of the window, because HTTP/2 renews a window only after half of
-/// it is used.
+/// A compressed message needs admission if it expands beyond this size.
 const SMALL_MESSAGE_BYTES_MAX: usize = GRPC_STREAM_WINDOW_BYTES / 2;
 /// Decompression pauses after this many bytes in one run of the stream, and while the call has this much unread input.
 const DECOMPRESSED_BYTES_TARGET: usize = 128 * 1024;
@@ -80,17 +79,17 @@ impl Inbound {
         let bytes = self.input.len() + data.len();
         if self.input.capacity() == 0 {
             self.input = BytesMut::with_capacity(bytes);
-        } else if bytes > self.input.capacity().max(SMALL_MESSAGE_BYTES_MAX) && bytes <= GRPC_STREAM_WINDOW_BYTES {
-            self.grow_to_window();
+        } else if bytes > self.input.capacity() && bytes <= GRPC_STREAM_WINDOW_BYTES {
+            self.grow_within_window(bytes);
         }
         self.input.extend_from_slice(data);
     }
 
-    /// Grows the buffer to exactly one window. Hundreds of streams can wait with a full window, and the usual doubling
-    /// of a buffer would take up to twice their memory.
+    /// Grows the buffer to a power of two, as the size of each window is. Hundreds of streams can wait with a full window, and
+    /// the usual doubling of a buffer would take up to twice their memory.
     #[cold]
-    fn grow_to_window(&mut self) {
-        let mut grown = BytesMut::with_capacity(GRPC_STREAM_WINDOW_BYTES);
+    fn grow_within_window(&mut self, bytes: usize) {
+        let mut grown = BytesMut::with_capacity(bytes.next_power_of_two());
         grown.extend_from_slice(&self.input);
         self.input = grown;
     }
@@ -136,20 +135,31 @@ impl Inbound {
     }
 
     /// Gives `call` the complete messages, and the end of the input. Adds the cost of decompression to `work_bytes`.
-    pub fn pass_to(&mut self, call: &mut Call, work_bytes: &mut usize) -> Result<InputState, CallError> {
-        let passed = self.pass_messages(call, work_bytes);
+    /// An incomplete message above `small_bytes_max` needs admission.
+    pub fn pass_to(
+        &mut self,
+        call: &mut Call,
+        small_bytes_max: usize,
+        work_bytes: &mut usize,
+    ) -> Result<InputState, CallError> {
+        let passed = self.pass_messages(call, small_bytes_max, work_bytes);
         if passed.is_err() {
             *self = Inbound { phase: InputPhase::Failed, ..Inbound::default() };
         }
         passed
     }
 
-    fn pass_messages(&mut self, call: &mut Call, work_bytes: &mut usize) -> Result<InputState, CallError> {
+    fn pass_messages(
+        &mut self,
+        call: &mut Call,
+        small_bytes_max: usize,
+        work_bytes: &mut usize,
+    ) -> Result<InputState, CallError> {
         let has_ended = self.phase == InputPhase::Ended;
         while let Some(bytes) = self.next_message_bytes() {
             check_prefix(self.input[0], bytes - PREFIX_BYTES, self.compression)?;
             if self.input.len() < bytes {
-                if bytes > SMALL_MESSAGE_BYTES_MAX && self.reserved_bytes == 0 && !has_ended {
+                if bytes > small_bytes_max && self.reserved_bytes == 0 && !has_ended {
                     return Ok(InputState::NeedsMemory);
                 }
                 break;
@@ -215,11 +225,15 @@ impl Inbound {
         Ok(Some(message.into_boxed_slice().into()))
     }
 
+    /// The memory for the next message. The size of a compressed message is unknown, so it needs the maximum.
+    pub fn needed_bytes(&self) -> usize {
+        self.next_message_bytes().filter(|_| !self.is_next_compressed()).unwrap_or(GRPC_MESSAGE_BYTES_MAX)
+    }
+
     /// Reserves the memory for the next message, and returns the flow-control window that the client needs to send it.
-    /// The size of a compressed message is unknown, so it reserves the maximum.
     pub fn reserve(&mut self) -> u32 {
         let bytes = self.next_message_bytes().expect("the message that needs memory has its prefix");
-        self.reserved_bytes = if self.is_next_compressed() { GRPC_MESSAGE_BYTES_MAX } else { bytes };
+        self.reserved_bytes = self.needed_bytes();
         self.input.reserve(bytes.saturating_sub(self.input.len()));
         (2 * bytes).max(GRPC_STREAM_WINDOW_BYTES) as u32
     }

@@ -125,7 +125,13 @@ impl GrpcStream {
         // Under backpressure, a call must not begin new output. A call that is in the middle of its output may
         // continue.
         let must_wait = run.has_backpressure && unsent_bytes == 0 && !self.call.has_ended();
-        let progress = if must_wait { CallProgress::Pauses } else { self.call.run(&mut run.node) };
+        let progress = if run.has_shared_output {
+            CallProgress::Waits
+        } else if must_wait {
+            CallProgress::Pauses
+        } else {
+            self.call.run(&mut run.node)
+        };
         match progress {
             CallProgress::Waits => {}
             CallProgress::Pauses => run.must_pause = true,
@@ -170,9 +176,9 @@ impl GrpcStream {
     /// window for it.
     fn pass_input(&mut self, run: &mut StreamRun<'_, '_>) {
         loop {
-            match self.inbound.pass_to(&mut self.call, &mut run.work_bytes) {
+            match self.inbound.pass_to(&mut self.call, run.upload.small_bytes_max, &mut run.work_bytes) {
                 Ok(InputState::Empty) => return,
-                Ok(InputState::NeedsMemory) if run.upload.try_admit(&run.node) => {
+                Ok(InputState::NeedsMemory) if run.upload.try_admit(self.inbound.needed_bytes(), &run.node) => {
                     run.http2.set_window(run.id, self.inbound.reserve())
                 }
                 Ok(InputState::NeedsMemory | InputState::NeedsPause) => break,

@@ -13,6 +13,7 @@
 //! | `plain` | a stream with a plain request |
 //! | `round_robin` | the order in which the streams send |
 //! | `uploads` | decides when a client may send a large request |
+//! | `stalls` | decides when a stream is reset |
 //!
 //! Four rules bound the memory of a connection:
 //!
@@ -20,13 +21,14 @@
 //!   window.
 //! - Each call produces only a little more output than its client has read.
 //! - While the connection has too much unsent output, no further call begins its answer. This is the *backpressure*.
-//! - A stream whose client stops sending or reading is reset. A stream of events may stay unread, unless there is
-//!   backpressure.
+//! - A stream whose client stops sending or reading is reset. A stream of events may stay unread, unless others
+//!   wait for its memory.
 
 mod head;
 mod plain;
 mod responder;
 mod round_robin;
+mod stalls;
 mod streams;
 mod table;
 mod uploads;
@@ -40,17 +42,15 @@ use raftkv_base::Moment;
 use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
 use raftkv_interthread::client_shares::ClientActivity;
 use raftkv_interthread::status::NodeCondition;
-use raftkv_net::{CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext};
+use raftkv_net::{AnswerKind, CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext};
 use responder::Responder;
 pub use responder::{StreamRun, TrafficClass};
-use streams::{OpenStreams, Stream};
+use streams::{OpenStreams, Stream, SweepFacts};
 
 use super::etcd_node::{EtcdNode, KnownUsers};
 use super::login::HttpUser;
 use super::port::{PAUSE, SWEEP_INTERVAL, Site};
-use crate::limits::{
-    GRPC_CONNECTION_BYTES_MAX, GRPC_RESETS_PER_SECOND, GRPC_STREAM_WINDOW_BYTES, GRPC_STREAMS_MAX, HTTP_DEADLINE,
-};
+use crate::limits::{GRPC_CONNECTION_BYTES_MAX, GRPC_RESETS_PER_SECOND, GRPC_STREAMS_MAX};
 
 /// In one turn of the loop, a connection runs at most this many streams, and stops after this many bytes of work.
 const TURN_CALLS_MAX: usize = 256;
@@ -64,8 +64,6 @@ const FRAME_BYTES: usize = 256;
 const DATA_FRAME_BYTES_MAX: usize = 16 * 1024;
 /// The overhead of a short answer: the heads of its three frames, its compressed headers, and its trailer.
 const FRAMING_BYTES: usize = 48;
-/// A stream that has stalled for this many sweeps is reset.
-const STALLED_SWEEPS_MAX: u32 = (HTTP_DEADLINE.as_millis() / SWEEP_INTERVAL.as_millis()) as u32;
 
 pub struct Http2Connection {
     site: Arc<Site>,
@@ -85,15 +83,22 @@ pub struct Http2Connection {
     withholds_settings: bool,
     /// The connection is counted in [`Site::uploading_connections`].
     is_uploading: bool,
+    /// The initial flow-control window of each stream.
+    window_bytes: usize,
+    /// The connection leaves its input in the socket, until one of its large requests is admitted.
+    is_input_paused: bool,
+    /// The port's count of waits for memory at the last sweep.
+    memory_waits: u64,
     /// How the connection has ended, or `None` while it is open.
     end: Option<ConnectionPhase>,
 }
 
 impl Http2Connection {
     pub fn new(site: Arc<Site>) -> Http2Connection {
+        let window_bytes = uploads::stream_window_bytes(site.budget_bytes());
         let http2 = Connection::new(Http2Settings {
             streams_max: site.rules.streams_max,
-            stream_window_bytes: GRPC_STREAM_WINDOW_BYTES as u32,
+            stream_window_bytes: window_bytes as u32,
             connection_window_bytes: GRPC_CONNECTION_BYTES_MAX as u32,
             resets_burst: 2 * u64::from(GRPC_STREAMS_MAX),
             resets_per_second: GRPC_RESETS_PER_SECOND,
@@ -110,6 +115,9 @@ impl Http2Connection {
             sweep_at: None,
             active_at: Moment::ZERO,
             is_uploading: false,
+            window_bytes,
+            is_input_paused: false,
+            memory_waits: 0,
             end: None,
         }
     }
@@ -157,7 +165,7 @@ impl Http2Connection {
 
     /// Checks the timeouts of all calls, and resets the streams whose client has stalled for too long.
     fn sweep(&mut self, context: &mut RequestContext<'_>) {
-        let backpressure = self.streams.backpressure(&context.port);
+        let facts = self.sweep_facts(context);
         self.streams.with_each_stream(|id, stream| {
             stream.responder.on_sweep(&mut EtcdNode {
                 site: &self.site,
@@ -165,10 +173,26 @@ impl Http2Connection {
                 call: id.cast_unsigned(),
                 known_users: &mut self.known_users,
             });
-            if stream.count_stalled(backpressure[stream.class as usize], context) == STALLED_SWEEPS_MAX {
+            if stream.has_stalled(&facts) {
                 self.http2.reset(id);
             }
         });
+    }
+
+    fn sweep_facts(&mut self, context: &RequestContext<'_>) -> SweepFacts {
+        let memory = &context.port.memory;
+        let waits = context.output_pool().waits();
+        let has_waiting_answers = std::mem::replace(&mut self.memory_waits, waits) != waits;
+        let has_queue =
+            !self.http2.has_window() || self.http2.wants_to_send() || self.streams.needs_new_round(&self.http2);
+        let is_taking_turns = std::mem::take(&mut self.streams.has_sent) && has_queue;
+        SweepFacts {
+            backpressure: self.streams.backpressure(&context.port),
+            is_throttled: self.is_input_paused || context.is_throttled(),
+            lacks_request_memory: memory.must_stalled_uploads_end(),
+            has_uploaded: self.streams.take_upload_progress() || context.port.has_awaited_turn,
+            needs_answer_memory: has_waiting_answers && !memory.has_memory_for(AnswerKind::Read) && !is_taking_turns,
+        }
     }
 
     /// Tells the other connections whether this one has reserved memory for a large request.
@@ -187,8 +211,16 @@ impl Http2Connection {
     fn run_ready(&mut self, context: &mut RequestContext<'_>) {
         let work_bytes_max = context.work_bytes() + TURN_BYTES_MAX;
         let mut produced_bytes = 0;
+        let at_start = context.port.memory;
+        let reserved_bytes = self.streams.reserved_bytes();
+        let answer_bytes = self.streams.answer_bytes();
         for _ in 0..self.streams.ready_count().min(TURN_CALLS_MAX) {
             produced_bytes += self.streams.next_ready().map_or(0, |id| self.run(id, context));
+            // The loop counts the connection's memory only after this step. The next stream must see the new reservations.
+            let memory = &mut context.port.memory;
+            memory.request_bytes =
+                at_start.request_bytes + self.streams.reserved_bytes().saturating_sub(reserved_bytes);
+            memory.answer_bytes = at_start.answer_bytes + self.streams.answer_bytes().saturating_sub(answer_bytes);
             if produced_bytes + context.work_bytes() >= work_bytes_max {
                 break;
             }
@@ -204,7 +236,8 @@ impl Http2Connection {
             http2,
             last_user,
             has_backpressure: false,
-            upload: streams.upload_admission(id),
+            has_shared_output: false,
+            upload: streams.upload_admission(id, self.window_bytes),
             node: EtcdNode { site, context, call: id.cast_unsigned(), known_users },
             must_pause: false,
             is_long_lived: false,
@@ -213,7 +246,11 @@ impl Http2Connection {
         streams.with_stream(id, |stream: &mut Stream| {
             stream.is_ready = false;
             run.has_backpressure = backpressure[stream.class as usize];
+            run.has_shared_output = stream.has_shared_output();
             stream.responder.run(&mut run);
+            if run.node.context.port.memory.should_share_output() {
+                stream.share_output(run.node.context.output_pool());
+            }
             if run.must_pause && !std::mem::replace(&mut stream.is_pausing, true) {
                 pausing.push(id);
             }
@@ -227,15 +264,15 @@ impl Http2Connection {
         run.work_bytes
     }
 
-    fn send(&mut self, out: &mut BytesMut) -> Result<(), Broken> {
+    fn send(&mut self, out: &mut BytesMut, bytes_target: usize) -> Result<(), Broken> {
         // Reserve the capacity at once. A buffer that grows step by step would copy the output several times.
         if self.http2.wants_to_send() {
-            let body_bytes = self.streams.unsent_bytes().min(TURN_BYTES_MAX + DATA_FRAME_BYTES_MAX);
+            let body_bytes = self.streams.unsent_bytes().min(bytes_target + DATA_FRAME_BYTES_MAX);
             let frames = self.http2.queued_frames() + body_bytes.div_ceil(DATA_FRAME_BYTES_MAX);
             out.reserve(body_bytes + frames * FRAMING_BYTES);
         }
         loop {
-            self.http2.send(out, TURN_BYTES_MAX, &mut self.streams)?;
+            self.http2.send(out, bytes_target, &mut self.streams)?;
             if !self.streams.needs_new_round(&self.http2) {
                 return Ok(());
             }
@@ -284,12 +321,21 @@ impl MultiplexedProtocol for Http2Connection {
             self.sweep(context);
         }
         self.run_ready(context);
-        if self.send(out).is_err() {
+        let memory = &context.port.memory;
+        // Frames can't be shared with other connections, so the connection makes only one at a time while memory is short.
+        let bytes_target = if memory.should_share_output() { DATA_FRAME_BYTES_MAX / 2 } else { TURN_BYTES_MAX };
+        if self.send(out, bytes_target).is_err() {
             self.end = Some(ConnectionPhase::Broken(CloseReason::Broken));
         } else if self.http2.is_over() {
             self.end = Some(ConnectionPhase::Finished);
         }
         self.publish_uploads();
+        // A new connection may send 64 KiB before it learns the window. Keep-alives and watches must not wait for
+        // that reason.
+        self.is_input_paused = self.streams.has_waiting_upload()
+            && !self.is_uploading
+            && !self.streams.has_long_lived()
+            && !memory.admits_moderate_uploads();
         if !self.pausing.is_empty() {
             self.pauses_until.get_or_insert(now + PAUSE);
         }
@@ -324,11 +370,15 @@ impl MultiplexedProtocol for Http2Connection {
 
     fn wants_input(&self) -> bool {
         let is_behind = self.streams.ready_count() + self.streams.canceled.len() > GRPC_STREAMS_MAX as usize;
-        self.end.is_none() && !is_behind && self.http2.queued_frames() < QUEUED_FRAMES_MAX
+        self.end.is_none() && !self.is_input_paused && !is_behind && self.http2.queued_frames() < QUEUED_FRAMES_MAX
     }
 
     fn held_bytes(&self) -> usize {
         self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes()
+    }
+
+    fn answer_bytes(&self) -> usize {
+        self.streams.answer_bytes()
     }
 
     fn phase(&self) -> ConnectionPhase {

@@ -103,13 +103,14 @@ impl Upload {
         if take(&mut self.owes_continue) {
             run.http2.send_continue(run.id);
         }
-        if self.reserved_bytes > 0 || 2 * request.body.len() < GRPC_STREAM_WINDOW_BYTES {
+        if self.reserved_bytes > 0 || request.body.len() < run.upload.small_bytes_max {
             return;
         }
-        if run.upload.try_admit(&run.node) {
-            self.reserved_bytes = self.declared_bytes.unwrap_or(HTTP_BODY_BYTES_MAX).max(request.body.len());
+        let needed_bytes = self.declared_bytes.unwrap_or(HTTP_BODY_BYTES_MAX).max(request.body.len());
+        if run.upload.try_admit(needed_bytes, &run.node) {
+            self.reserved_bytes = needed_bytes;
             request.body.reserve(self.reserved_bytes - request.body.len());
-            run.http2.set_window(run.id, 2 * self.reserved_bytes as u32);
+            run.http2.set_window(run.id, (2 * needed_bytes).max(GRPC_STREAM_WINDOW_BYTES) as u32);
         } else {
             run.must_pause = true;
         }
@@ -187,6 +188,10 @@ impl PlainStream {
         size_of::<PlainStream>() + of_request + self.output.body.capacity()
     }
 
+    pub fn answer_bytes(&self) -> usize {
+        self.exchange.answer_bytes() + self.output.body.capacity()
+    }
+
     pub fn reserved_bytes(&self) -> usize {
         if let PlainPhase::Receiving(upload) = &self.phase { upload.reserved_bytes } else { 0 }
     }
@@ -233,7 +238,6 @@ impl PlainStream {
 
     #[inline(never)]
     pub fn run(&mut self, run: &mut StreamRun<'_, '_>) {
-        let held_bytes = self.held_bytes();
         match &mut self.phase {
             PlainPhase::Receiving(upload) if upload.request.is_ok() && !self.has_input_ended => {
                 upload.open_body_window(run)
@@ -253,9 +257,6 @@ impl PlainStream {
             }
         }
         run.is_long_lived = self.is_long_lived();
-        // The loop counts a connection's memory only after all its streams have run. Add this stream's growth now, so
-        // that the next stream sees it.
-        run.node.context.port.buffered_bytes += self.held_bytes().saturating_sub(held_bytes);
     }
 
     /// Begins the exchange if the request has just arrived, and otherwise continues it.

@@ -36,6 +36,8 @@ pub struct StreamRun<'a, 'v> {
     pub last_user: &'a mut HttpUser,
     /// The connection has so much unsent output in this stream's class that the stream must not begin an answer.
     pub has_backpressure: bool,
+    /// Much of the stream's unsent output lies in the port's pool. The stream runs again when that output is sent.
+    pub has_shared_output: bool,
     pub upload: UploadAdmission,
     /// The stream wants to run again after a pause.
     pub must_pause: bool,

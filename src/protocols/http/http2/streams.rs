@@ -9,15 +9,17 @@ use std::collections::VecDeque;
 use bytes::BytesMut;
 use raftkv_etcd::Method;
 use raftkv_http2::{Connection, HeaderBlock, StreamId, Streams};
-use raftkv_net::{PortState, RequestContext};
+use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
+use raftkv_net::{AnswerKind, OutputPool, PROGRESS_BYTES_MIN, PortState, SharedOutput, StalledClient};
 
+use super::DATA_FRAME_BYTES_MAX;
 use super::head::RequestHead;
 use super::responder::{Responder, TrafficClass};
 use super::round_robin::{Quantum, Round};
+use super::stalls::{StallTimer, StreamDebt};
 use super::table::StreamTable;
 use super::uploads::UploadAdmission;
 use crate::limits::GRPC_CONNECTION_BYTES_MAX;
-use crate::port::has_memory;
 
 /// The estimated memory of a stream in the library and in the table here.
 const STREAM_OVERHEAD_BYTES: usize = 768;
@@ -44,6 +46,10 @@ pub struct OpenStreams {
     oldest_waiting_upload: Option<StreamId>,
     round: Round,
     has_gone_away: bool,
+    /// A stream has sent output since the last sweep.
+    pub has_sent: bool,
+    /// The input of admitted uploads since their last progress.
+    uploaded_bytes: u64,
 }
 
 pub struct Stream {
@@ -54,7 +60,11 @@ pub struct Stream {
     is_long_lived: bool,
     /// The stream is in [`OpenStreams::ready`].
     pub is_ready: bool,
-    stalled_sweeps: u32,
+    stall: StallTimer,
+    /// The output that comes before the bytes in the responder's buffer.
+    shared_output: SharedOutput,
+    /// The bytes that were sent from the responder's buffer. They take memory until that buffer is empty.
+    sent_bytes: usize,
     quantum: Quantum,
     /// The memory that this stream has added to the totals.
     counted: StreamMemory,
@@ -63,6 +73,8 @@ pub struct Stream {
 #[derive(Clone, Copy, Default)]
 struct StreamMemory {
     bytes: usize,
+    /// The part of `bytes` for the answer.
+    answer_bytes: usize,
     unsent_bytes: usize,
     /// The memory that is reserved for a large request.
     reserved_bytes: usize,
@@ -71,36 +83,93 @@ struct StreamMemory {
 impl StreamMemory {
     fn replace(&mut self, old: StreamMemory, new: StreamMemory) {
         self.bytes = self.bytes + new.bytes - old.bytes;
+        self.answer_bytes = self.answer_bytes + new.answer_bytes - old.answer_bytes;
         self.unsent_bytes = self.unsent_bytes + new.unsent_bytes - old.unsent_bytes;
         self.reserved_bytes = self.reserved_bytes + new.reserved_bytes - old.reserved_bytes;
     }
 }
 
+/// The state of a connection and of its port at a sweep.
+pub struct SweepFacts {
+    /// See [`OpenStreams::backpressure`].
+    pub backpressure: [bool; 2],
+    /// The node does not read from the client. So the client can't send, and its window updates may be unread.
+    pub is_throttled: bool,
+    pub lacks_request_memory: bool,
+    /// The admitted uploads have made progress together. They share one link, so each may have to wait for the others.
+    pub has_uploaded: bool,
+    /// Answers wait for memory, and this connection's streams don't merely wait for their turn to send.
+    pub needs_answer_memory: bool,
+}
+
 impl Stream {
-    /// Counts this sweep if the client has stalled, and returns the number of such sweeps in a row.
-    ///
-    /// A client stalls if it does not finish its request, or does not read its output. A stream of events may stay
-    /// unread while it holds up no other call. A client that the node itself throttles never stalls: it can't send, and
-    /// the connection may not have read its window updates.
-    pub fn count_stalled(&mut self, has_backpressure: bool, context: &RequestContext<'_>) -> u32 {
-        let owes_input = self.responder.owes_input();
-        let owes_reading =
-            !self.responder.output().is_empty() && (has_backpressure || !self.responder.has_output_stream());
-        let is_stalled = (owes_input || owes_reading) && !context.is_throttled();
-        self.stalled_sweeps = if is_stalled { self.stalled_sweeps + 1 } else { 0 };
-        self.stalled_sweeps
+    /// Counts a sweep, and returns whether the stream must be reset now.
+    pub fn has_stalled(&mut self, facts: &SweepFacts) -> bool {
+        let has_reservation = self.counted.reserved_bytes > 0;
+        let awaits_admission = self.is_pausing && !has_reservation && facts.lacks_request_memory;
+        let owes_input = self.responder.owes_input() && !awaits_admission;
+        let may_stay_unread = self.responder.has_output_stream() && !facts.backpressure[self.class as usize];
+        let owes_reading = self.counted.unsent_bytes > 0 && !may_stay_unread;
+        let has_large_output =
+            self.counted.unsent_bytes > 0 && self.counted.answer_bytes + self.shared_output.len() > SMALL_ANSWER_BYTES;
+        let blocks_others = (has_reservation && facts.lacks_request_memory && !facts.has_uploaded)
+            || (has_large_output && facts.needs_answer_memory);
+        self.stall.has_expired(&StreamDebt {
+            is_owing: (owes_input || owes_reading) && !facts.is_throttled,
+            blocks_others: blocks_others && !facts.is_throttled,
+            client: if self.is_long_lived {
+                StalledClient::Watcher
+            } else if has_reservation {
+                StalledClient::Sender
+            } else {
+                StalledClient::Reader
+            },
+        })
+    }
+
+    #[inline]
+    pub fn has_shared_output(&self) -> bool {
+        !self.shared_output.is_empty()
+    }
+
+    pub fn share_output(&mut self, pool: &OutputPool) {
+        if self.sent_bytes + self.responder.output().len() > DATA_FRAME_BYTES_MAX {
+            self.shared_output.take_from(self.responder.output(), pool);
+            self.sent_bytes = 0;
+        }
+    }
+
+    /// Lets `take` remove the bytes for one frame from the output. Returns their number.
+    #[inline]
+    fn send_frame(&mut self, take: &mut dyn FnMut(&mut BytesMut)) -> usize {
+        let mut take_from = |output: &mut BytesMut| {
+            let unsent_bytes = output.len();
+            take(output);
+            unsent_bytes - output.len()
+        };
+        if self.has_shared_output() {
+            let bytes = take_from(&mut self.shared_output.copy_front(DATA_FRAME_BYTES_MAX));
+            self.shared_output.advance(bytes);
+            return bytes;
+        }
+        let bytes = take_from(self.responder.output());
+        self.sent_bytes += bytes;
+        bytes
     }
 
     fn recount(&mut self, totals: &mut [StreamMemory; 2]) {
+        let own_bytes = STREAM_OVERHEAD_BYTES + self.sent_bytes;
         let held = match &mut self.responder {
             Responder::Grpc(stream) => StreamMemory {
-                bytes: STREAM_OVERHEAD_BYTES + stream.call.held_bytes() + stream.inbound.held_bytes(),
-                unsent_bytes: stream.output().len(),
+                bytes: own_bytes + stream.call.held_bytes() + stream.inbound.held_bytes(),
+                answer_bytes: self.sent_bytes + stream.call.answer_bytes(),
+                unsent_bytes: self.shared_output.len() + stream.output().len(),
                 reserved_bytes: stream.inbound.reserved_bytes(),
             },
             Responder::Plain(stream) => StreamMemory {
-                bytes: STREAM_OVERHEAD_BYTES + stream.held_bytes(),
-                unsent_bytes: stream.output().len().min(PLAIN_UNSENT_BYTES_MAX),
+                bytes: own_bytes + stream.held_bytes(),
+                answer_bytes: self.sent_bytes + stream.answer_bytes(),
+                unsent_bytes: (self.shared_output.len() + stream.output().len()).min(PLAIN_UNSENT_BYTES_MAX),
                 reserved_bytes: stream.reserved_bytes(),
             },
         };
@@ -110,7 +179,8 @@ impl Stream {
     /// Counts the stream's memory again. Returns true if the stream has become ready, and the caller must queue it.
     fn after_change(&mut self, totals: &mut [StreamMemory; 2]) -> bool {
         self.recount(totals);
-        let becomes_ready = !self.is_ready && !self.is_pausing && self.responder.is_ready();
+        let becomes_ready =
+            !self.is_ready && !self.is_pausing && !self.has_shared_output() && self.responder.is_ready();
         self.is_ready |= becomes_ready;
         becomes_ready
     }
@@ -146,7 +216,11 @@ impl OpenStreams {
     /// For each [`TrafficClass`], whether the connection has so much unsent output that further answers must wait.
     pub fn backpressure(&self, port: &PortState) -> [bool; 2] {
         let [bulk, interactive] = &self.totals;
-        let bulk_bytes_max = if has_memory(port) { GRPC_CONNECTION_BYTES_MAX } else { SCARCE_UNSENT_BYTES_MAX };
+        let bulk_bytes_max = if port.memory.has_memory_for(AnswerKind::Read) {
+            GRPC_CONNECTION_BYTES_MAX
+        } else {
+            SCARCE_UNSENT_BYTES_MAX
+        };
         [bulk.unsent_bytes >= bulk_bytes_max, interactive.unsent_bytes >= GRPC_CONNECTION_BYTES_MAX]
     }
 
@@ -184,6 +258,23 @@ impl OpenStreams {
         }
     }
 
+    pub fn answer_bytes(&self) -> usize {
+        self.totals.iter().map(|total| total.answer_bytes).sum()
+    }
+
+    /// See [`SweepFacts::has_uploaded`].
+    pub fn take_upload_progress(&mut self) -> bool {
+        let has_progress = self.uploaded_bytes >= PROGRESS_BYTES_MIN;
+        if has_progress {
+            self.uploaded_bytes = 0;
+        }
+        has_progress
+    }
+
+    pub fn has_waiting_upload(&self) -> bool {
+        self.oldest_waiting_upload.is_some()
+    }
+
     pub fn unsent_bytes(&self) -> usize {
         self.totals.iter().map(|total| total.unsent_bytes).sum()
     }
@@ -195,9 +286,13 @@ impl OpenStreams {
     /// Prepares the admission of a large request for a stream that is about to run. If that stream is the oldest
     /// waiting one, it loses this position. The caller restores it with [`OpenStreams::queue_upload`] if the stream is
     /// denied again.
-    pub fn upload_admission(&mut self, id: StreamId) -> UploadAdmission {
+    pub fn upload_admission(&mut self, id: StreamId, window_bytes: usize) -> UploadAdmission {
         self.oldest_waiting_upload.take_if(|first| *first == id);
-        UploadAdmission::new(self.reserved_bytes(), self.oldest_waiting_upload.filter(|first| *first < id))
+        UploadAdmission::new(
+            window_bytes,
+            self.reserved_bytes(),
+            self.oldest_waiting_upload.filter(|first| *first < id),
+        )
     }
 
     pub fn queue_upload(&mut self, id: StreamId) {
@@ -245,9 +340,12 @@ impl OpenStreams {
         }
     }
 
-    fn on_input(&mut self, id: StreamId, note: impl FnOnce(&mut Responder)) {
+    fn on_input(&mut self, id: StreamId, bytes: usize, note: impl FnOnce(&mut Responder)) {
         let Some(stream) = self.all.get_mut(id) else { return };
         note(&mut stream.responder);
+        if stream.counted.reserved_bytes > 0 {
+            self.uploaded_bytes += bytes as u64;
+        }
         stream.recount(&mut self.totals);
         if !std::mem::replace(&mut stream.is_ready, true) {
             self.ready.push_back(id);
@@ -271,7 +369,9 @@ impl Streams for OpenStreams {
             responder,
             is_pausing: false,
             is_ready: true,
-            stalled_sweeps: 0,
+            stall: StallTimer::default(),
+            shared_output: SharedOutput::default(),
+            sent_bytes: 0,
             quantum: Quantum::default(),
             counted: StreamMemory::default(),
         });
@@ -282,11 +382,11 @@ impl Streams for OpenStreams {
     }
 
     fn on_data(&mut self, id: StreamId, data: &[u8]) {
-        self.on_input(id, |responder| responder.on_data(data));
+        self.on_input(id, data.len(), |responder| responder.on_data(data));
     }
 
     fn on_input_end(&mut self, id: StreamId) {
-        self.on_input(id, Responder::on_input_end);
+        self.on_input(id, 0, Responder::on_input_end);
     }
 
     fn on_close(&mut self, id: StreamId) {
@@ -307,17 +407,18 @@ impl Streams for OpenStreams {
         end: &mut dyn FnMut(HeaderBlock<'_>),
     ) -> bool {
         let Some(stream) = self.all.get_mut(id) else { return false };
-        stream.stalled_sweeps = 0;
+        stream.stall.on_output_taken();
+        self.has_sent = true;
         if !self.round.admit(id, &mut stream.quantum) {
             return true;
         }
+        let sent_bytes = stream.send_frame(take);
+        stream.quantum.spend(sent_bytes);
         let output = stream.responder.output();
-        let unsent_bytes = output.len();
-        take(output);
-        stream.quantum.spend(unsent_bytes - output.len());
         if output.is_empty() {
             // Free the buffer, because a connection can have thousands of idle watches.
             *output = BytesMut::new();
+            stream.sent_bytes = 0;
             stream.responder.on_output_sent(end);
         }
         if stream.after_change(&mut self.totals) {

@@ -9,11 +9,25 @@ use std::sync::atomic::Ordering::Relaxed;
 use raftkv_http2::StreamId;
 
 use crate::etcd_node::EtcdNode;
-use crate::limits::GRPC_CONNECTION_BYTES_MAX;
-use crate::port::{SPARE_MEMORY_END_BYTES, has_memory};
+use crate::limits::{GRPC_CONNECTION_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
+
+/// The initial windows of this many waiting streams fit into the port's budget.
+const WAITING_STREAMS: usize = 1024;
+/// The smallest initial window holds one frame.
+const WINDOW_BYTES_MIN: usize = 16 * 1024;
+/// A request up to this size does not wait behind larger ones. With the full initial window, it would need no admission.
+const MODERATE_BYTES_MAX: usize = GRPC_STREAM_WINDOW_BYTES / 2;
+
+/// The initial flow-control window of each stream, at a port with this budget. A longer request costs one more round trip.
+pub fn stream_window_bytes(budget_bytes: usize) -> usize {
+    1 << (budget_bytes / WAITING_STREAMS).clamp(WINDOW_BYTES_MIN, GRPC_STREAM_WINDOW_BYTES).ilog2()
+}
 
 /// The facts for that decision, during one run of one stream.
 pub struct UploadAdmission {
+    /// A longer request needs admission. It is half of the initial window, because HTTP/2 renews a window only after half of
+    /// it is used.
+    pub small_bytes_max: usize,
     /// The memory that the streams of this connection have already reserved.
     reserved_bytes: usize,
     /// An older stream of this connection that waits for admission too, and goes first.
@@ -22,8 +36,8 @@ pub struct UploadAdmission {
 }
 
 impl UploadAdmission {
-    pub fn new(reserved_bytes: usize, older_waiter: Option<StreamId>) -> UploadAdmission {
-        UploadAdmission { reserved_bytes, older_waiter, was_denied: false }
+    pub fn new(window_bytes: usize, reserved_bytes: usize, older_waiter: Option<StreamId>) -> UploadAdmission {
+        UploadAdmission { small_bytes_max: window_bytes / 2, reserved_bytes, older_waiter, was_denied: false }
     }
 
     /// Whether the stream has asked for admission in this run, and must wait.
@@ -31,25 +45,21 @@ impl UploadAdmission {
         self.was_denied
     }
 
-    /// Returns whether the stream may reserve the memory for its request. The request is also denied if it would only
+    /// Returns whether the stream may reserve `bytes` for its request. A large request is also denied if it would only
     /// wait for the scheduler after its arrival.
     #[cold]
-    pub fn try_admit(&mut self, node: &EtcdNode<'_, '_>) -> bool {
-        let is_granted = self.older_waiter.is_none()
+    pub fn try_admit(&mut self, bytes: usize, node: &EtcdNode<'_, '_>) -> bool {
+        let memory = &node.context.port.memory;
+        let may_overtake = bytes <= MODERATE_BYTES_MAX && memory.admits_moderate_uploads();
+        let has_turn = self.older_waiter.is_none()
             && self.reserved_bytes < GRPC_CONNECTION_BYTES_MAX
             && node.context.may_receive_large()
-            && (has_memory(&node.context.port) || self.may_use_spare_memory(node));
-        self.was_denied = !is_granted;
-        is_granted
+            && (memory.free_request_bytes() > 0 || (self.is_only_upload(node) && memory.admits_first_upload(0)));
+        self.was_denied = !(may_overtake || has_turn);
+        !self.was_denied
     }
 
-    /// The waiting streams hold memory too, because each has received its initial window. They could fill the port, and
-    /// then wait for each other for ever. So one request at a time may use the spare memory, if nothing else will free
-    /// any.
-    fn may_use_spare_memory(&self, node: &EtcdNode<'_, '_>) -> bool {
-        self.reserved_bytes == 0
-            && node.site.uploading_connections.load(Relaxed) == 0
-            && !node.context.has_backlog()
-            && node.context.port.buffered_bytes < SPARE_MEMORY_END_BYTES
+    fn is_only_upload(&self, node: &EtcdNode<'_, '_>) -> bool {
+        self.reserved_bytes == 0 && node.site.uploading_connections.load(Relaxed) == 0
     }
 }

@@ -425,6 +425,10 @@ impl Protocol for Resp {
         Pacing::Strict
     }
 
+    fn open_transaction_bytes(&self) -> Option<usize> {
+        self.multi.is_open().then(|| self.multi.held_bytes())
+    }
+
     fn held_bytes(&self) -> usize {
         self.open.held_bytes()
             + self.pending_bytes

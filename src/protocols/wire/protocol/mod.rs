@@ -181,6 +181,11 @@ pub trait Protocol: fmt::Debug + Send {
     /// Memory of the open answers.
     fn held_bytes(&self) -> usize;
 
+    /// The memory of the commands that wait for the end of their transaction. `None`: no transaction is open.
+    fn open_transaction_bytes(&self) -> Option<usize> {
+        None
+    }
+
     /// Releases memory that an idle connection does not need.
     fn release_drained(&mut self) {}
 }

@@ -9,6 +9,7 @@ mod inflater;
 mod keys;
 mod metrics;
 mod operation;
+mod port_memory;
 mod transport;
 mod users;
 mod watches;

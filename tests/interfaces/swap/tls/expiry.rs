@@ -63,7 +63,7 @@ fn only_a_certificate_without_a_renewal_is_logged_as_expired() {
         pki.trust(name, &["root"]);
     };
     fs::write(pki.path("peer.cnf"), SERVER).unwrap();
-    let [mut renewed, mut neglected] = ["renewed", "neglected"].map(|name| {
+    let [mut neglected, mut renewed] = ["neglected", "renewed"].map(|name| {
         issue(name, "20 seconds");
         let mut members = cluster(["a", "b"].map(|id| member(id, Some(&pki.path(name)), None)));
         start_all(&mut members);

@@ -9,6 +9,7 @@
 //! and finish their open requests. Consensus stops only after the drain.
 
 pub(crate) mod protocol;
+mod retry_pacer;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,6 +22,7 @@ use raftkv_interthread::client_shares::ClientActivity;
 use raftkv_interthread::events::ConnectionId;
 use raftkv_metrics::NetCounters;
 
+use self::retry_pacer::RetryPacer;
 use crate::clients::{LoopPhase, NextStep};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
@@ -30,7 +32,10 @@ use crate::dispatcher::write_pattern::WritePattern;
 use crate::listening::{ConnectionPool, ListenerSettings, MONITORING_BUFFERED_BYTES_MAX};
 use crate::port::{PortCounts, PortHandles};
 use crate::tls::TlsPolicy;
-use crate::{CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, NetLimits, PortState, Remote, RequestContext};
+use crate::{
+    CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, NetLimits, OutputPool, PendingInput, PortMemory,
+    PortState, Remote, RequestContext, SharedOutput,
+};
 
 /// The longest time for which a port drains.
 const DRAIN_MAX: Duration = Duration::from_millis(500);
@@ -39,9 +44,6 @@ const DRAIN_MAX: Duration = Duration::from_millis(500);
 const CALL_COST_BYTES: usize = 3 * 1024;
 /// A connection reuses its output buffer for the next answers, if the buffer is at most this large.
 const KEPT_OUTPUT_BYTES: usize = 16 * 1024;
-/// While the buffers of the port hold more than this, no connection keeps an empty output buffer. Otherwise thousands
-/// of quiet connections would fill the budget.
-const KEEPING_BYTES_MAX: usize = 1024 * KEPT_OUTPUT_BYTES;
 
 /// Creates the protocol of a new connection. The first argument is the index of the connection's listener. The second
 /// argument is the *unpaused time*: the node's clock without the pauses of the process.
@@ -70,6 +72,7 @@ pub struct MultiplexedPort {
     /// See [`PortState::paused`].
     paused: Duration,
     drain: Drain,
+    retries: RetryPacer,
     /// Each loop of the port calls this function once, when its drain is over.
     after_drain: Arc<dyn Fn() + Send + Sync>,
 }
@@ -110,7 +113,9 @@ pub struct MultiplexedClient {
     is_due: bool,
     /// Whether the port counts this connection as long-lived, for example because it has a watch. The port limits the
     /// number of long-lived connections.
-    is_long_lived: bool,
+    pub is_long_lived: bool,
+    /// See [`PortState::has_awaited_turn`].
+    pub has_awaited_turn: bool,
     /// The client has closed its side of the connection.
     input_ended: bool,
 }
@@ -124,6 +129,19 @@ impl std::fmt::Debug for MultiplexedClient {
 impl MultiplexedClient {
     pub fn buffered_bytes(&self) -> usize {
         self.protocol.held_bytes() + self.output.capacity() + self.written_bytes
+    }
+
+    pub fn answer_bytes(&self) -> usize {
+        self.protocol.answer_bytes() + self.output.capacity() + self.written_bytes
+    }
+
+    pub fn pending_input(&self) -> PendingInput {
+        self.protocol.pending_input()
+    }
+
+    pub fn share_output(&mut self, shared: &mut SharedOutput, pool: &OutputPool) {
+        shared.take_from(&mut self.output, pool);
+        self.written_bytes = 0;
     }
 
     pub fn wakes_at(&self) -> Option<Instant> {
@@ -155,7 +173,7 @@ impl MultiplexedClient {
     }
 
     /// Passes the bytes of one read to the protocol. An empty slice means that the client has ended its input.
-    pub fn on_input(&mut self, bytes: &[u8], socket: &Socket) {
+    pub fn on_input(&mut self, bytes: &[u8], socket: &mut Socket) {
         if bytes.is_empty() {
             self.input_ended = true;
             self.protocol.on_end();
@@ -189,13 +207,13 @@ impl MultiplexedClient {
         self.output.is_empty() && (self.is_due || self.protocol.has_work())
     }
 
-    /// Counts `bytes` as written. Frees the output buffer once it is empty. The connection keeps a small buffer if the
-    /// port has enough memory. `port_bytes` is the size of all buffers of the port.
-    fn on_written(&mut self, bytes: usize, port_bytes: usize) {
+    /// Counts `bytes` as written. Frees the output buffer once it is empty. The connection keeps a small buffer if that
+    /// fits into the loop's `spare_bytes`. Otherwise thousands of quiet connections would take much memory.
+    fn on_written(&mut self, bytes: usize, spare_bytes: usize) {
         self.written_bytes += bytes;
         if self.output.is_empty() {
             let allocated_bytes = std::mem::take(&mut self.written_bytes) + self.output.capacity();
-            if allocated_bytes > KEPT_OUTPUT_BYTES || port_bytes > KEEPING_BYTES_MAX {
+            if allocated_bytes > KEPT_OUTPUT_BYTES.min(spare_bytes) {
                 self.output = BytesMut::new();
             }
         }
@@ -213,6 +231,7 @@ impl MultiplexedPort {
             turn_began: Instant::now(),
             paused: Duration::ZERO,
             drain: Drain::NotBegun,
+            retries: RetryPacer::default(),
             after_drain,
         }
     }
@@ -234,6 +253,7 @@ impl MultiplexedPort {
             write_pattern: WritePattern::default(),
             is_due: true,
             is_long_lived: false,
+            has_awaited_turn: false,
             input_ended: false,
         }
     }
@@ -274,7 +294,7 @@ impl MultiplexedPort {
 
     /// Lets the protocol take one step, if it has work. Returns the cost of that step, which includes the size of the
     /// new output.
-    pub fn advance(&self, table: &mut ConnectionTable, id: ConnectionId, dispatcher: &mut Dispatcher) -> usize {
+    pub fn advance(&mut self, table: &mut ConnectionTable, id: ConnectionId, dispatcher: &mut Dispatcher) -> usize {
         let mut cost_bytes = 0;
         if table.get_mut(id).and_then(OpenConnection::multiplexed).is_some_and(|client| client.has_work()) {
             self.with_context(table, id, dispatcher, |client, context| {
@@ -290,7 +310,7 @@ impl MultiplexedPort {
     }
 
     /// Ends the protocol of a connection that is about to close. Returns the output that is not written yet.
-    pub fn end(&self, table: &mut ConnectionTable, id: ConnectionId, dispatcher: &mut Dispatcher) -> BytesMut {
+    pub fn end(&mut self, table: &mut ConnectionTable, id: ConnectionId, dispatcher: &mut Dispatcher) -> BytesMut {
         self.with_context(table, id, dispatcher, |client, context| client.protocol.on_close(context));
         dispatcher.close_multiplexed(id);
         let Some(client) = table.get_mut(id).and_then(OpenConnection::multiplexed) else { return BytesMut::new() };
@@ -303,20 +323,22 @@ impl MultiplexedPort {
     /// Runs `work` with a new [`RequestContext`] for the connection. The context records facts such as the login and
     /// the writes, and this method stores them afterwards. Also updates the protocol's timer.
     fn with_context(
-        &self,
+        &mut self,
         table: &mut ConnectionTable,
         id: ConnectionId,
         dispatcher: &mut Dispatcher,
         work: impl FnOnce(&mut MultiplexedClient, &mut RequestContext<'_>),
     ) {
-        let buffered_bytes = table.memory().total_bytes();
+        let memory = PortMemory { backlog_bytes: dispatcher.waiting().bytes(), ..*table.ledger().port() };
         let Some(connection) = table.get_mut(id) else { return };
         let ConnectionRole::Multiplexed(client) = &mut connection.role else { return };
         let state = PortState {
             now: self.now,
             paused: self.paused,
             lacks_certificate: connection.transport.lacks_certificate(),
-            buffered_bytes,
+            memory,
+            has_awaited_turn: std::mem::replace(&mut client.has_awaited_turn, connection.memory.awaits_turn)
+                || (memory.is_short() && connection.memory.progress.awaits_retransmission()),
             long_lived_connections: if client.is_long_lived { 0 } else { self.counts.long_lived() },
             is_draining: self.drain != Drain::NotBegun,
         };
@@ -338,7 +360,11 @@ impl MultiplexedPort {
         self.update_long_lived_count(client);
         let wakes_at = client.protocol.wakes_at();
         if wakes_at != client.wake.map(|(at, _)| at) {
-            client.wake = wakes_at.map(|at| (at, self.turn_began + at.since(state.unpaused_time())));
+            let now = state.unpaused_time();
+            client.wake = wakes_at.map(|at| {
+                let paced = if memory.is_short() { self.retries.pace(now, at) } else { at };
+                (at, self.turn_began + paced.since(now))
+            });
         }
     }
 
@@ -353,12 +379,12 @@ impl MultiplexedPort {
         }
     }
 
-    /// Decides what the connection does next, after its socket has taken `written_bytes`. `port_bytes` is the size of
-    /// all buffers of the port.
+    /// Decides what the connection does next, after its socket has taken `written_bytes`. `spare_bytes` is the memory
+    /// that the loop has left for empty buffers.
     pub fn next_step(
         connection: &mut OpenConnection,
         written_bytes: usize,
-        port_bytes: usize,
+        spare_bytes: usize,
         phase: LoopPhase,
     ) -> NextStep {
         if connection.pool == ConnectionPool::Monitoring && connection.buffered_bytes() > MONITORING_BUFFERED_BYTES_MAX
@@ -367,8 +393,10 @@ impl MultiplexedPort {
         }
         let may_write_more = connection.may_write_more();
         let has_unread_input = connection.has_wanted_input();
+        // Shared output frees its memory as it is written.
+        let written_bytes = if connection.shared_output.is_empty() { written_bytes } else { 0 };
         let Some(client) = connection.multiplexed() else { return NextStep::Wait };
-        client.on_written(written_bytes, port_bytes);
+        client.on_written(written_bytes, spare_bytes);
         match client.protocol.phase() {
             ConnectionPhase::Broken(reason) => NextStep::Close(reason),
             ConnectionPhase::Finished if client.output.is_empty() && client.input_ended => {

@@ -10,7 +10,7 @@ use raftkv_api::{Answer, CloseReason};
 use raftkv_base::Moment;
 use raftkv_interthread::client_shares::ClientActivity;
 
-use crate::RequestContext;
+use crate::{PendingInput, RequestContext};
 
 /// Names one request within its connection. A *call* is one exchange with the client, such as an HTTP request or a gRPC
 /// stream. A call may make several requests to the node. At most one of these requests may wait for changes of keys.
@@ -50,6 +50,13 @@ pub trait MultiplexedProtocol: Send {
     fn wants_input(&self) -> bool;
     /// The memory of the protocol that counts against the buffer budget.
     fn held_bytes(&self) -> usize;
+    /// The part of [`MultiplexedProtocol::held_bytes`] that is unsent output.
+    fn answer_bytes(&self) -> usize;
+    /// The incomplete request, which the loop leaves in the socket while memory is short. A protocol with its own flow control
+    /// reports none.
+    fn pending_input(&self) -> PendingInput {
+        PendingInput::default()
+    }
     fn phase(&self) -> ConnectionPhase;
     /// Names the protocol, and the request for which the loop has just worked. The loop asks rarely, so the protocol must not keep
     /// any state for the answer. If the work was a read from the socket, `last_input` begins with the bytes of that read.

@@ -192,6 +192,13 @@ impl<W> Scheduler<W> {
         self.classes.iter().all(|class| class.window.is_empty() && class.queue.is_empty())
     }
 
+    /// Keeps each window below `bytes`, because an admitted request takes memory until its answer.
+    pub fn limit_windows(&mut self, bytes: u64) {
+        for class in &mut self.classes {
+            class.window.limit_max = bytes;
+        }
+    }
+
     pub fn window_of(&self, class: RequestClass) -> u64 {
         self.classes[class as usize].window.limit()
     }

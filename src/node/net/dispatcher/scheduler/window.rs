@@ -37,6 +37,8 @@ pub enum WindowPart {
 pub struct AdmissionWindow {
     class: RequestClass,
     limit: u64,
+    /// The bound on `limit` that follows from the node's memory.
+    pub limit_max: u64,
     /// The largest charge for one request, so that [`LARGE_REQUESTS_MIN`] requests always fit.
     charge_max: u64,
     in_flight: u64,
@@ -55,6 +57,7 @@ impl AdmissionWindow {
         AdmissionWindow {
             class,
             limit,
+            limit_max: u64::MAX,
             charge_max: limit / LARGE_REQUESTS_MIN,
             in_flight: 0,
             express_in_flight: 0,
@@ -117,7 +120,7 @@ impl AdmissionWindow {
         // (clients with few open reads). Also, reads gain little from large batches.
         control.set_objective(if self.class == RequestClass::Reads { Objective::Latency } else { objective });
         control.tick(now, cluster_second);
-        self.limit = control.window();
+        self.limit = control.window().min(self.limit_max.max(WINDOW_MIN));
         self.charge_max = if control.is_calibrating() { self.limit } else { self.limit / LARGE_REQUESTS_MIN };
         control.is_timing()
     }

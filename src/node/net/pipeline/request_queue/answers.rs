@@ -9,20 +9,25 @@
 //! The connection's event loop runs this code. The code does no I/O and reads no clock.
 
 use bytes::BytesMut;
-use raftkv_api::{ErrorCode, Reply};
+use raftkv_api::{ErrorCode, Outcome, Reply};
 use raftkv_base::limits::SMALL_CLIENT_BYTES;
 use raftkv_interthread::events::reply_cost_bytes;
 use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Protocol};
 
+use super::deferred_read::AnswerFate;
 use super::{RequestState, run_slots};
 use crate::{Admission, MemoryPressure, RequestQueue};
 
 /// Don't change this name: the log filters of users rely on it.
 const LOG_TARGET: &str = "raftkv_server::net::clients::request_queue";
 
+fn is_watch_page(reply: &Reply) -> bool {
+    matches!(reply.result, Ok(Outcome::Changes { .. } | Outcome::WatchSet { .. }))
+}
+
 impl RequestQueue {
-    /// Stores the answer to the [`PendingRequest`](super::PendingRequest) with this `sequence`. Under critical memory
-    /// pressure, a large answer to a read is replaced by `busy`.
+    /// Stores the answer to the [`PendingRequest`](super::PendingRequest) with this `sequence`. Under memory pressure, a
+    /// read with a large answer waits. If it can't wait, and the pressure is critical, it gets `busy`.
     pub fn on_reply(&mut self, sequence: u64, mut reply: Reply, admission: &Admission) {
         self.user.leave_home(&mut reply);
         let index = sequence.checked_sub(self.first_sequence).and_then(|index| usize::try_from(index).ok());
@@ -35,22 +40,38 @@ impl RequestQueue {
         self.reserved_answer_bytes -= reserved_answer_bytes;
         self.copying_bytes -= copied_bytes;
         let is_in_parts = slot.length == AnswerLength::Parts;
-        let others_bytes = self.held_bytes - cost_bytes;
+        let mut others_bytes = self.held_bytes - cost_bytes;
         let mut reply_bytes = reply_cost_bytes(&reply);
         if !is_write {
             self.expected_answer_bytes = reply_bytes.max(self.expected_answer_bytes / 2);
             self.last_answer_bytes = reply_bytes;
         }
-        // A write has taken effect, so its answer must reach the client. An answer in parts is not refused either,
-        // because its further parts will be small.
-        let may_be_refused = !is_write && !is_in_parts && admission.memory_pressure() == MemoryPressure::Critical;
-        if may_be_refused && others_bytes + reply_bytes > SMALL_CLIENT_BYTES {
+        // A write has taken effect, so its answer must reach the client. An answer in parts can't be refused halfway.
+        let mut may_be_refused = !is_write && !is_in_parts && admission.memory_pressure() == MemoryPressure::Critical;
+        if !self.deferred.is_none() {
+            match self.deferred.on_reply(sequence, &reply, reply_bytes, admission.memory_pressure()) {
+                AnswerFate::Undecided => {}
+                AnswerFate::Kept { reserved_bytes } => {
+                    others_bytes -= reserved_bytes;
+                    self.held_answer_bytes -= reserved_bytes;
+                    may_be_refused = false;
+                }
+                AnswerFate::Dropped(read) => {
+                    let (request, if_not_leading) = *read;
+                    self.held_bytes = others_bytes + request.describe().memory_bytes();
+                    slot.state = RequestState::NextPart { request, if_not_leading };
+                    return;
+                }
+            }
+        }
+        if may_be_refused && others_bytes + reply_bytes > SMALL_CLIENT_BYTES && !is_watch_page(&reply) {
             admission.count_refused_answer();
             let message = "unread answers take up all the memory for answers; try again";
             reply = Reply::refused(ErrorCode::Busy, message, None);
             reply_bytes = reply_cost_bytes(&reply);
         }
         self.held_bytes = others_bytes + reply_bytes;
+        self.held_answer_bytes += reply_bytes;
         slot.state = RequestState::Answered { reply, cost_bytes: reply_bytes };
         // An answer in parts stays in flight until its last part, so that no write comes between its parts.
         if is_write {
@@ -63,8 +84,8 @@ impl RequestQueue {
 
     /// Encodes the answers at the front of the queue and removes their slots, until the output has reached its target
     /// size.
-    pub(super) fn write_answers(&mut self, protocol: &mut dyn Protocol) {
-        while self.output.len() < self.limits.encoded_bytes_target
+    pub(super) fn write_answers(&mut self, protocol: &mut dyn Protocol, pressure: MemoryPressure) {
+        while self.has_output_space(pressure)
             && let Some(slot) = self.slots.front_mut()
         {
             match &mut slot.state {
@@ -78,6 +99,7 @@ impl RequestQueue {
                 }
                 RequestState::Answered { reply, cost_bytes } => {
                     self.held_bytes -= *cost_bytes;
+                    self.held_answer_bytes -= *cost_bytes;
                     let rest = match slot.run_writes {
                         0 => protocol.answer(reply, &mut self.output),
                         writes => run_slots::answer_each(writes, reply, protocol, &mut self.output),
@@ -137,12 +159,14 @@ impl RequestQueue {
             ) {
                 let cost_bytes = reply_cost_bytes(refusal);
                 self.held_bytes += cost_bytes;
+                self.held_answer_bytes += cost_bytes;
                 slot.state = RequestState::Answered { reply: refusal.clone(), cost_bytes };
             }
         }
+        self.shared_output_bytes = 0;
         let mut written = self.output.split();
         while !self.slots.is_empty() && !self.is_aborted() {
-            self.write_answers(protocol);
+            self.write_answers(protocol, MemoryPressure::Low);
             written.unsplit(self.output.split());
         }
         written

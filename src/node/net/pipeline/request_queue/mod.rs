@@ -28,9 +28,11 @@
 //! |---|---|
 //! | `ordering` | decides when a request may be dispatched |
 //! | `answers` | stores the answers, and encodes them in order |
+//! | `deferred_read` | lets a read wait for the memory for its answer |
 //! | `run_slots` | gives consecutive writes one slot |
 
 mod answers;
+pub(crate) mod deferred_read;
 mod ordering;
 mod run_slots;
 
@@ -42,12 +44,14 @@ use raftkv_api::{Error, ErrorCode, IfNotLeading, Reply, Request};
 use raftkv_base::Step;
 use raftkv_base::limits::VALUE_BYTES_MAX;
 use raftkv_interthread::events::reply_cost_bytes;
+use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_wire::input;
 use raftkv_wire::protocol::{AnswerLength, Pacing, Protocol};
 
+use self::deferred_read::DeferredRead;
 use self::ordering::WriteOrder;
 use crate::pipeline::user::ConnectionUser;
-use crate::{Admission, NetLimits};
+use crate::{Admission, MemoryPressure, NetLimits};
 
 /// A request that the queue has released to the dispatcher. Its answer comes back with the same `sequence`.
 #[derive(Debug, PartialEq, Eq)]
@@ -87,6 +91,7 @@ enum RequestState {
     /// later answers.
     Aborted,
     /// A part of a long answer is encoded. This request fetches the next part once the output has space.
+    /// A [`DeferredRead`] waits in this state too.
     NextPart { request: Request, if_not_leading: IfNotLeading },
 }
 
@@ -140,11 +145,16 @@ pub struct RequestQueue {
     exempt_puts_left: usize,
     /// The memory of the requests and answers in the slots.
     held_bytes: usize,
+    /// The part of `held_bytes` for the answers of the node.
+    held_answer_bytes: usize,
+    deferred: DeferredRead,
     /// The expected size of the next answer to a read. A large answer raises the estimate at once. A small answer
     /// lowers the estimate by half at most.
     expected_answer_bytes: usize,
     last_answer_bytes: usize,
     output: BytesMut,
+    /// The unsent bytes that the loop has moved from `output` into the port's pool.
+    pub(crate) shared_output_bytes: usize,
 }
 
 impl RequestQueue {
@@ -168,6 +178,9 @@ impl RequestQueue {
             pacing: Pacing::Eager,
             exempt_puts_left: 0,
             held_bytes: 0,
+            held_answer_bytes: 0,
+            deferred: DeferredRead::None,
+            shared_output_bytes: 0,
             expected_answer_bytes: VALUE_BYTES_MAX,
             last_answer_bytes: 0,
             output: BytesMut::new(),
@@ -247,6 +260,33 @@ impl RequestQueue {
         self.output.capacity() + self.held_bytes + self.slots.capacity() * size_of::<Slot>()
     }
 
+    pub(super) fn answer_bytes(&self) -> usize {
+        self.output.capacity() + self.held_answer_bytes
+    }
+
+    /// The protocol's own answers count as requests, because only the backpressure on the input limits them.
+    pub(super) fn request_bytes(&self) -> usize {
+        self.held_bytes - self.held_answer_bytes
+    }
+
+    #[inline]
+    fn unsent_bytes(&self) -> usize {
+        self.shared_output_bytes + self.output.len()
+    }
+
+    /// Whether the queue may encode another answer, or fetch the next part of one.
+    #[inline]
+    fn has_output_space(&self, pressure: MemoryPressure) -> bool {
+        let bytes = self.unsent_bytes();
+        bytes < self.limits.encoded_bytes_target && (bytes < SMALL_ANSWER_BYTES || pressure == MemoryPressure::Low)
+    }
+
+    /// The size of the oldest request's answer, if nothing but a lack of memory delays that request.
+    #[inline]
+    pub(crate) fn awaited_answer_bytes(&self) -> Option<usize> {
+        self.deferred.awaited_bytes(self.first_sequence).filter(|_| !self.has_output())
+    }
+
     /// Frees the memory that an idle connection does not need.
     pub fn shrink_buffers(&mut self) {
         input::release_drained(&mut self.output);
@@ -262,12 +302,12 @@ impl RequestQueue {
     /// while the output buffer contains unsent bytes.
     pub fn unread_bytes(&self) -> usize {
         let held = if self.has_output() { self.held_bytes } else { 0 };
-        self.output.len() + held
+        self.unsent_bytes() + held
     }
 
     /// The size of the output, plus the memory of the requests and answers in the slots.
     pub fn pending_bytes(&self) -> usize {
-        self.output.len() + self.held_bytes
+        self.unsent_bytes() + self.held_bytes
     }
 
     /// Queues an answer that the protocol has made itself.
@@ -309,23 +349,22 @@ impl RequestQueue {
         let refusal = Reply { result: Err(error), leader: None };
         let cost_bytes = reply_cost_bytes(&refusal);
         self.held_bytes += cost_bytes;
+        self.held_answer_bytes += cost_bytes;
         self.push(RequestState::Answered { reply: refusal, cost_bytes }, length, 0);
     }
 
     /// Whether the queue can encode an answer or dispatch a request now. The result can become true after a new answer,
     /// or after a write to the socket.
     pub fn has_work(&self, admission: &Admission) -> bool {
-        let ready = |slot: &Slot| {
-            matches!(
-                slot.state,
-                RequestState::Answered { .. } | RequestState::Encoded(_) | RequestState::NextPart { .. }
-            )
+        let pressure = admission.memory_pressure();
+        let answers = match self.slots.front().map(|slot| &slot.state) {
+            None => return false,
+            Some(RequestState::Answered { .. } | RequestState::Encoded(_)) => self.has_output_space(pressure),
+            Some(RequestState::NextPart { .. }) => self.may_ask_next_part(pressure),
+            Some(_) => false,
         };
-        let answers = self.output.len() < self.limits.encoded_bytes_target && self.slots.front().is_some_and(ready);
         let may_go = |slot: &Slot| match &slot.state {
-            RequestState::Waiting { request, if_not_leading } => {
-                self.may_dispatch(request, *if_not_leading, admission.memory_pressure())
-            }
+            RequestState::Waiting { request, if_not_leading } => self.may_dispatch(request, *if_not_leading, admission),
             _ => false,
         };
         answers || self.slots.get(self.next_to_dispatch).is_some_and(may_go)
@@ -357,12 +396,12 @@ impl RequestQueue {
         admission: &mut Admission,
         pending: &mut Vec<PendingRequest>,
     ) {
-        self.write_answers(protocol);
+        self.write_answers(protocol, admission.memory_pressure());
         // `reads_in_flight` includes the reads in `pending`, which have not gone to consensus yet. If the two counts
         // are equal, consensus has no read of this connection.
         let may_read_locally =
             self.reads_in_flight == pending.iter().filter(|pending| !pending.request.is_write()).count();
         self.maybe_ask_next_part(admission, pending);
-        self.dispatch(may_read_locally, admission.memory_pressure(), pending);
+        self.dispatch(may_read_locally, admission, pending);
     }
 }

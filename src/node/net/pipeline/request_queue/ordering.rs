@@ -14,8 +14,10 @@
 use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES, UNAPPLIED_COPIES_BYTES_MAX};
+use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_wire::protocol::{AnswerLength, Pacing};
 
+use super::deferred_read::DeferredRead;
 use super::{RequestState, Slot};
 use crate::limits::STRICT_WRITING_BYTES_MAX;
 use crate::{Admission, MemoryPressure, PendingRequest, RequestQueue};
@@ -56,17 +58,34 @@ impl WriteOrder {
 }
 
 impl RequestQueue {
+    pub(super) fn may_ask_next_part(&self, pressure: MemoryPressure) -> bool {
+        self.has_output_space(pressure)
+            && (pressure == MemoryPressure::Low || self.deferred.awaited_bytes(self.first_sequence).is_none())
+    }
+
     /// Releases the request for the next part of a long answer, once the client has read most of the output.
     pub(super) fn maybe_ask_next_part(&mut self, admission: &mut Admission, pending: &mut Vec<PendingRequest>) {
-        if self.output.len() >= self.limits.encoded_bytes_target {
+        let Some(Slot { state: RequestState::NextPart { request, if_not_leading }, length, .. }) = self.slots.front()
+        else {
+            return;
+        };
+        if !self.may_ask_next_part(admission.memory_pressure()) {
             return;
         }
-        let Some(Slot { state, .. }) = self.slots.front_mut() else { return };
-        let RequestState::NextPart { request, if_not_leading } = state else { return };
         let (mut request, if_not_leading) = (request.clone(), *if_not_leading);
-        limit_part(&mut request, admission.memory_pressure());
+        if *length == AnswerLength::Parts {
+            limit_part(&mut request, admission.memory_pressure());
+        }
         let cost_bytes = request.describe().memory_bytes();
-        *state = RequestState::Dispatched { is_write: false, cost_bytes, reserved_answer_bytes: 0, copied_bytes: 0 };
+        self.slots[0].state =
+            RequestState::Dispatched { is_write: false, cost_bytes, reserved_answer_bytes: 0, copied_bytes: 0 };
+        // The answers to later reads stay until this answer is complete. So this part must not wait for their memory.
+        let has_later_answers = self.reads_in_flight > 1 || self.held_answer_bytes > SMALL_ANSWER_BYTES;
+        if self.deferred.is_open() || !has_later_answers {
+            let reserved_bytes = self.deferred.on_release(self.first_sequence, &request, if_not_leading);
+            self.held_bytes += reserved_bytes;
+            self.held_answer_bytes += reserved_bytes;
+        }
         admission.take();
         // This is the oldest slot, so no earlier read is open, and the loop may answer the request itself. Later reads
         // may already have seen an older state than this part. That is allowed, because a listing is not atomic.
@@ -84,14 +103,14 @@ impl RequestQueue {
     pub(super) fn dispatch(
         &mut self,
         may_read_locally: bool,
-        pressure: MemoryPressure,
+        admission: &Admission,
         pending: &mut Vec<PendingRequest>,
     ) {
         while let Some(slot) = self.slots.get(self.next_to_dispatch) {
             if let RequestState::Waiting { request, if_not_leading } = &slot.state {
                 let is_write = request.is_write();
                 let cost_bytes = request.describe().memory_bytes();
-                if !self.may_dispatch(request, *if_not_leading, pressure) {
+                if !self.may_dispatch(request, *if_not_leading, admission) {
                     return;
                 }
                 let reserved_answer_bytes = request.describe().answer_bytes_max();
@@ -105,6 +124,17 @@ impl RequestQueue {
                 } else {
                     self.reads_in_flight += 1;
                     self.reads_allow_any_node = *if_not_leading == IfNotLeading::Read;
+                    let may_be_large =
+                        self.expected_answer_bytes > SMALL_ANSWER_BYTES || slot.length == AnswerLength::Parts;
+                    if may_be_large || admission.memory_pressure() != MemoryPressure::Low {
+                        self.deferred.on_release(
+                            self.first_sequence + self.next_to_dispatch as u64,
+                            request,
+                            *if_not_leading,
+                        );
+                    } else if !self.deferred.is_none() {
+                        self.deferred = DeferredRead::None;
+                    }
                 }
                 let dispatched = RequestState::Dispatched { is_write, cost_bytes, reserved_answer_bytes, copied_bytes };
                 let slot = &mut self.slots[self.next_to_dispatch];
@@ -113,7 +143,7 @@ impl RequestQueue {
                 {
                     if slot.length == AnswerLength::Parts {
                         slot.has_parts_in_flight = true;
-                        limit_part(&mut request, pressure);
+                        limit_part(&mut request, admission.memory_pressure());
                     }
                     pending.push(PendingRequest {
                         sequence: self.first_sequence + self.next_to_dispatch as u64,
@@ -130,21 +160,16 @@ impl RequestQueue {
     }
 
     /// Whether the next waiting request may be released now.
-    pub(super) fn may_dispatch(
-        &self,
-        request: &Request,
-        if_not_leading: IfNotLeading,
-        pressure: MemoryPressure,
-    ) -> bool {
+    pub(super) fn may_dispatch(&self, request: &Request, if_not_leading: IfNotLeading, admission: &Admission) -> bool {
         if !holds(Guard::PipelineOrdered) {
             return true;
         }
         // The largest possible size of all open answers, including the answer to this request.
         let largest_bytes = self.reserved_answer_bytes + request.describe().answer_bytes_max();
         if request.is_write() {
-            self.may_dispatch_write(request, largest_bytes, pressure)
+            self.may_dispatch_write(request, largest_bytes, admission.memory_pressure())
         } else {
-            self.may_dispatch_read(request, if_not_leading, largest_bytes, pressure)
+            self.may_dispatch_read(request, if_not_leading, largest_bytes, admission)
         }
     }
 
@@ -167,7 +192,7 @@ impl RequestQueue {
         request: &Request,
         if_not_leading: IfNotLeading,
         largest_bytes: usize,
-        pressure: MemoryPressure,
+        admission: &Admission,
     ) -> bool {
         // A login changes the user, so it waits until it is the oldest request.
         if let Request::Login(_) = request {
@@ -183,11 +208,17 @@ impl RequestQueue {
         if self.reads_in_flight >= PAST_GETS_MAX && request.describe().gets_past_value {
             return false;
         }
+        let expected_bytes = (self.reads_in_flight + 1).saturating_mul(self.expected_answer_bytes);
+        let open_bytes = self.held_answer_bytes + expected_bytes;
+        if self.deferred.is_open() || (self.next_to_dispatch > 0 && open_bytes > admission.pipelined_answers_bytes_max)
+        {
+            return false;
+        }
         let answers_bytes = match self.pacing {
-            Pacing::Eager => (self.reads_in_flight + 1).saturating_mul(self.expected_answer_bytes),
+            Pacing::Eager => expected_bytes,
             Pacing::Strict => largest_bytes,
         };
-        self.writes_in_flight == 0 && self.answers_fit(answers_bytes, pressure)
+        self.writes_in_flight == 0 && self.answers_fit(answers_bytes, admission.memory_pressure())
     }
 
     /// Whether this write may be in flight together with the earlier writes.
@@ -204,9 +235,9 @@ impl RequestQueue {
     fn answers_fit(&self, answers_bytes: usize, pressure: MemoryPressure) -> bool {
         let bytes_max = match pressure {
             MemoryPressure::Low => self.limits.connection_buffered_bytes_max,
-            MemoryPressure::High | MemoryPressure::Critical => SMALL_CLIENT_BYTES,
+            MemoryPressure::High | MemoryPressure::Critical => SMALL_ANSWER_BYTES,
         };
-        let fits = self.output.len() + self.held_bytes + answers_bytes <= bytes_max;
+        let fits = self.pending_bytes() + answers_bytes <= bytes_max;
         // A single answer may be larger than `bytes_max`. So the oldest request may always go if the output is empty:
         // waiting would not free any space.
         let is_only_answer = self.next_to_dispatch == 0 && self.output.is_empty();

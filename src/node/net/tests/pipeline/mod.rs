@@ -140,11 +140,17 @@ fn large() -> Reply {
 }
 
 #[test]
-fn under_high_memory_pressure_one_large_answer_is_held_at_a_time() {
+fn under_high_memory_pressure_a_large_answer_is_dropped_and_read_again_before_later_requests() {
     let mut talk = talk();
     talk.admission.set_memory_pressure(MemoryPressure::High);
     talk.says("GET a\nGET b\nGET c\n");
     assert_eq!(talk.asks(), ["get a"], "the first answer may have the largest size");
+    talk.answer(0, large());
+    assert_eq!((talk.hears(), talk.asks()), (String::new(), Vec::new()), "the read waits for memory");
+    talk.admission.set_memory_pressure(MemoryPressure::Low);
+    talk.advance();
+    assert_eq!(talk.asks(), ["get a"]);
+    talk.admission.set_memory_pressure(MemoryPressure::High);
     talk.answer(0, large());
     assert_eq!(talk.asks(), [""; 0], "the client has not read the first answer yet");
     assert!(talk.hears().starts_with("xxx"));
@@ -155,17 +161,18 @@ fn under_high_memory_pressure_one_large_answer_is_held_at_a_time() {
 }
 
 #[test]
-fn under_critical_memory_pressure_large_reads_are_refused_but_no_write() {
+fn under_critical_memory_pressure_large_reads_that_cannot_wait_are_refused_but_no_write() {
     let mut talk = talk();
     talk.says("GET a\nGET b\nGET c\n");
     talk.admission.set_memory_pressure(MemoryPressure::Critical);
     let half = value(&"x".repeat(SMALL_CLIENT_BYTES / 2).into());
-    talk.answer(2, half.clone());
+    talk.answer(2, value(&"the newest".into()));
     talk.answer(1, half);
     talk.answer(0, large());
-    let heard = talk.hears();
+    // While memory is short, an answer is encoded only after the client has read the earlier output.
+    let heard = talk.hears() + &talk.hears();
     let lines: Vec<&str> = heard.lines().map(|line| &line[..9]).collect();
-    assert_eq!(lines, ["ERR busy ", "ERR busy ", "xxxxxxxxx"], "only the answer that came first fits the limit");
+    assert_eq!(lines, ["ERR busy ", "xxxxxxxxx", "the newes"], "only the largest answer is refused");
     talk.says("PUT a 1\nSTATUS\n");
     talk.answer(0, put_done());
     assert_eq!(talk.hears(), "OK\n");
@@ -177,7 +184,7 @@ fn under_critical_memory_pressure_a_listing_goes_on_in_small_pages() {
     talk.admission.set_memory_pressure(MemoryPressure::Critical);
     talk.says("LIST\n");
     assert_eq!(talk.asks(), ["list 64 after -"]);
-    let long: Vec<String> = (10..74).map(|number| format!("{number}{}", "k".repeat(4094))).collect();
+    let long: Vec<String> = (10..74).map(|number| format!("{number}{}", "k".repeat(50))).collect();
     talk.answer(0, keys(&long.iter().map(|key| &**key).collect::<Vec<_>>(), true));
     assert_eq!(talk.hears(), long.join("\n") + "\n");
     assert!(talk.asks()[0].starts_with("list 64 after 73k"), "{:?}", talk.asks());

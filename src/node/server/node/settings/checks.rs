@@ -135,6 +135,8 @@ pub fn more(more: &MoreSettings) -> Result<(), SettingsError> {
         bind_options: _,
         data_bytes_max,
         memory_bytes_max,
+        has_named_buffers: _,
+        has_named_log_memory: _,
         join: _, // the client library says which address it can't use
     } = more;
     if !(1..=limits::NET_THREADS_MAX).contains(net_threads) {

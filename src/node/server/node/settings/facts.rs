@@ -34,6 +34,8 @@ pub fn settings_of(tuning: &Tuning, more: &MoreSettings) -> Vec<Fact> {
         snapshot_log_bytes_min,
         data_bytes_max,
         memory_bytes_max,
+        has_named_buffers: _,
+        has_named_log_memory: _,
         join,
         history,
         retention,

@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
+use raftkv_base::limits::{BUFFERED_BYTES_MAX, LOG_MEMORY_BYTES_MAX};
 use raftkv_base::mebibytes;
+use raftkv_interthread::memory_shares::MemoryShares;
+use raftkv_net::{BudgetSizing, NetLimits};
 use raftkv_workers::host::memory_gauge::MemoryGauge;
 use raftkv_workers::host::memory_limits::{LimitTracker, MemoryOptions};
 use raftkv_workers::host::memory_watch::MemoryWatch;
 
-use super::MoreSettings;
+use super::{MoreSettings, Tuning};
 
 /// Replaces the default limits by those of this machine.
 pub fn with_limits(settings: &MoreSettings) -> MoreSettings {
@@ -26,6 +29,23 @@ pub(crate) fn with_watched_limits(settings: &MoreSettings) -> (MoreSettings, Mem
     (completed, MemoryWatch::tracking(Arc::new(tracker), settings.option_names))
 }
 
+/// Only the default limit on the buffers follows the memory.
+pub(crate) fn budget_sizing(limits: &NetLimits, settings: &MoreSettings) -> BudgetSizing {
+    if settings.has_named_buffers || limits.buffered_bytes_max != BUFFERED_BYTES_MAX {
+        BudgetSizing::Fixed
+    } else {
+        BudgetSizing::WithinShare
+    }
+}
+
+/// Lowers the default memory for the log to its share.
+pub(crate) fn within_log_share(mut tuning: Tuning, settings: &MoreSettings) -> Tuning {
+    if !settings.has_named_log_memory && tuning.log_memory_bytes_max == LOG_MEMORY_BYTES_MAX {
+        tuning.log_memory_bytes_max = LOG_MEMORY_BYTES_MAX.min(MemoryShares::of(settings.memory_bytes_max).log_bytes());
+    }
+    tuning
+}
+
 /// The limits, for the log.
 pub fn describe(settings: &MoreSettings) -> String {
     let shown = |bytes: Option<u64>| bytes.map_or("any amount".to_string(), mebibytes);
@@ -37,6 +57,19 @@ mod tests {
     use raftkv_workers::host::memory::resident;
 
     use super::*;
+
+    #[test]
+    fn only_the_default_memory_for_the_log_follows_the_memory_of_the_node() {
+        let log_mib = |(memory_mib, has_named_log_memory): (u64, bool)| {
+            let settings = MoreSettings {
+                memory_bytes_max: Some(memory_mib << 20),
+                has_named_log_memory,
+                ..MoreSettings::default()
+            };
+            within_log_share(Tuning::default(), &settings).log_memory_bytes_max >> 20
+        };
+        assert_eq!([(64, false), (512, false), (4096, false), (256, true)].map(log_mib), [4, 8, 16, 16]);
+    }
 
     #[test]
     fn an_option_replaces_the_default_and_the_data_get_a_share_of_the_memory() {

@@ -104,6 +104,12 @@ pub struct MoreSettings {
     /// The memory that the process may use, in bytes. Near this limit, the data stop to grow. `None`: the memory of the
     /// machine or of the control group, or no limit in an embedded cluster.
     pub memory_bytes_max: Option<u64>,
+    /// The operator has named [`NetLimits::buffered_bytes_max`], even if it has its default value.
+    #[doc(hidden)]
+    pub has_named_buffers: bool,
+    /// The same for [`Tuning::log_memory_bytes_max`].
+    #[doc(hidden)]
+    pub has_named_log_memory: bool,
     /// Addresses of a running cluster that is to take in this node, if its data directory belongs to no cluster yet. The node
     /// then forms no cluster with the peers in its [`Settings`]. Empty: it does. Has no effect in an embedded cluster.
     pub join: Vec<String>,
@@ -176,6 +182,8 @@ impl Default for MoreSettings {
             snapshot_log_bytes_min: Some(bounds::SNAPSHOT_LOG_BYTES),
             data_bytes_max: None,
             memory_bytes_max: None,
+            has_named_buffers: false,
+            has_named_log_memory: false,
             join: Vec::new(),
             named_member: None,
             history: HistoryBudget::default(),

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use raftkv_api::release::{HOLD_VARIABLE, Release, UpgradeHold, why_hold_has_no_effect};
 use raftkv_base::{InstanceId, NodeOption, OptionNames};
+use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_net::NodeTls;
 use raftkv_threads::wake_cost::SpinDecision;
 
@@ -87,7 +88,9 @@ pub(super) fn first_line(
         data_dir.display(),
         limits.connections_max,
         limits.requests_max,
-        limits.buffered_bytes_max >> 20,
+        memory::budget_sizing(limits, more)
+            .budget_bytes(limits.buffered_bytes_max, MemoryShares::of(more.memory_bytes_max))
+            >> 20,
         tuning.election_timeout_min.as_millis(),
         tuning.election_timeout_max.as_millis(),
         tuning.heartbeat.as_millis(),

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use raftkv_interthread::events::{KnownMembers, LoopId, Outbox, ToNet};
-use raftkv_net::{LoopMessage, LoopRole, Mailbox, Me, MultiplexedSettings, Net, NetConfig};
+use raftkv_net::{BudgetSizing, LoopMessage, LoopRole, Mailbox, Me, MultiplexedSettings, Net, NetConfig};
 use raftkv_threads::{InboxSender, Spin};
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::end::{End, ShutdownHandle, spawn};
@@ -129,6 +129,7 @@ impl Node {
             tls: self.access.tls.clone(),
             split_tls: self.split_tls.clone(),
             limits,
+            budget_sizing: BudgetSizing::WithinShare,
             spin: Spin::OFF,
             seed: 0,
             shared: Arc::clone(&self.shared),

@@ -50,6 +50,7 @@ use raftkv_base::{ClusterId, InstanceId, Member, Members, NodeId, NodeOption, Op
 use raftkv_disk::{Damage, DataDir, OpenError, Wanted, may_write_again, random_u128};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{Deliver, FromNet, KnownMembers, PeerCredit};
+use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_metrics::NetCounters;
 use raftkv_net::{LocalAccess, LoopMessage, Me, Net, NetConfig, NodeTls};
 use raftkv_redis::SharedRedis;
@@ -65,6 +66,7 @@ use warnings::{about_the_files, about_the_options};
 use super::core::{Core, CoreParts, OpenedCore};
 use super::settings::{MoreSettings, Settings, checks};
 use crate::node::settings::facts::settings_of_network;
+use crate::node::settings::memory::{budget_sizing, within_log_share};
 use crate::node::start::descriptors::effective_connections;
 
 /// Why a node did not start, with the way out.
@@ -221,12 +223,12 @@ impl Node {
         let bootstrap = bootstrap(settings, more, joins)?;
         let seed = draw("a seed")? as u64;
         let flags = peers_of(settings, &bootstrap);
-        let opening = RecoveryProgress::new(first_line(settings, more, address, &limits, instance));
         let (mut more, memory_watch) = files_in_memory::watch_memory(more, &mut data_dir, &mut warnings);
+        let opening = RecoveryProgress::new(first_line(settings, &more, address, &limits, instance));
         more.hold = more.hold.map(|hold| hold.on_directory(data_dir.format()));
         let oldest_reader = Release::oldest_reader_of(data_dir.format_with_layout());
         let parts = CoreParts {
-            tuning: settings.tuning.clone(),
+            tuning: within_log_share(settings.tuning.clone(), &more),
             more: more.clone(),
             memory_watch,
             data_dir,
@@ -238,6 +240,7 @@ impl Node {
             peers_awaited: PEERS_AWAITED,
         };
         let opened = open_core(settings, parts, opening)?;
+        opened.shared.memory.publish(MemoryShares::of(more.memory_bytes_max));
         let known = opened.known_members();
         // A node can stop after it has begun a cluster of its own, and before its directory has recorded the cluster's id.
         let joins = joins && !is_only_voter(&known.members, settings.id, instance);
@@ -255,6 +258,7 @@ impl Node {
             listeners,
             tls,
             split_tls: more.split_tls.clone(),
+            budget_sizing: budget_sizing(&limits, &more),
             limits,
             spin: opened.wakes.spin(),
             seed: seed.rotate_left(32),

@@ -219,9 +219,9 @@ pub struct NodeArgs {
     pub memory_mib: Option<u64>,
 
     /// Memory for the latest log entries, in MiB. For slow followers, the node reads older entries from the segments
+    /// [default: a 64th of the node's memory, from 4 to 16]
     #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(LOG_MEMORY_MIB))]
-    #[arg(default_value_t = limits::LOG_MEMORY_BYTES_MAX as u64 / MIB)]
-    pub log_memory_mib: u64,
+    pub log_memory_mib: Option<u64>,
 
     /// The maximum number of client connections. Further clients get `busy` and are disconnected, or wait to be
     /// accepted
@@ -246,10 +246,10 @@ pub struct NodeArgs {
     #[arg(default_value_t = limits::GATEWAY_OPERATIONS_MAX)]
     pub max_txn_ops: usize,
 
-    /// Memory for the buffers of all connections together, in MiB. At the limit, the node stops reading from clients
+    /// Memory for the buffers of all connections to the node's own port, in MiB. Large requests and answers wait for it
+    /// [default: a sixteenth of the node's memory, from 8 to 256]
     #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(BUFFERED_MIB))]
-    #[arg(default_value_t = limits::BUFFERED_BYTES_MAX as u64 / MIB)]
-    pub buffered_mib: u64,
+    pub buffered_mib: Option<u64>,
 
     /// The log level: off, error, warn, info, debug or trace. RUST_LOG overrides it, and can set levels for single
     /// modules [default: info]

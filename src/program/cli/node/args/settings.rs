@@ -69,7 +69,7 @@ impl NodeArgs {
                 spin: self.spin_us.map(Duration::from_micros),
                 scrub_interval: Some(scrub_interval).filter(|interval| !interval.is_zero()),
                 segment_bytes: self.segment_mib.saturating_mul(MIB),
-                log_memory_bytes_max: mib(self.log_memory_mib),
+                log_memory_bytes_max: self.log_memory_mib.map_or(limits::LOG_MEMORY_BYTES_MAX, mib),
                 measure_stages: !self.no_stages,
                 ..Tuning::default()
             },
@@ -77,7 +77,7 @@ impl NodeArgs {
                 connections_max: self.connections_max,
                 requests_max: self.requests_max,
                 connection_requests_max: self.connection_requests_max,
-                buffered_bytes_max: mib(self.buffered_mib),
+                buffered_bytes_max: self.buffered_mib.map_or(limits::BUFFERED_BYTES_MAX, mib),
                 ..NetLimits::default()
             },
             warnings: Vec::new(),
@@ -204,6 +204,8 @@ impl NodeArgs {
         more.snapshot_log_bytes_min = Some(bytes(self.snapshot_log_mib)).filter(|bytes| *bytes > 0);
         more.data_bytes_max = self.data_mib.map(bytes);
         more.memory_bytes_max = self.memory_mib.map(bytes);
+        more.has_named_log_memory = self.log_memory_mib.is_some();
+        more.has_named_buffers = self.buffered_mib.is_some();
         more.history.bytes_max = bytes(self.history_mib);
         more.history.age_max = Duration::from_secs(self.history_seconds);
         more.slow_threshold = self.slow_ms.map(Duration::from_millis);
@@ -229,7 +231,7 @@ impl NodeArgs {
         self.within(NodeOption::HistoryMib, self.history_mib, HISTORY_MIB)?;
         self.within(NodeOption::HistorySeconds, self.history_seconds, HISTORY_SECONDS)?;
         self.within(NodeOption::MemoryMib, self.memory_mib.unwrap_or(64), MEMORY_MIB)?;
-        self.within(NodeOption::LogMemoryMib, self.log_memory_mib, LOG_MEMORY_MIB)?;
+        self.within(NodeOption::LogMemoryMib, self.log_memory_mib.unwrap_or(*LOG_MEMORY_MIB.start()), LOG_MEMORY_MIB)?;
         self.within(NodeOption::ConnectionsMax, self.connections_max as u64, CONNECTIONS)?;
         self.within(NodeOption::HttpConnectionsMax, self.http.http_connections_max as u64, CONNECTIONS)?;
         self.within(NodeOption::MaxTxnOps, self.max_txn_ops.min(limits::TRANSACTION_KEYS_MAX) as u64, TXN_OPERATIONS)?;
@@ -239,7 +241,7 @@ impl NodeArgs {
             self.connection_requests_max as u64,
             1..=self.requests_max as u64,
         )?;
-        self.within(NodeOption::BufferedMib, self.buffered_mib, BUFFERED_MIB)
+        self.within(NodeOption::BufferedMib, self.buffered_mib.unwrap_or(*BUFFERED_MIB.start()), BUFFERED_MIB)
     }
 
     fn within(&self, option: NodeOption, value: u64, range: RangeInclusive<u64>) -> Result<(), OptionsError> {

@@ -14,7 +14,7 @@ use crate::everyday::results::{CORE_SHARE, P50, P99, PUT_TIME};
 
 pub const SOURCES: [Section; 5] =
     [Section::Comparison, Section::Peers, Section::Grpc, Section::Everyday, Section::Memory];
-const READS_NOTE: &str = "raftkv serves linearizable reads under a leader lease, while etcd asks a quorum.";
+const READS_NOTE: &str = "`raftkv node` serves linearizable reads under a leader lease, while etcd asks a quorum.";
 
 pub fn from_page(page: &str) -> io::Result<String> {
     let [comparison, peers, grpc, everyday, memory] = SOURCES.map(|section| region(page, &section.name()));

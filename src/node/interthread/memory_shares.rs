@@ -1,0 +1,100 @@
+//! Divides a node's memory. Consensus publishes the limit in force, and each thread derives its shares from that limit.
+//!
+//! | what takes memory | share | MiB of 256 | MiB of 1,024 | at the limit | code |
+//! |---|---|---|---|---|---|
+//! | keys, values and leases | 40 to 60 % | 102 | 614 | puts fail | `workers/host/memory.rs` |
+//! | the history | 15 % of that, and more while the data leave room | 15 | 92 | the leader trims it | `replica/writes/budget/history` |
+//! | the requests and answers of each of the two ports | 1/16; work that has begun may add 24 MiB | 16 | 64 | large ones wait | `net/memory` |
+//! | the kernel's buffers for the sockets of each port | 1/32 | 8 | 32 | clients slow down | `net/memory/socket_buffers.rs` |
+//! | each connection, outside these shares | up to 16 KiB each of requests, of answers and in its socket; 32 KiB for HTTP/2 | | | `--connections-max` | `net/memory/ledger.rs` |
+//! | the references of etcd's open lists | 1/32; one list may take a further 1/8 | 8 | 32 | lists wait | `open_lists` |
+//! | the ranges of watches | a fifth of the data's share | 20 | 123 | new watches fail | `watch_index` |
+//! | the shared pages of watches, in each loop | 1/128, and their encodings | 2 | 8 | the engine drops them | `watch/shared_pages.rs` |
+//! | the messages that wait for subscribers, in each loop | 1/16, up to 32 MiB | 16 | 32 | the subscribers' connections end | `net/clients/notifications.rs` |
+//! | forwarded requests and answers, for each peer | fixed | 16 | 16 | `busy` | `net/peers/link_queue.rs` |
+//! | the latest log entries | 1/64, from 4 to 16 MiB | 4 | 16 | the node reads its disk | `--log-memory-mib` |
+//! | writes on their way to the log and the peers | 1/64 for each loop, in about four copies | 4 | 16 | writes wait | `net/dispatcher/scheduler` |
+//! | old records that open lists keep | half of the free memory below 90 % | | | the lists end | `replica/memory/lists.rs` |
+//! | old records that a snapshot or a backup keeps | the free memory below 90 % | | | puts fail; a backup ends | `replica/writes/budget` |
+//!
+//! The shares are not all full at once. The last two rows and the history give way when the measured memory of the process and
+//! its sockets gets short. `tools/release/memory` checks the whole under a real control group.
+
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use raftkv_base::limits::WINDOW_BYTES_MAX;
+
+const MIB: usize = 1024 * 1024;
+
+/// An answer up to this size never waits for memory. Probes and keep-alives get such answers.
+pub const SMALL_ANSWER_BYTES: usize = 8 * 1024;
+/// An answer up to this size may use memory that larger answers of its kind must leave.
+pub const MODERATE_ANSWER_BYTES: usize = 64 * 1024;
+
+/// The shares of a node with a given memory, in bytes. Each user of a share also has a fixed limit, which applies on a large node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryShares {
+    memory_bytes: usize,
+}
+
+impl MemoryShares {
+    /// `None`: the memory has no limit.
+    pub fn of(memory_bytes: Option<u64>) -> MemoryShares {
+        MemoryShares { memory_bytes: memory_bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX) }
+    }
+
+    /// The buffers of the connections of one port. The minimum holds a few of the largest values.
+    pub fn port_buffers_bytes(self) -> usize {
+        (self.memory_bytes / 16).max(8 * MIB)
+    }
+
+    /// The kernel's buffers for the sockets of one port.
+    pub fn port_sockets_bytes(self) -> usize {
+        self.memory_bytes / 32
+    }
+
+    /// The latest log entries. The minimum holds the entries in flight to a follower.
+    pub fn log_bytes(self) -> usize {
+        (self.memory_bytes / 64).max(WINDOW_BYTES_MAX)
+    }
+
+    /// The pages that the watchers of one event loop share. Their encodings take up to four times as much.
+    pub fn shared_pages_bytes(self) -> usize {
+        self.memory_bytes / 128
+    }
+}
+
+#[derive(Debug)]
+pub struct PublishedMemory {
+    /// The limit in force. It may change while the node runs.
+    limit_bytes: AtomicUsize,
+    socket_bytes: AtomicUsize,
+}
+
+impl Default for PublishedMemory {
+    fn default() -> PublishedMemory {
+        PublishedMemory { limit_bytes: AtomicUsize::new(usize::MAX), socket_bytes: AtomicUsize::new(0) }
+    }
+}
+
+impl PublishedMemory {
+    /// The kernel's memory for the clients' sockets. The loops measure it only while a port is short of memory.
+    pub fn socket_bytes(&self) -> usize {
+        self.socket_bytes.load(Relaxed)
+    }
+
+    /// Replaces one loop's part of [`PublishedMemory::socket_bytes`].
+    pub fn replace_socket_bytes(&self, before: usize, now: usize) {
+        self.socket_bytes.fetch_add(now.wrapping_sub(before), Relaxed);
+    }
+
+    pub fn publish(&self, shares: MemoryShares) {
+        self.limit_bytes.store(shares.memory_bytes, Relaxed);
+    }
+
+    #[inline]
+    pub fn shares(&self) -> MemoryShares {
+        MemoryShares { memory_bytes: self.limit_bytes.load(Relaxed) }
+    }
+}

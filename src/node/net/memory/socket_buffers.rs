@@ -1,0 +1,214 @@
+//! Measures and limits the kernel's buffers for one TCP socket. A control group of version 2 charges these buffers to the node.
+//!
+//! Linux grows the buffers of a busy socket to several MiB, which a distant client needs for its full rate. So the node limits
+//! them only while its memory is short.
+//!
+//! | buffers | event | next state |
+//! |---|---|---|
+//! | initial | the client sends a full packet | automatic: the kernel sizes them |
+//! | any | the port is short of memory | limited |
+//! | limited | the shortage is over | initial |
+//!
+//! TCP can't take back a window that it has offered. A limit makes the kernel drop the surplus, and the client must wait for its
+//! retransmission timer. So on a small node, the sockets begin with a small window ([`prepare_listener`]).
+//!
+//! All errors are ignored: the socket may have closed, or be a Unix domain socket.
+
+use std::ffi::c_int;
+use std::os::fd::{AsRawFd, BorrowedFd};
+
+use socket2::SockRef;
+
+/// The options of Linux that neither socket2 nor rustix has. `SO_BUF_LOCK` needs Linux 5.15.
+const SO_MEMINFO: c_int = 55;
+const SO_BUF_LOCK: c_int = 72;
+
+/// The least limit for each direction.
+const LIMIT_BYTES_MIN: usize = 16 * 1024;
+/// The kernel's own limits are about this large.
+const LIMIT_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A receive buffer must hold this many segments. With a window below one segment, the sender waits for a timer each time.
+const SEGMENTS_MIN: usize = 4;
+/// The window with which the kernel begins by default.
+const USUAL_WINDOW_BYTES: usize = 64 * 1024;
+/// A read of this size may be a full packet, on any link that carries IPv6.
+const FULL_PACKET_BYTES: usize = 1200;
+/// The initial buffers of this many sockets fit into the share of a port.
+const PLANNED_SOCKETS: usize = 1000;
+
+/// The limit for each direction of each of these `sockets`. `None`: they need none. The limit is a power of two, so that it
+/// seldom changes.
+pub fn fair_limit_bytes(share_bytes: usize, sockets: usize) -> Option<usize> {
+    let bytes = (share_bytes / sockets.max(1)).max(LIMIT_BYTES_MIN);
+    (bytes < LIMIT_BYTES_MAX).then(|| 1 << bytes.ilog2())
+}
+
+/// Gives the future sockets of a listener a small receive buffer, if the port's `share_bytes` are small.
+pub fn prepare_listener(listener: BorrowedFd<'_>, share_bytes: usize) {
+    let Some(bytes) = fair_limit_bytes(share_bytes, PLANNED_SOCKETS).filter(|bytes| *bytes < USUAL_WINDOW_BYTES) else {
+        return;
+    };
+    let socket = SockRef::from(&listener);
+    // Without the option to unlock its size, a buffer could never grow. Segments on loopback would have 64 KiB.
+    if set_option(listener, SO_BUF_LOCK, 0) && socket.set_tcp_mss((LIMIT_BYTES_MIN / SEGMENTS_MIN) as u32).is_ok() {
+        set_receive_bytes(listener, bytes);
+        set_option(listener, SO_BUF_LOCK, 0);
+    }
+}
+
+/// The memory that the kernel holds for one socket.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KernelMemory {
+    pub input_bytes: usize,
+    pub output_bytes: usize,
+    /// The running count of the packets that the kernel has dropped.
+    pub drops: usize,
+}
+
+impl KernelMemory {
+    pub fn bytes(self) -> usize {
+        self.input_bytes + self.output_bytes
+    }
+
+    #[allow(unsafe_code)]
+    pub fn of(socket: BorrowedFd<'_>) -> KernelMemory {
+        let mut counters = [0_u32; 9];
+        let mut length = size_of_val(&counters) as libc::socklen_t;
+        if cfg!(target_os = "linux") {
+            let into = counters.as_mut_ptr().cast();
+            // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes.
+            unsafe { libc::getsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, SO_MEMINFO, into, &raw mut length) };
+        }
+        // The order is that of <linux/sock_diag.h>. A Unix domain socket counts its output only as `sent`.
+        let [received, _, sent, _, _, queued, _, _, drops] = counters.map(|bytes| bytes as usize);
+        KernelMemory { input_bytes: received, output_bytes: queued.max(sent), drops }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Sizing {
+    #[default]
+    Initial,
+    Automatic,
+    Limited {
+        bytes: usize,
+    },
+}
+
+/// The settings that the node has given to the buffers of one socket.
+#[derive(Debug, Default)]
+pub struct SocketBuffers {
+    sizing: Sizing,
+    /// The largest size that the receive buffer had before a limit.
+    former_receive_bytes: usize,
+    /// The limit on unsent bytes that holds without a shortage. 0 stands for the system's default.
+    unsent_bytes_max: u32,
+}
+
+impl SocketBuffers {
+    /// The most bytes for one write, if the buffers are limited. The kernel checks its limit only before it begins a packet, and
+    /// would fill that packet up to 64 KiB. So each write must also end its packet.
+    #[inline]
+    pub fn write_bytes_max(&self) -> Option<usize> {
+        if let Sizing::Limited { bytes } = self.sizing { Some(bytes / 2) } else { None }
+    }
+
+    pub fn set_unsent_bytes_max(&mut self, socket: BorrowedFd<'_>, bytes: u32) {
+        self.unsent_bytes_max = bytes;
+        self.apply_unsent_limit(socket);
+    }
+
+    /// Limits only the bytes that TCP has not sent yet. The bytes in flight to a distant client stay unlimited.
+    fn apply_unsent_limit(&self, socket: BorrowedFd<'_>) {
+        let bytes = match self.write_bytes_max().map(|bytes| bytes as u32) {
+            Some(limited) if self.unsent_bytes_max == 0 || limited < self.unsent_bytes_max => limited,
+            _ => self.unsent_bytes_max,
+        };
+        #[cfg(target_os = "linux")]
+        let _ = SockRef::from(&socket).set_tcp_notsent_lowat(bytes);
+    }
+
+    /// Limits each direction to `bytes`. `None` lifts the limit.
+    pub fn limit(&mut self, socket: BorrowedFd<'_>, bytes: Option<usize>) {
+        match (self.sizing, bytes) {
+            (Sizing::Limited { .. }, None) => self.sizing = Sizing::Initial,
+            (before, Some(bytes)) if before != (Sizing::Limited { bytes }) => {
+                let options = SockRef::from(&socket);
+                let (Ok(segment_bytes), Ok(present_bytes)) = (options.tcp_mss(), options.recv_buffer_size()) else {
+                    return;
+                };
+                self.sizing = Sizing::Limited { bytes };
+                self.former_receive_bytes = self.former_receive_bytes.max(present_bytes);
+                set_receive_bytes(socket, bytes.max(SEGMENTS_MIN * segment_bytes as usize).min(present_bytes));
+            }
+            _ => return,
+        }
+        self.apply_unsent_limit(socket);
+    }
+
+    #[inline]
+    pub fn on_read(&mut self, socket: BorrowedFd<'_>, bytes: usize) {
+        if bytes >= FULL_PACKET_BYTES && self.sizing == Sizing::Initial {
+            self.make_automatic(socket);
+        }
+    }
+
+    /// The kernel grows a buffer only if the client beats its best rate so far, which a small window prevents. So this function
+    /// first restores the window. `SO_RCVLOWAT` does that beyond the system's low limit for `SO_RCVBUF`.
+    #[cold]
+    fn make_automatic(&mut self, socket: BorrowedFd<'_>) {
+        self.sizing = Sizing::Automatic;
+        if set_option(socket, SO_BUF_LOCK, 0) {
+            set_option(socket, libc::SO_RCVLOWAT, USUAL_WINDOW_BYTES.max(self.former_receive_bytes / 2) as c_int);
+            set_option(socket, libc::SO_RCVLOWAT, 1);
+        } else if self.former_receive_bytes > 0 {
+            set_receive_bytes(socket, LIMIT_BYTES_MAX);
+        }
+    }
+}
+
+fn set_receive_bytes(socket: BorrowedFd<'_>, bytes: usize) {
+    // Linux doubles the value.
+    let _ = SockRef::from(&socket).set_recv_buffer_size(bytes / 2);
+}
+
+/// Returns whether the kernel has accepted the option.
+#[allow(unsafe_code)]
+fn set_option(socket: BorrowedFd<'_>, name: c_int, value: c_int) -> bool {
+    let length = size_of_val(&value) as libc::socklen_t;
+    // SAFETY: the descriptor is open, and the kernel reads `length` bytes of `value`.
+    cfg!(target_os = "linux")
+        && unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, name, (&raw const value).cast(), length) }
+            == 0
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::io::Write;
+    use std::net::{TcpListener, TcpStream};
+    use std::os::fd::AsFd;
+
+    use super::*;
+
+    #[test]
+    fn a_limited_socket_holds_little_input_and_gets_its_window_back_after_the_shortage() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        SockRef::from(&listener).set_tcp_mss(1400).unwrap();
+        prepare_listener(listener.as_fd(), 0);
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (socket, _) = listener.accept().unwrap();
+        let receive_bytes = || SockRef::from(&socket).recv_buffer_size().unwrap();
+        let mut buffers = SocketBuffers::default();
+        buffers.limit(socket.as_fd(), Some(LIMIT_BYTES_MIN));
+        client.set_nonblocking(true).unwrap();
+        while client.write(&[7; 8192]).is_ok() {}
+        socket.peek(&mut [0]).unwrap();
+        buffers.on_read(socket.as_fd(), FULL_PACKET_BYTES);
+        let held_bytes = KernelMemory::of(socket.as_fd()).input_bytes;
+        assert!((1..=2 * LIMIT_BYTES_MIN).contains(&held_bytes), "{held_bytes}");
+        assert_eq!(receive_bytes(), LIMIT_BYTES_MIN);
+        buffers.limit(socket.as_fd(), None);
+        buffers.on_read(socket.as_fd(), FULL_PACKET_BYTES);
+        assert!(receive_bytes() >= USUAL_WINDOW_BYTES, "{}", receive_bytes());
+    }
+}
