@@ -334,6 +334,7 @@ impl CallHost for Follower {
         self.awaits_vote
     }
 
+    #[expect(clippy::misnamed_getters, reason = "the field of this name holds back answers, without a report")]
     fn is_stalled(&self) -> bool {
         self.reports_stall
     }

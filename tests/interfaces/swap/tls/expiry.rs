@@ -63,23 +63,25 @@ fn only_a_certificate_without_a_renewal_is_logged_as_expired() {
         pki.trust(name, &["root"]);
     };
     fs::write(pki.path("peer.cnf"), SERVER).unwrap();
-    let [mut neglected, mut renewed] = ["neglected", "renewed"].map(|name| {
+    let start = |name: &str| {
         issue(name, "20 seconds");
         let mut members = cluster(["a", "b"].map(|id| member(id, Some(&pki.path(name)), None)));
         start_all(&mut members);
         members
-    });
+    };
+    let mut renewed = start("renewed");
     issue("renewed", "100 days");
+    // This certificate ends last, so its expiry shows that the replaced one has ended too.
+    let mut neglected = start("neglected");
     neglected[0].wait_for_log("its certificate for peers has expired");
     assert!(metric(&neglected[0].client_address(), "raftkv_problems") > Some(0.0));
 
     // A change of the files makes the members check their open links at once.
-    for name in ["renewed", "neglected"] {
-        pki.trust(name, &["root", "root"]);
-    }
+    pki.trust("neglected", &["root", "root"]);
     eventually("a handshake fails", || {
         neglected.iter().any(|member| member.log().contains("TLS: its certificate has expired"))
     });
+    pki.trust("renewed", &["root", "root"]);
     eventually("a link ends", || renewed.iter().any(|member| member.log().contains("needs a new TLS handshake")));
     for member in &mut renewed {
         let certificates = pki.path("renewed");
