@@ -101,7 +101,7 @@ pub use mailbox::{LoopMessage, Mailbox, send_all};
 #[doc(hidden)]
 pub use memory::budget::{AnswerKind, BudgetSizing, PortMemory};
 #[doc(hidden)]
-pub use memory::progress::{PROGRESS_BYTES_MIN, StalledClient};
+pub use memory::progress::{PROGRESS_BYTES_MIN, ReadSilence, StalledClient};
 #[doc(hidden)]
 pub use memory::shared_output::{OutputPool, SharedOutput};
 #[doc(hidden)]

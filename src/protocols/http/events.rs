@@ -56,7 +56,7 @@ pub fn check_long_lived_limit(shape: CallShape, port: &PortState, site: &Site) -
     } else {
         ("watch", 8)
     };
-    if shape == CallShape::Watch && !port.memory.admits_watches() {
+    if shape == CallShape::Watch && port.memory.are_requests_full() {
         site.shared.refusals.count(CapacityLimit::Buffers);
         let why = "open calls take the memory of the HTTP port; ask another node, or give this node more memory";
         return Err(api::Error::new(ErrorCode::Busy, why));

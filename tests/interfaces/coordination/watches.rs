@@ -96,12 +96,14 @@ fn a_watcher_that_is_closed_for_full_buffers_learns_where_to_resume() {
     let puts =
         (0..100).fold(Transaction::new(), |puts, key| puts.then(Action::put(format!("k{key:02}"), value.clone())));
     (0..30).for_each(|_| assert!(client.call(&puts.clone().into()).is_ok()));
+    // These data take the spare memory, which the port would borrow.
+    (0..70).for_each(|key| assert!(client.put(format!("other{key}"), vec![b'v'; 1 << 20]).is_ok()));
     // The node serves the watchers in turns, so its own buffers fill only after nearly all sockets have. On a busy machine, filling
     // large sockets can take longer than the node waits for a client that does not read.
     let mut watchers: Vec<_> = (1..=30).map(|first| (first, netcat_with_small_buffers(&cluster, 1))).collect();
     // Watchers at the same revision would share the memory of their page.
     watchers.iter_mut().for_each(|(first, talk)| _ = talk.say(&format!("WATCH FROM {first}")));
-    cluster.await_log(1, "with the largest buffers are closed", 1);
+    cluster.await_log(1, "connections that hold it are closed", 1);
     let ended = watchers.into_iter().find_map(|(first, mut talk)| {
         let mut lines = (first * 100..3100).map(|at| (at / 100, at % 100, talk.line()));
         lines

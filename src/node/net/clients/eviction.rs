@@ -4,11 +4,12 @@
 //! | client | is closed while |
 //! |---|---|
 //! | has stopped in the middle of a request | such clients hold a quarter of the budget |
-//! | has stopped reading | an answer waits for memory, or the sockets exceed their share |
+//! | has stopped reading | an answer waits for memory, the node needs borrowed memory back, or the sockets exceed their share |
 //! | any, except a watcher | requests take so much that not even one large request can arrive |
 //! | any of the HTTP port, except a watcher that holds only a page | open calls take the port far beyond its budget |
 //!
-//! In each row, the clients with the largest buffers go first.
+//! The clients with the largest buffers go first, except among readers. There, the longest silence goes first, because a slow
+//! reader can look stopped for a while.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -41,12 +42,12 @@ pub(super) struct EvictionState {
     warnings: WarningLimit,
 }
 
-/// The clients for which `held_bytes` is not zero, with that amount. The largest comes first.
-fn largest_first(table: &ConnectionTable, held_bytes: impl Fn(&OpenConnection) -> usize) -> Vec<(ConnectionId, usize)> {
-    let mut holders =
-        Vec::from_iter(table.iter().map(|(id, client)| (id, held_bytes(client))).filter(|(_, bytes)| *bytes > 0));
-    holders.sort_unstable_by_key(|(_, bytes)| Reverse(*bytes));
-    holders
+/// The clients for which `measure` is not zero, with that amount. The largest amount comes first.
+fn largest_first(table: &ConnectionTable, measure: impl Fn(&OpenConnection) -> usize) -> Vec<(ConnectionId, usize)> {
+    let mut clients =
+        Vec::from_iter(table.iter().map(|(id, client)| (id, measure(client))).filter(|(_, amount)| *amount > 0));
+    clients.sort_unstable_by_key(|(_, amount)| Reverse(*amount));
+    clients
 }
 
 fn has_lasted(sweeps: u32, deadline: Duration) -> bool {
@@ -68,14 +69,10 @@ impl Clients {
         self.update_memory_pressure(table);
     }
 
-    fn stall_deadline(&self, client: StalledClient) -> Duration {
-        client.deadline(self.limits.jam_deadline)
-    }
-
     fn evict_stalled_senders(&mut self, table: &mut ConnectionTable) {
+        let deadline = StalledClient::Sender.deadline(self.limits.jam_deadline);
         let stalled = largest_first(table, |client| {
-            let is_stalled =
-                has_lasted(client.memory.progress.sweeps_without_sending(), self.stall_deadline(StalledClient::Sender));
+            let is_stalled = has_lasted(client.memory.progress.sweeps_without_sending(), deadline);
             if is_stalled { client.memory.counted.request_bytes } else { 0 }
         });
         // With several loops, each one sees only a part of the stalled clients.
@@ -94,29 +91,47 @@ impl Clients {
     fn evict_stalled_readers(&mut self, table: &mut ConnectionTable) {
         let waits = table.ledger().pool().waits();
         let has_waiting_answers = std::mem::replace(&mut self.eviction.waits, waits) != waits;
-        // The waiting answers would fill the freed memory at once. So free all that stalled clients hold.
-        let needs_buffers = (has_waiting_answers && !table.ledger().port().has_memory_for(AnswerKind::Read))
-            || table.memory_pressure() == MemoryPressure::Critical;
-        if !needs_buffers && !table.ledger().are_sockets_full() {
+        let jam_deadline = self.limits.jam_deadline;
+        let needs_buffers = |table: &ConnectionTable| {
+            (has_waiting_answers && !table.ledger().port().has_memory_for(AnswerKind::Read))
+                || table.memory_pressure() == MemoryPressure::Critical
+        };
+        let has_short_history = self.dispatcher.shared().memory.has_short_history();
+        self.evict_readers(
+            table,
+            |client| client.memory.counted.answer_bytes > 0 || !client.shared_output.is_empty(),
+            |table| {
+                let watcher = StalledClient::of_watcher(table.ledger().port(), has_short_history);
+                needs_buffers(table).then(|| watcher.deadline(jam_deadline))
+            },
+        );
+        // No answer waits for the memory of the sockets, so a watcher gets the longest deadline.
+        self.evict_readers(
+            table,
+            |client| client.memory.counted.socket_bytes > 0 && client.memory.kernel.output_bytes > 0,
+            |table| table.ledger().are_sockets_full().then(|| StalledClient::deadline_max(jam_deadline)),
+        );
+    }
+
+    /// Closes stalled readers that hold one kind of memory. `watcher_deadline` returns `None` once that memory is not needed.
+    fn evict_readers(
+        &mut self,
+        table: &mut ConnectionTable,
+        holds_memory: fn(&OpenConnection) -> bool,
+        watcher_deadline: impl Fn(&ConnectionTable) -> Option<Duration>,
+    ) {
+        if watcher_deadline(table).is_none() {
             return;
         }
-        let stalled = largest_first(table, |client| {
-            let deadline = self.stall_deadline(if client.memory.progress.is_slow_reader {
-                StalledClient::SlowReader
-            } else if client.is_watcher() {
-                StalledClient::Watcher
-            } else {
-                StalledClient::Reader
-            });
-            if !has_lasted(client.memory.progress.sweeps_without_reading(), deadline) {
-                return 0;
-            }
-            let in_buffers = client.memory.counted.answer_bytes + client.shared_output.len();
-            let in_socket = client.memory.counted.socket_bytes.min(client.memory.kernel.output_bytes);
-            if needs_buffers { in_buffers } else { in_socket }
-        });
-        for (id, _) in stalled {
-            if needs_buffers || table.ledger().are_sockets_full() {
+        let reader_deadline = StalledClient::Reader.deadline(self.limits.jam_deadline);
+        let deadline_max = StalledClient::deadline_max(self.limits.jam_deadline);
+        let silent_sweeps = |client: &OpenConnection| {
+            if holds_memory(client) { client.memory.progress.read_silence.sweeps() as usize } else { 0 }
+        };
+        for (id, _) in largest_first(table, silent_sweeps) {
+            let (Some(client), Some(watcher_deadline)) = (table.get(id), watcher_deadline(table)) else { continue };
+            let deadline = if client.is_watcher() { watcher_deadline } else { reader_deadline };
+            if client.memory.progress.read_silence.is_stall(deadline..=deadline_max, MEMORY_SWEEP_INTERVAL) {
                 self.evict(table, id, "does not read its answers");
             }
         }
@@ -165,8 +180,8 @@ impl Clients {
         let Some(connection) = table.get_mut(id) else { return };
         if may_warn {
             log::warn!(target: LOG_TARGET,
-                "net: a port is short of memory for its connections (buffers: {budget_mib} MiB), so stalled connections with the \
-                 largest buffers are closed; the first is {}, which {fault} (logged at most every {} s)",
+                "net: a port is short of memory for its connections (buffers: {budget_mib} MiB), so connections that hold it \
+                 are closed; the first is {}, which {fault}; see raftkv manual limits (logged at most every {} s)",
                 connection.remote,
                 WARNING_PAUSE.as_secs()
             );

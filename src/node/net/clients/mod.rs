@@ -229,7 +229,7 @@ impl Clients {
     #[cold]
     pub fn set_memory_shares(&mut self, table: &mut ConnectionTable, shares: MemoryShares) {
         table.ledger_mut().set_shares(shares);
-        self.dispatcher.set_budget(table.ledger().port().budget_bytes);
+        self.dispatcher.set_budget(table.ledger().port());
     }
 
     /// Tells the dispatcher how full the buffer budget is.

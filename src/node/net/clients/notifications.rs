@@ -66,7 +66,7 @@ impl NotificationQueue {
 
 impl Clients {
     pub fn add_notifications(&mut self, table: &ConnectionTable, notifications: Vec<Notification>) {
-        self.notifications.add(notifications, table.ledger().port().budget_bytes);
+        self.notifications.add(notifications, table.ledger().port().assured_bytes);
     }
 
     /// Delivers the waiting notifications, until the work budget of this turn is spent.

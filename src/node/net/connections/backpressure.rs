@@ -1,8 +1,8 @@
 //! Counts the memory of one event loop's connections, and makes clients wait while memory is short. [`crate::memory`] explains
 //! the rules.
 //!
-//! While memory is short, the loop also visits all its clients at regular times. Such a *sweep* measures their sockets, limits
-//! these sockets, and notes which clients make progress.
+//! While the clients hold much memory, the loop also visits them all at regular times. Such a *sweep* measures their sockets, and
+//! notes which clients make progress. While memory is short, it also limits the sockets.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -216,6 +216,13 @@ impl Backpressure {
         Some(if self.ledger.is_shared() && self.has_waiting_clients() { now + FREED_MEMORY_RETRY } else { sweep_at })
     }
 
+    fn publish_socket_bytes(&mut self, published: &PublishedMemory, bytes: usize) {
+        let before = std::mem::replace(&mut self.published_socket_bytes, bytes);
+        if before != bytes {
+            published.replace_socket_bytes(before, bytes);
+        }
+    }
+
     fn sweep_client(&mut self, id: ConnectionId, connection: &mut OpenConnection) {
         connection.transport.socket.limit_buffers(self.socket_limit_bytes);
         let had_content = connection.memory.kernel.bytes() > 0;
@@ -262,6 +269,12 @@ impl ConnectionTable {
     #[inline]
     pub fn memory_pressure(&self) -> MemoryPressure {
         self.ledger().port().pressure()
+    }
+
+    /// See [`crate::PortState::was_recently_short`].
+    #[inline]
+    pub fn was_recently_short(&self) -> bool {
+        self.backpressure.limited_sweeps > 0 || self.ledger().port().is_short()
     }
 
     /// Counts the present size of this connection's buffers.
@@ -323,18 +336,20 @@ impl ConnectionTable {
         if is_short {
             backpressure.limited_sweeps = CALM_SWEEPS;
         }
-        let next = self.now + MEMORY_SWEEP_INTERVAL;
-        if backpressure.limited_sweeps == 0 {
-            // No event reports that another loop has filled the memory, and needs this loop to close its stalled clients.
-            backpressure.sweep_at =
-                (backpressure.ledger.is_shared() && backpressure.ledger.has_buffers()).then_some(next);
-            return false;
-        }
         if !is_beginning && backpressure.sweep_at.is_some_and(|at| self.now < at) {
             return false;
         }
+        let next = self.now + MEMORY_SWEEP_INTERVAL;
+        if backpressure.limited_sweeps == 0 && !backpressure.ledger.holds_much() {
+            // No event reports that another loop has filled the memory, and needs this loop to close its stalled clients.
+            backpressure.sweep_at =
+                (backpressure.ledger.is_shared() && backpressure.ledger.has_buffers()).then_some(next);
+            // Without sweeps, nothing would correct the sum.
+            backpressure.publish_socket_bytes(published, 0);
+            return false;
+        }
         backpressure.sweep_at = Some(next);
-        backpressure.limited_sweeps -= 1;
+        backpressure.limited_sweeps = backpressure.limited_sweeps.saturating_sub(1);
         let limit_bytes = fair_limit_bytes(backpressure.ledger.shares().port_sockets_bytes(), self.counts.clients());
         backpressure.socket_limit_bytes = limit_bytes.filter(|_| backpressure.limited_sweeps > 0);
         let mut socket_bytes = 0;
@@ -344,16 +359,9 @@ impl ConnectionTable {
                 socket_bytes += connection.memory.kernel.bytes();
             }
         }
-        // After the last sweep, nothing would correct the sum.
-        if backpressure.limited_sweeps == 0 {
-            socket_bytes = 0;
-        }
-        published.replace_socket_bytes(
-            std::mem::replace(&mut backpressure.published_socket_bytes, socket_bytes),
-            socket_bytes,
-        );
+        backpressure.publish_socket_bytes(published, socket_bytes);
         backpressure.waiting_readers.retain(|(id, _)| self.slots.get(*id).is_some());
-        if !backpressure.waiting_readers.is_empty() {
+        if !backpressure.waiting_readers.is_empty() || backpressure.ledger.owes_memory() {
             backpressure.ledger.pool().count_wait();
         }
         true

@@ -38,6 +38,8 @@ pub struct PortState {
     /// The port requires a certificate, and this client has shown none.
     pub lacks_certificate: bool,
     pub memory: PortMemory,
+    /// The port is short of memory, or was so in the last few seconds.
+    pub was_recently_short: bool,
     /// Since the last step, the loop has left input in the socket for lack of memory. That time must not count against the
     /// client's deadline.
     pub has_awaited_turn: bool,

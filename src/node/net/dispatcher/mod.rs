@@ -73,7 +73,7 @@ use crate::dispatcher::pending_calls::PendingCalls;
 use crate::dispatcher::read_rounds::ReadRounds;
 use crate::dispatcher::scheduler::Scheduler;
 use crate::dispatcher::waiting::{CallRequest, QueuedWork, WaitingRequests};
-use crate::{Admission, BudgetShare, MemoryPressure, Outgoing, OutputPool, PendingRequest};
+use crate::{Admission, BudgetShare, MemoryPressure, Outgoing, OutputPool, PendingRequest, PortMemory};
 
 const STOPPED: &str = "this node is stopping; ask another one";
 
@@ -204,10 +204,11 @@ impl Dispatcher {
     }
 
     /// Sets the port's budget for buffers, from which the limits on requests and on pipelined answers follow.
-    pub fn set_budget(&mut self, budget_bytes: usize) {
-        self.waiting.set_budget(budget_bytes);
-        self.scheduler.limit_windows(budget_bytes as u64 / 4);
-        self.admission.pipelined_answers_bytes_max = budget_bytes / 4;
+    pub fn set_budget(&mut self, memory: &PortMemory) {
+        self.waiting.set_budget(memory.budget_bytes);
+        // The node copies each admitted write several times, outside the budget. So the windows borrow no memory.
+        self.scheduler.limit_windows(memory.assured_bytes as u64 / 4);
+        self.admission.pipelined_answers_bytes_max = memory.budget_bytes / 4;
     }
 
     /// See [`Admission::set_memory_pressure`].

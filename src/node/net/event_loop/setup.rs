@@ -102,7 +102,7 @@ impl Net {
         let (mailbox, inbox) = inbox_with(Waker::new(poll.registry(), WAKER)?, Spin::OFF);
         let shares = port.shared.memory.shares();
         for listener in &listeners {
-            prepare_listener(listener.socket.as_fd(), shares.port_sockets_bytes());
+            prepare_listener(listener.socket.as_fd(), shares.assured().port_sockets_bytes());
         }
         let listeners = Listeners::new(listeners, poll.registry())?;
         let saturation = Saturation::new(Instant::now(), port.shared.option_names);

@@ -8,13 +8,15 @@
 //! | | 1/2 | only one large request arrives at a time |
 //! | | 5/8 | that request waits too, while consensus has a backlog |
 //! | | 3/4 | moderate requests of HTTP/2 wait too |
-//! | | all | new watches of the HTTP port are refused, because they would keep their memory for ever |
-//! | | 5/4 | no large request arrives, and the largest clients are closed |
+//! | | all | the HTTP port refuses new watches, and each connection's waiting uploads except the oldest |
+//! | | 5/4 | no large request arrives, except in HTTP/2, and the largest clients are closed |
 //! | answers | 3/8 | large answers to reads wait |
 //! | | 5/8 | large pages of watches and moderate answers wait too, so reads can't starve watchers |
 //! | | 7/8 | moderate pages wait too |
 //!
 //! Work that has begun may exceed its limit. So a request or an answer of the largest size completes under any budget.
+//!
+//! The budget has an *assured* part, and borrows the rest from the node's spare memory.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -56,6 +58,8 @@ pub enum AnswerKind {
 #[derive(Clone, Copy, Debug)]
 pub struct PortMemory {
     pub budget_bytes: usize,
+    /// The part of the budget that is not borrowed.
+    pub assured_bytes: usize,
     /// Incomplete and unanswered requests, and the state of the protocols.
     pub request_bytes: usize,
     /// The answers that no socket has taken yet.
@@ -66,11 +70,15 @@ pub struct PortMemory {
 
 impl Default for PortMemory {
     fn default() -> PortMemory {
-        PortMemory { budget_bytes: BUFFERED_BYTES_MAX, request_bytes: 0, answer_bytes: 0, backlog_bytes: 0 }
+        PortMemory::unused(BUFFERED_BYTES_MAX)
     }
 }
 
 impl PortMemory {
+    pub fn unused(budget_bytes: usize) -> PortMemory {
+        PortMemory { budget_bytes, assured_bytes: budget_bytes, request_bytes: 0, answer_bytes: 0, backlog_bytes: 0 }
+    }
+
     /// Whether any large work may have to wait.
     #[inline]
     pub fn is_short(&self) -> bool {
@@ -97,8 +105,8 @@ impl PortMemory {
         self.request_bytes < self.budget_bytes / 4 * 3
     }
 
-    pub fn admits_watches(&self) -> bool {
-        self.request_bytes < self.budget_bytes
+    pub fn are_requests_full(&self) -> bool {
+        self.request_bytes >= self.budget_bytes
     }
 
     /// The memory for further large requests beside the first one.
@@ -114,8 +122,17 @@ impl PortMemory {
     /// Whether the first large request in line may go on. Incomplete requests could fill the memory, and wait for each other
     /// for ever. So this request may exceed the limit, unless the end of a backlog will free memory anyway.
     pub fn admits_first_upload(&self, own_bytes: usize) -> bool {
-        self.has_spare_request_memory(own_bytes)
-            || (self.backlog_bytes < self.budget_bytes / 8 && !self.are_requests_exhausted(own_bytes))
+        self.has_spare_request_memory(own_bytes) || (!self.has_backlog() && !self.are_requests_exhausted(own_bytes))
+    }
+
+    /// Like [`PortMemory::admits_first_upload`], for a request of HTTP/2 while no other one arrives. Its length is bounded, and
+    /// only its completion frees the memory of the waiting streams.
+    pub fn admits_only_upload(&self) -> bool {
+        self.has_spare_request_memory(0) || !self.has_backlog()
+    }
+
+    fn has_backlog(&self) -> bool {
+        self.backlog_bytes >= self.budget_bytes / 8
     }
 
     /// Whether the requests, apart from `exempt_bytes`, are so far beyond their limit that not even the first upload goes on.
@@ -189,8 +206,7 @@ mod tests {
     fn large_answers_leave_memory_for_moderate_ones_and_reads_leave_it_for_watchers() {
         let admitted = |kind| {
             [2, 3, 5, 7].map(|eighths| {
-                PortMemory { budget_bytes: 8 << 20, answer_bytes: eighths << 20, ..PortMemory::default() }
-                    .admitted_bytes(kind)
+                PortMemory { answer_bytes: eighths << 20, ..PortMemory::unused(8 << 20) }.admitted_bytes(kind)
             })
         };
         let [any, moderate, small] = [usize::MAX, MODERATE_ANSWER_BYTES, SMALL_ANSWER_BYTES];

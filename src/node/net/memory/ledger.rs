@@ -54,7 +54,7 @@ impl MemoryLedger {
             own: CountedMemory::default(),
             shared: None,
             pool,
-            port: PortMemory { budget_bytes: budget_bytes_max, ..PortMemory::default() },
+            port: PortMemory::unused(budget_bytes_max),
             port_socket_bytes: 0,
         }
     }
@@ -74,7 +74,18 @@ impl MemoryLedger {
 
     pub fn set_shares(&mut self, shares: MemoryShares) {
         self.shares = shares;
-        self.port.budget_bytes = self.sizing.budget_bytes(self.budget_bytes_max, shares);
+        self.port.assured_bytes = self.sizing.budget_bytes(self.budget_bytes_max, shares.assured());
+        self.refresh();
+    }
+
+    /// The budget that the port has by the present shares.
+    fn share_bytes(&self) -> usize {
+        self.sizing.budget_bytes(self.budget_bytes_max, self.shares)
+    }
+
+    /// Whether the clients still hold memory that the port has borrowed, and that the node needs back.
+    pub fn owes_memory(&self) -> bool {
+        self.port.budget_bytes > self.share_bytes()
     }
 
     pub fn set_backlog(&mut self, bytes: usize) {
@@ -98,7 +109,15 @@ impl MemoryLedger {
     /// Whether the port has any counted memory.
     #[inline]
     pub fn is_in_use(&self) -> bool {
-        self.port.request_bytes > 0 || self.port.answer_bytes > 0 || self.are_sockets_tight()
+        self.port.request_bytes > 0 || self.port.answer_bytes > 0 || self.holds_much()
+    }
+
+    /// Whether the port needs sweeps although its memory is not short. Only a sweep notices that a socket has drained, or that
+    /// the spare memory is gone while the clients are silent.
+    #[inline]
+    pub fn holds_much(&self) -> bool {
+        self.port.request_bytes + self.port.answer_bytes >= self.port.assured_bytes / 4
+            || self.port_socket_bytes >= self.shares.assured().port_sockets_bytes() / 4
     }
 
     /// Whether a connection of this loop may have counted buffers.
@@ -140,5 +159,36 @@ impl MemoryLedger {
         self.port.request_bytes = total.request_bytes;
         self.port.answer_bytes = total.answer_bytes + self.pool.bytes();
         self.port_socket_bytes = total.socket_bytes;
+        // The budget falls only as fast as its use. Otherwise the port would close clients for work that it has admitted.
+        let used_bytes = self.port.request_bytes + self.port.answer_bytes;
+        self.port.budget_bytes = self.port.budget_bytes.min(used_bytes).max(self.share_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1024 * 1024;
+
+    #[test]
+    fn a_port_borrows_the_spare_memory_and_returns_it_as_its_clients_free_it() {
+        let beside = |used_mib: u64| MemoryShares::of(Some(256 << 20)).beside(used_mib << 20);
+        let mut ledger = MemoryLedger::new(BudgetSizing::WithinShare, 128 * MIB, OutputPool::default());
+        ledger.set_shares(beside(30));
+        assert_eq!([ledger.port().assured_bytes / MIB, ledger.port().budget_bytes / MIB], [16, 57]);
+        let mut counted = CountedMemory::default();
+        ledger.replace(&mut counted, CountedMemory { request_bytes: 25 * MIB, ..CountedMemory::default() });
+        ledger.set_shares(beside(200));
+        assert!(ledger.owes_memory() && !ledger.port().are_requests_exhausted(0));
+        ledger.replace(&mut counted, CountedMemory::default());
+        assert!(!ledger.owes_memory() && ledger.port().budget_bytes == 16 * MIB);
+    }
+
+    #[test]
+    fn a_budget_that_the_operator_has_named_borrows_nothing() {
+        let mut ledger = MemoryLedger::new(BudgetSizing::Fixed, 48 * MIB, OutputPool::default());
+        ledger.set_shares(MemoryShares::of(Some(1 << 30)).beside(0));
+        assert_eq!(ledger.port().budget_bytes, 48 * MIB);
     }
 }

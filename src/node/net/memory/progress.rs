@@ -5,14 +5,16 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::socket_buffers::KernelMemory;
+use crate::{AnswerKind, PortMemory};
 
 /// Less input is no progress. Otherwise a client could keep the memory of its incomplete request with single bytes.
 pub const PROGRESS_BYTES_MIN: u64 = 8 * 1024;
-/// A client that reads again after this many sweeps is slow, and not stalled.
-const SLOW_READER_SWEEPS_MIN: u32 = 8;
+/// A reader may be silent for this many times its longest earlier pause.
+const PAUSE_FACTOR: u32 = 4;
 
 /// The kinds of clients, by the time for which they may make no progress. TCP shows a reader's progress only in steps of about
 /// 100 KB, so readers get more time than senders.
@@ -21,18 +23,63 @@ pub enum StalledClient {
     Sender,
     Reader,
     Watcher,
-    /// It has gone on reading after an earlier pause.
-    SlowReader,
+    /// A watcher that holds up the pages of other watchers, while the history is too short for a longer wait.
+    BlockingWatcher,
 }
 
 impl StalledClient {
+    /// The kind of a watcher that holds memory for which answers wait.
+    pub fn of_watcher(memory: &PortMemory, has_short_history: bool) -> StalledClient {
+        if has_short_history && !memory.has_memory_for(AnswerKind::WatchPage) {
+            StalledClient::BlockingWatcher
+        } else {
+            StalledClient::Watcher
+        }
+    }
+
     pub fn deadline(self, jam_deadline: Duration) -> Duration {
         jam_deadline.saturating_mul(match self {
+            StalledClient::BlockingWatcher => 1,
             StalledClient::Sender => 2,
             StalledClient::Reader => 6,
             StalledClient::Watcher => 10,
-            StalledClient::SlowReader => 40,
         })
+    }
+
+    /// The longest deadline that a slow reader can get.
+    pub fn deadline_max(jam_deadline: Duration) -> Duration {
+        jam_deadline.saturating_mul(60)
+    }
+}
+
+/// The time for which a client has left its output unread. The owner calls one of the two `on_` methods in each sweep.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReadSilence {
+    sweeps: u32,
+    /// The longest silence after which the client has read again.
+    pause_sweeps_max: u32,
+}
+
+impl ReadSilence {
+    #[inline]
+    pub fn on_progress(&mut self) {
+        self.pause_sweeps_max = self.pause_sweeps_max.max(std::mem::take(&mut self.sweeps));
+    }
+
+    pub fn on_silence(&mut self) {
+        self.sweeps += 1;
+    }
+
+    pub fn sweeps(self) -> u32 {
+        self.sweeps
+    }
+
+    /// Whether the client has stopped. A slow client reads in steps, so its own earlier pauses extend its deadline within
+    /// `deadlines`. The first sweep may come right after the last progress, and does not count.
+    pub fn is_stall(self, deadlines: RangeInclusive<Duration>, sweep_interval: Duration) -> bool {
+        let deadline =
+            (sweep_interval * self.pause_sweeps_max * PAUSE_FACTOR).clamp(*deadlines.start(), *deadlines.end());
+        sweep_interval * self.sweeps > deadline
     }
 }
 
@@ -53,13 +100,13 @@ pub struct Observation {
 
 #[derive(Debug, Default)]
 pub struct ClientProgress {
-    /// The values at the last progress.
+    /// The socket's total at the last progress in sending.
     read_bytes: u64,
-    output: (u64, usize),
+    /// The written bytes that had left the kernel's buffer at the last sweep, less the kernel's overhead.
+    delivered_bytes: i64,
     sweeps_without_sending: u32,
-    sweeps_without_reading: u32,
+    pub read_silence: ReadSilence,
     grace: RetransmissionGrace,
-    pub is_slow_reader: bool,
 }
 
 /// While the node does not read, the kernel may drop input. The client's TCP then doubles its pauses between retransmissions.
@@ -95,15 +142,15 @@ impl ClientProgress {
         } else {
             self.sweeps_without_sending += 1;
         }
-        let output = (now.written_bytes, now.kernel.output_bytes);
-        let has_read = std::mem::replace(&mut self.output, output) != output;
+        // A write alone shows no progress, because the kernel also takes small messages for a client that has stopped.
+        let delivered_bytes = now.written_bytes as i64 - now.kernel.output_bytes as i64;
+        let has_read = std::mem::replace(&mut self.delivered_bytes, delivered_bytes) < delivered_bytes;
         let owes_reading = now.has_output || now.kernel.output_bytes > 0;
-        self.is_slow_reader |= has_read && self.sweeps_without_reading >= SLOW_READER_SWEEPS_MIN;
         // A client of Redis may send its whole pipeline before it reads.
         if has_read || has_sent || !owes_reading {
-            self.sweeps_without_reading = 0;
+            self.read_silence.on_progress();
         } else {
-            self.sweeps_without_reading += 1;
+            self.read_silence.on_silence();
         }
     }
 
@@ -115,10 +162,6 @@ impl ClientProgress {
 
     pub fn sweeps_without_sending(&self) -> u32 {
         self.sweeps_without_sending
-    }
-
-    pub fn sweeps_without_reading(&self) -> u32 {
-        self.sweeps_without_reading
     }
 }
 
@@ -139,17 +182,31 @@ mod tests {
                 has_output: true,
             });
         }
-        (progress.sweeps_without_sending(), progress.sweeps_without_reading())
+        (progress.sweeps_without_sending(), progress.read_silence.sweeps())
     }
 
     #[test]
-    fn a_client_that_reads_again_after_a_pause_is_slow() {
-        let mut progress = ClientProgress::default();
-        let after = |written_bytes| Observation { written_bytes, has_output: true, ..Observation::default() };
-        (0..20).for_each(|_| progress.observe(&after(1)));
-        assert!(!progress.is_slow_reader);
-        progress.observe(&after(2));
-        assert!(progress.is_slow_reader);
+    fn a_watcher_that_has_read_again_after_a_pause_gets_a_longer_deadline_up_to_a_limit() {
+        let deadline_s = |pause_s: u32| {
+            let mut silence = ReadSilence::default();
+            (0..pause_s).for_each(|_| silence.on_silence());
+            silence.on_progress();
+            while !silence.is_stall(Duration::from_secs(5)..=Duration::from_secs(30), Duration::from_secs(1)) {
+                silence.on_silence();
+            }
+            silence.sweeps() - 1
+        };
+        assert_eq!([0, 1, 4, 100].map(deadline_s), [5, 5, 16, 30]);
+    }
+
+    #[test]
+    fn a_watcher_gets_less_time_only_while_waiting_pages_are_about_to_leave_the_history() {
+        let kind = |(eighths, has_short_history): (usize, bool)| {
+            let memory = PortMemory { answer_bytes: eighths << 20, ..PortMemory::unused(8 << 20) };
+            StalledClient::of_watcher(&memory, has_short_history)
+        };
+        let expected = [StalledClient::Watcher, StalledClient::Watcher, StalledClient::BlockingWatcher];
+        assert_eq!([(5, false), (4, true), (5, true)].map(kind), expected);
     }
 
     #[test]
@@ -170,6 +227,16 @@ mod tests {
 
     #[test]
     fn any_reading_is_progress_but_sending_single_bytes_is_not() {
-        assert_eq!([stalls(0, 0), stalls(1, 1), stalls(PROGRESS_BYTES_MIN, 0)], [(5, 4), (5, 0), (0, 0)]);
+        assert_eq!([stalls(0, 0), stalls(1, 1), stalls(PROGRESS_BYTES_MIN, 0)], [(5, 5), (5, 0), (0, 0)]);
+    }
+
+    #[test]
+    fn output_that_only_piles_up_in_the_kernel_is_no_progress() {
+        let mut progress = ClientProgress::default();
+        for bytes in [1000, 2000, 3000] {
+            let kernel = KernelMemory { output_bytes: bytes, ..KernelMemory::default() };
+            progress.observe(&Observation { written_bytes: bytes as u64, kernel, ..Observation::default() });
+        }
+        assert_eq!(progress.read_silence.sweeps(), 3);
     }
 }

@@ -47,7 +47,8 @@ impl OutputPool {
         self.0.bytes.load(Relaxed)
     }
 
-    /// Notes that an answer waits for memory. The loops close stalled readers only while this count rises.
+    /// Notes that an answer waits for memory, or that the node waits for borrowed memory. While this count rises, the loops
+    /// close stalled readers.
     pub fn count_wait(&self) {
         self.0.waits.fetch_add(1, Relaxed);
     }

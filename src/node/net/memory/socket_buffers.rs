@@ -10,7 +10,8 @@
 //! | limited | the shortage is over | initial |
 //!
 //! TCP can't take back a window that it has offered. A limit makes the kernel drop the surplus, and the client must wait for its
-//! retransmission timer. So on a small node, the sockets begin with a small window ([`prepare_listener`]).
+//! retransmission timer. So on a small node, the sockets begin with a small window ([`prepare_listener`]). That window holds
+//! the first flight of TCP's slow start, so it costs no round trip.
 //!
 //! All errors are ignored: the socket may have closed, or be a Unix domain socket.
 
@@ -33,7 +34,9 @@ const SEGMENTS_MIN: usize = 4;
 const USUAL_WINDOW_BYTES: usize = 64 * 1024;
 /// A read of this size may be a full packet, on any link that carries IPv6.
 const FULL_PACKET_BYTES: usize = 1200;
-/// The initial buffers of this many sockets fit into the share of a port.
+/// Linux offers half of this receive buffer as the window, and a new connection sends ten packets at once.
+const INITIAL_RECEIVE_BYTES: usize = 32 * 1024;
+/// The share of a port is small unless it holds the usual windows of this many sockets.
 const PLANNED_SOCKETS: usize = 1000;
 
 /// The limit for each direction of each of these `sockets`. `None`: they need none. The limit is a power of two, so that it
@@ -45,13 +48,13 @@ pub fn fair_limit_bytes(share_bytes: usize, sockets: usize) -> Option<usize> {
 
 /// Gives the future sockets of a listener a small receive buffer, if the port's `share_bytes` are small.
 pub fn prepare_listener(listener: BorrowedFd<'_>, share_bytes: usize) {
-    let Some(bytes) = fair_limit_bytes(share_bytes, PLANNED_SOCKETS).filter(|bytes| *bytes < USUAL_WINDOW_BYTES) else {
+    if share_bytes >= PLANNED_SOCKETS * USUAL_WINDOW_BYTES {
         return;
-    };
+    }
     let socket = SockRef::from(&listener);
     // Without the option to unlock its size, a buffer could never grow. Segments on loopback would have 64 KiB.
     if set_option(listener, SO_BUF_LOCK, 0) && socket.set_tcp_mss((LIMIT_BYTES_MIN / SEGMENTS_MIN) as u32).is_ok() {
-        set_receive_bytes(listener, bytes);
+        set_receive_bytes(listener, INITIAL_RECEIVE_BYTES);
         set_option(listener, SO_BUF_LOCK, 0);
     }
 }
@@ -188,7 +191,23 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
     use std::os::fd::AsFd;
 
+    use rustix::net::RecvFlags;
+
     use super::*;
+
+    #[test]
+    fn a_new_socket_of_a_small_node_takes_the_first_flight_of_slow_start_without_a_read() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        prepare_listener(listener.as_fd(), 0);
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (socket, _) = listener.accept().unwrap();
+        assert_eq!(SockRef::from(&socket).recv_buffer_size().unwrap(), INITIAL_RECEIVE_BYTES);
+        let mut flight = [7; 10 * 1460];
+        client.write_all(&flight).unwrap();
+        socket.set_read_timeout(Some(wait::WAIT_MAX)).unwrap();
+        let peeked = rustix::net::recv(&socket, &mut flight, RecvFlags::PEEK | RecvFlags::WAITALL);
+        assert_eq!(peeked.map(|(bytes, _)| bytes), Ok(10 * 1460));
+    }
 
     #[test]
     fn a_limited_socket_holds_little_input_and_gets_its_window_back_after_the_shortage() {

@@ -124,7 +124,7 @@ mod tests {
 
         fn admitted(&mut self, request_mib: usize, backlog_mib: usize) -> [bool; 4] {
             let (request_bytes, backlog_bytes) = (request_mib * MIB, backlog_mib * MIB);
-            let memory = PortMemory { budget_bytes: 16 * MIB, request_bytes, answer_bytes: 0, backlog_bytes };
+            let memory = PortMemory { request_bytes, backlog_bytes, ..PortMemory::unused(16 * MIB) };
             self.1.each_mut().map(|(id, upload)| self.0.admits(*id, upload, 0, &memory))
         }
     }

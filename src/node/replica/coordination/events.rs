@@ -200,8 +200,14 @@ impl Replica {
     /// Takes a periodic sample of the memory of this process.
     pub fn on_resident(&mut self, now: Moment, memory: MemoryUse, effects: &mut Effects) {
         // A control group charges the sockets too, but neither a trim nor a defragmentation frees them.
-        let charged =
-            MemoryUse { resident: memory.resident + self.state.shared().memory.socket_bytes() as u64, ..memory };
+        let published = &self.state.shared().memory;
+        let charged = MemoryUse { resident: memory.resident + published.socket_bytes() as u64, ..memory };
+        published.publish(published.shares().beside(charged.resident));
+        let (oldest, newest) = {
+            let store = self.state.store();
+            (store.view().oldest_revision(), store.view().revision())
+        };
+        published.set_has_short_history(self.history_turnover.observe(now, oldest, newest));
         self.budget.on_memory(charged.is_short().then_some(charged));
         self.budget.history_mut().on_resident(&self.cluster, &self.state, now, memory);
         self.memory_enforcer.on_resident(&self.cluster, &self.state, now, memory.resident);

@@ -56,6 +56,7 @@ use crate::memory::announcer::LimitAnnouncer;
 use crate::memory::enforcer::MemoryEnforcer;
 use crate::memory::freeing::HistoryFreer;
 use crate::memory::lists::ListLimiter;
+use crate::memory::turnover::HistoryTurnover;
 use crate::node_requests::NodeRequests;
 use crate::placement::LeaderPlacement;
 use crate::reads::PendingReads;
@@ -149,6 +150,7 @@ pub struct Replica {
     lease_budget: LeaseBudget,
     freer: HistoryFreer,
     list_limiter: ListLimiter,
+    history_turnover: HistoryTurnover,
     defragmenter: Defragmenter,
     health: NodeHealth,
     known_problems: KnownProblems,
@@ -201,6 +203,7 @@ impl Replica {
             lease_budget: LeaseBudget::default(),
             freer: HistoryFreer::default(),
             list_limiter: ListLimiter::default(),
+            history_turnover: HistoryTurnover::default(),
             defragmenter: Defragmenter::default(),
             health: NodeHealth::new(now),
             known_problems: KnownProblems::outdated(),

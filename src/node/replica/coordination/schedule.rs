@@ -25,6 +25,7 @@ impl Replica {
             refiller,
             freer,
             list_limiter,
+            history_turnover: _,
             defragmenter,
             // `is_idle` asks these for their requests.
             writes: _,

@@ -10,12 +10,14 @@
 //! | `enforcer` | keeps the state within the memory while the node applies the log |
 //! | `freeing` | frees the memory of large trims in steps |
 //! | `lists` | ends the open lists that keep too many old records |
+//! | `turnover` | notices a history that holds only a few seconds of writes |
 
 mod allowance;
 pub(crate) mod announcer;
 pub(crate) mod enforcer;
 pub(crate) mod freeing;
 pub(crate) mod lists;
+pub(crate) mod turnover;
 
 use raftkv_base::limits::HISTORY_DATA_PERCENT;
 use raftkv_base::{NodeOption, OptionNames, mebibytes};

@@ -59,6 +59,23 @@ fn a_lower_limit_of_any_voter_refuses_growth_and_trims_the_history_until_it_rise
     }
 }
 
+#[test]
+fn a_sample_of_the_memory_publishes_the_spare_memory_and_a_history_that_drops_recent_writes() {
+    let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
+    rig.replica.on_memory_limits(limits_of(1000 * MB));
+    let sample = |rig: &mut Rig| {
+        let memory = MemoryUse { resident: 300 * MB, limit: 1000 * MB };
+        rig.turn(|replica, now, effects| replica.on_resident(now, memory, effects));
+        rig.shared.memory.has_short_history()
+    };
+    assert!(!sample(&mut rig));
+    assert_eq!(rig.shared.memory.shares().port_buffers_bytes() as u64, 1000 * MB / 16 + 100 * MB);
+    assert!(is_added(&mut rig, "a") && is_added(&mut rig, "a") && is_added(&mut rig, "a"));
+    limit_data(&mut rig, 1);
+    commit(&mut rig);
+    assert!(sample(&mut rig));
+}
+
 struct ListOfAllKeys;
 
 impl ListPart for ListOfAllKeys {

@@ -13,7 +13,7 @@ use super::*;
 use crate::common::site::connect;
 
 const MEMORY_MIB: u64 = 256;
-const EVICTION: &str = "with the largest buffers are closed";
+const EVICTION: &str = "connections that hold it are closed";
 
 fn small_node(options: &[&str]) -> Site {
     Site::prepare(1).start(&[&["--memory-mib", &MEMORY_MIB.to_string()], options, LONG_TIMEOUT].concat())
@@ -108,16 +108,42 @@ fn one_large_put_reaches_all_watchers_beside_stalled_ones() {
     assert_leaves_memory_for_data(&site);
 }
 
-#[test]
-fn stalled_watchers_of_different_values_give_way_to_those_that_read() {
-    let site = small_node(&["--data-mib", "200"]);
+/// Gives each of `count` stalled watchers a large value of its own, and then one value to a reading watcher in each protocol.
+/// Returns the stalled watchers.
+fn read_behind_stalled_watchers(site: &Site, count: usize) -> Vec<AwaitValue> {
     let mut client = site.cluster.client();
     client.put("first", "").unwrap();
     let key = |number: usize| format!("k{number:02}");
-    let _stalled = Vec::from_iter((0..40).map(|number| begin_watch(&site, number % 4, &key(number))));
-    let reading = Vec::from_iter((0..WATCH_PROTOCOLS).map(|protocol| begin_watch(&site, protocol, &key(40))));
-    (0..=40).for_each(|number| _ = client.put(key(number), large_text(number as u64)).unwrap());
-    thread::scope(|scope| reading.into_iter().for_each(|await_value| _ = scope.spawn(|| await_value(&large_text(40)))));
+    let stalled = Vec::from_iter((0..count).map(|number| begin_watch(site, number % 4, &key(number))));
+    let reading = Vec::from_iter((0..WATCH_PROTOCOLS).map(|protocol| begin_watch(site, protocol, &key(count))));
+    (0..=count).for_each(|number| _ = client.put(key(number), large_text(number as u64)).unwrap());
+    let value = &large_text(count as u64);
+    thread::scope(|scope| reading.into_iter().for_each(|await_value| _ = scope.spawn(|| await_value(value))));
+    stalled
+}
+
+#[test]
+fn stalled_watchers_neither_block_others_nor_end_while_the_node_has_spare_memory() {
+    let site = small_node(&[]);
+    // Their values exceed the sixteenth of the memory that is assured to a port.
+    let stalled = read_behind_stalled_watchers(&site, 20);
+    stalled.into_iter().zip(0..).for_each(|(await_value, seed)| await_value(&large_text(seed)));
+    assert!(!site.cluster.log(1).contains(EVICTION));
+}
+
+#[test]
+fn stalled_watchers_give_way_to_those_that_read_once_the_spare_memory_is_used_up() {
+    let site = small_node(&["--data-mib", "200"]);
+    read_behind_stalled_watchers(&site, 70);
+    site.cluster.await_log(1, EVICTION, 1);
+}
+
+#[test]
+fn stalled_watchers_return_the_borrowed_memory_when_the_data_need_it() {
+    let site = small_node(&["--data-mib", "200"]);
+    let _stalled = read_behind_stalled_watchers(&site, 24);
+    let mut client = site.cluster.client();
+    (0..90).for_each(|number| _ = client.put(format!("unwatched{number}"), large_text(number)).unwrap());
     site.cluster.await_log(1, EVICTION, 1);
 }
 
@@ -193,6 +219,6 @@ fn open_transactions_of_redis_do_not_block_each_other() {
 
 #[test]
 fn the_buffers_follow_the_memory_unless_an_option_names_them() {
-    small_node(&[]).cluster.await_log(1, "and 16 MiB buffered", 1);
+    small_node(&[]).cluster.await_log(1, "and 67 MiB buffered", 1);
     small_node(&["--buffered-mib", "256"]).cluster.await_log(1, "and 256 MiB buffered", 1);
 }

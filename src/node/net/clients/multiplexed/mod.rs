@@ -330,6 +330,7 @@ impl MultiplexedPort {
         work: impl FnOnce(&mut MultiplexedClient, &mut RequestContext<'_>),
     ) {
         let memory = PortMemory { backlog_bytes: dispatcher.waiting().bytes(), ..*table.ledger().port() };
+        let was_recently_short = table.was_recently_short();
         let Some(connection) = table.get_mut(id) else { return };
         let ConnectionRole::Multiplexed(client) = &mut connection.role else { return };
         let state = PortState {
@@ -337,6 +338,7 @@ impl MultiplexedPort {
             paused: self.paused,
             lacks_certificate: connection.transport.lacks_certificate(),
             memory,
+            was_recently_short,
             has_awaited_turn: std::mem::replace(&mut client.has_awaited_turn, connection.memory.awaits_turn)
                 || (memory.is_short() && connection.memory.progress.awaits_retransmission()),
             long_lived_connections: if client.is_long_lived { 0 } else { self.counts.long_lived() },

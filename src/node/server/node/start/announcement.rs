@@ -89,7 +89,7 @@ pub(super) fn first_line(
         limits.connections_max,
         limits.requests_max,
         memory::budget_sizing(limits, more)
-            .budget_bytes(limits.buffered_bytes_max, MemoryShares::of(more.memory_bytes_max))
+            .budget_bytes(limits.buffered_bytes_max, MemoryShares::of(more.memory_bytes_max).beside(0))
             >> 20,
         tuning.election_timeout_min.as_millis(),
         tuning.election_timeout_max.as_millis(),

@@ -247,7 +247,7 @@ pub struct NodeArgs {
     pub max_txn_ops: usize,
 
     /// Memory for the buffers of all connections to the node's own port, in MiB. Large requests and answers wait for it
-    /// [default: a sixteenth of the node's memory, from 8 to 256]
+    /// [default: a sixteenth of the node's memory plus a part of its unused memory, from 8 to 256]
     #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(BUFFERED_MIB))]
     pub buffered_mib: Option<u64>,
 
