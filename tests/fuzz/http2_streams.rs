@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv::base::limits::{GRPC_MESSAGE_BYTES_MAX, HTTP_BODY_BYTES_MAX, HTTP_DEADLINE};
+use raftkv::base::limits::{GRPC_MESSAGE_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES, HTTP_BODY_BYTES_MAX, HTTP_DEADLINE};
 use raftkv::net::ConnectionPhase;
 use raftkv_etcd::messages::etcdserverpb::{PutRequest, RangeRequest};
 
@@ -207,6 +207,7 @@ fn a_compressed_message_is_bounded_and_checked() {
 fn only_a_large_decompressed_message_waits_for_memory() {
     let mut peer = Peer::new();
     peer.0.state.memory.request_bytes = 2 * peer.0.state.memory.budget_bytes;
+    peer.0.state.memory.backlog_bytes = peer.0.state.memory.budget_bytes;
     peer.call(1, PUT, GZIP, &compressed(&put_of(100_000)));
     peer.call(3, PUT, GZIP, &compressed(&put_of(1000)));
     assert_eq!([peer.status(1), peer.status(3)], ["", WRITE_STATUS]);
@@ -381,6 +382,78 @@ fn an_upload_is_not_stalled_while_its_connection_sends_another_one() {
         peer.wait(1);
     }
     assert!(peer.payloads(RESET, 3).is_empty());
+}
+
+impl Peer {
+    /// The connection has got the full window from a small node.
+    fn at_small_node() -> Peer {
+        let mut port = PurePort::new(Default::default());
+        port.make_small();
+        port.connect();
+        port.send(0, &greeting(WINDOW_BYTES_MAX));
+        port.send(0, &frame(SETTINGS, ACK, 0, &[]).repeat(2));
+        Peer(port)
+    }
+
+    /// The bytes that the client may send on `stream` in total.
+    fn allowed_bytes(&self, stream: u32) -> usize {
+        let last_number = |bytes: &[u8]| u32::from_be_bytes(*bytes.last_chunk().unwrap()) as usize;
+        last_number(&self.payloads(SETTINGS, 0))
+            + self.payloads(WINDOW_UPDATE, stream).chunks(4).map(last_number).sum::<usize>()
+    }
+}
+
+#[test]
+fn a_request_that_has_begun_in_the_full_window_completes_after_a_shortage_has_narrowed_it() {
+    for value_bytes in [20_000, 60_000, 70_000, MIB] {
+        let mut peer = Peer::at_small_node();
+        assert_eq!(peer.allowed_bytes(1), GRPC_STREAM_WINDOW_BYTES);
+        let message = with_prefix(&put_of(value_bytes));
+        let (begin, rest) = message.split_at(PAYLOAD_BYTES_MAX);
+        peer.send(&[open(1, PUT, &[]), frame(DATA, 0, 1, begin)].concat());
+        peer.0.state.was_recently_short = true;
+        peer.wait(1);
+        peer.send(&frame(SETTINGS, ACK, 0, &[]));
+        assert_eq!(peer.allowed_bytes(3), PAYLOAD_BYTES_MAX);
+        assert!(peer.allowed_bytes(1) >= message.len(), "{value_bytes}");
+        rest.chunks(PAYLOAD_BYTES_MAX).for_each(|part| peer.send(&frame(DATA, 0, 1, part)));
+        assert_eq!(peer.status(1), WRITE_STATUS, "{value_bytes}");
+    }
+}
+
+#[test]
+fn a_frame_within_the_former_window_may_follow_the_acknowledgement_of_the_narrow_one() {
+    let mut peer = Peer::at_small_node();
+    peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes / 4 * 3;
+    peer.0.state.memory.backlog_bytes = peer.0.state.memory.budget_bytes / 2;
+    let message = with_prefix(&put_of(MIB));
+    let mut frames = message.chunks(PAYLOAD_BYTES_MAX).map(|part| frame(DATA, 0, 1, part));
+    peer.0.state.was_recently_short = true;
+    peer.send(&[open(1, PUT, &[]), frames.next().unwrap()].concat());
+    peer.send(&frame(SETTINGS, ACK, 0, &[]));
+    frames.by_ref().take(GRPC_STREAM_WINDOW_BYTES / PAYLOAD_BYTES_MAX - 1).for_each(|late| peer.send(&late));
+    assert!(peer.payloads(GOAWAY, 0).is_empty() && peer.payloads(RESET, 1).is_empty());
+    peer.send(&frames.next().unwrap());
+    assert!(!peer.payloads(GOAWAY, 0).is_empty(), "the former window still is a limit");
+}
+
+#[test]
+fn waiting_uploads_that_exhaust_the_memory_hold_up_neither_the_oldest_one_nor_a_watch() {
+    let mut peer = Peer::at_small_node();
+    peer.send(&open(1, WATCH, &[]));
+    peer.0.state.memory.request_bytes = 2 * peer.0.state.memory.budget_bytes;
+    peer.0.state.memory.backlog_bytes = peer.0.state.memory.budget_bytes;
+    for stream in [3, 5] {
+        peer.send(&[open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(MIB))].concat());
+    }
+    peer.send(&plain(7, "PUT", "/v1/kv/k", &[]));
+    (0..4).for_each(|_| peer.send(&frame(DATA, 0, 7, &[0; PAYLOAD_BYTES_MAX])));
+    peer.wait(1);
+    assert_eq!([peer.status(3), peer.status(5), peer.header(7, ":status")], ["", "8", "503"]);
+    assert!(peer.0.connections[0].protocol.wants_input() && !peer.has_window(3));
+    peer.0.state.memory.backlog_bytes = 0;
+    peer.0.pass_time(Duration::from_millis(100));
+    assert!(peer.has_window(3));
 }
 
 #[test]

@@ -13,7 +13,7 @@ pub const HTTP_BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Most commas, colons and brackets outside the strings of a JSON body. Each value takes much memory. Reached: status
 /// 413.
 pub const HTTP_JSON_MARKS_MAX: usize = 16 * TRANSACTION_KEYS_MAX;
-/// Memory of all connections together; a node with less than 2 GiB has less. Large requests and answers wait for it.
+/// Memory of all connections together; a node with less than 2 GiB may have less. Large requests and answers wait for it.
 pub const HTTP_BUFFERED_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// A write reserves memory for its largest possible answer, but only up to this total, or the port's budget.
 /// Reached: the write waits, and gets `busy` after twice the request timeout.
@@ -27,7 +27,7 @@ pub const HTTP_IDLE_DEADLINE: Duration = Duration::from_secs(120);
 pub const GRPC_MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Most open streams of a connection. Reached: the client waits with further calls.
 pub const GRPC_STREAMS_MAX: u32 = 16 * 1024;
-/// The flow-control window of a client's stream. It is smaller on a node with less than 2 GiB.
+/// The flow-control window of a client's stream. A node with less than 2 GiB lowers it if its buffers can't hold all windows.
 pub const GRPC_STREAM_WINDOW_BYTES: usize = 128 * 1024;
 /// A connection may hold this much of each: unsent bulk reads, other unsent answers, and incomplete large requests.
 /// Reached: further calls of that kind wait.

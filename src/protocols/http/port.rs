@@ -84,6 +84,8 @@ pub struct Site {
     pub reserved_answer_bytes: Arc<AtomicUsize>,
     /// The number of connections in HTTP/2 that have reserved memory for a large request.
     pub uploading_connections: Arc<AtomicUsize>,
+    /// The number of connections in HTTP/2 to which a small node offers the full initial window.
+    pub full_windows: Arc<AtomicUsize>,
     /// See [`raftkv_etcd::CallHost::known_revision`].
     pub known_revision: Arc<AtomicU64>,
     /// See [`raftkv_etcd::CallHost::is_returning`].
@@ -92,9 +94,9 @@ pub struct Site {
 }
 
 impl Site {
-    /// The port's present budget for buffers.
-    pub(crate) fn budget_bytes(&self) -> usize {
-        BudgetSizing::WithinShare.budget_bytes(HTTP_BUFFERED_BYTES_MAX, self.shared.memory.shares())
+    /// The port's budget for buffers, without borrowed memory.
+    pub(crate) fn assured_budget_bytes(&self) -> usize {
+        BudgetSizing::WithinShare.budget_bytes(HTTP_BUFFERED_BYTES_MAX, self.shared.memory.shares().assured())
     }
 
     /// The sum of a counter over all loops.

@@ -30,6 +30,8 @@ pub struct CallbackState<'a> {
     pub trailer_policy: TrailerPolicy,
     /// [`read_body`] leaves the trailer here, and [`write_data_head`] appends it.
     pub trailer: Option<LiteralTrailer>,
+    /// See [`on_frame_begun`].
+    pub former_window_bytes: u32,
 }
 
 pub struct Output<'a> {
@@ -119,6 +121,30 @@ pub unsafe extern "C" fn on_header(
     0
 }
 
+/// Accepts data that fit into a former, wider initial window. Go's `net/http` takes the credit for a frame first, and may send
+/// that frame after it has acknowledged the narrower window. The library would then end the whole connection.
+pub unsafe extern "C" fn on_frame_begun(
+    session: *mut sys::nghttp2_session,
+    head: *const sys::nghttp2_frame_hd,
+    user_data: *mut c_void,
+) -> c_int {
+    // SAFETY: the library passes valid pointers for the time of this call, and allows these calls from a callback.
+    unsafe {
+        let former_window_bytes = state_of(user_data).former_window_bytes.cast_signed();
+        if former_window_bytes == 0 || u32::from((*head).type_) != sys::NGHTTP2_DATA {
+            return 0;
+        }
+        let stream = (*head).stream_id;
+        let received_bytes = sys::nghttp2_session_get_stream_effective_recv_data_length(session, stream);
+        let needed_bytes = received_bytes.saturating_add((*head).length as i32);
+        let window_bytes = sys::nghttp2_session_get_stream_effective_local_window_size(session, stream);
+        if window_bytes < needed_bytes && needed_bytes <= former_window_bytes {
+            sys::nghttp2_session_set_local_window_size(session, 0, stream, needed_bytes);
+        }
+    }
+    0
+}
+
 pub unsafe extern "C" fn on_frame_received(
     _: *mut sys::nghttp2_session,
     frame: *const sys::nghttp2_frame,
@@ -197,7 +223,7 @@ pub unsafe extern "C" fn read_body(
     user_data: *mut c_void,
 ) -> sys::nghttp2_ssize {
     // SAFETY: the library calls this only while it sends.
-    let CallbackState { streams, output, trailer_policy, trailer } = unsafe { state_of(user_data) };
+    let CallbackState { streams, output, trailer_policy, trailer, .. } = unsafe { state_of(user_data) };
     let start = output.frames.len();
     output.frames.extend_from_slice(&[0; HEAD_BYTES]);
     let mut length = 0;

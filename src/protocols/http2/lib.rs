@@ -32,7 +32,8 @@ use std::slice;
 
 use bytes::BytesMut;
 use callbacks::{
-    CallbackState, Output, on_close, on_data, on_frame_received, on_frame_sent, on_header, read_body, write_data_head,
+    CallbackState, Output, on_close, on_data, on_frame_begun, on_frame_received, on_frame_sent, on_header, read_body,
+    write_data_head,
 };
 use libnghttp2_sys as sys;
 pub use long_fields::FIELD_BYTES_MAX;
@@ -128,6 +129,9 @@ pub struct Connection {
     trailer_policy: TrailerPolicy,
     /// The last stream that the first GOAWAY has named. A later GOAWAY must not name a higher one.
     last_accepted: Option<StreamId>,
+    initial_window_bytes: u32,
+    /// The initial window before it was last narrowed, or 0.
+    former_window_bytes: u32,
     is_broken: bool,
 }
 
@@ -137,10 +141,9 @@ unsafe impl Send for Connection {}
 impl Connection {
     pub fn new(settings: Http2Settings) -> Connection {
         let (mut callbacks, mut option, mut session) = (ptr::null_mut(), ptr::null_mut(), ptr::null_mut());
-        let entry = |id: u32, value| sys::nghttp2_settings_entry { settings_id: id.cast_signed(), value };
         let entries = [
-            entry(sys::NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, settings.streams_max),
-            entry(sys::NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, settings.stream_window_bytes),
+            settings_entry(sys::NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, settings.streams_max),
+            settings_entry(sys::NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, settings.stream_window_bytes),
         ];
         let mut allocator = allocator::functions();
         let allocator = allocator.as_mut().map_or(ptr::null_mut(), ptr::from_mut);
@@ -148,6 +151,7 @@ impl Connection {
         unsafe {
             assert_eq!(sys::nghttp2_session_callbacks_new(&mut callbacks), 0, "out of memory");
             sys::nghttp2_session_callbacks_set_on_header_callback(callbacks, Some(on_header));
+            sys::nghttp2_session_callbacks_set_on_begin_frame_callback(callbacks, Some(on_frame_begun));
             sys::nghttp2_session_callbacks_set_on_frame_recv_callback(callbacks, Some(on_frame_received));
             sys::nghttp2_session_callbacks_set_on_data_chunk_recv_callback(callbacks, Some(on_data));
             sys::nghttp2_session_callbacks_set_on_frame_send_callback(callbacks, Some(on_frame_sent));
@@ -179,10 +183,18 @@ impl Connection {
             long_fields: LongFieldFilter::after(PREFACE.len()),
             trailer_policy: TrailerPolicy::default(),
             last_accepted: None,
+            initial_window_bytes: settings.stream_window_bytes,
+            former_window_bytes: 0,
             is_broken: false,
         };
         connection.set_window(0, settings.connection_window_bytes);
         connection
+    }
+
+    #[inline]
+    fn callback_state<'a>(&self, streams: &'a mut dyn Streams, output: Output<'a>) -> RefCell<CallbackState<'a>> {
+        let Connection { trailer_policy, former_window_bytes, .. } = *self;
+        RefCell::new(CallbackState { streams, output, trailer_policy, trailer: None, former_window_bytes })
     }
 
     /// Runs `work` while the callbacks can reach `state`.
@@ -207,7 +219,7 @@ impl Connection {
     pub fn receive(&mut self, input: &[u8], streams: &mut dyn Streams) -> Result<(), Broken> {
         let mut unused = BytesMut::new();
         let output = Output { frames: &mut unused, bytes_max: 0 };
-        let state = RefCell::new(CallbackState { streams, output, trailer_policy: self.trailer_policy, trailer: None });
+        let state = self.callback_state(streams, output);
         self.with_state(&state, |session, long_fields| {
             long_fields.filter(input, |input| {
                 // SAFETY: the library reads `input` only during this call, and `state` is not borrowed.
@@ -221,7 +233,7 @@ impl Connection {
     /// must close the connection.
     pub fn send(&mut self, out: &mut BytesMut, bytes_max: usize, streams: &mut dyn Streams) -> Result<(), Broken> {
         let output = Output { frames: out, bytes_max };
-        let state = RefCell::new(CallbackState { streams, output, trailer_policy: self.trailer_policy, trailer: None });
+        let state = self.callback_state(streams, output);
         self.with_state(&state, |session, _| {
             while state.borrow().output.has_capacity() {
                 let mut data = ptr::null();
@@ -304,6 +316,17 @@ impl Connection {
         unsafe { sys::nghttp2_session_set_local_window_size(self.session.as_ptr(), 0, stream, bytes) };
     }
 
+    /// Changes the initial flow-control window. The window of each open stream changes by the same amount.
+    pub fn set_initial_window(&mut self, bytes: u32) {
+        if bytes < self.initial_window_bytes {
+            self.former_window_bytes = self.initial_window_bytes;
+        }
+        self.initial_window_bytes = bytes;
+        let entry = settings_entry(sys::NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, bytes);
+        // SAFETY: the session is live, and the library copies the entry.
+        unsafe { sys::nghttp2_submit_settings(self.session.as_ptr(), 0, &entry, 1) };
+    }
+
     /// Resets a stream with INTERNAL_ERROR. The request may already have written, so the client must not repeat it.
     /// Clients would repeat it after REFUSED_STREAM, and etcd's client for Go also after CANCEL.
     pub fn reset(&mut self, stream: StreamId) {
@@ -347,6 +370,10 @@ impl Drop for Connection {
         // SAFETY: this is the last use of the session, and the library calls nothing back for it.
         unsafe { sys::nghttp2_session_del(self.session.as_ptr()) };
     }
+}
+
+fn settings_entry(id: u32, value: u32) -> sys::nghttp2_settings_entry {
+    sys::nghttp2_settings_entry { settings_id: id.cast_signed(), value }
 }
 
 /// Calls `submit` with the headers in the library's form. The library only reads through the pointers.

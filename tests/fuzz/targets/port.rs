@@ -17,7 +17,8 @@ use raftkv::shared::SharedState;
 use raftkv::wire;
 use raftkv_api::Answer;
 use raftkv_interthread::events::LoopId;
-use raftkv_net::{CallTag, Outgoing, Recipients, RequestContext};
+use raftkv_interthread::memory_shares::MemoryShares;
+use raftkv_net::{CallTag, Outgoing, PortMemory, Recipients, RequestContext};
 
 /// Connections that still work after this many turns without input are in an endless loop.
 const TURNS_MAX: usize = 100_000;
@@ -86,6 +87,13 @@ impl PurePort {
             shared,
             waiting_polls: BTreeMap::new(),
         }
+    }
+
+    /// Gives the node 256 MiB of memory, of which none is spare.
+    pub fn make_small(&mut self) {
+        let shares = MemoryShares::of(Some(256 << 20));
+        self.site.shared.memory.publish(shares);
+        self.state.memory = PortMemory::unused(shares.port_buffers_bytes());
     }
 
     /// Returns the index of the new connection.

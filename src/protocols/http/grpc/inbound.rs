@@ -12,6 +12,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use flate2::bufread::GzDecoder;
 use raftkv_etcd::{Call, CallError, Code, PREFIX_BYTES};
 
+use crate::http2::admitted_window_bytes;
 use crate::limits::{GRPC_MESSAGE_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
 
 /// A compressed message needs admission if it expands beyond this size.
@@ -144,9 +145,14 @@ impl Inbound {
     ) -> Result<InputState, CallError> {
         let passed = self.pass_messages(call, small_bytes_max, work_bytes);
         if passed.is_err() {
-            *self = Inbound { phase: InputPhase::Failed, ..Inbound::default() };
+            self.abandon();
         }
         passed
+    }
+
+    /// Drops all present and further input, because the call has failed.
+    pub fn abandon(&mut self) {
+        *self = Inbound { phase: InputPhase::Failed, ..Inbound::default() };
     }
 
     fn pass_messages(
@@ -235,7 +241,7 @@ impl Inbound {
         let bytes = self.next_message_bytes().expect("the message that needs memory has its prefix");
         self.reserved_bytes = self.needed_bytes();
         self.input.reserve(bytes.saturating_sub(self.input.len()));
-        (2 * bytes).max(GRPC_STREAM_WINDOW_BYTES) as u32
+        admitted_window_bytes(bytes)
     }
 }
 

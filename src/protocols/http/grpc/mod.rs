@@ -178,10 +178,15 @@ impl GrpcStream {
         loop {
             match self.inbound.pass_to(&mut self.call, run.upload.small_bytes_max, &mut run.work_bytes) {
                 Ok(InputState::Empty) => return,
-                Ok(InputState::NeedsMemory) if run.upload.try_admit(self.inbound.needed_bytes(), &run.node) => {
-                    run.http2.set_window(run.id, self.inbound.reserve())
-                }
-                Ok(InputState::NeedsMemory | InputState::NeedsPause) => break,
+                Ok(InputState::NeedsMemory) => match run.upload.try_admit(self.inbound.needed_bytes(), &run.node) {
+                    Ok(true) => run.http2.set_window(run.id, self.inbound.reserve()),
+                    Ok(false) => break,
+                    Err(refusal) => {
+                        self.inbound.abandon();
+                        return self.call.fail(&mut run.node, refusal.into());
+                    }
+                },
+                Ok(InputState::NeedsPause) => break,
                 Err(status) => return self.call.fail(&mut run.node, status),
             }
         }

@@ -13,6 +13,7 @@
 //! | `plain` | a stream with a plain request |
 //! | `round_robin` | the order in which the streams send |
 //! | `uploads` | decides when a client may send a large request |
+//! | `windows` | chooses the flow-control windows of the client |
 //! | `stalls` | decides when a stream is reset |
 //!
 //! Four rules bound the memory of a connection:
@@ -32,6 +33,7 @@ mod stalls;
 mod streams;
 mod table;
 mod uploads;
+mod windows;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -42,15 +44,17 @@ use raftkv_base::Moment;
 use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
 use raftkv_interthread::client_shares::ClientActivity;
 use raftkv_interthread::status::NodeCondition;
-use raftkv_net::{AnswerKind, CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext};
+use raftkv_net::{AnswerKind, CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext, StalledClient};
 use responder::Responder;
 pub use responder::{StreamRun, TrafficClass};
 use streams::{OpenStreams, Stream, SweepFacts};
+use windows::InitialWindow;
+pub use windows::admitted_window_bytes;
 
 use super::etcd_node::{EtcdNode, KnownUsers};
 use super::login::HttpUser;
 use super::port::{PAUSE, SWEEP_INTERVAL, Site};
-use crate::limits::{GRPC_CONNECTION_BYTES_MAX, GRPC_RESETS_PER_SECOND, GRPC_STREAMS_MAX};
+use crate::limits::{GRPC_RESETS_PER_SECOND, GRPC_STREAMS_MAX};
 
 /// In one turn of the loop, a connection runs at most this many streams, and stops after this many bytes of work.
 const TURN_CALLS_MAX: usize = 256;
@@ -83,8 +87,7 @@ pub struct Http2Connection {
     withholds_settings: bool,
     /// The connection is counted in [`Site::uploading_connections`].
     is_uploading: bool,
-    /// The initial flow-control window of each stream.
-    window_bytes: usize,
+    window: InitialWindow,
     /// The connection leaves its input in the socket, until one of its large requests is admitted.
     is_input_paused: bool,
     /// The port's count of waits for memory at the last sweep.
@@ -95,11 +98,11 @@ pub struct Http2Connection {
 
 impl Http2Connection {
     pub fn new(site: Arc<Site>) -> Http2Connection {
-        let window_bytes = uploads::stream_window_bytes(site.budget_bytes());
+        let window = InitialWindow::small(site.assured_budget_bytes(), Arc::clone(&site.full_windows));
         let http2 = Connection::new(Http2Settings {
             streams_max: site.rules.streams_max,
-            stream_window_bytes: window_bytes as u32,
-            connection_window_bytes: GRPC_CONNECTION_BYTES_MAX as u32,
+            stream_window_bytes: window.bytes() as u32,
+            connection_window_bytes: window.connection_bytes(0),
             resets_burst: 2 * u64::from(GRPC_STREAMS_MAX),
             resets_per_second: GRPC_RESETS_PER_SECOND,
         });
@@ -115,7 +118,7 @@ impl Http2Connection {
             sweep_at: None,
             active_at: Moment::ZERO,
             is_uploading: false,
-            window_bytes,
+            window,
             is_input_paused: false,
             memory_waits: 0,
             end: None,
@@ -185,13 +188,14 @@ impl Http2Connection {
         let has_waiting_answers = std::mem::replace(&mut self.memory_waits, waits) != waits;
         let has_queue =
             !self.http2.has_window() || self.http2.wants_to_send() || self.streams.needs_new_round(&self.http2);
-        let is_taking_turns = std::mem::take(&mut self.streams.has_sent) && has_queue;
         SweepFacts {
             backpressure: self.streams.backpressure(&context.port),
             is_throttled: self.is_input_paused || context.is_throttled(),
             lacks_request_memory: memory.must_stalled_uploads_end(),
             has_uploaded: self.streams.take_upload_progress() || context.port.has_awaited_turn,
-            needs_answer_memory: has_waiting_answers && !memory.has_memory_for(AnswerKind::Read) && !is_taking_turns,
+            is_taking_turns: std::mem::take(&mut self.streams.has_sent) && has_queue,
+            needs_answer_memory: has_waiting_answers && !memory.has_memory_for(AnswerKind::Read),
+            watcher: StalledClient::of_watcher(memory, context.shared().memory.has_short_history()),
         }
     }
 
@@ -200,6 +204,7 @@ impl Http2Connection {
         let is_uploading = self.streams.reserved_bytes() > 0;
         if is_uploading && !self.is_uploading {
             self.site.uploading_connections.fetch_add(1, Relaxed);
+            self.window.on_upload();
         } else if self.is_uploading && !is_uploading {
             self.site.uploading_connections.fetch_sub(1, Relaxed);
         }
@@ -237,7 +242,7 @@ impl Http2Connection {
             last_user,
             has_backpressure: false,
             has_shared_output: false,
-            upload: streams.upload_admission(id, self.window_bytes),
+            upload: streams.upload_admission(id, self.window.bytes()),
             node: EtcdNode { site, context, call: id.cast_unsigned(), known_users },
             must_pause: false,
             is_long_lived: false,
@@ -320,7 +325,14 @@ impl MultiplexedProtocol for Http2Connection {
         if self.sweep_at.take_if(|at| *at <= now).is_some() {
             self.sweep(context);
         }
+        if self.window.update(&context.port) {
+            self.http2.set_initial_window(self.window.bytes() as u32);
+            self.streams.make_senders_ready();
+        }
         self.run_ready(context);
+        if self.is_uploading || self.streams.reserved_bytes() > 0 {
+            self.http2.set_window(0, self.window.connection_bytes(self.streams.reserved_bytes()));
+        }
         let memory = &context.port.memory;
         // Frames can't be shared with other connections, so the connection makes only one at a time while memory is short.
         let bytes_target = if memory.should_share_output() { DATA_FRAME_BYTES_MAX / 2 } else { TURN_BYTES_MAX };
@@ -330,8 +342,7 @@ impl MultiplexedProtocol for Http2Connection {
             self.end = Some(ConnectionPhase::Finished);
         }
         self.publish_uploads();
-        // A new connection may send 64 KiB before it learns the window. Keep-alives and watches must not wait for
-        // that reason.
+        // A client may have sent much before it learns of the shortage. Keep-alives and watches must not wait for that reason.
         self.is_input_paused = self.streams.has_waiting_upload()
             && !self.is_uploading
             && !self.streams.has_long_lived()

@@ -18,9 +18,10 @@ use raftkv_base::Moment;
 use raftkv_http2::{Header, HeaderBlock};
 
 use super::responder::{StreamRun, TrafficClass};
+use super::windows::admitted_window_bytes;
 use crate::etcd_node::EtcdNode;
 use crate::exchange::HttpExchange;
-use crate::limits::{GRPC_STREAM_WINDOW_BYTES, HTTP_BODY_BYTES_MAX};
+use crate::limits::HTTP_BODY_BYTES_MAX;
 use crate::port::PAUSE;
 use crate::request::{HttpRequest, within_limit};
 use crate::response::{HttpError, HttpProgress, HttpResponse, ResponseSink};
@@ -107,12 +108,18 @@ impl Upload {
             return;
         }
         let needed_bytes = self.declared_bytes.unwrap_or(HTTP_BODY_BYTES_MAX).max(request.body.len());
-        if run.upload.try_admit(needed_bytes, &run.node) {
-            self.reserved_bytes = needed_bytes;
-            request.body.reserve(self.reserved_bytes - request.body.len());
-            run.http2.set_window(run.id, (2 * needed_bytes).max(GRPC_STREAM_WINDOW_BYTES) as u32);
-        } else {
-            run.must_pause = true;
+        match run.upload.try_admit(needed_bytes, &run.node) {
+            Ok(true) => {
+                self.reserved_bytes = needed_bytes;
+                request.body.reserve(self.reserved_bytes - request.body.len());
+                run.http2.set_window(run.id, admitted_window_bytes(needed_bytes));
+            }
+            Ok(false) => run.must_pause = true,
+            Err(refusal) => {
+                // The next run sends the refusal.
+                self.request = Err(refusal.into());
+                run.must_pause = true;
+            }
         }
     }
 

@@ -5,28 +5,33 @@
 //! | does not finish its request | [`HTTP_DEADLINE`] | the port's deadline for a sender |
 //! | does not read an answer | [`HTTP_DEADLINE`] | its deadline for a reader |
 //! | does not read its events | [`HTTP_DEADLINE`], and only if it holds up other calls of its connection | its deadline for a watcher |
+//!
+//! Earlier pauses of a slow reader extend the last two deadlines ([`ReadSilence`]).
 
 use std::time::Duration;
 
-use raftkv_net::StalledClient;
 use raftkv_net::limits::JAM_DEADLINE;
+use raftkv_net::{ReadSilence, StalledClient};
 
 use crate::limits::HTTP_DEADLINE;
 use crate::port::SWEEP_INTERVAL;
 
-/// The state of one stream at a sweep.
+/// The state of one stream at a sweep. The client owes nothing while the node itself holds it back.
+#[derive(Default)]
 pub struct StreamDebt {
-    /// The client must send or read. It owes nothing while the node itself holds it back.
+    /// The client must send or read.
     pub is_owing: bool,
-    /// The stream holds much memory that others wait for, and only its client can free it.
-    pub blocks_others: bool,
-    pub client: StalledClient,
+    /// The stream has reserved memory that other uploads wait for, and its client sends nothing.
+    pub blocks_uploads: bool,
+    /// The stream holds much memory that only the client's reading can free.
+    pub has_unread_output: bool,
 }
 
 #[derive(Default)]
 pub struct StallTimer {
     owing_sweeps: u32,
     blocking_sweeps: u32,
+    read_silence: ReadSilence,
 }
 
 fn sweeps_in(time: Duration) -> u32 {
@@ -36,15 +41,29 @@ fn sweeps_in(time: Duration) -> u32 {
 impl StallTimer {
     #[inline]
     pub fn on_output_taken(&mut self) {
-        *self = StallTimer::default();
+        self.owing_sweeps = 0;
+        self.blocking_sweeps = 0;
+        self.read_silence.on_progress();
     }
 
-    /// Counts a sweep. Returns true at the sweep at which the stream must be reset.
-    pub fn has_expired(&mut self, debt: &StreamDebt) -> bool {
+    pub fn count_sweep(&mut self, debt: StreamDebt) {
         self.owing_sweeps = if debt.is_owing { self.owing_sweeps + 1 } else { 0 };
-        self.blocking_sweeps = if debt.blocks_others { self.blocking_sweeps + 1 } else { 0 };
-        let deadline = debt.client.deadline(JAM_DEADLINE);
-        // The first sweep may come right after the last progress.
-        self.owing_sweeps == sweeps_in(HTTP_DEADLINE) || self.blocking_sweeps == sweeps_in(deadline) + 1
+        self.blocking_sweeps = if debt.blocks_uploads { self.blocking_sweeps + 1 } else { 0 };
+        if debt.has_unread_output {
+            self.read_silence.on_silence();
+        } else {
+            self.read_silence.on_progress();
+        }
+    }
+
+    /// Whether a deadline has passed with the last sweep. The first sweep may come right after the last progress.
+    pub fn has_expired(&self) -> bool {
+        self.owing_sweeps == sweeps_in(HTTP_DEADLINE)
+            || self.blocking_sweeps == sweeps_in(StalledClient::Sender.deadline(JAM_DEADLINE)) + 1
+    }
+
+    pub fn has_stopped_reading(&self, reader: StalledClient) -> bool {
+        self.read_silence
+            .is_stall(reader.deadline(JAM_DEADLINE)..=StalledClient::deadline_max(JAM_DEADLINE), SWEEP_INTERVAL)
     }
 }

@@ -98,8 +98,12 @@ pub struct SweepFacts {
     pub lacks_request_memory: bool,
     /// The admitted uploads have made progress together. They share one link, so each may have to wait for the others.
     pub has_uploaded: bool,
-    /// Answers wait for memory, and this connection's streams don't merely wait for their turn to send.
+    /// The client reads, and the connection's streams merely wait for their turn to send.
+    pub is_taking_turns: bool,
+    /// Answers wait for the port's memory.
     pub needs_answer_memory: bool,
+    /// The kind of client that a stream of events counts as.
+    pub watcher: StalledClient,
 }
 
 impl Stream {
@@ -112,19 +116,14 @@ impl Stream {
         let owes_reading = self.counted.unsent_bytes > 0 && !may_stay_unread;
         let has_large_output =
             self.counted.unsent_bytes > 0 && self.counted.answer_bytes + self.shared_output.len() > SMALL_ANSWER_BYTES;
-        let blocks_others = (has_reservation && facts.lacks_request_memory && !facts.has_uploaded)
-            || (has_large_output && facts.needs_answer_memory);
-        self.stall.has_expired(&StreamDebt {
-            is_owing: (owes_input || owes_reading) && !facts.is_throttled,
-            blocks_others: blocks_others && !facts.is_throttled,
-            client: if self.is_long_lived {
-                StalledClient::Watcher
-            } else if has_reservation {
-                StalledClient::Sender
-            } else {
-                StalledClient::Reader
-            },
-        })
+        let debt = StreamDebt {
+            is_owing: owes_input || owes_reading,
+            blocks_uploads: has_reservation && facts.lacks_request_memory && !facts.has_uploaded,
+            has_unread_output: has_large_output && !facts.is_taking_turns,
+        };
+        let reader = if self.is_long_lived { facts.watcher } else { StalledClient::Reader };
+        self.stall.count_sweep(if facts.is_throttled { StreamDebt::default() } else { debt });
+        self.stall.has_expired() || (facts.needs_answer_memory && self.stall.has_stopped_reading(reader))
     }
 
     #[inline]
@@ -306,6 +305,15 @@ impl OpenStreams {
     pub fn make_ready(&mut self, id: StreamId) {
         if self.all.get_mut(id).is_some_and(|stream| !std::mem::replace(&mut stream.is_ready, true)) {
             self.ready.push_back(id);
+        }
+    }
+
+    /// Runs the streams with an incomplete request again. After a fall of the initial window, they may need admission.
+    pub fn make_senders_ready(&mut self) {
+        for (id, stream) in self.all.iter_mut().filter(|(_, stream)| stream.responder.owes_input()) {
+            if !std::mem::replace(&mut stream.is_ready, true) {
+                self.ready.push_back(id);
+            }
         }
     }
 

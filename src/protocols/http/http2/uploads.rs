@@ -3,25 +3,20 @@
 //! A large request stalls at its stream's initial flow-control window. Once it is admitted here, the stream reserves
 //! memory for the whole request, and opens the window. Until then, the rest of the request stays with the client and
 //! costs the node nothing.
+//!
+//! Each waiting stream still holds its initial window. The connection must go on reading for its other calls, so it can't leave
+//! these bytes in the socket. If they fill the port's budget, only the oldest waiting stream of each connection stays.
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use raftkv_api::{CapacityLimit, Error, ErrorCode};
 use raftkv_http2::StreamId;
 
 use crate::etcd_node::EtcdNode;
 use crate::limits::{GRPC_CONNECTION_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
 
-/// The initial windows of this many waiting streams fit into the port's budget.
-const WAITING_STREAMS: usize = 1024;
-/// The smallest initial window holds one frame.
-const WINDOW_BYTES_MIN: usize = 16 * 1024;
 /// A request up to this size does not wait behind larger ones. With the full initial window, it would need no admission.
 const MODERATE_BYTES_MAX: usize = GRPC_STREAM_WINDOW_BYTES / 2;
-
-/// The initial flow-control window of each stream, at a port with this budget. A longer request costs one more round trip.
-pub fn stream_window_bytes(budget_bytes: usize) -> usize {
-    1 << (budget_bytes / WAITING_STREAMS).clamp(WINDOW_BYTES_MIN, GRPC_STREAM_WINDOW_BYTES).ilog2()
-}
 
 /// The facts for that decision, during one run of one stream.
 pub struct UploadAdmission {
@@ -46,17 +41,24 @@ impl UploadAdmission {
     }
 
     /// Returns whether the stream may reserve `bytes` for its request. A large request is also denied if it would only
-    /// wait for the scheduler after its arrival.
+    /// wait for the scheduler after its arrival. After an error, the stream must refuse its request.
     #[cold]
-    pub fn try_admit(&mut self, bytes: usize, node: &EtcdNode<'_, '_>) -> bool {
+    pub fn try_admit(&mut self, bytes: usize, node: &EtcdNode<'_, '_>) -> Result<bool, Error> {
         let memory = &node.context.port.memory;
         let may_overtake = bytes <= MODERATE_BYTES_MAX && memory.admits_moderate_uploads();
         let has_turn = self.older_waiter.is_none()
             && self.reserved_bytes < GRPC_CONNECTION_BYTES_MAX
             && node.context.may_receive_large()
-            && (memory.free_request_bytes() > 0 || (self.is_only_upload(node) && memory.admits_first_upload(0)));
-        self.was_denied = !(may_overtake || has_turn);
-        !self.was_denied
+            && (memory.free_request_bytes() > 0 || (self.is_only_upload(node) && memory.admits_only_upload()));
+        let is_admitted = may_overtake || has_turn;
+        if !is_admitted && self.older_waiter.is_some() && memory.are_requests_full() {
+            node.site.shared.refusals.count(CapacityLimit::Buffers);
+            let why =
+                "waiting large requests take the memory of the HTTP port; nothing was done; send fewer of them at once";
+            return Err(Error::new(ErrorCode::Busy, why));
+        }
+        self.was_denied = !is_admitted;
+        Ok(is_admitted)
     }
 
     fn is_only_upload(&self, node: &EtcdNode<'_, '_>) -> bool {

@@ -42,7 +42,8 @@ pub struct GrpcClient {
     inflater: Inflater,
     /// Stream 0 stands for the connection.
     streams: BTreeMap<u32, Stream>,
-    initial_window_bytes: i64,
+    /// The server's window for a new stream.
+    pub initial_window_bytes: i64,
     next_stream: u32,
     /// The last accepted stream and the error code in the server's GOAWAY.
     goaway: Option<(u32, u32)>,

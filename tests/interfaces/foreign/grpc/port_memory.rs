@@ -6,7 +6,7 @@ use std::thread;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use raftkv::base::limits::{HTTP_BODY_BYTES_MAX, VALUE_BYTES_MAX};
+use raftkv::base::limits::{GRPC_STREAM_WINDOW_BYTES, HTTP_BODY_BYTES_MAX, VALUE_BYTES_MAX};
 use raftkv::base::{Random, Watch};
 
 use super::*;
@@ -145,6 +145,14 @@ fn stalled_watchers_return_the_borrowed_memory_when_the_data_need_it() {
     let mut client = site.cluster.client();
     (0..90).for_each(|number| _ = client.put(format!("unwatched{number}"), large_text(number)).unwrap());
     site.cluster.await_log(1, EVICTION, 1);
+}
+
+#[test]
+fn a_small_node_with_free_memory_offers_a_stream_the_full_window() {
+    let site = small_node(&[]);
+    let mut client = GrpcClient::to(&site.http(1));
+    client.put("k", "v");
+    assert_eq!(client.initial_window_bytes, GRPC_STREAM_WINDOW_BYTES as i64);
 }
 
 #[test]
