@@ -11,6 +11,7 @@ from .cluster import LARGE_BYTES, LARGE_KEYS, PREFIX, WATCHED_KEY, Store
 from .protocols import LIST_FORMS, PROTOCOLS, Connection, Refusal, Resp
 
 SLOW_BYTES_PER_S = (50_000, 1_000_000)
+READING_WATCHERS = ("reading-watcher", "slow-watcher")
 WATCHED_INTERVAL_S = 3
 # This share of the reading watchers follows all keys. More of them would only measure the speed of this program.
 BROAD_WATCHER_SHARE = 0.02
@@ -57,7 +58,7 @@ class Client:
             while not connection.writer.is_closing():
                 self.tally.results[await self.request(connection)] += 1
         except (Refusal, EOFError, OSError) as error:
-            self.tally.lost_watches += self.kind == "reading-watcher" and connection.is_watching
+            self.tally.lost_watches += self.kind in READING_WATCHERS and connection.is_watching
             self.tally.results["refused" if isinstance(error, Refusal) else "closed"] += 1
             if isinstance(error, Refusal):
                 self.tally.last_refusal = str(error)
@@ -69,7 +70,7 @@ class Client:
         match self.kind:
             case "fast-list" | "slow-list" | "stalled-list":
                 await connection.scan(PREFIX, self.random.choice(LIST_FORMS))
-            case "reading-watcher" | "stalled-watcher":
+            case "reading-watcher" | "slow-watcher" | "stalled-watcher":
                 # Redis's protocol can't report a compaction, so the node would have to close a subscriber that lags.
                 is_broad = self.protocol != "resp" and self.random.random() < BROAD_WATCHER_SHARE
                 await connection.watch(PREFIX if is_broad or self.kind == "stalled-watcher" else WATCHED_KEY)

@@ -10,6 +10,7 @@ CLIENT_KINDS = (
     "slow-list",
     "stalled-list",
     "reading-watcher",
+    "slow-watcher",
     "stalled-watcher",
     "writer",
     "get",

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 from src.processes import ServerError
 
 from .cgroups import Usage, sample
-from .clients import Client, Tally
+from .clients import READING_WATCHERS, Client, Tally
 from .cluster import MIB, NODES, TRANSFER_MESSAGE, Cluster, Store, Values
 from .mix import Mix
 
@@ -53,7 +53,7 @@ class Run:
         if self.mix.target != "all":
             return [self.leader if self.mix.target == "leader" else self.follower]
         # A node may close its clients while it replaces its data.
-        needs_service = kind in ("reading-watcher", "publisher", "replacer")
+        needs_service = kind in (*READING_WATCHERS, "publisher", "replacer")
         return [self.leader, self.follower] if needs_service else list(NODES)
 
     async def load(self) -> None:
