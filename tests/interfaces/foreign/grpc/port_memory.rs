@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::ops::Range;
 use std::thread;
 
 use base64::Engine;
@@ -109,12 +110,14 @@ fn one_large_put_reaches_all_watchers_beside_stalled_ones() {
 }
 
 /// Gives each of `count` stalled watchers a large value of its own, and then one value to a reading watcher in each protocol.
-/// Returns the stalled watchers.
-fn read_behind_stalled_watchers(site: &Site, count: usize) -> Vec<AwaitValue> {
+/// Returns the stalled watchers, which use the given `protocols`.
+fn read_behind_stalled_watchers(site: &Site, count: usize, protocols: Range<usize>) -> Vec<AwaitValue> {
     let mut client = site.cluster.client();
     client.put("first", "").unwrap();
     let key = |number: usize| format!("k{number:02}");
-    let stalled = Vec::from_iter((0..count).map(|number| begin_watch(site, number % 4, &key(number))));
+    let stalled = Vec::from_iter(
+        protocols.cycle().zip(0..count).map(|(protocol, number)| begin_watch(site, protocol, &key(number))),
+    );
     let reading = Vec::from_iter((0..WATCH_PROTOCOLS).map(|protocol| begin_watch(site, protocol, &key(count))));
     (0..=count).for_each(|number| _ = client.put(key(number), large_text(number as u64)).unwrap());
     let value = &large_text(count as u64);
@@ -125,8 +128,8 @@ fn read_behind_stalled_watchers(site: &Site, count: usize) -> Vec<AwaitValue> {
 #[test]
 fn stalled_watchers_neither_block_others_nor_end_while_the_node_has_spare_memory() {
     let site = small_node(&[]);
-    // Their values exceed the sixteenth of the memory that is assured to a port.
-    let stalled = read_behind_stalled_watchers(&site, 20);
+    // The kernel takes little for a client of gRPC, so these values exceed the memory that is assured to the port.
+    let stalled = read_behind_stalled_watchers(&site, 20, 3..4);
     stalled.into_iter().zip(0..).for_each(|(await_value, seed)| await_value(&large_text(seed)));
     assert!(!site.cluster.log(1).contains(EVICTION));
 }
@@ -134,14 +137,14 @@ fn stalled_watchers_neither_block_others_nor_end_while_the_node_has_spare_memory
 #[test]
 fn stalled_watchers_give_way_to_those_that_read_once_the_spare_memory_is_used_up() {
     let site = small_node(&["--data-mib", "200"]);
-    read_behind_stalled_watchers(&site, 70);
+    read_behind_stalled_watchers(&site, 70, 0..4);
     site.cluster.await_log(1, EVICTION, 1);
 }
 
 #[test]
 fn stalled_watchers_return_the_borrowed_memory_when_the_data_need_it() {
     let site = small_node(&["--data-mib", "200"]);
-    let _stalled = read_behind_stalled_watchers(&site, 24);
+    let _stalled = read_behind_stalled_watchers(&site, 24, 0..4);
     let mut client = site.cluster.client();
     (0..90).for_each(|number| _ = client.put(format!("unwatched{number}"), large_text(number)).unwrap());
     site.cluster.await_log(1, EVICTION, 1);
