@@ -29,7 +29,7 @@ pub const RESP_MERGED_SETS_MAX: usize = 64;
 /// get `busy`.
 pub const STRICT_WRITING_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// While others need its memory, a client may stop sending for twice this time, and reading for six times this time. A watcher
-/// has ten times this time, or only this time if it endangers the events of others. A slow reader has up to 60 times this time.
+/// has ten times this time, or only this time if it endangers the events of others. A slow reader has 60 times this time.
 /// Reached: the node closes the connection.
 pub const JAM_DEADLINE: Duration = Duration::from_millis(500);
 /// A peer's handshake must be complete within this time of its first byte. Reached: the node closes the connection.

@@ -94,7 +94,7 @@ fn incomplete_bodies_fill_only_the_budget() {
         (0..HTTP_BUFFERED_BYTES_MAX / HTTP_BODY_BYTES_MAX + 2).map(|_| connect(&site.http(1))).collect();
     // The node may close a connection during its write.
     large.iter_mut().for_each(|stream| _ = stream.write_all(request.as_bytes()));
-    site.cluster.await_log(1, "the largest", 1);
+    site.cluster.await_log(1, "connections that hold it are closed", 1);
     assert!(ask(&mut small, "HEAD /health").ends_with("OK"));
     assert_reported(&site, "buffers", "buffers");
 }

@@ -236,7 +236,7 @@ impl Backpressure {
             kernel: connection.memory.kernel,
             has_unread_input: connection.readable,
             owes_input: connection.pending_input().incomplete_bytes > 0 && connection.wants_input() && !is_held_back,
-            has_output: connection.has_output(),
+            has_blocked_output: connection.has_output() && !connection.writable,
         };
         let memory = &mut connection.memory;
         memory.progress.observe(&observation);

@@ -13,8 +13,8 @@ use crate::{AnswerKind, PortMemory};
 
 /// Less input is no progress. Otherwise a client could keep the memory of its incomplete request with single bytes.
 pub const PROGRESS_BYTES_MIN: u64 = 8 * 1024;
-/// A reader may be silent for this many times its longest earlier pause.
-const PAUSE_FACTOR: u32 = 4;
+/// A client that reads again after such a pause is slow, and not stalled.
+const SLOW_READER_PAUSE_MIN: Duration = Duration::from_millis(800);
 
 /// The kinds of clients, by the time for which they may make no progress. TCP shows a reader's progress only in steps of about
 /// 100 KB, so readers get more time than senders.
@@ -74,11 +74,11 @@ impl ReadSilence {
         self.sweeps
     }
 
-    /// Whether the client has stopped. A slow client reads in steps, so its own earlier pauses extend its deadline within
-    /// `deadlines`. The first sweep may come right after the last progress, and does not count.
+    /// Whether the client has stopped. A slow client reads in steps, so after an earlier pause it gets the end of
+    /// `deadlines`, instead of the start. The first sweep may come right after the last progress, and does not count.
     pub fn is_stall(self, deadlines: RangeInclusive<Duration>, sweep_interval: Duration) -> bool {
-        let deadline =
-            (sweep_interval * self.pause_sweeps_max * PAUSE_FACTOR).clamp(*deadlines.start(), *deadlines.end());
+        let is_slow = sweep_interval * self.pause_sweeps_max >= SLOW_READER_PAUSE_MIN;
+        let deadline = if is_slow { *deadlines.end() } else { *deadlines.start() };
         sweep_interval * self.sweeps > deadline
     }
 }
@@ -95,7 +95,8 @@ pub struct Observation {
     pub has_unread_input: bool,
     /// The node waits for the rest of a request.
     pub owes_input: bool,
-    pub has_output: bool,
+    /// Output waits for space in the socket. Output that waits for the loop's turn is not the client's fault.
+    pub has_blocked_output: bool,
 }
 
 #[derive(Debug, Default)]
@@ -145,7 +146,7 @@ impl ClientProgress {
         // A write alone shows no progress, because the kernel also takes small messages for a client that has stopped.
         let delivered_bytes = now.written_bytes as i64 - now.kernel.output_bytes as i64;
         let has_read = std::mem::replace(&mut self.delivered_bytes, delivered_bytes) < delivered_bytes;
-        let owes_reading = now.has_output || now.kernel.output_bytes > 0;
+        let owes_reading = now.has_blocked_output || now.kernel.output_bytes > 0;
         // A client of Redis may send its whole pipeline before it reads.
         if has_read || has_sent || !owes_reading {
             self.read_silence.on_progress();
@@ -179,14 +180,14 @@ mod tests {
                 kernel: KernelMemory { output_bytes: 1000 - sweep * acknowledged_bytes, ..KernelMemory::default() },
                 has_unread_input: false,
                 owes_input: true,
-                has_output: true,
+                has_blocked_output: true,
             });
         }
         (progress.sweeps_without_sending(), progress.read_silence.sweeps())
     }
 
     #[test]
-    fn a_watcher_that_has_read_again_after_a_pause_gets_a_longer_deadline_up_to_a_limit() {
+    fn a_watcher_that_has_read_again_after_a_pause_gets_the_longest_deadline() {
         let deadline_s = |pause_s: u32| {
             let mut silence = ReadSilence::default();
             (0..pause_s).for_each(|_| silence.on_silence());
@@ -196,7 +197,7 @@ mod tests {
             }
             silence.sweeps() - 1
         };
-        assert_eq!([0, 1, 4, 100].map(deadline_s), [5, 5, 16, 30]);
+        assert_eq!([0, 1, 100].map(deadline_s), [5, 30, 30]);
     }
 
     #[test]

@@ -144,9 +144,9 @@ fn stalled_watchers_give_way_to_those_that_read_once_the_spare_memory_is_used_up
 #[test]
 fn stalled_watchers_return_the_borrowed_memory_when_the_data_need_it() {
     let site = small_node(&["--data-mib", "200"]);
-    let _stalled = read_behind_stalled_watchers(&site, 24, 0..4);
+    let _stalled = read_behind_stalled_watchers(&site, 28, 3..4);
     let mut client = site.cluster.client();
-    (0..90).for_each(|number| _ = client.put(format!("unwatched{number}"), large_text(number)).unwrap());
+    (0..95).for_each(|number| _ = client.put(format!("unwatched{number}"), large_text(number)).unwrap());
     site.cluster.await_log(1, EVICTION, 1);
 }
 
