@@ -50,6 +50,14 @@ fn largest_first(table: &ConnectionTable, measure: impl Fn(&OpenConnection) -> u
     clients
 }
 
+/// The silent readers among the clients that hold one kind of memory.
+fn longest_silence_first(table: &ConnectionTable, holds_memory: fn(&OpenConnection) -> bool) -> Vec<ConnectionId> {
+    let silent_sweeps = |client: &OpenConnection| {
+        if holds_memory(client) { client.memory.progress.read_silence.sweeps() as usize } else { 0 }
+    };
+    largest_first(table, silent_sweeps).into_iter().map(|(id, _)| id).collect()
+}
+
 fn has_lasted(sweeps: u32, deadline: Duration) -> bool {
     sweeps > 0 && MEMORY_SWEEP_INTERVAL * sweeps >= deadline
 }
@@ -91,49 +99,43 @@ impl Clients {
     fn evict_stalled_readers(&mut self, table: &mut ConnectionTable) {
         let waits = table.ledger().pool().waits();
         let has_waiting_answers = std::mem::replace(&mut self.eviction.waits, waits) != waits;
-        let jam_deadline = self.limits.jam_deadline;
         let needs_buffers = |table: &ConnectionTable| {
             (has_waiting_answers && !table.ledger().port().has_memory_for(AnswerKind::Read))
                 || table.memory_pressure() == MemoryPressure::Critical
         };
         let has_short_history = self.dispatcher.shared().memory.has_short_history();
-        self.evict_readers(
-            table,
-            |client| client.memory.counted.answer_bytes > 0 || !client.shared_output.is_empty(),
-            |table| {
-                let watcher = StalledClient::of_watcher(table.ledger().port(), has_short_history);
-                needs_buffers(table).then(|| watcher.deadline(jam_deadline))
-            },
-        );
-        // No answer waits for the memory of the sockets, so a watcher gets the longest deadline.
-        self.evict_readers(
-            table,
-            |client| client.memory.counted.socket_bytes > 0 && client.memory.kernel.output_bytes > 0,
-            |table| table.ledger().are_sockets_full().then(|| StalledClient::deadline_max(jam_deadline)),
-        );
+        if needs_buffers(table) {
+            let holds_buffers =
+                |client: &OpenConnection| client.memory.counted.answer_bytes > 0 || !client.shared_output.is_empty();
+            for id in longest_silence_first(table, holds_buffers) {
+                if needs_buffers(table) {
+                    self.evict_if_silent(
+                        table,
+                        id,
+                        StalledClient::of_watcher(table.ledger().port(), has_short_history),
+                    );
+                }
+            }
+        }
+        if table.ledger().are_sockets_full() {
+            let fills_socket = |client: &OpenConnection| {
+                client.memory.counted.socket_bytes > 0 && client.memory.kernel.output_bytes > 0
+            };
+            for id in longest_silence_first(table, fills_socket) {
+                if table.ledger().are_sockets_full() {
+                    // No answer waits for the memory of the sockets, so a watcher gets the longest deadline.
+                    self.evict_if_silent(table, id, StalledClient::SlowReader);
+                }
+            }
+        }
     }
 
-    /// Closes stalled readers that hold one kind of memory. `watcher_deadline` returns `None` once that memory is not needed.
-    fn evict_readers(
-        &mut self,
-        table: &mut ConnectionTable,
-        holds_memory: fn(&OpenConnection) -> bool,
-        watcher_deadline: impl Fn(&ConnectionTable) -> Option<Duration>,
-    ) {
-        if watcher_deadline(table).is_none() {
-            return;
-        }
-        let reader_deadline = StalledClient::Reader.deadline(self.limits.jam_deadline);
-        let deadline_max = StalledClient::deadline_max(self.limits.jam_deadline);
-        let silent_sweeps = |client: &OpenConnection| {
-            if holds_memory(client) { client.memory.progress.read_silence.sweeps() as usize } else { 0 }
-        };
-        for (id, _) in largest_first(table, silent_sweeps) {
-            let (Some(client), Some(watcher_deadline)) = (table.get(id), watcher_deadline(table)) else { continue };
-            let deadline = if client.is_watcher() { watcher_deadline } else { reader_deadline };
-            if client.memory.progress.read_silence.is_stall(deadline..=deadline_max, MEMORY_SWEEP_INTERVAL) {
-                self.evict(table, id, "does not read its answers");
-            }
+    /// Closes a client that has stopped reading. If the client is a watcher, it gets the deadline of `watcher_kind`.
+    fn evict_if_silent(&mut self, table: &mut ConnectionTable, id: ConnectionId, watcher_kind: StalledClient) {
+        let Some(client) = table.get(id) else { return };
+        let reader = if client.is_watcher() { watcher_kind } else { StalledClient::Reader };
+        if client.memory.progress.read_silence.is_stall(reader, self.limits.jam_deadline, MEMORY_SWEEP_INTERVAL) {
+            self.evict(table, id, "does not read its answers");
         }
     }
 

@@ -8,7 +8,7 @@
 //! | | 1/2 | only one large request arrives at a time |
 //! | | 5/8 | that request waits too, while consensus has a backlog |
 //! | | 3/4 | moderate requests of HTTP/2 wait too |
-//! | | all | the HTTP port refuses new watches, and each connection's waiting uploads except the oldest |
+//! | | all | the HTTP port refuses new watches. Each connection keeps only its oldest waiting upload |
 //! | | 5/4 | no large request arrives, except in HTTP/2, and the largest clients are closed |
 //! | answers | 3/8 | large answers to reads wait |
 //! | | 5/8 | large pages of watches and moderate answers wait too, so reads can't starve watchers |

@@ -5,7 +5,6 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::socket_buffers::KernelMemory;
@@ -25,6 +24,8 @@ pub enum StalledClient {
     Watcher,
     /// A watcher that holds up the pages of other watchers, while the history is too short for a longer wait.
     BlockingWatcher,
+    /// A reader or a watcher that has read again after a pause. It reads in steps.
+    SlowReader,
 }
 
 impl StalledClient {
@@ -43,12 +44,8 @@ impl StalledClient {
             StalledClient::Sender => 2,
             StalledClient::Reader => 6,
             StalledClient::Watcher => 10,
+            StalledClient::SlowReader => 60,
         })
-    }
-
-    /// The longest deadline that a slow reader can get.
-    pub fn deadline_max(jam_deadline: Duration) -> Duration {
-        jam_deadline.saturating_mul(60)
     }
 }
 
@@ -74,12 +71,11 @@ impl ReadSilence {
         self.sweeps
     }
 
-    /// Whether the client has stopped. A slow client reads in steps, so after an earlier pause it gets the end of
-    /// `deadlines`, instead of the start. The first sweep may come right after the last progress, and does not count.
-    pub fn is_stall(self, deadlines: RangeInclusive<Duration>, sweep_interval: Duration) -> bool {
+    /// Whether this `reader` has stopped. The first sweep may come right after the last progress, and does not count.
+    pub fn is_stall(self, reader: StalledClient, jam_deadline: Duration, sweep_interval: Duration) -> bool {
         let is_slow = sweep_interval * self.pause_sweeps_max >= SLOW_READER_PAUSE_MIN;
-        let deadline = if is_slow { *deadlines.end() } else { *deadlines.start() };
-        sweep_interval * self.sweeps > deadline
+        let reader = if is_slow { StalledClient::SlowReader } else { reader };
+        sweep_interval * self.sweeps > reader.deadline(jam_deadline)
     }
 }
 
@@ -192,7 +188,7 @@ mod tests {
             let mut silence = ReadSilence::default();
             (0..pause_s).for_each(|_| silence.on_silence());
             silence.on_progress();
-            while !silence.is_stall(Duration::from_secs(5)..=Duration::from_secs(30), Duration::from_secs(1)) {
+            while !silence.is_stall(StalledClient::Watcher, Duration::from_millis(500), Duration::from_secs(1)) {
                 silence.on_silence();
             }
             silence.sweeps() - 1

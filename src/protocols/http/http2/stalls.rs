@@ -63,7 +63,6 @@ impl StallTimer {
     }
 
     pub fn has_stopped_reading(&self, reader: StalledClient) -> bool {
-        self.read_silence
-            .is_stall(reader.deadline(JAM_DEADLINE)..=StalledClient::deadline_max(JAM_DEADLINE), SWEEP_INTERVAL)
+        self.read_silence.is_stall(reader, JAM_DEADLINE, SWEEP_INTERVAL)
     }
 }
