@@ -4,7 +4,8 @@
 //! |---|---|---|---|---|---|
 //! | keys, values and leases | 40 to 60 % | 102 | 614 | puts fail | `workers/host/memory.rs` |
 //! | the history | 15 % of that, and more while the data leave room | 15 | 92 | the leader trims it | `replica/writes/budget/history` |
-//! | the requests and answers of each of the two ports | 1/16, and 1/3 of the spare memory; work that has begun may add 24 MiB | 16 | 64 | large ones wait | `net/memory` |
+//! | the requests and answers of each of the two ports | 1/16, plus 1/3 of the spare memory. Running work may add 24 MiB | 16 | 64 | large ones wait | `net/memory` |
+//! | the offered windows of HTTP/2, below 2 GiB; input within them counts as requests | 1/64, plus the port's borrowed memory | 4 | 16 | windows stay small | `http2/windows.rs` |
 //! | the kernel's buffers for the sockets of each port | 1/32, and 1/6 of the spare memory | 8 | 32 | clients slow down | `net/memory/socket_buffers.rs` |
 //! | each connection, outside these shares | up to 16 KiB each of requests, of answers and in its socket; 32 KiB for HTTP/2 | | | `--connections-max` | `net/memory/ledger.rs` |
 //! | the references of etcd's open lists | 1/32; one list may take a further 1/8 | 8 | 32 | lists wait | `open_lists` |

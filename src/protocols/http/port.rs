@@ -20,6 +20,7 @@ use raftkv_tls::{Certificates, TlsMode};
 
 use super::activity::spawn_sampler;
 use super::connection::HttpConnection;
+use super::http2::OfferedWindows;
 use super::origin::LoggedRefusals;
 use super::rules::{ListenerRules, Services};
 use crate::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
@@ -84,8 +85,7 @@ pub struct Site {
     pub reserved_answer_bytes: Arc<AtomicUsize>,
     /// The number of connections in HTTP/2 that have reserved memory for a large request.
     pub uploading_connections: Arc<AtomicUsize>,
-    /// The number of connections in HTTP/2 to which a small node offers the full initial window.
-    pub full_windows: Arc<AtomicUsize>,
+    pub offered_windows: OfferedWindows,
     /// See [`raftkv_etcd::CallHost::known_revision`].
     pub known_revision: Arc<AtomicU64>,
     /// See [`raftkv_etcd::CallHost::is_returning`].

@@ -316,8 +316,12 @@ impl Connection {
         unsafe { sys::nghttp2_session_set_local_window_size(self.session.as_ptr(), 0, stream, bytes) };
     }
 
-    /// Changes the initial flow-control window. The window of each open stream changes by the same amount.
-    pub fn set_initial_window(&mut self, bytes: u32) {
+    /// Changes the initial flow-control window. The window of each open stream changes by the same amount. Returns false
+    /// if the window has this size already.
+    pub fn set_initial_window(&mut self, bytes: u32) -> bool {
+        if bytes == self.initial_window_bytes {
+            return false;
+        }
         if bytes < self.initial_window_bytes {
             self.former_window_bytes = self.initial_window_bytes;
         }
@@ -325,6 +329,7 @@ impl Connection {
         let entry = settings_entry(sys::NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, bytes);
         // SAFETY: the session is live, and the library copies the entry.
         unsafe { sys::nghttp2_submit_settings(self.session.as_ptr(), 0, &entry, 1) };
+        true
     }
 
     /// Resets a stream with INTERNAL_ERROR. The request may already have written, so the client must not repeat it.

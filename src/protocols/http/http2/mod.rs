@@ -48,8 +48,8 @@ use raftkv_net::{AnswerKind, CallTag, ConnectionPhase, MultiplexedProtocol, Requ
 use responder::Responder;
 pub use responder::{StreamRun, TrafficClass};
 use streams::{OpenStreams, Stream, SweepFacts};
-use windows::InitialWindow;
-pub use windows::admitted_window_bytes;
+use windows::ReceiveWindows;
+pub use windows::{OfferedWindows, admitted_window_bytes};
 
 use super::etcd_node::{EtcdNode, KnownUsers};
 use super::login::HttpUser;
@@ -80,14 +80,16 @@ pub struct Http2Connection {
     pausing: Vec<StreamId>,
     pauses_until: Option<Moment>,
     sweep_at: Option<Moment>,
+    /// The last step with input or with an open stream. A review of the windows is no activity.
     active_at: Moment,
+    has_new_input: bool,
     /// A removed node sends not even its SETTINGS frame before the first request. gRPC's load balancers wait for that
     /// frame, and so choose another node. An operator's curl or browser sends its request without waiting, and gets an
     /// answer.
     withholds_settings: bool,
     /// The connection is counted in [`Site::uploading_connections`].
     is_uploading: bool,
-    window: InitialWindow,
+    windows: ReceiveWindows,
     /// The connection leaves its input in the socket, until one of its large requests is admitted.
     is_input_paused: bool,
     /// The port's count of waits for memory at the last sweep.
@@ -98,11 +100,11 @@ pub struct Http2Connection {
 
 impl Http2Connection {
     pub fn new(site: Arc<Site>) -> Http2Connection {
-        let window = InitialWindow::small(site.assured_budget_bytes(), Arc::clone(&site.full_windows));
+        let windows = ReceiveWindows::small(site.assured_budget_bytes(), site.offered_windows.clone());
         let http2 = Connection::new(Http2Settings {
             streams_max: site.rules.streams_max,
-            stream_window_bytes: window.bytes() as u32,
-            connection_window_bytes: window.connection_bytes(0),
+            stream_window_bytes: windows.stream_bytes() as u32,
+            connection_window_bytes: windows.connection_bytes(0),
             resets_burst: 2 * u64::from(GRPC_STREAMS_MAX),
             resets_per_second: GRPC_RESETS_PER_SECOND,
         });
@@ -117,8 +119,9 @@ impl Http2Connection {
             pauses_until: None,
             sweep_at: None,
             active_at: Moment::ZERO,
+            has_new_input: true,
             is_uploading: false,
-            window,
+            windows,
             is_input_paused: false,
             memory_waits: 0,
             end: None,
@@ -204,7 +207,6 @@ impl Http2Connection {
         let is_uploading = self.streams.reserved_bytes() > 0;
         if is_uploading && !self.is_uploading {
             self.site.uploading_connections.fetch_add(1, Relaxed);
-            self.window.on_upload();
         } else if self.is_uploading && !is_uploading {
             self.site.uploading_connections.fetch_sub(1, Relaxed);
         }
@@ -242,7 +244,7 @@ impl Http2Connection {
             last_user,
             has_backpressure: false,
             has_shared_output: false,
-            upload: streams.upload_admission(id, self.window.bytes()),
+            upload: streams.upload_admission(id, self.windows.stream_bytes()),
             node: EtcdNode { site, context, call: id.cast_unsigned(), known_users },
             must_pause: false,
             is_long_lived: false,
@@ -288,6 +290,8 @@ impl Http2Connection {
 
 impl MultiplexedProtocol for Http2Connection {
     fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn MultiplexedProtocol>> {
+        self.has_new_input = true;
+        self.windows.on_input(bytes.len());
         if self.end.is_none()
             && let Err(why) = self.http2.receive(bytes, &mut self.streams)
         {
@@ -313,7 +317,9 @@ impl MultiplexedProtocol for Http2Connection {
             return;
         }
         let now = context.port.unpaused_time();
-        self.active_at = context.port.now;
+        if std::mem::take(&mut self.has_new_input) || !self.streams.is_empty() {
+            self.active_at = context.port.now;
+        }
         self.cancel_closed(context);
         let must_leave = context.port.is_draining || context.shared().status.conditions.has(NodeCondition::Removed);
         if must_leave && !self.streams.has_gone_away() {
@@ -325,13 +331,13 @@ impl MultiplexedProtocol for Http2Connection {
         if self.sweep_at.take_if(|at| *at <= now).is_some() {
             self.sweep(context);
         }
-        if self.window.update(&context.port) {
-            self.http2.set_initial_window(self.window.bytes() as u32);
+        let have_windows_changed = self.windows.update(&context.port);
+        if have_windows_changed && self.http2.set_initial_window(self.windows.stream_bytes() as u32) {
             self.streams.make_senders_ready();
         }
         self.run_ready(context);
-        if self.is_uploading || self.streams.reserved_bytes() > 0 {
-            self.http2.set_window(0, self.window.connection_bytes(self.streams.reserved_bytes()));
+        if have_windows_changed || self.is_uploading || self.streams.reserved_bytes() > 0 {
+            self.http2.set_window(0, self.windows.connection_bytes(self.streams.reserved_bytes()));
         }
         let memory = &context.port.memory;
         // Frames can't be shared with other connections, so the connection makes only one at a time while memory is short.
@@ -376,7 +382,7 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn wakes_at(&self) -> Option<Moment> {
-        self.pauses_until.or(self.sweep_at).filter(|_| self.end.is_none())
+        self.pauses_until.or(self.sweep_at).or(self.windows.review_at()).filter(|_| self.end.is_none())
     }
 
     fn wants_input(&self) -> bool {

@@ -159,6 +159,18 @@ fn a_small_node_with_free_memory_offers_a_stream_the_full_window() {
 }
 
 #[test]
+fn idle_connections_leave_the_full_window_to_an_active_one() {
+    let site = small_node(&[]);
+    let mut clients = Vec::from_iter((0..600).map(|_| GrpcClient::to(&site.http(1))));
+    clients.iter_mut().for_each(|client| _ = client.call::<RangeResponse>(RANGE, &range_of("k")));
+    let last = clients.last_mut().unwrap();
+    crate::common::eventually("the last client has the full window", || {
+        last.put("k", &"v".repeat(40_000));
+        (last.initial_window_bytes == GRPC_STREAM_WINDOW_BYTES as i64).then_some(())
+    });
+}
+
+#[test]
 fn all_of_many_large_writes_succeed_within_the_memory() {
     let (site, value) = (small_node(&[]), large_text(0));
     let (own, http) = (site.cluster.address(1), site.http(1));
