@@ -6,29 +6,32 @@ use std::time::{Duration, Instant};
 use raftkv_api::{Leader, ReadBy, Status};
 use raftkv_base::NodeId;
 
+use super::membership::{Membership, SharedMembership};
+
 /// How long the client avoids a node that was unreachable or busy. The client does not move to an avoided node, even if
 /// that node leads. Meanwhile, the other nodes forward the requests.
 const AVOIDANCE_TIME: Duration = Duration::from_secs(5);
 /// A client remembers at most this many addresses. The addresses from its caller count too.
 const ADDRESSES_MAX: usize = 64;
 
-/// The addresses from the caller, the addresses that nodes have named, and the last known leader.
-#[derive(Clone, Debug)]
+/// The addresses from the caller, the addresses of the present members, and the last known leader.
+#[derive(Clone, Debug, Default)]
 pub struct Addresses {
     known: Vec<String>,
     /// `known` begins with this many addresses from the caller.
     given_count: usize,
     leader: Option<Leader>,
-    /// The address of the most recent failure. The client tries all other addresses first.
-    last_failed: Option<String>,
+    membership: Membership,
+    shared: SharedMembership,
+    /// The known addresses whose last use has failed, with the most recent failure last.
+    failed: Vec<String>,
     /// The addresses that have failed recently. The client avoids each address until the time beside it.
     avoided: Vec<(String, Instant)>,
 }
 
 impl Addresses {
     pub fn new(given: Vec<String>) -> Addresses {
-        let mut addresses =
-            Addresses { known: Vec::new(), given_count: 0, leader: None, last_failed: None, avoided: Vec::new() };
+        let mut addresses = Addresses::default();
         given.into_iter().for_each(|address| addresses.learn(&address));
         addresses.given_count = addresses.known.len();
         addresses
@@ -47,6 +50,51 @@ impl Addresses {
         self.leader.as_ref()
     }
 
+    /// Whether the caller has named `address`, and its member has left the cluster. The machine may be gone, or belong to
+    /// another cluster.
+    pub fn is_retired(&self, address: &str) -> bool {
+        self.membership.is_retired(address)
+    }
+
+    /// The known addresses without the retired ones.
+    pub fn current(&self) -> impl Iterator<Item = &String> {
+        self.known.iter().filter(|address| !self.is_retired(address))
+    }
+
+    /// Takes the members from the `status` of the node at `address`. The client has checked that the node belongs to its cluster.
+    pub fn on_member_status(&mut self, address: &str, status: &Status) {
+        self.failed.retain(|failed| failed != address);
+        // A node without a leader may be cut off or removed, so its members replace nothing.
+        if status.leader.is_some() && status.cluster_name_and_id().1.is_some() {
+            let named = self.membership.updated(address, status, self.given());
+            if !self.membership.is_newer_than(&named) {
+                self.shared.publish(&named);
+                self.replace_members(named);
+            }
+        }
+        self.on_status(status);
+    }
+
+    /// Takes the members that a related client has learned meanwhile, unless they belong to another cluster than
+    /// `checked_cluster`. A client without a cluster also takes that client's cluster.
+    pub fn adopt_shared_members(&mut self, checked_cluster: &mut Option<String>) {
+        let latest = self.shared.latest();
+        let is_own_cluster =
+            latest.cluster.is_some() && (checked_cluster.is_none() || *checked_cluster == latest.cluster);
+        if is_own_cluster && (self.membership.cluster.is_none() || latest.is_newer_than(&self.membership)) {
+            checked_cluster.clone_from(&latest.cluster);
+            self.replace_members(latest);
+        }
+    }
+
+    fn replace_members(&mut self, membership: Membership) {
+        self.known.truncate(self.given_count);
+        membership.addresses().for_each(|address| self.learn(address));
+        self.failed.retain(|failed| self.known.contains(failed));
+        self.leader.take_if(|leader| membership.addresses().all(|address| address != &*leader.address));
+        self.membership = membership;
+    }
+
     fn learn(&mut self, address: &str) {
         let is_new = !address.is_empty() && !self.known.iter().any(|known| known == address);
         if is_new && self.known.len() < ADDRESSES_MAX {
@@ -54,7 +102,7 @@ impl Addresses {
         }
     }
 
-    /// Learns the peers and the leader that a node has named.
+    /// Adds the peers and the leader that any node has named.
     pub fn on_status(&mut self, status: &Status) {
         for peer in &status.peers {
             self.learn(&peer.address);
@@ -74,8 +122,19 @@ impl Addresses {
     /// Records that `address` has failed, so that the client tries it last. If `address` belongs to the leader, the
     /// client forgets the leader.
     pub fn on_failure(&mut self, address: &str) {
-        self.last_failed = Some(address.to_string());
+        self.move_to_end(address);
         self.leader.take_if(|leader| &*leader.address == address);
+    }
+
+    /// Records that no connection to `address` came about. The node may still lead.
+    pub fn on_unreachable(&mut self, address: &str, now: Instant) {
+        self.move_to_end(address);
+        self.avoid(address, now);
+    }
+
+    fn move_to_end(&mut self, address: &str) {
+        self.failed.retain(|failed| failed != address && self.known.contains(failed));
+        self.failed.push(address.to_string());
     }
 
     /// Returns the leader's address if the client should move there. The client is now connected to `current_node` at
@@ -102,26 +161,18 @@ impl Addresses {
         self.avoided.iter().any(|(avoided, until)| avoided == address && now < *until)
     }
 
-    /// All addresses in the order in which to try them. The leader comes first, and the most recently failed address
-    /// comes last. An avoided leader has no priority. With `ReadBy::Any`, the leader has no priority either.
+    /// All addresses in the order in which to try them: the leader, the addresses without a failure, the failed ones, and the
+    /// retired ones. The oldest failure comes first, so repeated failures cycle through all addresses. An avoided leader has no
+    /// priority. With `ReadBy::Any`, the leader has no priority either.
     pub fn candidates(&self, read_by: ReadBy, now: Instant) -> Vec<String> {
-        let mut candidates: Vec<String> = Vec::with_capacity(self.known.len() + 1);
+        let mut candidates = self.known.clone();
+        candidates
+            .sort_by_key(|address| (self.is_retired(address), self.failed.iter().position(|failed| failed == address)));
         if read_by == ReadBy::Leader
             && let Some(leader) = self.usable_leader(now)
         {
-            candidates.push(leader.address.to_string());
-        }
-        for address in &self.known {
-            if !candidates.contains(address) {
-                candidates.push(address.clone());
-            }
-        }
-        if let Some(position) = candidates.iter().position(|address| Some(address) == self.last_failed.as_ref()) {
-            // The addresses after the failed address come first. So repeated failures cycle through all addresses, and
-            // don't alternate between two addresses.
-            let last_failed = candidates.remove(position);
-            candidates.rotate_left(position);
-            candidates.push(last_failed);
+            candidates.retain(|address| **address != *leader.address);
+            candidates.insert(0, leader.address.to_string());
         }
         candidates
     }

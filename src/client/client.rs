@@ -43,7 +43,22 @@ pub struct Client {
 impl UnwindSafe for Client {}
 impl RefUnwindSafe for Client {}
 
+/// A clone has the same settings and credentials, and its own connection and session. So each thread can use a clone of one client.
+/// The clones tell each other about changes of the cluster's members. Cloning sends no request.
+impl Clone for Client {
+    fn clone(&self) -> Client {
+        let clone = self.sibling(self.settings.clone());
+        if let SessionState::Disabled = self.session { clone.without_session() } else { clone }
+    }
+}
+
 impl Client {
+    /// Creates a client with the default settings for the nodes at `addresses`, such as `["host:5001"]`. It connects during the
+    /// first call.
+    pub fn from_addresses(addresses: impl IntoIterator<Item = impl Into<String>>) -> Client {
+        Client::new(addresses.into_iter().map(Into::into).collect(), ClientSettings::default())
+    }
+
     /// Creates a client for the nodes at `addresses`, each in the form `HOST:PORT`. It connects during the first call.
     pub fn new(addresses: Vec<String>, settings: ClientSettings) -> Client {
         Client::over(TcpDialer, addresses, settings)
@@ -53,7 +68,7 @@ impl Client {
     pub fn over(dialer: impl Dialer + 'static, addresses: Vec<String>, mut settings: ClientSettings) -> Client {
         settings.timeout = settings.timeout.min(TIMEOUT_MAX);
         settings.dial_timeout = settings.dial_timeout.min(TIMEOUT_MAX);
-        let random = Random::new(settings.seed);
+        let random = settings.random();
         Client {
             settings,
             dialer: Arc::new(dialer),
@@ -78,7 +93,7 @@ impl Client {
     /// and its own session.
     #[doc(hidden)]
     pub fn sibling(&self, settings: ClientSettings) -> Client {
-        let random = Random::new(settings.seed);
+        let random = settings.random();
         Client {
             settings,
             dialer: Arc::clone(&self.dialer),
@@ -98,7 +113,7 @@ impl Client {
         self.addresses.leader()
     }
 
-    /// All addresses that the client knows. The caller's addresses come first.
+    /// The caller's addresses, and then those of the members that the client has learned.
     pub fn addresses(&self) -> &[String] {
         self.addresses.known()
     }

@@ -83,28 +83,45 @@ impl Client {
 
     /// Tries each known address once, until a node accepts the client.
     fn connect_to_any_node(&mut self, deadline: Deadline<'_>) -> Result<(), Failure> {
+        self.addresses.adopt_shared_members(&mut self.checked_cluster);
         let candidates = self.addresses.candidates(self.settings.read_by, Instant::now());
         let mut failures: Vec<(String, Error)> = Vec::new();
+        let mut login_refusal = None;
         for (position, address) in candidates.iter().enumerate() {
             let is_last = position + 1 == candidates.len();
             let address_deadline = if is_last { deadline } else { deadline.half() };
             match self.connect_to(address, &candidates[..position], address_deadline) {
                 Ok(()) => return Ok(()),
                 Err(Failure::TryOtherNode(error)) => failures.push((address.clone(), error)),
-                Err(failure) => {
-                    if let Some(login) = &mut self.login
-                        && failure.error().is(ErrorCode::LoginFailed)
-                    {
-                        login.on_failure(failure.error());
+                Err(Failure::Final(error)) if error.is_login_refusal() => {
+                    // The address of a member may have passed to another cluster, which does not know the user. So a client
+                    // that has been accepted before asks a second node.
+                    if login_refusal.is_some() || self.checked_cluster.is_none() {
+                        return Err(self.on_login_refusal(error));
                     }
-                    return Err(failure);
+                    login_refusal = Some((address.clone(), error));
                 }
+                Err(failure) => return Err(failure),
             }
             if deadline.has_passed() {
                 break;
             }
         }
+        if let Some((address, refusal)) = login_refusal {
+            if failures.is_empty() || self.addresses.given().contains(&address) {
+                return Err(self.on_login_refusal(refusal));
+            }
+            // During an outage, the only answer from a learned address is no reason to give up.
+            failures.push((address.clone(), Error::unusable_node(&address, refusal.why())));
+        }
         Err(self.failure_of_all_addresses(failures))
+    }
+
+    fn on_login_refusal(&mut self, refusal: Error) -> Failure {
+        if let Some(login) = self.login.as_mut().filter(|_| refusal.is(ErrorCode::LoginFailed)) {
+            login.on_failure(&refusal);
+        }
+        Failure::Final(refusal)
     }
 
     /// Handles the case that all addresses have failed. Decides whether the client should try them again.
@@ -125,8 +142,11 @@ impl Client {
     /// again. Otherwise the connection is dropped.
     fn refresh_status(&mut self, mut node: ConnectedNode, deadline: Deadline<'_>) {
         let answer = ask(node.channel.as_mut(), &Request::Status, IfNotLeading::Refuse, deadline);
-        if let Ok(Reply { result: Ok(Outcome::Status(status)), .. }) = answer {
-            self.addresses.on_status(&status);
+        // The node may have formed its cluster only after the greeting.
+        if let Ok(Reply { result: Ok(Outcome::Status(status)), .. }) = answer
+            && self.check_cluster(&node.address, &status, &[], deadline).is_ok()
+        {
+            self.addresses.on_member_status(&node.address, &status);
             node.status_at = Instant::now();
             node.cluster = formed_cluster(&status);
             self.node = Some(node);
@@ -147,8 +167,8 @@ impl Client {
     /// have just failed. The check for a second cluster (`one_cluster.rs`) skips these addresses.
     fn connect_to(&mut self, address: &str, failed: &[String], deadline: Deadline<'_>) -> Result<(), Failure> {
         let opened = self.open_checked(address, failed, deadline);
-        let (channel, status) = opened.inspect_err(|_| self.addresses.avoid(address, Instant::now()))?;
-        self.addresses.on_status(&status);
+        let (channel, status) = opened.inspect_err(|_| self.addresses.on_unreachable(address, Instant::now()))?;
+        self.addresses.on_member_status(address, &status);
         self.node = Some(ConnectedNode {
             address: address.to_string(),
             id: status.id,
@@ -170,7 +190,12 @@ impl Client {
     ) -> Result<(Box<dyn Channel>, Box<Status>), Failure> {
         let (channel, status) = match self.greet_for_status(address, deadline) {
             Ok(greeted) => greeted,
-            Err(error) if error == Error::Interrupted || error.is_login_refusal() => return Err(Failure::Final(error)),
+            Err(Error::Interrupted) => return Err(Failure::Final(Error::Interrupted)),
+            // The refusal of an unknown machine must not pass for the answer of the caller's cluster.
+            Err(error) if self.addresses.is_retired(address) => {
+                return Err(Failure::TryOtherNode(Error::unusable_node(address, error.why())));
+            }
+            Err(error) if error.is_login_refusal() => return Err(Failure::Final(error)),
             Err(error) => return Err(Failure::TryOtherNode(error)),
         };
         if !channel.is_quiet() {

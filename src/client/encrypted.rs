@@ -9,6 +9,7 @@ use raftkv_api::{Reply, Request};
 use raftkv_tls::{Certificates, TlsSession, Trust};
 
 use super::connection::Encryption;
+use super::error::io_reason;
 use super::race::Race;
 use super::settings::TIMEOUT_MAX;
 use super::{Channel, Client, ClientSettings, Deadline, Dialer};
@@ -56,7 +57,16 @@ impl Dialer for TlsDialer {
                 trust,
             }))
         };
-        race.encrypted(&new_session).greet()
+        race.encrypted(&new_session).greet().map_err(|error| self.with_fault_of_files(error))
+    }
+}
+
+impl TlsDialer {
+    /// If the handshake fails with the old certificates, the cause may lie in the files of the new ones.
+    fn with_fault_of_files(&self, error: io::Error) -> io::Error {
+        let is_refusal = error.kind() == io::ErrorKind::PermissionDenied;
+        let Some(fault) = self.certificates.failure().filter(|_| is_refusal) else { return error };
+        io::Error::new(error.kind(), format!("{}; the changed certificates can't be used: {fault}", io_reason(&error)))
     }
 }
 

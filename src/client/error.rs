@@ -112,7 +112,7 @@ impl Error {
         matches!(self, Error::Refused(refusal) if refusal.code == code)
     }
 
-    /// Whether the client needs other credentials. Another attempt or another node would not help.
+    /// Whether the client needs other credentials.
     #[doc(hidden)]
     pub fn is_login_refusal(&self) -> bool {
         matches!(self, Error::Refused(refusal) if is_login_refusal(refusal.code))

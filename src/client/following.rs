@@ -99,7 +99,7 @@ impl LogFollower {
             LogSource::connect(&client, address, deadline)?.read_page(&mut client, &request, deadline)
         };
         std::thread::scope(|scope| {
-            for address in self.client.addresses() {
+            for address in self.client.addresses.current() {
                 scope.spawn(|| drop(announce(address)));
             }
         });
@@ -128,7 +128,7 @@ fn is_usable(page: &LogPage, cluster: Option<ClusterId>) -> bool {
 
 impl LogSource {
     fn connect(client: &Client, address: &str, deadline: Deadline<'_>) -> Result<LogSource, Error> {
-        let (channel, status) = client.greet_for_status(address, deadline)?;
+        let (channel, status) = client.greet_member(address, deadline)?;
         Ok(LogSource {
             address: address.to_string(),
             node: status.id,

@@ -66,6 +66,8 @@ struct LeaseValidity {
     is_broken: AtomicBool,
     /// The lease counts as lost if this key is deleted. A `Lock` stores its own key here.
     required_key: OnceLock<Bytes>,
+    /// The error of the last keep-alive, if it has failed.
+    failure: Mutex<Option<Error>>,
 }
 
 impl Client {
@@ -145,13 +147,15 @@ fn keep_alive(mut client: Client, id: LeaseId, ttl: Duration, validity: &LeaseVa
     let time_left_at_keep_alive = without_drift(ttl) - ttl / KEEP_ALIVES_PER_TTL;
     // A read waits for the cluster's long requests, and its timeout closes the connection. The login of a new connection waits for
     // them too. So the keep-alives must not share a connection with the reads of the required key.
-    let mut reader = client.sibling(client.settings().clone());
+    let mut reader = client.clone();
     loop {
         let pause = validity.time_left().saturating_sub(time_left_at_keep_alive).max(RETRY_PAUSE);
         if validity.wait_lost(pause) {
             return;
         }
-        match with_expiry(ttl, || client.keep_lease(id)) {
+        let renewal = with_expiry(ttl, || client.keep_lease(id));
+        *validity.failure() = renewal.as_ref().err().cloned();
+        match renewal {
             Ok((_, until)) => {
                 validity.extend(until);
                 // A node at its limit of connections refuses the reader for ever, and a deleted key would go unnoticed.
@@ -169,6 +173,10 @@ fn keep_alive(mut client: Client, id: LeaseId, ttl: Duration, validity: &LeaseVa
 impl LeaseValidity {
     fn until(&self) -> MutexGuard<'_, Moment> {
         self.until.lock().expect("no holder of this lock panics")
+    }
+
+    fn failure(&self) -> MutexGuard<'_, Option<Error>> {
+        self.failure.lock().expect("no holder of this lock panics")
     }
 
     fn time_left(&self) -> Duration {
@@ -246,6 +254,12 @@ impl HeldLease {
     #[doc(hidden)]
     pub fn is_broken(&self) -> bool {
         self.validity.is_broken.load(Ordering::Relaxed)
+    }
+
+    /// The error of the last keep-alive, if it has failed.
+    #[doc(hidden)]
+    pub fn keep_alive_failure(&self) -> Option<Error> {
+        self.validity.failure().clone()
     }
 
     /// Waits until the lease has at least half of its TTL left. Returns whether the lease is still held.

@@ -109,7 +109,7 @@ impl Client {
 
     fn begin_image_at(&self, address: &str, request: &Request, deadline: Deadline<'_>) -> Result<Image, Error> {
         let client = self.sibling_at(vec![address.to_string()], self.settings.clone());
-        let (mut channel, _) = client.greet_for_status(address, deadline)?;
+        let (mut channel, _) = client.greet_member(address, deadline)?;
         let answer = client.ask_within_rate(channel.as_mut(), request, IfNotLeading::Read, deadline);
         let mut header = client.chunk_from_source(address, answer, deadline)?;
         let first_data = std::mem::take(&mut header.data);

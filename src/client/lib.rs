@@ -36,18 +36,25 @@
 //! An unreachable address gets at most half of the remaining time, unless it is the last address to try. If a host name
 //! has several IP addresses, the client tries them in parallel.
 //!
-//! The client keeps only one connection, and no cache. An [`Image`] and a [`Watcher`] have their own connections.
+//! The client keeps only one connection, and no cache. An [`Image`] and a [`Watcher`] have their own connections. A clone
+//! of the client also has its own connection, so give one to each thread.
+//!
+//! The client replaces the learned addresses whenever the members change, and keeps the caller's addresses. It moves to another
+//! cluster only at one of the caller's addresses, and only if no known member of its old cluster answers, as after a restore.
+
+#![warn(missing_debug_implementations)]
 
 // | files | job |
 // |---|---|
 // | `client`, `settings`, `error`, `deadline` | the client's state, and the types of every call |
 // | `call`, `retry`, `session`, `tracing` | the path of a request, with its retries; begin at `call` |
-// | `connecting`, `addresses`, `login`, `one_cluster`, `rate` | the choice of a node, and the greeting |
+// | `connecting`, `addresses`, `membership`, `login`, `one_cluster`, `rate` | the choice of a node, and the greeting |
 // | `channel`, `connection`, `encrypted`, `race`, `pipeline`, `loopback` | sockets, TLS and frames |
 // | `keys`, `pages`, `transactions`, `leases`, `batch`, `script_writer` | the calls for data |
 // | `watcher`, `watch_set`, `held_lease`, `lock`, `election` | objects with a connection of their own |
 // | `cluster_status`, `operating`, `snapshot` | the calls for operators |
 // | `image`, `following`, `sources` | the readers for backups |
+// | `error_policy` | the reaction of lasting commands to a failed call |
 // | `limits`, `released_names` | the constants and aliases that released versions have exported |
 
 mod addresses;
@@ -63,6 +70,7 @@ mod election;
 #[cfg(feature = "tls")]
 mod encrypted;
 mod error;
+mod error_policy;
 mod following;
 mod held_lease;
 mod image;
@@ -74,6 +82,7 @@ mod lock;
 mod login;
 #[doc(hidden)]
 pub mod loopback;
+mod membership;
 mod one_cluster;
 mod operating;
 mod pages;
@@ -100,12 +109,16 @@ pub use deadline::Deadline;
 pub use election::{Leadership, Observer};
 pub use error::{Error, Tried};
 #[doc(hidden)]
+pub use error_policy::{Cause, ErrorPolicy, Reaction};
+#[doc(hidden)]
 pub use following::LogFollower;
 pub use held_lease::HeldLease;
 pub use image::Image;
 #[doc(hidden)]
 pub use lock::LockQueue;
 pub use lock::{Candidate, Lock};
+#[doc(hidden)]
+pub use login::CredentialsSource;
 pub use pages::{Page, Pages};
 pub use pipeline::Pipeline;
 pub use raftkv_api::Credentials;

@@ -4,7 +4,8 @@
 //! | answer to the login | the client |
 //! |---|---|
 //! | success | sends its greeting |
-//! | `login_failed` | ends the call, and tries no other node |
+//! | `login_failed` or `busy`, while the secret's file has changed | logs in with the new secret |
+//! | `login_failed` | ends the call; a client that has been accepted before first asks one other node |
 //! | `bad_frame`: the node is too old to have users | goes to each other node once |
 //! | any other refusal | goes to another node, and tries again later |
 //!
@@ -12,7 +13,9 @@
 //! node adds to each of the user's keys. Without the login, the node would not add the prefix, and a request would read
 //! or write the wrong keys.
 
+use std::fmt::Debug;
 use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use raftkv_api as api;
@@ -29,16 +32,32 @@ const LOGIN_TIME_FACTOR: u32 = 3;
 /// and a program that calls in a loop would quickly reach that limit.
 const FAILURE_CACHE_TIME: Duration = Duration::from_secs(1);
 
+/// The place from which a client reads its credentials again after a refused login.
+pub trait CredentialsSource: Debug + Send + Sync {
+    /// Returns other credentials than the `refused` ones, if the source has any. An error becomes a part of the refusal.
+    fn replace(&self, refused: &Credentials) -> Result<Option<Credentials>, String>;
+}
+
 /// The client's credentials.
 #[derive(Clone, Debug)]
 pub(super) struct Login {
-    /// The [`Request::Login`] that each new connection sends.
-    request: Request,
+    /// Each new connection sends these. The client's clones, watchers and leases share them, and so all get a new secret together.
+    credentials: Arc<Mutex<Credentials>>,
+    source: Option<Arc<dyn CredentialsSource>>,
     /// The time and the error of the last failed login.
     failure: Option<(Instant, Error)>,
 }
 
 impl Login {
+    fn new(credentials: Credentials, source: Option<Arc<dyn CredentialsSource>>) -> Login {
+        Login { credentials: Arc::new(Mutex::new(credentials)), source, failure: None }
+    }
+
+    /// The value is only ever replaced as a whole, so a panic leaves it valid.
+    fn credentials(&self) -> MutexGuard<'_, Credentials> {
+        self.credentials.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn recent_failure(&self) -> Option<Error> {
         self.failure.as_ref().filter(|(at, _)| at.elapsed() < FAILURE_CACHE_TIME).map(|(_, error)| error.clone())
     }
@@ -48,7 +67,7 @@ impl Login {
     }
 }
 
-/// Whether `code` says that the client's credentials are wrong or missing. Every other node would refuse them too.
+/// Whether `code` says that the client's credentials are wrong or missing.
 pub(super) fn is_login_refusal(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::LoginFailed | ErrorCode::LoginRequired)
 }
@@ -72,10 +91,17 @@ impl Client {
         self
     }
 
+    /// Like [`Client::with_credentials`], but after a refused login, the client asks `source` for new credentials.
+    #[doc(hidden)]
+    pub fn with_renewable_credentials(mut self, first: Credentials, source: Arc<dyn CredentialsSource>) -> Client {
+        self.login = Some(Login::new(first, Some(source)));
+        self
+    }
+
     /// Like [`Client::with_credentials`], for a client in use. Existing watchers, images, leases and locks keep the old
     /// credentials.
     pub fn set_credentials(&mut self, credentials: Credentials) {
-        self.login = Some(Login { request: Request::Login(Box::new(credentials)), failure: None });
+        self.login = Some(Login::new(credentials, None));
         self.node = None;
         // A session belongs to the user who opened it, so the new user can't continue it.
         if let SessionState::Open { .. } = self.session {
@@ -120,18 +146,49 @@ impl Client {
     ) -> Result<(Box<dyn Channel>, Reply), Error> {
         let step_timeout = self.settings.dial_timeout;
         let Some(login) = &self.login else { return self.dial_and_ask(address, request, step_timeout, deadline) };
-        login.request.check().map_err(Error::Refused)?;
-        let (mut channel, answer) =
-            self.dial_and_ask(address, &login.request, step_timeout * LOGIN_TIME_FACTOR, deadline)?;
-        match answer.result {
-            Ok(Outcome::LoggedIn(_)) => {}
-            Ok(other) => return Err(Error::mismatched_answer(address, &other)),
-            Err(refusal) if refusal.code == ErrorCode::BadFrame => return Err(too_old_for_logins(address)),
-            Err(refusal) => return Err(Error::Refused(refusal)),
-        }
+        let mut channel = self.log_in(address, login, deadline)?;
         let deadline = deadline.at_most(step_timeout);
         let answer = ask(channel.as_mut(), request, IfNotLeading::Forward, deadline);
         Ok((channel, answer.map_err(|error| greeting_error(address, &error, deadline))?))
+    }
+
+    /// Connects to `address`, and logs in. After a refusal, it tries the present credentials of the login's source.
+    fn log_in(&self, address: &str, login: &Login, deadline: Deadline<'_>) -> Result<Box<dyn Channel>, Error> {
+        let used = login.credentials().clone();
+        match (self.log_in_with(address, &used, deadline), &login.source) {
+            // After many wrong secrets, a node answers `busy`, and no longer says that this one is wrong.
+            (Err(Error::Refused(refusal)), Some(source))
+                if matches!(refusal.code, ErrorCode::LoginFailed | ErrorCode::Busy) =>
+            {
+                let with_reason =
+                    |why| Error::Refused(api::Error::new(refusal.code, format!("{}; {why}", refusal.message)));
+                let Some(renewed) = source.replace(&used).map_err(with_reason)? else {
+                    return Err(Error::Refused(refusal));
+                };
+                let channel = self.log_in_with(address, &renewed, deadline)?;
+                *login.credentials() = renewed;
+                Ok(channel)
+            }
+            (result, _) => result,
+        }
+    }
+
+    fn log_in_with(
+        &self,
+        address: &str,
+        credentials: &Credentials,
+        deadline: Deadline<'_>,
+    ) -> Result<Box<dyn Channel>, Error> {
+        let request = Request::Login(Box::new(credentials.clone()));
+        request.check().map_err(Error::Refused)?;
+        let step_timeout = self.settings.dial_timeout * LOGIN_TIME_FACTOR;
+        let (channel, answer) = self.dial_and_ask(address, &request, step_timeout, deadline)?;
+        match answer.result {
+            Ok(Outcome::LoggedIn(_)) => Ok(channel),
+            Ok(other) => Err(Error::mismatched_answer(address, &other)),
+            Err(refusal) if refusal.code == ErrorCode::BadFrame => Err(too_old_for_logins(address)),
+            Err(refusal) => Err(Error::Refused(refusal)),
+        }
     }
 
     /// Sends a request about the node itself, such as [`Request::Status`], on a new connection. The request must name no

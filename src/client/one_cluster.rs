@@ -5,8 +5,9 @@
 //! peers. The client compares the caller's addresses with the addresses of this node and its peers. Each address
 //! without a match is an *outsider*. The client asks only the outsiders for their status.
 //!
-//! If the client later reaches another cluster, it repeats the check, and may then use the new cluster. So a client
-//! keeps working after a restore, which starts a new cluster at the old addresses.
+//! The address of a former member may later pass to another cluster. So the client changes its cluster only at an address that
+//! the caller has named, and only if no known member of the old cluster answers. It then repeats the check. So a client keeps
+//! working after a restore, which starts a new cluster at the old addresses.
 //!
 //! Sometimes an address leads to a node that the caller certainly does not mean, such as a new node without data. Such
 //! a node is a *stray node*. A stray node must not block all clients, so the check ignores stray nodes: see
@@ -22,7 +23,7 @@ use raftkv_base::{Role, is_same_address};
 
 use super::connecting::formed_cluster;
 use super::retry::Failure;
-use super::{Client, Deadline, Error};
+use super::{Channel, Client, Deadline, Error};
 
 /// How long the client waits for the status of an address outside the cluster. The time is short, because the address
 /// may belong to a machine that no longer exists.
@@ -44,10 +45,11 @@ impl Client {
         if self.checked_cluster.as_ref() == Some(&status.cluster) || !holds(Guard::ClientSeesOneCluster) {
             return Ok(());
         }
+        self.check_old_cluster_is_gone(address, status, deadline).map_err(Failure::TryOtherNode)?;
         let outsiders = self.ask_outsiders(address, status, failed, deadline);
         let is_second_cluster = |other: &Status| other.cluster != status.cluster && !is_stray(other, status);
         let Some((other_address, other)) = outsiders.into_iter().find(|(_, other)| is_second_cluster(other)) else {
-            self.checked_cluster = formed_cluster(status);
+            self.checked_cluster = formed_cluster(status).or(self.checked_cluster.take());
             return Ok(());
         };
         if is_stray(status, &other) {
@@ -69,6 +71,38 @@ impl Client {
         Err(Failure::Final(error))
     }
 
+    /// Fails unless the client may leave its cluster for the cluster of the node at `address`, which has sent `status`.
+    fn check_old_cluster_is_gone(&self, address: &str, status: &Status, deadline: Deadline<'_>) -> Result<(), Error> {
+        let Some(old_cluster) = &self.checked_cluster else { return Ok(()) };
+        let refusal = || Err(in_other_cluster(address, status, old_cluster));
+        if !self.addresses.given().iter().any(|given| is_same_address(given, address)) {
+            return refusal();
+        }
+        let deadline = deadline.half();
+        let is_hurried = deadline.time_left() < OUTSIDER_TIMEOUT.min(self.settings.timeout / 8);
+        let answers = self.ask_for_statuses(self.addresses.current().filter(|other| *other != address), deadline);
+        let may_be_old_member = |(_, answer): &(String, Result<Status, Error>)| match answer {
+            Ok(other) => other.cluster == *old_cluster && !knows_it_is_wrong_cluster(other),
+            // A node that is busy, or that refuses the login, does not name its cluster.
+            Err(Error::Refused(_) | Error::Interrupted) => true,
+            Err(_) => is_hurried && deadline.has_passed(),
+        };
+        if answers.iter().any(may_be_old_member) { refusal() } else { Ok(()) }
+    }
+
+    /// Like [`Client::greet_for_status`], but only a node of the client's cluster passes.
+    pub(super) fn greet_member(
+        &self,
+        address: &str,
+        deadline: Deadline<'_>,
+    ) -> Result<(Box<dyn Channel>, Box<Status>), Error> {
+        let (channel, status) = self.greet_for_status(address, deadline)?;
+        match &self.checked_cluster {
+            Some(cluster) if *cluster != status.cluster => Err(in_other_cluster(address, &status, cluster)),
+            _ => Ok((channel, status)),
+        }
+    }
+
     /// Asks all outsiders for their status, in parallel. `status` comes from the node at `address`, and names its
     /// peers. Returns each address that answers, with its status.
     fn ask_outsiders(
@@ -79,20 +113,38 @@ impl Client {
         deadline: Deadline<'_>,
     ) -> Vec<(String, Status)> {
         let deadline = deadline.half().at_most(OUTSIDER_TIMEOUT);
-        let ask = |other: &String| match self.ask_about_node(other, &Request::Status, deadline) {
-            Ok(Outcome::Status(answer)) => Some((other.clone(), *answer)),
-            _ => None,
-        };
         let is_outsider = |other: &&String| !failed.contains(other) && !is_node_or_peer(other, address, status);
-        let outsiders = self.addresses.given().iter().filter(is_outsider);
+        let answers = self.ask_for_statuses(self.addresses.given().iter().filter(is_outsider), deadline);
+        answers.into_iter().filter_map(|(other, answer)| Some((other, answer.ok()?))).collect()
+    }
+
+    /// Asks the nodes in parallel. Returns each address with its answer.
+    fn ask_for_statuses<'a>(
+        &self,
+        addresses: impl Iterator<Item = &'a String>,
+        deadline: Deadline<'_>,
+    ) -> Vec<(String, Result<Status, Error>)> {
+        let ask = |address: &String| match self.ask_about_node(address, &Request::Status, deadline)? {
+            Outcome::Status(status) => Ok(*status),
+            other => Err(Error::mismatched_answer(address, &other)),
+        };
         std::thread::scope(|scope| {
-            let threads: Vec<_> = outsiders.map(|other| scope.spawn(|| ask(other))).collect();
-            threads
-                .into_iter()
-                .filter_map(|thread| thread.join().expect("asking for a status does not panic"))
-                .collect()
+            let threads = Vec::from_iter(addresses.map(|address| scope.spawn(|| (address.clone(), ask(address)))));
+            threads.into_iter().map(|thread| thread.join().expect("asking for a status does not panic")).collect()
         })
     }
+}
+
+fn in_other_cluster(address: &str, status: &Status, own_cluster: &str) -> Error {
+    Error::unusable_node(
+        address,
+        format!("it belongs to another cluster, {}, and not to {own_cluster}", status.cluster),
+    )
+}
+
+/// Whether the node has formed a cluster of its own by mistake, and has noticed that.
+fn knows_it_is_wrong_cluster(node: &Status) -> bool {
+    node.role == Role::Uncounted && node.peers.is_empty()
 }
 
 /// Whether the address `given` belongs to the node at `address`, or to one of the peers in its `status`. A peer does
@@ -108,9 +160,8 @@ fn is_stray(node: &Status, other: &Status) -> bool {
         // The node has not joined a cluster yet, so it has no data.
         return true;
     }
-    let knows_it_is_wrong_cluster = node.role == Role::Uncounted && node.peers.is_empty();
-    if knows_it_is_wrong_cluster {
-        // The node has formed a cluster of its own by mistake. But if its data come from a restore, the caller may want them.
+    if knows_it_is_wrong_cluster(node) {
+        // If the node's data come from a restore, the caller may want them.
         return !node.revision.follows_restore();
     }
     // A restore or a recovery may have replaced the cluster of `node` with the cluster of `other`. `node` is then a

@@ -42,13 +42,16 @@ impl Iterator for Pages<'_> {
             return None;
         }
         let limit = self.keys_left.map_or(PAGE_KEYS_DEFAULT, |keys_left| keys_left.min(PAGE_KEYS_DEFAULT));
-        let page = match self.client.list(self.prefix.clone(), self.after.clone(), limit) {
+        // For the node, a limit of 0 means all keys. One key still shows the revision, and whether keys follow.
+        let mut page = match self.client.list(self.prefix.clone(), self.after.clone(), limit.max(1)) {
             Ok(page) => page,
             Err(error) => {
                 self.is_finished = true;
                 return Some(Err(error));
             }
         };
+        page.more |= page.keys.len() > limit;
+        page.keys.truncate(limit);
         self.keys_left = self.keys_left.map(|keys_left| keys_left.saturating_sub(page.keys.len()));
         // An empty page ends the listing, even if the node says that more keys follow. An empty page does not advance
         // `after`, so the iterator would otherwise repeat the same request for ever.

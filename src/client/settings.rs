@@ -1,10 +1,12 @@
 //! The settings of a client: its time limits, the nodes that may answer reads, and the flag that interrupts a call.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use raftkv_api::ReadBy;
+use raftkv_base::Random;
 
 use super::Deadline;
 
@@ -22,7 +24,8 @@ pub struct ClientSettings {
     /// The nodes that may answer reads. With `Any`, the client stays with the node that it has reached. This node
     /// answers reads itself, even if it does not lead.
     pub read_by: ReadBy,
-    /// Seed of the random pauses between attempts. Clients with different seeds don't retry at the same moments.
+    /// Seed of the random pauses between attempts. With 0, the default, each client draws a seed of its own, so that
+    /// clients don't retry at the same moments.
     pub seed: u64,
     /// Another thread or a signal handler can set this flag to `true`, to end the current call. The client never sets
     /// the flag back to `false`.
@@ -42,6 +45,12 @@ impl Default for ClientSettings {
 }
 
 impl ClientSettings {
+    /// The generator for the pauses of a new client.
+    pub(super) fn random(&self) -> Random {
+        // The standard library gives each `RandomState` other keys, which stem from the system's entropy.
+        Random::new(if self.seed == 0 { RandomState::new().hash_one(()) } else { self.seed })
+    }
+
     /// The deadline of a call that begins now.
     pub(super) fn deadline(&self) -> Deadline<'_> {
         self.deadline_in(self.timeout)

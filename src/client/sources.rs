@@ -26,15 +26,18 @@ impl<'a> SourceRound<'a> {
     pub(super) fn next_address(&self, client: &Client) -> Option<String> {
         let has_failed = |address: &String| self.failures.iter().any(|(failed, _)| failed == address);
         let leads = |address: &String| client.leader().is_some_and(|leader| *leader.address == **address);
-        let untried = client.addresses().iter().filter(|address| !has_failed(address));
+        let untried = client.addresses.current().filter(|address| !has_failed(address));
         // `false` sorts before `true`.
         untried.min_by_key(|address| (self.last_resort.contains(address), leads(address))).cloned()
     }
 
-    /// Records that the node at `address` has failed. An interrupt ends the whole search. A missing login or permission
-    /// also ends the search, because every other node would refuse the user too.
+    /// Records that the node at `address` has failed. An interrupt ends the whole search. A missing permission also ends the
+    /// search, because every other node would refuse the user too. A refused login counts only if a second node agrees, because
+    /// the address of a dead member may have passed to another cluster.
     pub(super) fn on_failure(&mut self, address: String, error: Error) -> Result<(), Failure> {
-        if error == Error::Interrupted || error.is_login_refusal() || error.is(ErrorCode::PermissionDenied) {
+        let is_second_refusal =
+            error.is_login_refusal() && self.failures.iter().any(|(_, other)| other.is_login_refusal());
+        if error == Error::Interrupted || is_second_refusal || error.is(ErrorCode::PermissionDenied) {
             return Err(Failure::Final(error));
         }
         self.failures.push((address, error));
@@ -46,7 +49,9 @@ impl<'a> SourceRound<'a> {
     }
 
     /// Ends a round that has found no source. Another round follows if any node has failed for a temporary reason.
-    pub(super) fn into_failure(self) -> Failure {
+    pub(super) fn into_failure(mut self) -> Failure {
+        // The first refusal gives the whole error its code.
+        self.failures.sort_by_key(|(_, error)| error.is_login_refusal());
         let is_worth_a_retry = self.failures.iter().any(|(_, error)| error.is_temporary());
         let error = Error::from_failures(self.failures);
         if is_worth_a_retry { Failure::Retry(error) } else { Failure::Final(error) }

@@ -43,6 +43,8 @@ pub struct Watcher {
     /// An answer from another cluster ends the watch with this error. All later polls return the same error.
     /// Otherwise a later poll could succeed in the other cluster, and the caller would not notice the missed changes.
     final_error: Option<Error>,
+    /// The iterator has returned an error that no retry repairs.
+    has_iteration_ended: bool,
 }
 
 impl Client {
@@ -55,19 +57,18 @@ impl Client {
     /// ```no_run
     /// # mod raftkv { pub use {raftkv_api as api, raftkv_client as client}; }
     /// use raftkv::api::Watch;
-    /// use raftkv::client::{Client, ClientSettings};
+    /// use raftkv::client::Client;
     ///
-    /// let client = Client::new(vec!["localhost:5001".to_string()], ClientSettings::default());
-    /// let mut watcher = client.watch(Watch::prefix("services/").with_previous()).unwrap();
-    /// loop {
+    /// let client = Client::from_addresses(["localhost:5001"]);
+    /// for changes in client.watch(Watch::prefix("services/").with_previous()).unwrap() {
     ///     // All changes of one revision.
-    ///     for change in watcher.next_changes().unwrap() {
+    ///     for change in changes.unwrap() {
     ///         println!("{:?}: {:?} after {:?}", change.key, change.current, change.previous);
     ///     }
     /// }
     /// ```
     pub fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
-        let client = self.sibling(self.settings().clone());
+        let client = self.clone();
         let mut watcher = Watcher {
             client,
             cursor: WatchCursor::new(watch),
@@ -75,9 +76,25 @@ impl Client {
             highest_revision: Revision::ZERO,
             cluster: None,
             final_error: None,
+            has_iteration_ended: false,
         };
         watcher.poll(Duration::ZERO)?;
         Ok(watcher)
+    }
+}
+
+/// Each item is the result of [`Watcher::next_changes`]. The iteration goes on after an error that can pass, such as an outage. It
+/// ends after any other error, such as `revision_compacted`, a refused login or an interrupt.
+impl Iterator for Watcher {
+    type Item = Result<Vec<Change>, Error>;
+
+    fn next(&mut self) -> Option<Result<Vec<Change>, Error>> {
+        if self.has_iteration_ended {
+            return None;
+        }
+        let changes = self.next_changes();
+        self.has_iteration_ended = changes.as_ref().is_err_and(|error| !error.is_temporary());
+        Some(changes)
     }
 }
 

@@ -3,6 +3,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod embedded;
+mod interface;
 mod log;
 mod logins;
 mod raft;

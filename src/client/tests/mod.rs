@@ -19,6 +19,7 @@ use super::*;
 
 mod held_leases;
 mod images;
+mod members;
 mod race;
 mod script_writer;
 mod sessions;
@@ -66,6 +67,11 @@ struct State {
     refusal: Option<api::Error>,
     /// The number of opened sessions. `None`: the server is of a version without sessions.
     sessions: Option<u64>,
+    /// The name of the cluster, if it is not `test`.
+    cluster: Option<&'static str>,
+    applied: u64,
+    /// The server closes each connection without an answer.
+    is_down: bool,
     leader: Option<Leader>,
     peers: Vec<PeerStatus>,
     asked: Vec<Request>,
@@ -119,7 +125,8 @@ impl Server {
 
     fn hang_up(&self) {
         for connection in self.state.lock().unwrap().connections.drain(..) {
-            connection.shutdown(std::net::Shutdown::Both).unwrap();
+            // The connection may be closed already.
+            let _ = connection.shutdown(std::net::Shutdown::Both);
         }
     }
 
@@ -139,12 +146,12 @@ impl Server {
         let leads = state.leader.as_ref().is_some_and(|leader| leader.id == self.id);
         Status {
             id: self.id,
-            cluster: "test".into(),
+            cluster: state.cluster.unwrap_or("test").into(),
             role: if leads { Role::Leader } else { Role::Follower },
             term: Term(3),
             leader: state.leader.clone(),
             commit: LogIndex(1),
-            applied: LogIndex(1),
+            applied: LogIndex(state.applied),
             last: LogIndex(1),
             revision: Revision(1),
             keys: 0,
@@ -165,6 +172,7 @@ impl Server {
             let asked = next_request(&mut stream, &mut incoming)?;
             let request = asked.request.unwrap();
             let act = match request {
+                _ if self.state.lock().unwrap().is_down => Act::Close,
                 Request::Status => Act::Answer(self.greeting()),
                 Request::OpenSession => self.open_session(),
                 request => {
@@ -419,6 +427,25 @@ fn a_raised_flag_ends_a_wait() {
 }
 
 #[test]
+fn clients_draw_their_own_pauses_unless_the_caller_names_a_seed() {
+    let first_draw = |seed| Client::new(Vec::new(), ClientSettings { seed, ..ClientSettings::default() }).random.next();
+    assert_ne!(first_draw(0), first_draw(0));
+    assert_eq!(first_draw(7), first_draw(7));
+}
+
+#[test]
+fn a_clone_has_its_own_connection_and_session() {
+    let server = Server::start(1, |_, _| put_done());
+    server.state.lock().unwrap().sessions = Some(0);
+    let mut client = Client::from_addresses([&server.address]);
+    client.put("k", "v").unwrap();
+    client.clone().put("k", "v").unwrap();
+    client.without_session().clone().put("k", "v").unwrap();
+    let state = server.state.lock().unwrap();
+    assert_eq!((state.connections.len(), state.sessions), (3, Some(2)));
+}
+
+#[test]
 fn a_listing_is_asked_page_by_page_to_its_limit() {
     let server = Server::start(1, |_, request| {
         let Request::List { after, limit, .. } = request else { return Act::Close };
@@ -432,6 +459,7 @@ fn a_listing_is_asked_page_by_page_to_its_limit() {
         |limit| -> Vec<usize> { client.list_all("", None, limit).map(|page| page.unwrap().keys.len()).collect() };
     assert_eq!(pages(None), [1000, 1000, 500]);
     assert_eq!(pages(Some(1001)), [1000, 1]);
+    assert_eq!(pages(Some(0)), [0]);
 }
 
 #[test]

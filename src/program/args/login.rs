@@ -10,6 +10,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, FromArgMatches};
 use raftkv_api::access::{Credentials, Secret, TOKEN_PREFIX, check_name};
 use raftkv_auth::secrets::token_digest;
+use raftkv_client::CredentialsSource;
 
 use crate::secrets;
 use crate::warnings::warn;
@@ -23,6 +24,9 @@ pub const TOKEN_VARIABLE: &str = "RAFTKV_TOKEN";
 pub const PASSWORD_FILE_VARIABLE: &str = "RAFTKV_PASSWORD_FILE";
 pub const TOKEN_FILE_VARIABLE: &str = "RAFTKV_TOKEN_FILE";
 pub const NEW_PASSWORD_VARIABLE: &str = "RAFTKV_NEW_PASSWORD";
+
+/// Among the clients, only the backup services have a log. Users' log filters rely on this name.
+const RELOGIN_LOG_TARGET: &str = "raftkv_cli::backup::relogin";
 
 /// A command may make several clients, but it asks for the password once.
 static CREDENTIALS: OnceLock<Credentials> = OnceLock::new();
@@ -70,13 +74,32 @@ pub fn credentials() -> Option<Credentials> {
     CREDENTIALS.get().cloned()
 }
 
-/// Reads the file of the secret again. `None`: the secret has another source, or its file is unusable now. A pipe is no such file,
-/// because a second read could block.
-pub fn reread_credentials() -> Option<Credentials> {
-    let options = OPTIONS.get()?;
-    let of_variable = || file_variable(&CREDENTIALS.get()?.user).map(|(_, file)| file);
-    let file = options.token_file.clone().or(options.password_file.clone()).or_else(of_variable)?;
-    file.is_file().then(|| options.credentials())?.ok()?
+/// The file that has given [`credentials`]. A pipe is no such file, because a second read could block.
+#[derive(Debug)]
+pub struct SecretFile {
+    options: &'static LoginArgs,
+}
+
+impl SecretFile {
+    /// `None`: the secret has another source.
+    pub fn find() -> Option<SecretFile> {
+        let options = OPTIONS.get()?;
+        let has_variable =
+            [PASSWORD_VARIABLE, TOKEN_VARIABLE].into_iter().any(|name| secrets::from_variable(name).is_some());
+        let of_variable = || file_variable(&CREDENTIALS.get()?.user).filter(|_| !has_variable).map(|(_, file)| file);
+        let file = options.token_file.clone().or(options.password_file.clone()).or_else(of_variable)?;
+        file.is_file().then_some(SecretFile { options })
+    }
+}
+
+impl CredentialsSource for SecretFile {
+    fn replace(&self, refused: &Credentials) -> Result<Option<Credentials>, String> {
+        let renewed = self.options.credentials()?.filter(|read| read != refused);
+        if renewed.is_some() {
+            log::warn!(target: RELOGIN_LOG_TARGET, "the login has failed; the service reads its secret again, and finds a new one");
+        }
+        Ok(renewed)
+    }
 }
 
 /// The user's command gets no secret. It gets the name, so that a `raftkv` within it does not miss the user's home unnoticed.

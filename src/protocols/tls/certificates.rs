@@ -91,6 +91,12 @@ impl Certificates {
         locked(&self.0.trust).clone()
     }
 
+    /// Why the last reload has kept the earlier files.
+    #[doc(hidden)]
+    pub fn failure(&self) -> Option<CertificateError> {
+        locked(&self.0.failure).clone()
+    }
+
     /// Takes changed files into use. Faulty files leave the earlier ones in use, because a copy may be half done.
     #[doc(hidden)]
     pub fn reload(&self) {
@@ -138,7 +144,7 @@ impl Certificates {
         let unlisted = trust
             .lacks_list
             .then(|| "it has no crl.pem, so revoked certificates pass: copy the newest one".to_string());
-        let failure = locked(&self.0.failure).clone();
+        let failure = self.failure();
         let failure = failure
             .map(|error| format!("it keeps its earlier certificates and revocations until this is fixed: {error}"));
         let unreadable = trust.authorities().list_fault();

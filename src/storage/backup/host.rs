@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use raftkv_api::access::Credentials;
 use raftkv_client::{Client, Deadline};
 
 use crate::directory::LockedDirectory;
@@ -29,9 +28,6 @@ pub trait ServiceHost {
     /// Words an error for the log. Only the program knows the options that would help.
     fn explain(&self, error: &BackupError) -> String;
 
-    /// Reads the credentials from their files again.
-    fn reread_credentials(&self) -> Option<Credentials>;
-
     /// Announces that a periodic backup waits for a node. The service drops the result when the wait ends.
     fn begin_waiting(&self, client: &Client) -> Box<dyn Any>;
 
@@ -45,8 +41,6 @@ pub trait ServiceHost {
 /// The arguments that both backup services take.
 pub struct ServiceSetup {
     pub client: Client,
-    /// The credentials with which `client` logs in.
-    pub credentials: Option<Credentials>,
     pub encryption: Encryption,
     pub cancellation: Cancellation,
     pub directory: LockedDirectory,

@@ -5,7 +5,7 @@
 //! | a backup is complete, read back, and confirmed by the node | the oldest backups of the same cluster are removed |
 //! | a backup fails | the log says why; the next attempt follows within a minute, and nothing is removed |
 //! | the newest backup or the directory is lost | the log says so; a backup begins as soon as the directory exists |
-//! | a login fails | the service reads its secret again, and ends if the next login fails too |
+//! | a login fails | the service reads its secret again, and ends if its logins fail for 5 s |
 //! | the service starts again | the next backup begins when the last one is as old as the interval, or at once if that is damaged |
 //! | the caller cancels the service | the half-written backup is removed, and the service ends without an error |
 
@@ -13,7 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use raftkv_client::Client;
+use raftkv_client::{Cause, Client, ErrorPolicy};
 
 use crate::directory::{DirectoryState, LockedDirectory};
 use crate::download::{Download, retry_on_node_failure};
@@ -24,7 +24,7 @@ use crate::host::{Cancellation, ServiceHost, ServiceSetup};
 use crate::inventory::{CHECK_INTERVAL, Inventory};
 use crate::names;
 use crate::new_file::remove_abandoned;
-use crate::relogin::Relogin;
+use crate::relogin;
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_cli::backup::service";
@@ -47,7 +47,7 @@ pub struct PeriodicService {
     cancellation: Cancellation,
     directory: LockedDirectory,
     host: Box<dyn ServiceHost>,
-    relogin: Relogin,
+    policy: ErrorPolicy,
     every: Duration,
     /// `None` keeps all backups.
     keep: Option<usize>,
@@ -58,8 +58,7 @@ pub struct PeriodicService {
 
 impl PeriodicService {
     pub fn new(setup: ServiceSetup, every: Duration, keep: Option<usize>) -> PeriodicService {
-        let ServiceSetup { client, encryption, cancellation, directory, credentials, host } = setup;
-        let relogin = Relogin::new(credentials);
+        let ServiceSetup { client, encryption, cancellation, directory, host } = setup;
         let inventory = Inventory::default();
         PeriodicService {
             client,
@@ -67,7 +66,7 @@ impl PeriodicService {
             cancellation,
             directory,
             host,
-            relogin,
+            policy: ErrorPolicy::default(),
             every,
             keep,
             inventory,
@@ -92,17 +91,19 @@ impl PeriodicService {
             ) {
                 Ok(pause) => {
                     trigger = Trigger::Interval;
-                    self.relogin.on_success();
+                    self.policy.on_success();
                     started + pause
                 }
                 Err(BackupError::Interrupted) => break,
                 Err(failure) if failure.is_login_refusal() => {
-                    if !self.relogin.prepare_retry(&failure, &mut self.client, &self.cancellation, &*self.host) {
+                    if !relogin::await_retry(&mut self.policy, &self.host.explain(&failure), &self.cancellation) {
                         return Err(failure);
                     }
                     continue;
                 }
                 Err(failure) => {
+                    // Each missed backup is reported, and a refused login after it gets a new grace.
+                    self.policy.on_failure(Cause::Temporary, Instant::now());
                     let pause = self.every.min(RETRY_AFTER);
                     let why = self.host.explain(&failure);
                     log::error!(target: LOG_TARGET, "no backup: {why}; another attempt follows in {} s", pause.as_secs());

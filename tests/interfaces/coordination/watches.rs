@@ -167,6 +167,22 @@ fn the_command_waits_through_an_outage() {
 }
 
 #[test]
+fn the_iterator_of_a_watch_outlasts_an_outage_and_ends_after_a_final_error() {
+    let mut cluster = Processes::start(1);
+    let mut watcher = cluster.client_of(&[1], std::time::Duration::from_secs(5)).watch(Watch::default()).unwrap();
+    cluster.kill(1);
+    assert!(watcher.next().unwrap().is_err());
+    cluster.start_all();
+    cluster.client().put("k", "v").unwrap();
+    assert_eq!(watcher.by_ref().take(10).find_map(Result::ok).unwrap()[0].key, "k");
+    cluster.kill(1);
+    std::fs::remove_dir_all(cluster.data_dir(1)).unwrap();
+    cluster.start_all();
+    let last = watcher.by_ref().take(10).last().unwrap();
+    assert!(last.unwrap_err().is(raftkv::api::ErrorCode::RevisionCompacted) && watcher.next().is_none());
+}
+
+#[test]
 fn another_cluster_at_the_same_address_ends_a_watch() {
     let mut cluster = Processes::start(1);
     let mut watcher = cluster.client().watch(Watch::default()).unwrap();

@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 use std::process::Command;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -9,12 +10,12 @@ use raftkv_api::ReadBy;
 use raftkv_args::addresses::Servers;
 use raftkv_args::tls::{CERTS_VARIABLE, ClientTlsArgs};
 use raftkv_base::address::is_loopback;
-use raftkv_base::{LeaseId, Random, parse_time, time_text};
+use raftkv_base::{LeaseId, parse_time, time_text};
 use raftkv_client::{Client, ClientSettings};
 
 use crate::arguments::units::Unit;
 use crate::input::interrupt::Interrupt;
-use raftkv_args::login::{self, LoginArgs};
+use raftkv_args::login::{self, LoginArgs, SecretFile};
 
 /// The environment variable with the default for `--server`. An empty value counts as unset.
 pub const SERVERS_VARIABLE: &str = "RAFTKV_SERVERS";
@@ -49,7 +50,10 @@ impl ServerList {
         if let Some(address) = self.unprotected_address() {
             login::warn_about_plain_text(&address);
         }
-        client.with_credentials(credentials)
+        match SecretFile::find() {
+            Some(file) => client.with_renewable_credentials(credentials, Arc::new(file)),
+            None => client.with_credentials(credentials),
+        }
     }
 
     /// An address that the client reaches over a network without TLS.
@@ -121,7 +125,6 @@ impl TransferArgs {
     pub fn client(&self, interrupt: &Interrupt) -> Client {
         let settings = ClientSettings {
             timeout: Duration::from_millis(self.timeout_ms),
-            seed: process_seed(),
             interrupt: Some(interrupt.flag()),
             ..ClientSettings::default()
         };
@@ -137,7 +140,7 @@ impl AllNodesArgs {
     /// Returns a client, and the end of the time for the command.
     pub fn begin(&self) -> (Client, Option<Instant>) {
         let limit = self.timeout_ms.map(Duration::from_millis);
-        let mut settings = ClientSettings { seed: process_seed(), ..ClientSettings::default() };
+        let mut settings = ClientSettings::default();
         // The time limit of one request. Most of the command's time is waiting for the nodes' disks.
         settings.timeout = limit.map_or(settings.timeout, |limit| settings.timeout.min(limit));
         let client = self.list.client(settings);
@@ -147,11 +150,7 @@ impl AllNodesArgs {
 
 impl AnswerArgs {
     pub fn settings(&self) -> ClientSettings {
-        ClientSettings {
-            timeout: Duration::from_millis(self.timeout_ms),
-            seed: process_seed(),
-            ..ClientSettings::default()
-        }
+        ClientSettings { timeout: Duration::from_millis(self.timeout_ms), ..ClientSettings::default() }
     }
 }
 
@@ -199,13 +198,6 @@ pub fn lease_id(text: &str) -> Result<LeaseId, String> {
         return Err(advice);
     }
     text.trim().parse().map(LeaseId).map_err(|_| "use the number that raftkv lease grant has printed".to_string())
-}
-
-/// A seed that differs between processes, so that many clients don't retry at the same moments. Not for secrets.
-pub fn process_seed() -> u64 {
-    let clock = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    let mixed = u64::try_from(clock.as_nanos()).unwrap_or(u64::MAX) ^ (u64::from(std::process::id()) << 32);
-    Random::new(mixed).next()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Runs `raftkv backup --every` and `--follow`: gives the service its log, its output and its credentials.
+//! Runs `raftkv backup --every` and `--follow`: gives the service its log and its output.
 
 use std::any::Any;
 use std::io;
@@ -7,7 +7,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use log::LevelFilter;
-use raftkv_api::access::Credentials;
 use raftkv_backup::continuous::{BaseSchedule, FollowError};
 use raftkv_backup::encryption::Encryption;
 use raftkv_backup::{
@@ -22,7 +21,6 @@ use super::report::{backup_json, exit_status, explain};
 use crate::Exit;
 use crate::output::progress::Waiting;
 use crate::output::{complain, emit_json, journal};
-use raftkv_args::login;
 
 /// The interval of `--follow` without `--every`.
 const BASE_INTERVAL: Duration = Duration::from_secs(86_400);
@@ -43,7 +41,7 @@ pub fn run(args: &BackupArgs, client: Client, encryption: Encryption, cancellati
     };
     logger().init();
     let host = Box::new(CommandLineHost { json: args.json });
-    let setup = ServiceSetup { client, credentials: login::credentials(), encryption, cancellation, directory, host };
+    let setup = ServiceSetup { client, encryption, cancellation, directory, host };
     let every = args.every.unwrap_or(BASE_INTERVAL);
     let ended = if args.follow.is_some() {
         let schedule = BaseSchedule { every, keep: args.keep, changes_bytes_min: args.changes_bytes_min };
@@ -78,10 +76,6 @@ struct CommandLineHost {
 impl ServiceHost for CommandLineHost {
     fn explain(&self, error: &BackupError) -> String {
         explain(error)
-    }
-
-    fn reread_credentials(&self) -> Option<Credentials> {
-        login::reread_credentials()
     }
 
     fn begin_waiting(&self, client: &Client) -> Box<dyn Any> {

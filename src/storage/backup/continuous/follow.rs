@@ -9,7 +9,7 @@
 //! | a regular base is complete, and the changes have reached it | outdated files are removed |
 //! | a base fails | the changes go on; the next attempt follows after a growing pause |
 //! | the first poll is refused for its login, its rights or the version of the nodes | the service ends |
-//! | a later login fails | the service reads its secret again, and ends if the next login fails too |
+//! | a later login fails | the service reads its secret again, and ends if its logins fail for 5 s |
 //! | any other failure | the log says why; the next attempt follows after a second |
 //! | the caller cancels the service | a half-written base is removed, the nodes learn of the stop, and the service ends without an error |
 
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use raftkv_api::{ErrorCode, LogPage, LogPoll};
 use raftkv_base::{EntryId, LogIndex};
-use raftkv_client::LogFollower;
+use raftkv_client::{Cause, ErrorPolicy, LogFollower};
 
 use super::base::{BaseJob, OpenBase, StoredBase};
 use super::catalog::{BackupPart, Catalog, PartKind, PartNamer};
@@ -35,7 +35,7 @@ use crate::host::{Cancellation, ServiceHost, ServiceSetup};
 use crate::inventory::{CHECK_INTERVAL, Inventory};
 use crate::names;
 use crate::new_file::remove_abandoned;
-use crate::relogin::Relogin;
+use crate::relogin;
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_cli::backup::continuous::follow";
@@ -48,8 +48,6 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The pause after a failed base doubles up to this time.
 const BASE_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The log repeats a lasting failure after this time.
-const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// When bases are taken and removed.
 pub struct BaseSchedule {
@@ -71,7 +69,7 @@ pub enum FollowError {
     /// The cluster has refused the login or the rights of the first poll.
     #[error(transparent)]
     Denied(BackupError),
-    /// The cluster has refused a later login twice. The log already has this error.
+    /// The cluster keeps refusing a later login. The log already has this error.
     #[error(transparent)]
     LoginLost(BackupError),
 }
@@ -87,7 +85,7 @@ pub enum ResumeError {
 
 /// Runs the service until its cancellation.
 pub fn follow(setup: ServiceSetup, schedule: BaseSchedule) -> Result<(), FollowError> {
-    let ServiceSetup { client, credentials, encryption, cancellation, directory, host } = setup;
+    let ServiceSetup { client, encryption, cancellation, directory, host } = setup;
     let mut inventory = Inventory::default();
     let (chain, encryption) = resume(directory.path(), encryption, &schedule, &mut inventory)?;
     let service = FollowService {
@@ -97,7 +95,7 @@ pub fn follow(setup: ServiceSetup, schedule: BaseSchedule) -> Result<(), FollowE
         directory,
         inventory,
         checked_at: Instant::now(),
-        relogin: Relogin::new(credentials),
+        policy: ErrorPolicy::default(),
         schedule,
         host,
         chain,
@@ -241,7 +239,7 @@ struct FollowService {
     inventory: Inventory,
     /// When the service has last checked all files.
     checked_at: Instant,
-    relogin: Relogin,
+    policy: ErrorPolicy,
     schedule: BaseSchedule,
     host: Box<dyn ServiceHost>,
     chain: Option<BackupChain>,
@@ -263,13 +261,11 @@ impl FollowService {
                 self.lag.0 = self.lag.0.max(chain.age);
             }
         }
-        let mut reported: Option<Instant> = None;
         let mut result = Ok(());
         while !self.cancellation.is_set() {
             let next_turn = match self.turn() {
                 Ok(next_turn) => {
-                    self.relogin.on_success();
-                    if reported.take().is_some() {
+                    if self.policy.on_success() {
                         log::info!(target: LOG_TARGET, "the changes are stored again");
                     }
                     next_turn
@@ -282,17 +278,16 @@ impl FollowService {
                     return Err(FollowError::Denied(failure));
                 }
                 Err(failure) if failure.is_login_refusal() => {
-                    if !self.relogin.prepare_retry(&failure, self.log.client(), &self.cancellation, &*self.host) {
+                    if !relogin::await_retry(&mut self.policy, &self.host.explain(&failure), &self.cancellation) {
                         result = Err(FollowError::LoginLost(failure));
                         break;
                     }
-                    reported = None;
                     continue;
                 }
                 Err(failure) => {
-                    if reported.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL) {
+                    // An operator can repair each of these causes, such as a full disk, while the service runs.
+                    if self.policy.on_failure(Cause::Temporary, Instant::now()).should_report {
                         log::error!(target: LOG_TARGET, "no changes are stored: {}; the attempts go on", self.explain(&failure));
-                        reported = Some(Instant::now());
                     }
                     Instant::now() + RETRY_PAUSE
                 }

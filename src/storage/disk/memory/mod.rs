@@ -32,8 +32,8 @@ mod simulation;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use raftkv_base::Random;
@@ -87,10 +87,22 @@ pub struct Crash<'a> {
     pub names: &'a mut dyn FnMut(usize) -> usize,
 }
 
+impl fmt::Debug for Crash<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Crash").finish_non_exhaustive()
+    }
+}
+
 /// A disk that outlives processes. A clone is the same disk; [`MemoryDisk::fork`] makes another.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
     shared: Arc<Shared>,
+}
+
+impl fmt::Debug for MemoryDisk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MemoryDisk").finish_non_exhaustive()
+    }
 }
 
 #[derive(Default)]
@@ -272,6 +284,12 @@ impl MemoryDisk {
 /// Keeps syncs waiting until it is dropped.
 pub struct HeldSyncs {
     shared: Arc<Shared>,
+}
+
+impl fmt::Debug for HeldSyncs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HeldSyncs").finish_non_exhaustive()
+    }
 }
 
 impl HeldSyncs {

@@ -1,5 +1,6 @@
 //! A client in the process of its cluster. Runs on the caller's thread.
 
+use std::fmt;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -25,6 +26,15 @@ pub struct EmbeddedClient {
     connection: EmbeddedConnection,
     timeout: Duration,
     read_by: ReadBy,
+}
+
+impl fmt::Debug for EmbeddedClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EmbeddedClient")
+            .field("timeout", &self.timeout)
+            .field("read_by", &self.read_by)
+            .finish_non_exhaustive()
+    }
 }
 
 impl EmbeddedClient {

@@ -13,6 +13,7 @@ mod routes;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -52,6 +53,16 @@ pub enum Storage {
     Volatile,
 }
 
+impl fmt::Debug for Storage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Storage::Directory(path) => f.debug_tuple("Directory").field(path).finish(),
+            Storage::Disks(_) => f.debug_tuple("Disks").finish_non_exhaustive(),
+            Storage::Volatile => f.write_str("Volatile"),
+        }
+    }
+}
+
 /// The settings of an embedded cluster. The default is three nodes without a disk:
 ///
 /// ```
@@ -60,7 +71,7 @@ pub enum Storage {
 /// let cluster = EmbeddedCluster::start(EmbeddedSettings { nodes: 5, ..EmbeddedSettings::default() })?;
 /// # Ok::<(), raftkv::node::EmbeddedError>(())
 /// ```
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct EmbeddedSettings {
     /// The number of nodes. Their ids are 1 to `nodes`.
     pub nodes: u32,
@@ -109,6 +120,16 @@ pub struct EmbeddedCluster {
     spin: Spin,
     /// Counts the starts of nodes.
     starts: u64,
+}
+
+impl fmt::Debug for EmbeddedCluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let running = self.cores.keys();
+        f.debug_struct("EmbeddedCluster")
+            .field("settings", &self.settings)
+            .field("running", &running)
+            .finish_non_exhaustive()
+    }
 }
 
 impl EmbeddedCluster {

@@ -13,6 +13,7 @@
 //! | `warnings` | the warnings about options that contradict the log |
 //! | `files_in_memory` | the memory of a node whose files lie on tmpfs or ramfs |
 //! | `descriptors` | the limit on open files |
+//! | `stopper` | asks a running node to stop |
 //! | `loops` | the event loops, and the way from consensus to them |
 
 mod announcement;
@@ -28,8 +29,10 @@ mod loops;
 pub mod named_member;
 mod peer_check;
 mod progress;
+mod stopper;
 mod warnings;
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
@@ -52,7 +55,7 @@ use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{Deliver, FromNet, KnownMembers, PeerCredit};
 use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_metrics::NetCounters;
-use raftkv_net::{LocalAccess, LoopMessage, Me, Net, NetConfig, NodeTls};
+use raftkv_net::{LocalAccess, Me, Net, NetConfig, NodeTls};
 use raftkv_redis::SharedRedis;
 use raftkv_replica::PEERS_AWAITED;
 use raftkv_threads::InboxSender;
@@ -61,6 +64,7 @@ use raftkv_workers::background::FULL_RETRY;
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::end::End;
 use raftkv_workers::host::monitor;
+pub use stopper::Stopper;
 use warnings::{about_the_files, about_the_options};
 
 use super::core::{Core, CoreParts, OpenedCore};
@@ -113,11 +117,10 @@ pub struct Node {
     _reloading: Vec<CertificateReloader>,
 }
 
-/// Asks a running node to stop. Any thread may use it, any number of times.
-#[derive(Clone)]
-pub struct Stopper {
-    entrance: InboxSender<ConsensusEvent>,
-    mailboxes: Arc<Mailboxes>,
+impl fmt::Debug for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Node").field("address", &self.address).finish_non_exhaustive()
+    }
 }
 
 /// Delivers the events of the net thread to consensus.
@@ -143,15 +146,6 @@ impl Deliver for ToConsensus {
     fn turn_ends(&mut self) {
         if std::mem::take(&mut self.delivered) {
             self.entrance.ring();
-        }
-    }
-}
-
-impl Stopper {
-    pub fn stop(&self) {
-        match self.mailboxes.http.get() {
-            Some(http) => http.iter().for_each(|mailbox| _ = mailbox.send(LoopMessage::Drain)),
-            None => _ = self.entrance.send(ConsensusEvent::Stop),
         }
     }
 }
@@ -192,12 +186,31 @@ impl Node {
         Node::start_awaiting_space(settings, more)
     }
 
-    /// Checks the settings, listens, opens the data directory, recovers the log, and starts all threads.
+    /// Checks the settings, listens, opens the data directory, recovers the log, and starts all threads. This is the usual way
+    /// to start a node:
+    ///
+    /// ```
+    /// # mod raftkv { pub use {raftkv_base as base, raftkv_client as client, raftkv_server::node}; }
+    /// # let folder = tempfile::tempdir()?;
+    /// # let data_dir = folder.path().join("node1");
+    /// use raftkv::base::NodeId;
+    /// use raftkv::client::Client;
+    /// use raftkv::node::{Node, Settings};
+    ///
+    /// // A cluster of one node has no peers. With port 0, the system chooses the port.
+    /// let id = NodeId::new(1).expect("1 is a valid id");
+    /// let node = Node::start(&Settings::new(id, "127.0.0.1:0".to_string(), Vec::new(), data_dir))?;
+    /// Client::from_addresses([node.address().to_string()]).put("greeting", "hello")?;
+    ///
+    /// node.stopper().stop();
+    /// node.wait();
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn start(settings: &Settings) -> Result<Node, NodeError> {
         Node::start_with(settings, &MoreSettings::default())
     }
 
-    /// See [`Node::start`].
+    /// Like [`Node::start`], with the further settings, such as TLS.
     pub fn start_with(settings: &Settings, more: &MoreSettings) -> Result<Node, NodeError> {
         Node::start_once(settings, more).map_err(|failure| failure.into_node_error(more.option_names))
     }

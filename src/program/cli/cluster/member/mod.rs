@@ -17,7 +17,7 @@ use raftkv_args::addresses::{Address, Peer, parse_id, without_password};
 use raftkv_base::NodeId;
 use raftkv_client::{Client, ClientSettings, Error};
 
-use crate::arguments::client::{ServerArgs, ServerList, process_seed};
+use crate::arguments::client::{ServerArgs, ServerList};
 use crate::arguments::units::Unit;
 use crate::input::interrupt::Interrupt;
 use crate::output::{complain, emit, emit_json};
@@ -362,8 +362,7 @@ impl JoiningArgs {
         };
         let limit = self.timeout_ms.map(Duration::from_millis);
         let until = limit.map(|limit| Instant::now() + limit);
-        let mut settings =
-            ClientSettings { seed: process_seed(), interrupt: Some(interrupt.flag()), ..ClientSettings::default() };
+        let mut settings = ClientSettings { interrupt: Some(interrupt.flag()), ..ClientSettings::default() };
         settings.timeout = limit.map_or(settings.timeout, |limit| settings.timeout.min(limit));
         let mut client = self.list.client(settings);
         let exit = match change(&mut client, wanted, self.force) {
