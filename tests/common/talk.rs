@@ -33,6 +33,12 @@ impl<S: std::io::Read + Write> Talk<S> {
             assert_eq!(self.line(), expected);
         }
     }
+
+    /// Skips the lines up to the first one that contains `part`.
+    #[track_caller]
+    pub fn hear_line_with(&mut self, part: &str) {
+        assert!((&mut self.0).lines().any(|line| line.unwrap().contains(part)), "no line has {part:?}");
+    }
 }
 
 pub fn netcat(cluster: &Processes, node: usize) -> Talk<TcpStream> {
@@ -77,7 +83,7 @@ impl Running {
         let end = || OwnedFd::from(other.try_clone().unwrap());
         // The command would inherit the ignored signals of a test run under `nohup`, or in the background of a script.
         let mut command = Command::new("env");
-        command.arg("--default-signal=HUP,INT").args(words);
+        command.arg("--default-signal=HUP,INT,QUIT").args(words);
         command.env("RAFTKV_SERVERS", cluster.addresses().join(",")).current_dir(cluster.directory.path());
         let process = command.stdin(end()).stdout(end()).stderr(end()).spawn().unwrap();
         Running { process, talk: Talk(BufReader::new(own)) }

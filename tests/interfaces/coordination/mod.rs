@@ -3,11 +3,13 @@
 mod expiry;
 mod keep_alives;
 mod large_deletes;
+mod lasting_commands;
 mod lock_command;
 mod locks;
 mod recipes;
 mod register_command;
 mod remaining_time;
+mod servers;
 mod supervision;
 mod watch_batches;
 mod watch_sets;

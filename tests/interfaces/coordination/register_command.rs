@@ -3,7 +3,8 @@
 use rustix::process::Signal;
 
 use crate::common::talk::Running;
-use crate::common::{Processes, signal};
+use crate::common::terminal::Terminal;
+use crate::common::{Processes, RAFTKV, eventually, require, signal};
 
 const SERVICE: &str =
     "trap 'echo reloaded' HUP; trap 'exit 42' TERM; echo up; for turn in $(seq 6000); do sleep 0.05; done 2>&-";
@@ -39,6 +40,36 @@ fn a_lost_key_or_lease_comes_back_even_after_a_signal() {
     assert_eq!(value(&cluster), "one");
     stop(service);
     assert_eq!(value(&cluster), "(nil)");
+}
+
+#[test]
+fn the_key_goes_at_the_first_signal_to_stop_even_if_another_signal_follows() {
+    let cluster = Processes::start(1);
+    let script = "trap : HUP; trap 'echo draining' TERM INT QUIT; echo up; while :; do sleep 0.05; done 2>&-";
+    for sent in [Signal::TERM, Signal::INT, Signal::QUIT] {
+        let mut service = Running::start(&cluster, "lease register web one", script);
+        service.talk.hear("up");
+        signal(&service.process, sent);
+        signal(&service.process, Signal::HUP);
+        service.talk.hear("draining");
+        eventually("the key is gone", || value(&cluster) == "(nil)");
+    }
+}
+
+#[test]
+fn ctrl_c_at_the_commands_terminal_ends_the_registration() {
+    require!("script");
+    let cluster = Processes::start(1);
+    let script = "trap \"echo draining\" INT; echo up; until [ -e drained ]; do sleep 0.05; done";
+    let folder = cluster.directory.path();
+    let register = format!("{RAFTKV} lease register --server {} web one -- sh -c '{script}'", cluster.address(1));
+    let mut terminal = Terminal::run(&format!("cd '{}'; {register}", folder.display()), folder);
+    terminal.expect("up");
+    terminal.type_in("\x03");
+    terminal.expect("draining");
+    eventually("the key is gone", || value(&cluster) == "(nil)");
+    std::fs::write(folder.join("drained"), "").unwrap();
+    terminal.end();
 }
 
 #[test]

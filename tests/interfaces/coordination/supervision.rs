@@ -111,6 +111,54 @@ fn the_signals_for_users_reach_the_command_and_end_nothing() {
     }
 }
 
+/// The worker would die of each signal except SIGWINCH, which it reports.
+#[test]
+fn the_signals_of_servers_reach_the_command_alone() {
+    let cluster = Processes::start(1);
+    let script = "for name in HUP USR1 USR2 WINCH QUIT; do trap \"echo got $name\" $name; done; trap : TERM
+        env --default-signal sh -c 'trap \"echo worker resized\" WINCH; trap \"echo worker stopped; exit\" TERM; echo runs
+            while :; do sleep 1 & wait; done' &
+        while kill -0 $! 2>&-; do wait $!; done; echo worker ended";
+    for words in ["lock a", "lease register a b"] {
+        let mut running = Running::start(&cluster, words, script);
+        running.talk.hear("runs");
+        let signals = [Signal::HUP, Signal::USR1, Signal::USR2, Signal::WINCH, Signal::QUIT];
+        for (sent, name) in signals.into_iter().zip(["HUP", "USR1", "USR2", "WINCH", "QUIT"]) {
+            signal(&running.process, sent);
+            running.talk.hear(&format!("got {name}"));
+        }
+        signal(&running.process, Signal::TERM);
+        assert_eq!(running.end().1, "worker stopped\nworker ended\n", "{words}");
+    }
+}
+
+#[test]
+fn a_signal_that_raftkv_inherits_as_ignored_reaches_a_server_that_handles_it() {
+    let cluster = Processes::start(1);
+    let server = "env --default-signal=QUIT sh -c 'trap \"exit 42\" QUIT; echo runs; while :; do sleep 0.05; done'";
+    let mut running = Running::start_line(&cluster, &format!("env --ignore-signal=QUIT raftkv lock a -- {server}"));
+    running.talk.hear("runs");
+    // The handler is installed only after the command's start.
+    eventually("the server stops", || {
+        signal(&running.process, Signal::QUIT);
+        running.process.try_wait().unwrap().is_some()
+    });
+    assert_eq!(running.end().0, Some(42));
+}
+
+#[test]
+fn sigquit_takes_a_waiting_lock_out_of_the_queue() {
+    let cluster = Processes::start(1);
+    let mut client = cluster.client();
+    let _holder = client.lock("a", std::time::Duration::from_secs(600)).unwrap();
+    let mut waiter = Running::start_line(&cluster, "prlimit --core=0 raftkv lock a --ttl 10m -- true");
+    let mut queue_length = || client.list("lock/", None, 0).unwrap().keys.len();
+    eventually("the command waits", || queue_length() == 2);
+    signal(&waiter.process, Signal::QUIT);
+    assert_eq!(waiter.process.wait().unwrap().signal(), Some(Signal::QUIT.as_raw()));
+    assert_eq!(queue_length(), 1);
+}
+
 #[test]
 fn the_command_of_a_watch_asks_the_same_cluster() {
     let cluster = cluster_with_a_change();

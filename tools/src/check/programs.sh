@@ -13,6 +13,8 @@ fetch_programs() {
   has curl || utilities+=(curl)
   has openssl || utilities+=(openssl)
   has groff || utilities+=(groff-base)
+  has gunicorn || utilities+=(gunicorn)
+  has setfacl || utilities+=(acl)
   has umoci || utilities+=(umoci)
   # Chromium depends on a session bus. Without dbus-x11, apt would choose a bus that brings systemd and a service.
   has chromedriver || utilities+=(chromium-driver dbus-x11)

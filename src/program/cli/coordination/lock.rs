@@ -4,14 +4,15 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 use std::process::{ExitCode, ExitStatus};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use raftkv_base::limits::TTL_MAX;
 use raftkv_base::time_text;
-use raftkv_client::{Candidate, Lock, LockQueue};
+use raftkv_client::{Candidate, HeldLease, Lock, LockQueue};
 
 use super::lock_holder::{self, HolderArgs};
+use super::retries::Retries;
 use super::supervision::watchdog::{Deadlines, Supervision};
 use super::supervision::{CommandEnd, Job, Supervisor};
 use super::{HELD_TTL_MIN, user_command};
@@ -72,7 +73,7 @@ pub fn run(args: &LockArgs) -> ExitCode {
 }
 
 fn lock_and_run(args: &LockArgs) -> Result<ExitStatus, Exit> {
-    let interrupt = Interrupt::watch()?;
+    let interrupt = Interrupt::watch_with_sigquit()?;
     let supervisor = Supervisor::start(&interrupt)?;
     let mut lock = acquire(args, &interrupt).inspect_err(|_| interrupt.pass_on())?;
     interrupt.survive_all();
@@ -83,10 +84,7 @@ fn lock_and_run(args: &LockArgs) -> Result<ExitStatus, Exit> {
         Supervision::Overdue if lock.lease().is_broken() => {
             Some("somebody has ended its lease or deleted its key".to_string())
         }
-        Supervision::Overdue => Some(format!(
-            "the lease of {} got no keep-alive in time; a longer --ttl survives longer outages",
-            time_text(args.ttl)
-        )),
+        Supervision::Overdue => Some(why_overdue(lock.lease(), args.ttl)),
     };
     if let Some(why) = &loss {
         complain(&format!(
@@ -100,6 +98,16 @@ fn lock_and_run(args: &LockArgs) -> Result<ExitStatus, Exit> {
     }
     ended.pass_on_ctrl_c();
     if is_lost { Err(Exit::LockLost) } else { ended.status }
+}
+
+fn why_overdue(lease: &HeldLease, ttl: Duration) -> String {
+    let overdue = format!("the lease of {} got no keep-alive in time", time_text(ttl));
+    let advice = "a longer --ttl survives longer outages";
+    match lease.keep_alive_failure() {
+        Some(error) if error.is_denial() => format!("{overdue}: {}", error.message()),
+        Some(error) => format!("{overdue}: {}; {advice}", error.message()),
+        None => format!("{overdue}; {advice}"),
+    }
 }
 
 /// Somebody may have broken the lock since the last keep-alive. Reports that.
@@ -119,18 +127,32 @@ fn is_broken_at_end(lock: &mut Lock) -> bool {
 fn acquire(args: &LockArgs, interrupt: &Interrupt) -> Result<Lock, Exit> {
     let own = format!("process {} on {}", std::process::id(), rustix::system::uname().nodename().to_string_lossy());
     let value = bytes(args.value.clone().unwrap_or(own.into()));
-    let (wait, mut holder) = (args.wait.unwrap_or(Duration::MAX), None);
-    let mut on_held = |Candidate { value, lease, .. }: &Candidate| {
-        let name = if value.is_empty() { "a program".into() } else { String::from_utf8_lossy(value) };
-        let held = format!("{name} has the lock, with lease {lease}");
-        if holder.is_none() && !wait.is_zero() && io::stderr().is_terminal() {
-            complain(&format!("waiting: {held}"));
-        }
-        holder = Some(held);
-    };
+    let (wait, began) = (args.wait.unwrap_or(Duration::MAX), Instant::now());
+    let queue = LockQueue::of_lock(args.name.as_bytes()).map_err(|error| user_command::not_run(&error))?;
     let client = &mut args.server.client(interrupt);
-    let queue = LockQueue::of_lock(args.name.as_bytes());
-    match queue.and_then(|queue| queue.acquire_within(client, &value, args.ttl, wait, &mut on_held)) {
+    let mut holder = None;
+    let mut retries = Retries::default();
+    let acquired = loop {
+        let mut on_held = |candidate: &Candidate| {
+            let held = describe_holder(candidate);
+            if holder.is_none() && !wait.is_zero() && io::stderr().is_terminal() {
+                complain(&format!("waiting: {held}"));
+            }
+            holder = Some(held);
+            retries = Retries::default();
+        };
+        let time_left = wait.saturating_sub(began.elapsed());
+        match queue.acquire_within(client, &value, args.ttl, time_left, &mut on_held) {
+            // The client has already waited for the end of an outage, for as long as `--timeout-ms` allows.
+            Err(error) if error.is_login_refusal() && holder.is_some() && !interrupt.is_set() => {
+                if let Err(error) = retries.pause_after(error, "the command joins the lock's queue again") {
+                    break Err(error);
+                }
+            }
+            acquired => break acquired,
+        }
+    };
+    match acquired {
         _ if interrupt.is_set() => Err(Exit::Refused),
         Ok(Some(lock)) => Ok(lock),
         Ok(None) => {
@@ -139,6 +161,11 @@ fn acquire(args: &LockArgs, interrupt: &Interrupt) -> Result<Lock, Exit> {
         }
         Err(error) => Err(user_command::not_run(&error)),
     }
+}
+
+fn describe_holder(Candidate { value, lease, .. }: &Candidate) -> String {
+    let name = if value.is_empty() { "a program".into() } else { String::from_utf8_lossy(value) };
+    format!("{name} has the lock, with lease {lease}")
 }
 
 fn run_command(args: &LockArgs, lock: &Lock, supervisor: Supervisor<'_>) -> CommandEnd {

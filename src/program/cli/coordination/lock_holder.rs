@@ -9,9 +9,10 @@ use raftkv_client::{Candidate, Client, Error, LockQueue, Observer};
 use raftkv_json::bytes_json;
 use serde_json::json;
 
-use super::watch::{RETRY_PAUSE, end_with_reader, is_outage};
+use super::retries::Retries;
+use super::watch::end_with_reader;
 use crate::keys::single::failed;
-use crate::output::{Format, complain, emit, emit_part};
+use crate::output::{Format, emit, emit_part};
 use crate::{Exit, output};
 
 #[derive(Args, Debug)]
@@ -53,17 +54,11 @@ fn follow(mut observer: Observer, format: Format) -> Result<Exit, Error> {
 }
 
 fn await_other_holder(observer: &mut Observer) -> Result<(), Error> {
-    let mut has_reported_outage = false;
     loop {
-        match observer.wait_changed(Duration::MAX) {
-            Ok(true) => return Ok(()),
-            Ok(false) => {}
-            Err(error) if !is_outage(&error) => return Err(error),
-            Err(_) if has_reported_outage => std::thread::sleep(RETRY_PAUSE),
-            Err(error) => {
-                complain(&format!("{}; the watch waits, and its last line may be outdated", error.message()));
-                has_reported_outage = true;
-            }
+        // A finite wait lets a success end a series of failures, even if the holder stays.
+        let wait = || observer.wait_changed(Duration::from_secs(5));
+        if Retries::default().repeat("the watch waits, and its last line may be outdated", wait)? {
+            return Ok(());
         }
     }
 }

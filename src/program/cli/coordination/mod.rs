@@ -5,6 +5,7 @@
 //! | `lease`, `watch`, `lock` | the commands with these names, and `raftkv expiry` |
 //! | `lease_list`, `register` | `raftkv lease list` and `raftkv lease register` |
 //! | `lock_holder` | `raftkv lock --holder` |
+//! | `retries` | the reaction of a waiting command to a failed call |
 //! | `watch_event` | the variables and the input for the command of a watch |
 //! | `supervision` | runs the command of a watch, a lock or a registration, and ends it |
 //! | `user_command` | starts that command, and converts its exit status |
@@ -14,6 +15,7 @@ mod lease_list;
 pub(crate) mod lock;
 mod lock_holder;
 mod register;
+mod retries;
 pub(crate) mod supervision;
 pub(crate) mod user_command;
 pub(crate) mod watch;

@@ -6,20 +6,23 @@
 //! | the key is absent | writes it again |
 //! | another client has written the key | leaves it to that successor, until it is absent |
 //!
-//! At the end, this process revokes its lease. That spares a successor's key, because each put detaches a key from its old lease.
+//! No error ends the command. The thread reports the error, and checks again.
+//!
+//! The thread revokes its lease when the command ends, or gets a signal to stop. That spares a successor's key,
+//! because each put detaches a key from its old lease.
 
 use std::ffi::OsString;
 use std::process::{ExitCode, ExitStatus};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
 use raftkv_api::{Action, Comparison, Condition, ErrorCode, Expected, Lifetime, Transaction};
 use raftkv_base::Revision;
 use raftkv_base::limits::TTL_MAX;
-use raftkv_client::{Client, ClientSettings, Error, HeldLease};
+use raftkv_client::{Client, ClientSettings, Error, ErrorPolicy, HeldLease};
 
 use super::supervision::{Job, Supervisor};
 use super::{HELD_TTL_MIN, user_command};
@@ -30,6 +33,8 @@ use crate::keys::single::bytes;
 use crate::output::complain;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A server that stops refuses new clients, so its key should go first. An outage delays the signal by at most this time.
+const UNREGISTER_WITHIN: Duration = Duration::from_secs(1);
 
 /// Keeps a key present while a command runs, for service discovery
 #[derive(Args, Debug)]
@@ -38,8 +43,8 @@ Example:
   raftkv lease register services/web/1 10.0.0.7:80 -- ./web-server
 
 The command keeps running during an outage. If the lease is lost or the key is deleted, the key is written again.
-A later registration of the same key replaces this one. Signals go on to the command. The key is deleted when the \
-command ends, unless another client has written it.
+A later registration of the same key replaces this one. Signals go on to the command. The key is deleted at the first \
+SIGTERM, SIGINT or SIGQUIT, or when the command ends, unless another client has written it.
 Exit status: the command's own status, or 1 refused, 3 unreachable, 126 command not executable, 127 command not found.")]
 pub struct RegisterArgs {
     #[command(flatten)]
@@ -63,7 +68,7 @@ pub fn run(args: &RegisterArgs) -> ExitCode {
 }
 
 fn register_and_run(args: &RegisterArgs) -> Result<ExitStatus, Exit> {
-    let interrupt = Interrupt::watch()?;
+    let interrupt = Interrupt::watch_with_sigquit()?;
     let supervisor = Supervisor::start(&interrupt)?;
     let mut client = args.server.client(&interrupt);
     let begun = Registration::begin(&mut client, args);
@@ -72,7 +77,7 @@ fn register_and_run(args: &RegisterArgs) -> Result<ExitStatus, Exit> {
         interrupt.pass_on();
         return Err(Exit::Refused);
     }
-    let mut registration = begun.map_err(|error| user_command::not_run(&error))?;
+    let registration = begun.map_err(|error| user_command::not_run(&error))?;
     interrupt.survive_all();
     // The checks need an interrupt of their own. A service may go on after a signal, for example after SIGHUP.
     let has_ended = Arc::<AtomicBool>::default();
@@ -81,21 +86,27 @@ fn register_and_run(args: &RegisterArgs) -> Result<ExitStatus, Exit> {
         client.sibling(ClientSettings { timeout, interrupt: Some(has_ended.clone()), ..client.settings().clone() });
     let mut command = user_command::of(&args.command);
     args.server.pass_to(&mut command);
+    let (on_unregistered, unregistered) = mpsc::channel::<()>();
     let ended = std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("register".into());
-        let checks =
-            thread.spawn_scoped(scope, || registration.maintain(&mut client, &has_ended)).map_err(|error| {
-                complain(&format!("the command has not run, because a thread can't start: {error}"));
-                Exit::Refused
-            })?;
-        let ended = supervisor.run(&mut command, &Job::Registered);
-        has_ended.store(true, Ordering::SeqCst);
-        checks.thread().unpark();
+        let checks = thread.spawn_scoped(scope, || {
+            registration.maintain(&mut client, &has_ended);
+            drop(on_unregistered);
+        });
+        let checks = checks.map_err(|error| {
+            complain(&format!("the command has not run, because a thread can't start: {error}"));
+            Exit::Refused
+        })?;
+        let unregister = || {
+            if !has_ended.swap(true, Ordering::SeqCst) {
+                checks.thread().unpark();
+                let _ = unregistered.recv_timeout(UNREGISTER_WITHIN);
+            }
+        };
+        let ended = supervisor.run(&mut command, &Job::Registered(&unregister));
+        unregister();
         Ok::<_, Exit>(ended)
     })?;
-    if let Err(error) = registration.lease.end() {
-        complain(&format!("the key disappears only when its lease expires: {}", error.why()));
-    }
     ended.pass_on_ctrl_c();
     ended.status
 }
@@ -106,7 +117,18 @@ enum KeyStatus {
     Own,
     WrittenAgain,
     Replaced,
-    Unknown,
+}
+
+impl KeyStatus {
+    /// The report after a change to this status.
+    fn report(self) -> &'static str {
+        match self {
+            KeyStatus::Own | KeyStatus::WrittenAgain => "warning: the key is registered again",
+            KeyStatus::Replaced => {
+                "warning: another client has written the key; this process registers again when the key is gone"
+            }
+        }
+    }
 }
 
 struct Registration {
@@ -130,29 +152,34 @@ impl Registration {
         Ok(Registration { key, value, ttl: args.ttl, lease, lost_lease: None, put_revision })
     }
 
-    /// Checks the key until the command `has_ended`. Reports each change of its status.
-    fn maintain(&mut self, client: &mut Client, has_ended: &AtomicBool) {
+    /// Checks the key until the registration `has_ended`, and then revokes the lease.
+    fn maintain(mut self, client: &mut Client, has_ended: &AtomicBool) {
+        let mut policy = ErrorPolicy::default();
         let mut last = KeyStatus::Own;
         while !has_ended.load(Ordering::SeqCst) {
-            let checked = self.check(client);
-            let status = *checked.as_ref().unwrap_or(&KeyStatus::Unknown);
-            match checked {
-                Err(Error::Interrupted) => return,
-                _ if status == last => {}
-                Err(error) => {
-                    complain(&format!("warning: the key may be absent, and the command runs on: {}", error.why()));
+            let pause = match self.check(client) {
+                Ok(status) => {
+                    if policy.on_success() || status != last {
+                        complain(status.report());
+                    }
+                    self.lost_lease = None;
+                    // The next check finds a rewritten key in place, which needs no further report.
+                    last = if status == KeyStatus::WrittenAgain { KeyStatus::Own } else { status };
+                    CHECK_INTERVAL
                 }
-                Ok(KeyStatus::Replaced) => complain(
-                    "warning: another client has written the key; this process registers again when the key is gone",
-                ),
-                Ok(_) => complain("warning: the key is registered again"),
-            }
-            if status != KeyStatus::Unknown {
-                self.lost_lease = None;
-            }
-            // The next check finds a rewritten key in place, which needs no further report.
-            last = if status == KeyStatus::WrittenAgain { KeyStatus::Own } else { status };
-            std::thread::park_timeout(CHECK_INTERVAL);
+                Err(_) if has_ended.load(Ordering::SeqCst) => break,
+                Err(error) => {
+                    let reaction = policy.on_failure(&error, Instant::now());
+                    if reaction.should_report {
+                        complain(&format!("warning: the key may be absent, and the command runs on: {}", error.why()));
+                    }
+                    reaction.pause.max(CHECK_INTERVAL)
+                }
+            };
+            std::thread::park_timeout(pause);
+        }
+        if let Err(error) = self.lease.end() {
+            complain(&format!("the key disappears only when its lease expires: {}", error.why()));
         }
     }
 

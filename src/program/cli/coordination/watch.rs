@@ -11,9 +11,10 @@ use clap::Args;
 use raftkv_api as api;
 use raftkv_api::{Change, ErrorCode, KeyRange, Watch};
 use raftkv_base::Revision;
-use raftkv_client::{Client, ClientSettings, Error, Watcher};
+use raftkv_client::{Cause, Client, ClientSettings, Error, Watcher};
 use rustix::event::{PollFd, PollFlags, poll};
 
+use super::retries::Retries;
 use super::supervision::series::CommandSeries;
 use super::user_command;
 use super::watch_event::CommandEvent;
@@ -22,9 +23,6 @@ use crate::arguments::client::{ReadArgs, ServerArgs, number_within};
 use crate::input::interrupt::Interrupt;
 use crate::keys::single::{bytes, failed, format};
 use crate::output::{complain, emit_part, results};
-
-/// With a very short timeout, the client itself makes no pause between two attempts.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Prints each change of the keys with a prefix, or runs a command for it, until Ctrl-C
 #[derive(Args, Debug)]
@@ -138,8 +136,9 @@ fn follow(args: &WatchArgs, interrupt: &Interrupt) -> Result<ExitCode, Error> {
     let client = args.server.list.client(settings);
     let mut delivery =
         Delivery { args, commands: CommandSeries::new(interrupt), revisions_left: args.limit.unwrap_or(u64::MAX) };
+    let watch = args.watch().map_err(Error::Refused)?;
+    let mut watcher = client.watch(watch.clone())?;
     loop {
-        let mut watcher = client.watch(args.watch().map_err(Error::Refused)?)?;
         if io::stderr().is_terminal() {
             announce(&watcher, args.from.map(Revision));
         }
@@ -152,6 +151,7 @@ fn follow(args: &WatchArgs, interrupt: &Interrupt) -> Result<ExitCode, Error> {
                 complain(
                     "warning: the history has dropped changes that the watch needs; the command runs as at the start",
                 );
+                watcher = Retries::default().repeat("the watch waits", || client.watch(watch.clone()))?;
             }
             ended => return ended,
         }
@@ -189,7 +189,8 @@ impl Delivery<'_> {
             return Ok(CommandEvent::start(revision));
         }
         let key = bytes(self.args.prefix.clone());
-        let current = client.sibling(client.settings().clone()).get_at(key.clone(), revision)?;
+        let mut reader = client.clone();
+        let current = Retries::default().repeat("the watch waits", || reader.get_at(key.clone(), revision))?;
         let state = Change::new(revision, key, current, None);
         Ok(CommandEvent::change(&state, 0, format(&self.args.server)))
     }
@@ -244,7 +245,7 @@ fn next_changes(watcher: &mut Watcher, commands: &mut CommandSeries<'_>) -> Resu
     if commands.has_watchdog() {
         match watcher.next_within(WATCHDOG_KEPT) {
             Ok(None) => commands.end_watchdog(),
-            Err(error) if is_outage(&error) => commands.end_watchdog(),
+            Err(error) if !matches!(Cause::from(&error), Cause::Permanent(_)) => commands.end_watchdog(),
             other => return other,
         }
     }
@@ -256,26 +257,16 @@ pub fn announce(watcher: &Watcher, from: Option<Revision>) {
     complain(&format!("watching from revision {}; Ctrl-C ends the watch", from.unwrap_or(watcher.next_revision())));
 }
 
-/// Like [`Watcher::next_within`], but reports an outage of the cluster and waits for its end.
+/// Like [`Watcher::next_within`], but reports each error that can pass, and waits for its end.
 pub fn next_despite_outage(watcher: &mut Watcher) -> Result<Option<Vec<Change>>, Error> {
-    match watcher.next_within(Duration::MAX) {
-        Err(error) if is_outage(&error) => {
-            complain(&format!("{}; the watch waits at revision {}", error.message(), watcher.next_revision()))
-        }
-        other => return other,
-    }
-    loop {
-        std::thread::sleep(RETRY_PAUSE);
-        match watcher.next_within(Duration::ZERO) {
-            Err(error) if is_outage(&error) => {}
-            other => return other.inspect(|_| complain("the watch goes on, without a gap")),
-        }
-    }
-}
-
-pub(super) fn is_outage(error: &Error) -> bool {
-    match error {
-        Error::Refused(refusal) => refusal.code.worth_a_retry(),
-        other => matches!(other, Error::Unreachable { .. } | Error::Timeout { .. }),
-    }
+    let error = match watcher.next_within(Duration::MAX) {
+        Err(error) => error,
+        changes => return changes,
+    };
+    let consequence = format!("the watch waits at revision {}", watcher.next_revision());
+    let mut retries = Retries::default();
+    retries.pause_after(error, &consequence)?;
+    let changes = retries.repeat(&consequence, || watcher.next_within(Duration::ZERO))?;
+    complain("the watch goes on, without a gap");
+    Ok(changes)
 }

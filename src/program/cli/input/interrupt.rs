@@ -4,7 +4,7 @@
 //! | signal | effect |
 //! |---|---|
 //! | SIGINT (Ctrl-C), SIGTERM | sets the flag; a second one ends the process at once |
-//! | SIGHUP | sets the flag |
+//! | SIGHUP; SIGQUIT if the command asks for that | sets the flag |
 //! | one that was ignored when the process started | stays ignored |
 //!
 //! The kernel drops each signal to process 1 of a container unless that process has a handler, also a signal that the process
@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use rustix::process::getpid;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::low_level::emulate_default_handler;
 
@@ -75,8 +75,8 @@ pub struct Interrupt {
     is_set: Arc<AtomicBool>,
     /// The number of the last signal; 0 for none.
     signal: Arc<AtomicUsize>,
-    /// The same, until [`Interrupt::take_signal`] takes it.
-    untaken: Arc<AtomicUsize>,
+    /// The caught signals, and whether each has come since the last [`Interrupt::take_signals`].
+    untaken: Vec<(i32, Arc<AtomicBool>)>,
     /// The next SIGINT or SIGTERM ends the process.
     was_asked: Arc<AtomicBool>,
     /// The handlers that set `was_asked`.
@@ -86,22 +86,33 @@ pub struct Interrupt {
 impl Interrupt {
     /// Catches the signals from now on. If the system refuses that, the user gets a message, and the caller the exit status.
     pub fn watch() -> Result<Interrupt, Exit> {
-        Interrupt::register().map_err(|error| {
+        Interrupt::watch_signals(&SIGNALS)
+    }
+
+    /// Like [`Interrupt::watch`], for a command that runs a server. Its supervisor may stop it with SIGQUIT, even while it waits.
+    pub fn watch_with_sigquit() -> Result<Interrupt, Exit> {
+        Interrupt::watch_signals(&[&SIGNALS[..], &[SIGQUIT]].concat())
+    }
+
+    fn watch_signals(signals: &[i32]) -> Result<Interrupt, Exit> {
+        Interrupt::register(signals).map_err(|error| {
             complain(&format!("signals can't be caught: {error}"));
             Exit::Refused
         })
     }
 
-    fn register() -> io::Result<Interrupt> {
+    fn register(signals: &[i32]) -> io::Result<Interrupt> {
         let mut interrupt = Interrupt::default();
-        for signal in SIGNALS.into_iter().filter(|signal| !is_ignored(*signal)) {
+        for signal in signals.iter().copied().filter(|signal| !is_ignored(*signal)) {
             // SIGHUP does not count as a first request, because a service manager may send it along with SIGTERM.
-            if signal != SIGHUP {
+            if matches!(signal, SIGINT | SIGTERM) {
                 end_if(signal, interrupt.was_asked.clone())?;
                 interrupt.counting.push(flag::register(signal, interrupt.was_asked.clone())?);
             }
             flag::register_usize(signal, interrupt.signal.clone(), signal.unsigned_abs() as usize)?;
-            flag::register_usize(signal, interrupt.untaken.clone(), signal.unsigned_abs() as usize)?;
+            let untaken = Arc::<AtomicBool>::default();
+            flag::register(signal, untaken.clone())?;
+            interrupt.untaken.push((signal, untaken));
             flag::register(signal, interrupt.is_set.clone())?;
             mark_as_handled(signal);
         }
@@ -125,9 +136,9 @@ impl Interrupt {
         self.was_asked.store(false, Ordering::SeqCst);
     }
 
-    /// Takes the last signal, for a caller that passes it to another process.
-    pub fn take_signal(&self) -> Option<i32> {
-        i32::try_from(self.untaken.swap(0, Ordering::SeqCst)).ok().filter(|signal| *signal > 0)
+    /// Takes the signals that have come, for a caller that passes them to another process.
+    pub fn take_signals(&self) -> impl Iterator<Item = i32> {
+        self.untaken.iter().filter(|(_, has_come)| has_come.swap(false, Ordering::SeqCst)).map(|(signal, _)| *signal)
     }
 
     /// If a signal came, ends the process by this signal. A shell then also ends the script or loop that runs the

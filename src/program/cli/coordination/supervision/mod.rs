@@ -5,7 +5,7 @@
 //!
 //! | state | event | action | next state |
 //! |---|---|---|---|
-//! | any | a signal to this process | passes it on | the same |
+//! | any | a signal to this process | passes it on (`signals`) | the same |
 //! | running | [`STOP_WITHIN`] after a signal, in a watch | reports it; SIGKILL | running |
 //! | running | the command of a watch ends without a signal | leaves the helpers alone | done |
 //! | running | the command ends otherwise | | awaiting helpers |
@@ -15,13 +15,13 @@
 
 pub(crate) mod process_groups;
 pub(crate) mod series;
+mod signals;
 pub(crate) mod watchdog;
 
 use std::io::{self, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, mpsc};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -33,7 +33,6 @@ use watchdog::{Deadlines, Helpers, Supervision, Watchdog};
 use super::user_command;
 use crate::Exit;
 use crate::input::interrupt::{self, Interrupt};
-use crate::node::signals::is_ignored;
 use crate::output::complain;
 
 /// How often this process passes the deadlines and its own signals on.
@@ -51,8 +50,9 @@ const STOP_WITHIN: Duration = Duration::from_secs(5);
 pub enum Job<'a> {
     /// No process may outlive the lock. The function returns the current deadlines.
     Locked(&'a dyn Fn() -> Deadlines),
-    /// The command is a service with a registered key. It has no deadlines, and may take any time to stop.
-    Registered,
+    /// The command is a service with a registered key. It has no deadlines, and may take any time to stop. The function
+    /// ends the registration.
+    Registered(&'a dyn Fn()),
     /// The command handles a change, and reads these bytes. It may leave a server running.
     Change(Bytes),
 }
@@ -61,6 +61,15 @@ pub enum Job<'a> {
 pub struct Supervisor<'a> {
     watchdog: Watchdog,
     interrupt: &'a Interrupt,
+    /// This process has passed on a signal that asks the command to stop.
+    has_asked_to_stop: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CommandState {
+    Running,
+    /// Another process may get the command's id.
+    Ended,
 }
 
 pub struct CommandEnd {
@@ -73,7 +82,11 @@ pub struct CommandEnd {
 
 impl<'a> Supervisor<'a> {
     pub fn start(interrupt: &'a Interrupt) -> Result<Supervisor<'a>, Exit> {
-        Ok(Supervisor { watchdog: Watchdog::start().map_err(|error| broken(&error))?, interrupt })
+        Ok(Supervisor {
+            watchdog: Watchdog::start().map_err(|error| broken(&error))?,
+            interrupt,
+            has_asked_to_stop: false,
+        })
     }
 
     pub fn run(mut self, command: &mut Command, job: &Job<'_>) -> CommandEnd {
@@ -82,7 +95,10 @@ impl<'a> Supervisor<'a> {
     }
 
     fn finish(mut self, status: Result<ExitStatus, Exit>, job: &Job<'_>) -> CommandEnd {
-        let is_stopped = self.interrupt.is_set();
+        // A command with a lease may have got SIGHUP for a reload.
+        let is_stopped = if job.has_lease() { self.has_asked_to_stop } else { self.interrupt.is_set() };
+        // The key must not stay while the helpers finish.
+        job.on_stop();
         let is_interrupted = status.is_ok_and(|status| status.signal() == Some(SIGINT));
         let helpers = if job.has_lease() || is_stopped || is_interrupted { Helpers::Kill } else { Helpers::Leave };
         if status.is_ok() && helpers == Helpers::Kill {
@@ -98,11 +114,10 @@ impl<'a> Supervisor<'a> {
 
     fn run_command(&mut self, command: &mut Command, job: &Job<'_>) -> Result<ExitStatus, Exit> {
         self.watchdog.renew(job.deadlines());
-        // Earlier signals were not meant for this command.
-        take_user_signals();
+        signals::before_command();
         let input = match job {
             Job::Locked(_) if !self.watchdog.is_in_time() => return Err(Exit::LockLost),
-            Job::Locked(_) | Job::Registered => {
+            Job::Locked(_) | Job::Registered(_) => {
                 self.watchdog.lend_terminal_if_wanted();
                 Bytes::new()
             }
@@ -113,6 +128,9 @@ impl<'a> Supervisor<'a> {
         };
         let child = user_command::start(command.process_group(self.watchdog.group().as_raw_pid()))?;
         self.watchdog.adopt(&child);
+        if job.has_lease() {
+            signals::catch_ignored();
+        }
         let process = Pid::from_child(&child);
         let ended = await_in_thread(child, input).map_err(|error| broken(&error))?;
         let (mut stopped_at, mut is_killed, mut has_told) = (None, false, false);
@@ -120,7 +138,7 @@ impl<'a> Supervisor<'a> {
             if let Ok(status) = ended.recv_timeout(RENEW_EVERY) {
                 return status.map_err(|error| broken(&error));
             }
-            self.pass_on(job);
+            self.pass_on(job, CommandState::Running);
             let is_stopping = self.interrupt.is_set() && !job.has_lease() && !is_killed;
             if is_stopping && stopped_at.get_or_insert_with(Instant::now).elapsed() >= STOP_WITHIN {
                 is_killed = true;
@@ -128,7 +146,7 @@ impl<'a> Supervisor<'a> {
                     "the command gets SIGKILL: it still runs {} after the signal",
                     time_text(STOP_WITHIN)
                 ));
-                self.watchdog.signal_command(Signal::KILL);
+                self.watchdog.signal_group(Signal::KILL);
             }
             if !has_told && awaits_terminal(process) {
                 has_told = !self.offer_terminal(job);
@@ -136,20 +154,28 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    fn pass_on(&mut self, job: &Job<'_>) {
+    fn pass_on(&mut self, job: &Job<'_>, state: CommandState) {
         self.watchdog.renew(job.deadlines());
-        if let Some(signal) = self.interrupt.take_signal().and_then(Signal::from_named_raw) {
-            self.watchdog.signal_command(signal);
+        if self.watchdog.has_seen_stop_key() {
+            job.on_stop();
         }
-        for signal in take_user_signals() {
-            self.watchdog.signal_command(signal);
+        for signal in signals::take(self.interrupt) {
+            if signals::asks_to_stop(signal) {
+                self.has_asked_to_stop = true;
+                job.on_stop();
+            }
+            if signals::is_for_whole_group(signal, job) {
+                self.watchdog.signal_group(signal);
+            } else if state == CommandState::Running {
+                self.watchdog.signal_command_alone(signal);
+            }
         }
     }
 
     /// A watch keeps the terminal until a command asks for it. Returns whether the command goes on, and reports it otherwise.
     fn offer_terminal(&mut self, job: &Job<'_>) -> bool {
         if job.has_lease() {
-            let held = if matches!(job, Job::Registered) { "key" } else { "lock" };
+            let held = if matches!(job, Job::Registered(_)) { "key" } else { "lock" };
             complain(&format!(
                 "the command waits for the terminal, and keeps the {held}; it gets the terminal only in the foreground, and not in a \
                  pipeline; SIGINT or Ctrl-C ends it",
@@ -158,7 +184,7 @@ impl<'a> Supervisor<'a> {
         }
         self.watchdog.lend_terminal();
         if self.watchdog.has_terminal() {
-            self.watchdog.signal_command(Signal::CONT);
+            self.watchdog.signal_group(Signal::CONT);
         } else {
             complain("the command waits for the terminal; it gets the terminal only in the foreground; SIGINT ends it");
         }
@@ -173,7 +199,7 @@ impl<'a> Supervisor<'a> {
              daemon with setsid",
             time_text(HELPERS_WITHIN)
         ));
-        self.watchdog.signal_command(Signal::TERM);
+        self.watchdog.signal_group(Signal::TERM);
         if let Some(helpers) = self.await_helpers(job, KILL_AFTER) {
             complain(&format!("processes of the command have ignored SIGTERM, and get SIGKILL: {helpers}"));
         }
@@ -190,21 +216,28 @@ impl<'a> Supervisor<'a> {
                 _ => {}
             }
             std::thread::sleep(began.elapsed().min(RENEW_EVERY));
-            self.pass_on(job);
+            self.pass_on(job, CommandState::Ended);
         }
     }
 }
 
 impl Job<'_> {
     fn has_lease(&self) -> bool {
-        matches!(self, Job::Locked(_) | Job::Registered)
+        matches!(self, Job::Locked(_) | Job::Registered(_))
+    }
+
+    /// The command has ended, or is about to stop. A lock stays held until the end.
+    fn on_stop(&self) {
+        if let Job::Registered(unregister) = self {
+            unregister();
+        }
     }
 
     fn deadlines(&self) -> Deadlines {
         match self {
             Job::Locked(deadlines) => deadlines(),
             // These times never come. The watchdog uses their distance if this process is killed.
-            Job::Registered | Job::Change(_) => {
+            Job::Registered(_) | Job::Change(_) => {
                 Deadlines { term_at: Moment(u64::MAX) - KILL_AFTER, kill_at: Moment(u64::MAX) }
             }
         }
@@ -221,24 +254,6 @@ impl CommandEnd {
     }
 }
 
-/// SIGUSR1 and SIGUSR2, if they have come since the last call. The first call begins to catch them.
-fn take_user_signals() -> Vec<Signal> {
-    static CAUGHT: LazyLock<Vec<(Signal, Arc<AtomicBool>)>> = LazyLock::new(|| {
-        let catch = |signal: Signal| {
-            let has_come = Arc::<AtomicBool>::default();
-            // Without its handler, the signal ends this process, and the watchdog ends the command.
-            signal_hook::flag::register(signal.as_raw(), Arc::clone(&has_come)).ok()?;
-            Some((signal, has_come))
-        };
-        [Signal::USR1, Signal::USR2]
-            .into_iter()
-            .filter(|signal| !is_ignored(signal.as_raw()))
-            .filter_map(catch)
-            .collect()
-    });
-    CAUGHT.iter().filter(|(_, has_come)| has_come.swap(false, Ordering::SeqCst)).map(|(signal, _)| *signal).collect()
-}
-
 fn listed(helpers: &[String]) -> String {
     const NAMES_MAX: usize = 5;
     let names = raftkv_wire::sentence(&helpers[..helpers.len().min(NAMES_MAX)].join(", "));
@@ -250,9 +265,23 @@ fn broken(error: &io::Error) -> Exit {
     Exit::Refused
 }
 
-/// Process 1 inherits each process whose parent has ended. Such processes would pile up as zombies under a watch.
+/// Process 1 inherits each process whose parent has ended. Such processes would pile up as zombies.
 fn reap_orphans() {
     while getpid().is_init() && matches!(rustix::process::wait(WaitOptions::NOHANG), Ok(Some(_))) {}
+}
+
+/// Waits for the end of the command. Process 1 reaps all other processes meanwhile, because a server may run for months.
+fn await_command(mut child: Child) -> io::Result<ExitStatus> {
+    if !getpid().is_init() {
+        return child.wait();
+    }
+    loop {
+        if let Some((process, status)) = rustix::io::retry_on_intr(|| rustix::process::wait(WaitOptions::empty()))?
+            && process == Pid::from_child(&child)
+        {
+            return Ok(ExitStatus::from_raw(status.as_raw()));
+        }
+    }
 }
 
 fn awaits_terminal(process: Pid) -> bool {
@@ -266,6 +295,6 @@ fn await_in_thread(mut child: Child, input: Bytes) -> io::Result<mpsc::Receiver<
         std::thread::Builder::new().name("input".into()).spawn(move || pipe.write_all(&input))?;
     }
     let (sender, ended) = mpsc::channel();
-    std::thread::Builder::new().name("command".into()).spawn(move || sender.send(child.wait()))?;
+    std::thread::Builder::new().name("command".into()).spawn(move || sender.send(await_command(child)))?;
     Ok(ended)
 }

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! to the watchdog    | time for SIGTERM | time for SIGKILL | id of the command, or 0 |     u64 each
-//! from the watchdog  | its id in /proc, or 0: i32 | `!` if a deadline has passed | `c` for each SIGINT |
+//! from the watchdog  | its id in /proc, or 0: i32 | `!` if a deadline has passed | `c` for each SIGINT | `q` for each SIGQUIT |
 //! ```
 //!
 //! | watchdog | event | action | next state |
@@ -29,7 +29,7 @@ use std::time::Duration;
 use raftkv_base::Moment;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, getpid, getppid, kill_process_group, waitid};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, getpid, getppid, kill_process, kill_process_group, waitid};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2};
 
@@ -41,6 +41,7 @@ pub const ARGUMENT: &str = "--lock-watchdog";
 const TERMINAL: &str = "/dev/tty";
 const SAID_OVERDUE: u8 = b'!';
 const SAID_SIGINT: u8 = b'c';
+const SAID_SIGQUIT: u8 = b'q';
 /// A wait does not count suspended time, so the watchdog reads the clock this often.
 const WAIT_SLICE: Duration = Duration::from_millis(50);
 
@@ -95,6 +96,7 @@ impl Supervised {
 struct PressedKeys {
     stop: Arc<AtomicBool>,
     interrupt: Arc<AtomicBool>,
+    quit: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -120,6 +122,8 @@ pub struct Watchdog {
     is_overdue: bool,
     is_gone: bool,
     has_terminal: bool,
+    /// The watchdog's reports that this process has read.
+    said: Vec<u8>,
 }
 
 impl Watchdog {
@@ -133,7 +137,15 @@ impl Watchdog {
         // A frozen watchdog must not block this process.
         rustix::io::ioctl_fionbio(process.stdin.as_ref().expect("it is piped"), true)?;
         let supervised = Supervised::new(Pid::from_child(&process));
-        Ok(Watchdog { process, shown_id, supervised, is_overdue: false, is_gone: false, has_terminal: false })
+        Ok(Watchdog {
+            process,
+            shown_id,
+            supervised,
+            is_overdue: false,
+            is_gone: false,
+            has_terminal: false,
+            said: Vec::new(),
+        })
     }
 
     /// The process group in which the command must start.
@@ -209,7 +221,28 @@ impl Watchdog {
         !self.is_overdue && !self.is_gone
     }
 
-    pub fn signal_command(&mut self, signal: Signal) {
+    /// Whether the terminal has sent Ctrl-C or Ctrl-\ to the command's group. This process gets neither.
+    pub fn has_seen_stop_key(&mut self) -> bool {
+        let output = self.process.stdout.as_mut().expect("it is piped");
+        if self.has_terminal
+            && let Ok(waiting_bytes @ 1..) = rustix::io::ioctl_fionread(&*output)
+        {
+            let _ = output.take(waiting_bytes).read_to_end(&mut self.said);
+        }
+        self.said.contains(&SAID_SIGINT) || self.said.contains(&SAID_SIGQUIT)
+    }
+
+    /// A stopped command is continued, so that it can handle the signal. A new size of the terminal is no reason for that.
+    pub fn signal_command_alone(&self, signal: Signal) {
+        let Some(command) = self.supervised.command else { return };
+        let _ = kill_process(command, signal);
+        if signal != Signal::WINCH {
+            let _ = kill_process(command, Signal::CONT);
+        }
+    }
+
+    /// Sends the signal to the command and to its helpers.
+    pub fn signal_group(&mut self, signal: Signal) {
         match signal {
             // The watchdog passes it to the other groups, as for Ctrl-C.
             Signal::INT => _ = kill_process_group(self.group(), signal),
@@ -230,7 +263,7 @@ impl Watchdog {
         let _ = self.send(if helpers == Helpers::Kill { FINISHED } else { RELEASED });
         drop(self.process.stdin.take());
         let _ = kill_process_group(self.group(), Signal::CONT);
-        let mut said = Vec::new();
+        let mut said = std::mem::take(&mut self.said);
         // The output ends with the watchdog, which has returned the terminal by then.
         let _ = self.process.stdout.take().expect("it is piped").read_to_end(&mut said);
         if helpers == Helpers::Kill {
@@ -289,10 +322,11 @@ pub fn run() -> Exit {
 
 /// The watchdog gets each signal for the command's group.
 fn survive_signals(keys: &PressedKeys) -> io::Result<()> {
-    for signal in [SIGHUP, SIGQUIT, SIGTERM, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2] {
+    for signal in [SIGHUP, SIGTERM, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2] {
         signal_hook::flag::register(signal, Arc::default())?;
     }
     signal_hook::flag::register(SIGINT, keys.interrupt.clone())?;
+    signal_hook::flag::register(SIGQUIT, keys.quit.clone())?;
     signal_hook::flag::register(SIGTSTP, keys.stop.clone()).map(drop)
 }
 
@@ -331,6 +365,9 @@ fn watch(supervised: &mut Supervised, keys: &PressedKeys) {
         if keys.interrupt.swap(false, Ordering::Relaxed) {
             report(&[SAID_SIGINT]);
             supervised.signal_other_groups(Signal::INT);
+        }
+        if keys.quit.swap(false, Ordering::Relaxed) {
+            report(&[SAID_SIGQUIT]);
         }
         // After Ctrl-Z, the command would keep the lock and the terminal, and no shell could resume it.
         if keys.stop.swap(false, Ordering::Relaxed) {

@@ -1,0 +1,132 @@
+//! `watch`, `lock` and `lease register` while their tokens and certificates change.
+
+use rustix::process::Signal;
+
+use crate::common::site::Site;
+use crate::common::talk::Running;
+use crate::common::{eventually, signal};
+
+const AS_ROOT: &str = "export RAFTKV_TOKEN_FILE=root";
+const SERVICE: &str = "-- sh -c 'echo up; read line'";
+
+/// The file `token` has the token `t1` of the user `web`.
+fn site() -> Site {
+    let site = Site::prepare(1).start(&[]);
+    site.succeed(
+        "raftkv user add root --role root --no-password; raftkv user token add root a > root
+         raftkv user add web --home web/ --no-password; raftkv user token add web t1 > token
+         raftkv auth enable --token-file root",
+    );
+    site
+}
+
+fn as_root(site: &Site, script: &str) -> String {
+    site.succeed(&format!("{AS_ROOT}; {script}"))
+}
+
+fn start(site: &Site, words: &str) -> Running {
+    Running::start_line(&site.cluster, &format!("env RAFTKV_TOKEN_FILE=token raftkv {words}"))
+}
+
+fn await_keep_alives(site: &Site) {
+    let time_left = || {
+        let leases = as_root(site, "raftkv lease list --json");
+        let leases = leases.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
+        Vec::from_iter(leases.map(|lease| lease["left_ms"].as_u64().unwrap()))
+    };
+    let mut earlier = time_left();
+    let mut is_renewed = vec![false; earlier.len()];
+    eventually("each lease is renewed", || {
+        let now = time_left();
+        assert_eq!(now.len(), earlier.len(), "a lease has ended");
+        (0..now.len()).for_each(|lease| is_renewed[lease] |= now[lease] > earlier[lease]);
+        earlier = now;
+        !is_renewed.contains(&false)
+    });
+}
+
+#[test]
+fn each_command_goes_on_with_a_rotated_token() {
+    let site = site();
+    let mut watch = start(&site, "watch tick --from 1");
+    let mut services =
+        ["lease register service a", "lock job"].map(|words| start(&site, &format!("{words} {SERVICE}")));
+    services.iter_mut().for_each(|service| service.talk.hear("up"));
+    let mut waiter = start(&site, &format!("lock job {SERVICE}"));
+    eventually("the second lock waits", || as_root(&site, "raftkv list --count web/lock/") == "2\n");
+    for old in 1..=2 {
+        let new = old + 1;
+        as_root(&site, &format!("raftkv user token add web t{new} > next; mv next token"));
+        as_root(&site, &format!("raftkv user token remove web t{old}; raftkv put web/tick {new}"));
+        assert!(watch.talk.line().ends_with(&format!("PUT tick {new}")));
+        await_keep_alives(&site);
+    }
+    for mut service in services {
+        service.talk.say("end");
+        assert_eq!(service.end(), (Some(0), String::new()));
+    }
+    waiter.talk.hear("up");
+    assert_eq!(as_root(&site, "raftkv get web/service"), "(nil)\n");
+}
+
+#[test]
+fn without_a_valid_token_a_watch_and_a_lock_end_with_the_cause_and_a_registration_waits_for_one() {
+    let site = site();
+    as_root(&site, "raftkv put web/tick 1");
+    let mut watch = start(&site, "watch tick --from 1");
+    watch.talk.hear("1 PUT tick 1");
+    let [mut registration, mut lock] =
+        ["lease register service a", "lock job"].map(|words| start(&site, &format!("{words} {SERVICE}")));
+    registration.talk.hear("up");
+    lock.talk.hear("up");
+    as_root(&site, "echo damaged > token; raftkv user token remove web t1");
+    for (command, status) in [(&mut watch, 1), (&mut lock, 7)] {
+        let (code, said) = command.end();
+        assert!(code == Some(status) && said.contains("holds no token") && !said.contains("--ttl"), "{code:?} {said}");
+    }
+    registration.talk.hear_line_with("holds no token");
+    eventually("the key expires", || as_root(&site, "raftkv get web/service") == "(nil)\n");
+
+    as_root(&site, "raftkv user token add web t2 > next; mv next token");
+    registration.talk.hear_line_with("registered again");
+    assert_eq!(as_root(&site, "raftkv get web/service"), "a\n");
+    signal(&registration.process, Signal::TERM);
+    assert_eq!(registration.end().0, Some(143));
+}
+
+#[test]
+fn a_waiter_and_an_observer_of_a_lock_go_on_if_the_new_token_comes_just_after_the_refusal() {
+    let site = site();
+    let mut holder = Running::start_line(&site.cluster, &format!("raftkv lock --token-file root job {SERVICE}"));
+    holder.talk.hear("up");
+    as_root(
+        &site,
+        "raftkv user set web --no-home; raftkv role add locks; raftkv role grant locks readwrite --prefix lock/",
+    );
+    as_root(&site, "raftkv user grant web locks; raftkv user token add web t2 > next");
+    let mut observer = start(&site, "lock job --holder --watch");
+    assert!(observer.talk.line().starts_with("process"));
+    let mut waiter = start(&site, &format!("lock job --value second {SERVICE}"));
+    eventually("the second lock waits", || as_root(&site, "raftkv list --count lock/") == "2\n");
+    as_root(&site, "raftkv user token remove web t1");
+    waiter.talk.hear_line_with("joins the lock's queue again");
+    site.succeed("mv next token");
+    holder.talk.say("end");
+    waiter.talk.hear_line_with("up");
+    observer.talk.hear_line_with("second");
+}
+
+#[test]
+fn a_watch_names_the_fault_of_its_new_certificate_and_goes_on_after_the_repair() {
+    let site = Site::prepare(1).secured().start(&[]);
+    site.succeed("raftkv certs add certs old; raftkv certs add certs new; cp -r certs/old host");
+    let mut client = site.cluster.client();
+    client.put("tick", "1").unwrap();
+    let mut watch = Running::start_line(&site.cluster, "raftkv watch tick --from 1 --certs host");
+    watch.talk.hear("1 PUT tick 1");
+    site.succeed("cp certs/new/cert.pem host; raftkv certs revoke certs old");
+    watch.talk.hear_line_with("the changed certificates can't be used");
+    site.succeed("cp certs/new/key.pem host");
+    client.put("tick", "2").unwrap();
+    watch.talk.hear_line_with("2 PUT tick 2");
+}
