@@ -10,7 +10,7 @@ use crate::output::{complain, emit_json};
 use crate::{Exit, output};
 
 /// Why a command ends early.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub exit: Exit,
     /// For programs.

@@ -1,6 +1,7 @@
 //! `raftkv export --dir`.
 
 use crate::common::site::Site;
+use crate::common::{require, skip};
 
 const EXPORT: &str = "raftkv export c/ --dir out --delete";
 
@@ -37,7 +38,7 @@ fn only_files_that_an_export_has_written_are_removed() {
     site.expect(EXPORT, 1, "the prefix has no key");
     site.expect(&format!("{EXPORT} --force"), 0, "out/a: its key is gone, but the file stays");
     assert_eq!(files(&site), "a:edited foreign:mine\n");
-    site.expect(&format!("raftkv put c/foreign 4; {EXPORT}"), 1, "--force");
+    site.expect(&format!("raftkv put c/foreign 4; {EXPORT}"), 1, "move it away");
     site.succeed(&format!("{EXPORT} --force"));
     assert_eq!(files(&site), "a:edited foreign:4\n");
     site.succeed(&format!("raftkv put c/a 5; {EXPORT}"));
@@ -88,4 +89,36 @@ fn a_failed_export_claims_no_file_that_it_has_not_written() {
     site.expect(EXPORT, 1, "may have old and new files");
     site.succeed("rmdir out/sub/.raftkv-export.partial; echo mine > out/sub/new");
     site.expect(EXPORT, 1, "out/sub/new: no export has written this file");
+}
+
+#[test]
+fn a_replaced_file_has_its_former_acl_and_no_other() {
+    require!("setfacl");
+    let site = site();
+    if site.shell("chmod 600 out/a; setfacl -m user:33:r out/a; setfacl -d -m group:34:r out/sub").0 != 0 {
+        return skip("the file system has no ACLs");
+    }
+    let acls = || site.succeed("getfacl -n out/a out/sub/b");
+    let before = acls();
+    site.expect(&format!("raftkv put c/a 8; raftkv put c/sub/b 9; {EXPORT}"), 0, "2 written");
+    assert_eq!(acls(), before);
+}
+
+#[test]
+fn a_file_that_equals_its_key_is_adopted() {
+    let site = site();
+    site.expect(&format!("rm out/.raftkv-export; {EXPORT}"), 0, "0 written");
+    site.expect(&format!("raftkv put c/a 9; raftkv delete c/sub/b; {EXPORT}"), 0, "1 written, 1 removed");
+}
+
+#[test]
+fn the_role_backup_exports_into_a_folder() {
+    let site = site();
+    site.succeed(
+        "raftkv user add root --role root --no-password; raftkv user token add root a > root
+         raftkv user add saver --role backup --no-password; raftkv user token add saver a > token
+         raftkv put c/a 9; raftkv auth enable --token-file root",
+    );
+    site.expect(&format!("{EXPORT} --token-file token"), 0, "2 keys as of revision 4; 1 written");
+    assert_eq!(files(&site), "a:9 sub/b:2\n");
 }

@@ -1,8 +1,11 @@
 //! `raftkv import DIR`.
 
+use rustix::process::Signal;
+
 use crate::common::site::Site;
+use crate::common::talk::Running;
 use crate::common::terminal::Terminal;
-use crate::common::{RAFTKV, require};
+use crate::common::{RAFTKV, eventually, require};
 
 const IMPORT: &str = "raftkv import files --prefix c/";
 
@@ -109,4 +112,39 @@ fn a_user_with_a_home_imports_and_exports_within_it() {
         1,
         "prefix shop/c/, not to c/",
     );
+}
+
+#[test]
+fn a_mounted_configmap_is_stored_once_at_any_depth() {
+    let site = Site::prepare(1).start(&[]);
+    // The kubelet has switched the version, but has neither linked the new file nor removed the old link yet.
+    site.succeed(
+        "mkdir -p files/app/..2027_01_01.1/sub files/app/..2026_12_31.1; printf 0 > files/..plain; cd files/app
+         printf 1 > ..2027_01_01.1/a; printf 2 > ..2027_01_01.1/sub/b; printf 3 > ..2026_12_31.1/old
+         ln -s ..2027_01_01.1 ..data; ln -s ..data/a a; ln -s ..data/old old",
+    );
+    site.succeed(&format!("{IMPORT} --yes; raftkv import files/app --prefix d/ --yes"));
+    assert_eq!(site.succeed("raftkv list --values"), "c/..plain 0\nc/app/a 1\nc/app/sub/b 2\nd/a 1\nd/sub/b 2\n");
+}
+
+/// The link switches while the import waits for its first answer, and git-sync deletes the old version.
+#[test]
+fn an_import_through_a_link_that_switches_stores_one_version() {
+    let site = Site::prepare(1).start(&[]);
+    site.succeed("mkdir old new; printf 1 > old/a; printf 2 > new/a; printf 3 > new/b; ln -s old files");
+    site.cluster.signal(1, Signal::STOP);
+    let mut import = Running::start_line(&site.cluster, &format!("{IMPORT} --yes --timeout-ms 60000"));
+    let descriptors = format!("/proc/{}/fd", import.process.id());
+    eventually("the import has found its files, and connects", || {
+        // The first three descriptors are the test's own sockets.
+        site.shell(&format!("ls -l {descriptors} | grep -c socket:"))
+            .1
+            .trim()
+            .parse::<u32>()
+            .is_ok_and(|count| count > 3)
+    });
+    site.succeed("ln -sfn new files; rm -r old");
+    site.cluster.signal(1, Signal::CONT);
+    assert_eq!(import.end().0, Some(0));
+    assert_eq!(site.succeed("raftkv list --values"), "c/a 2\nc/b 3\n");
 }

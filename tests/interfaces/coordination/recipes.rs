@@ -6,12 +6,13 @@ use rustix::process::Signal;
 
 use crate::common::site::Site;
 use crate::common::talk::Running;
-use crate::common::{eventually, signal};
+use crate::common::{RAFTKV, eventually, require, signal};
+
+const PAGE: &str = include_str!("../../../src/manual/coordination.md");
 
 /// The commands of a recipe.
 fn commands<const COUNT: usize>(heading: &str) -> [&'static str; COUNT] {
-    let page = include_str!("../../../src/manual/coordination.md");
-    let section = page.split("## ").find(|section| section.starts_with(heading)).unwrap();
+    let section = PAGE.split("## ").find(|section| section.starts_with(heading)).unwrap();
     let blocks = section.split("```sh\n").skip(1).map(|rest| rest.split_once("\n```").unwrap().0);
     Vec::from_iter(blocks).try_into().unwrap()
 }
@@ -73,6 +74,49 @@ fn a_deployment_of_200_files_reloads_the_service_once() {
     hear_reload(&mut host, "100 four");
     deploy(&site, 1, "five");
     hear_reload(&mut host, "1 five");
+}
+
+#[test]
+fn a_deployment_prints_no_value() {
+    let [deploy, _] = commands("Configuration");
+    let site = Site::prepare(1).start(&[]);
+    for (workers, options) in [(4, ""), (8, ""), (16, "--json")] {
+        site.succeed(&format!("mkdir -p config; printf 'PASSWORD=s3cret\\nWORKERS={workers}\\n' > config/.env"));
+        let output = site.expect(&format!("{deploy} {options}"), 0, "config/.env");
+        assert!(!output.contains("s3cret") && !output.contains("WORKERS"), "{output}");
+    }
+}
+
+fn unit() -> String {
+    PAGE.split_once("```ini\n").unwrap().1.split_once("```").unwrap().0.replace("/usr/bin/raftkv", RAFTKV)
+}
+
+#[test]
+fn systemd_accepts_the_unit() {
+    require!("systemd-analyze");
+    let site = Site::prepare(1);
+    std::fs::write(site.path("app-config.service"), unit()).unwrap();
+    let complaints = site.succeed("systemd-analyze verify ./app-config.service");
+    assert!(!complaints.contains("app-config"), "{complaints}");
+}
+
+/// The test restarts the unit's command, as its settings tell systemd to do.
+#[test]
+fn the_unit_brings_a_host_the_correction_of_a_bad_deployment() {
+    let [deploy, follow] = commands("Configuration");
+    let site = site("reload", "grep good live/app.conf");
+    let unit = unit();
+    let (section_unit, section_service) = unit.split_once("[Service]").unwrap();
+    assert!(section_unit.contains("\nStartLimitIntervalSec=0\n") && section_service.contains("\nRestart=always\n"));
+    let command = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
+    assert_eq!(command.replacen(RAFTKV, "raftkv", 1), follow);
+
+    site.succeed(&format!("mkdir config; echo typo > config/app.conf; {deploy}"));
+    assert_eq!(Running::start_line(&site.cluster, command).end().0, Some(1));
+    site.succeed(&format!("echo good > config/app.conf; {deploy}"));
+    let mut host = Running::start_line(&site.cluster, command);
+    assert!(next_output(&mut host).starts_with("live: "));
+    host.talk.hear("good");
 }
 
 #[test]

@@ -8,11 +8,13 @@ use std::fmt::Display;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use raftkv_api::{Applied, KeyRange, RecordParts, Scan};
+use raftkv_api::{Applied, ErrorCode, KeyRange, RecordParts, Scan};
+use raftkv_auth::BACKUP;
 use raftkv_backup::BackupFile;
 use raftkv_base::limits::VALUE_BYTES_MAX;
 use raftkv_base::{Revision, counted};
 use raftkv_client::{Client, Error};
+use raftkv_disk::records_of_chunk;
 use serde_json::json;
 use walkdir::WalkDir;
 
@@ -35,17 +37,42 @@ pub struct ExportedFiles {
 }
 
 impl ExportedFiles {
-    /// A scan is linearizable. So the command of a watch sees the change for which it runs.
+    /// A scan and an image are linearizable. So the command of a watch sees the change for which it runs.
     pub fn of_cluster(client: &mut Client, prefix: &[u8]) -> Result<ExportedFiles, Failure> {
-        let home = own::user(client)?.map(|user| user.home).unwrap_or_default();
+        let (home, roles) = own::user(client)?.map(|user| (user.home, user.roles)).unwrap_or_default();
         let stored_prefix = [&home, prefix].concat();
         let mut files = ExportedFiles { revision: Revision::ZERO, stored_prefix, contents: BTreeMap::new() };
-        for page in client.scan(Scan::pairs(KeyRange::prefix(prefix)), None) {
-            let (revision, page) = page?;
-            files.revision = revision;
-            page.pairs.iter().for_each(|(key, found)| files.add(prefix, key, &found.value));
+        // The role `backup` grants only images. A scan comes first, because a node serves only few images at a time.
+        let may_take_image = home.is_empty() && roles.iter().any(|role| role == BACKUP);
+        match files.add_scan(client, prefix) {
+            Err(error) if may_take_image && error.is(ErrorCode::PermissionDenied) => {
+                files.contents.clear();
+                files.add_image(client, prefix)?;
+            }
+            scanned => scanned?,
         }
         Ok(files)
+    }
+
+    fn add_scan(&mut self, client: &mut Client, prefix: &[u8]) -> Result<(), Error> {
+        for page in client.scan(Scan::pairs(KeyRange::prefix(prefix)), None) {
+            let (revision, page) = page?;
+            self.revision = revision;
+            page.pairs.iter().for_each(|(key, found)| self.add(prefix, key, &found.value));
+        }
+        Ok(())
+    }
+
+    fn add_image(&mut self, client: &mut Client, prefix: &[u8]) -> Result<(), Error> {
+        let mut image = client.image(prefix.to_vec())?;
+        self.revision = image.revision();
+        let mut number = 0;
+        while let Some(chunk) = image.next_chunk()? {
+            let read = records_of_chunk(&chunk, number, |record| self.add(prefix, record.key, record.value));
+            read.map_err(|why| Error::BadAnswer { address: image.address().to_string(), why })?;
+            number += 1;
+        }
+        Ok(())
     }
 
     pub fn of_backup(BackupFile { name, mut image, .. }: BackupFile, prefix: &[u8]) -> Result<ExportedFiles, Failure> {
@@ -140,8 +167,9 @@ impl FolderExport<'_> {
             PathContent::File(bytes) => Manifest::decode(&bytes),
             _ => None,
         };
-        let manifest = manifest
-            .ok_or_else(|| self.fault(name, "this list of exported files is damaged; remove it, and add --force"))?;
+        let manifest = manifest.ok_or_else(|| {
+            self.fault(name, "this list of exported files is damaged; remove it, and export once with --force")
+        })?;
         if manifest.prefix != stored_prefix {
             let [other, asked] = [&manifest.prefix, stored_prefix].map(shown);
             return Err(self
@@ -180,10 +208,12 @@ impl FolderExport<'_> {
         changes.manifest.remove(path);
         changes.manifest.add(path, content);
         let obstacle = match self.read(folder, path)? {
-            PathContent::File(old) if is_own && old == content => return Ok(()),
+            // The export adopts another program's file if that has the right content.
+            PathContent::File(old) if old == content => return Ok(()),
             PathContent::File(_) if is_own => None,
             PathContent::File(_) | PathContent::Special if !self.force => {
-                Some("no export has written this file; replace it with --force")
+                // The advice omits --force. In a lasting command, that option would also let an empty cluster empty the folder.
+                Some("no export has written this file, and it differs from its key; move it away")
             }
             PathContent::Folder if !self.becomes_empty(path, &changes.removals) => {
                 Some("a key needs this name, but a folder has it")

@@ -1,18 +1,24 @@
 //! `raftkv import DIR`: makes the keys below a prefix equal to the files of a folder, at one revision.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use bytes::Bytes;
 use clap::Args;
 use raftkv_api::{Outcome, Request, WriteId};
 use raftkv_base::{Revision, counted};
 use raftkv_client::{Client, Error};
 
 use super::import_plan::{ImportPlan, OtherKeys};
-use super::import_report::{print_plan, print_result};
+use super::import_report::{Values, print_plan, print_result};
+use super::source_files::SourceFile;
 use super::{check_prefix, source_files};
 use crate::Exit;
 use crate::failure::Failure;
 use crate::input::confirmation;
+
+/// How often an import reads a folder that changes meanwhile.
+const READINGS_MAX: usize = 3;
 
 #[derive(Args, Debug)]
 pub struct FolderImportArgs {
@@ -27,11 +33,15 @@ pub struct FolderImportArgs {
     /// With a folder: ask no question
     #[arg(short, long, requires = "file")]
     yes: bool,
+
+    /// With a folder: name the keys that differ, but show no values, which may be secrets
+    #[arg(long, requires = "file")]
+    hide_values: bool,
 }
 
 impl FolderImportArgs {
     pub fn is_given(&self) -> bool {
-        self.delete || self.dry_run || self.yes
+        self.delete || self.dry_run || self.yes || self.hide_values
     }
 }
 
@@ -47,7 +57,8 @@ impl FolderImport<'_> {
         self.check_arguments()?;
         let plan = self.plan(client)?;
         let keys = plan.differences.len();
-        let printed = print_plan(&plan, self.json);
+        let values = if self.options.hide_values { Values::Hidden } else { Values::Shown };
+        let printed = print_plan(&plan, values, self.json);
         if printed != Exit::Done {
             return Ok(printed);
         }
@@ -65,7 +76,9 @@ impl FolderImport<'_> {
     fn check_arguments(&self) -> Result<(), Failure> {
         if !self.folder.metadata().map_err(|error| source_files::unusable(self.folder, error))?.is_dir() {
             let name = self.folder.display();
-            return Err(Failure::usage(format!("{name} is a file; --delete, --dry-run and --yes need a folder")));
+            return Err(Failure::usage(format!(
+                "{name} is a file; --delete, --dry-run, --hide-values and --yes need a folder"
+            )));
         }
         // An unset variable in a script gives an empty prefix, or only its slashes.
         if self.options.delete && self.prefix.iter().all(|byte| *byte == b'/') {
@@ -76,8 +89,21 @@ impl FolderImport<'_> {
         check_prefix(self.prefix)
     }
 
+    /// git-sync and Kubernetes publish a version by switching a link, and then delete the old version. A plan that has read
+    /// files meanwhile could match neither version. So a second search must find the same files as the first.
     fn plan(&self, client: &mut Client) -> Result<ImportPlan, Failure> {
-        let files = source_files::find(self.folder, self.prefix)?;
+        let search = || source_files::find(self.folder, self.prefix);
+        let mut found = search();
+        for _ in 0..READINGS_MAX {
+            let plan = found.clone().and_then(|files| self.plan_for(client, files));
+            if std::mem::replace(&mut found, search()) == found {
+                return plan;
+            }
+        }
+        Err(source_files::unusable(self.folder, "its files keep changing, so this import has changed nothing"))
+    }
+
+    fn plan_for(&self, client: &mut Client, files: BTreeMap<Bytes, SourceFile>) -> Result<ImportPlan, Failure> {
         // A failed checkout or a missing mount leaves an empty folder.
         if files.is_empty() {
             let why = "the folder has no file, so nothing has changed; raftkv delete --prefix deletes a whole prefix";

@@ -4,7 +4,6 @@
 //! must be the same, which then excludes deletes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
 use bytes::Bytes;
 use raftkv_api::past::{Difference, KeyState, PastExpiry};
@@ -13,8 +12,9 @@ use raftkv_base::Revision;
 use raftkv_base::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX};
 use raftkv_client::Client;
 
+use super::shown;
+use super::source_files::SourceFile;
 use super::target_folder::parents;
-use super::{shown, source_files};
 use crate::failure::Failure;
 use crate::past::{present_keys, run};
 
@@ -43,7 +43,7 @@ impl ImportPlan {
     pub fn make(
         client: &mut Client,
         prefix: &[u8],
-        mut files: BTreeMap<Bytes, PathBuf>,
+        mut files: BTreeMap<Bytes, SourceFile>,
         other_keys: OtherKeys,
     ) -> Result<ImportPlan, Failure> {
         let mut plan = ImportPlan {
@@ -94,8 +94,8 @@ impl ImportPlan {
         ))
     }
 
-    fn compare(&mut self, key: Bytes, old: Option<KeyState>, file: Option<PathBuf>) -> Result<(), Failure> {
-        let content = file.as_deref().map(source_files::read).transpose()?;
+    fn compare(&mut self, key: Bytes, old: Option<KeyState>, file: Option<SourceFile>) -> Result<(), Failure> {
+        let content = file.as_ref().map(SourceFile::read).transpose()?;
         let new = content.map(|content| KeyState { value: Bytes::from(content).into(), expiry: PastExpiry::Never });
         if old == new {
             return Ok(());

@@ -17,13 +17,20 @@ use crate::{Exit, output};
 /// After this time, the comparison of two texts settles for a longer list of changed lines.
 const LINE_COMPARISON_MAX: Duration = Duration::from_millis(200);
 
-pub fn print_plan(plan: &ImportPlan, json: bool) -> Exit {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Values {
+    Shown,
+    /// The plan shows neither a value nor its length.
+    Hidden,
+}
+
+pub fn print_plan(plan: &ImportPlan, values: Values, json: bool) -> Exit {
     let mut counts = Counts::default();
     plan.differences.iter().for_each(|difference| counts.add(difference));
     let Counts { added, changed, deleted } = counts;
     if json {
         let mut out = BytesMut::new();
-        plan.differences.iter().for_each(|difference| output::line(&mut out, &difference_json(difference)));
+        plan.differences.iter().for_each(|difference| output::line(&mut out, &describe_in_json(difference, values)));
         let totals = json!({
             "revision": plan.revision.0,
             "add": added,
@@ -34,7 +41,7 @@ pub fn print_plan(plan: &ImportPlan, json: bool) -> Exit {
         output::line(&mut out, &json!({ "plan": totals }));
         return emit(&out);
     }
-    let mut text: String = plan.differences.iter().map(describe).collect();
+    let mut text: String = plan.differences.iter().map(|difference| describe(difference, values)).collect();
     text += &format!("{added} to add, {changed} to change, {deleted} to delete.\n");
     if !plan.kept_keys.is_empty() {
         let keys = counted(plan.kept_keys.len() as u64, "key has", "keys have");
@@ -56,14 +63,21 @@ pub fn print_result(keys: usize, revision: Revision, json: bool) -> Exit {
     output::confirm(printed, &sentence)
 }
 
-fn describe(Difference { key, old, new }: &Difference) -> String {
+fn describe_in_json(difference: &Difference, values: Values) -> serde_json::Value {
+    let whole = difference_json(difference);
+    if values == Values::Shown { whole } else { json!({ "key": whole["key"], "change": whole["change"] }) }
+}
+
+fn describe(Difference { key, old, new }: &Difference, values: Values) -> String {
     let key = shown(key);
     match (old, new) {
         (_, None) => format!("delete {key}\n"),
+        (None, Some(_)) if values == Values::Hidden => format!("add    {key}\n"),
         (None, Some(new)) => format!("add    {key} ({})\n", counted(new.value.len() as u64, "byte", "bytes")),
         (Some(old), Some(new)) => {
             let expiry = if old.expiry == PastExpiry::Never { "" } else { ", which loses its TTL or lease" };
-            format!("change {key}{expiry}\n{}", changed_lines(&old.value, &new.value))
+            let lines = if values == Values::Shown { changed_lines(&old.value, &new.value) } else { String::new() };
+            format!("change {key}{expiry}\n{lines}")
         }
     }
 }

@@ -8,10 +8,10 @@ use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, fchmod, fsync, mkdirat, openat, renameat, statat, unlinkat};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, fsync, mkdirat, openat, renameat, statat, unlinkat};
 use rustix::io::Errno;
 
-use super::is_reserved;
+use super::{is_reserved, permissions};
 
 /// A file has this name until it is complete. The folder's lock makes one name enough.
 pub const TEMPORARY_NAME: &str = ".raftkv-export.partial";
@@ -75,7 +75,7 @@ impl TargetFolder {
         };
         Ok(match FileType::from_raw_mode(status.st_mode) {
             FileType::RegularFile => {
-                let file = File::from(openat(parent, name, NO_LINK | OFlags::NONBLOCK, Mode::empty())?);
+                let file = open_file(&parent, name)?;
                 let mut content = Vec::new();
                 file.take(bytes_max).read_to_end(&mut content)?;
                 PathContent::File(content)
@@ -89,8 +89,9 @@ impl TargetFolder {
     pub fn replace(&self, path: &[u8], content: &[u8]) -> io::Result<()> {
         let parent = self.create_parent(path)?;
         let name = file_name(path);
-        let old = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW).ok();
-        let old = old.filter(|old| FileType::from_raw_mode(old.st_mode).is_file());
+        let status = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW);
+        let is_file = status.is_ok_and(|status| FileType::from_raw_mode(status.st_mode).is_file());
+        let old = is_file.then(|| open_file(&parent, name)).transpose()?;
         remove_temporary(&parent);
         write_temporary(&parent, content, old)
             .and_then(|()| Ok(renameat(&parent, TEMPORARY_NAME, &parent, name)?))
@@ -133,15 +134,17 @@ fn open_folder(outer: impl std::os::fd::AsFd, name: &[u8]) -> Result<OwnedFd, Er
     openat(outer, name, NO_LINK | OFlags::DIRECTORY, Mode::empty())
 }
 
-/// The file gets the owner and the permissions of the `old` file, so that the same users can read it.
-fn write_temporary(folder: &OwnedFd, content: &[u8], old: Option<Stat>) -> io::Result<()> {
+fn open_file(folder: &OwnedFd, name: &[u8]) -> io::Result<File> {
+    Ok(File::from(openat(folder, name, NO_LINK | OFlags::NONBLOCK, Mode::empty())?))
+}
+
+/// The file gets the permissions of the `old` file before its content.
+fn write_temporary(folder: &OwnedFd, content: &[u8], old: Option<File>) -> io::Result<()> {
     let mode = Mode::from_raw_mode(if old.is_some() { 0o600 } else { 0o666 });
     let flags = NO_LINK | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
     let mut file = File::from(openat(folder, TEMPORARY_NAME, flags, mode)?);
     if let Some(old) = old {
-        std::os::unix::fs::fchown(&file, Some(old.st_uid), Some(old.st_gid))
-            .map_err(|error| io::Error::other(format!("the file would lose its owner or group: {error}")))?;
-        fchmod(&file, Mode::from_raw_mode(old.st_mode & 0o777))?;
+        permissions::copy(&old, &file)?;
     }
     file.write_all(content)?;
     file.sync_all()
