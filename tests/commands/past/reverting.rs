@@ -53,6 +53,30 @@ fn a_revert_shows_its_plan_and_then_makes_ordinary_changes() {
 }
 
 #[test]
+fn only_deleted_keys_come_back_unless_their_lease_has_ended() {
+    let cluster = Processes::start(1);
+    let mut client = cluster.client();
+    let lease = client.grant_lease(Duration::from_secs(3600)).unwrap();
+    client.put_expiring("p/session", "old", Lifetime::Lease(lease)).unwrap();
+    client.put_expiring("p/timed", "old", Lifetime::Ttl(Duration::from_secs(3600))).unwrap();
+    write(&cluster, "PUT p/changed old\nPUT p/deleted old\n");
+    write(&cluster, "PUT p/changed new\nDELETE p/deleted\nDELETE p/timed\nPUT p/added new\n");
+    client.end_lease(lease).unwrap();
+    let said = expect(&cluster, "revert p/ --only-deleted --to 4 --yes", 6);
+    assert_has(&said, &["leave  p/session: its lease has ended", "2 to bring back, 0 to change, 0 to delete"]);
+    assert_eq!(expect(&cluster, "list --values", 0), "p/added new\np/changed new\np/deleted old\np/timed old\n");
+    assert!(client.key_time_left("p/timed").unwrap().is_some());
+}
+
+#[test]
+fn the_history_of_a_backup_names_the_stored_key_that_it_shows() {
+    let cluster = Processes::start(1);
+    write(&cluster, "PUT cart other\nPUT shop/cart own\n");
+    expect(&cluster, "backup one.backup", 0);
+    assert_has(&expect(&cluster, "history cart --from-backup one.backup", 0), &["the stored key cart;", "home"]);
+}
+
+#[test]
 fn a_range_of_any_size_is_deleted_once_at_one_revision_and_can_be_reverted() {
     const KEYS: u64 = 5000;
     let cluster = Processes::start_with(1, &["--request-timeout-ms", "60000"]);

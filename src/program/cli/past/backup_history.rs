@@ -8,6 +8,7 @@ use raftkv_api::RecordParts;
 use raftkv_api::past::{Author, KeyVersion};
 use raftkv_backup::BackupFile;
 use raftkv_backup::continuous::{RestoreWindow, key_history};
+use raftkv_wire::{Quotes, key_text};
 use serde_json::json;
 
 use super::history::VersionTable;
@@ -21,6 +22,11 @@ use crate::{Exit, output};
 const NO_VERSION: &str = "the backup has no version of this key; name one exact key, with the home of its user";
 
 pub fn print(path: &Path, keys: &KeyArgs, key: &[u8], limit: usize, format: Format) -> Result<Exit, Refusal> {
+    // Without a cluster, the command can't learn the home of its user.
+    complain(&format!(
+        "showing the stored key {}; if your user has a home, put that prefix before the key",
+        key_text(key, Quotes::IfNeeded)
+    ));
     if !is_directory(path) {
         return print_file(open_backup(path, None, keys)?, key, format);
     }

@@ -41,7 +41,8 @@ pub struct HistoryArgs {
     /// At most this many versions [default: all]
     #[arg(long, value_name = "COUNT", value_parser = count_from_one, allow_negative_numbers = true)]
     limit: Option<usize>,
-    /// Take the versions from this directory of raftkv backup --follow, and ask no cluster. A backup file has one version
+    /// Take the versions from this directory of raftkv backup --follow, and ask no cluster. KEY then includes the home
+    /// of its user. A backup file has one version
     #[arg(long, value_name = "BACKUP")]
     from_backup: Option<PathBuf>,
     #[command(flatten)]

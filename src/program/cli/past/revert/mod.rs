@@ -38,6 +38,7 @@ Examples:
   raftkv revert config/ --to 10m
   raftkv revert config/ --to 4711 --dry-run
   raftkv revert config/mode --exact --to 4711
+  raftkv revert config/ --only-deleted --to 4711
   raftkv revert config/ --to '2026-12-24 18:30' --yes
   raftkv revert config/ --from-backup monday.backup
   raftkv revert --resume revert-4800.plan            goes on after an interruption
@@ -55,6 +56,10 @@ pub struct RevertArgs {
     /// Only the one key that equals PREFIX
     #[arg(long)]
     exact: bool,
+
+    /// Only bring back the keys that are absent now. A key stays absent if its TTL or lease of that moment has ended
+    #[arg(long)]
+    only_deleted: bool,
 
     /// The moment to go back to
     #[arg(long, value_name = "WHEN", required_unless_present_any = ["from_backup", "resume"], allow_hyphen_values = true)]
@@ -80,7 +85,7 @@ pub struct RevertArgs {
     plan: Option<PathBuf>,
 
     /// Resume an interrupted revert from its saved plan
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["prefix", "exact", "to", "from_backup", "dry_run", "plan"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["prefix", "exact", "only_deleted", "to", "from_backup", "dry_run", "plan"])]
     resume: Option<PathBuf>,
 
     /// Print one line of JSON for each step, for each skipped key, and for the result
@@ -108,7 +113,10 @@ fn revert(args: &RevertArgs, old: OldState, client: &mut Client, report: &mut Re
     let head = PlanHead { space: KeySpace::of(client)?, revision: comparison.new.revision };
     let path = args.plan.clone().unwrap_or_else(|| format!("revert-{}.plan", head.revision).into());
     let mut writer = (!args.dry_run).then(|| PlanWriter::create(&path, head)).transpose()?;
-    plan(client, &mut comparison, report, |step| writer.as_mut().map_or(Ok(()), |writer| writer.push(step)))?;
+    let is_wanted = |difference: &Difference| !args.only_deleted || difference.new.is_none();
+    plan(client, &mut comparison, is_wanted, report, |step| {
+        writer.as_mut().map_or(Ok(()), |writer| writer.push(step))
+    })?;
     report.planned(&comparison);
     if report.steps() + report.left_alone() == 0 {
         comparison.explain_equality(client)?;
@@ -124,15 +132,19 @@ fn revert(args: &RevertArgs, old: OldState, client: &mut Client, report: &mut Re
     carry_out(RevertPlan::open(&path)?, client, report)
 }
 
-/// Passes each possible step to `keep`.
+/// Passes the step for each difference that `is_wanted` to `keep`, if the step is possible.
 fn plan(
     client: &mut Client,
     comparison: &mut StateComparison,
+    is_wanted: impl Fn(&Difference) -> bool,
     report: &mut RevertReport,
     mut keep: impl FnMut(RevertStep) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut leases = BTreeMap::new();
     while let Some(difference) = comparison.next(client)? {
+        if !is_wanted(&difference) {
+            continue;
+        }
         if let Some(obstacle) = obstacle_of(&difference, comparison, client, &mut leases)? {
             report.leave_alone(&difference.key, difference.old.as_ref(), obstacle);
             continue;
