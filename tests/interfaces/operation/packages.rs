@@ -57,6 +57,8 @@ fn check_deb(site: &Site) {
     site.expect("cat deb/usr/share/raftkv/etcd.conf", 0, "\nExecStart=/usr/lib/raftkv/etcd ");
     assert_eq!(site.succeed("grep -r /usr/local deb/usr/lib/systemd || true"), "");
     site.succeed("diff -r archive/share/raftkv/licenses deb/usr/share/raftkv/licenses");
+    // The rule for the audit log is inactive.
+    site.succeed("cd deb; test -f usr/share/raftkv/audit.logrotate; test ! -e etc/logrotate.d");
     // The package takes neither a file nor the name of an installed etcd.
     assert_eq!(site.succeed("cd deb; find etc usr ! -type d ! -path '*raftkv*'"), "");
     assert_eq!(site.succeed("dpkg-deb --field out/*.deb Conflicts Replaces Provides Breaks"), "");

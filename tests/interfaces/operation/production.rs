@@ -17,6 +17,7 @@ use crate::common::{RAFTKV, eventually, free_ports, require, skip};
 const PAGE: &str = include_str!("../../../src/manual/production.md");
 const UNIT: &str = include_str!("../../../tools/packaging/raftkv.service");
 const ALERTS: &str = include_str!("../../../tools/monitoring/alerts.yml");
+const ROTATION: &str = include_str!("../../../tools/packaging/audit.logrotate");
 const STAND_INS: &str = include_str!("production.sh");
 
 const ADMIN: &str = "admin";
@@ -53,6 +54,7 @@ impl Machines {
         for folder in [
             "root",
             "etc/raftkv",
+            "etc/logrotate.d",
             "etc/prometheus",
             "etc/systemd/system",
             "usr/bin",
@@ -63,6 +65,9 @@ impl Machines {
         }
         symlink(RAFTKV, root.join("usr/bin/raftkv")).unwrap();
         fs::write(root.join("usr/share/raftkv/alerts.yml"), ALERTS).unwrap();
+        // The service's user does not exist here.
+        let rotation = ROTATION.replace("su raftkv raftkv", "");
+        fs::write(root.join("usr/share/raftkv/audit.logrotate"), self.localize(machine, &rotation)).unwrap();
         let unit = self.localize(machine, &UNIT.replace("/usr/local/", "/usr/"));
         fs::write(root.join("etc/systemd/system/raftkv.service"), unit).unwrap();
     }
@@ -150,7 +155,7 @@ impl Drop for Machines {
 
 #[test]
 fn the_example_yields_a_protected_monitored_and_restorable_cluster() {
-    require!("promtool", "prometheus", "curl", "openssl");
+    require!("promtool", "prometheus", "curl", "openssl", "logrotate", "redis-cli");
     if env!("CARGO_TARGET_TMPDIR").contains(' ') {
         return skip("the page does not quote its paths, and the target directory has a space");
     }
@@ -169,6 +174,18 @@ fn the_example_yields_a_protected_monitored_and_restorable_cluster() {
         machines.await_output(&format!("{get} --certs certs/client"), "login_required");
         machines.await_output(&format!("{get} --certs certs/prometheus"), "permission_denied");
     }
+
+    // Redis's libraries release a lock with a script.
+    let redis = "redis-cli -u rediss://127.0.0.1:5001 --cacert certs/shop/ca.pem --cert certs/shop/cert.pem --key certs/shop/key.pem";
+    machines.await_output(&format!("{redis} SET job me"), "OK");
+    assert_eq!(machines.succeed(ADMIN, &format!("{redis} EVAL 'return redis.call(\"del\", KEYS[1])' 1 job")), "1\n");
+
+    machines
+        .succeed(NODES[0], "logrotate --force --state state /etc/logrotate.d/raftkv; ls /var/lib/raftkv/audit.log.1");
+    machines.succeed(ADMIN, "raftkv user add ada --no-password");
+    eventually("the node writes a new audit log", || {
+        machines.run(NODES[0], "grep ada /var/lib/raftkv/audit.log").status.success()
+    });
 
     // The canary was written after the first full backup, so only the stream of changes has it.
     machines.await_output("raftkv export --from /var/backups/raftkv --key-file /etc/raftkv/backup.key", "alive");

@@ -29,6 +29,8 @@ fetch_programs() {
   has etcdctl || servers+=(etcd-client)
   has haproxy || servers+=(haproxy)
   has nginx || servers+=(nginx)
+  # Its installation would bring cron, and turn on the rotation of this machine's logs.
+  has logrotate || servers+=(logrotate)
   has promtool || servers+=(prometheus)
   if ((${#servers[@]})) && ! unpack_packages "$1" "${servers[@]}"; then
     echo "the tests that need these packages are skipped"

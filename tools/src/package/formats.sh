@@ -17,7 +17,8 @@ make_folder() {
   cp --recursive --dereference --no-preserve=mode tools/packaging/chart "$folder"
   install -D -m 644 -t "$folder/lib/systemd/system" tools/packaging/raftkv*.service
   install -D -m 644 tools/packaging/sysusers.conf "$folder/lib/sysusers.d/raftkv.conf"
-  install -D -m 644 -t "$folder/share/raftkv" LICENSE tools/packaging/{raftkv.toml,etcd.conf} tools/monitoring/* proto/raftkv.proto
+  install -D -m 644 -t "$folder/share/raftkv" LICENSE tools/packaging/{raftkv.toml,etcd.conf,audit.logrotate} tools/monitoring/* \
+    proto/raftkv.proto
   # Small installations of Debian drop most files in share/doc, so the notices lie elsewhere.
   install_notices "$program" "$folder/share/raftkv/licenses"
   run_program "$program" man-pages "$folder/share/man/man1"
