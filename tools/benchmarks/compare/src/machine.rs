@@ -41,6 +41,11 @@ pub fn resident_bytes(process: u32) -> Option<f64> {
     status_bytes(process, "VmRSS")
 }
 
+/// The resident memory of a process without the pages of files.
+pub fn anonymous_bytes(process: u32) -> Option<f64> {
+    status_bytes(process, "RssAnon")
+}
+
 /// The most resident memory of a process since [`reset_resident_peak`].
 pub fn resident_peak_bytes(process: u32) -> Option<f64> {
     status_bytes(process, "VmHWM")

@@ -3,8 +3,8 @@
 //! ranges and ratios within one run. Figures of two runs are not comparable.
 //!
 //! `grow` compares raftkv with itself: it measures what raftkv costs when one thing grows. `size` measures large data.
-//! `storage` measures the memory, the disk and the written bytes for a history. `soak` compares the minutes of
-//! one long run with kills. `leader` measures what clients notice when the leader changes.
+//! `storage` measures the memory, the disk and the written bytes for a history. `soak` looks for leaks and
+//! failing clients in one long run. `leader` measures what clients notice when the leader changes.
 //! `watch` measures the delay of events and the cost of watchers. `old` compares raftkv with an older program. `grpc` loads
 //! raftkv and etcd with the same client. `scripts` measures Redis's locks, limiters and failover. `overload` measures
 //! a polite client beside a greedy client or a slow leader. `distance` measures writes with a round trip between the
@@ -75,7 +75,7 @@ Examples:
   compare grow --out results               what raftkv costs when keys, connections, nodes, values grow
   compare size --nodes 3 --data-mib 3072   memory, snapshots, restarts, backups and replacements with large data
   compare storage --pods pods.bin          memory, disk, written bytes and a restart for pods with their history
-  compare soak --minutes 60 --out results  one cluster under full load for an hour, with kills
+  compare soak --minutes 60 --out results  an hour of load with kills, replaced machines and renewed tokens
   compare leader --times 100               what clients notice when the leader is killed or hands over
   compare watch --out results              the delay of events, and the cost of idle watchers
   compare grpc --seconds 5                 the same gRPC client on raftkv and on etcd
@@ -107,7 +107,7 @@ enum Command {
     Size(size::Arguments),
     /// One node with pods and their history: memory, disk, written bytes, and the time of a restart
     Storage(storage::Arguments),
-    /// A long run at full rate with kills: rate, latency, memory and disk of each minute, and whether all writes are there
+    /// A long run with kills, replacements and renewals: finds lost writes, clients that stop working, and leaks
     Soak(soak::Arguments),
     /// What clients notice when the leader is killed or hands over
     Leader(leader::Arguments),

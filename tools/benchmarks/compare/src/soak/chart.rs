@@ -8,8 +8,7 @@ use plotters::coord::Shift;
 use plotters::prelude::*;
 
 use super::NODES;
-use super::kills::Kill;
-use super::minutes::Minute;
+use super::minutes::{Kill, Minute};
 
 const WIDTH: u32 = 900;
 const PANEL_HEIGHT: u32 = 170;
@@ -43,7 +42,7 @@ pub fn draw(minutes: &[Minute], kills: &[Kill], file: &Path) -> Result<(), Box<d
     let root = SVGBackend::new(file, (WIDTH, height)).into_drawing_area();
     root.fill(&WHITE)?;
     let (head, body) = root.split_vertically(TITLE_HEIGHT);
-    let title = format!("{NODES} nodes at full rate. Bands: a node was killed, and is away");
+    let title = format!("{NODES} nodes under load. Bands: a node was killed, and is away");
     head.draw(&Text::new(title, (20, 14), ("sans-serif", 18)))?;
     for (node, color) in (1..).zip(COLORS) {
         let position = (WIDTH as i32 - 80 * (NODES as i32 + 1 - node), 14);
@@ -77,7 +76,7 @@ fn draw_panel(
     mesh.x_label_formatter(&|minute| format!("{minute:.0} min")).draw()?;
     for kill in kills.iter().filter(|kill| kill.at.as_secs_f64() / 60.0 < end) {
         let [from, to] = [kill.at, kill.back_at].map(|at| (at.as_secs_f64() / 60.0).min(end));
-        let color = COLORS[kill.node];
+        let color = COLORS[kill.position];
         chart.draw_series([Rectangle::new([(from, 0.0), (to, top)], color.mix(0.25).filled())])?;
         chart.draw_series([PathElement::new([(from, 0.0), (from, top)], color)])?;
     }
@@ -92,10 +91,11 @@ fn draw_panel(
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use serde_json::json;
 
     use super::*;
-    use crate::soak::kills;
 
     #[test]
     fn each_quantity_has_a_panel_and_each_panel_shows_the_kills() {
@@ -105,7 +105,12 @@ mod tests {
             let bytes = [100.0, 120.0, 140.0 + 10.0 * wave].map(|mebibytes| mebibytes * MIB);
             Minute { figures: json!({"writes": writes}), resident_bytes: bytes, disk_bytes: bytes }
         };
-        let (minutes, kills) = ((0..60).map(minute).collect::<Vec<_>>(), kills::draw(1, 60, 5, NODES));
+        let minutes: Vec<Minute> = (0..60).map(minute).collect();
+        let kill = |position: usize| {
+            let at = Duration::from_secs(600) * position as u32;
+            Kill { position, at, back_at: at + Duration::from_secs(30) }
+        };
+        let kills = [kill(1), kill(2)];
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         draw(&minutes, &kills, file.path()).expect("the chart is drawn");
         let text = std::fs::read_to_string(file.path()).expect("it is a file");

@@ -3,34 +3,42 @@
 use std::io;
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use limit::leftovers::Process;
 use raftkv_api::{Change, Lifetime, Watch};
 use raftkv_client::{Client, ClientSettings, WatchEvent, WatchSet};
+use raftkv_tls::Certificates;
 use serde_json::Value;
 
+use super::Arguments;
+use super::clock::RunClock;
+use super::cluster::Cluster;
+use super::tunnel::Tunnel;
 use crate::table::number;
 
-const LEASE_TTL: Duration = Duration::from_secs(5);
+/// Long enough for a client to find the cluster again among the silent addresses of replaced machines.
+const LEASE_TTL: Duration = Duration::from_secs(30);
+/// One lease in this many expires. The client ends the others, which takes no time.
+const LEASES_PER_EXPIRY: u32 = 10;
 const KEYS_OF_LEASE: usize = 20;
-/// The longest wait for an answer or an event. An election needs far less.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest wait for an answer or an event. Each change of the leader can delay an expiry by a whole TTL.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(180);
 /// Much longer than a run and an election.
 const GRPC_OUTAGE_MAX: Duration = Duration::from_secs(120);
-const GRPC_OPTIONS: [&str; 6] =
-    ["--clients=8", "--rate=1000", "--read-share=0.5", "--idle-watches=10000", "--duration-s=10", "--json=-"];
+const GRPC_OPTIONS: [&str; 4] = ["--clients=8", "--read-share=0.5", "--duration-s=10", "--json=-"];
+const GRPC_RATE_MAX: u32 = 1000;
+const GRPC_KEYS_MAX: u64 = 10_000;
 
 /// Puts keys under a lease, and lets it expire or ends it. A set of watches must report each put and each delete, and the
 /// history must have the values in between. Returns a sentence about the result.
-pub fn cycle_leases(addresses: &[String], is_over: &AtomicBool) -> io::Result<String> {
-    let mut client =
-        Client::new(addresses.to_vec(), ClientSettings { timeout: ANSWER_TIMEOUT, ..ClientSettings::default() });
+pub fn cycle_leases(addresses: Vec<String>, certificates: Certificates, clock: &RunClock) -> io::Result<String> {
+    let settings = ClientSettings { timeout: ANSWER_TIMEOUT, ..ClientSettings::default() };
+    let mut client = Client::with_tls(addresses, settings, certificates);
     let mut set = client.watch_set();
     set.add(Watch::prefix("leased/")).map_err(io::Error::other)?;
     let mut cycles = 0_u32;
-    while !is_over.load(Ordering::Relaxed) {
+    while clock.is_running() {
         cycle(&mut client, &mut set, cycles).map_err(|why| io::Error::other(format!("lease {cycles}: {why}")))?;
         cycles += 1;
     }
@@ -49,9 +57,9 @@ fn cycle(client: &mut Client, set: &mut WatchSet, number: u32) -> Result<(), Box
         if client.get_at(key.clone(), revision)?.is_none_or(|found| found.value != *key) {
             return Err(format!("the history lacks {key} at revision {revision}").into());
         }
+        client.keep_lease(lease)?;
     }
-    client.keep_lease(lease)?;
-    if number.is_multiple_of(2) {
+    if !number.is_multiple_of(LEASES_PER_EXPIRY) {
         client.end_lease(lease)?;
     }
     let changes = next_changes(set)?;
@@ -69,20 +77,39 @@ fn next_changes(set: &mut WatchSet) -> Result<Vec<Change>, Box<dyn std::error::E
     }
 }
 
+/// The options of one gRPC run. A low rate of the main load also lowers the calls and the watches of gRPC.
+pub fn grpc_options(arguments: &Arguments) -> Vec<String> {
+    let rate = arguments.rate.map_or(GRPC_RATE_MAX, |rate| rate.div_ceil(4).min(GRPC_RATE_MAX));
+    let mut options = GRPC_OPTIONS.map(String::from).to_vec();
+    options.push(format!("--rate={rate}"));
+    options.push(format!("--idle-watches={}", 10 * rate));
+    options.push(format!("--keys={}", arguments.keys.min(GRPC_KEYS_MAX)));
+    options
+}
+
 /// Runs short loads with new connections and watches. A kill fails the calls of one run, so only a failure of most runs is
 /// an error. Returns a sentence about the result.
-pub fn repeat_grpc(client: &Path, endpoints: &[String], is_over: &AtomicBool) -> io::Result<String> {
+pub fn repeat_grpc(
+    client: &Path,
+    options: &[String],
+    cluster: &Cluster<'_>,
+    certificates: &Certificates,
+    clock: &RunClock,
+) -> io::Result<String> {
     let (mut runs, mut clean_runs, mut answered) = (0, 0, 0.0);
     let mut clean_at = Instant::now();
-    while !is_over.load(Ordering::Relaxed) {
+    while clock.is_running() {
         if clean_at.elapsed() > GRPC_OUTAGE_MAX {
             return Err(io::Error::other(format!("for {} s, each run of gRPC has failed", GRPC_OUTAGE_MAX.as_secs())));
         }
-        let output =
-            Process::output(Command::new(client).args(["--endpoints", &endpoints.join(",")]).args(GRPC_OPTIONS))?;
+        let tunnels =
+            cluster.machines().into_iter().map(|machine| Tunnel::start(machine.http_address, certificates.clone()));
+        let tunnels = tunnels.collect::<io::Result<Vec<_>>>()?;
+        let endpoints: Vec<String> = tunnels.iter().map(|tunnel| tunnel.address.to_string()).collect();
+        let output = Process::output(Command::new(client).args(["--endpoints", &endpoints.join(",")]).args(options))?;
         let Ok(report) = serde_json::from_slice::<Value>(&output.stdout) else {
             // No node leads, and none reports the end of the election to this program.
-            std::thread::sleep(Duration::from_secs(1));
+            clock.pause(Duration::from_secs(1));
             continue;
         };
         runs += 1;

@@ -10,13 +10,16 @@ use loadgen::link::Protocol;
 use loadgen::plan::{Distribution, Mixer, Plan};
 use loadgen::report::Report;
 use raftkv_api::Status;
-use raftkv_client::{Client, ClientSettings};
-use serde_json::{Value, json};
+use raftkv_client::Client;
+use raftkv_tls::Certificates;
+use serde_json::json;
 
-use super::Arguments;
+use super::admin::Admin;
+use super::clock::RunClock;
+use super::{Arguments, ToReport};
 use crate::table::number;
 
-/// Time for the nodes to become equal after the load, and for one request of the check.
+/// Time for the nodes to become equal after the load.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// Pause before another look at the nodes.
 const TRY_AGAIN: Duration = Duration::from_millis(100);
@@ -30,14 +33,15 @@ pub struct Load {
 }
 
 impl Load {
-    pub fn new(arguments: &Arguments, addresses: Vec<String>) -> Load {
+    /// The connections follow the leader. After a failure, they return to the permanent node at `address`.
+    pub fn new(arguments: &Arguments, address: String, certificates: Certificates) -> Load {
         let settings = Settings {
-            certificates: None,
-            leader: Some(addresses[0].clone()),
-            addresses,
+            certificates: Some(certificates),
+            leader: Some(address.clone()),
+            addresses: vec![address],
             connections: usize::try_from(arguments.connections).expect("at most 10,000"),
             depth: 1,
-            rate: None,
+            rate: arguments.rate.map(f64::from),
             protocol: Protocol::Frames,
             timeout: Duration::from_secs(10),
         };
@@ -53,26 +57,24 @@ impl Load {
     }
 
     /// Sends loadgen's report of each minute to `to`.
-    pub fn run(self, to: &Sender<Value>) -> io::Result<Ledger> {
+    pub fn run(self, to: &Sender<ToReport>, clock: &RunClock) -> io::Result<Ledger> {
         let (mut mixer, mut ledger) = (Mixer::new(self.plan), Ledger::default());
         let until = Until::Time { warmup: Duration::ZERO, measured: Duration::from_secs(60) };
-        for _ in 0..self.minutes {
+        for _ in (0..self.minutes).take_while(|_| clock.is_running()) {
             let mut report = Report::default();
             let driver = Driver::new(self.settings.clone(), &mut mixer, &mut report, until)?;
-            let elapsed = driver.watched_by(Some(&mut ledger)).run(|_| ())?;
-            if to.send(report.json(json!({}), elapsed)).is_err() {
-                break; // the run has failed
-            }
+            let elapsed = driver.watched_by(Some(&mut ledger)).stopped_by(clock.end_flag()).run(|_| ())?;
+            let _ = to.send(ToReport::Minute(report.json(json!({}), elapsed)));
         }
         Ok(ledger)
     }
 }
 
 /// Returns a sentence about the result.
-pub fn check(addresses: &[String], ledger: &Ledger) -> Result<String, String> {
-    let settings = ClientSettings { timeout: TIMEOUT, ..ClientSettings::default() };
-    let mut client = Client::new(addresses.to_vec(), settings);
-    await_equal(&client, addresses)?;
+pub fn check(admin: &Admin, addresses: &[String], ledger: &Ledger) -> Result<String, String> {
+    let client_of = |user| admin.client(user).map_err(|error| error.to_string());
+    await_equal(&client_of("root")?, addresses)?;
+    let mut client = client_of("load")?;
     let mut wrong = Vec::new();
     for key in ledger.keys() {
         let found = client.get(key.clone()).map_err(|error| format!("the check can't read {key:?}: {error}"))?;

@@ -1,4 +1,4 @@
-//! The figures of each minute as a table.
+//! The report of a run: its results, and the figures of each minute as a table.
 
 use std::fmt::Write;
 use std::io;
@@ -7,10 +7,20 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::kills::Kill;
+use super::cluster::Cluster;
 use super::{NODES, chart};
+use crate::machine::{disk_bytes, resident_bytes};
 use crate::table::number;
 use crate::write_file;
+
+/// The time for which a killed node was away.
+#[derive(Clone, Copy, Debug)]
+pub struct Kill {
+    /// The node's position in the cluster, from 0.
+    pub position: usize,
+    pub at: Duration,
+    pub back_at: Duration,
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct Minute {
@@ -22,6 +32,16 @@ pub struct Minute {
 }
 
 impl Minute {
+    /// Takes note of the nodes' memory and disk use, if they are higher than before.
+    pub fn look(&mut self, cluster: &Cluster<'_>) {
+        for position in 0..NODES {
+            let resident = cluster.process_id(position).and_then(resident_bytes).unwrap_or(0.0);
+            self.resident_bytes[position] = self.resident_bytes[position].max(resident);
+            let disk = disk_bytes(&cluster.machine(position).directory.join("data"));
+            self.disk_bytes[position] = self.disk_bytes[position].max(disk);
+        }
+    }
+
     pub fn writes(&self, name: &str) -> f64 {
         self.figures["writes"][name].as_f64().unwrap_or(0.0)
     }
@@ -42,12 +62,12 @@ pub struct Minutes {
 }
 
 impl Minutes {
-    pub fn new(heading: String, kills: Vec<Kill>) -> Minutes {
-        Minutes { heading, kills, minutes: Vec::new(), result: None }
+    pub fn new(heading: String) -> Minutes {
+        Minutes { heading, kills: Vec::new(), minutes: Vec::new(), result: None }
     }
 
-    pub fn kills(&self) -> &[Kill] {
-        &self.kills
+    pub fn add_kill(&mut self, kill: Kill) {
+        self.kills.push(kill);
     }
 
     pub fn add(&mut self, minute: Minute) {
@@ -56,12 +76,17 @@ impl Minutes {
         self.minutes.push(minute);
     }
 
-    pub fn end(&mut self, result: &Result<String, String>) {
-        let text = match result {
-            Ok(text) => format!("Result: {text}."),
-            Err(why) => format!("**FAILED**: {why}."),
-        };
-        self.result = Some(text);
+    /// `results` has a sentence from each check.
+    pub fn end(&mut self, results: &[Result<String, String>], resource_table: &str) {
+        let mut text =
+            if results.iter().all(Result::is_ok) { "Result:\n\n" } else { "Result: **FAILED**\n\n" }.to_string();
+        for result in results {
+            let _ = match result {
+                Ok(sentence) => writeln!(text, "- {sentence}"),
+                Err(why) => writeln!(text, "- **FAILED**: {why}"),
+            };
+        }
+        self.result = Some(format!("{text}\n{resource_table}").trim_end().to_string());
     }
 
     /// Writes the table and the chart as they are now.
@@ -75,6 +100,9 @@ impl Minutes {
     pub fn markdown(&self) -> String {
         let result = self.result.as_deref().unwrap_or("The run has not ended.");
         let mut out = format!("{}\n\n{result}\n\n", self.heading);
+        out.push_str(
+            "In this table and in the chart, a new machine takes the number of the node that it replaces.\n\n",
+        );
         out.push_str("| minute | writes/s | p99, ms | max, ms | failed | memory of nodes 1, 2, 3, MiB ");
         out.push_str("| disk of nodes 1, 2, 3, MiB | killed |\n|---|---|---|---|---|---|---|---|\n");
         for (minute, number) in self.minutes.iter().zip(1..) {
@@ -92,7 +120,7 @@ impl Minutes {
         let end = Duration::from_secs(60) * number_of_minute;
         let is_in = |kill: &&Kill| kill.at < end && kill.at + Duration::from_secs(60) >= end;
         let killed =
-            |kill: &Kill| format!("node {} for {:.0} s", kill.node + 1, (kill.back_at - kill.at).as_secs_f64());
+            |kill: &Kill| format!("node {} for {:.0} s", kill.position + 1, (kill.back_at - kill.at).as_secs_f64());
         [
             number(minute.writes("per_second")),
             milliseconds("p99_us"),
@@ -115,8 +143,9 @@ mod tests {
     #[test]
     fn a_row_has_the_figures_and_the_kills_of_its_minute() {
         let seconds = Duration::from_secs;
-        let kill = Kill { node: 1, at: seconds(70), back_at: seconds(82) };
-        let mut minutes = Minutes::new("- date: today".to_string(), vec![kill]);
+        let kill = Kill { position: 1, at: seconds(70), back_at: seconds(82) };
+        let mut minutes = Minutes::new("- date: today".to_string());
+        minutes.add_kill(kill);
         let figures = json!({
             "writes": {"per_second": 12345.0, "p99_us": 2345.0, "max_us": 700_000.0},
             "errors": {"busy": 2}, "unknown": {"connection_broke": 3},
@@ -126,13 +155,13 @@ mod tests {
         for _ in 0..2 {
             minutes.add(Minute { figures: figures.clone(), resident_bytes, disk_bytes });
         }
-        minutes.end(&Err("one key is wrong".to_string()));
+        minutes.end(&[Ok("no leak".to_string()), Err("one key is wrong".to_string())], "");
         let text = minutes.markdown();
         assert!(text.contains("| 1 | 12,345 | 2.3 | 700.0 | 5 | 1, 1, 1 | 1,024, 1, 0 |  |\n"), "{text}");
         assert!(
             text.contains("| 2 | 12,345 | 2.3 | 700.0 | 5 | 1, 1, 1 | 1,024, 1, 0 | node 2 for 12 s |\n"),
             "{text}"
         );
-        assert!(text.contains("**FAILED**: one key is wrong."), "{text}");
+        assert!(text.contains("- no leak\n- **FAILED**: one key is wrong\n"), "{text}");
     }
 }

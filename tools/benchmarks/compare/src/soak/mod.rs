@@ -1,176 +1,220 @@
-//! Runs a cluster at full rate for a long time, and kills a random node now and then. Each minute shows what the cluster
-//! did, and what it took in memory and on disk. At the end, every acknowledged write must be there, and all nodes must
-//! have the same data.
+//! Runs a cluster with the setup of the manual's production guide under load for a long time. Meanwhile nodes are killed,
+//! machines are replaced, and tokens and certificates are renewed. Node 1, the *permanent node*, is never restarted.
 //!
-//! `load` sends the requests on a thread of its own, and checks the data. `features` adds leases, watches and gRPC. `kills`
-//! draws the kills. `minutes` makes the table, and `chart` the picture.
+//! The run fails if an acknowledged write is lost, if the nodes differ, if a lasting client stops working, or if a resource
+//! of the permanent node or of a lasting client keeps growing.
+//!
+//! | job | modules |
+//! |---|---|
+//! | the setup | `arguments`, `admin`, `cluster` |
+//! | kills, replacements and renewals | `schedule`, `operations` |
+//! | the loads and their checks | `load`, `features`, `tunnel` |
+//! | a watch, a lock, a registration and a backup | `clients` |
+//! | leaks | `resources`, `metrics`, `growth` |
+//! | the report | `minutes`, `chart` |
 
 use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::thread::{self, ScopedJoinHandle};
+use std::time::Duration;
 
-use clap::Args;
 use loadgen::ledger::Ledger;
+use serde_json::Value;
 
-use crate::Environment;
 use crate::heading::facts;
-use crate::machine::disk_bytes;
 use crate::programs::Programs;
-use crate::systems::{Running, free_ports};
+use crate::write_file;
 
+mod admin;
+mod arguments;
 mod chart;
+mod clients;
+mod clock;
+mod cluster;
 mod features;
-mod kills;
+mod growth;
 mod load;
+mod metrics;
 mod minutes;
+mod operations;
+mod resources;
+mod schedule;
+mod tunnel;
 
-use kills::{Event, Kill};
+use admin::Admin;
+pub use arguments::Arguments;
+use clients::LastingClient;
+use clock::RunClock;
+use cluster::{Cluster, Machine, PERMANENT_POSITION};
+use growth::Span;
 use load::Load;
-use minutes::{Minute, Minutes};
+use metrics::Monitor;
+use minutes::{Kill, Minute, Minutes};
+use operations::Operator;
+use resources::{Samples, Subjects};
 
 const NODES: usize = 3;
 /// Time between two looks at the nodes' memory and disk.
 const LOOK: Duration = Duration::from_secs(1);
 
-#[derive(Args, Debug)]
-#[command(after_help = "\
-Examples:
-  compare soak --minutes 60 --out results     an hour at full rate, with a kill every 5 minutes
-  compare soak --minutes 3 --kill-every 1 --out results
-                                              a first look
-
-The results are soak.md, soak.svg and the log of each node. The first two grow with each minute. The exit status is 1 if
-a write or an event is lost, or if the nodes have different data.")]
-pub struct Arguments {
-    #[command(flatten)]
-    environment: Environment,
-    /// Duration of the load, in minutes
-    #[arg(long, value_name = "COUNT", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=10_080))]
-    minutes: u32,
-    /// Minutes from one kill to the next; 0 kills nobody
-    #[arg(long, value_name = "MINUTES", default_value_t = 5, value_parser = clap::value_parser!(u32).range(0..=10_080))]
-    kill_every: u32,
-    /// Number of keys
-    #[arg(long, value_name = "COUNT", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
-    keys: u64,
-    /// Size of a value, in bytes
-    #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = clap::value_parser!(u64).range(1..=1_048_576))]
-    value_bytes: u64,
-    /// Number of connections, with one request in progress on each
-    #[arg(long, value_name = "COUNT", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=10_000))]
-    connections: u64,
-    /// Seed for the choice of the keys and of the kills
-    #[arg(long, value_name = "NUMBER", default_value_t = 1)]
-    seed: u64,
+/// Events for the main thread, which writes the report.
+enum ToReport {
+    /// loadgen's figures of one minute.
+    Minute(Value),
+    Kill(Kill),
 }
 
 pub fn run(arguments: &Arguments) -> io::Result<()> {
     let environment = &arguments.environment;
     environment.check()?;
-    let programs = environment.programs()?.with_grpc_client()?;
+    let programs = Programs::find_raftkv(environment.programs.as_deref(), Vec::new())?.with_grpc_client()?;
     let directory = environment.data_directory()?;
-    let endpoints: Vec<String> = free_ports(NODES)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-    let options: Vec<_> = endpoints.iter().map(|endpoint| vec![format!("--http={endpoint}")]).collect();
-    let mut cluster = Running::cluster_of(&programs, directory.path(), &options, None)?;
-    let kills = kills::draw(arguments.seed, arguments.minutes, arguments.kill_every, NODES);
-    let settings = format!(
-        "{NODES} nodes; loopback; {} keys, values of {} bytes; {} connections at full rate; beside them leases, watches and gRPC",
-        crate::table::number(arguments.keys as f64),
-        arguments.value_bytes,
-        arguments.connections
-    );
-    let heading = facts(&[&programs.raftkv], directory.path(), &settings).join("\n");
-    let minutes = Minutes::new(heading, kills);
-    let done = soak(arguments, (&programs, &endpoints), &mut cluster, directory.path(), minutes);
-    save_logs(directory.path(), environment.out.as_deref())?;
-    done
+    let log_directory = environment.out.as_deref().unwrap_or(directory.path());
+    let machines = Machine::create(&[1, 2, 3], directory.path())?;
+    let admin = Admin::create(&programs.raftkv, directory.path(), &machines[PERMANENT_POSITION].address)?;
+    let cluster = Cluster::start(&admin, machines, arguments.node_arguments(), log_directory)?;
+    admin.enable_authentication()?;
+    let base_interval = clients::base_interval(arguments.duration(), arguments.estimated_bytes_per_second());
+    let mut clients =
+        clients::start(&admin, &cluster.addresses()[PERMANENT_POSITION + 1..], log_directory, base_interval)
+            .map_err(|error| io::Error::other(format!("a lasting client does not start: {error}")))?;
+
+    let mut report = Minutes::new(facts(&[&programs.raftkv], directory.path(), &arguments.describe()).join("\n"));
+    let soak = Soak { arguments, programs: &programs, admin: &admin, cluster: &cluster, clock: RunClock::start() };
+    let findings = soak.run_threads(&mut clients, &mut report)?;
+    soak.conclude(findings, report)
 }
 
-fn happen(event: Event, cluster: &mut Running) -> io::Result<()> {
-    match event {
-        Event::Kill(node) => cluster.kill(node),
-        Event::StartAgain(node) => cluster.start_again(node)?,
+/// The things that the threads of a run share.
+struct Soak<'a> {
+    arguments: &'a Arguments,
+    programs: &'a Programs,
+    admin: &'a Admin,
+    cluster: &'a Cluster<'a>,
+    clock: RunClock,
+}
+
+/// The results of the threads.
+struct Findings {
+    ledger: io::Result<Ledger>,
+    samples: Samples,
+    /// A sentence from each check.
+    results: Vec<Result<String, String>>,
+}
+
+impl Soak<'_> {
+    /// Runs the loads, the operations and the checks until the main load ends.
+    fn run_threads(&self, clients: &mut [Box<dyn LastingClient>], report: &mut Minutes) -> io::Result<Findings> {
+        let Soak { arguments, admin, cluster, clock, .. } = self;
+        let permanent = cluster.machine(PERMANENT_POSITION);
+        let certificates = admin.certificates("load")?;
+        let load = Load::new(arguments, permanent.address.clone(), certificates.clone());
+        let steps = schedule::draw(arguments.seed, arguments.duration(), arguments.intervals());
+        let operator = Operator::new(admin, cluster, self.monitor()?, clock);
+        let mut monitor = self.monitor()?;
+        let subjects = Subjects {
+            node_process: self.permanent_process()?,
+            node_directory: &permanent.directory,
+            clients: clients.iter().map(|client| (client.process().name, client.process().id())).collect(),
+        };
+        let (from_load, events) = mpsc::channel();
+        let from_operator = from_load.clone();
+        let mut findings = thread::scope(|scope| {
+            let load = scope.spawn(move || {
+                let ledger = load.run(&from_load, clock);
+                clock.end();
+                ledger
+            });
+            let sampler = scope.spawn(|| Samples::collect(&subjects, &mut monitor, clock));
+            let mut checks = vec![
+                scope.spawn(move || operator.run(&steps, &from_operator)),
+                scope.spawn(|| {
+                    let result = features::cycle_leases(cluster.addresses(), certificates.clone(), clock);
+                    result.map_err(|error| clock.failure("the load of leases", error))
+                }),
+                scope.spawn(|| {
+                    let options = features::grpc_options(arguments);
+                    let result =
+                        features::repeat_grpc(&self.programs.compare_etcd, &options, cluster, &certificates, clock);
+                    result.map_err(|error| clock.failure("the gRPC load", error))
+                }),
+            ];
+            checks.extend(clients.iter_mut().map(|client| scope.spawn(|| clients::supervise(client.as_mut(), clock))));
+            let recorded = self.record_minutes(&events, report);
+            clock.end();
+            let results = checks.into_iter().map(join).collect();
+            recorded.map(|()| Findings { ledger: join(load), samples: join(sampler), results })
+        })?;
+        findings.results.push(monitor.result());
+        Ok(findings)
     }
-    Ok(())
-}
 
-/// Runs all loads to their end, and checks the data. `endpoints` serve gRPC.
-fn soak(
-    arguments: &Arguments,
-    (programs, endpoints): (&Programs, &[String]),
-    cluster: &mut Running,
-    directory: &Path,
-    mut minutes: Minutes,
-) -> io::Result<()> {
-    let (addresses, is_over) = (cluster.addresses.clone(), AtomicBool::new(false));
-    let (ledger, features) = std::thread::scope(|scope| {
-        let leases = scope.spawn(|| features::cycle_leases(&addresses, &is_over));
-        let grpc = scope.spawn(|| features::repeat_grpc(&programs.compare_etcd, endpoints, &is_over));
-        let ledger = load_and_kill(arguments, cluster, directory, &mut minutes);
-        is_over.store(true, Ordering::Relaxed);
-        (ledger, [leases, grpc].map(|thread| thread.join().expect("no load panics").map_err(|why| why.to_string())))
-    });
-    let results = [load::check(&addresses, &ledger?)].into_iter().chain(features);
-    let result = results.collect::<Result<Vec<_>, _>>().map(|sentences| sentences.join("; "));
-    minutes.end(&result);
-    minutes.write(arguments.environment.out.as_deref())?;
-    println!("{}", minutes.markdown());
-    result.map(drop).map_err(io::Error::other)
-}
-
-/// Runs the main load and the kills, and records each minute.
-fn load_and_kill(
-    arguments: &Arguments,
-    cluster: &mut Running,
-    directory: &Path,
-    minutes: &mut Minutes,
-) -> io::Result<Ledger> {
-    let out = arguments.environment.out.as_deref();
-    let load = Load::new(arguments, cluster.addresses.clone());
-    let (to_here, from_load) = mpsc::channel();
-    let load = std::thread::spawn(move || load.run(&to_here));
-    let begun = Instant::now();
-    let mut pending = minutes.kills().to_vec().into_iter().flat_map(Kill::events).peekable();
-    let mut minute = Minute::default();
-    loop {
-        match from_load.recv_timeout(LOOK) {
-            Ok(figures) => {
-                minutes.add(Minute { figures, ..std::mem::take(&mut minute) });
-                minutes.write(out)?;
+    /// Returns when the main load and the operations have ended.
+    fn record_minutes(&self, events: &Receiver<ToReport>, report: &mut Minutes) -> io::Result<()> {
+        let mut minute = Minute::default();
+        loop {
+            match events.recv_timeout(LOOK) {
+                Ok(ToReport::Minute(figures)) => {
+                    report.add(Minute { figures, ..std::mem::take(&mut minute) });
+                    report.write(self.out())?;
+                }
+                Ok(ToReport::Kill(kill)) => report.add_kill(kill),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => break,
+            minute.look(self.cluster);
+            if self.permanent_process().is_err() {
+                self.clock.end();
+            }
         }
-        while let Some((_, event)) = pending.next_if(|(at, _)| *at <= begun.elapsed()) {
-            happen(event, cluster)?;
+    }
+
+    /// Checks the data and the resources, and writes the final report.
+    fn conclude(&self, findings: Findings, mut report: Minutes) -> io::Result<()> {
+        let Findings { ledger, samples, mut results } = findings;
+        results.push(match self.permanent_process().and(ledger) {
+            Ok(ledger) => load::check(self.admin, &self.cluster.addresses(), &ledger),
+            Err(error) => Err(error.to_string()),
+        });
+        let (resource_table, verdict) = self.judge_resources(&samples);
+        results.push(verdict);
+        report.end(&results, &resource_table);
+        println!("{}", report.markdown());
+        report.write(self.out())?;
+        if let Some(out) = self.out() {
+            write_file(&out.join("resources.csv"), &samples.csv())?;
         }
-        minute.look(cluster, directory);
+        let failures: Vec<String> = results.into_iter().filter_map(Result::err).collect();
+        if failures.is_empty() { Ok(()) } else { Err(io::Error::other(failures.join("\n"))) }
     }
-    for (_, event) in pending {
-        happen(event, cluster)?;
+
+    /// Returns a table, and a sentence about the result.
+    fn judge_resources(&self, samples: &Samples) -> (String, Result<String, String>) {
+        let warm_up = self.arguments.warm_up_duration();
+        if let Some(span) = Span::of_run(self.arguments.duration(), warm_up) {
+            return samples.judge(span);
+        }
+        let minutes_min = Span::run_min(warm_up).as_secs() / 60;
+        let notice =
+            format!("**NOT JUDGED**: the search for leaks needs --minutes {minutes_min}, or a shorter --warm-up");
+        eprintln!("{notice}");
+        (String::new(), Ok(notice))
     }
-    load.join().expect("the load does not panic")
+
+    fn permanent_process(&self) -> io::Result<u32> {
+        self.cluster.process_id(PERMANENT_POSITION).ok_or_else(|| io::Error::other("node 1 has ended; see its log"))
+    }
+
+    fn monitor(&self) -> io::Result<Monitor> {
+        Ok(Monitor::new(self.cluster.machine(PERMANENT_POSITION).http_address, self.admin.certificates("prometheus")?))
+    }
+
+    fn out(&self) -> Option<&Path> {
+        self.arguments.environment.out.as_deref()
+    }
 }
 
-/// The data are removed with their directory, but the logs may explain the figures.
-fn save_logs(directory: &Path, out: Option<&Path>) -> io::Result<()> {
-    let Some(out) = out else { return Ok(()) };
-    for node in 1..=NODES {
-        std::fs::copy(directory.join(format!("{node}.log")), out.join(format!("node{node}.log")))?;
-    }
-    Ok(())
-}
-
-impl Minute {
-    /// Takes note of the nodes' memory and disk use, if they are higher than before.
-    fn look(&mut self, cluster: &Running, directory: &Path) {
-        for node in 0..NODES {
-            let resident = cluster.resident_bytes_of(node).unwrap_or(0.0);
-            self.resident_bytes[node] = self.resident_bytes[node].max(resident);
-            let disk: PathBuf = directory.join((node + 1).to_string());
-            self.disk_bytes[node] = self.disk_bytes[node].max(disk_bytes(&disk));
-        }
-    }
+fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread.join().expect("no thread of the soak panics")
 }
