@@ -1,4 +1,5 @@
-# Runs the simulator with fresh seeds, and removes each guard. actionlint has checked this file, but it has not run on GitHub yet.
+# Runs the simulator with fresh seeds, removes each guard, and runs the soak test.
+# actionlint has checked this file, but it has not run on GitHub yet.
 name: Nightly
 
 "on":
@@ -26,3 +27,21 @@ jobs:
         with:
           persist-credentials: false
       - run: tools/release/check ${{ matrix.check }}
+
+  soak:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      # At this rate, the backup of the whole run fits on the runner's disk.
+      - run: tools/release/long soak --minutes 90 --rate 1000 --out results
+      - uses: actions/upload-artifact@v7
+        if: ${{ !cancelled() }}
+        with:
+          name: soak
+          path: results
