@@ -1,5 +1,5 @@
 //! The admin machine of the manual's production guide. It keeps the certificates, the token files and the backup's key, and
-//! runs raftkv's commands as root. All programs read their certificates from its folders, so no step copies them.
+//! runs raftkv's commands as root. Most programs read their certificates directly from its folders.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -19,6 +19,8 @@ pub const TIMEOUT: Duration = Duration::from_secs(120);
 pub const HOME: &str = "shop/";
 pub const TOKEN_USERS: [&str; 3] = ["watch", "lock", "registration"];
 const CERTIFICATE_USERS: [&str; 4] = ["root", "load", "backup", "prometheus"];
+/// The folder with the certificate of the clients that log in with tokens.
+pub const HOST_CERTIFICATES: &str = "host";
 pub const BACKUP_KEY_FILE: &str = "backup.key";
 
 pub struct Admin {
@@ -36,6 +38,8 @@ impl Admin {
         for user in CERTIFICATE_USERS {
             admin.run_locally(&format!("certs add-user certs {user}"))?;
         }
+        fs::create_dir(admin.path(HOST_CERTIFICATES))?;
+        admin.issue_host_certificate(0)?;
         let mut key = [0; 32];
         File::open("/dev/urandom")?.read_exact(&mut key)?;
         admin.write_secret(BACKUP_KEY_FILE, &key.map(|byte| format!("{byte:02x}")).concat())?;
@@ -62,6 +66,21 @@ impl Admin {
         for user in TOKEN_USERS {
             self.issue_token(user, generation)?;
             self.run(&format!("user token remove {user} token{}", generation - 1))?;
+        }
+        Ok(())
+    }
+
+    /// A renewal leaves the old certificate valid. So this step revokes it, and a client that misses the new files fails.
+    pub fn replace_host_certificate(&self, generation: u32) -> io::Result<()> {
+        self.issue_host_certificate(generation)?;
+        self.run_locally(&format!("certs revoke certs host{}", generation - 1)).map(drop)
+    }
+
+    fn issue_host_certificate(&self, generation: u32) -> io::Result<()> {
+        self.run_locally(&format!("certs add certs host{generation}"))?;
+        for file in fs::read_dir(self.path(&format!("certs/host{generation}")))? {
+            let file = file?;
+            fs::copy(file.path(), self.path(HOST_CERTIFICATES).join(file.file_name()))?;
         }
         Ok(())
     }

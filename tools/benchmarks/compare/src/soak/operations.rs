@@ -87,6 +87,7 @@ impl<'a> Operator<'a> {
         self.renewals += 1;
         self.admin.rotate_tokens(self.renewals)?;
         self.renew_certificates()?;
+        self.admin.replace_host_certificate(self.renewals)?;
         self.cluster.rotate_audit_logs()?;
         self.clock.log("the tokens and the certificates are renewed");
         Ok(())

@@ -9,7 +9,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use limit::leftovers::Process;
 
 use super::Checked;
-use crate::soak::admin::{Admin, TIMEOUT};
+use crate::soak::admin::{Admin, HOST_CERTIFICATES, TIMEOUT};
 
 pub struct Launcher<'a> {
     pub admin: &'a Admin,
@@ -20,7 +20,7 @@ pub struct Launcher<'a> {
 impl Launcher<'_> {
     /// Starts a client that logs in with the token file of `user`. Its certificate has no rights.
     pub fn start_with_token(&self, user: &'static str, mut command: Command) -> io::Result<ClientProcess> {
-        command.env("RAFTKV_CERTS", "certs/client").env("RAFTKV_TOKEN_FILE", format!("{user}.token"));
+        command.env("RAFTKV_CERTS", HOST_CERTIFICATES).env("RAFTKV_TOKEN_FILE", format!("{user}.token"));
         self.start(user, command)
     }
 
