@@ -15,7 +15,7 @@ use super::{Channel, Client, Deadline, Error};
 
 /// The client asks its node for the status at this interval, because the cluster's members may change. Otherwise the
 /// client might know only removed members when its node fails.
-const STATUS_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+pub(super) const STATUS_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The node that the client currently uses, and the connection to it.
 #[derive(Debug)]

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use raftkv_api::{IfNotLeading, LogPage, LogPoll, Outcome, Request};
 use raftkv_base::{ClusterId, NodeId};
 
+use super::connecting::STATUS_REFRESH_INTERVAL;
 use super::retry::Failure;
 use super::sources::SourceRound;
 use super::{Channel, Client, ClientSettings, Deadline, Error};
@@ -38,6 +39,8 @@ struct LogSource {
     channel: Box<dyn Channel>,
     connected_at: Instant,
     has_peers: bool,
+    /// When the source has last named the members.
+    status_at: Instant,
 }
 
 /// The search for a new source. It may take several rounds through all nodes.
@@ -89,6 +92,12 @@ impl LogFollower {
         Ok(page)
     }
 
+    /// Lets the next poll ask for the members, without the usual wait.
+    #[cfg(test)]
+    pub(super) fn expire_status(&mut self) {
+        self.source.as_mut().expect("the reader has a source").status_at -= STATUS_REFRESH_INTERVAL;
+    }
+
     /// Tells all nodes that a signal has stopped the backup, so that each of them reports the date of the stop.
     pub fn announce_stop(&self, last: LogPoll) {
         let request = Request::Log(Box::new(LogPoll { is_last: true, ..last }));
@@ -109,8 +118,10 @@ impl LogFollower {
     fn poll_current_source(&mut self, cluster: Option<ClusterId>, request: &Request) -> Option<LogPage> {
         let mut source = self.source.take()?;
         let settings = self.client.settings().clone();
+        let deadline = || settings.deadline().at_most(SOURCE_TIMEOUT);
         if !source.should_leave_leader(&self.client)
-            && let Ok(page) = source.read_page(&mut self.client, request, settings.deadline().at_most(SOURCE_TIMEOUT))
+            && source.refresh_members(&mut self.client, deadline()).is_ok()
+            && let Ok(page) = source.read_page(&mut self.client, request, deadline())
             && is_usable(&page, cluster)
         {
             self.source = Some(source);
@@ -135,12 +146,26 @@ impl LogSource {
             channel,
             connected_at: Instant::now(),
             has_peers: !status.peers.is_empty(),
+            status_at: Instant::now(),
         })
     }
 
     fn should_leave_leader(&self, client: &Client) -> bool {
         let leads = client.leader().is_some_and(|leader| leader.id == self.node);
         leads && self.has_peers && self.connected_at.elapsed() >= TIME_AT_LEADER_MIN
+    }
+
+    /// The client's own connection is idle while a source works, so the client learns of new members only here.
+    fn refresh_members(&mut self, client: &mut Client, deadline: Deadline<'_>) -> Result<(), Error> {
+        if self.status_at.elapsed() < STATUS_REFRESH_INTERVAL {
+            return Ok(());
+        }
+        self.status_at = Instant::now();
+        let answer = client.ask_within_rate(self.channel.as_mut(), &Request::Status, IfNotLeading::Refuse, deadline);
+        if let Outcome::Status(status) = client.outcome_from_source(&self.address, answer, deadline)? {
+            client.addresses.on_member_status(&self.address, &status);
+        }
+        Ok(())
     }
 
     fn read_page(&mut self, client: &mut Client, request: &Request, deadline: Deadline<'_>) -> Result<LogPage, Error> {

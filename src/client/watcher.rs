@@ -139,6 +139,13 @@ impl Watcher {
         Ok(self.highest_revision)
     }
 
+    /// The addresses of the present members, if one of the caller's addresses has left the cluster.
+    #[doc(hidden)]
+    pub fn replaced_addresses(&self) -> Option<Vec<String>> {
+        let current = Vec::from_iter(self.client.addresses.current().cloned());
+        (current != self.client.addresses()).then_some(current)
+    }
+
     /// Whether an answer from another cluster has ended the watch.
     #[doc(hidden)]
     pub fn has_met_other_cluster(&self) -> bool {

@@ -187,3 +187,26 @@ fn a_backup_takes_no_image_from_another_cluster_at_a_learned_address() {
     client.image("").unwrap_err();
     assert_eq!(follower.asked(), 0);
 }
+
+#[test]
+fn a_reader_of_the_log_learns_the_members_from_its_source() {
+    let page = api::LogPage {
+        cluster: raftkv_base::ClusterId(1),
+        entries: Vec::new(),
+        applied: LogIndex(1),
+        revision: Revision(1),
+        digest: 0,
+        date_ms: 0,
+        is_gone: false,
+        after_checksum: None,
+    };
+    let source = Server::start(1, move |_, _| Act::Answer(Ok(Outcome::Log(Box::new(page.clone())))));
+    let [old, new] = [2, 3].map(server);
+    form(&[&old, &source], 1);
+    let mut reader = LogFollower::new(client(&[&source.address], 60_000));
+    reader.poll(None, api::LogPoll::default()).unwrap();
+    form(&[&new, &source], 2);
+    reader.expire_status();
+    reader.poll(None, api::LogPoll::default()).unwrap();
+    assert_eq!(reader.client().addresses(), [source.address, new.address]);
+}

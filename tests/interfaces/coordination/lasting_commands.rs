@@ -1,4 +1,4 @@
-//! `watch`, `lock` and `lease register` while their tokens and certificates change.
+//! `watch`, `lock` and `lease register` while their tokens, certificates and nodes change.
 
 use rustix::process::Signal;
 
@@ -129,4 +129,24 @@ fn a_watch_names_the_fault_of_its_new_certificate_and_goes_on_after_the_repair()
     site.succeed("cp certs/new/key.pem host");
     client.put("tick", "2").unwrap();
     watch.talk.hear_line_with("2 PUT tick 2");
+}
+
+#[test]
+fn the_command_of_a_watch_gets_the_present_members_after_the_named_one_has_left() {
+    let mut site = Site::prepare(3).start(&[]);
+    let addresses = site.cluster.addresses();
+    site.succeed("raftkv put tick 1 --timeout-ms 60000");
+    let words = format!("watch tick --from 1 --timeout-ms 60000 --server {}", addresses[2]);
+    let mut watch = Running::start(&site.cluster, &words, "echo $RAFTKV_REVISION $RAFTKV_SERVERS");
+    watch.talk.hear(&format!("1 {}", addresses[2]));
+    site.succeed("raftkv member remove 3 --timeout-ms 60000");
+    // A new connection shows the watch the new members at once.
+    (1..=3).for_each(|node| site.cluster.kill(node));
+    (1..=2).for_each(|node| site.cluster.spawn(node));
+    let line = eventually("the command gets other addresses", || {
+        site.succeed("raftkv put tick 2 --timeout-ms 60000");
+        let line = std::iter::repeat_with(|| watch.talk.line()).find(|line| !line.starts_with("raftkv: ")).unwrap();
+        (!line.contains(&addresses[2])).then_some(line)
+    });
+    assert!(line.contains(&addresses[0]) && line.contains(&addresses[1]), "{line}");
 }

@@ -19,7 +19,7 @@ use super::supervision::series::CommandSeries;
 use super::user_command;
 use super::watch_event::CommandEvent;
 use crate::Exit;
-use crate::arguments::client::{ReadArgs, ServerArgs, number_within};
+use crate::arguments::client::{ReadArgs, SERVERS_VARIABLE, ServerArgs, number_within};
 use crate::input::interrupt::Interrupt;
 use crate::keys::single::{bytes, failed, format};
 use crate::output::{complain, emit_part, results};
@@ -169,7 +169,7 @@ impl Delivery<'_> {
     fn run(&mut self, client: &Client, watcher: &mut Watcher) -> Result<ExitCode, Error> {
         if self.args.initial {
             let event = self.initial_event(client, watcher.next_revision().prev())?;
-            if let ControlFlow::Break(code) = self.run_command(&event) {
+            if let ControlFlow::Break(code) = self.run_command(&event, watcher) {
                 return Ok(code);
             }
         }
@@ -202,20 +202,24 @@ impl Delivery<'_> {
         }
         if self.args.batch {
             let event = CommandEvent::batch(changes, watcher, &mut self.revisions_left, format);
-            return self.run_command(&event);
+            return self.run_command(&event, watcher);
         }
         for (count, change) in (1..).zip(changes) {
-            self.run_command(&CommandEvent::change(change, changes.len() - count, format))?;
+            self.run_command(&CommandEvent::change(change, changes.len() - count, format), watcher)?;
         }
         ControlFlow::Continue(())
     }
 
-    fn run_command(&mut self, event: &CommandEvent) -> ControlFlow<ExitCode> {
+    fn run_command(&mut self, event: &CommandEvent, watcher: &Watcher) -> ControlFlow<ExitCode> {
         if self.commands.is_interrupted() {
             return ControlFlow::Break(Exit::Refused.into());
         }
         let mut command = user_command::of(&self.args.command);
         self.args.server.list.pass_to(&mut command);
+        // The address of a removed member may be dead, or belong to another cluster by now.
+        if let Some(addresses) = watcher.replaced_addresses() {
+            command.env(SERVERS_VARIABLE, addresses.join(","));
+        }
         event.set_variables(&mut command);
         let ended = match self.commands.run(&mut command, event.input.clone()) {
             Ok(ended) => ended,
