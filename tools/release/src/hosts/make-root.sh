@@ -6,7 +6,7 @@ set -euo pipefail
 root=$1
 installed=(
   systemd systemd-sysv systemd-container dbus adduser iproute2 iptables nftables procps tini dnsmasq-base
-  curl jq openssl openssh-client openssh-server etcd-client busybox-static skopeo
+  curl jq logrotate openssl openssh-client openssh-server etcd-client busybox-static skopeo
   docker.io docker-cli docker-buildx docker-compose podman podman-compose netavark aardvark-dns
 )
 # The scenarios install these packages themselves, from /opt/debian/NAME.

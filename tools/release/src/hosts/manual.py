@@ -55,11 +55,15 @@ def blocks_of(page: str) -> list[Code]:
 
 
 def yaml_in(page: str, phrase: str) -> str:
-    """Returns the page's only block of YAML with the phrase."""
+    return file_in(page, "yaml", phrase)
+
+
+def file_in(page: str, language: str, phrase: str) -> str:
+    """Returns the page's only block of this language with the phrase."""
     parts = PART.finditer((REPOSITORY / "src" / "manual" / f"{page}.md").read_text())
-    found = [part["code"] for part in parts if part["language"] == "yaml" and phrase in part["code"]]
+    found = [part["code"] for part in parts if part["language"] == language and phrase in part["code"]]
     if len(found) != 1:
-        raise Failure(f"{page}.md has {len(found)} blocks of YAML with {phrase!r}, instead of one")
+        raise Failure(f"{page}.md has {len(found)} blocks of {language} with {phrase!r}, instead of one")
     return textwrap.dedent(found[0])
 
 

@@ -121,7 +121,7 @@ def revert_keys(lab: Lab, admin: Host) -> None:
 
     revision = delete_by_mistake(lab, admin)
     admin.eventually("raftkv put shop/later kept")
-    admin.eventually(lab.read(UNDELETE, {"4711": str(revision)}))
+    admin.eventually(lab.read(UNDELETE, {"4711": f"{revision} --yes"}))
     admin.eventually("raftkv get shop/canary", prints="alive")
     admin.eventually("raftkv get shop/later", prints="kept")
 

@@ -52,6 +52,10 @@ def production(lab: Lab) -> None:
     admin.fails("env -u RAFTKV_CERTS raftkv get shop/canary", prints="tls_required")
     admin.fails("raftkv get shop/canary --certs certs/prometheus", prints="permission_denied")
 
+    nodes[0].run("logrotate --force /etc/logrotate.d/raftkv; ls /var/lib/raftkv/audit.log.1")
+    admin.run("raftkv role add auditors")
+    nodes[0].eventually("cat /var/lib/raftkv/audit.log", prints="auditors")
+
     start_prometheus(lab, admin)
     await_scrapes(admin)
 
