@@ -116,10 +116,14 @@ fn all_bytes_survive_on_each_way_into_another_cluster() {
         assert!(arrived == all, "{way}: {differs:?} is the first of {} keys that differs", arrived.len());
         clear(&target);
     };
-    assert_eq!(text(&succeed(&target, &["import"], &lines)), written);
-    check("lines");
-    assert_eq!(text(&succeed(&target, &["import"], &json)), written);
-    check("JSON");
+    for (way, input) in [("lines", &lines), ("JSON", &json)] {
+        let imported = run(&target, &["import"], input);
+        // On a busy machine, the import takes long enough to report its progress.
+        let reports_only_progress = text(&imported.stderr).lines().all(|line| line.starts_with("raftkv: import: "));
+        assert!(imported.status.success() && reports_only_progress, "{way}: {}", text(&imported.stderr));
+        assert_eq!(text(&imported.stdout), written);
+        check(way);
+    }
     succeed(&target, &["client"], &lines);
     check("raftkv client");
     send_lines(&target.address(1), &lines);

@@ -27,9 +27,9 @@ fn expect_of_each(site: &Site, commands: &[&str], part: &str) {
 }
 
 fn assert_that_ada_must_try_again(site: &Site) {
-    let mut redis = Redis::to(&site.cluster.address(1));
+    // After some seconds without a leader, the node closes the connections of Redis. So each login gets a new one.
     for command in ["AUTH ada secret", "HELLO 3 AUTH ada secret", "AUTH secret"] {
-        redis.expect(command, "-ERR no_leader");
+        Redis::to(&site.cluster.address(1)).expect(command, "-ERR no_leader");
     }
     let commands = [
         "curl -i -uada:secret $HTTP/v1/kv/k",
