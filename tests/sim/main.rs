@@ -8,7 +8,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `plan`, `nemesis`, `drills`, `faults` | the plan of a seed; random and planned faults; how often each occurred |
+//! | `plan`, `nemesis`, `disk_faults`, `drills`, `faults` | the plan of a seed; random and planned faults; how often each occurred |
 //! | `features` | the features that a seed may draw, and how often each pair has acted |
 //! | `world` | time, the order of events, the phases of a run |
 //! | `liveness`, `slow_election`, `healing` | the phases after the faults: a majority serves; a slow election; the whole cluster heals |
@@ -36,6 +36,7 @@ mod client;
 mod clock;
 mod damage;
 mod disk;
+mod disk_faults;
 mod drills;
 mod faults;
 mod features;

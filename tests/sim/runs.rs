@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use super::checkers::judgements::Judgements;
 use super::checkers::{Verdict, Violation};
 use super::faults::Tally;
 use super::features::{Features, PairCounts};
@@ -23,6 +24,7 @@ const REPEATED_EVERY: u64 = 4;
 pub struct Ran {
     pub world: World,
     pub verdict: Verdict,
+    judgements: Judgements,
 }
 
 /// The property that the assertions of the production code check.
@@ -51,16 +53,16 @@ fn run_with_less(seed: u64, load: Load, readers: Readers, cuts: &Cuts) -> Ran {
         let what = PANIC.with(|kept| kept.borrow().clone());
         Err(Violation { property: ASSERTIONS, what })
     });
-    Ran { world, verdict }
+    Ran { world, verdict, judgements: Judgements::take() }
 }
 
 /// Shows every event of `seed`. The last line is the hash of the trace.
 pub fn one(seed: u64, load: Load, cuts: &Cuts) -> ExitCode {
     keep_panics();
     show_log();
-    let Ran { world, verdict } = run_with_less(seed, load, Readers::Console, cuts);
+    let Ran { world, verdict, judgements } = run_with_less(seed, load, Readers::Console, cuts);
     println!("{:#?}", world.plan);
-    print!("{}", world.tally);
+    print!("{}\n{judgements}", world.tally);
     println!("asked {}, answered {}, refused {}", world.asked, world.answered, world.refused);
     match &verdict {
         Ok(()) => println!("seed {seed} passed"),
@@ -80,6 +82,7 @@ struct Total {
     events: u64,
     elections: u64,
     tally: Tally,
+    judgements: Judgements,
     pairs: PairCounts,
     hash: u64,
 }
@@ -140,6 +143,7 @@ fn run_seed(seed: u64, load: Load, mode: Mode, total: &Mutex<Total>) {
     total.events += ran.world.trace.events();
     total.elections += ran.world.checks.leaders.count() as u64;
     total.tally.merge(&ran.world.tally);
+    total.judgements.merge(&ran.judgements);
     total.pairs.add_seed(Features::acted(&ran.world.tally));
     // The order in which the seeds finish does not matter here.
     total.hash ^= ran.world.trace.hash().rotate_left((seed % 64) as u32);
@@ -180,7 +184,7 @@ fn show_failure(seed: u64, load: Load, violation: &Violation, is_shrunk: bool) {
 fn report(total: &Total, elapsed: Duration, cores: usize, load: Load, is_test: bool) -> ExitCode {
     let simulated = total.simulated;
     let ratio = simulated.as_secs_f64() / elapsed.as_secs_f64();
-    println!("faults and other events:\n{}\n{}", total.tally, total.pairs);
+    println!("faults and other events:\n{}\n{}\n{}", total.tally, total.judgements, total.pairs);
     println!(
         "{} seeds, {:.1} simulated hours, {} of {} operations answered ({:.1} a simulated second), \
          {} elections, {} events",

@@ -1,7 +1,7 @@
 //! The properties that must hold in every run, one in each file. The checkers see all nodes at once, which no node can.
 //!
 //! Each checker is told what has happened, and returns a violation if that breaks its property. The first violation
-//! ends the run.
+//! ends the run. `judgements` counts the calls of [`ensure`] and [`excuse`].
 //!
 //! | subject | files |
 //! |---|---|
@@ -24,6 +24,7 @@ pub mod durable;
 pub mod early;
 pub mod ends;
 pub mod holders;
+pub mod judgements;
 pub mod keep_alives;
 pub mod late;
 pub mod leaders;
@@ -71,5 +72,12 @@ impl fmt::Display for Violation {
 pub type Verdict = Result<(), Violation>;
 
 pub(crate) fn ensure(property: &'static str, holds: bool, what: impl FnOnce() -> String) -> Verdict {
+    judgements::count(property, |counts| counts.judged += 1);
     if holds { Ok(()) } else { Err(Violation { property, what: what() }) }
+}
+
+/// A fault of the simulated world explains why `property` does not hold, or can't be judged.
+pub(crate) fn excuse(property: &'static str) -> Verdict {
+    judgements::count(property, |counts| counts.excused += 1);
+    Ok(())
 }

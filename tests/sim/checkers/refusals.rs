@@ -4,7 +4,7 @@
 
 use raftkv_workers::host::memory::data_share;
 
-use super::{Verdict, ensure};
+use super::{Verdict, ensure, excuse};
 use crate::plan::{Plan, SECOND};
 use crate::world::Time;
 
@@ -63,7 +63,7 @@ impl Refusals {
 
     pub fn on_no_space(&self, refused: Refused, asked_at: Time) -> Verdict {
         if self.has_full_disk(asked_at) {
-            return Ok(());
+            return excuse("no write gets no_space while it clearly fits");
         }
         ensure("no limit on the data refuses a delete", refused != Refused::Delete, || {
             format!("a delete from {asked_at} ns has got no_space; a disk was full until {:?}", self.disk_full)

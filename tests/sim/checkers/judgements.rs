@@ -1,0 +1,62 @@
+//! Counts how often each property was judged, and how often a fault excused its breach.
+//!
+//! A checker that never judges, or that excuses nearly everything, can't fail. These counts show such a checker.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt;
+
+#[derive(Clone, Copy, Default)]
+pub struct Counts {
+    pub judged: u64,
+    pub excused: u64,
+}
+
+thread_local! {
+    /// The counts of this thread's run, by the address of the property's text. Some checks follow each turn of each node, so a
+    /// comparison of the texts would slow the run.
+    static OF_RUN: RefCell<BTreeMap<usize, (&'static str, Counts)>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+pub(super) fn count(property: &'static str, add: impl FnOnce(&mut Counts)) {
+    OF_RUN.with_borrow_mut(|all| {
+        add(&mut all.entry(property.as_ptr().addr()).or_insert((property, Counts::default())).1)
+    });
+}
+
+/// The counts of one run or of many runs, by property.
+#[derive(Default)]
+pub struct Judgements(BTreeMap<&'static str, Counts>);
+
+impl Judgements {
+    /// Takes the counts of the run that this thread has just ended.
+    pub fn take() -> Judgements {
+        let mut taken = Judgements::default();
+        for (property, counts) in OF_RUN.take().into_values() {
+            taken.add(property, counts);
+        }
+        taken
+    }
+
+    pub fn merge(&mut self, other: &Judgements) {
+        for (property, counts) in &other.0 {
+            self.add(property, *counts);
+        }
+    }
+
+    fn add(&mut self, property: &'static str, counts: Counts) {
+        let sum = self.0.entry(property).or_default();
+        sum.judged += counts.judged;
+        sum.excused += counts.excused;
+    }
+}
+
+impl fmt::Display for Judgements {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "  {:>10}  {:>8}  property", "judged", "excused")?;
+        for (property, Counts { judged, excused }) in &self.0 {
+            writeln!(f, "  {judged:>10}  {excused:>8}  {property}")?;
+        }
+        Ok(())
+    }
+}

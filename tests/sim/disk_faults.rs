@@ -1,0 +1,112 @@
+//! Injects the faults of disks: a lack of space, failing operations, damage and wipes.
+
+use raftkv_disk::DiskRates;
+
+use crate::chance::Chance;
+use crate::disk::Location;
+use crate::faults::Fault;
+use crate::nemesis::FaultEnd;
+use crate::plan::{Damages, MILLI, Nemesis, SECOND};
+use crate::trace::Kind;
+use crate::world::{Time, World};
+
+impl World {
+    pub fn fill_disk(&mut self, at: usize, free: u64, lasts: Time) {
+        let disk = &self.nodes[at].disk;
+        disk.set_capacity(disk.used_bytes() + free);
+        disk.set_copies_on_write(free % 2 == 1);
+        self.checks.past.on_disk_fault();
+        self.checks.refusals.on_disk_full(self.now + lasts);
+        self.heal_after(lasts, FaultEnd::DiskIsFine { at });
+    }
+
+    pub fn disk_fails(&mut self, at: usize, rates: DiskRates) {
+        self.nodes[at].disk.set_rates(rates);
+        let lasts = self.random.skewed(200 * MILLI, 5 * SECOND);
+        if rates.sync_error > 0 {
+            // A node that can't create a segment refuses writes as with a full disk.
+            self.checks.refusals.on_disk_full(self.now + lasts);
+        }
+        self.heal_after(lasts, FaultEnd::DiskIsFine { at });
+    }
+
+    pub fn damage(&mut self, nemesis: Nemesis) {
+        let at = match &self.plan.damages {
+            Damages::None => return,
+            Damages::One(at) => *at,
+            Damages::Many => self.random.index(self.plan.nodes),
+            Damages::Wipes(some) => match some.iter().nth(self.random.index(some.len())) {
+                Some(at) => *at,
+                None => return,
+            },
+        };
+        let can_be_foreseen = matches!(nemesis, Nemesis::BitFlip | Nemesis::BadSector);
+        match (&self.plan.damages, nemesis) {
+            (Damages::Wipes(_), Nemesis::Wipe) => self.wipe(at),
+            (Damages::Wipes(_), _) | (_, Nemesis::Wipe) => {}
+            (Damages::One(_) | Damages::Many, Nemesis::Rot) => self.rot(at),
+            (Damages::One(_) | Damages::Many, _) if can_be_foreseen => self.damage_location(at, nemesis),
+            (Damages::One(_), Nemesis::Astray) => {
+                self.note_damage(at, "writes go to the wrong place");
+                self.disk_fails(at, DiskRates { misdirected_write: 200_000, ..DiskRates::default() });
+            }
+            (Damages::One(_), Nemesis::ReadErrors) => {
+                self.note_damage(at, "reads fail");
+                let read_error = self.random.skewed(20_000, 500_000) as u32;
+                self.disk_fails(at, DiskRates { read_error, ..DiskRates::default() });
+            }
+            _ => {}
+        }
+    }
+
+    pub fn note_damage(&mut self, at: usize, what: &str) {
+        self.nodes[at].is_damaged = true;
+        self.tally.count(Fault::Damaged);
+        self.checks.past.on_disk_fault();
+        self.trace.note(self.now, at + 1, Kind::Nemesis, 0, format_args!("{what}"));
+        let damaged = self.nodes.iter().filter(|node| node.is_damaged).count();
+        if 2 * damaged > self.plan.nodes && !self.majority_was_damaged {
+            self.majority_was_damaged = true;
+            self.tally.count(Fault::MajorityDamaged);
+        }
+    }
+
+    /// The newest snapshot or all are damaged when the node starts again, and sometimes the history or the log, too.
+    fn rot(&mut self, at: usize) {
+        self.kill(at);
+        self.restart_after(at, MILLI, SECOND);
+        let locations = Location::draw_in_snapshots(&self.nodes[at].disk, &mut self.random);
+        let [first, second] = [(); 2].map(|()| [Nemesis::BitFlip, Nemesis::BadSector][self.random.index(2)]);
+        let count = if self.random.below(4) == 0 { locations.len() } else { 1 };
+        for location in locations.iter().rev().take(count) {
+            let is_damaged = self.damage_if_held(at, first, location);
+            self.tally.add(Fault::SnapshotDamaged, u64::from(is_damaged));
+        }
+        if let Some(location) = Location::draw_in_history(&self.nodes[at].disk, &mut self.random)
+            && self.random.below(3) > 0
+        {
+            let is_damaged = self.damage_if_held(at, second, &location);
+            self.tally.add(Fault::HistoryDamaged, u64::from(is_damaged));
+        }
+        if self.random.below(2) == 0 {
+            self.damage_location(at, second);
+        }
+    }
+
+    fn wipe(&mut self, at: usize) {
+        self.tally.count(Fault::Wiped);
+        self.nodes[at].is_wiped = true;
+        self.empty(at);
+        self.restart_after(at, 50 * MILLI, 3 * SECOND);
+    }
+
+    /// Kills the node and empties its directory.
+    pub fn empty(&mut self, at: usize) {
+        self.kill(at);
+        self.nodes[at].disk.wipe();
+        if matches!(self.nodes[at].process_state, super::node::ProcessState::Refused) {
+            self.nodes[at].process_state = super::node::ProcessState::Down;
+        }
+        self.checks.shadows[at].on_wiped();
+    }
+}
