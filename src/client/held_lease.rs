@@ -13,6 +13,7 @@
 //! | held | the expiry passes, the cluster has revoked the lease, or the required key is gone | lost |
 //! | lost | any | lost; the thread sends no further keep-alive |
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
@@ -137,9 +138,16 @@ fn without_drift(ttl: Duration) -> Duration {
 fn with_expiry<T>(ttl: Duration, call: impl FnOnce() -> Result<T, Error>) -> Result<(T, Moment), Error> {
     let sent = raftkv_clock::now();
     let answer = call()?;
+    Ok((answer, lease_valid_until(ttl, sent..raftkv_clock::now())))
+}
+
+/// The moment until which a lease is certainly valid after a successful grant or keep-alive, which took the time `call`. The
+/// simulator's holders use this rule too.
+#[doc(hidden)]
+pub fn lease_valid_until(ttl: Duration, call: Range<Moment>) -> Moment {
     #[cfg(feature = "mutants")]
-    let sent = mutant_count_from_answer(sent);
-    Ok((answer, sent + without_drift(ttl)))
+    let call = mutant_count_from_answer(call);
+    call.start + without_drift(ttl)
 }
 
 /// The keep-alive thread. It runs until the lease is lost.
@@ -322,10 +330,10 @@ impl Drop for HeldLease {
 
 /// A planted bug: the client trusts its lease for longer than the cluster keeps it.
 #[cfg(feature = "mutants")]
-fn mutant_count_from_answer(sent: Moment) -> Moment {
+fn mutant_count_from_answer(call: Range<Moment>) -> Range<Moment> {
     use raftkv_base::guard::{Guard, holds};
 
-    if holds(Guard::LeaseFromSending) { sent } else { raftkv_clock::now() }
+    if holds(Guard::LeaseFromSending) { call } else { call.end..call.end }
 }
 
 #[cfg(test)]

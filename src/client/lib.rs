@@ -112,7 +112,7 @@ pub use error::{Error, Tried};
 pub use error_policy::{Cause, ErrorPolicy, Reaction};
 #[doc(hidden)]
 pub use following::LogFollower;
-pub use held_lease::HeldLease;
+pub use held_lease::{HeldLease, lease_valid_until};
 pub use image::Image;
 #[doc(hidden)]
 pub use lock::LockQueue;

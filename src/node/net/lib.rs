@@ -63,7 +63,7 @@ mod local;
 mod mailbox;
 mod memory;
 #[cfg(feature = "mutants")]
-mod mutants;
+pub mod mutants;
 mod peers;
 mod pipeline;
 mod port;

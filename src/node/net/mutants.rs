@@ -13,7 +13,8 @@ thread_local! {
     static TURN_BEGAN: Cell<Moment> = const { Cell::new(Moment::ZERO) };
 }
 
-pub fn begin_turn(clock: fn() -> Moment) {
+/// An event loop begins a turn, before it takes any request.
+pub fn begin_turn(clock: impl FnOnce() -> Moment) {
     if !holds(Guard::ClockAfterRequest) {
         TURN_BEGAN.set(clock());
     }
@@ -21,8 +22,8 @@ pub fn begin_turn(clock: fn() -> Moment) {
 
 /// The bug: a read checks the leader lease against the time at which the loop's turn began, instead of the current
 /// time.
-pub fn lease_clock(clock: fn() -> Moment) -> fn() -> Moment {
-    if holds(Guard::ClockAfterRequest) { clock } else { || TURN_BEGAN.get() }
+pub fn lease_time(clock: impl FnOnce() -> Moment) -> Moment {
+    if holds(Guard::ClockAfterRequest) { clock() } else { TURN_BEGAN.get() }
 }
 
 /// The bug: the node sends the answers to reads although its leader lease has ended.

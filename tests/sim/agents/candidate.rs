@@ -17,9 +17,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::{KeyRange, LeaseCommand, Lifetime, Outcome, Request, Scan, ScanPage, Transaction, Watch};
-use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::LEASE_DRIFT_PERCENT;
-use raftkv_base::{LeaseId, Revision};
+use raftkv_base::{LeaseId, Moment, Revision};
+use raftkv_client::lease_valid_until;
 
 use super::super::checkers::Violation;
 use super::super::checkers::lifetimes::Mortal;
@@ -34,10 +33,10 @@ const PREFIX: &str = "lock/a/";
 
 #[derive(Default)]
 pub struct LockCandidate {
-    claim: Option<RoutineCondition>,
+    claim: Option<Claim>,
 }
 
-struct RoutineCondition {
+struct Claim {
     lease: LeaseId,
     until: Time,
     keep_alive_due: Time,
@@ -54,22 +53,19 @@ enum LockStep {
     Leave,
 }
 
-impl RoutineCondition {
+impl Claim {
     fn key(&self) -> Bytes {
         format!("{PREFIX}{}", self.lease).into()
     }
 
     /// An answer after the deadline does not extend the claim.
     fn on_lease(&mut self, world: &mut World, call: &Call, ttl: Duration) {
-        let (now, ttl) = (world.clocks.slowest(world.now), ttl.as_nanos() as Time);
+        let now = world.clocks.slowest(world.now);
         if now >= self.until {
             return;
         }
-        self.until = call.by_slowest_clock + ttl / 100 * Time::from(100 - LEASE_DRIFT_PERCENT);
-        if !holds(Guard::LeaseFromSending) {
-            self.until = now + ttl;
-        }
-        self.keep_alive_due = now + ttl / 5;
+        self.until = lease_valid_until(ttl, Moment(call.by_slowest_clock)..Moment(now)).0;
+        self.keep_alive_due = now + ttl.as_nanos() as Time / 5;
         world.checks.locks.on_deadline(self.lease, self.until);
         match (&self.step, world.random.below(6)) {
             (LockStep::Hold, 0..3) => self.step = LockStep::Release,
@@ -137,16 +133,16 @@ impl Behaviour for LockCandidate {
 
     fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
         if let Some((Mortal::Lease(lease), ttl)) = call.promise(answer) {
-            let new = RoutineCondition { lease, until: Time::MAX, keep_alive_due: 0, step: LockStep::Join };
+            let new = Claim { lease, until: Time::MAX, keep_alive_due: 0, step: LockStep::Join };
             self.claim.get_or_insert(new).on_lease(world, call, ttl);
         } else if let Some(claim) = &mut self.claim {
             claim.on_answer(world, call, answer)?;
         }
         Ok(match &self.claim {
-            Some(RoutineCondition { step: LockStep::Hold, keep_alive_due, .. }) => {
+            Some(Claim { step: LockStep::Hold, keep_alive_due, .. }) => {
                 keep_alive_due.saturating_sub(world.clocks.slowest(world.now))
             }
-            Some(RoutineCondition { step: LockStep::Leave, .. }) => world.random.below(4 * SECOND),
+            Some(Claim { step: LockStep::Leave, .. }) => world.random.below(4 * SECOND),
             _ => 0,
         })
     }

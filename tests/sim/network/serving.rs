@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use raftkv_api::{Outcome, Reply};
 use raftkv_base::Moment;
-use raftkv_base::guard::{Guard, holds};
 use raftkv_interthread::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester};
 use raftkv_interthread::reads::Unconfirmed;
 use raftkv_net::{OrderedClient, OtherSide, Outgoing, ReadBatch, RequestPipeline};
@@ -219,9 +218,10 @@ impl World {
     fn confirm(&mut self, at: usize, connection: ConnectionId, batch: Unconfirmed<ReadBatch>) {
         let (epoch, stands, now) = (self.nodes[at].epoch, self.plan.read_stands, self.nodes[at].clock.now(self.now));
         let Some((actors, exits)) = self.turn(at, Actor::Net) else { return };
-        let now = actors.stood_since.filter(|_| !holds(Guard::ClockAfterRequest)).unwrap_or(now);
+        // A pause stops the thread in the middle of a turn.
+        raftkv_net::mutants::begin_turn(|| actors.stood_since.unwrap_or(now));
         let Some((open, dispatcher)) = actors.net.connection(connection) else { return };
-        let confirmed = dispatcher.confirm_batch(&mut open.client, &mut open.pending, batch, now, |_| {});
+        let confirmed = dispatcher.confirm_batch(&mut open.client, &mut open.pending, batch, || now, |_| {});
         let delay = stands.draw(exits.random);
         let stage = match confirmed {
             Some(reads) => {

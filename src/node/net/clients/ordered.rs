@@ -59,16 +59,13 @@ pub struct OrderedPort {
 
 impl OrderedPort {
     pub fn new(port: &PortHandles, resp_host: Arc<dyn RespHost>) -> OrderedPort {
-        let clock = port.clock;
-        #[cfg(feature = "mutants")]
-        let clock = crate::mutants::lease_clock(clock);
         OrderedPort {
             node: port.node,
             limits: Arc::clone(&port.limits),
             counts: Arc::clone(&port.counts),
             tls: port.tls.clone(),
             resp_host,
-            clock,
+            clock: port.clock,
             pending: Vec::new(),
         }
     }
@@ -176,7 +173,7 @@ impl OrderedPort {
                     connection.unread = UnreadAnswer::of(request, caller);
                 }
             };
-            let Some(confirmed) = dispatcher.confirm_batch(client, &mut self.pending, batch, (self.clock)(), on_read)
+            let Some(confirmed) = dispatcher.confirm_batch(client, &mut self.pending, batch, self.clock, on_read)
             else {
                 break;
             };

@@ -51,7 +51,7 @@ impl Dispatcher {
         }
     }
 
-    /// Checks that the lease was still valid at `now`, and then makes the answers of `batch` final. Also removes the
+    /// Checks by `clock` that the lease is still valid, and then makes the answers of `batch` final. Also removes the
     /// answered requests from `pending`, and calls `on_read` for each removed request.
     ///
     /// Returns `None` if the lease has expired. The answers are then withdrawn, and their requests stay open.
@@ -60,10 +60,12 @@ impl Dispatcher {
         client: &mut OrderedClient,
         pending: &mut Vec<PendingRequest>,
         batch: Unconfirmed<ReadBatch>,
-        now: Moment,
+        clock: impl FnOnce() -> Moment,
         mut on_read: impl FnMut(&Request),
     ) -> Option<ConfirmedReads> {
-        let Some(ReadBatch { gets, replies }) = local_reads::confirm(&self.shared, batch, now) else {
+        #[cfg(feature = "mutants")]
+        let clock = || crate::mutants::lease_time(clock);
+        let Some(ReadBatch { gets, replies }) = local_reads::confirm(&self.shared, batch, clock()) else {
             client.pipeline.withdraw_gets();
             return None;
         };

@@ -372,6 +372,11 @@ impl Replica {
         self.cluster.raft().log_bytes()
     }
 
+    /// The limit on the data of the cluster, as far as this node knows it. 0: there is none.
+    pub fn data_bytes_max(&self) -> u64 {
+        self.budget.data_bytes_max()
+    }
+
     /// See [`raftkv_raft::Raft::elected_past`].
     pub fn elected_past(&self) -> &[NodeId] {
         self.cluster.raft().elected_past()
