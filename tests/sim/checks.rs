@@ -1,19 +1,18 @@
 //! All checkers of a run, and the data that they share.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_api::Transaction;
-use raftkv_api::access::Caller;
-use raftkv_api::{Command, CommandKind};
-use raftkv_base::limits::{KEPT_GRACE_LEVEL, MARKED_LEASES_LEVEL, TRANSACTIONS_LEVEL};
-use raftkv_base::{Entry, EntryKind, LogIndex, Members, NodeId, PersistSeq, Revision, Term};
+use raftkv_api::access::{AccessChange, Caller};
+use raftkv_api::{Command, CommandKind, Instruction, InstructionResult, Outcome};
+use raftkv_base::limits::TRANSACTIONS_LEVEL;
+use raftkv_base::{Entry, EntryKind, LogIndex, Members, PersistSeq, Revision, SessionId, Term};
+use raftkv_replica::Replica;
 
-use super::checkers::audit::Audit;
-use super::checkers::bulk::Bulk;
+use super::checkers::audit::{Audit, ModelledWrite};
 use super::checkers::commit::Commit;
+use super::checkers::contents::Contents;
 use super::checkers::durable::{self, Shadow};
 use super::checkers::early::Early;
 use super::checkers::holders::Holders;
@@ -24,20 +23,24 @@ use super::checkers::linear::Linear;
 use super::checkers::locks::Locks;
 use super::checkers::matching::Matching;
 use super::checkers::members::Roster;
-use super::checkers::model::Model;
 use super::checkers::past::Past;
 use super::checkers::reconnections::Reconnections;
 use super::checkers::refusals::Refusals;
 use super::checkers::replies::Replies;
-use super::checkers::rights::{Rights, SharedModel};
+use super::checkers::rights::{Logins, UNLIMITED};
 use super::checkers::scripts::{Scripts, effects_of};
-use super::checkers::sessions::SessionModel;
 use super::checkers::state::States;
-use super::checkers::transactions::{CommitPosition, Transactions};
+use super::checkers::transactions::{CommitPosition, Effect, Transactions};
 use super::checkers::{Verdict, Violation, ensure, levels};
 use super::features::Feature;
 use super::plan::Plan;
 use super::world::Time;
+use crate::keys::BULK_PREFIX;
+use crate::model::Model;
+
+/// A comparison with the model takes time for each key. So a node applies this many entries, and one more for each key, between two
+/// comparisons.
+const ENTRIES_BETWEEN_COMPARISONS: u64 = 4;
 
 #[derive(Default)]
 pub struct Checks {
@@ -66,18 +69,18 @@ pub struct Checks {
     pub holders: Holders,
     pub refusals: Refusals,
     pub reconnections: Reconnections,
-    pub bulk: Bulk,
     pub audit: Audit,
-    /// In a run with users, this checker takes the commands of the limited users.
-    pub rights: Option<Rights>,
+    has_audit_log: bool,
+    pub logins: Logins,
     /// Whether the history stays until a compaction.
     has_retention: bool,
-    /// The revision after each committed entry with commands.
-    revisions: BTreeMap<LogIndex, Revision>,
-    /// The cluster time after each committed entry with commands.
-    times_ms: BTreeMap<LogIndex, u64>,
     /// Values of puts that were certainly not applied, according to the answers.
     pub refused: Vec<Bytes>,
+}
+
+/// Each feature level has such a write.
+fn is_plain(command: &Command) -> bool {
+    matches!(command.kind, CommandKind::Plain | CommandKind::List) && command.session == 0
 }
 
 impl Checks {
@@ -86,9 +89,9 @@ impl Checks {
             shadows: vec![Shadow::default(); plan.slots()],
             queued_seq: vec![None; plan.slots()],
             roster: Roster::new(plan.changes.is_none()),
-            transactions: Transactions::new(SessionModel::new(plan.sessions_max)),
+            model: Model::new(plan.sessions_max),
             refusals: Refusals::new(plan),
-            rights: plan.has(Feature::Users).then(Rights::default),
+            has_audit_log: plan.has(Feature::AuditLog),
             has_retention: plan.retention.is_some(),
             ..Checks::default()
         }
@@ -97,6 +100,7 @@ impl Checks {
     /// A node hands `entry` to its wal. `before`: the term of the entry before it.
     pub fn on_queued(&mut self, entry: &Entry, before: Term) -> Verdict {
         if self.matching.entry(entry.index, entry.term).is_none() {
+            self.refusals.on_proposed(entry);
             self.roster.on_appended(entry, &self.shadows)?;
             if let Some(oldest) = trim_of(entry) {
                 self.past.on_trim_proposed(oldest);
@@ -159,8 +163,7 @@ impl Checks {
         durable::on_committed(index, term, &deciding[outdated..], &self.shadows)?;
         if kind == EntryKind::Level {
             self.level = self.level.max(levels::announced_by(entry));
-            self.model.lifetimes.marks_leases = self.level >= MARKED_LEASES_LEVEL;
-            self.model.lifetimes.keeps_grace = self.level >= KEPT_GRACE_LEVEL;
+            self.model.on_level(self.level);
         }
         match kind {
             EntryKind::Level if levels::announced_by(entry) >= TRANSACTIONS_LEVEL => {
@@ -171,98 +174,124 @@ impl Checks {
                 self.on_stamp(now, index, term, envelope.cluster_time_ms)?;
                 self.on_commands(envelope.commands, position)?;
                 // The removal of a mark ends its lease without a further stamp.
-                self.early.on_time(now, &self.model.lifetimes)?;
+                self.early.on_time(now, &self.model.latest.lifetimes)?;
             }
             _ => {}
         }
-        self.keep_alives.on_committed(index, &self.model);
+        self.model.end_entry();
         Ok(kind)
     }
 
     fn on_stamp(&mut self, now: Time, index: LogIndex, term: Term, stamp_ms: u64) -> Verdict {
-        let lifetimes = &mut self.model.lifetimes;
+        let lifetimes = &mut self.model.latest.lifetimes;
         lifetimes.time_ms = lifetimes.time_ms.max(stamp_ms);
-        self.times_ms.insert(index, lifetimes.time_ms);
         self.early.on_time(now, lifetimes)?;
         self.early.on_stamp(index, term, stamp_ms)
-    }
-
-    pub fn cluster_time_ms(&self, applied: LogIndex) -> u64 {
-        self.times_ms.range(..=applied).next_back().map_or(0, |(_, time_ms)| *time_ms)
     }
 
     fn on_commands(&mut self, commands: Vec<Command>, position: CommitPosition) -> Verdict {
         let mut caller = Caller::ANONYMOUS;
         for command in commands {
-            if let CommandKind::Caller(named) = command.kind {
-                caller = named;
-                continue;
-            }
-            // A node sends this to get a new entry for its next snapshot.
-            if command.session == 0
-                && matches!(&command.kind, CommandKind::Transaction(transaction) if **transaction == Transaction::default())
-            {
-                continue;
-            }
-            let mut store = SharedModel { model: &mut self.model, sessions: &mut self.transactions.sessions };
-            if let Some(rights) = &mut self.rights
-                && rights.on_committed(&mut store, position.index, caller, &command)?
-            {
-                continue;
-            }
-            if !self.bulk.on_committed(&mut self.model, position.index, &command) {
-                self.on_command(command, position)?;
+            ensure(
+                "a new kind of command follows its feature level",
+                is_plain(&command) || self.past.has_begun(),
+                || format!("entry {} has {command:?}", position.index),
+            )?;
+            match command.kind {
+                CommandKind::Caller(named) => caller = named,
+                CommandKind::Trim { oldest } => {
+                    self.model.trim(oldest);
+                    self.past.on_trim(self.model.revision(), oldest);
+                    if self.has_retention {
+                        self.past.check_retention(oldest, self.model.latest.compacted)?;
+                    }
+                }
+                CommandKind::Expire => {
+                    self.late.on_expiry(&self.model.latest.lifetimes);
+                    self.model.expire();
+                }
+                _ => self.on_write(caller, &command, position)?,
             }
         }
-        self.revisions.insert(position.index, self.model.revision());
         Ok(())
     }
 
-    pub fn revision_after(&self, entry: LogIndex) -> Revision {
-        self.revisions.range(..=entry).next_back().map_or(Revision::ZERO, |(_, revision)| *revision)
+    fn on_write(&mut self, caller: Caller, command: &Command, position: CommitPosition) -> Verdict {
+        let (before, root) = (self.model.revision(), command.routine().map(|routine| routine.root()));
+        let has_succeeded = match root.and_then(effects_of) {
+            Some(effects) => {
+                self.scripts.on_committed(&mut self.model, effects).map(|()| self.model.revision() > before)?
+            }
+            None => self.run_request(caller, command, position)?,
+        };
+        root.into_iter().for_each(|root| self.keep_alives.on_routine(root));
+        let changes_users = matches!(root, Some(Instruction::ChangeAccess(change)) if !matches!(**change, AccessChange::SetSigningKey(_)));
+        if changes_users {
+            self.logins.on_users(&self.model.latest.users);
+        }
+        if self.has_audit_log {
+            let user = self.model.latest.users.user_of(caller).map(|user| user.name.clone());
+            let user = user.or_else(|| (caller == Caller::NODE).then(|| "(node)".to_string()));
+            let changed_keys = self.model.changed_keys().to_vec();
+            let write = ModelledWrite { user, revision: self.model.revision(), changed_keys, changes_users };
+            self.audit.on_command(position.index, has_succeeded.then_some(write));
+        }
+        Ok(())
     }
 
-    /// Each write with an effect makes a revision, also if its client never gets an answer.
-    pub fn on_applied(&self, id: NodeId, applied: LogIndex, revision: Revision) -> Verdict {
-        let expected = self.revision_after(applied);
+    /// Runs a command on the model, and keeps the answer that its client must get. Returns whether the command has succeeded.
+    fn run_request(&mut self, caller: Caller, command: &Command, position: CommitPosition) -> Result<bool, Violation> {
+        let after = match command.kind {
+            CommandKind::OpenSession { after } | CommandKind::Lease { after, .. } => after,
+            _ => SessionId(0),
+        };
+        let (request, sender, before) =
+            (command.clone().into_request(), self.logins.sender_of(caller), self.model.revision());
+        let (handling, answer) = self.model.run(caller, &request, after);
+        if is_plain(command) && sender == UNLIMITED {
+            answer.iter().try_for_each(|outcome| self.replies.on_committed(&command.operations, outcome))?;
+        } else {
+            let revision = self.model.revision();
+            let effect = Effect { position, handling, revision, made_revision: revision > before };
+            self.transactions.on_committed(sender, &request, effect, &answer)?;
+        }
+        let is_refused_change =
+            matches!(&answer, Ok(Outcome::Routine(result)) if result.returned == InstructionResult::Nothing);
+        Ok(answer.is_ok() && !is_refused_change)
+    }
+
+    /// The number of the filler's keys.
+    pub fn bulk_keys(&self) -> usize {
+        self.model.use_of(BULK_PREFIX.as_bytes(), self.model.revision()).keys as usize
+    }
+
+    pub fn has_freed_data(&self, entry: LogIndex) -> bool {
+        let bytes_after = |index| self.model.sizes.data_bytes(self.model.after(index));
+        entry <= self.commit.last() && bytes_after(entry) < bytes_after(entry.prev())
+    }
+
+    /// A node has applied the entries after `before`, or has loaded a snapshot.
+    pub fn on_applied(&mut self, before: LogIndex, replica: &Replica) -> Verdict {
+        let (id, applied) = (replica.id(), replica.applied());
+        let (revision, expected) = (replica.store().view().revision(), self.model.after(applied).revision);
         ensure("each entry has the effect that it has in the model", revision == expected, || {
             format!("after entry {applied}, node {id} has revision {revision}, and the model has {expected}")
-        })
+        })?;
+        self.audit.on_applied(applied)?;
+        // The nodes take turns, so that together they compare more states.
+        let interval = ENTRIES_BETWEEN_COMPARISONS + replica.store().view().len() as u64;
+        let round_of = |index: LogIndex| (index.0 + ENTRIES_BETWEEN_COMPARISONS * u64::from(id.get())) / interval;
+        if round_of(applied) == round_of(before) { Ok(()) } else { self.compare_contents(replica) }
     }
 
-    fn on_command(&mut self, command: Command, position: CommitPosition) -> Verdict {
-        if matches!(command.kind, CommandKind::Plain | CommandKind::List) && command.session == 0 {
-            return command.operations.into_iter().try_for_each(|write| self.replies.on_write(&mut self.model, write));
-        }
-        ensure("a new kind of command follows its feature level", self.past.has_begun(), || {
-            format!("entry {} has {command:?}", position.index)
-        })?;
-        if let CommandKind::Trim { oldest } = command.kind {
-            self.past.on_trim(self.model.revision(), oldest);
-            return if self.has_retention { self.past.check_retention(oldest, self.model.compacted) } else { Ok(()) };
-        }
-        if command.kind == CommandKind::Expire {
-            self.late.on_expiry(&self.model.lifetimes);
-            self.model.expire();
+    pub fn compare_contents(&self, replica: &Replica) -> Verdict {
+        let (store, applied) = (replica.store(), replica.applied());
+        if !store.is_settled() || applied == LogIndex::ZERO {
             return Ok(());
         }
-        if let CommandKind::Transaction(transaction) = &command.kind
-            && self.model.run_empty_revision(transaction)
-        {
-            return Ok(());
-        }
-        if let CommandKind::Routine(routine) = &command.kind
-            && self.model.run_unsent(routine.root())
-        {
-            self.keep_alives.on_routine(routine.root());
-            return Ok(());
-        }
-        if let CommandKind::Routine(routine) = &command.kind
-            && let Some(effects) = effects_of(routine.root())
-        {
-            return self.scripts.on_committed(&mut self.model, effects);
-        }
-        self.transactions.on_committed(&mut self.model, &command, position)
+        let (name, state) = (&format!("node {} after entry {applied}", replica.id()), self.model.after(applied));
+        let property = "each node has the contents of the model";
+        Contents { property, name, store: store.view(), model: &self.model, state }.compare_all()
     }
 
     /// Call this when the run is over.

@@ -14,7 +14,6 @@ use raftkv_base::{LogIndex, Term};
 use raftkv_disk::{MemoryDisk, Wal};
 use raftkv_kv::{AuxiliaryCursor, StoreBuilder};
 
-use super::checkers::state::UNREAD;
 use super::disk::{Location, reliable_copy};
 use super::faults::Fault;
 use super::node::{Node, log_terms};
@@ -22,6 +21,7 @@ use super::plan::{Damages, Nemesis};
 use super::rejoins::Standing;
 use super::trace::Kind;
 use super::world::World;
+use crate::keys::UNREAD;
 
 /// The entries that a start on a disk would find: the term for each index from 1 on, or `None` for a missing entry.
 pub struct Held {
@@ -63,7 +63,7 @@ impl World {
             return;
         }
         let frozen = state.store.freeze();
-        let time_ms = self.checks.cluster_time_ms(running.replica().applied());
+        let time_ms = self.checks.model.after(running.replica().applied()).lifetimes.time_ms;
         let mut builder = StoreBuilder::new(frozen.revision()).level_and_time(running.replica().level(), time_ms);
         let mut is_wrong = false;
         for record in frozen.records_after(None) {

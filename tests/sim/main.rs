@@ -19,7 +19,8 @@
 //! | `operator` | changes of the members, and new nodes |
 //! | `rejoins` | volumes that are lost, old directories that return, and two processes with one id |
 //! | `damage` | the data that a disk may lose for good |
-//! | `checks`, `checkers` | the properties that must hold, one in each file; a naive model of the store |
+//! | `checks`, `checkers` | the properties that must hold, one in each file |
+//! | `keys`, `workload`, `passwords`, `model` | the keys, the requests and the passwords of the clients; the naive model that judges them all |
 //! | `trace` | what happened in a run, as a hash and as text |
 //! | `arguments`, `runs`, `shrink`, `mutants` | the command line; runs seeds; reduces a failing seed; runs seeds without a guard |
 //!
@@ -41,18 +42,22 @@ mod drills;
 mod faults;
 mod features;
 mod healing;
+mod keys;
 mod liveness;
+mod model;
 mod mutants;
 mod nemesis;
 mod network;
 mod node;
 mod operator;
+mod passwords;
 mod plan;
 mod rejoins;
 mod runs;
 mod shrink;
 mod slow_election;
 mod trace;
+mod workload;
 mod world;
 
 use std::process::ExitCode;

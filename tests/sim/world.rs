@@ -445,6 +445,9 @@ impl World {
 
     fn finish(&mut self) -> Verdict {
         self.checks.finish()?;
+        for running in self.nodes.iter_mut().filter_map(Node::running) {
+            self.checks.compare_contents(running.replica())?;
+        }
         let digest = self.checks.model.revision().0;
         self.trace.mix(digest);
         for record in self.history.records() {
@@ -455,8 +458,8 @@ impl World {
             what: violation.to_string(),
         };
         linearizability::check(&self.history, Limits::default()).map_err(wrong)?;
-        self.tally.add(Fault::SessionEvicted, self.checks.transactions.sessions.evictions);
-        self.tally.add(Fault::Compacted, u64::from(self.checks.model.compacted.is_some()));
+        self.tally.add(Fault::SessionEvicted, self.checks.model.sessions.evictions);
+        self.tally.add(Fault::Compacted, u64::from(self.checks.model.latest.compacted.is_some()));
         self.tally.add(Fault::Trimmed, self.checks.past.trims());
         self.tally.add(Fault::HistoryLost, u64::from(self.checks.past.has_loss()));
         self.tally.add(Fault::ExpiredAfterPromise, self.checks.early.ends_checked());
@@ -464,9 +467,7 @@ impl World {
         self.tally.add(Fault::MarksInherited, self.checks.keep_alives.inheritances);
         self.tally.add(Fault::StampChecked, self.checks.early.stamps_checked);
         self.tally.add(Fault::ExpiredUndisturbed, self.checks.late.ends_checked);
-        if let Some(rights) = &self.checks.rights {
-            self.tally.add(Fault::DeniedAtApply, rights.denied_at_apply);
-        }
+        self.tally.add(Fault::DeniedAtApply, self.checks.transactions.denials);
         self.count_disk_faults();
         Ok(())
     }

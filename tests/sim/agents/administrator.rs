@@ -1,25 +1,31 @@
-//! The agent root. It turns authentication on, and then gives and takes rules, roles, tokens, passwords and users.
+//! The agent root. It turns authentication on, and then gives and takes rules, roles, tokens, passwords, homes, quotas and users.
 //!
 //! It looks at the committed model for its next step, so it needs no answer to go on.
 
 use raftkv_api::access::AccessChange::*;
-use raftkv_api::access::{AccessChange, AccessMode, Credentials, NewUser, Permission, Quota, Rule, Secret};
-use raftkv_api::{Instruction, InstructionResult, KeyRange, Outcome, Request};
+use raftkv_api::access::{AccessChange, AccessMode, Credentials, NewUser, Permission, Quota, Rule};
+use raftkv_api::{ErrorCode, Instruction, InstructionResult, Outcome, Request};
 use raftkv_auth::{ROOT, secrets};
 use raftkv_base::Random;
 
-use super::super::chance::Chance;
-use super::super::checkers::model::Answer;
-use super::super::checkers::rights::Rights;
-use super::super::checkers::users::Users;
-use super::super::checkers::{Verdict, Violation};
-use super::super::faults::Fault;
-use super::super::features::Feature;
-use super::super::plan::{MILLI, Plan};
-use super::super::world::{Time, World};
-use super::user::{HOME, KEYS, NAMES, home_of, rights_in};
+use super::user::NAMES;
 use super::{AGENTS_USER, Behaviour, Call};
+use crate::chance::Chance;
+use crate::checkers::rights::Issued;
+use crate::checkers::{Verdict, Violation};
+use crate::faults::Fault;
+use crate::features::Feature;
+use crate::keys::{BULK_PREFIX, HOME};
+use crate::model::Answer;
+use crate::model::users::{CredentialKind, User, Users};
+use crate::passwords;
+use crate::plan::{MILLI, Plan};
+use crate::workload::Workload;
+use crate::world::{Time, World};
 
+/// The roles that limited users get.
+const HELD_ROLES: [&str; 4] = ["one", "two", "home", "scripts"];
+/// Those among them that have rules.
 const ROLES: [&str; 2] = ["one", "two"];
 
 #[derive(Default)]
@@ -37,13 +43,14 @@ fn add_token(user: &str, label: String, token: &str) -> AccessChange {
 
 fn add_user(name: &str, roles: &[&str]) -> AccessChange {
     let roles = roles.iter().map(|role| role.to_string()).collect();
-    AddUser(NewUser { name: name.into(), home: home_of(name), roles, ..NewUser::default() })
+    let home = if name == "homed" { HOME } else { "" };
+    AddUser(NewUser { name: name.into(), home: home.into(), roles, ..NewUser::default() })
 }
 
 /// The next step that the cluster lacks, at the start or after a removal.
 fn repair(plan: &Plan, users: &Users) -> Option<AccessChange> {
     let Some(root) = users.users.get(ROOT) else { return Some(add_user(ROOT, &[ROOT])) };
-    if root.credentials.is_empty() {
+    if !can_log_in(root) {
         return Some(add_token(ROOT, "own".into(), &root_token()));
     }
     if !users.users.contains_key(AGENTS_USER) {
@@ -56,78 +63,88 @@ fn repair(plan: &Plan, users: &Users) -> Option<AccessChange> {
     if let Some(role) = ROLES.into_iter().find(|role| !users.roles.contains_key(*role)) {
         return Some(AddRole { role: role.into() });
     }
-    if let Some(name) = NAMES.into_iter().find(|name| !users.users.contains_key(*name)) {
-        return Some(add_user(name, &[ROLES[0], ROLES[1], "home"]));
+    NAMES.into_iter().find(|name| !users.users.contains_key(*name)).map(|name| add_user(name, &HELD_ROLES))
+}
+
+fn can_log_in(user: &User) -> bool {
+    user.credentials.values().any(|credential| credential.secret.is_some())
+}
+
+/// A token, or sometimes a password.
+fn issue(world: &mut World, user: &'static str) -> AccessChange {
+    let issued = &mut world.checks.logins.issued;
+    if world.random.below(4) == 0 {
+        let password = format!("password {}", issued.iter().filter(|issued| !issued.login.user.is_empty()).count());
+        let secret = passwords::hash_of(&password);
+        issued.push(Issued { user, secret: secret.clone(), login: Credentials::password(user, password) });
+        return SetPassword { user: user.into(), hash: Some(secret) };
     }
-    (plan.has(Feature::Quotas) && users.quota.is_none()).then(|| set_quota(1))
+    let token = secrets::new_token(std::array::from_fn(|_| world.random.next() as u8));
+    let secret = secrets::token_digest(token.as_bytes()).expect("it is a token");
+    issued.push(Issued { user, secret, login: Credentials::token(&token) });
+    add_token(user, world.asked.to_string(), &token)
 }
 
-fn set_quota(keys: u64) -> AccessChange {
-    SetQuota { prefix: HOME.into(), quota: Quota { bytes: 0, keys } }
+/// The prefix `t` contains two others, so the store refuses some of these changes. The filler's quota only counts.
+fn draw_quota(random: &mut Random) -> AccessChange {
+    let (prefix, keys_max) = [(HOME, 2), (HOME, 2), ("t1", 1), ("t", 8), (BULK_PREFIX, 0)][random.index(5)];
+    let quota = match random.below(4) {
+        0 => return RemoveQuota { prefix: prefix.into() },
+        _ if prefix == BULK_PREFIX => Quota { bytes: 0, keys: 1_000_000 },
+        1 => Quota { bytes: keys_max * random.skewed(16, 512), keys: 0 },
+        _ => Quota { bytes: 0, keys: random.within(keys_max.div_ceil(2), keys_max) },
+    };
+    SetQuota { prefix: prefix.into(), quota }
 }
 
-/// A token, or sometimes a password. `number` is unique in the run.
-fn issue(rights: &mut Rights, random: &mut Random, user: &str, number: u64) -> AccessChange {
-    if random.below(8) == 0 {
-        let password = format!("password {number}");
-        let hash = secrets::hash_password(&Secret::new(&password), 4, [0; 16]);
-        rights.issued.push((hash.clone(), Credentials::password(user, password)));
-        return SetPassword { user: user.into(), hash: Some(hash) };
+fn draw_change(world: &mut World) -> AccessChange {
+    let (users, mut random) = (world.checks.model.latest.users.clone(), world.random.split());
+    if let Some(user) = NAMES.into_iter().find(|name| !can_log_in(&users.users[*name])) {
+        return issue(world, user);
     }
-    let token = secrets::new_token(std::array::from_fn(|_| random.next() as u8));
-    rights.issued.extend(secrets::token_digest(token.as_bytes()).map(|digest| (digest, Credentials::token(&token))));
-    add_token(user, number.to_string(), &token)
-}
-
-fn draw_change(rights: &mut Rights, random: &mut Random, number: u64) -> AccessChange {
-    let users = rights.users();
-    if let Some(user) = NAMES.into_iter().find(|name| users.users[*name].credentials.is_empty()) {
-        return issue(rights, random, user, number);
+    if world.plan.has(Feature::Quotas) && (users.quotas.is_empty() || random.below(10) == 0) {
+        return draw_quota(&mut random);
     }
     let (name, role) = (NAMES[random.index(NAMES.len())], ROLES[random.index(ROLES.len())].to_string());
-    let (user, model) = (name.to_string(), &users.users[name]);
-    let held = [ROLES[0], ROLES[1], "home"][random.index(3)].to_string();
-    let token = model.credentials.keys().find(|label| !label.is_empty()).cloned();
-    match (random.below(32), token, users.roles[&role].first()) {
-        (0, ..) => RemoveUser { user },
-        (1, ..) => RemoveRole { role },
-        (2, ..) if users.quota.is_some() => set_quota(random.within(1, 2)),
-        (3..5, ..) => issue(rights, random, name, number),
-        (5..8, Some(label), _) => RemoveToken { user, label },
-        (8..11, ..) if model.roles.contains(&held) => RevokeRole { user, role: held },
-        (8..16, ..) => GrantRole { user, role: held },
-        (16..20, _, Some(rule)) => RemoveRule { role, range: rule.range.clone() },
+    let (user, model, rules) = (name.to_string(), &users.users[name], &users.roles[&role]);
+    let held = HELD_ROLES[random.index(HELD_ROLES.len())].to_string();
+    match (random.below(32), model.credentials.keys().next_back()) {
+        (0, _) => RemoveUser { user },
+        (1, _) => RemoveRole { role },
+        (2, _) if name == "homed" => SetHome { user, home: if model.home.is_empty() { HOME } else { "" }.into() },
+        (3..5, _) => issue(world, name),
+        (5..7, Some(CredentialKind::Token(label))) => RemoveToken { user, label: label.clone() },
+        (7..10, _) => RevokeRole { user, role: held },
+        (10..16, _) => GrantRole { user, role: held },
+        (16..22, _) if !rules.is_empty() => RemoveRule { range: rules[random.index(rules.len())].range.clone(), role },
         _ => {
-            let key = KEYS[random.index(KEYS.len())];
             let permission = Permission::ALL[random.index(5).min(2)];
-            AddRule { role, rule: Rule { permission, range: KeyRange::prefix(&key[..random.index(key.len() + 1)]) } }
+            AddRule {
+                role,
+                rule: Rule { permission, range: Workload::new(world, &mut random).range(Workload::any_key) },
+            }
         }
     }
 }
 
 impl Behaviour for Administrator {
     fn request(&mut self, world: &mut World) -> Request {
-        let rights = rights_in(&mut world.checks);
-        if !self.is_logged_in && rights.users().is_on {
+        let users = &world.checks.model.latest.users;
+        if !self.is_logged_in && users.is_on {
             return Request::Login(Box::new(Credentials::token(root_token())));
         }
-        let change =
-            repair(&world.plan, rights.users()).unwrap_or_else(|| draw_change(rights, &mut world.random, world.asked));
-        Instruction::from(change).into()
+        Instruction::from(repair(&world.plan, users).unwrap_or_else(|| draw_change(world))).into()
     }
 
-    fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
-        let rights = rights_in(&mut world.checks);
-        match (&call.request, answer) {
-            (_, Ok(Outcome::LoggedIn(identity))) => self.is_logged_in = identity.user == ROOT,
-            (Request::Routine(routine), Ok(Outcome::Routine(result))) if result.returned == InstructionResult::Done => {
-                let Instruction::ChangeAccess(change) = routine.root() else { unreachable!("root sends only changes") };
-                rights.on_acknowledged(change, call.committed)?;
-                world.tally.count(Fault::RightsChanged);
+    fn on_answer(&mut self, world: &mut World, _: &Call, answer: &Answer) -> Result<Time, Violation> {
+        match answer {
+            Ok(Outcome::LoggedIn(identity)) => self.is_logged_in = identity.user == ROOT,
+            Ok(Outcome::Routine(result)) if result.returned == InstructionResult::Done => {
+                world.tally.count(Fault::RightsChanged)
             }
             _ => {}
         }
-        let is_set_up = repair(&world.plan, rights_in(&mut world.checks).users()).is_none();
+        let is_set_up = repair(&world.plan, &world.checks.model.latest.users).is_none();
         Ok(if is_set_up { world.random.skewed(MILLI, 600 * MILLI) } else { MILLI })
     }
 
@@ -143,13 +160,12 @@ impl Behaviour for Administrator {
         self.is_logged_in = false;
     }
 
-    fn on_sent(&self, _: &mut World, _: &Request) {}
-
-    fn on_refused(&self, _: &mut World, _: &Request) -> Verdict {
-        Ok(())
-    }
-
-    fn check(&self, _: &mut World, _: &Call, _: &Answer) -> Verdict {
-        Ok(())
+    fn check(&self, world: &mut World, call: &Call, answer: &Answer) -> Verdict {
+        match (&call.request, answer) {
+            (Request::Login(_), _) => Ok(()),
+            // An earlier change without an answer has turned authentication on.
+            (_, Err(ErrorCode::LoginRequired)) if !self.is_logged_in => self.on_refused(world, call),
+            _ => call.check(world, answer),
+        }
     }
 }

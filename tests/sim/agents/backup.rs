@@ -1,21 +1,18 @@
-//! An agent that works like a continuous backup: it takes an image from any node, and then follows the committed log. Now and then
+//! An agent that takes images from any node. After a whole image, it follows the committed log like a continuous backup. Now and then
 //! it asks a node for a snapshot, as an operator does before a copy of the disk.
 
-use bytes::Bytes;
 use raftkv_api::{ErrorCode, ImageChunk, LogPoll, Outcome, Request};
 use raftkv_base::EntryId;
+use raftkv_kv::Store;
 
 use super::{Behaviour, Call};
 use crate::chance::Chance;
-use crate::checkers::backups::{Image, check_log_page};
-use crate::checkers::model::Answer;
+use crate::checkers::backups::{Image, check_log_page, replay};
 use crate::checkers::{Verdict, Violation, ensure};
 use crate::faults::Fault;
+use crate::model::Answer;
 use crate::plan::MILLI;
 use crate::world::{Time, World};
-
-/// The keys of the clients, and those of their transactions. The model knows all their versions.
-const PREFIXES: [&str; 2] = ["k", "t"];
 
 #[derive(Default)]
 pub enum Backup {
@@ -28,16 +25,23 @@ pub enum Backup {
     },
     Following {
         after: EntryId,
+        store: Box<Store>,
     },
 }
 
 impl Behaviour for Backup {
     fn request(&mut self, world: &mut World) -> Request {
         match self {
-            Backup::Beginning => Request::Image { prefix: Bytes::from(PREFIXES[world.random.index(PREFIXES.len())]) },
+            Backup::Beginning => match world.random.below(4) {
+                0 => Request::Image { prefix: ["k", "t", "t1"][world.random.index(3)].into() },
+                1 => Request::Image { prefix: "".into() },
+                _ => Request::WholeImage,
+            },
             Backup::Reading { image, .. } => image.next_request(),
-            Backup::Following { after } if world.random.below(8) == 0 => Request::Snapshot { at_least: after.index },
-            Backup::Following { after } => Request::Log(Box::new(LogPoll { after: *after, ..LogPoll::default() })),
+            Backup::Following { after, .. } if world.random.below(8) == 0 => {
+                Request::Snapshot { at_least: after.index }
+            }
+            Backup::Following { after, .. } => Request::Log(Box::new(LogPoll { after: *after, ..LogPoll::default() })),
         }
     }
 
@@ -52,7 +56,10 @@ impl Behaviour for Backup {
     fn check(&self, world: &mut World, call: &Call, answer: &Answer) -> Verdict {
         let checks = &mut world.checks;
         let fits = match (&call.request, answer) {
-            (Request::Image { .. }, Ok(Outcome::ImageChunk(first))) => {
+            (Request::Image { .. } | Request::WholeImage, Ok(Outcome::ImageChunk(first))) => {
+                ensure("an image has all acknowledged writes", first.index >= call.acknowledged, || {
+                    format!("it ends with entry {}, before entry {}", first.index, call.acknowledged)
+                })?;
                 return checks.linear.on_answer(call.floor, first.revision, false);
             }
             (Request::Log(poll), Ok(Outcome::Log(page))) => {
@@ -76,9 +83,10 @@ impl Behaviour for Backup {
             }
             Ok(Outcome::Log(page)) if page.is_gone || world.random.below(8) == 0 => *self = Backup::Beginning,
             Ok(Outcome::Log(page)) => {
-                if let Some(last) = page.entries.last() {
+                if let (Some(last), Backup::Following { after, store }) = (page.entries.last(), self) {
+                    replay(&world.checks, store, page)?;
                     world.tally.count(Fault::LogFollowed);
-                    *self = Backup::Following { after: EntryId { index: last.index, term: last.term } };
+                    *after = last.id();
                 }
             }
             Ok(_) => {}
@@ -90,19 +98,21 @@ impl Behaviour for Backup {
 
 impl Backup {
     fn on_chunk(&mut self, world: &mut World, call: &Call, chunk: &ImageChunk) -> Verdict {
-        if let Request::Image { prefix } = &call.request {
-            *self =
-                Backup::Reading { at: world.conns[call.conn as usize].at, image: Image::new(prefix.clone(), chunk) };
-        }
-        let Backup::Reading { image, .. } = self else { unreachable!("only a reading backup asks for further chunks") };
-        if image.is_complete() {
+        match self {
+            Backup::Reading { image, .. } if !image.is_complete() => image.add(chunk.clone())?,
             // The node has taken the confirmation.
-            let term = world.checks.commit.term(image.index()).expect("the checker has found the entry committed");
-            *self = Backup::Following { after: EntryId { index: image.index(), term } };
-            return Ok(());
+            Backup::Reading { image, .. } => {
+                let store = image.compare(&world.checks, world.wal_settings())?;
+                world.tally.count(Fault::ImageTaken);
+                let term = world.checks.commit.term(image.index()).expect("the checker has found the entry committed");
+                let after = EntryId { index: image.index(), term };
+                *self = store.map_or(Backup::Beginning, |store| Backup::Following { after, store: Box::new(store) });
+            }
+            _ => {
+                let image = Image::new(call.request.clone(), chunk.clone());
+                *self = Backup::Reading { at: world.conns[call.conn as usize].at, image };
+            }
         }
-        image.add(&world.checks, chunk)?;
-        world.tally.add(Fault::ImageTaken, u64::from(image.is_complete()));
         Ok(())
     }
 }

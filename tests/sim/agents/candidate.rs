@@ -21,13 +21,13 @@ use raftkv_base::{LeaseId, Moment, Revision};
 use raftkv_client::lease_valid_until;
 
 use super::super::checkers::Violation;
-use super::super::checkers::lifetimes::Mortal;
-use super::super::checkers::model::Answer;
 use super::super::faults::Fault;
 use super::super::plan::SECOND;
 use super::super::world::{Time, World};
 use super::watcher::CheckedWatch;
 use super::{Behaviour, Call, draw_ttl, expiring_put};
+use crate::model::Answer;
+use crate::model::lifetimes::Mortal;
 
 const PREFIX: &str = "lock/a/";
 

@@ -7,7 +7,6 @@ use raftkv_base::Revision;
 use serde_json::{Value, json};
 
 use super::super::chance::Chance;
-use super::super::checkers::model::Model;
 use super::super::checkers::refusals::Refused;
 use super::super::checkers::{Verdict, ensure};
 use super::super::client::Parcel;
@@ -16,6 +15,7 @@ use super::super::plan::MILLI;
 use super::super::trace::Kind;
 use super::super::world::{Event, Time, World};
 use super::FIRST_AGENT;
+use crate::model::Model;
 
 /// The agents from this number on are of this kind.
 pub const FIRST_ETCD_AGENT: usize = 50;

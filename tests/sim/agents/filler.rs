@@ -4,15 +4,15 @@
 //! After the faults, it takes the next step for a store that is reported as full: it deletes its keys, and compacts the history.
 
 use bytes::Bytes;
-use raftkv_api::{Action, ActionResult, Instruction, KeyRange, Outcome, Request, Transaction};
+use raftkv_api::{Action, Instruction, KeyRange, Request, Transaction};
 use raftkv_health::{Problem, ProblemKind};
 
 use super::{Behaviour, Call};
-use crate::checkers::bulk::{BULK_PREFIX, BulkEffect};
-use crate::checkers::model::Answer;
-use crate::checkers::{Verdict, Violation};
+use crate::checkers::Violation;
 use crate::drills::{Drill, long_entries};
 use crate::features::Feature;
+use crate::keys::BULK_PREFIX;
+use crate::model::Answer;
 use crate::node::Node;
 use crate::plan::{MILLI, SECOND};
 use crate::world::{Time, World};
@@ -47,7 +47,7 @@ fn small_keys_wanted(world: &World) -> usize {
 
 /// In its drill, the filler fills the store between the rounds, and deletes its keys once in each round.
 fn has_work_in_drill(world: &World) -> bool {
-    let keys = world.checks.bulk.key_count();
+    let keys = world.checks.bulk_keys();
     match &world.course.long_entry {
         Some(round) => round.is_delete_due && keys > 0,
         None => keys < small_keys_wanted(world),
@@ -73,7 +73,7 @@ fn have_all_lost_history(world: &mut World) -> bool {
 
 impl Behaviour for Filler {
     fn request(&mut self, world: &mut World) -> Request {
-        let (plan, keys) = (&world.plan, world.checks.bulk.key_count());
+        let (plan, keys) = (&world.plan, world.checks.bulk_keys());
         let compacts = plan.features.has_any(&[Feature::EtcdQuota, Feature::EtcdCompaction]);
         if std::mem::take(&mut self.has_deleted) && compacts {
             return Instruction::Compact(world.checks.model.revision()).into();
@@ -118,31 +118,5 @@ impl Behaviour for Filler {
 
     fn on_no_space(&mut self) {
         self.refusals += 1;
-    }
-
-    fn on_sent(&self, _: &mut World, _: &Request) {}
-
-    fn on_refused(&self, _: &mut World, _: &Request) -> Verdict {
-        Ok(())
-    }
-
-    fn check(&self, world: &mut World, call: &Call, answer: &Answer) -> Verdict {
-        let result = match (&call.request, answer) {
-            (Request::Transaction(_), Ok(Outcome::Transaction(result))) => result,
-            // Another compaction may have come first.
-            (Request::Routine(_), _) => return Ok(()),
-            _ => {
-                return Err(Violation {
-                    property: "an answer fits its request",
-                    what: format!("the filler got {answer:?}"),
-                });
-            }
-        };
-        let effect = match result.results[..] {
-            [ActionResult::DeletedRange { count }] => BulkEffect::Deleted(count as usize),
-            _ => BulkEffect::Put(result.results.len()),
-        };
-        world.checks.bulk.on_answer(call.committed, result.revision, effect)?;
-        world.checks.linear.on_answer(call.floor, result.revision, effect != BulkEffect::Deleted(0))
     }
 }

@@ -4,10 +4,10 @@ use raftkv_api::{LeaseCommand, Request};
 use raftkv_base::LeaseId;
 
 use super::super::checkers::Violation;
-use super::super::checkers::lifetimes::Mortal;
-use super::super::checkers::model::Answer;
 use super::super::world::{Time, World};
 use super::{Behaviour, Call, draw_ttl};
+use crate::model::Answer;
+use crate::model::lifetimes::Mortal;
 
 #[derive(Default)]
 pub struct Holder {

@@ -9,10 +9,10 @@ use raftkv_api::{
 };
 
 use super::{Behaviour, Call};
-use crate::checkers::bulk::BULK_PREFIX;
-use crate::checkers::model::Answer;
 use crate::checkers::{Violation, ensure};
 use crate::drills::long_entries::{LongEntryTask, TTL};
+use crate::keys::BULK_PREFIX;
+use crate::model::Answer;
 use crate::world::{Time, World};
 
 /// With this many conditions, a routine takes about 15 turns.
@@ -33,7 +33,7 @@ impl LongEntryClient {
     }
 }
 
-/// Its conditions hold with and without the filler's keys, which the main model lacks. The delete sends it through the log.
+/// Its conditions hold for each of the filler's keys. The delete sends it through the log.
 fn long_comparison() -> Request {
     let (range, attribute) = (KeyRange::prefix(BULK_PREFIX), Attribute::Version(i64::MAX));
     let conditions = vec![RoutineCondition::Each { range, how: Comparison::Less, attribute }; COMPARISONS];

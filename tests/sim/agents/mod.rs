@@ -1,10 +1,11 @@
 //! *Agents* are the clients that use leases, watches, locks, routines, scripts and backups. Each answer decides an agent's next request.
 //!
-//! This file has their connections, and passes their writes to the checkers. An agent speaks frames, and has one open
+//! This file has their connections, and `call` passes their requests to the checkers. An agent speaks frames, and has one open
 //! request at most. Only the agents in `etcd` speak HTTP, and have connections of their own. Most agents stop when the faults end.
 
 mod administrator;
 mod backup;
+mod call;
 mod candidate;
 mod counter;
 mod etcd;
@@ -17,17 +18,15 @@ mod tenant;
 mod user;
 mod watcher;
 
-use std::time::Duration;
-
 use bytes::{Bytes, BytesMut};
-use raftkv_api::{Action, ErrorCode, LeaseCommand, LeaseResult, Lifetime, Outcome, ReadBy, Request};
-use raftkv_base::{LogIndex, Random, Revision};
+use raftkv_api::{Action, ErrorCode, Lifetime, Outcome, ReadBy, Request};
 
 use self::administrator::Administrator;
 use self::backup::Backup;
+use self::call::Call;
 use self::candidate::LockCandidate;
 use self::counter::Counter;
-pub use self::etcd::{ETCD_PREFIX, EtcdAgent, FIRST_ETCD_AGENT};
+pub use self::etcd::{EtcdAgent, FIRST_ETCD_AGENT};
 use self::filler::Filler;
 use self::holder::Holder;
 use self::long_entry_client::LongEntryClient;
@@ -37,11 +36,7 @@ use self::tenant::Tenant;
 use self::user::User;
 use self::watcher::Watcher;
 use super::chance::Chance;
-use super::checkers::late::TTL_MIN_MS;
-use super::checkers::lifetimes::Mortal;
-use super::checkers::model::Answer;
-use super::checkers::transactions::TAG_PREFIX;
-use super::checkers::{Verdict, Violation, ensure};
+use super::checkers::{Verdict, Violation};
 use super::client::{Parcel, is_about_cluster};
 use super::drills::Drill;
 use super::faults::Fault;
@@ -49,6 +44,8 @@ use super::features::Feature;
 use super::plan::MILLI;
 use super::trace::Kind;
 use super::world::{Event, Time, World};
+use crate::model::Answer;
+use crate::workload::draw_ttl;
 
 /// The client number of the first agent. All other owners of connections have lower numbers.
 pub const FIRST_AGENT: usize = 100;
@@ -79,31 +76,24 @@ trait Behaviour {
 
     fn on_no_space(&mut self) {}
 
-    fn on_sent(&self, world: &mut World, request: &Request) {
-        if request.is_write() {
-            world.checks.transactions.on_sent(request);
-        }
+    /// A limited user names itself as the sender, and puts its home before the keys.
+    fn complete_call(&self, _call: &mut Call) {}
+
+    /// A limited user puts its home before the keys.
+    fn complete_outcome(&self, _outcome: &mut Outcome) {}
+
+    fn on_sent(&self, world: &mut World, call: &Call) {
+        world.checks.transactions.on_sent(call.sender, &call.request);
     }
 
     /// The cluster has done nothing, for a reason that lies outside the store.
-    fn on_refused(&self, world: &mut World, request: &Request) -> Verdict {
-        if request.is_write() { world.checks.transactions.on_refused(request) } else { Ok(()) }
+    fn on_refused(&self, world: &mut World, call: &Call) -> Verdict {
+        world.checks.transactions.on_refused(call.sender, &call.request)
     }
 
     fn check(&self, world: &mut World, call: &Call, answer: &Answer) -> Verdict {
         call.check(world, answer)
     }
-}
-
-/// A request, and the state of the world when the agent sent it.
-struct Call {
-    request: Request,
-    conn: u32,
-    sent_at: Time,
-    floor: Revision,
-    committed: LogIndex,
-    by_fastest_clock: Time,
-    by_slowest_clock: Time,
 }
 
 pub struct Agent {
@@ -116,13 +106,9 @@ pub struct Agent {
     wake: u64,
 }
 
-pub fn draw_ttl(random: &mut Random) -> Duration {
-    Duration::from_millis(random.skewed(TTL_MIN_MS, 4000))
-}
-
 /// A put with a unique value.
 fn expiring_put(world: &World, key: Bytes, lifetime: Lifetime) -> Action {
-    Action::PutExpiring { key, value: format!("{TAG_PREFIX}agent-{}", world.asked).into(), lifetime }
+    Action::PutExpiring { key, value: format!("#agent-{}", world.asked).into(), lifetime }
 }
 
 impl Agent {
@@ -166,21 +152,15 @@ impl Agent {
         let (who, node) = (self.who, world.conns[conn as usize].at + 1);
         world.trace.note(world.now, 0, Kind::Ask, who as u64, format_args!("agent {who} to n{node}: {request:?}"));
         world.asked += 1;
-        self.behaviour.on_sent(world, &request);
         let mut out = BytesMut::new();
         raftkv_wire::encode_request(self.wake, &request, ReadBy::Any.if_not_leading(&request), &mut out);
         world.send_to_server(conn, Parcel::Bytes(out.freeze()));
         let wait = if let Request::Changes(poll) = &request { poll.wait.as_nanos() as Time } else { 0 };
         self.sleep(world, wait + world.plan.agent_timeout);
-        self.call = Some(Call {
-            request,
-            conn,
-            sent_at: world.now,
-            floor: world.checks.linear.floor(),
-            committed: world.checks.commit.last(),
-            by_fastest_clock: world.clocks.fastest(world.now),
-            by_slowest_clock: world.clocks.slowest(world.now),
-        });
+        let mut call = Call::new(world, conn, request);
+        self.behaviour.complete_call(&mut call);
+        self.behaviour.on_sent(world, &call);
+        self.call = Some(call);
     }
 
     fn on_parcel(&mut self, world: &mut World, parcel: &Parcel) -> Verdict {
@@ -191,9 +171,8 @@ impl Agent {
         }
         match raftkv_wire::take_reply(&mut self.input, &mut None).expect("a node sends intact answers") {
             Some((_, mut reply)) => {
-                if let Ok(Outcome::Routine(result)) = &mut reply.result {
-                    // The model trims nothing.
-                    result.oldest = Revision::ZERO;
+                if let Ok(outcome) = &mut reply.result {
+                    self.behaviour.complete_outcome(outcome);
                 }
                 self.on_answer(world, &reply.result.map_err(|error| error.code))
             }
@@ -221,7 +200,7 @@ impl Agent {
                 world.tally.add(Fault::RateLimited, u64::from(code == ErrorCode::RateLimited));
                 world.refused += 1;
                 world.tally.add(Fault::ExpiryAfterUpgrade, u64::from(code == ErrorCode::UpgradeNeeded));
-                self.behaviour.on_refused(world, &call.request)?;
+                self.behaviour.on_refused(world, &call)?;
                 self.retry_later(world);
             }
             _ => {
@@ -235,62 +214,6 @@ impl Agent {
     }
 }
 
-impl Call {
-    fn check(&self, world: &mut World, answer: &Answer) -> Verdict {
-        let checks = &mut world.checks;
-        if let Ok(outcome @ Outcome::Scanned { revision, .. }) = answer {
-            checks.replies.on_answer(&checks.model, &self.request, outcome)?;
-            return checks.linear.on_answer(self.floor, *revision, false);
-        }
-        if let (false, Ok(Outcome::Routine(read))) = (self.request.is_write(), answer) {
-            return checks.linear.on_answer(self.floor, read.revision, false);
-        }
-        if !self.request.is_write() {
-            let fits = matches!(answer, Ok(Outcome::Changes { .. }) | Err(ErrorCode::RevisionCompacted));
-            return ensure("an answer fits its request", fits, || format!("{:?} got {answer:?}", self.request));
-        }
-        match checks.transactions.on_answer(&self.request, self.committed, answer) {
-            Ok(effects) => checks.linear.on_answer(self.floor, effects[0].revision, effects[0].made_revision)?,
-            Err(violation) => self.check_without_entry(world, answer, violation)?,
-        }
-        world.tally.add(Fault::EndedLeaseRefused, u64::from(*answer == Err(ErrorCode::LeaseExpired)));
-        let Some((mortal, ttl)) = self.promise(answer) else { return Ok(()) };
-        world.checks.early.on_promise(&mortal, self.by_fastest_clock + ttl.as_nanos() as Time)
-    }
-
-    /// No entry explains `answer`. That is a `violation`, unless the request is a keep-alive that needs no entry.
-    fn check_without_entry(&self, world: &mut World, answer: &Answer, violation: Violation) -> Verdict {
-        let Request::Lease(LeaseCommand::Keep(id)) = self.request else { return Err(violation) };
-        let history = &world.checks.keep_alives;
-        let Some(revision) = history.explain(id, self.committed, answer) else {
-            if !history.has_overtaken_long_entry(id, self.committed, self.sent_at, answer) {
-                return Err(violation);
-            }
-            world.tally.count(Fault::KeptBesideLongEntry);
-            return Ok(());
-        };
-        world.tally.count(if answer.is_ok() { Fault::KeptWithoutEntry } else { Fault::RefusedWithoutEntry });
-        world.checks.linear.on_answer(self.floor, revision, false)
-    }
-
-    /// The lifetime that `answer` acknowledges.
-    fn promise(&self, answer: &Answer) -> Option<(Mortal, Duration)> {
-        match (&self.request, answer.as_ref().ok()?) {
-            (Request::Lease(LeaseCommand::Grant { ttl }), Outcome::Lease { result: LeaseResult::Granted(id), .. })
-            | (Request::Lease(LeaseCommand::Keep(id)), Outcome::Lease { result: LeaseResult::Kept { ttl }, .. }) => {
-                Some((Mortal::Lease(*id), *ttl))
-            }
-            (Request::Transaction(transaction), Outcome::Transaction(result)) => match transaction.then.last()? {
-                Action::PutExpiring { key, lifetime: Lifetime::Ttl(ttl), .. } => {
-                    Some((Mortal::Key(key.clone(), result.revision), *ttl))
-                }
-                _ => None,
-            },
-            _ => None,
-        }
-    }
-}
-
 impl World {
     pub fn start_agents(&mut self) {
         if self.plan.has(Feature::Users) {
@@ -298,7 +221,7 @@ impl World {
             self.add_agents(user::ALL.map(|(name, job)| User::new(name, job)));
         }
         if self.plan.has(Feature::Routines) {
-            self.add_agents([Counter::default()]);
+            self.add_agents([Counter::default(), Counter::default()]);
             self.add_agents([Scripter, Scripter]);
             self.etcd_agents =
                 (FIRST_ETCD_AGENT..FIRST_ETCD_AGENT + 2).map(|who| EtcdAgent::start(who, self)).collect();

@@ -8,14 +8,13 @@ use bytes::Bytes;
 use raftkv_api::redis::ScriptCall;
 use raftkv_api::{Instruction, Outcome, Request};
 
-use super::super::checkers::model::Answer;
 use super::super::checkers::scripts::{COUNTER, LAST_TAG, counter_at};
-use super::super::checkers::transactions::TAG_PREFIX;
 use super::super::checkers::{Verdict, Violation, ensure};
 use super::super::faults::Fault;
 use super::super::plan::MILLI;
 use super::super::world::{Time, World};
 use super::{Behaviour, Call};
+use crate::model::Answer;
 
 const PERIOD: Time = 400 * MILLI;
 
@@ -39,7 +38,7 @@ fn number_in(answer: &[u8]) -> Option<i64> {
 
 impl Behaviour for Scripter {
     fn request(&mut self, world: &mut World) -> Request {
-        let tag = Bytes::from(format!("{TAG_PREFIX}agent-{}", world.asked));
+        let tag = Bytes::from(format!("#agent-{}", world.asked));
         let commands = match world.random.below(4) {
             0 => {
                 return Instruction::all(vec![Instruction::Add { key: COUNTER, amount: 1 }, Instruction::Get(tag)])
@@ -55,17 +54,17 @@ impl Behaviour for Scripter {
         Ok(PERIOD - world.now % PERIOD)
     }
 
-    fn on_sent(&self, world: &mut World, request: &Request) {
+    fn on_sent(&self, world: &mut World, Call { sender, request, .. }: &Call) {
         if let Some(tag) = tag_of(request) {
             world.checks.scripts.on_sent(tag.clone());
         } else if let Request::Routine(_) = request {
-            world.checks.transactions.on_sent(request);
+            world.checks.transactions.on_sent(*sender, request);
         }
     }
 
-    fn on_refused(&self, world: &mut World, request: &Request) -> Verdict {
+    fn on_refused(&self, world: &mut World, Call { sender, request, .. }: &Call) -> Verdict {
         match request {
-            Request::Routine(_) => world.checks.transactions.on_refused(request),
+            Request::Routine(_) => world.checks.transactions.on_refused(*sender, request),
             _ => tag_of(request).map_or(Ok(()), |tag| world.checks.scripts.on_refused(tag)),
         }
     }

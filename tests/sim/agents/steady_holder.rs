@@ -7,9 +7,9 @@ use raftkv_base::LeaseId;
 
 use super::{Behaviour, Call};
 use crate::checkers::Violation;
-use crate::checkers::lifetimes::Mortal;
-use crate::checkers::model::Answer;
 use crate::faults::Fault;
+use crate::model::Answer;
+use crate::model::lifetimes::Mortal;
 use crate::world::{Time, World};
 
 /// After the first keep-alive, it leaves the time for several further attempts.

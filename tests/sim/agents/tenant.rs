@@ -1,18 +1,19 @@
 //! An agent that puts expiring keys, and grants, keeps, ends and abandons leases.
 //!
-//! All tenants share their keys, so a key can move from one lease to another.
+//! It writes the shared keys, so a key can move from one lease to another.
 
 use raftkv_api::{LeaseCommand, LeaseResult, Lifetime, Outcome, Request, Transaction};
 use raftkv_base::LeaseId;
 
 use super::super::chance::Chance;
 use super::super::checkers::Violation;
-use super::super::checkers::lifetimes::Mortal;
-use super::super::checkers::model::Answer;
 use super::super::faults::Fault;
 use super::super::plan::MILLI;
 use super::super::world::{Time, World};
 use super::{Behaviour, Call, draw_ttl, expiring_put};
+use crate::keys::SHARED_KEYS;
+use crate::model::Answer;
+use crate::model::lifetimes::Mortal;
 
 #[derive(Default)]
 pub struct Tenant {
@@ -22,7 +23,7 @@ pub struct Tenant {
 
 fn puts(world: &mut World, lifetime: Lifetime, keys: u64) -> Request {
     let add_put = |transaction: Transaction, _| {
-        let key = format!("e{}", world.random.below(8));
+        let key = SHARED_KEYS[world.random.index(SHARED_KEYS.len())];
         transaction.then(expiring_put(world, key.into(), lifetime))
     };
     (0..keys).fold(Transaction::new(), add_put).into()

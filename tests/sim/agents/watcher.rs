@@ -7,12 +7,12 @@ use raftkv_base::Revision;
 
 use super::super::chance::Chance;
 use super::super::checkers::Violation;
-use super::super::checkers::model::Answer;
 use super::super::checkers::watches::Delivery;
 use super::super::faults::Fault;
 use super::super::plan::{MILLI, SECOND};
 use super::super::world::{Time, World};
 use super::{Behaviour, Call};
+use crate::model::Answer;
 
 pub struct CheckedWatch {
     pub cursor: WatchCursor,
@@ -61,7 +61,7 @@ impl Watcher {
 fn draw_watch(world: &mut World) -> Watch {
     let (random, newest) = (&mut world.random, world.checks.model.revision());
     let oldest = world.checks.past.oldest(newest);
-    let keys = ["e0", "e5", "k0", "k1", "lock/", "t0", "t3"];
+    let keys = ["k0", "k1", "lock/", "t/0", "t0", "t1", "t3"];
     let [one, other] = [(); 2].map(|()| keys[random.index(keys.len())]);
     let mut watch = match random.below(3) {
         0 => Watch::key(one),

@@ -1,24 +1,77 @@
+//! The audit log names each key and each change of the users that the model has seen, with the right user, and no failed write.
 //! Two nodes that record events for an entry record the same ones, also after a restart.
 
 use std::collections::BTreeMap;
 
-use raftkv_base::NodeId;
+use bytes::Bytes;
+use raftkv_base::{LogIndex, NodeId, Revision};
 use raftkv_interthread::audit::{AuditEvent, Detail, EventTime};
 
 use super::{Verdict, ensure};
+
+/// A command that has succeeded in the model.
+#[derive(Debug)]
+pub struct ModelledWrite {
+    pub user: Option<String>,
+    pub revision: Revision,
+    pub changed_keys: Vec<Bytes>,
+    pub changes_users: bool,
+}
+
+fn detail<'a>(event: &'a AuditEvent, wanted: &str) -> Option<&'a Detail> {
+    event.details.iter().find(|(name, _)| *name == wanted).map(|(_, detail)| detail)
+}
+
+/// The revocation of a lease stands for its keys.
+fn names_key(event: &AuditEvent, key: &Bytes) -> bool {
+    let bound = |name| if let Some(Detail::Key(bound)) = detail(event, name) { Some(bound) } else { None };
+    let is_in_range = bound("from").is_some_and(|from| from <= key) && bound("before").is_none_or(|end| key < end);
+    bound("key") == Some(key) || is_in_range || detail(event, "lease").is_some()
+}
+
+impl ModelledWrite {
+    fn is_named_by(&self, events: &[AuditEvent]) -> bool {
+        let is_own = |event: &&AuditEvent| {
+            event.user == self.user && detail(event, "revision") == Some(&Detail::Number(self.revision.0))
+        };
+        let own = Vec::from_iter(events.iter().filter(is_own));
+        self.changed_keys.iter().all(|key| own.iter().any(|event| names_key(event, key)))
+            && (!self.changes_users || own.iter().any(|event| event.event != "write"))
+    }
+}
 
 #[derive(Default)]
 pub struct Audit {
     /// By the index of the entry: the first node that has recorded it, and its events.
     entries: BTreeMap<u64, (NodeId, Vec<AuditEvent>)>,
+    /// The committed entries with commands that no node has applied yet.
+    unapplied: BTreeMap<LogIndex, Vec<ModelledWrite>>,
 }
 
 impl Audit {
+    /// `None`: the command has failed.
+    pub fn on_command(&mut self, index: LogIndex, write: Option<ModelledWrite>) {
+        self.unapplied.entry(index).or_default().extend(write);
+    }
+
+    /// The first node that applies an entry can't have skipped it by a snapshot. So it must have recorded the events.
+    pub fn on_applied(&mut self, applied: LogIndex) -> Verdict {
+        for (index, writes) in self.unapplied.extract_if(..=applied, |_, _| true) {
+            let events = self.entries.get(&index.0).map_or(&[][..], |(_, events)| events);
+            let is_complete = writes.iter().all(|write| write.is_named_by(events));
+            let is_true = events.iter().all(|event| writes.iter().any(|write| write.user == event.user));
+            ensure("the audit log names the writes of the model", is_complete && is_true, || {
+                format!("for entry {index}, it has {events:?}, and the model has {writes:?}")
+            })?;
+        }
+        Ok(())
+    }
+
     /// Takes the events of one turn. They include all events of an entry, or none.
     pub fn on_events(&mut self, id: NodeId, events: Vec<AuditEvent>) -> Verdict {
         let mut by_entry = BTreeMap::<u64, Vec<AuditEvent>>::new();
         for mut event in events {
-            let Some(&(_, Detail::Number(index))) = event.details.iter().find(|(name, _)| *name == "index") else {
+            let Some(&Detail::Number(index)) = detail(&event, "index") else {
                 continue;
             };
             // These two say when this node has applied the entry.

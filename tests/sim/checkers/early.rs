@@ -9,8 +9,8 @@ use raftkv_base::{Entry, LogIndex, Term};
 
 use super::super::plan::{MICRO, MILLI};
 use super::super::world::Time;
-use super::lifetimes::{Lifetimes, Mortal};
 use super::{Verdict, ensure};
+use crate::model::lifetimes::{Lifetimes, Mortal};
 
 /// Stamps are whole milliseconds, and the simulated clocks round too.
 const ROUNDING: Time = MILLI + MICRO;

@@ -7,19 +7,19 @@
 //! |---|---|
 //! | consensus | `leaders`, `matching`, `completeness`, `commit`, `members`, `state`; `lease` for the leader lease |
 //! | storage | `durable`, `recovery`, `ends`, `backups`, `levels` |
-//! | answers | `linear`, `replies`, `order`, `transactions`, `sessions`, `scripts`, `past`, `watches` |
+//! | answers | `linear`, `replies`, `order`, `transactions`, `reads`, `scripts`, `past`, `watches` |
 //! | leases and TTLs | `early`, `late`, `keep_alives`, `holders`, `locks`; `steadiness` defines an undisturbed leader |
 //! | users | `rights`, `audit` |
 //! | resources | `memory`, `refusals`, `shares`, `reconnections` |
-//! | the naive models | `model`, `bulk`, `lifetimes`, `users` |
+//! | the whole store | `contents` |
 //!
 //! `healing` and `client::monitor` check the reports of health. `drills::long_entries` checks the clients beside a long entry.
 
 pub mod audit;
 pub mod backups;
-pub mod bulk;
 pub mod commit;
 pub mod completeness;
+pub mod contents;
 pub mod durable;
 pub mod early;
 pub mod ends;
@@ -30,27 +30,24 @@ pub mod late;
 pub mod leaders;
 pub mod lease;
 pub mod levels;
-pub mod lifetimes;
 pub mod linear;
 pub mod locks;
 pub mod matching;
 pub mod members;
 pub mod memory;
-pub mod model;
 pub mod order;
 pub mod past;
+pub mod reads;
 pub mod reconnections;
 pub mod recovery;
 pub mod refusals;
 pub mod replies;
 pub mod rights;
 pub mod scripts;
-pub mod sessions;
 pub mod shares;
 pub mod state;
 pub mod steadiness;
 pub mod transactions;
-pub mod users;
 pub mod watches;
 
 use std::fmt;

@@ -6,8 +6,8 @@ use raftkv_api::{ErrorCode, Request};
 use raftkv_base::Revision;
 use raftkv_replica::Replica;
 
-use super::model::{Answer, Model};
 use super::{Verdict, ensure};
+use crate::model::{Answer, Model};
 
 const PROPERTY: &str = "a past revision reads as it was, until an entry trims it";
 

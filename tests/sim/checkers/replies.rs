@@ -8,8 +8,8 @@ use raftkv_api as api;
 use raftkv_api::{Operation, Written};
 use raftkv_base::Revision;
 
-use super::model::Model;
 use super::{Verdict, ensure};
+use crate::model::Model;
 
 const PROPERTY: &str = "no answer goes to the wrong client";
 const ONCE: &str = "each write happens at most once, and a refused write never";
@@ -23,9 +23,20 @@ pub struct Replies {
 }
 
 impl Replies {
-    pub fn on_write(&mut self, model: &mut Model, operation: Operation) -> Verdict {
-        let written = model.write(&operation);
-        let revision = model.revision();
+    /// The model has run a plain write, or a list of them.
+    pub fn on_committed(&mut self, operations: &[Operation], outcome: &api::Outcome) -> Verdict {
+        let (last, written) = match outcome {
+            api::Outcome::Put { revision } => (revision, vec![Written::Put]),
+            api::Outcome::Deleted { revision, existed } => (revision, vec![Written::Deleted { existed: *existed }]),
+            api::Outcome::Writes { revision, written } => (revision, written.clone()),
+            other => unreachable!("{other:?} answers no plain write"),
+        };
+        let revisions = (last.0 + 1 - operations.len() as u64..).map(Revision);
+        let mut writes = revisions.zip(operations).zip(written);
+        writes.try_for_each(|((revision, operation), written)| self.on_write(revision, operation.clone(), written))
+    }
+
+    fn on_write(&mut self, revision: Revision, operation: Operation, written: Written) -> Verdict {
         self.writes.insert(revision, (operation.clone(), written));
         let Operation::Put { value, .. } = operation else { return Ok(()) };
         let before = self.put_at.insert(value.clone(), revision);
@@ -73,7 +84,9 @@ pub fn revision_of(outcome: &api::Outcome) -> Option<Revision> {
         | api::Outcome::Deleted { revision, .. }
         | api::Outcome::Value { revision, .. }
         | api::Outcome::Scanned { revision, .. }
+        | api::Outcome::TimeLeft { revision, .. }
         | api::Outcome::Keys { revision, .. } => Some(*revision),
+        api::Outcome::Routine(result) => Some(result.revision),
         // The writes of a list are checked one by one. Other answers do not depend on the stored data.
         _ => None,
     }

@@ -8,8 +8,9 @@ use bytes::Bytes;
 use raftkv_api::Instruction;
 use raftkv_base::{Revision, SessionId};
 
-use super::model::Model;
+use super::rights::UNLIMITED;
 use super::{Verdict, Violation, ensure};
+use crate::model::Model;
 
 const ONCE: &str = "a script takes effect at most once, and a refused script never";
 const OWN_NUMBER: &str = "no two scripts get the same number";
@@ -64,7 +65,10 @@ impl Scripts {
         if number != counter_at(model, model.revision()) + 1 {
             return Ok(());
         }
-        model.run(&Instruction::all(effects.to_vec()).into(), SessionId(0)).expect("a put can't fail");
+        model
+            .run(UNLIMITED, &Instruction::all(effects.to_vec()).into(), SessionId(0))
+            .1
+            .expect("no quota covers the counter");
         let before = self.fates.insert(tag.clone(), Fate::Applied { number, revision: model.revision() });
         ensure(ONCE, before == Some(Fate::Open), || format!("the script {tag:?} takes effect, and was {before:?}"))
     }

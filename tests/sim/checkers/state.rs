@@ -7,6 +7,7 @@ use raftkv_base::{LogIndex, NodeId};
 use raftkv_replica::Replica;
 
 use super::{Verdict, ensure};
+use crate::keys::{SHARED_KEYS, UNREAD};
 
 #[derive(Default)]
 pub struct States {
@@ -39,12 +40,6 @@ impl States {
     }
 }
 
-/// The key of a value that clients write and never read. So a wrong value in the memory of one node reaches no client.
-pub const UNREAD: &[u8] = b"unread";
-
-/// The keys that transactions and the writes of sessions change.
-pub const TRANSACTION_KEYS: [&[u8]; 5] = [b"t0", b"t1", b"t2", b"t3", b"t4"];
-
 /// A digest of everything that a client could ever see, and of the feature level.
 pub fn digest<'a>(replica: &Replica, keys: impl Iterator<Item = &'a [u8]>) -> u64 {
     let store = replica.store();
@@ -56,7 +51,7 @@ pub fn digest<'a>(replica: &Replica, keys: impl Iterator<Item = &'a [u8]>) -> u6
     hash.mix(view.trimmed_revision().0);
     // Only the store's own digest shows the sessions and the past versions.
     hash.mix(view.digest());
-    for key in keys.chain(TRANSACTION_KEYS).chain([UNREAD]) {
+    for key in keys.chain(SHARED_KEYS).chain([UNREAD]) {
         match view.get(key) {
             None => hash.mix(0),
             Some(record) => {

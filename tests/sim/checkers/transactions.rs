@@ -1,76 +1,27 @@
-//! Transactions and the writes of sessions are strictly serializable.
+//! Transactions, routines, leases and the writes of sessions are strictly serializable.
 //!
-//! The committed log gives only the order. For each command, the model runs the request *as its client sent it*, so a
-//! leader that alters a request gets noticed. Each answer must equal the model's answer for a copy that was committed
-//! between the request and the answer. So the order respects real time.
+//! Each command in the log must equal a request *as its user sent it*, so a node that alters a request or its caller gets noticed.
+//! Each answer must equal the model's answer for a copy that was committed between the request and the answer. So the order respects
+//! real time.
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use raftkv_api::{Action, Command, CommandKind, Outcome, Request, Transaction};
-use raftkv_base::{LogIndex, Revision, SessionId};
+use bytes::BytesMut;
+use raftkv_api::access::{AccessChange, AccessReport, Caller};
+use raftkv_api::{
+    Action, ActionResult, ErrorCode, IfNotLeading, Instruction, InstructionResult, Outcome, Request, Transaction,
+    TransactionResult,
+};
+use raftkv_base::{LogIndex, Revision};
 
-use super::model::{Answer, Model};
-use super::sessions::{Handling, SessionModel};
+use super::rights::UNLIMITED;
 use super::{Verdict, Violation, ensure};
+use crate::model::Answer;
+use crate::model::sessions::Handling;
 
 const PROPERTY: &str = "transactions are strictly serializable";
 const ONCE: &str = "a numbered write takes effect once, and keeps its answer";
 const SENT: &str = "the log has only writes that were sent and not refused";
-
-/// A value or key that begins like this is unique in a run.
-pub const TAG_PREFIX: &str = "#";
-
-/// The unique value or key by which the checker finds a transaction without a session in the log.
-pub fn tag_of(transaction: &Transaction) -> Option<&Bytes> {
-    transaction.then.iter().chain(&transaction.otherwise).find_map(|action| match action {
-        Action::Put { value: tag, .. } | Action::PutExpiring { value: tag, .. } | Action::Get { key: tag }
-            if tag.starts_with(TAG_PREFIX.as_bytes()) =>
-        {
-            Some(tag)
-        }
-        _ => None,
-    })
-}
-
-/// Connects a request with its commands in the log. Requests with equal names are equal.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum WriteName {
-    OpenSession,
-    Tagged(Option<Bytes>),
-    /// The command as text.
-    Text(String),
-    Numbered {
-        session: u64,
-        number: u64,
-        confirmed: u64,
-    },
-}
-
-impl WriteName {
-    fn of_request(request: &Request) -> WriteName {
-        match request {
-            Request::OpenSession => WriteName::OpenSession,
-            Request::Transaction(transaction) => WriteName::Tagged(tag_of(transaction).cloned()),
-            Request::Lease(command) => WriteName::Text(format!("{command:?}")),
-            Request::Routine(routine) => WriteName::Text(format!("{:?}", routine.root())),
-            Request::Once { id, .. } => {
-                WriteName::Numbered { session: id.session.0, number: id.number, confirmed: id.confirmed }
-            }
-            other => unreachable!("another checker takes {other:?}"),
-        }
-    }
-
-    fn of_command(command: &Command) -> WriteName {
-        match (&command.kind, command.session) {
-            (CommandKind::OpenSession { .. }, 0) => WriteName::OpenSession,
-            (CommandKind::Transaction(transaction), 0) => WriteName::Tagged(tag_of(transaction).cloned()),
-            (CommandKind::Lease { command, .. }, 0) => WriteName::Text(format!("{command:?}")),
-            (CommandKind::Routine(routine), 0) => WriteName::Text(format!("{:?}", routine.root())),
-            (_, session) => WriteName::Numbered { session, number: command.sequence, confirmed: command.confirmed },
-        }
-    }
-}
 
 /// A committed entry, and the last entry of the last snapshot that its leader has installed.
 #[derive(Clone, Copy, Debug)]
@@ -89,75 +40,154 @@ pub struct Effect {
     pub made_revision: bool,
 }
 
+/// The equal requests of one sender.
+#[derive(Default)]
 struct Copies {
-    request: Request,
     /// The number of copies that were sent and not refused.
     possible: usize,
     committed: Vec<(Effect, Answer)>,
 }
 
 impl Copies {
-    fn check_count(&self) -> Verdict {
-        let (request, possible, committed) = (&self.request, self.possible, self.committed.len());
-        ensure(SENT, committed <= possible, || {
-            format!("the log may have {possible} copies, and has {committed}: {request:?}")
+    fn check_count(&self, sender: Caller, request: &Request) -> Verdict {
+        let (possible, committed) = (self.possible, self.committed.len());
+        ensure(SENT, committed <= possible || (sender == UNLIMITED && may_come_from_node(request)), || {
+            format!("the log may have {possible} copies, and has {committed}: {request:?} of {sender:?}")
         })
     }
 }
 
 #[derive(Default)]
 pub struct Transactions {
-    sent: BTreeMap<WriteName, Copies>,
-    pub sessions: SessionModel,
+    /// By the sender and the encoded request.
+    sent: BTreeMap<(Caller, BytesMut), Copies>,
+    acknowledged: LogIndex,
+    /// The committed writes whose sender has lacked a right.
+    pub denials: u64,
 }
 
 impl Transactions {
-    pub fn new(sessions: SessionModel) -> Transactions {
-        Transactions { sent: BTreeMap::new(), sessions }
+    /// The last entry with a write whose client has got the answer. Each later request must see that entry.
+    pub fn acknowledged(&self) -> LogIndex {
+        self.acknowledged
     }
 
-    pub fn on_sent(&mut self, request: &Request) {
-        let new = || Copies { request: request.clone(), possible: 0, committed: Vec::new() };
-        self.sent.entry(WriteName::of_request(request)).or_insert_with(new).possible += 1;
+    fn copies_of(&mut self, sender: Caller, request: &Request) -> &mut Copies {
+        let mut encoded = BytesMut::new();
+        raftkv_wire::encode_request(0, &in_common_form(request), IfNotLeading::Forward, &mut encoded);
+        self.sent.entry((sender, encoded)).or_default()
     }
 
-    /// The client was told that one copy of `request` will never be committed.
-    pub fn on_refused(&mut self, request: &Request) -> Verdict {
-        let copies = self.sent.get_mut(&WriteName::of_request(request)).expect("the request was sent");
-        copies.possible -= 1;
-        copies.check_count()
+    /// Ignores a request that is no write.
+    pub fn on_sent(&mut self, sender: Caller, request: &Request) {
+        for write in writes_in(request) {
+            self.copies_of(sender, &write).possible += 1;
+        }
     }
 
-    pub fn on_committed(&mut self, model: &mut Model, command: &Command, position: CommitPosition) -> Verdict {
-        let Some(copies) = self.sent.get_mut(&WriteName::of_command(command)) else {
-            return Err(Violation { property: SENT, what: format!("no client has sent {command:?}") });
-        };
-        let after = if let CommandKind::Lease { after, .. } = command.kind { after } else { SessionId(0) };
-        let before = model.revision();
-        let (handling, answer) = match (&copies.request, &command.kind) {
-            (Request::OpenSession, CommandKind::OpenSession { after }) => (
-                Handling::Executed,
-                Ok(Outcome::Session { revision: before, id: self.sessions.open(SessionId(model.next_id(*after))) }),
-            ),
-            (Request::Once { id, write }, _) => self.sessions.once(*id, position.index, || model.run(write, after)),
-            (request, _) => (Handling::Executed, model.run(request, after)),
-        };
-        let revision = model.revision();
-        copies.committed.push((Effect { position, handling, revision, made_revision: revision > before }, answer));
-        copies.check_count()
+    /// The client was told that one copy of `request` will never run.
+    pub fn on_refused(&mut self, sender: Caller, request: &Request) -> Verdict {
+        writes_in(request).iter().try_for_each(|write| {
+            let copies = self.copies_of(sender, write);
+            copies.possible -= 1;
+            copies.check_count(sender, write)
+        })
+    }
+
+    /// A denied write counts as refused, because its client can't tell whether it has entered the log.
+    pub fn on_committed(&mut self, sender: Caller, request: &Request, effect: Effect, answer: &Answer) -> Verdict {
+        if *answer == Err(ErrorCode::PermissionDenied) {
+            self.denials += 1;
+            return Ok(());
+        }
+        let copies = self.copies_of(sender, request);
+        copies.committed.push((effect, comparable(request, answer)));
+        copies.check_count(sender, request)
     }
 
     /// Returns the copies that explain `answer`: at least one, in the order of the log. `committed` was the last
     /// committed entry when the client sent `request`.
-    pub fn on_answer(&self, request: &Request, committed: LogIndex, answer: &Answer) -> Result<Vec<Effect>, Violation> {
-        let all = &self.sent[&WriteName::of_request(request)].committed;
+    pub fn on_answer(
+        &mut self,
+        sender: Caller,
+        request: &Request,
+        committed: LogIndex,
+        answer: &Answer,
+    ) -> Result<Vec<Effect>, Violation> {
+        let answer = comparable(request, answer);
+        let all = &self.copies_of(sender, request).committed;
         let since = &all[all.partition_point(|(effect, _)| effect.position.index <= committed)..];
-        let effects: Vec<Effect> =
-            since.iter().filter(|(_, right)| right == answer).map(|(effect, _)| *effect).collect();
+        let effects = Vec::from_iter(since.iter().filter(|(_, right)| *right == answer).map(|(effect, _)| *effect));
         let is_first = since.iter().all(|(effect, _)| effect.handling == Handling::Executed);
         ensure(if is_first { PROPERTY } else { ONCE }, !effects.is_empty(), || {
-            format!("{request:?} was answered {answer:?}; after entry {committed}, the model has {since:?}")
+            format!(
+                "{request:?} of {sender:?} was answered {answer:?}; after entry {committed}, the model has {since:?}"
+            )
         })?;
+        // The leader may have answered a keep-alive before the entry of another copy.
+        if !matches!(request, Request::Lease(raftkv_api::LeaseCommand::Keep(_))) {
+            self.acknowledged = self.acknowledged.max(effects[0].position.index);
+        }
         Ok(effects)
+    }
+}
+
+fn writes_in(request: &Request) -> Vec<Request> {
+    match request {
+        Request::Run(run) => run.commands().into_iter().map(|command| command.into_request()).collect(),
+        write if write.is_write() => vec![write.clone()],
+        _ => Vec::new(),
+    }
+}
+
+/// The leader may log a transaction with a lone range delete as a routine. Both count as the transaction.
+fn in_common_form(request: &Request) -> Request {
+    match request {
+        Request::Once { id, write } => Request::Once { id: *id, write: Box::new(in_common_form(write)) },
+        Request::Routine(routine) => match routine.root() {
+            Instruction::Clear(range) => Transaction::new().then(Action::DeleteRange(range.clone())).into(),
+            _ => request.clone(),
+        },
+        _ => request.clone(),
+    }
+}
+
+/// The answer to the common form of `request`, without the reason for a refused change of the users, which the model lacks.
+fn comparable(request: &Request, answer: &Answer) -> Answer {
+    let Ok(Outcome::Routine(mut result)) = answer.clone() else { return answer.clone() };
+    match (in_common_form(request).unnumbered(), &result.returned) {
+        (Request::Transaction(_), InstructionResult::Number(count)) => {
+            let results = vec![ActionResult::DeletedRange { count: *count as u64 }];
+            return Ok(Outcome::Transaction(Box::new(TransactionResult {
+                revision: result.revision,
+                unmet: None,
+                results,
+            })));
+        }
+        (_, InstructionResult::Access(report)) if matches!(**report, AccessReport::Refused(_)) => {
+            result.returned = InstructionResult::Nothing;
+        }
+        _ => {}
+    }
+    Ok(Outcome::Routine(result))
+}
+
+/// Whether a node proposes such a write by itself.
+fn may_come_from_node(request: &Request) -> bool {
+    use Instruction::*;
+    match request {
+        Request::Routine(routine) => match routine.root() {
+            ChangeAccess(change) => matches!(**change, AccessChange::SetSigningKey(_)),
+            BeginRevisions | Compact(_) | NoteUrl { .. } => true,
+            ExtendLeases { .. } | RemoveMarks(_) | RemoveAllMarks | NoteRenewals(_) => true,
+            _ => false,
+        },
+        Request::Transaction(transaction) => match &transaction.then[..] {
+            // Beside older members, this begins the revisions for etcd's clients.
+            [Action::Put { key, .. }, Action::Delete { .. }] => key == "\0revision",
+            // This gives a node a new entry for its next snapshot.
+            _ => **transaction == Transaction::default(),
+        },
+        _ => false,
     }
 }

@@ -6,9 +6,9 @@
 use raftkv_api::{ChangePage, Watch};
 use raftkv_base::Revision;
 
-use super::model::Model;
 use super::past::Past;
 use super::{Verdict, ensure};
+use crate::model::Model;
 
 const PROPERTY: &str = "a watch has no gap, repetition or reordering";
 

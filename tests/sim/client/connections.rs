@@ -50,7 +50,7 @@ impl World {
 
     /// These clients wait until authentication is on, because a session or a lease without an owner would not be theirs afterwards.
     pub fn has_its_users(&self) -> bool {
-        !self.faults_are_on || self.checks.rights.as_ref().is_none_or(|rights| rights.users().is_on)
+        !self.faults_are_on || !self.plan.has(Feature::Users) || self.checks.model.latest.users.is_on
     }
 
     pub fn open_connection_as(&mut self, client: usize, at: usize, certificate: Option<&'static str>) -> u32 {

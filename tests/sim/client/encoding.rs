@@ -5,7 +5,7 @@ use raftkv_api::{ErrorCode, IfNotLeading, Operation, Outcome, Request};
 use raftkv_base::Revision;
 
 use super::{Client, Speech};
-use crate::checkers::model::Answer;
+use crate::model::Answer;
 
 impl Client {
     pub(super) fn encode(&self, number: u64, request: &Request, if_not_leading: IfNotLeading, out: &mut BytesMut) {

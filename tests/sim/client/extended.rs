@@ -5,16 +5,18 @@ use raftkv_api::{ErrorCode, Outcome, Request};
 use raftkv_base::Revision;
 
 use super::super::checkers::Verdict;
-use super::super::checkers::model::Answer;
 use super::super::checkers::past::asked_revision;
 use super::super::checkers::replies::revision_of;
-use super::super::checkers::sessions::Handling;
 use super::super::checkers::transactions::Effect;
 use super::super::faults::Fault;
 use super::super::features::Feature;
 use super::super::world::World;
-use super::workload::Workload;
 use super::{Asked, Speech, Wants};
+use crate::chance::Chance;
+use crate::checkers::rights::UNLIMITED;
+use crate::model::Answer;
+use crate::model::sessions::Handling;
+use crate::workload::Workload;
 
 pub fn is_extended(request: &Request) -> bool {
     !matches!(
@@ -38,20 +40,14 @@ impl World {
         if client.random.below(100) >= percent {
             return None;
         }
-        let mut workload = Workload {
-            random: &mut client.random,
-            checks: &self.checks,
-            plain_keys: &self.keys,
-            value_bytes_max: self.plan.value_bytes_max,
-            has_expiry: self.plan.has_expiry(),
-            client: who,
-            number: client.next,
-        };
-        if client.only_reads || wants == Wants::Reads || workload.random.below(5) == 0 {
-            return Some(workload.read());
+        let mut random = client.random.split();
+        if client.only_reads || wants == Wants::Reads || random.below(5) == 0 {
+            return Some(Workload::new(self, &mut random).read());
         }
-        let request = client.resends.draw_write(&mut workload);
-        self.checks.transactions.on_sent(&request);
+        let mut resends = std::mem::take(&mut client.resends);
+        let request = resends.draw_write(&mut Workload::new(self, &mut random));
+        self.clients[who].resends = resends;
+        self.checks.transactions.on_sent(UNLIMITED, &request);
         Some(request)
     }
 
@@ -62,7 +58,7 @@ impl World {
                 self.refused += 1;
                 self.tally.add(Fault::UpgradeNeeded, u64::from(code == ErrorCode::UpgradeNeeded));
                 if asked.request.is_write() {
-                    self.checks.transactions.on_refused(&asked.request)?;
+                    self.checks.transactions.on_refused(UNLIMITED, &asked.request)?;
                 }
             }
             _ => return self.on_answer_of_store(who, &asked, answer),
@@ -83,7 +79,7 @@ impl World {
     }
 
     fn on_extended_write(&mut self, who: usize, asked: &Asked, answer: &Answer) -> Verdict {
-        let effects = self.checks.transactions.on_answer(&asked.request, asked.committed, answer)?;
+        let effects = self.checks.transactions.on_answer(UNLIMITED, &asked.request, asked.committed, answer)?;
         self.checks.linear.on_answer(asked.floor, effects[0].revision, effects[0].made_revision)?;
         // Among several copies with the same answer, the copy of this connection is unknown.
         if let [effect] = effects[..] {

@@ -15,6 +15,7 @@ use crate::chance::Chance;
 use crate::checkers::Verdict;
 use crate::checkers::order::Order;
 use crate::checkers::replies::revision_of;
+use crate::checkers::rights::UNLIMITED;
 use crate::faults::Fault;
 use crate::plan::SECOND;
 use crate::world::{Event, Phase, World};
@@ -87,7 +88,7 @@ impl World {
         match self.random.below(8) {
             0 if self.plan.has_expiry() => {
                 let keep_alive = Request::Lease(LeaseCommand::Keep(UNKNOWN_LEASE));
-                self.checks.transactions.on_sent(&keep_alive);
+                self.checks.transactions.on_sent(UNLIMITED, &keep_alive);
                 keep_alive
             }
             1..3 => Request::Get { key: KEY, revision: None },

@@ -11,7 +11,6 @@ pub mod greedy;
 pub mod monitor;
 mod refusals;
 mod resends;
-mod workload;
 
 use std::collections::VecDeque;
 
@@ -26,10 +25,8 @@ pub use self::refusals::is_about_cluster;
 use self::resends::Resends;
 use super::agents::FIRST_AGENT;
 use super::chance::Chance;
-use super::checkers::model::Answer;
 use super::checkers::order::Order;
 use super::checkers::replies::revision_of;
-use super::checkers::state::UNREAD;
 use super::checkers::{Verdict, Violation};
 use super::drills::Drill;
 use super::faults::Fault;
@@ -37,6 +34,8 @@ use super::network::Brief;
 use super::plan::{MILLI, SECOND};
 use super::trace::Kind;
 use super::world::{Event, Phase, Time, World};
+use crate::keys::UNREAD;
+use crate::model::Answer;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Speech {

@@ -9,8 +9,8 @@ use raftkv_api::{ErrorCode, Outcome, Request, WriteId};
 use raftkv_base::{Random, SessionId};
 
 use super::super::chance::Chance;
-use super::super::checkers::model::Answer;
-use super::workload::Workload;
+use crate::model::Answer;
+use crate::workload::Workload;
 
 #[derive(Default)]
 pub struct Resends {
@@ -33,7 +33,7 @@ impl Resends {
         }
         let recent = &self.sent[self.sent.len().saturating_sub(4)..];
         let request = match workload.random.below(40) {
-            0..12 => Some(workload.tagged_transaction()),
+            0..12 => Some(workload.transaction().into()),
             12..15 => copy_of(recent, workload.random),
             15..17 => copy_of(&self.left_behind, workload.random),
             17 => copy_of(&self.sent, workload.random),
@@ -97,6 +97,6 @@ fn copy_of(requests: &[Request], random: &mut Random) -> Option<Request> {
 
 /// A cluster counts its sessions from a large random number, so it never has this small id.
 fn of_unknown_session(workload: &mut Workload<'_>) -> Request {
-    let id = WriteId { session: SessionId(workload.client as u64 + 1), number: workload.number + 1, confirmed: 0 };
+    let id = WriteId { session: SessionId(1), number: workload.number + 1, confirmed: 0 };
     Request::Once { id, write: Box::new(workload.write_for_session()) }
 }

@@ -113,7 +113,7 @@ pub struct LongEntryRound {
 
 impl World {
     pub(super) fn begin_long_entry_round(&mut self) {
-        if self.checks.bulk.key_count() < DELETED_KEYS {
+        if self.checks.bulk_keys() < DELETED_KEYS {
             return self.end_round();
         }
         let kind = ROUNDS[self.random.index(ROUNDS.len())];

@@ -119,7 +119,7 @@ impl World {
     /// A production pipeline recognizes the hello, as on a real port.
     fn on_hello(&mut self, at: usize, id: WireId, bytes: &Bytes) {
         let Some(net) = self.net(at) else { return };
-        let host = raftkv_net::resp_host(Default::default(), || 0);
+        let host = super::serving::unused_redis_host();
         let mut pipeline = RequestPipeline::new(net.id, Arc::clone(&net.limits), host, 0);
         pipeline.on_bytes(bytes);
         let mut admission = Admission::new(net.limits.requests_max, Default::default());

@@ -1,7 +1,7 @@
 //! The node's end of each ordered connection. The production `RequestPipeline` and `Dispatcher` handle its requests. This file only
 //! calls their steps, and lets time pass between the steps of a read by lease.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::{Outcome, Reply};
@@ -9,6 +9,7 @@ use raftkv_base::Moment;
 use raftkv_interthread::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester};
 use raftkv_interthread::reads::Unconfirmed;
 use raftkv_net::{OrderedClient, OtherSide, Outgoing, ReadBatch, RequestPipeline};
+use raftkv_redis::RespHost;
 
 use super::super::checkers::{Verdict, memory};
 use super::super::client::greedy::{GREEDY_ADDRESS, GREEDY_CLIENT};
@@ -16,6 +17,12 @@ use super::super::faults::Fault;
 use super::super::node::Actor;
 use super::super::world::{Event, World};
 use super::thread::OrderedConnection;
+
+/// No client speaks Redis's protocol. A host has many counters, so a new one for each connection would slow the run.
+pub(super) fn unused_redis_host() -> Arc<dyn RespHost> {
+    static HOST: LazyLock<Arc<dyn RespHost>> = LazyLock::new(|| raftkv_net::resp_host(Default::default(), || 0));
+    Arc::clone(&HOST)
+}
 
 impl World {
     /// A client's connection reaches the node.
@@ -29,8 +36,7 @@ impl World {
         let slot = net.free_slot();
         let generation = net.generations[slot as usize];
         net.generations[slot as usize] += 1;
-        let pipeline =
-            RequestPipeline::new(net.id, Arc::clone(&net.limits), raftkv_net::resp_host(Default::default(), || 0), 0);
+        let pipeline = RequestPipeline::new(net.id, Arc::clone(&net.limits), unused_redis_host(), 0);
         let id = ConnectionId { slot, generation };
         let client = OrderedClient::new(net.loop_of(id), id, address, pipeline);
         let open = OrderedConnection {
@@ -97,6 +103,10 @@ impl World {
             return;
         };
         self.tally.add(Fault::RequestWaited, u64::from(*queued_at != Moment::ZERO));
+        // Only the node knows into which write it has translated a call of etcd. etcd's agents check that translation.
+        if origin.address.loop_id() == LoopId::FIRST_OF_HTTP {
+            self.checks.transactions.on_sent(self.checks.logins.sender_of(origin.requester.caller), request);
+        }
         if let Some(net) = self.net(at).filter(|_| request.is_write()) {
             net.shares.on_write_admitted(origin);
         }

@@ -12,6 +12,7 @@ use super::{WireEvent, WireId, frames_of, is_consensus};
 use crate::chance::Chance;
 use crate::checkers::{Verdict, Violation, memory};
 use crate::faults::Fault;
+use crate::features::Feature;
 use crate::node::ProcessState;
 use crate::trace::Kind;
 use crate::world::{Event, Time, World};
@@ -107,7 +108,7 @@ impl World {
         let requests = net.dispatchers.iter().map(|dispatcher| dispatcher.admission().requests()).sum();
         // The polls, keep-alives and logins of the agents may exceed the limit. A login also counts after its agent has given up, and a
         // node without a leader holds it for a while.
-        let abandoned_logins = if self.checks.rights.is_some() { ABANDONED_LOGINS_MAX } else { 0 };
+        let abandoned_logins = if self.plan.has(Feature::Users) { ABANDONED_LOGINS_MAX } else { 0 };
         let reserve = 2 * (self.agents.len() + self.etcd_agents.len()) + abandoned_logins;
         memory::on_held(id, "requests under way", requests, 2 * net.limits.requests_max + reserve)?;
         net.shares.verdict()?;

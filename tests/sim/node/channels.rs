@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use raftkv_auth::logins::{JobResult, PasswordJob};
+use raftkv_auth::logins::PasswordJob;
 use raftkv_base::Random;
 use raftkv_interthread::audit::AuditEvent;
 use raftkv_interthread::events::ToNet;
@@ -138,12 +138,8 @@ impl EventSink for SimEventSink<'_> {
         self.channels.consensus[channel].push(due, event);
     }
 
-    /// Only the decoy for an unknown user has a higher cost than 4. No password fits it, and its check would slow the run.
     fn to_passwords(&mut self, job: PasswordJob) {
-        let result = match &job {
-            PasswordJob::Verify { hash, .. } if !hash.expose().starts_with(b"$2a$04$") => JobResult::Verified(false),
-            job => job.run([0; 16]),
-        };
+        let result = crate::passwords::run(&job);
         let due = self.due() + self.random.within(MILLI, 100 * MILLI);
         self.channels.consensus[3].push(due, ConsensusEvent::PasswordResult(result));
     }

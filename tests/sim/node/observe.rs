@@ -62,13 +62,6 @@ impl World {
         // Nobody may see the state in the middle of a long command. A node that ends finishes that command, and does not count its entry.
         let is_settled = replica.store().is_settled() && !has_ended;
         let (applied, start) = (if is_settled { replica.applied() } else { seen.applied }, replica.log_start().index);
-        if !is_settled && self.checks.bulk.is_delete(replica.applied().next()) {
-            self.tally.count(Fault::DeletedInSlices);
-        }
-        if !is_settled && view.role == Role::Leader {
-            let revision = self.checks.revision_after(replica.applied());
-            self.checks.keep_alives.on_unfinished_entry(self.now, revision);
-        }
         running.seen = Seen { role: view.role, term: view.term, commit: view.commit, applied };
         let is_elected = view.role == Role::Leader && (seen.role, seen.term) != (Role::Leader, view.term);
         if is_elected {
@@ -99,8 +92,15 @@ impl World {
         if is_settled {
             self.checks.past.on_state(&self.checks.model, replica)?;
         }
+        if !is_settled && self.checks.has_freed_data(replica.applied().next()) {
+            self.tally.count(Fault::DeletedInSlices);
+        }
+        if !is_settled && view.role == Role::Leader {
+            let revision = self.checks.model.after(replica.applied()).revision;
+            self.checks.keep_alives.on_unfinished_entry(self.now, revision);
+        }
         if applied != seen.applied {
-            self.checks.on_applied(id, applied, replica.store().view().revision())?;
+            self.checks.on_applied(seen.applied, replica)?;
             let keys = self.keys.iter().map(|key| &key[..]);
             let digest = state::digest(replica, keys);
             // A node that has applied its way here has loaded no wrong snapshot. If all nodes were doubted, none would set the digests.
@@ -117,8 +117,8 @@ impl World {
                 self.checks.states.on_applied(id, applied, digest)?;
             }
         }
-        if self.plan.has_expiry() && view.role == Role::Leader {
-            self.checks.late.on_leader_turn(self.now, replica, &self.checks.model.lifetimes)?;
+        if view.role == Role::Leader {
+            self.checks.late.on_leader_turn(self.now, replica, &self.checks.model.latest.lifetimes)?;
         }
         if self.plan.has(Feature::KeptLeases) && view.role == Role::Leader {
             self.checks.holders.on_leader_turn(self.clocks.fastest(self.now), at, replica);
@@ -175,11 +175,7 @@ impl World {
             self.checks.past.on_memory_short();
         }
         if running.seen.role == Role::Leader {
-            let kept = history.filter(|_| self.plan.retention.is_some());
-            let kept_bytes =
-                kept.map_or(0, |history| history.plain_bytes_after(history.oldest()).max(history.stored_bytes()));
-            let unapplied_entries = replica.view().last.0 - replica.applied().0;
-            self.checks.refusals.on_leader_turn(self.now, data_bytes + kept_bytes, unapplied_entries);
+            self.checks.refusals.on_leader_turn(self.now, replica, &self.checks.model)?;
         }
         memory::on_state(node.id, state_bytes, limit_bytes)
     }

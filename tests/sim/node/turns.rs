@@ -123,7 +123,7 @@ impl World {
         self.scratch_consensus = events;
         self.trace.note(self.now, at + 1, Kind::Turn, count as u64, format_args!("of {count} events"));
         for id in kept {
-            self.checks.late.on_keep_alive(self.now, id, &self.checks.model.lifetimes);
+            self.checks.late.on_keep_alive(id);
         }
         self.tally.add(Fault::Audited, audited.len() as u64);
         self.checks.audit.on_events(self.nodes[at].id, audited)?;

@@ -339,10 +339,6 @@ impl Plan {
         self.features.has_any(&[Feature::KeptLeases, Feature::Locks])
     }
 
-    pub fn quota_bytes(&self) -> Option<u64> {
-        self.retention?.quota_bytes
-    }
-
     /// When the faults end.
     pub fn faults_end(&self) -> Time {
         if self.load == Load::Users {

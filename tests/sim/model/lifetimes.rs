@@ -7,9 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_api::access::UserId;
 use raftkv_api::routine::Renewal;
 use raftkv_api::{ErrorCode, Lifetime};
 use raftkv_base::{LeaseId, Revision};
+
+/// The longest grace period after an outage.
+pub const GRACE_MAX_MS: u64 = 5000;
 
 /// A thing with a time to live.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,6 +36,19 @@ pub struct Countdown {
     pub ttl: Duration,
     pub from_ms: u64,
     pub state: CountdownState,
+    /// The stamp of the last grant or keep-alive in the log.
+    pub renewed_ms: u64,
+    /// Since then, a new leader has started the time to live again.
+    pub is_inherited: bool,
+    /// The user who has asked for the lease.
+    pub user: UserId,
+}
+
+impl Countdown {
+    /// The last stamp at which it has not ended.
+    pub fn last_ms(&self) -> u64 {
+        self.from_ms + self.ttl.as_millis() as u64
+    }
 }
 
 #[derive(Clone, Default)]
@@ -52,7 +69,7 @@ impl Lifetimes {
     }
 
     fn is_past_deadline(&self, countdown: &Countdown) -> bool {
-        self.time_ms > countdown.from_ms + countdown.ttl.as_millis() as u64
+        self.time_ms > countdown.last_ms()
     }
 
     /// The keys and leases that the next expiry removes.
@@ -60,19 +77,28 @@ impl Lifetimes {
         self.countdowns.iter().filter(|(_, countdown)| self.is_over(countdown)).map(|(mortal, _)| mortal)
     }
 
-    pub fn begin(&mut self, mortal: Mortal, ttl: Duration) {
-        self.countdowns.insert(mortal, Countdown { ttl, from_ms: self.time_ms, state: CountdownState::Plain });
+    fn starting_now(&self, ttl: Duration, state: CountdownState, user: UserId) -> Countdown {
+        Countdown { ttl, from_ms: self.time_ms, state, renewed_ms: self.time_ms, is_inherited: false, user }
     }
 
-    pub fn keep_alive(&mut self, id: LeaseId, ttl: Duration) {
+    pub fn begin(&mut self, mortal: Mortal, ttl: Duration, user: UserId) {
+        self.countdowns.insert(mortal, self.starting_now(ttl, CountdownState::Plain, user));
+    }
+
+    /// Returns the time to live.
+    pub fn keep_alive(&mut self, id: LeaseId) -> Result<Duration, ErrorCode> {
+        let Countdown { ttl, user, .. } = self.live(id)?;
         let state = if self.marks_leases { CountdownState::Marked } else { CountdownState::Plain };
-        self.countdowns.insert(Mortal::Lease(id), Countdown { ttl, from_ms: self.time_ms, state });
+        self.countdowns.insert(Mortal::Lease(id), self.starting_now(ttl, state, user));
+        Ok(ttl)
     }
 
     /// A keep-alive that is earlier in the log saves its lease.
     pub fn remove_marks(&mut self, leases: &[LeaseId]) {
         for mortal in leases.iter().copied().map(Mortal::Lease) {
-            if let Some(&countdown) = self.countdowns.get(&mortal).filter(|countdown| self.is_past_deadline(countdown))
+            if let Some(&countdown) = self.countdowns.get(&mortal)
+                && countdown.state == CountdownState::Marked
+                && self.is_past_deadline(&countdown)
             {
                 self.countdowns.insert(mortal, Countdown { state: CountdownState::Plain, ..countdown });
             }
@@ -83,6 +109,7 @@ impl Lifetimes {
     pub fn remove_all_marks(&mut self) {
         for countdown in self.countdowns.values_mut().filter(|countdown| countdown.state == CountdownState::Marked) {
             countdown.from_ms = self.time_ms;
+            countdown.is_inherited = true;
             countdown.state = if self.keeps_grace { CountdownState::Plain } else { CountdownState::Extended };
         }
     }
@@ -109,7 +136,7 @@ impl Lifetimes {
     /// After an outage, each live lease has its time to live or 5 s, once between two keep-alives.
     pub fn extend_leases(&mut self, now_ms: u64) {
         for (mortal, countdown) in self.countdowns.clone() {
-            let from_ms = now_ms.saturating_sub((countdown.ttl.as_millis() as u64).saturating_sub(5000));
+            let from_ms = now_ms.saturating_sub((countdown.ttl.as_millis() as u64).saturating_sub(GRACE_MAX_MS));
             let is_due =
                 !self.is_over(&countdown) && countdown.state == CountdownState::Plain && from_ms > countdown.from_ms;
             if is_due && matches!(mortal, Mortal::Lease(_)) {
@@ -118,25 +145,71 @@ impl Lifetimes {
         }
     }
 
-    /// The time to live of a lease that has not ended.
-    pub fn live_ttl(&self, id: LeaseId) -> Result<Duration, ErrorCode> {
-        let live = self.countdowns.get(&Mortal::Lease(id)).filter(|countdown| !self.is_over(countdown));
-        live.map(|countdown| countdown.ttl).ok_or(ErrorCode::LeaseExpired)
+    /// A lease that has not ended.
+    pub fn live(&self, id: LeaseId) -> Result<Countdown, ErrorCode> {
+        self.lease(id).filter(|countdown| !self.is_over(countdown)).ok_or(ErrorCode::LeaseExpired)
     }
 
     pub fn attach(&mut self, key: &Bytes, lifetime: Lifetime, revision: Revision) -> Result<(), ErrorCode> {
         self.detach(key);
         let owner = match lifetime {
-            Lifetime::Lease(id) => self.live_ttl(id).map(|_| Mortal::Lease(id))?,
+            Lifetime::Lease(id) => self.live(id).map(|_| Mortal::Lease(id))?,
             Lifetime::Ttl(ttl) => {
                 let owner = Mortal::Key(key.clone(), revision);
-                self.begin(owner.clone(), ttl);
+                self.begin(owner.clone(), ttl, UserId::NOBODY);
                 owner
             }
             other => unreachable!("no client sends {other:?}"),
         };
         self.owners.insert(key.clone(), owner);
         Ok(())
+    }
+
+    /// Gives `to` the lifetime of `from`. A `confined` user gets only the latest possible end of another user's lease.
+    pub fn copy(&mut self, from: &Bytes, to: &Bytes, revision: Revision, confined: Option<UserId>) {
+        let lifetime = self.of_key(from).map(|(owner, countdown)| (owner.clone(), countdown));
+        self.detach(to);
+        let Some((mut owner, mut countdown)) = lifetime else { return };
+        if matches!(owner, Mortal::Key(..)) || confined.is_some_and(|user| user != countdown.user) {
+            if countdown.state == CountdownState::Marked {
+                countdown.from_ms = self.time_ms;
+            }
+            owner = Mortal::Key(to.clone(), revision);
+            self.countdowns.insert(owner.clone(), Countdown { state: CountdownState::Plain, ..countdown });
+        }
+        self.owners.insert(to.clone(), owner);
+    }
+
+    /// `None`: the key is absent or permanent.
+    pub fn of_key(&self, key: &[u8]) -> Option<(&Mortal, Countdown)> {
+        self.owners.get(key).map(|owner| (owner, self.countdowns[owner]))
+    }
+
+    pub fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
+        if let Some(Mortal::Lease(id)) = self.owners.get(key) { Some(*id) } else { None }
+    }
+
+    pub fn expiring_keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.owners.keys()
+    }
+
+    pub fn keys_of(&self, id: LeaseId) -> Vec<Bytes> {
+        self.owners.iter().filter(|(_, owner)| **owner == Mortal::Lease(id)).map(|(key, _)| key.clone()).collect()
+    }
+
+    /// A lease that is over stays here until the next expiry.
+    pub fn lease(&self, id: LeaseId) -> Option<Countdown> {
+        self.countdowns.get(&Mortal::Lease(id)).copied()
+    }
+
+    pub fn lease_count(&self) -> usize {
+        self.countdowns.keys().filter(|mortal| matches!(mortal, Mortal::Lease(_))).count()
+    }
+
+    /// The removal of a user ends its leases without keys.
+    pub fn on_user_removed(&mut self, user: UserId) {
+        self.countdowns
+            .retain(|mortal, countdown| countdown.user != user || self.owners.values().any(|owner| owner == mortal));
     }
 
     pub fn detach(&mut self, key: &Bytes) {

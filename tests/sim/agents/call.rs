@@ -1,0 +1,160 @@
+//! Passes a request of an agent, and its answer, to the checkers.
+
+use std::time::Duration;
+
+use raftkv_api::access::Caller;
+use raftkv_api::{Action, Command, ErrorCode, LeaseCommand, LeaseResult, Lifetime, Outcome, Request};
+use raftkv_base::{LogIndex, Revision};
+
+use crate::checkers::past::asked_revision;
+use crate::checkers::replies::revision_of;
+use crate::checkers::rights::{self, UNLIMITED};
+use crate::checkers::{Verdict, Violation, ensure, keep_alives, reads};
+use crate::client::is_about_cluster;
+use crate::faults::Fault;
+use crate::model::Answer;
+use crate::model::lifetimes::Mortal;
+use crate::world::{Time, World};
+
+/// A request, and the state of the world when the agent sent it.
+#[derive(Clone)]
+pub struct Call {
+    /// Its keys begin with the sender's home.
+    pub request: Request,
+    pub sender: Caller,
+    pub conn: u32,
+    pub sent_at: Time,
+    pub floor: Revision,
+    pub committed: LogIndex,
+    pub acknowledged: LogIndex,
+    pub by_fastest_clock: Time,
+    pub by_slowest_clock: Time,
+}
+
+impl Call {
+    pub fn new(world: &World, conn: u32, request: Request) -> Call {
+        Call {
+            request,
+            sender: UNLIMITED,
+            conn,
+            sent_at: world.now,
+            floor: world.checks.linear.floor(),
+            committed: world.checks.commit.last(),
+            acknowledged: world.checks.transactions.acknowledged(),
+            by_fastest_clock: world.clocks.fastest(world.now),
+            by_slowest_clock: world.clocks.slowest(world.now),
+        }
+    }
+
+    pub fn check(&self, world: &mut World, answer: &Answer) -> Verdict {
+        match (&self.request, answer) {
+            (Request::Run(run), _) => self.check_run(world, run.commands(), answer),
+            (_, Err(code)) if rights::is_denial(*code) && self.sender != UNLIMITED => self.check_denial(world),
+            (request, _) if request.is_write() => self.check_write(world, answer),
+            _ => self.check_read(world, answer),
+        }
+    }
+
+    /// Each write of a run has an answer of its own.
+    fn check_run(&self, world: &mut World, commands: Vec<Command>, answer: &Answer) -> Verdict {
+        for (position, command) in commands.into_iter().enumerate() {
+            let part = Call { request: command.into_request(), ..self.clone() };
+            let answer = match answer {
+                Ok(Outcome::Run(results)) => results[position].clone().map_err(|error| error.code),
+                for_all => for_all.clone(),
+            };
+            match answer {
+                Err(ErrorCode::OutcomeUnknown) => {}
+                Err(code) if is_about_cluster(code) => {
+                    world.checks.transactions.on_refused(part.sender, &part.request)?
+                }
+                _ => part.check(world, &answer)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// A node may deny a write before the log, or when it applies the write.
+    fn check_denial(&self, world: &mut World) -> Verdict {
+        let checks = &mut world.checks;
+        rights::on_denied(&checks.model, self.acknowledged, self.sender, &self.request)?;
+        checks.transactions.on_refused(self.sender, &self.request)
+    }
+
+    pub fn check_allowed(&self, world: &World, revision: Revision) -> Verdict {
+        if self.sender == UNLIMITED {
+            return Ok(());
+        }
+        rights::on_allowed(&world.checks.model, self.acknowledged, self.sender, &self.request, revision)
+    }
+
+    fn check_read(&self, world: &mut World, answer: &Answer) -> Verdict {
+        let revision = answer.as_ref().ok().and_then(revision_of).unwrap_or_default();
+        self.check_allowed(world, revision)?;
+        let checks = &mut world.checks;
+        match (&self.request, answer) {
+            // The agent checks the pages of its watch.
+            (Request::Changes(_), Ok(Outcome::Changes { .. }) | Err(ErrorCode::RevisionCompacted)) => return Ok(()),
+            (request, _) if asked_revision(request).is_some() => {
+                return checks.past.on_answer(&checks.model, request, self.floor, answer);
+            }
+            (request @ (Request::Get { .. } | Request::Scan { .. } | Request::List { .. }), Ok(outcome)) => {
+                checks.replies.on_answer(&checks.model, request, outcome)?;
+            }
+            (request, Ok(outcome)) => {
+                reads::on_answer(&checks.model, self.acknowledged, self.sender, request, outcome)?
+            }
+            (request, Err(code)) => {
+                ensure("an answer fits its request", false, || format!("{request:?} got {code:?}"))?
+            }
+        }
+        checks.linear.on_answer(self.floor, revision, false)
+    }
+
+    fn check_write(&self, world: &mut World, answer: &Answer) -> Verdict {
+        let checks = &mut world.checks;
+        match checks.transactions.on_answer(self.sender, &self.request, self.committed, answer) {
+            Ok(effects) => checks.linear.on_answer(self.floor, effects[0].revision, effects[0].made_revision)?,
+            Err(violation) => self.check_without_entry(world, answer, violation)?,
+        }
+        world.tally.add(Fault::EndedLeaseRefused, u64::from(*answer == Err(ErrorCode::LeaseExpired)));
+        world.tally.add(Fault::QuotaReached, u64::from(*answer == Err(ErrorCode::QuotaExceeded)));
+        let Some((mortal, ttl)) = self.promise(answer) else { return Ok(()) };
+        world.checks.early.on_promise(&mortal, self.by_fastest_clock + ttl.as_nanos() as Time)
+    }
+
+    /// No entry explains `answer`. That is a `violation`, unless the request is a keep-alive that needs no entry.
+    fn check_without_entry(&self, world: &mut World, answer: &Answer, violation: Violation) -> Verdict {
+        let Request::Lease(LeaseCommand::Keep(id)) = self.request else { return Err(violation) };
+        self.check_allowed(world, Revision::ZERO)?;
+        let states = world.checks.model.states_since(self.committed);
+        let Some(revision) = keep_alives::explain(states, id, answer) else {
+            if !world.checks.keep_alives.has_overtaken_long_entry(states, id, self.sent_at, answer) {
+                return Err(violation);
+            }
+            world.tally.count(Fault::KeptBesideLongEntry);
+            return Ok(());
+        };
+        world.tally.count(if answer.is_ok() { Fault::KeptWithoutEntry } else { Fault::RefusedWithoutEntry });
+        world.checks.linear.on_answer(self.floor, revision, false)
+    }
+
+    /// The lifetime that `answer` acknowledges.
+    pub fn promise(&self, answer: &Answer) -> Option<(Mortal, Duration)> {
+        match (&self.request, answer.as_ref().ok()?) {
+            (Request::Lease(LeaseCommand::Grant { ttl }), Outcome::Lease { result: LeaseResult::Granted(id), .. })
+            | (Request::Lease(LeaseCommand::Keep(id)), Outcome::Lease { result: LeaseResult::Kept { ttl }, .. }) => {
+                Some((Mortal::Lease(*id), *ttl))
+            }
+            (Request::Transaction(transaction), Outcome::Transaction(result)) if result.unmet.is_none() => {
+                match transaction.then.last()? {
+                    Action::PutExpiring { key, lifetime: Lifetime::Ttl(ttl), .. } => {
+                        Some((Mortal::Key(key.clone(), result.revision), *ttl))
+                    }
+                    _ => None,
+                }
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Draws the requests of limited users: every kind, also those that need a role that such a user never has.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftkv_api::access::{AccessChange, AccessMode, AccessQuery};
+use raftkv_api::past::PastQuery;
+use raftkv_api::redis::ScriptCall;
+use raftkv_api::{
+    Instruction, LeaseCommand, MemberChange, Request, RunAdmission, SlowCommand, Transaction, WriteId, WriteRun,
+};
+use raftkv_base::{LogIndex, NodeId};
+
+use super::{Workload, draw_ttl};
+
+impl Workload<'_> {
+    pub fn any_request(&mut self) -> Request {
+        match (self.random.below(40), self.lease()) {
+            (0..3, _) => Request::Write(self.operation()),
+            (3, _) => Request::Writes(self.several(2, 3, Self::operation)),
+            (4, _) => self.run(),
+            (5..9, _) => self.transaction().into(),
+            (9..12, _) => Transaction::new().then(self.expiring_put()).into(),
+            (12..19, _) => self.routine(),
+            (19..23, _) => self.numbered_write(),
+            (23..26, Some(id)) => Request::Lease(LeaseCommand::Keep(id)),
+            (26..28, Some(id)) => Request::Lease(LeaseCommand::End(id)),
+            // Such a lease outlasts some changes of the rights.
+            (23..28, None) => Request::Lease(LeaseCommand::Grant { ttl: 3 * draw_ttl(self.random) }),
+            (28..30, _) => self.query(),
+            (30..32, _) => self.privileged(),
+            (32..34, _) => Request::Get { key: self.any_key(), revision: None },
+            _ => self.read(),
+        }
+    }
+
+    /// A node makes such a run of the writes that a client has pipelined.
+    fn run(&mut self) -> Request {
+        let mut run = WriteRun::new(RunAdmission::EachWrite);
+        for operation in self.several(3, 3, Self::operation) {
+            if let Err(too_large) = run.push(Request::Write(operation)) {
+                return too_large;
+            }
+        }
+        Request::Run(Box::new(run))
+    }
+
+    /// A quarter of these writes may take the session of another user.
+    fn numbered_write(&mut self) -> Request {
+        let model = &self.checks.model;
+        let (own, takes_any) = (model.latest.users.id_of(self.caller), self.random.below(4) == 0);
+        let sessions = Vec::from_iter(model.sessions.all().filter(|(_, user)| takes_any || *user == own));
+        if sessions.is_empty() {
+            return Request::OpenSession;
+        }
+        let id = WriteId { session: self.one_of(&sessions).0, number: self.number, confirmed: 0 };
+        Request::Once { id, write: Box::new(self.write_for_session()) }
+    }
+
+    fn query(&mut self) -> Request {
+        let key = self.any_key();
+        let root: Instruction = match self.random.below(7) {
+            0 => PastQuery::Versions { key, until: None }.into(),
+            1 => PastQuery::Differences { range: self.range(Self::any_key), from: None, to: None }.into(),
+            2 => AccessQuery::User("bob".into()).into(),
+            3 => AccessQuery::Role("one".into()).into(),
+            4 => Instruction::Publish { channel: key, message: "news".into() },
+            _ => {
+                let commands = vec![vec!["GET".into(), key]];
+                return Request::Script(Arc::new(ScriptCall {
+                    commands,
+                    is_transaction: true,
+                    ..ScriptCall::default()
+                }));
+            }
+        };
+        root.into()
+    }
+
+    fn privileged(&mut self) -> Request {
+        let id = NodeId::new(1).expect("it is not 0");
+        let instructions: [Instruction; 6] = [
+            Instruction::Compact(self.revision()),
+            Instruction::Survey(self.shared_key()),
+            AccessQuery::Users.into(),
+            AccessQuery::Quotas.into(),
+            AccessChange::SetMode(AccessMode::Off).into(),
+            AccessChange::GrantRole { user: "ann".into(), role: "root".into() }.into(),
+        ];
+        let mut requests = vec![
+            Request::Image { prefix: Bytes::new() },
+            Request::WholeImage,
+            Request::Log(Box::default()),
+            Request::Snapshot { at_least: LogIndex::ZERO },
+            Request::Scrub,
+            Request::Storage,
+            Request::Latency,
+            Request::Report,
+            Request::Slow(SlowCommand::List),
+            Request::Transfer { to: None },
+            Request::ChangeMembers { change: MemberChange::Demote { id }, force: false },
+        ];
+        requests.extend(instructions.map(Request::from));
+        self.one_of(&requests)
+    }
+}
