@@ -5,6 +5,7 @@
 //! until the allocator has returned the freed pages. The load keeps only the newest history that fits.
 
 use std::collections::VecDeque;
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,8 +17,8 @@ use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, SnapshotPart};
 use raftkv_replica::RETURN_DELAY;
 
+use crate::background::failure::{Task, TaskFailure};
 use crate::consensus::ConsensusEvent;
-use crate::end::End;
 use crate::event_sink::EventSink;
 use crate::host::load_budget::ProcessBudget;
 
@@ -38,10 +39,10 @@ fn share((done, total): (u64, u64), percent: u64) -> u64 {
 }
 
 /// The snapshot was checked before its install, so only a lack of memory is an error of the configuration.
-fn end_of_load(error: OpenError) -> End {
+fn failure_of_load(error: OpenError) -> TaskFailure {
     match error {
-        OpenError::Configuration(why) => End::Io(why),
-        other => End::Damaged(other.to_string()),
+        OpenError::Configuration(why) => Task::LoadSnapshot.failed(io::Error::new(io::ErrorKind::OutOfMemory, why)),
+        other => Task::LoadSnapshot.failed(other),
     }
 }
 
@@ -109,7 +110,7 @@ impl SnapshotInstaller {
         part: &SnapshotPart,
         snapshots: &Snapshots,
         exits: &mut impl EventSink,
-    ) -> Result<(), End> {
+    ) -> Result<(), TaskFailure> {
         match self.try_store(transfer, part, snapshots) {
             Ok(()) => {}
             Err(error) => {
@@ -131,7 +132,7 @@ impl SnapshotInstaller {
         Ok(())
     }
 
-    fn try_store(&mut self, transfer: u64, part: &SnapshotPart, snapshots: &Snapshots) -> std::io::Result<()> {
+    fn try_store(&mut self, transfer: u64, part: &SnapshotPart, snapshots: &Snapshots) -> io::Result<()> {
         if self.incoming.as_ref().is_none_or(|(latest, _)| *latest != transfer) {
             self.incoming = None; // this removes its file
             self.incoming = Some((transfer, snapshots.receive(part)?));
@@ -154,21 +155,26 @@ impl SnapshotInstaller {
     }
 
     /// The wal has installed a snapshot.
-    pub fn on_installed(&mut self, now: Moment, installed: Snapshot, snapshots: &mut Snapshots) -> Result<(), End> {
+    pub fn on_installed(
+        &mut self,
+        now: Moment,
+        installed: Snapshot,
+        snapshots: &mut Snapshots,
+    ) -> Result<(), TaskFailure> {
         let (last, bytes) = (installed.last(), installed.bytes());
         log::info!(target: LOG_TARGET, "the state is that of another node's snapshot after entry {}: {}", last.index, mebibytes(bytes));
         self.checked.retain(|(_, checked)| checked.last() != last);
         self.accepts_damaged_history = false;
         let replaced = snapshots.replace(installed);
-        replaced.map_err(|error| End::Io(format!("the log before a snapshot can't be removed: {error}")))?;
-        let loading = snapshots.load().map_err(|error| End::Damaged(error.to_string()))?;
+        replaced.map_err(|error| Task::RemoveReplacedLog.failed(error))?;
+        let loading = snapshots.load().map_err(failure_of_load)?;
         self.loading = Some(loading.within(self.budget.clone().map(|budget| budget as _)));
         self.due_at = Some(now);
         Ok(())
     }
 
     /// Does the next part of the work, and plans the one after it.
-    pub fn step(&mut self, now: Moment, pace: Pace, exits: &mut impl EventSink) -> Result<(), End> {
+    pub fn step(&mut self, now: Moment, pace: Pace, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         let begun = Instant::now();
         self.report(now, exits);
         if !self.old.is_empty() {
@@ -182,7 +188,7 @@ impl SnapshotInstaller {
     }
 
     /// Checks the next chunk of a complete snapshot.
-    fn check(&mut self, incoming: &mut Incoming) -> std::io::Result<IncomingStep> {
+    fn check(&mut self, incoming: &mut Incoming) -> io::Result<IncomingStep> {
         let step = incoming.step()?;
         if let Some(damage) = incoming.history_damage().filter(|_| !self.accepts_damaged_history) {
             self.accepts_damaged_history = true;
@@ -192,13 +198,13 @@ impl SnapshotInstaller {
     }
 
     /// Returns whether there is more to do.
-    fn advance(&mut self, exits: &mut impl EventSink) -> Result<bool, End> {
+    fn advance(&mut self, exits: &mut impl EventSink) -> Result<bool, TaskFailure> {
         if let Some(old) = self.old.front_mut() {
             if old.free_some(FREED_NODES_MAX) {
                 self.old.pop_front();
             }
         } else if let Some(loading) = self.loading.take() {
-            match loading.step().map_err(end_of_load)? {
+            match loading.step().map_err(failure_of_load)? {
                 LoadingStep::More(more) => self.loading = Some(*more),
                 LoadingStep::Done(state, history) => {
                     history
@@ -210,7 +216,7 @@ impl SnapshotInstaller {
             }
         } else if let Some((transfer, mut incoming)) = self.incoming.take_if(|(_, incoming)| incoming.is_complete()) {
             let checked = self.check(&mut incoming);
-            let members = match checked.map_err(|error| End::Io(format!("a snapshot can't be checked: {error}")))? {
+            let members = match checked.map_err(|error| Task::CheckSnapshot.failed(error))? {
                 IncomingStep::More => {
                     self.incoming = Some((transfer, incoming));
                     return Ok(true);

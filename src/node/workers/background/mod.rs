@@ -10,10 +10,12 @@
 //! | `disk_space` | prepares segments, and reports a full disk |
 //! | `reclaiming`, `space_needs`, `unsaved_history` | frees space on a full disk; the space that a snapshot needs; a history for which the disk had no space |
 //! | `scrubbing`, `repairing` | the schedule of the scrub; restores lost entries |
+//! | `failure` | the errors that end the node |
 //! | `slow_log` | the slow requests of this node, and their causes |
 //! | `storage`, `report` | which data this node stores; facts for a support archive |
 
 mod disk_space;
+pub mod failure;
 pub mod images;
 pub mod installing;
 mod reclaiming;
@@ -33,6 +35,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use failure::{Task, TaskFailure};
 use images::Images;
 use installing::SnapshotInstaller;
 use raftkv_api::{Outcome, SlowList};
@@ -51,7 +54,7 @@ use slow_log::SlowLog;
 use snapshotting::{AWAITED_PAUSE_FACTOR, Snapshotter};
 
 use super::consensus::ConsensusEvent;
-use super::end::{End, ShutdownHandle};
+use super::end::ShutdownHandle;
 use super::host::load_budget::ProcessBudget;
 use super::host::memory_watch::MemoryWatch;
 use super::wal::WalEvent;
@@ -238,7 +241,12 @@ impl Background {
     }
 
     /// Returns an error if the node must end.
-    pub fn on_event(&mut self, now: Moment, event: BackgroundEvent, exits: &mut impl EventSink) -> Result<(), End> {
+    pub fn on_event(
+        &mut self,
+        now: Moment,
+        event: BackgroundEvent,
+        exits: &mut impl EventSink,
+    ) -> Result<(), TaskFailure> {
         match event {
             BackgroundEvent::PrepareSegment(job) => {
                 self.segment = Some((job, now));
@@ -306,7 +314,7 @@ impl Background {
         number: u64,
         request: NodeRequest,
         exits: &mut impl EventSink,
-    ) -> Result<(), End> {
+    ) -> Result<(), TaskFailure> {
         let outcome = match request {
             NodeRequest::Image(start) => {
                 self.images.begin(now, number, *start, exits);
@@ -362,7 +370,7 @@ impl Background {
     }
 
     /// Does all work whose time has come: repeated attempts, and the next step of each job.
-    pub fn on_time(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
+    pub fn on_time(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         self.snapshotter.snapshots.obsolete.check_space_for_spares();
         self.prepare(now, exits);
         if let Some((cluster, _)) = self.unrecorded.take_if(|(_, at)| *at <= now) {
@@ -414,11 +422,11 @@ impl Background {
     }
 
     /// While the disk is full, the directory needs no cluster id, because the log has it too.
-    fn record_cluster(&mut self, now: Moment, cluster: ClusterId) -> Result<(), End> {
+    fn record_cluster(&mut self, now: Moment, cluster: ClusterId) -> Result<(), TaskFailure> {
         match self.data_dir.record_cluster_id(cluster) {
             Ok(()) => {}
             Err(OpenError::Io(error)) if is_full(&error) => self.unrecorded = Some((cluster, now + FULL_RETRY)),
-            Err(error) => return Err(End::Io(format!("the cluster's id can't be recorded: {error}"))),
+            Err(error) => return Err(Task::RecordCluster.failed(error)),
         }
         Ok(())
     }
@@ -471,8 +479,8 @@ impl BackgroundLoop {
                 None => Ok(()),
             };
             // Events must not keep the thread from the work that is due.
-            if let Err(end) = done.and_then(|()| self.background.on_time(now, &mut self.exits)) {
-                return self.shutdown.end(end);
+            if let Err(failure) = done.and_then(|()| self.background.on_time(now, &mut self.exits)) {
+                return self.shutdown.end(failure.into());
             }
         }
     }

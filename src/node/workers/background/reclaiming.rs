@@ -8,13 +8,13 @@ use raftkv_disk::limits::{DISK_LOW_WATER_BYTES, SEGMENTS_READY};
 use raftkv_replica::jobs::{DiskUsage, ReclaimEvent, ReclaimTask};
 
 use super::Background;
+use crate::background::failure::TaskFailure;
 use crate::consensus::ConsensusEvent;
-use crate::end::End;
 use crate::event_sink::EventSink;
 use crate::wal::WalEvent;
 
 impl Background {
-    pub(super) fn reclaim(&mut self, task: ReclaimTask, exits: &mut impl EventSink) -> Result<(), End> {
+    pub(super) fn reclaim(&mut self, task: ReclaimTask, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         match task {
             ReclaimTask::Measure { oldest, history_bytes } => {
                 let usage = self.measure(oldest).map_err(|error| error.to_string());

@@ -7,8 +7,8 @@ use raftkv_disk::Offered;
 use raftkv_raft::DiskEvent;
 
 use super::{Background, FULL_RETRY};
+use crate::background::failure::{Task, TaskFailure};
 use crate::consensus::ConsensusEvent;
-use crate::end::End;
 use crate::event_sink::EventSink;
 
 /// Users' log filters rely on this name.
@@ -21,7 +21,7 @@ impl Background {
         }
     }
 
-    pub(super) fn repair(&mut self, entries: &[Entry], exits: &mut impl EventSink) -> Result<(), End> {
+    pub(super) fn repair(&mut self, entries: &[Entry], exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         let (mut done, mut refused) = (Vec::new(), Vec::new());
         for entry in entries {
             let offered = self.repairer.offer(entry);
@@ -38,20 +38,20 @@ impl Background {
     }
 
     /// Consensus may not know yet about new damage. Then this thread keeps the mark, and consensus asks again later.
-    pub(super) fn maybe_clear_mark(&mut self) -> Result<(), End> {
+    pub(super) fn maybe_clear_mark(&mut self) -> Result<(), TaskFailure> {
         if !self.repairer.missing().is_empty() {
             return Ok(());
         }
-        self.repairer.clear_mark().map_err(|error| End::Io(format!("the mark of damage can't be removed: {error}")))
+        self.repairer.clear_mark().map_err(|error| Task::ClearMark.failed(error))
     }
 }
 
-fn unrepaired(error: io::Error) -> End {
-    End::Io(format!("a damaged log can't be repaired: {error}"))
+fn unrepaired(error: io::Error) -> TaskFailure {
+    Task::RepairLog.failed(error)
 }
 
 /// Reports the result of a repair that consensus did not ask for.
-pub(super) fn report_mended(done: io::Result<Vec<LogIndex>>, exits: &mut impl EventSink) -> Result<(), End> {
+pub(super) fn report_mended(done: io::Result<Vec<LogIndex>>, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
     let done = done.map_err(unrepaired)?;
     if !done.is_empty() {
         report_repaired(done, Vec::new(), exits);

@@ -5,7 +5,7 @@
 //! passes, so a pass costs a node almost nothing. An urgent pass begins at once and takes its steps without pauses, but
 //! lets other work run between them. It begins on request, or after the node could not read a part of the log.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::time::Duration;
 
 use raftkv_api::ScrubStatus;
@@ -14,8 +14,8 @@ use raftkv_disk::{LogReader, Repairer, Scrub, ScrubStep, SnapshotScrub};
 use raftkv_raft::DiskEvent;
 
 use super::snapshotting::Snapshotter;
+use crate::background::failure::{Task, TaskFailure};
 use crate::consensus::ConsensusEvent;
-use crate::end::End;
 use crate::event_sink::EventSink;
 use crate::limits::{SCRUB_PAUSE_MAX, SCRUB_ROOM_RETRY, SCRUB_STEP_BYTES, SUSPICION_REST_FACTOR};
 use crate::wal::WalEvent;
@@ -130,7 +130,7 @@ impl Scrubber {
         repairer: &mut Repairer,
         snapshotter: &mut Snapshotter,
         exits: &mut impl EventSink,
-    ) -> Result<(), End> {
+    ) -> Result<(), TaskFailure> {
         let is_urgent = std::mem::take(&mut self.is_urgent);
         let pass = self.pass.get_or_insert_with(|| ScrubPass {
             log: Some(reader.scrub()),
@@ -142,10 +142,7 @@ impl Scrubber {
             found: 0,
         });
         let is_of_log = pass.log.is_some();
-        let step = pass.step(repairer, snapshotter).map_err(|error| match error.kind() {
-            ErrorKind::InvalidData => End::Damaged(format!("the disk was scrubbed: {error}")),
-            _ => End::Io(format!("the disk was scrubbed: {error}")),
-        })?;
+        let step = pass.step(repairer, snapshotter).map_err(|error| Task::Scrub.failed(error))?;
         if step.slots_are_damaged {
             log::warn!(target: LOG_TARGET, "a slot of the term file is damaged; the node writes it again");
             exits.to_wal(WalEvent::RewriteSlots);

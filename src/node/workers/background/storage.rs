@@ -13,7 +13,7 @@ use raftkv_disk::{
 };
 
 use super::snapshotting::Snapshotter;
-use crate::end::End;
+use crate::background::failure::{Task, TaskFailure};
 use crate::event_sink::EventSink;
 
 /// Users' log filters rely on this name.
@@ -27,7 +27,7 @@ pub fn describe(
     disk: &dyn Disk,
     snapshotter: &mut Snapshotter,
     exits: &mut impl EventSink,
-) -> Result<StoredData, End> {
+) -> Result<StoredData, TaskFailure> {
     let newest = newest(now, snapshotter, exits)?;
     let taken_ms = snapshotter.snapshots.newest_written_at().map_or(0, unix_ms);
     let snapshot = newest.map(|(about, bytes)| {
@@ -62,7 +62,7 @@ fn newest(
     now: Moment,
     snapshotter: &mut Snapshotter,
     exits: &mut impl EventSink,
-) -> Result<Option<(SnapshotAbout, u64)>, End> {
+) -> Result<Option<(SnapshotAbout, u64)>, TaskFailure> {
     if snapshotter.snapshots.newest().is_none() {
         return Ok(None);
     }
@@ -75,11 +75,11 @@ fn newest(
 
 /// Notes that a client has stored all data durably. They include the log up to `index`. If the disk refuses the note, only
 /// `raftkv status` lacks it.
-pub fn note_backup(disk: &dyn Disk, index: LogIndex, revision: Revision) -> Result<(), End> {
+pub fn note_backup(disk: &dyn Disk, index: LogIndex, revision: Revision) -> Result<(), TaskFailure> {
     let backup = TakenBackup::new(index, revision, unix_ms(SystemTime::now()));
     match write_last_backup(disk, &backup) {
         Err(error) if may_lose_names(&error) => {
-            return Err(End::Io(format!("the time of a backup can't be noted: {error}")));
+            return Err(Task::NoteBackup.failed(error));
         }
         Err(error) => {
             log::warn!(target: LOG_TARGET, "a backup is complete, but raftkv status does not show it: {error}")
@@ -159,10 +159,13 @@ mod tests {
         let memory = MemoryDisk::new();
         for operation in [DiskOperation::Create, DiskOperation::Write, DiskOperation::Sync, DiskOperation::Rename] {
             memory.fail_nth(operation, 1);
-            assert_eq!(note_backup(&*memory.attach(), LogIndex(1), Revision(1)), Ok(()), "{operation:?}");
+            assert!(note_backup(&*memory.attach(), LogIndex(1), Revision(1)).is_ok(), "{operation:?}");
             assert_eq!(read_last_backup(&*memory.attach()).unwrap(), None, "{operation:?}");
         }
         memory.fail_nth(DiskOperation::SyncDir, 1);
-        assert!(matches!(note_backup(&*memory.attach(), LogIndex(1), Revision(1)), Err(End::Io(_))));
+        assert!(matches!(
+            note_backup(&*memory.attach(), LogIndex(1), Revision(1)),
+            Err(TaskFailure { task: Task::NoteBackup, .. })
+        ));
     }
 }

@@ -21,8 +21,8 @@ use raftkv_replica::LogGrowth;
 use raftkv_replica::jobs::{EndedSnapshot, FrozenState, ReclaimEvent};
 
 use super::space_needs::SpaceNeeds;
+use crate::background::failure::{Task, TaskFailure};
 use crate::consensus::ConsensusEvent;
-use crate::end::End;
 use crate::event_sink::EventSink;
 use crate::limits::SCRUB_STEP_BYTES;
 
@@ -138,7 +138,7 @@ impl Snapshotter {
     }
 
     /// Frees the space of the history files, unless a snapshot builds on them.
-    pub(super) fn remove_history(&mut self) -> Result<(), End> {
+    pub(super) fn remove_history(&mut self) -> Result<(), TaskFailure> {
         if self.job.is_none() {
             log::warn!(target: LOG_TARGET, "the history files give way to the log, so a restart would lose the history; free some space");
             self.snapshots.remove_history().map_err(unremoved)?;
@@ -196,12 +196,12 @@ impl Snapshotter {
 
     /// A snapshot may be damaged. If there is an intact one before it, it is removed at once, and a start uses the
     /// intact one. A new snapshot follows.
-    pub fn replace_damaged(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
+    pub fn replace_damaged(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         if !self.snapshots.has_damaged() {
             return Ok(());
         }
         let removed = self.snapshots.remove_damaged();
-        removed.map_err(|error| End::Io(format!("a damaged snapshot can't be removed: {error}")))?;
+        removed.map_err(|error| Task::RemoveDamagedSnapshot.failed(error))?;
         self.replace_at = Some(now);
         self.is_replacing_damage = true;
         exits.to_consensus(ConsensusEvent::SnapshotDamaged(true));
@@ -235,9 +235,9 @@ impl Snapshotter {
 
     /// The state is wrong, and so may be the snapshots that end after `intact_until`. Returns the state of the one that is
     /// being written, for the caller to free.
-    pub fn on_wrong_state(&mut self, intact_until: LogIndex) -> Result<Option<Frozen>, End> {
+    pub fn on_wrong_state(&mut self, intact_until: LogIndex) -> Result<Option<Frozen>, TaskFailure> {
         let removed = self.snapshots.remove_after(intact_until);
-        removed.map_err(|error| End::Io(format!("a snapshot of a wrong state can't be removed: {error}")))?;
+        removed.map_err(|error| Task::RemoveWrongSnapshot.failed(error))?;
         self.due_at = None;
         Ok(self.job.take().and_then(SnapshotJob::give_up))
     }
@@ -254,7 +254,12 @@ impl Snapshotter {
     }
 
     /// Clients wait for a snapshot that includes the entry `at_least`, which is applied.
-    pub fn on_wanted(&mut self, now: Moment, at_least: LogIndex, exits: &mut impl EventSink) -> Result<(), End> {
+    pub fn on_wanted(
+        &mut self,
+        now: Moment,
+        at_least: LogIndex,
+        exits: &mut impl EventSink,
+    ) -> Result<(), TaskFailure> {
         self.wanted = self.wanted.max(Some(at_least));
         let newest = self.snapshots.newest().filter(|newest| newest.index >= at_least);
         let is_checked = |newest: EntryId| self.checked.is_some_and(|(last, until)| last == newest && now < until);
@@ -266,11 +271,11 @@ impl Snapshotter {
     }
 
     /// Reads the next part of the snapshots. After the last one, answers the clients.
-    fn step_check(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
+    fn step_check(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         let Some(mut check) = self.check.take_if(|check| check.due_at <= now) else { return Ok(()) };
         let begun = Instant::now();
         let step = check.scrub.step(&mut self.snapshots, SCRUB_STEP_BYTES);
-        let step = step.map_err(|error| End::Io(format!("a snapshot can't be checked: {error}")))?;
+        let step = step.map_err(|error| Task::CheckSnapshot.failed(error))?;
         if !step.damaged.is_empty() {
             step.damaged.iter().for_each(|damaged| log::warn!(target: LOG_TARGET, "{damaged}"));
             self.replace_damaged(now, exits)?;
@@ -285,7 +290,7 @@ impl Snapshotter {
     }
 
     /// Answers the clients if there is a snapshot that includes the entry `at_least`. Otherwise, asks for a new one.
-    fn satisfy(&mut self, now: Moment, at_least: LogIndex, exits: &mut impl EventSink) -> Result<(), End> {
+    fn satisfy(&mut self, now: Moment, at_least: LogIndex, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         if let Some((about, bytes)) = self.newest(now, at_least, exits)? {
             self.tell(EndedSnapshot::of(&about, bytes), exits);
         } else if self.job.is_none() {
@@ -300,13 +305,13 @@ impl Snapshotter {
         now: Moment,
         at_least: LogIndex,
         exits: &mut impl EventSink,
-    ) -> Result<Option<(SnapshotAbout, u64)>, End> {
+    ) -> Result<Option<(SnapshotAbout, u64)>, TaskFailure> {
         while let Some(newest) = self.snapshots.newest().filter(|newest| newest.index >= at_least) {
             match self.snapshots.describe_newest() {
                 Ok(described) => return Ok(Some(described)),
                 Err(error) => {
                     let damaged = self.snapshots.on_damaged(newest, error);
-                    let damaged = damaged.map_err(|error| End::Io(format!("a snapshot can't be read: {error}")))?;
+                    let damaged = damaged.map_err(|error| Task::ReadSnapshot.failed(error))?;
                     damaged.iter().for_each(|damaged| log::warn!(target: LOG_TARGET, "{damaged}"));
                     self.replace_damaged(now, exits)?;
                 }
@@ -348,7 +353,7 @@ impl Snapshotter {
         }
     }
 
-    pub fn step(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
+    pub fn step(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         self.step_freeing(now)?;
         self.step_check(now, exits)?;
         if self.job.is_none() && self.replace_at.is_some_and(|at| at <= now) {
@@ -372,7 +377,7 @@ impl Snapshotter {
         Ok(())
     }
 
-    fn step_job(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
+    fn step_job(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         let Some(job) = self.job.as_mut().filter(|_| self.due_at.is_some_and(|at| at <= now)) else { return Ok(()) };
         let begun = Instant::now();
         let last = job.about().last;
@@ -386,7 +391,7 @@ impl Snapshotter {
                 self.give_up(&error, exits);
                 return Ok(());
             }
-            Err(error) => return Err(End::Io(format!("a snapshot can't be written: {error}"))),
+            Err(error) => return Err(Task::WriteSnapshot.failed(error)),
         };
         match step {
             SnapshotStep::More => {
@@ -411,12 +416,12 @@ impl Snapshotter {
         Ok(())
     }
 
-    fn on_taken(&mut self, now: Moment, snapshot: Snapshot, exits: &mut impl EventSink) -> Result<(), End> {
+    fn on_taken(&mut self, now: Moment, snapshot: Snapshot, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         let last = snapshot.last();
         let (size, took) = (mebibytes(snapshot.bytes()), brief(now.since(self.begun)));
         log::info!(target: LOG_TARGET, "took a snapshot up to entry {}: {size}, in {took}", last.index);
         let added = self.snapshots.add(snapshot);
-        let before = added.map_err(|error| End::Io(format!("an old snapshot can't be removed: {error}")))?;
+        let before = added.map_err(|error| Task::RemoveOldSnapshot.failed(error))?;
         self.on_replaced(exits);
         exits.to_consensus(ConsensusEvent::SnapshotRefused(None));
         exits.to_consensus(ConsensusEvent::FromDisk(DiskEvent::SnapshotTaken { last, before }));
@@ -424,7 +429,7 @@ impl Snapshotter {
         Ok(())
     }
 
-    fn on_history_repair_ended(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), End> {
+    fn on_history_repair_ended(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         self.end();
         if !self.snapshots.needs_history_repair() {
             log::info!(target: LOG_TARGET, "the history files match the history in memory again");
@@ -479,12 +484,12 @@ impl Snapshotter {
     }
 
     /// Consensus no longer needs the log up to `last`, nor older snapshots.
-    pub fn drop_before(&mut self, now: Moment, last: EntryId) -> Result<(), End> {
+    pub fn drop_before(&mut self, now: Moment, last: EntryId) -> Result<(), TaskFailure> {
         self.free_at = Some(now);
         self.snapshots.drop_before(last).map_err(unremoved)
     }
 
-    fn step_freeing(&mut self, now: Moment) -> Result<(), End> {
+    fn step_freeing(&mut self, now: Moment) -> Result<(), TaskFailure> {
         if self.free_at.is_none_or(|at| now < at) {
             return Ok(());
         }
@@ -501,8 +506,8 @@ fn waiting_bytes_max(log_bytes_min: u64) -> u64 {
     log_bytes_min.min(SNAPSHOT_LOG_BYTES) / 8 * 13
 }
 
-fn unremoved(error: io::Error) -> End {
-    End::Io(format!("the old part of the log can't be removed: {error}"))
+fn unremoved(error: io::Error) -> TaskFailure {
+    Task::RemoveOldLog.failed(error)
 }
 
 #[cfg(test)]
