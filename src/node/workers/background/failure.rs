@@ -44,7 +44,7 @@ impl fmt::Display for TaskFailure {
             Task::WriteSnapshot => "a snapshot can't be written",
             Task::ReadSnapshot => "a snapshot can't be read",
             Task::CheckSnapshot => "a snapshot can't be checked",
-            Task::LoadSnapshot => return self.source.fmt(f),
+            Task::LoadSnapshot => "another node's snapshot can't be loaded",
             Task::RemoveOldSnapshot => "an old snapshot can't be removed",
             Task::RemoveDamagedSnapshot => "a damaged snapshot can't be removed",
             Task::RemoveWrongSnapshot => "a snapshot of a wrong state can't be removed",
@@ -58,12 +58,10 @@ impl fmt::Display for TaskFailure {
     }
 }
 
+/// Only a start can tell that damage is beyond repair. After [`End::Damaged`], no supervisor would restart the node, and its operator
+/// would discard a directory whose reads may have failed only for a moment.
 impl From<TaskFailure> for End {
     fn from(failure: TaskFailure) -> End {
-        match (failure.task, failure.source.kind()) {
-            (_, io::ErrorKind::OutOfMemory) => End::Io(failure.to_string()),
-            (Task::Scrub, io::ErrorKind::InvalidData) | (Task::LoadSnapshot, _) => End::Damaged(failure.to_string()),
-            _ => End::Io(failure.to_string()),
-        }
+        End::Io(failure.to_string())
     }
 }

@@ -42,7 +42,11 @@ fn share((done, total): (u64, u64), percent: u64) -> u64 {
 fn failure_of_load(error: OpenError) -> TaskFailure {
     match error {
         OpenError::Configuration(why) => Task::LoadSnapshot.failed(io::Error::new(io::ErrorKind::OutOfMemory, why)),
-        other => Task::LoadSnapshot.failed(other),
+        // The advice in the damage is meant for a start.
+        OpenError::Damaged(damage) => {
+            Task::LoadSnapshot.failed(io::Error::new(io::ErrorKind::InvalidData, damage.location_and_cause()))
+        }
+        OpenError::Io(error) => Task::LoadSnapshot.failed(error),
     }
 }
 

@@ -2,14 +2,16 @@
 
 use raftkv_api::ErrorCode;
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
-use raftkv_base::{InstanceId, NodeId};
-use raftkv_disk::{DiskOperation, MemoryDisk, Wal, WalSettings, Wanted};
+use raftkv_base::{HardState, InstanceId, NodeId, PersistSeq, Random, Term};
+use raftkv_disk::{DiskOperation, DiskRates, MemoryDisk, Wal, WalSettings, Wanted};
 use raftkv_interthread::events::ToNet;
 use raftkv_kv::Store;
+use raftkv_raft::Persist;
 use raftkv_replica::jobs::{ImageFormat, ImageStart, StateCopy};
-use raftkv_replica::testing::members;
+use raftkv_replica::testing::{members, noop};
 
 use super::*;
+use crate::end::End;
 
 #[derive(Default)]
 struct Told {
@@ -81,6 +83,28 @@ fn a_write_without_space_is_repeated_and_consensus_knows_the_reason() {
     assert_eq!((told.writes_again, background.sleeps_until()), (3, None));
     let [Some(shortage), None] = &told.shortages[..] else { panic!("{:?}", told.shortages) };
     assert!(shortage.is_full && shortage.what.contains("no space is left"), "{shortage:?}");
+}
+
+#[test]
+fn reads_that_fail_during_a_scrub_end_the_node_so_that_it_may_restart() {
+    let mut changing_losses = 0;
+    for seed in 0..100 {
+        let memory = MemoryDisk::seeded(Random::new(seed));
+        let (mut running, mut wal) = background(&memory);
+        let entries = (1..=100).map(|index| noop(index, 1)).collect();
+        let hard_state = Some(HardState { term: Term(1), vote: None });
+        wal.persist(&[Persist { seq: PersistSeq(1), hard_state, entries, ..Persist::default() }]).unwrap();
+        memory.set_rates(DiskRates { read_error: 400_000, ..DiskRates::default() });
+        running.on_event(Moment::ZERO, BackgroundEvent::Scrub, &mut Told::default()).unwrap();
+        let Err(failure) = running.on_time(Moment::ZERO, &mut Told::default()) else { continue };
+        changing_losses += u32::from(failure.source.kind() == io::ErrorKind::InvalidData);
+        assert!(matches!(End::from(failure), End::Io(_)), "seed {seed}");
+        memory.set_rates(DiskRates::default());
+        memory.kill();
+        let (restarted, _) = background(&memory);
+        assert_eq!(restarted.repairer.missing(), [], "seed {seed}");
+    }
+    assert!(changing_losses > 0, "no second read of a batch has lost other entries than the first");
 }
 
 /// The request for an image of `store`.
