@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftkv_api::access::{AccessChange, Caller};
 use raftkv_api::{Command, CommandKind, Instruction, InstructionResult, Outcome};
 use raftkv_base::limits::TRANSACTIONS_LEVEL;
-use raftkv_base::{Entry, EntryKind, LogIndex, Members, PersistSeq, Revision, SessionId, Term};
+use raftkv_base::{Entry, EntryKind, LogIndex, Members, PersistSeq, SessionId, Term};
 use raftkv_replica::Replica;
 
 use super::checkers::audit::{Audit, ModelledWrite};
@@ -27,6 +27,7 @@ use super::checkers::past::Past;
 use super::checkers::reconnections::Reconnections;
 use super::checkers::refusals::Refusals;
 use super::checkers::replies::Replies;
+use super::checkers::retention::Retention;
 use super::checkers::rights::{Logins, UNLIMITED};
 use super::checkers::scripts::{Scripts, effects_of};
 use super::checkers::state::States;
@@ -61,6 +62,7 @@ pub struct Checks {
     pub transactions: Transactions,
     pub scripts: Scripts,
     pub past: Past,
+    pub retention: Retention,
     pub linear: Linear,
     pub early: Early,
     pub late: Late,
@@ -72,8 +74,6 @@ pub struct Checks {
     pub audit: Audit,
     has_audit_log: bool,
     pub logins: Logins,
-    /// Whether the history stays until a compaction.
-    has_retention: bool,
     /// Values of puts that were certainly not applied, according to the answers.
     pub refused: Vec<Bytes>,
 }
@@ -92,7 +92,6 @@ impl Checks {
             model: Model::new(plan.sessions_max),
             refusals: Refusals::new(plan),
             has_audit_log: plan.has(Feature::AuditLog),
-            has_retention: plan.retention.is_some(),
             ..Checks::default()
         }
     }
@@ -102,9 +101,6 @@ impl Checks {
         if self.matching.entry(entry.index, entry.term).is_none() {
             self.refusals.on_proposed(entry);
             self.roster.on_appended(entry, &self.shadows)?;
-            if let Some(oldest) = trim_of(entry) {
-                self.past.on_trim_proposed(oldest);
-            }
         }
         self.matching.on_entry(entry, before)
     }
@@ -202,9 +198,6 @@ impl Checks {
                 CommandKind::Trim { oldest } => {
                     self.model.trim(oldest);
                     self.past.on_trim(self.model.revision(), oldest);
-                    if self.has_retention {
-                        self.past.check_retention(oldest, self.model.latest.compacted)?;
-                    }
                 }
                 CommandKind::Expire => {
                     self.late.on_expiry(&self.model.latest.lifetimes);
@@ -298,13 +291,4 @@ impl Checks {
     pub fn finish(&self) -> Verdict {
         self.refused.iter().try_for_each(|value| self.replies.check_refused(value))
     }
-}
-
-/// The revision up to which `entry` trims the history.
-fn trim_of(entry: &Entry) -> Option<Revision> {
-    let data = (entry.kind == EntryKind::Commands).then(|| entry.data.clone())?;
-    let commands = raftkv_wire::decode_envelope(data).ok()?.commands;
-    commands
-        .into_iter()
-        .find_map(|command| if let CommandKind::Trim { oldest } = command.kind { Some(oldest) } else { None })
 }

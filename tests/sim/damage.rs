@@ -108,6 +108,7 @@ impl World {
             }
             self.nodes[at].lost.extend(lost);
         }
+        self.checks.shadows[at].disk.on_damage(&self.nodes[at].disk, location, self.checks.model.revision());
         apply(&self.nodes[at].disk);
         self.note_damage(at, &format!("{nemesis:?} in {}, byte {}", location.name, location.byte));
         true

@@ -1,13 +1,14 @@
 //! The simulator's knowledge of a node's files: where damage matters, and which faults have hit which kind of file.
 //! [`MemoryDisk`] injects the faults.
 
-use raftkv_base::Random;
+use raftkv_base::{LogIndex, Random, Revision, Term};
 use raftkv_disk::{DiskFault, DiskRates, MemoryDisk};
 
 use super::chance::Chance;
 use super::faults::Fault;
 
 const SECTOR_BYTES: usize = 512;
+pub const TERM_FILE: &str = "term";
 /// Most of a new segment is empty, so a random byte often holds no data.
 const DRAWS_MAX: usize = 20;
 
@@ -17,6 +18,19 @@ pub struct Location {
     pub name: String,
     pub byte: usize,
     pub bit: u8,
+}
+
+/// The data at a location.
+pub enum Content {
+    Term,
+    /// The entries of a batch. The other parts of a segment have none.
+    Log(Vec<(LogIndex, Term)>),
+    /// A batch whose header has earlier damage.
+    UnknownBatch,
+    Snapshot,
+    History {
+        until: Revision,
+    },
 }
 
 impl Location {
@@ -53,6 +67,40 @@ impl Location {
     pub fn sector(&self) -> u64 {
         (self.byte / SECTOR_BYTES) as u64
     }
+
+    pub fn content(&self, disk: &MemoryDisk) -> Content {
+        if self.name == TERM_FILE {
+            Content::Term
+        } else if is_log(&self.name) {
+            let segment = disk.contents(&self.name).expect("the location is in a file");
+            batch_at(&segment, self.byte / SECTOR_BYTES).map_or(Content::UnknownBatch, Content::Log)
+        } else if let Some(revisions) = self.name.strip_suffix(".history") {
+            let until = revisions.rsplit_once('-').and_then(|(_, until)| u64::from_str_radix(until, 16).ok());
+            Content::History { until: Revision(until.expect("the name of a history file ends with a revision")) }
+        } else {
+            Content::Snapshot
+        }
+    }
+}
+
+/// The entries of the batch that has a part in `sector`. This reads the format without the production code, which it must judge.
+///
+/// ```text
+/// each sector:         | payload (492) | number in its batch u16 | ... | mark u8, not 0 |
+/// the first payload:   | length u32 | records u32 | first index u64 | term u64 | ...
+/// ```
+fn batch_at(segment: &[u8], sector: usize) -> Option<Vec<(LogIndex, Term)>> {
+    let number = |sector: usize, offset: usize, length: usize| {
+        let bytes = &segment[sector * SECTOR_BYTES + offset..][..length];
+        bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
+    };
+    if number(sector, SECTOR_BYTES - 1, 1) == 0 {
+        return Some(Vec::new());
+    }
+    let head = sector.checked_sub(number(sector, 492, 2) as usize)?;
+    let (records, first, term) = (number(head, 4, 4), number(head, 8, 8), Term(number(head, 16, 8)));
+    let indexes = first..first.checked_add(records)?;
+    (records < segment.len() as u64).then(|| indexes.map(|index| (LogIndex(index), term)).collect())
 }
 
 /// A copy of the disk, as the next process would find it. The copy injects no further faults.
@@ -98,7 +146,12 @@ pub fn fault_counts(disk: &MemoryDisk) -> impl IntoIterator<Item = (Fault, u64)>
 }
 
 fn holds_acknowledged_data(name: &str) -> bool {
-    name == "term" || name.ends_with(".seg") || name.ends_with(".snap") || is_history(name)
+    is_log(name) || name.ends_with(".snap") || is_history(name)
+}
+
+/// Whether the wal writes this file.
+pub fn is_log(name: &str) -> bool {
+    name == TERM_FILE || name.ends_with(".seg")
 }
 
 fn is_history(name: &str) -> bool {

@@ -3,6 +3,8 @@
 use raftkv_disk::DiskRates;
 
 use crate::chance::Chance;
+use crate::checkers::disk_record::{DiskStep, Newest};
+use crate::checkers::ends::Causes;
 use crate::disk::Location;
 use crate::faults::Fault;
 use crate::nemesis::FaultEnd;
@@ -15,7 +17,9 @@ impl World {
         let disk = &self.nodes[at].disk;
         disk.set_capacity(disk.used_bytes() + free);
         disk.set_copies_on_write(free % 2 == 1);
-        self.checks.past.on_disk_fault();
+        self.nodes[at].shortages.disk.extend(self.now + lasts);
+        self.nodes[at].shortages.may_report_disk = true;
+        self.checks.shadows[at].disk.lose_history(self.checks.model.revision());
         self.checks.refusals.on_disk_full(self.now + lasts);
         self.heal_after(lasts, FaultEnd::DiskIsFine { at });
     }
@@ -26,8 +30,20 @@ impl World {
         if rates.sync_error > 0 {
             // A node that can't create a segment refuses writes as with a full disk.
             self.checks.refusals.on_disk_full(self.now + lasts);
+            self.nodes[at].shortages.may_report_disk = true;
+        }
+        if rates.read_error > 0 {
+            self.checks.shadows[at].disk.on_failing_reads(self.now + lasts);
         }
         self.heal_after(lasts, FaultEnd::DiskIsFine { at });
+    }
+
+    /// Notes the faults of the node's disk since the last call. Call this after each step that uses the disk.
+    pub fn causes_after(&mut self, at: usize, step: DiskStep) -> Causes<'_> {
+        let newest = Newest { index: self.checks.matching.last_index(), revision: self.checks.model.revision() };
+        let (node, disk) = (&self.nodes[at], &mut self.checks.shadows[at].disk);
+        let in_step = disk.on_step(self.now, &node.disk, step, newest);
+        Causes { id: node.id, in_step, disk, is_memory_short: node.shortages.memory.may_act() }
     }
 
     pub fn damage(&mut self, nemesis: Nemesis) {
@@ -62,7 +78,6 @@ impl World {
     pub fn note_damage(&mut self, at: usize, what: &str) {
         self.nodes[at].is_damaged = true;
         self.tally.count(Fault::Damaged);
-        self.checks.past.on_disk_fault();
         self.trace.note(self.now, at + 1, Kind::Nemesis, 0, format_args!("{what}"));
         let damaged = self.nodes.iter().filter(|node| node.is_damaged).count();
         if 2 * damaged > self.plan.nodes && !self.majority_was_damaged {

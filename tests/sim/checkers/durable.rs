@@ -9,6 +9,7 @@ use std::sync::Arc;
 use raftkv_base::{HardState, InstanceId, LogIndex, Member, Members, NodeId, Term};
 use raftkv_raft::Install;
 
+use super::disk_record::DiskRecord;
 use super::members::is_quorum;
 use super::{Verdict, ensure};
 
@@ -25,6 +26,9 @@ pub struct Shadow {
     /// The entries that turn `durable` into `queued`, in order.
     pub pending: Vec<(LogIndex, Term)>,
     pub hard_state: HardState,
+    pub disk: DiskRecord,
+    /// The last committed entry that the log has lost together with its end, until the node has it again.
+    pub forgotten: Option<(LogIndex, Term)>,
     /// The durable logs of directories that were wiped, taken away or damaged later. Their entries still count as durable, because
     /// a fault of the disk destroyed them, not a mistake of the node.
     former: Vec<(InstanceId, Vec<Term>)>,
@@ -33,18 +37,21 @@ pub struct Shadow {
 impl Shadow {
     /// The log was recovered, so all of it is durable.
     pub fn restart(&mut self, instance: InstanceId, hard_state: HardState, log: Vec<Term>) {
-        let (pending, mut former) = (Vec::new(), std::mem::take(&mut self.former));
         // Damage has destroyed a part of the durable log. See `former`.
         if !log.starts_with(&self.durable) {
-            former.push((instance, std::mem::take(&mut self.durable)));
+            self.former.push((instance, std::mem::take(&mut self.durable)));
         }
-        *self = Shadow { instance: Some(instance), queued: log.clone(), durable: log, pending, hard_state, former };
+        self.instance = Some(instance);
+        self.hard_state = hard_state;
+        self.pending.clear();
+        self.queued.clone_from(&log);
+        self.durable = log;
     }
 
     pub fn on_wiped(&mut self) {
         let mut former = std::mem::take(&mut self.former);
         former.extend(self.instance.map(|instance| (instance, std::mem::take(&mut self.durable))));
-        *self = Shadow { former, ..Shadow::default() };
+        *self = Shadow { former, disk: self.disk.emptied(), ..Shadow::default() };
     }
 
     /// The node gets the directory of `other`. Returns the shadow of the directory that it had, which may return in the same way.

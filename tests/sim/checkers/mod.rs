@@ -6,7 +6,7 @@
 //! | subject | files |
 //! |---|---|
 //! | consensus | `leaders`, `matching`, `completeness`, `commit`, `members`, `state`; `lease` for the leader lease |
-//! | storage | `durable`, `recovery`, `ends`, `backups`, `levels` |
+//! | storage | `durable`, `recovery`, `ends`, `backups`, `levels`, `retention`; `disk_record` knows the faults of a disk |
 //! | answers | `linear`, `replies`, `order`, `transactions`, `reads`, `scripts`, `past`, `watches` |
 //! | leases and TTLs | `early`, `late`, `keep_alives`, `holders`, `locks`; `steadiness` defines an undisturbed leader |
 //! | users | `rights`, `audit` |
@@ -20,6 +20,7 @@ pub mod backups;
 pub mod commit;
 pub mod completeness;
 pub mod contents;
+pub mod disk_record;
 pub mod durable;
 pub mod early;
 pub mod ends;
@@ -42,6 +43,7 @@ pub mod reconnections;
 pub mod recovery;
 pub mod refusals;
 pub mod replies;
+pub mod retention;
 pub mod rights;
 pub mod scripts;
 pub mod shares;

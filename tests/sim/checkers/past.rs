@@ -1,28 +1,50 @@
 //! A read of a past revision finds the model's state at that revision. Only a committed trim makes a revision
-//! unreadable, a damaged or full disk that costs a node its history files, or a shortage of memory. A crash or an install alone loses no
-//! history, with one exception: to save memory, a start anticipates the trims in its log, and one of them may never be committed.
+//! unreadable on all nodes. A node's own loss of history needs a fault (`node::history`). It excuses only the answers of that node,
+//! and only until the node has the history again.
+
+use std::collections::BTreeMap;
 
 use raftkv_api::{ErrorCode, Request};
 use raftkv_base::Revision;
-use raftkv_replica::Replica;
 
-use super::{Verdict, ensure};
+use super::{Verdict, ensure, excuse};
 use crate::model::{Answer, Model};
+use crate::world::Time;
 
 const PROPERTY: &str = "a past revision reads as it was, until an entry trims it";
+const LOSS: &str = "only a bad disk or little memory loses history";
+
+/// The history of the node in slot `at`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeHistory {
+    pub at: usize,
+    pub oldest: Revision,
+    pub leads: bool,
+}
+
+/// The slot of the node that got a read, and the time at which the client sent it.
+#[derive(Clone, Copy, Debug)]
+pub struct Route {
+    pub at: usize,
+    pub sent_at: Time,
+}
+
+/// A history that lacks untrimmed revisions.
+struct Loss {
+    history: NodeHistory,
+    seen_at: Time,
+}
 
 #[derive(Default)]
 pub struct Past {
     /// For the start of the history and each trim: the revision at that time, and the oldest revision left.
     trims: Vec<(Revision, Revision)>,
-    /// Some disk was damaged or full, or some memory was short. That node may pass a loss on to others with a snapshot.
-    may_have_loss: bool,
+    /// By slot.
+    losses: BTreeMap<usize, Loss>,
+    /// In the order of their ends.
+    ended_losses: Vec<Loss>,
     /// Some node has lost the history before this revision.
     lost_before: Revision,
-    /// The highest trim in any log, whether it is committed or not.
-    proposed_trim: Revision,
-    /// A start has left out the history before this revision.
-    skipped_before: Revision,
 }
 
 /// The revision that a read asks for.
@@ -50,18 +72,6 @@ impl Past {
         self.trims.push((revision, oldest.max(self.oldest(revision))));
     }
 
-    pub fn on_trim_proposed(&mut self, oldest: Revision) {
-        self.proposed_trim = self.proposed_trim.max(oldest);
-    }
-
-    /// A start does not load the versions that a trim in its log will drop. It can't know yet whether that trim is committed.
-    pub fn on_start(&mut self, replica: &Replica) {
-        let oldest = replica.store().view().oldest_revision();
-        if oldest < self.proposed_trim {
-            self.skipped_before = self.skipped_before.max(oldest);
-        }
-    }
-
     pub fn trims(&self) -> u64 {
         self.trims.len().saturating_sub(1) as u64
     }
@@ -73,24 +83,24 @@ impl Past {
         self.trims[..count].last().map_or(revision, |(_, oldest)| *oldest)
     }
 
-    /// Like [`Past::oldest`], without the revisions that any node has lost.
+    /// Like [`Past::oldest`], without the revisions that any node has ever lost. Prefer [`Past::was_lost`] if the node is known.
     pub fn oldest_on_all_nodes(&self, revision: Revision) -> Revision {
         self.oldest(revision).max(self.lost_before)
     }
 
-    pub fn on_disk_fault(&mut self) {
-        self.may_have_loss = true;
+    /// The revision before which the node in slot `at` lacks untrimmed history. It is 0 without a loss.
+    pub fn lost_by(&self, at: usize) -> Revision {
+        self.losses.get(&at).map_or(Revision::ZERO, |loss| loss.history.oldest)
     }
 
-    pub fn on_memory_short(&mut self) {
-        self.may_have_loss = true;
-    }
-
-    /// A cluster that keeps its history as etcd does trims up to `oldest`.
-    pub fn check_retention(&self, oldest: Revision, compacted: Option<Revision>) -> Verdict {
-        ensure("etcd's history stays until a compaction", self.may_have_loss || Some(oldest) <= compacted, || {
-            format!("the history is trimmed up to revision {oldest}, and the last compaction is {compacted:?}")
-        })
+    /// Whether a node that may have answered a read lacked `revision` meanwhile. The leader answers a forwarded read.
+    /// Without a route, each loss of the run counts.
+    pub fn was_lost(&self, route: Option<Route>, revision: Revision) -> bool {
+        let Some(route) = route else { return revision < self.lost_before };
+        let is_recent = |loss: &&Loss| loss.seen_at >= route.sent_at;
+        let recent = self.losses.values().filter(is_recent).chain(self.ended_losses.iter().rev().take_while(is_recent));
+        let mut answering = recent.map(|loss| loss.history).filter(|history| history.at == route.at || history.leads);
+        revision < self.lost_by(route.at) || answering.any(|history| revision < history.oldest)
     }
 
     pub fn has_loss(&self) -> bool {
@@ -98,25 +108,45 @@ impl Past {
     }
 
     /// A node has loaded a state, or ended a turn. It may lack revisions whose committed trim it has not applied yet.
-    pub fn on_state(&mut self, model: &Model, replica: &Replica) -> Verdict {
-        let store = replica.store();
-        let oldest = store.view().oldest_revision();
-        let trimmed = self.oldest(model.revision()).max(store.view().trimmed_revision());
-        if oldest <= trimmed {
-            return Ok(());
+    /// Its faults since the last call explain a new loss up to `may_lose_until`.
+    pub fn on_state(&mut self, now: Time, model: &Model, history: NodeHistory, may_lose_until: Revision) -> Verdict {
+        let NodeHistory { at, oldest, .. } = history;
+        let trimmed = self.oldest(model.revision());
+        let known = trimmed.max(self.lost_by(at));
+        if let Some(loss) = self.losses.remove(&at).filter(|loss| loss.history != history) {
+            self.ended_losses.push(Loss { seen_at: now, ..loss });
         }
-        self.lost_before = self.lost_before.max(oldest);
-        ensure(
-            "only a bad disk or little memory loses history",
-            self.may_have_loss || oldest <= self.skipped_before,
-            || format!("the history of node {} begins at {oldest}, and that of the cluster at {trimmed}", replica.id()),
-        )
+        if oldest > trimmed {
+            self.losses.insert(at, Loss { history, seen_at: now });
+            self.lost_before = self.lost_before.max(oldest);
+        }
+        if known < oldest && oldest <= may_lose_until {
+            return excuse(LOSS);
+        }
+        ensure(LOSS, oldest <= known, || {
+            format!(
+                "the history of node {} begins at {oldest}, and that of the cluster at {trimmed}; faults explain a loss up to {may_lose_until}",
+                at + 1
+            )
+        })
+    }
+
+    /// For callers that don't know the node.
+    pub fn on_answer(&self, model: &Model, request: &Request, floor: Revision, answer: &Answer) -> Verdict {
+        self.on_answer_via(model, request, None, floor, answer)
     }
 
     /// `floor`: the highest revision that any client knew when the read began.
-    pub fn on_answer(&self, model: &Model, request: &Request, floor: Revision, answer: &Answer) -> Verdict {
+    pub fn on_answer_via(
+        &self,
+        model: &Model,
+        request: &Request,
+        route: Option<Route>,
+        floor: Revision,
+        answer: &Answer,
+    ) -> Verdict {
         let at = asked_revision(request).expect("the read names a revision");
-        let oldest = self.oldest_on_all_nodes(model.revision());
+        let oldest = self.oldest(model.revision());
         let holds = match answer {
             Ok(outcome) => {
                 // A plain get needs no history for a value that has not changed since.
@@ -124,6 +154,7 @@ impl Past {
                     matches!(request, Request::Get { .. }) || at >= self.oldest(Revision(floor.0.saturating_sub(1)));
                 is_kept && at <= model.revision() && *outcome == model.read(request, at)
             }
+            Err(ErrorCode::RevisionCompacted) if at >= oldest && self.was_lost(route, at) => return excuse(PROPERTY),
             Err(ErrorCode::RevisionCompacted) => at < oldest,
             Err(ErrorCode::RevisionFuture) => at > floor,
             Err(_) => false,

@@ -6,11 +6,12 @@
 use raftkv_api::{ChangePage, Watch};
 use raftkv_base::Revision;
 
-use super::past::Past;
-use super::{Verdict, ensure};
+use super::past::{Past, Route};
+use super::{Verdict, ensure, excuse};
 use crate::model::Model;
 
 const PROPERTY: &str = "a watch has no gap, repetition or reordering";
+const END: &str = "only a trim ends a watch";
 
 pub struct Delivery {
     /// `from` is the first revision that the watcher still needs.
@@ -40,9 +41,17 @@ impl Delivery {
         })
     }
 
+    /// For callers that don't know the node.
     pub fn on_compacted(&self, model: &Model, past: &Past) -> Verdict {
-        let oldest = past.oldest_on_all_nodes(model.revision());
-        ensure("only a trim ends a watch", self.rest.from.is_some_and(|from| from <= oldest), || {
+        self.on_compacted_via(model, past, None)
+    }
+
+    pub fn on_compacted_via(&self, model: &Model, past: &Past, route: Option<Route>) -> Verdict {
+        let oldest = past.oldest(model.revision());
+        if self.rest.from.is_some_and(|from| from > oldest && past.was_lost(route, from.prev())) {
+            return excuse(END);
+        }
+        ensure(END, self.rest.from.is_some_and(|from| from <= oldest), || {
             format!("{:?} was refused, but the history has all changes after {oldest}", self.rest)
         })
     }

@@ -5,7 +5,7 @@ use raftkv_api::{ErrorCode, Outcome, Request};
 use raftkv_base::Revision;
 
 use super::super::checkers::Verdict;
-use super::super::checkers::past::asked_revision;
+use super::super::checkers::past::{Route, asked_revision};
 use super::super::checkers::replies::revision_of;
 use super::super::checkers::transactions::Effect;
 use super::super::faults::Fault;
@@ -92,7 +92,9 @@ impl World {
 
     fn on_past_read(&mut self, who: usize, asked: &Asked, revision: Revision, answer: &Answer) -> Verdict {
         let floor = asked.floor.max(self.clients[who].order.revision());
-        self.checks.past.on_answer(&self.checks.model, &asked.request, floor, answer)?;
+        let conn = self.clients[who].conn.expect("the answer has come through the open connection");
+        let route = Route { at: self.conns[conn as usize].at, sent_at: asked.at };
+        self.checks.past.on_answer_via(&self.checks.model, &asked.request, Some(route), floor, answer)?;
         self.tally.add(Fault::PastRead, u64::from(answer.is_ok() && revision < floor));
         self.tally.add(Fault::PastTrimmed, u64::from(*answer == Err(ErrorCode::RevisionCompacted)));
         // The client now knows that this revision exists.

@@ -10,7 +10,7 @@ use crate::chance::Chance;
 use crate::faults::Fault;
 use crate::nemesis::FaultEnd;
 use crate::plan::SECOND;
-use crate::world::World;
+use crate::world::{Time, World};
 
 pub const AMPLE_MEMORY_BYTES: u64 = 64 << 30;
 
@@ -76,11 +76,16 @@ impl World {
         self.tally.count(Fault::MemoryResized);
     }
 
+    pub(super) fn note_short_memory(&mut self, at: usize, until: Time) {
+        self.nodes[at].shortages.memory.extend(until);
+        self.nodes.iter_mut().for_each(|node| node.shortages.any_memory.extend(until));
+    }
+
     pub fn fill_memory(&mut self, at: usize) {
         let (percent, lasts) = (self.random.within(80, 97), self.random.skewed(SECOND / 2, 4 * SECOND));
         self.nodes[at].memory.change(|figures| figures.filled_percent = percent);
         self.checks.refusals.on_memory_short(self.now + lasts);
-        self.checks.past.on_memory_short();
+        self.note_short_memory(at, self.now + lasts);
         self.tally.count(Fault::MemoryShort);
         self.heal_after(lasts, FaultEnd::BuffersFreed { at });
     }

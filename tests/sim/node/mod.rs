@@ -15,10 +15,12 @@
 
 mod channels;
 mod end;
+mod history;
 mod memory;
 mod observe;
 mod scripts;
 mod settings;
+mod shortages;
 mod start;
 mod turns;
 
@@ -34,8 +36,10 @@ use raftkv_workers::consensus::Consensus;
 use raftkv_workers::wal::WalWork;
 
 pub use self::channels::{Channels, SimEventSink};
+use self::history::HistoryFacts;
 use self::memory::{AMPLE_MEMORY_BYTES, ModelledMemory};
 pub use self::settings::url_of;
+use self::shortages::Shortages;
 use super::chance::Chance;
 use super::checkers::commit::Commit;
 use super::clock::Clock;
@@ -71,6 +75,8 @@ pub struct Node {
     /// Some nodes begin with an older program or a hold, and get the newest one at a later start.
     pub program: Program,
     pub memory: Arc<ModelledMemory>,
+    pub shortages: Shortages,
+    history: HistoryFacts,
     /// The last entry of the last snapshot that the node has installed from another node.
     pub installed: LogIndex,
     pub paused_until: Time,
@@ -169,6 +175,8 @@ impl Node {
             process_state: ProcessState::Down,
             program: plan.programs.get(at).copied().unwrap_or(Program::NEWEST),
             memory: Arc::new(ModelledMemory::new(plan.memory_bytes_min.unwrap_or(AMPLE_MEMORY_BYTES))),
+            shortages: Shortages::default(),
+            history: HistoryFacts::default(),
             installed: LogIndex::ZERO,
             paused_until: 0,
             consensus_paused_until: 0,

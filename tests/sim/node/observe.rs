@@ -5,6 +5,7 @@ use raftkv_base::{EntryKind, LogIndex, Members, Role};
 use raftkv_workers::wal::WalEvent;
 
 use super::super::checkers::lease::Lease;
+use super::super::checkers::retention::{Decision, decisions_in};
 use super::super::checkers::transactions::CommitPosition;
 use super::super::checkers::{Verdict, completeness, levels, members, memory, state};
 use super::super::faults::Fault;
@@ -18,8 +19,8 @@ use super::{ProcessState, Seen};
 const EVICTION_PERCENT_MIN: u64 = 75;
 
 impl World {
-    /// Checks the entries that consensus has just handed to the wal.
-    pub(super) fn observe_queued(&mut self, at: usize) -> Verdict {
+    /// Checks the entries that consensus has just handed to the wal. Adds the trims and compactions of new entries to `decisions`.
+    pub(super) fn observe_queued(&mut self, at: usize, decisions: &mut Vec<Decision>) -> Verdict {
         let ProcessState::Up(running) = &self.nodes[at].process_state else { return Ok(()) };
         let Some(WalEvent::Persist { persists }) = running.channels.wal[0].newest() else { return Ok(()) };
         let last = persists.last().map(|persist| persist.seq);
@@ -27,6 +28,7 @@ impl World {
             return Ok(());
         }
         self.checks.queued_seq[at] = last;
+        let installs = persists.iter().any(|persist| persist.install.is_some());
         let mut appended = Vec::new();
         for persist in persists {
             if let Some(install) = persist.install {
@@ -41,10 +43,16 @@ impl World {
                 if entry.kind == EntryKind::Members && self.checks.matching.entry(entry.index, entry.term).is_none() {
                     appended.extend(Members::decode(&entry.data));
                 }
+                if self.checks.matching.entry(entry.index, entry.term).is_none() {
+                    decisions.extend(decisions_in(entry));
+                }
                 let before = self.checks.shadows[at].term_before(entry.index);
                 self.checks.on_queued(entry, before.unwrap_or_default())?;
                 self.checks.shadows[at].on_queued(entry.index, entry.term);
             }
+        }
+        if installs {
+            self.on_install_queued(at);
         }
         for members in appended {
             self.on_members_appended(at, &members);
@@ -85,12 +93,9 @@ impl World {
             for index in new.map(LogIndex) {
                 let position = CommitPosition { index, installed: node.installed };
                 let kind = self.checks.on_committed(self.clocks.fastest(self.now), position, &deciding)?;
+                self.checks.retention.on_committed(self.clocks.fastest(self.now), &self.checks.model);
                 has_raised_level |= kind == EntryKind::Level;
             }
-        }
-        // A node that is short of memory also evicts history between two entries.
-        if is_settled {
-            self.checks.past.on_state(&self.checks.model, replica)?;
         }
         if !is_settled && self.checks.has_freed_data(replica.applied().next()) {
             self.tally.count(Fault::DeletedInSlices);
@@ -133,6 +138,7 @@ impl World {
         }
         if is_settled {
             self.observe_memory(at)?;
+            self.check_history(at)?;
         } else {
             self.on_drill_slice(at)?;
         }
@@ -171,13 +177,16 @@ impl World {
             figures.state_bytes = state_bytes;
             (figures.limit_bytes, figures.touched_bytes)
         });
-        if touched_bytes + data_bytes + replica.log_bytes().0 as u64 >= limit_bytes / 100 * EVICTION_PERCENT_MIN {
-            self.checks.past.on_memory_short();
-        }
+        let is_short =
+            touched_bytes + data_bytes + replica.log_bytes().0 as u64 >= limit_bytes / 100 * EVICTION_PERCENT_MIN;
         if running.seen.role == Role::Leader {
             self.checks.refusals.on_leader_turn(self.now, replica, &self.checks.model)?;
         }
-        memory::on_state(node.id, state_bytes, limit_bytes)
+        drop(store);
+        if is_short {
+            self.note_short_memory(at, self.now);
+        }
+        memory::on_state(self.nodes[at].id, state_bytes, limit_bytes)
     }
 
     fn check_lease(&self, at: usize) -> Verdict {

@@ -6,16 +6,18 @@ use std::sync::Arc;
 use raftkv_base::{InstanceId, Members, Moment};
 use raftkv_disk::{DataDir, OpenError, OpenedLog, RecoveryReport, WalSettings, Wanted};
 use raftkv_interthread::SharedState;
-use raftkv_kv::History;
 use raftkv_net::Me;
 use raftkv_redis::ScriptWork;
 use raftkv_workers::assembly::{AssembledCore, assemble, members_at_start};
 use raftkv_workers::host::memory_watch::MemoryWatch;
 
+use super::history::StateOrigin;
 use super::scripts::NoLua;
 use super::{Actors, CLUSTER_NAME, Channels, ProcessState, Running, Seen, log_terms};
 use crate::chance::Chance;
-use crate::checkers::{Verdict, Violation, ensure, levels, recovery};
+use crate::checkers::disk_record::DiskStep;
+use crate::checkers::recovery::Start;
+use crate::checkers::{Verdict, levels};
 use crate::faults::Fault;
 use crate::network::NodeNet;
 use crate::plan::{Program, SECOND};
@@ -71,10 +73,13 @@ impl World {
     pub fn on_started(&mut self, at: usize) -> Verdict {
         self.nodes[at].memory.change(|figures| figures.state_bytes = 0);
         let memory_watch = self.memory_watch(at);
+        // The faults of the previous process excuse no failure of this start.
+        self.causes_after(at, DiskStep::Other);
         let (data_dir, mut log) = match self.open(at, &memory_watch) {
             Ok(opened) => opened,
             Err(error) => return self.on_start_failed(at, error),
         };
+        self.causes_after(at, DiskStep::Other);
         if log.recovered.lacks_state() && log.recovered.members.is_empty() && self.nodes[at].joins {
             return self.refuse_start(at, "it knows no other node that could send it the data");
         }
@@ -90,11 +95,6 @@ impl World {
             assemble(settings, data_dir, log, &net.shared, net.credit.clone(), now);
 
         let replica = consensus.replica();
-        if self.plan.memory_bytes_min.is_some() && replica.store().view().history().is_some_and(History::has_evicted) {
-            self.checks.past.on_memory_short();
-        }
-        self.checks.past.on_start(replica);
-        self.checks.past.on_state(&self.checks.model, replica)?;
         let view = replica.view();
         let seen = Seen { role: view.role, term: view.term, commit: view.commit, applied: replica.applied() };
         let scripts = ScriptWork::new(Arc::clone(&net.shared), Arc::default(), Box::new(NoLua));
@@ -110,6 +110,8 @@ impl World {
         };
         let running = Running { actors, channels: Channels::new(), wakes: Default::default(), seen };
         self.nodes[at].process_state = ProcessState::Up(Box::new(running));
+        self.nodes[at].history.origin = StateOrigin::Start;
+        self.check_history(at)?;
         if let Some(event) = first_event {
             self.tell_consensus(at, event);
         }
@@ -129,7 +131,15 @@ impl World {
         let (id, is_damaged) = (self.nodes[at].id, self.nodes[at].is_damaged);
         let log = log_terms(&recovered.log, &self.checks.commit);
         levels::on_start(id, data_dir.format(), &recovered.log.entries)?;
-        recovery::on_start(id, is_damaged, recovered.hard_state, &log, &self.checks.shadows[at])?;
+        let start = Start { id, recovered, log: &log, is_damaged };
+        let shadow = &mut self.checks.shadows[at];
+        start.check(shadow, &self.checks.commit)?;
+        start.check_content(&recovered.log.entries, &self.checks.matching)?;
+        if !shadow.disk.may_fail_reads() {
+            let read = |first, last| opened.reader.read(first, last, usize::MAX).unwrap_or_default();
+            start.check_older_content(read, &self.checks.matching)?;
+        }
+        shadow.disk.on_start(&self.nodes[at].disk, recovered);
         self.checks.shadows[at].restart(instance, recovered.hard_state, log);
         self.checks.queued_seq[at] = None;
         self.checks.roster.on_directory(instance, data_dir.cluster_id().is_some());
@@ -181,28 +191,22 @@ impl World {
     }
 
     fn on_start_failed(&mut self, at: usize, error: OpenError) -> Verdict {
+        let is_disk_limited = self.nodes[at].shortages.disk.lasts_at(self.now);
+        self.causes_after(at, DiskStep::Other).check_failed_start(&error, is_disk_limited)?;
         let node = &mut self.nodes[at];
         node.disk.kill();
         node.epoch += 1;
         self.trace.note(self.now, at + 1, Kind::Refuse, 0, format_args!("{error}"));
-        match error {
+        if matches!(error, OpenError::Io(_)) {
+            node.process_state = ProcessState::Down;
+            let (delay, epoch) = (self.random.within(SECOND / 10, 2 * SECOND), node.epoch);
+            self.schedule(delay, Event::Restart { at, epoch });
+        } else {
             // The disk has lost so much that recovery can't tell what. The node stays down.
-            OpenError::Damaged(_) if node.is_damaged || node.is_wiped => {
-                node.process_state = ProcessState::Refused;
-                self.tally.count(Fault::StartRefused);
-                Ok(())
-            }
-            OpenError::Io(_) => {
-                node.process_state = ProcessState::Down;
-                let (delay, epoch) = (self.random.within(SECOND / 10, 2 * SECOND), node.epoch);
-                self.schedule(delay, Event::Restart { at, epoch });
-                Ok(())
-            }
-            error => Err(Violation {
-                property: "an intact directory opens",
-                what: format!("node {} refuses to start, although nothing damaged it: {error}", node.id),
-            }),
+            node.process_state = ProcessState::Refused;
+            self.tally.count(Fault::StartRefused);
         }
+        Ok(())
     }
 
     /// The damage leaves the node without a way to go on.
@@ -213,6 +217,6 @@ impl World {
         node.epoch += 1;
         node.process_state = ProcessState::Refused;
         self.tally.count(Fault::StartRefused);
-        ensure("an intact directory opens", node.is_damaged, || format!("node {} refuses to start: {why}", node.id))
+        self.causes_after(at, DiskStep::Other).check_start_without_members()
     }
 }

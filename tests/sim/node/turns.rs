@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use raftkv_api::{LeaseCommand, Request};
-use raftkv_base::LeaseId;
+use raftkv_base::{LeaseId, Revision};
 use raftkv_interthread::events::FromNet;
 use raftkv_raft::Persist;
 use raftkv_workers::background::BackgroundEvent;
@@ -11,21 +11,37 @@ use raftkv_workers::consensus::{AfterTurn, ConsensusEvent};
 use raftkv_workers::end::End;
 
 use super::super::chance::{Chance, PerMillion};
-use super::super::checkers::ends::check_end;
-use super::super::checkers::{Verdict, Violation, durable};
+use super::super::checkers::disk_record::DiskStep;
+use super::super::checkers::retention::compaction_of;
+use super::super::checkers::{Verdict, Violation, durable, ensure, recovery};
 use super::super::disk::{has_unfinished_snapshot, unsynced_log};
 use super::super::faults::Fault;
-use super::super::plan::SnapshotPlan;
+use super::super::plan::{Nemesis, SnapshotPlan};
 use super::super::trace::Kind;
 use super::super::world::{Event, Time, World};
 use super::channels::take_due;
+use super::history::StateOrigin;
 use super::{Actor, ProcessState};
 
-fn kept_lease(event: &ConsensusEvent) -> Option<LeaseId> {
+fn request_of(event: &ConsensusEvent) -> Option<&Request> {
     let ConsensusEvent::FromNet(FromNet::Request { request, .. } | FromNet::Forwarded { request, .. }) = event else {
         return None;
     };
-    if let Request::Lease(LeaseCommand::Keep(id)) = request { Some(*id) } else { None }
+    Some(request)
+}
+
+fn kept_lease(event: &ConsensusEvent) -> Option<LeaseId> {
+    if let Request::Lease(LeaseCommand::Keep(id)) = request_of(event)? { Some(*id) } else { None }
+}
+
+fn requested_compactions(request: &Request) -> Vec<Revision> {
+    match request {
+        Request::Routine(routine) => Vec::from_iter(compaction_of(routine.root())),
+        Request::Run(run) => {
+            run.commands().iter().filter_map(|command| compaction_of(command.routine()?.root())).collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 impl World {
@@ -112,6 +128,9 @@ impl World {
         take_due(&mut exits.channels.consensus, exits.now, exits.random, &mut events, most);
         let count = events.len();
         let kept = Vec::from_iter(events.iter().filter_map(kept_lease));
+        let compactions = Vec::from_iter(events.iter().filter_map(request_of).flat_map(requested_compactions));
+        let has_loaded = events.iter().any(|event| matches!(event, ConsensusEvent::StateLoaded(_)));
+        let applied = actors.consensus.replica().applied();
         // If the thread stalled before it took its events, a clock that was read too early shows the time before the
         // stall.
         let before = actors.stood_since.filter(|_| count > 0).unwrap_or(now);
@@ -127,8 +146,18 @@ impl World {
         }
         self.tally.add(Fault::Audited, audited.len() as u64);
         self.checks.audit.on_events(self.nodes[at].id, audited)?;
-        self.observe_queued(at)?;
+        compactions.into_iter().for_each(|revision| self.checks.retention.on_request(revision));
+        if has_loaded {
+            self.nodes[at].history.origin = StateOrigin::Install;
+        }
+        let mut decisions = Vec::new();
+        self.observe_queued(at, &mut decisions)?;
         self.observe(at, matches!(after, AfterTurn::End(_)))?;
+        decisions.into_iter().try_for_each(|decision| self.check_decision(at, applied, decision))?;
+        self.after_consensus(at, after)
+    }
+
+    fn after_consensus(&mut self, at: usize, after: AfterTurn) -> Verdict {
         match after {
             AfterTurn::Another => Ok(()),
             AfterTurn::Abandoned => unreachable!("a simulated thread is never abandoned"),
@@ -137,15 +166,15 @@ impl World {
                 self.end(at, "stopped");
                 Ok(())
             }
-            // A node that replays its log or has no vote stops before its memory runs out.
-            AfterTurn::End(End::Io(why)) if self.checks.refusals.has_short_memory(self.now) => {
+            // Consensus uses no disk. It ends in this way only before its memory runs out.
+            AfterTurn::End(End::Io(why)) => {
+                self.causes_after(at, DiskStep::Other).check_out_of_memory(&why)?;
                 self.end(at, &why);
                 Ok(())
             }
-            AfterTurn::End(end) => Err(Violation {
-                property: "what is committed can be applied",
-                what: format!("node {} ends: {end:?}", at + 1),
-            }),
+            AfterTurn::End(end) => {
+                ensure("what is committed can be applied", false, || format!("node {} ends: {end:?}", at + 1))
+            }
         }
     }
 
@@ -221,6 +250,7 @@ impl World {
                 let seq = persists.last().map_or(0, |(seq, ..)| *seq);
                 let hard_state = persists.iter().rev().find_map(|(.., hard_state)| *hard_state);
                 let entries = persists.iter().map(|(_, entries, _)| entries).sum();
+                self.causes_after(at, DiskStep::Append).check_wal_success()?;
                 let node = &self.nodes[at];
                 durable::on_persisted(node.id, unsynced_log(&node.disk))?;
                 self.checks.shadows[at].on_persisted(entries, hard_state);
@@ -228,9 +258,8 @@ impl World {
                 Ok(true)
             }
             Err(error) => {
-                let why = error.to_string();
-                check_end(&why)?;
-                self.end(at, &why);
+                self.causes_after(at, DiskStep::Append).check_wal_error(&error)?;
+                self.end(at, &error.to_string());
                 Ok(false)
             }
         }
@@ -253,6 +282,8 @@ impl World {
 
     /// Returns false if the node has ended.
     fn finish_task(&mut self, at: usize, event: Option<BackgroundEvent>) -> Result<bool, Violation> {
+        self.observe_task(at, event.as_ref())?;
+        let receiver = if let Some(BackgroundEvent::ReadSnapshot(read)) = &event { Some(read.to) } else { None };
         let moment = self.nodes[at].clock.now(self.now);
         let Some((actors, mut exits)) = self.turn(at, Actor::Background) else { return Ok(false) };
         let kind = event.as_ref().and_then(counted);
@@ -262,11 +293,14 @@ impl World {
             Some(event) => actors.background.on_event(moment, event, &mut exits),
             None => actors.background.on_time(moment, &mut exits),
         };
-        if let Err(end) = done {
-            let what = format!("node {} ends: {end:?}", at + 1);
-            check_end(&what)?;
-            self.end(at, &what);
+        let causes = self.causes_after(at, DiskStep::Other);
+        if let Err(failure) = done {
+            causes.check_task_failure(&failure)?;
+            self.end(at, &failure.to_string());
             return Ok(false);
+        }
+        if let Some(to) = receiver {
+            self.on_snapshot_part_sent(at, to);
         }
         self.nodes[at].installed = installed.unwrap_or(self.nodes[at].installed);
         kind.into_iter().for_each(|kind| self.tally.count(kind));
@@ -274,6 +308,18 @@ impl World {
             self.on_drill_part(at);
         }
         Ok(true)
+    }
+
+    /// Tells the checkers about a task before it runs.
+    fn observe_task(&mut self, at: usize, event: Option<&BackgroundEvent>) -> Verdict {
+        self.follow_history_files(at, event);
+        let (node, shadow) = (&mut self.nodes[at], &mut self.checks.shadows[at]);
+        match event {
+            None if node.consensus_paused_until <= self.now => node.shortages.on_work(self.now),
+            Some(BackgroundEvent::ClearMark) => recovery::on_mark_cleared(node.id, shadow)?,
+            _ => {}
+        }
+        Ok(())
     }
 
     /// The background thread takes the next event, or does what is due by the clock.
@@ -304,8 +350,12 @@ impl World {
             Some(BackgroundEvent::WriteSnapshot(state)) if is_wrong => Some(state.about.last.index),
             _ => None,
         };
+        let drops_snapshots = matches!(event, Some(BackgroundEvent::StateIsWrong { .. }));
         actors.background_busy = Some((until, event));
         self.checks.states.wrong_snapshots.extend(wrong);
+        if drops_snapshots && self.plan.nemeses.contains(&Nemesis::Memory) {
+            self.checks.shadows[at].disk.on_snapshots_dropped(self.checks.model.revision());
+        }
         if is_spoiled {
             self.nodes[at].spoils_snapshot = false;
             self.trace.note(self.now, at + 1, Kind::Nemesis, 1, format_args!("the state of a snapshot has changed"));

@@ -1,0 +1,56 @@
+//! Tracks how long a node may act on a shortage of memory or of disk space.
+//!
+//! A node learns from its own samples that a shortage has ended. It takes none while it is down, paused or stalled. So the grace
+//! period after a shortage counts only the time in which the node's threads work.
+
+use crate::plan::SECOND;
+use crate::world::Time;
+
+/// A working node takes a sample at least this often.
+const SAMPLE_INTERVAL_MAX: Time = SECOND;
+/// The time for a sample, for the report to the leader, and for a snapshot that began before both.
+const GRACE_PERIOD: Time = 5 * SECOND;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Shortage {
+    until: Option<Time>,
+    grace_left: Time,
+}
+
+impl Shortage {
+    pub fn extend(&mut self, until: Time) {
+        *self = Shortage { until: self.until.max(Some(until)), grace_left: GRACE_PERIOD };
+    }
+
+    pub fn lasts_at(&self, now: Time) -> bool {
+        Some(now) <= self.until
+    }
+
+    pub fn may_act(&self) -> bool {
+        self.grace_left > 0
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Shortages {
+    pub disk: Shortage,
+    pub memory: Shortage,
+    /// The memory of any node, because a leader acts on the reports of all members.
+    pub any_memory: Shortage,
+    /// The disk has been full, or has failed its syncs. A peer remembers the report of that until it hears from this node again.
+    pub may_report_disk: bool,
+    worked_at: Time,
+}
+
+impl Shortages {
+    /// The background thread has done the work that was due by its clock, and consensus runs.
+    pub fn on_work(&mut self, now: Time) {
+        let worked = (now - self.worked_at).min(SAMPLE_INTERVAL_MAX);
+        self.worked_at = now;
+        for shortage in [&mut self.disk, &mut self.memory, &mut self.any_memory] {
+            if !shortage.lasts_at(now) {
+                shortage.grace_left = shortage.grace_left.saturating_sub(worked);
+            }
+        }
+    }
+}
