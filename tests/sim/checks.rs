@@ -10,6 +10,7 @@ use raftkv_base::limits::TRANSACTIONS_LEVEL;
 use raftkv_base::{Entry, EntryKind, LogIndex, Members, PersistSeq, SessionId, Term};
 use raftkv_replica::Replica;
 
+use super::agents::EtcdLedger;
 use super::checkers::audit::{Audit, ModelledWrite};
 use super::checkers::commit::Commit;
 use super::checkers::contents::Contents;
@@ -63,6 +64,7 @@ pub struct Checks {
     pub scripts: Scripts,
     pub past: Past,
     pub retention: Retention,
+    pub etcd: EtcdLedger,
     pub linear: Linear,
     pub early: Early,
     pub late: Late,
@@ -175,6 +177,7 @@ impl Checks {
             _ => {}
         }
         self.model.end_entry();
+        self.etcd.on_committed(&self.model)?;
         Ok(kind)
     }
 
@@ -218,6 +221,13 @@ impl Checks {
             None => self.run_request(caller, command, position)?,
         };
         root.into_iter().for_each(|root| self.keep_alives.on_routine(root));
+        if let Some(Instruction::Trim(oldest)) = root {
+            let state = &self.model.latest;
+            self.past.on_trim(state.revision, state.trimmed.unwrap_or_default());
+            ensure("etcd: a compaction keeps the revision before it", Some(*oldest) < state.compacted, || {
+                format!("a call trims up to {oldest}, and the last compaction is {:?}", state.compacted)
+            })?;
+        }
         let changes_users = matches!(root, Some(Instruction::ChangeAccess(change)) if !matches!(**change, AccessChange::SetSigningKey(_)));
         if changes_users {
             self.logins.on_users(&self.model.latest.users);

@@ -28,7 +28,7 @@ macro_rules! features {
 
 features! {
     Transactions: Transacted,
-    Routines: ScriptAnswered | EtcdAnswerChecked,
+    Routines: ScriptAnswered,
     KeptLeases: LeaseKept | KeptWithoutEntry,
     Locks: LockAcquired,
     Watches: ChangeDelivered,
@@ -54,6 +54,7 @@ features! {
     Damage: Damaged | Wiped,
     Backups: ImageTaken,
     AuditLog: Audited,
+    EtcdClients: EtcdAnswerChecked,
 }
 
 /// The chance of each feature in a seed, in percent. Seeds with few features reach rare states of consensus, which many features
@@ -107,7 +108,7 @@ impl Features {
         let prerequisites = |feature| match feature {
             RateLimits => &[Users, KeptLeases, Transactions][..],
             Quotas => &[Users],
-            Routines | KeptLeases | Locks | Watches | ExpiringSessions => &[Transactions],
+            Routines | KeptLeases | Locks | Watches | ExpiringSessions | EtcdClients => &[Transactions],
             _ => &[],
         };
         Features::of(self.iter().chain(self.iter().flat_map(prerequisites).copied()))

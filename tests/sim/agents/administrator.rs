@@ -111,7 +111,10 @@ fn draw_change(world: &mut World) -> AccessChange {
     match (random.below(32), model.credentials.keys().next_back()) {
         (0, _) => RemoveUser { user },
         (1, _) => RemoveRole { role },
-        (2, _) if name == "homed" => SetHome { user, home: if model.home.is_empty() { HOME } else { "" }.into() },
+        // Each call of etcd logs in anew, so its agent could not tell which home the call has had.
+        (2, _) if name == "homed" && !world.plan.has(Feature::EtcdClients) => {
+            SetHome { user, home: if model.home.is_empty() { HOME } else { "" }.into() }
+        }
         (3..5, _) => issue(world, name),
         (5..7, Some(CredentialKind::Token(label))) => RemoveToken { user, label: label.clone() },
         (7..10, _) => RevokeRole { user, role: held },

@@ -26,7 +26,7 @@ use self::backup::Backup;
 use self::call::Call;
 use self::candidate::LockCandidate;
 use self::counter::Counter;
-pub use self::etcd::{EtcdAgent, FIRST_ETCD_AGENT};
+pub use self::etcd::{EtcdAgent, EtcdLedger, FIRST_ETCD_AGENT};
 use self::filler::Filler;
 use self::holder::Holder;
 use self::long_entry_client::LongEntryClient;
@@ -223,8 +223,9 @@ impl World {
         if self.plan.has(Feature::Routines) {
             self.add_agents([Counter::default(), Counter::default()]);
             self.add_agents([Scripter, Scripter]);
-            self.etcd_agents =
-                (FIRST_ETCD_AGENT..FIRST_ETCD_AGENT + 2).map(|who| EtcdAgent::start(who, self)).collect();
+        }
+        if self.plan.has(Feature::EtcdClients) {
+            self.etcd_agents = EtcdAgent::start_all(self);
         }
         if self.plan.has(Feature::KeptLeases) {
             self.add_agents([Tenant::default(), Tenant::default()]);
@@ -265,7 +266,7 @@ impl World {
 
     pub fn on_agent_wake(&mut self, who: usize, wake: u64) {
         if who >= FIRST_ETCD_AGENT {
-            self.with_etcd_agent(who, |agent, world| agent.on_wake(world, wake));
+            self.with_etcd_agent(who, EtcdAgent::on_wake);
         } else if self.agents[who].wake == wake {
             self.with_agent(who, Agent::ask);
         }

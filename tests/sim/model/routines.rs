@@ -10,6 +10,7 @@ use raftkv_api::{
     Attribute, Comparison, ErrorCode, Expiry, Found, Instruction, InstructionFault, KeyRange, Lifetime,
     RoutineCondition,
 };
+use raftkv_base::limits::ROUTINE_TRIMMED_MAX;
 use raftkv_base::{LeaseId, Revision};
 
 use super::draft::{Draft, compare, page};
@@ -75,6 +76,10 @@ impl Draft<'_> {
             }
             Compact(asked) if Some(*asked) <= state.compacted => return Err(ErrorCode::RevisionCompacted),
             Compact(asked) => state.compacted = Some(*asked),
+            Trim(oldest) => {
+                let bound = Revision(state.trimmed.unwrap_or_default().0 + ROUTINE_TRIMMED_MAX as u64);
+                state.trimmed = state.trimmed.max(Some(state.revision.min(bound).min(*oldest)));
+            }
             BeginRevisions => state.revision = state.revision.max(Revision(1)),
             ExtendLeases { now_ms } => state.lifetimes.extend_leases(*now_ms),
             RemoveMarks(leases) => state.lifetimes.remove_marks(leases),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_api::{Answer, Reply};
+use raftkv_api::{Answer, ErrorCode, Reply};
 use raftkv_base::Moment;
 use raftkv_base::limits::{ETCD_LEVEL, REQUESTS_MAX};
 use raftkv_http::{Site, open_connection};
@@ -15,12 +15,21 @@ use raftkv_net::{
     CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, PortState, Recipients, Remote, RequestContext,
 };
 
-use super::super::world::{Event, World};
+use crate::chance::Chance;
+use crate::client::is_about_cluster;
+use crate::features::Feature;
+use crate::world::{Event, Time, World};
+
+/// The longest time between two turns of a connection that has work. The state changes meanwhile, as between the slices of a read.
+const TURN_GAP_MAX_US: u64 = 20_000;
 
 pub struct HttpPort {
     site: Arc<Site>,
     pub dispatcher: Dispatcher,
     connections: HttpConnections,
+    /// Since the last turn, the state of the cluster has made a request fail.
+    has_failed_request: bool,
+    troubled_at: Time,
 }
 
 /// By their numbers, each with the time for which an event will wake it.
@@ -37,11 +46,14 @@ impl Recipients for HttpConnections {
 
 impl HttpPort {
     pub fn new(shared: Arc<SharedState>) -> HttpPort {
-        let site = Arc::new(Site { node_timeout: Duration::from_secs(8), ..Site::default() });
+        let site =
+            Arc::new(Site { node_timeout: Duration::from_secs(8), shared: Arc::clone(&shared), ..Site::default() });
         HttpPort {
             site,
             dispatcher: Dispatcher::new(LoopId::FIRST_OF_HTTP, shared, Arc::default(), REQUESTS_MAX),
             connections: HttpConnections::default(),
+            has_failed_request: false,
+            troubled_at: 0,
         }
     }
 
@@ -50,6 +62,8 @@ impl HttpPort {
     }
 
     pub fn on_reply(&mut self, origin: &Origin, reply: Reply) {
+        let code = reply.result.as_ref().err().map(|error| error.code);
+        self.has_failed_request |= code.is_some_and(|code| is_about_cluster(code) && code != ErrorCode::NoSpace);
         self.dispatcher.on_reply(origin, reply, &mut self.connections);
     }
 }
@@ -59,11 +73,19 @@ fn id_of(conn: u32) -> ConnectionId {
 }
 
 impl World {
-    /// The model knows only the requests that the gateway makes at [`ETCD_LEVEL`].
+    /// The last time at which the node of `conn` lacked a leader, or failed a request of this port. It is now if that node is gone.
+    pub fn http_troubled_at(&mut self, conn: u32) -> Time {
+        let now = self.now;
+        let port = self.net(self.conns[conn as usize].at).map(|net| &net.http);
+        port.filter(|port| port.connections.0.contains_key(&conn)).map_or(now, |port| port.troubled_at)
+    }
+
+    /// Below [`ETCD_LEVEL`], a node forgets the leases of past versions, which the agents check.
     pub fn on_http_opened(&mut self, conn: u32) {
         let at = self.conns[conn as usize].at;
         let now = self.nodes[at].clock.now(self.now);
-        match self.net(at).filter(|net| net.shared.served.level() >= ETCD_LEVEL) {
+        let began_current = !self.plan.has(Feature::MixedVersions);
+        match self.net(at).filter(|net| began_current || net.shared.served.level() >= ETCD_LEVEL) {
             Some(net) => drop(net.http.connections.0.insert(conn, (open_connection(&net.http.site, now), None))),
             None => self.close_to_client(conn),
         }
@@ -74,7 +96,11 @@ impl World {
         let at = self.conns[conn as usize].at;
         let Some((protocol, _)) = self.net(at).and_then(|net| net.http.connections.0.get_mut(&conn)) else { return };
         match bytes {
-            Some(bytes) => assert!(protocol.on_bytes(&bytes).is_none(), "the agents speak HTTP/1"),
+            Some(bytes) => {
+                if let Some(successor) = protocol.on_bytes(&bytes) {
+                    *protocol = successor;
+                }
+            }
             None => protocol.on_end(),
         }
         self.run_http_connections(at);
@@ -90,33 +116,42 @@ impl World {
         self.arm(at);
     }
 
-    /// Runs each protocol until it waits. Sends its requests to consensus, and its answers to the client.
+    /// Runs each protocol until it waits, or sometimes for one turn. Sends its requests to consensus, and its answers to the client.
     pub fn run_http_connections(&mut self, at: usize) {
         let (now, epoch) = (self.nodes[at].clock.now(self.now), self.nodes[at].epoch);
-        let certificate = self.root_certificate();
-        let certificate_name = &|| certificate.map(String::from);
-        let Some(net) = self.net(at) else { return };
+        let Some(net) = self.nodes[at].running().map(|running| &mut running.actors.net) else { return };
+        if std::mem::take(&mut net.http.has_failed_request) || net.shared.status.leaderless_since().is_some() {
+            net.http.troubled_at = self.now;
+        }
+        let is_draining = net.shared.status.is_stopping();
         let (HttpPort { dispatcher, connections, .. }, clock) = (&mut net.http, || now);
         let (mut outputs, mut wakes) = (Vec::new(), Vec::new());
         connections.0.retain(|&conn, (protocol, wake)| {
+            let certificate_name = &|| self.conns[conn as usize].certificate.map(String::from);
             let mut context = RequestContext::new(
                 dispatcher,
                 id_of(conn),
-                PortState { now, ..PortState::default() },
+                PortState { now, is_draining, ..PortState::default() },
                 &clock,
                 Remote { certificate_name, ..Remote::LOCAL },
             );
             let (mut output, mut is_due) = (BytesMut::new(), wake.take_if(|wake| *wake <= now).is_some());
-            while std::mem::take(&mut is_due) || protocol.has_work() {
+            let mut next_turn = None;
+            while next_turn.is_none() && (std::mem::take(&mut is_due) || protocol.has_work()) {
                 let mut part = BytesMut::new();
                 protocol.advance(&mut part, &mut context);
                 output.unsplit(part);
+                if protocol.has_work() && self.random.below(4) == 0 {
+                    next_turn = Some(now + Duration::from_micros(self.random.skewed(100, TURN_GAP_MAX_US)));
+                }
             }
             let has_ended = matches!(protocol.phase(), ConnectionPhase::Finished | ConnectionPhase::Broken(_));
             if has_ended {
                 protocol.on_close(&mut context);
                 dispatcher.close_multiplexed(id_of(conn));
-            } else if let Some(next) = protocol.wakes_at().filter(|next| wake.is_none_or(|wake| *next < wake)) {
+            } else if let Some(next) =
+                next_turn.or(protocol.wakes_at()).filter(|next| wake.is_none_or(|wake| *next < wake))
+            {
                 wakes.push(*wake.insert(next));
             }
             outputs.push((conn, output, has_ended));

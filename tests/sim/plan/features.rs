@@ -67,13 +67,15 @@ impl Plan {
     fn draw_features(&self, random: &mut Random) -> Features {
         let drawn = Features::draw(random);
         match self.drill {
-            _ if self.load == Load::Users => {
-                Features::of(drawn.only(|feature| feature == MixedVersions).iter().chain([Users, Quotas]))
-            }
+            _ if self.load == Load::Users => Features::of(
+                drawn.only(|feature| matches!(feature, MixedVersions | EtcdClients)).iter().chain([Users, Quotas]),
+            ),
+            // Kubernetes' clusters keep their history as etcd does.
+            None if random.below(6) == 0 => Features::of(drawn.iter().chain([EtcdClients, EtcdCompaction])),
             None => drawn,
-            Some(Drill::Laggard) => {
-                drawn.only(|feature| matches!(feature, Transactions | Routines | KeptLeases | Locks | Watches))
-            }
+            Some(Drill::Laggard) => drawn.only(|feature| {
+                matches!(feature, Transactions | Routines | KeptLeases | Locks | Watches | EtcdClients)
+            }),
             Some(Drill::LongEntry) => {
                 let others = drawn.only(|feature| matches!(feature, KeptLeases | Locks | Watches | Backups));
                 Features::of(others.iter().chain([Transactions, LargeDeletes]))

@@ -1,0 +1,353 @@
+//! The calls of etcd's agents except Watch, and the judgement of their answers. `leases` judges the answers about leases.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message;
+use raftkv_api::Request;
+use raftkv_api::access::Caller;
+use raftkv_base::LogIndex;
+use raftkv_etcd::messages::etcdserverpb::{
+    CompactionRequest, CompactionResponse, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest,
+    LeaseTimeToLiveRequest, RangeStreamResponse, ResponseHeader,
+};
+
+use super::channel::Status;
+use super::ledger::check_effect;
+use super::semantics::{
+    Execution, KvRequest, KvResponse, has_duplicate_key, is_serializable, puts_of, signed, unsigned,
+};
+use super::users::{EtcdUser, equal_in_rights};
+use crate::checkers::refusals::Refused;
+use crate::checkers::rights::{self, UNLIMITED};
+use crate::checkers::{Verdict, Violation, ensure, excuse};
+use crate::checks::Checks;
+use crate::world::{Time, World};
+
+const ANSWER: &str = "etcd: an answer shows the state of its revision";
+const COMMITTED: &str = "etcd: a header names a committed revision, and never 0";
+pub const REFUSAL: &str = "etcd: the model has the reason for a refusal";
+pub const HIDDEN: &str = "etcd: compacted and future revisions are refused";
+
+// gRPC's codes, with etcd's sentences.
+const COMPACTED: (u64, &str) = (11, "etcdserver: mvcc: required revision has been compacted");
+const FUTURE: (u64, &str) = (11, "etcdserver: mvcc: required revision is a future revision");
+const NO_LEASE: (u64, &str) = (5, "etcdserver: requested lease not found");
+const LEASE_EXISTS: (u64, &str) = (9, "etcdserver: lease already exists");
+const NO_KEY: (u64, &str) = (3, "etcdserver: key not found");
+const DUPLICATE_KEY: (u64, &str) = (3, "etcdserver: duplicate key given in txn request");
+const NO_SPACE: (u64, &str) = (8, "etcdserver: mvcc: database space exceeded");
+const BUSY: (u64, &str) = (8, "etcdserver: too many requests");
+const NO_USER: (u64, &str) = (3, "etcdserver: user name is empty");
+const DENIED: (u64, &str) = (7, "etcdserver: permission denied");
+const INVALID_TOKEN: (u64, &str) = (16, "etcdserver: invalid auth token");
+const REDIRECTED: (u64, &str) = (1, "etcdserver: no leader");
+const DEADLINE_EXCEEDED: u64 = 4;
+const UNAVAILABLE: u64 = 14;
+
+#[derive(Debug)]
+pub enum EtcdRequest {
+    Kv(Arc<KvRequest>),
+    /// It holds a range.
+    RangeStream(Arc<KvRequest>),
+    Compact(i64),
+    Grant(LeaseGrantRequest),
+    Revoke(i64),
+    KeepAlive(Vec<i64>),
+    TimeToLive(LeaseTimeToLiveRequest),
+}
+
+impl From<KvRequest> for EtcdRequest {
+    fn from(request: KvRequest) -> EtcdRequest {
+        EtcdRequest::Kv(Arc::new(request))
+    }
+}
+
+impl EtcdRequest {
+    /// The path of the method, and the messages.
+    pub fn encode(&self, user: &EtcdUser) -> (&'static str, Vec<Vec<u8>>) {
+        let (path, message) = match *self {
+            EtcdRequest::Kv(ref request) => encode_kv(request, user),
+            EtcdRequest::RangeStream(ref request) => ("/etcdserverpb.KV/RangeStream", encode_kv(request, user).1),
+            EtcdRequest::Compact(revision) => {
+                ("/etcdserverpb.KV/Compact", CompactionRequest { revision, physical: false }.encode_to_vec())
+            }
+            EtcdRequest::Grant(request) => ("/etcdserverpb.Lease/LeaseGrant", request.encode_to_vec()),
+            EtcdRequest::Revoke(id) => ("/etcdserverpb.Lease/LeaseRevoke", LeaseRevokeRequest { id }.encode_to_vec()),
+            EtcdRequest::TimeToLive(request) => ("/etcdserverpb.Lease/LeaseTimeToLive", request.encode_to_vec()),
+            EtcdRequest::KeepAlive(ref ids) => {
+                let messages = ids.iter().map(|&id| LeaseKeepAliveRequest { id }.encode_to_vec());
+                return ("/etcdserverpb.Lease/LeaseKeepAlive", messages.collect());
+            }
+        };
+        (path, vec![message])
+    }
+
+    pub fn kv(&self) -> Option<&Arc<KvRequest>> {
+        if let EtcdRequest::Kv(request) | EtcdRequest::RangeStream(request) = self { Some(request) } else { None }
+    }
+
+    fn frees_space(&self) -> bool {
+        matches!(self, EtcdRequest::Compact(_) | EtcdRequest::Revoke(_))
+            || self.kv().is_some_and(|request| matches!(**request, KvRequest::RequestDeleteRange(_)))
+    }
+}
+
+fn encode_kv(request: &KvRequest, user: &EtcdUser) -> (&'static str, Vec<u8>) {
+    let mut request = request.clone();
+    user.shorten_request(&mut request);
+    match request {
+        KvRequest::RequestRange(range) => ("/etcdserverpb.KV/Range", range.encode_to_vec()),
+        KvRequest::RequestPut(put) => ("/etcdserverpb.KV/Put", put.encode_to_vec()),
+        KvRequest::RequestDeleteRange(delete) => ("/etcdserverpb.KV/DeleteRange", delete.encode_to_vec()),
+        KvRequest::RequestTxn(txn) => ("/etcdserverpb.KV/Txn", txn.encode_to_vec()),
+    }
+}
+
+pub fn decode<M: Message + Default>(bytes: &[u8]) -> M {
+    M::decode(bytes).expect("a node sends intact messages")
+}
+
+fn header_of(response: &mut KvResponse) -> &mut Option<ResponseHeader> {
+    match response {
+        KvResponse::ResponseRange(response) => &mut response.header,
+        KvResponse::ResponsePut(response) => &mut response.header,
+        KvResponse::ResponseDeleteRange(response) => &mut response.header,
+        KvResponse::ResponseTxn(response) => &mut response.header,
+    }
+}
+
+/// The first revision that each node must still show.
+pub fn first_readable(checks: &Checks) -> i64 {
+    signed(
+        checks.past.oldest_on_all_nodes(checks.model.revision()).max(checks.model.latest.compacted.unwrap_or_default()),
+    )
+}
+
+impl Status {
+    fn kind(&self) -> (u64, &str) {
+        (self.code, &self.message)
+    }
+
+    pub fn is_denial(&self) -> bool {
+        matches!(self.kind(), DENIED | INVALID_TOKEN)
+    }
+
+    /// Whether the reason lies outside the store. A node that lags does not know the user of a certificate.
+    pub fn is_about_cluster(&self, world: &World) -> bool {
+        matches!(self.kind(), BUSY | REDIRECTED | (DEADLINE_EXCEEDED | UNAVAILABLE, _))
+            || (self.kind() == NO_USER && world.root_certificate().is_some())
+    }
+}
+
+/// The state of the world when an agent sent a message.
+#[derive(Clone, Copy, Debug)]
+pub struct Outset {
+    pub at: Time,
+    pub by_fastest_clock: Time,
+    pub committed: LogIndex,
+    /// The answer must respect the rights and the leases after this entry.
+    pub acknowledged: LogIndex,
+    pub caller: Caller,
+    /// The answer must show this revision, or a later one.
+    pub floor: i64,
+    /// The answer must respect this compaction.
+    pub compacted: i64,
+}
+
+impl Outset {
+    pub fn now(world: &World, caller: Caller) -> Outset {
+        Outset {
+            at: world.now,
+            by_fastest_clock: world.clocks.fastest(world.now),
+            committed: world.checks.commit.last(),
+            acknowledged: world.checks.transactions.acknowledged().max(world.checks.etcd.acknowledged),
+            caller,
+            floor: signed(world.checks.linear.floor()),
+            compacted: world.checks.etcd.compacted,
+        }
+    }
+
+    /// For a request that a node may answer from its own stale state.
+    pub fn unconfirmed(self, floor: i64) -> Outset {
+        Outset { floor, compacted: 0, acknowledged: LogIndex::ZERO, ..self }
+    }
+
+    pub fn on_allowed(&self, checks: &Checks, request: &Request, revision: i64) -> Verdict {
+        if self.caller == UNLIMITED {
+            return Ok(());
+        }
+        rights::on_allowed(&checks.model, self.acknowledged, self.caller, request, unsigned(revision))
+    }
+
+    pub fn on_denied(&self, checks: &Checks, request: &Request) -> Verdict {
+        rights::on_denied(&checks.model, self.acknowledged, self.caller, request)
+    }
+
+    /// Checks `header`, and returns its revision.
+    pub fn revision_in(&self, checks: &Checks, header: Option<ResponseHeader>) -> Result<i64, Violation> {
+        let (revision, last) = (header.unwrap_or_default().revision, signed(checks.model.revision()));
+        // A full disk refuses the write that moves a new store to revision 1, and the node must still answer reads.
+        if revision == 0 && checks.refusals.has_full_disk(self.at) {
+            excuse(COMMITTED)?;
+        } else {
+            ensure(COMMITTED, (1..=last).contains(&revision), || format!("{header:?} comes at revision {last}"))?;
+        }
+        Ok(revision)
+    }
+
+    /// Like [`Outset::revision_in`], for a linearizable call.
+    pub fn current_revision_in(&self, checks: &mut Checks, header: Option<ResponseHeader>) -> Result<i64, Violation> {
+        let revision = self.revision_in(checks, header)?;
+        checks.linear.on_answer(unsigned(self.floor), unsigned(revision), false).map(|()| revision)
+    }
+}
+
+#[derive(Debug)]
+pub struct EtcdCall {
+    pub request: EtcdRequest,
+    pub user: EtcdUser,
+    pub outset: Outset,
+    /// The node's messages so far.
+    pub messages: Vec<Bytes>,
+}
+
+impl EtcdCall {
+    /// protobuf merges the chunks of a stream.
+    pub fn response<M: Message + Default>(&self) -> M {
+        decode(&self.messages.concat())
+    }
+
+    pub fn kv_response(&self) -> Option<KvResponse> {
+        let mut response = match **self.request.kv()? {
+            _ if matches!(self.request, EtcdRequest::RangeStream(_)) => {
+                KvResponse::ResponseRange(self.response::<RangeStreamResponse>().range_response.unwrap_or_default())
+            }
+            KvRequest::RequestRange(_) => KvResponse::ResponseRange(self.response()),
+            KvRequest::RequestPut(_) => KvResponse::ResponsePut(self.response()),
+            KvRequest::RequestDeleteRange(_) => KvResponse::ResponseDeleteRange(self.response()),
+            KvRequest::RequestTxn(_) => KvResponse::ResponseTxn(self.response()),
+        };
+        self.user.complete_response(&mut response);
+        Some(response)
+    }
+
+    /// Returns the revision that later serializable reads at this node must show.
+    pub fn on_success(&self, checks: &mut Checks) -> Result<i64, Violation> {
+        self.outset.on_allowed(checks, &equal_in_rights(&self.request), 0)?;
+        match &self.request {
+            EtcdRequest::Kv(request) | EtcdRequest::RangeStream(request) => return self.on_kv_answer(checks, request),
+            EtcdRequest::Revoke(id) => return self.on_revoked(checks, *id),
+            EtcdRequest::Compact(revision) => self.on_compacted(checks, *revision)?,
+            EtcdRequest::Grant(request) => self.on_granted(checks, request)?,
+            EtcdRequest::KeepAlive(ids) => self.on_kept(checks, ids)?,
+            EtcdRequest::TimeToLive(request) => self.on_time_to_live(checks, request)?,
+        }
+        Ok(0)
+    }
+
+    fn on_kv_answer(&self, checks: &mut Checks, request: &KvRequest) -> Result<i64, Violation> {
+        let mut response = self.kv_response().expect("the request belongs to KV");
+        let revision = self.outset.revision_in(checks, header_of(&mut response).take())?;
+        let run = |began| {
+            let (execution, mut expected) = Execution::run(&checks.model, began, request);
+            *header_of(&mut expected) = None;
+            (execution.revision() == revision).then_some((execution, expected))
+        };
+        // The request has either found this revision, or made it.
+        let runs = || [revision, revision - 1].into_iter().filter_map(run);
+        let fitting = runs().find(|(_, expected)| *expected == response && !has_duplicate_key(request));
+        ensure(ANSWER, fitting.is_some(), || {
+            let expected = Vec::from_iter(runs().map(|(_, expected)| expected));
+            format!("{request:?} got {response:?} at revision {revision}, and none of {expected:?}")
+        })?;
+        let (execution, _) = fitting.expect("that was checked");
+        self.check_needs(checks, &execution)?;
+        // Any other request may share its entry with the removal of its right.
+        if let KvRequest::RequestRange(_) = request {
+            self.outset.on_allowed(checks, &equal_in_rights(&self.request), revision)?;
+        }
+        checks.etcd.on_answer(request, Some(&execution))?;
+        let (floor, has_written) = (self.outset.floor, execution.began < revision);
+        if is_serializable(request) {
+            ensure("etcd: a serializable read shows the writes through its node", revision >= floor, || {
+                format!("{request:?} shows revision {revision}, after a write at {floor}")
+            })?;
+        } else {
+            checks.linear.on_answer(unsigned(floor), unsigned(revision), has_written)?;
+        }
+        if !has_written {
+            return Ok(0);
+        }
+        check_effect(&checks.model, request, &execution, revision).map(|()| revision)
+    }
+
+    fn check_needs(&self, checks: &Checks, execution: &Execution<'_>) -> Verdict {
+        for needed in &execution.needed_revisions {
+            let readable = self.outset.compacted..=execution.began;
+            ensure(HIDDEN, readable.contains(needed), || format!("{:?} has read outside {readable:?}", self.request))?;
+        }
+        execution.needed_leases.iter().try_for_each(|id| self.check_lease_was_live(checks, *id))
+    }
+
+    fn on_compacted(&self, checks: &mut Checks, asked: i64) -> Verdict {
+        let revision = self.outset.current_revision_in(checks, self.response::<CompactionResponse>().header)?;
+        let compacted = checks.model.latest.compacted.map_or(0, signed);
+        checks.etcd.compacted = checks.etcd.compacted.max(asked);
+        ensure(HIDDEN, self.outset.compacted < asked && asked <= revision.min(compacted), || {
+            format!("{self:?} has succeeded at revision {revision}; the last compaction is {compacted}")
+        })
+    }
+
+    pub fn on_failure(&self, world: &mut World, status: &Status) -> Verdict {
+        // After any other status, some client sends the call again, or reports that nothing has happened.
+        if let Some(request) = self.request.kv().filter(|_| status.code != UNAVAILABLE || !status.is_in_doubt) {
+            world.checks.etcd.on_answer(request, None)?;
+        }
+        if status.is_about_cluster(world) {
+            return excuse(REFUSAL);
+        }
+        let checks = &world.checks;
+        if status.is_denial() {
+            return self.outset.on_denied(checks, &equal_in_rights(&self.request));
+        }
+        if status.kind() == NO_SPACE && !status.cause.starts_with("quota_exceeded") {
+            let refused = if self.request.frees_space() { Refused::Delete } else { Refused::OtherWrite };
+            return checks.refusals.on_no_space(refused, self.outset.at);
+        }
+        ensure(REFUSAL, self.has_reason(checks, status), || {
+            let (first, last) = (first_readable(checks), checks.model.revision());
+            format!("{self:?} got {status:?}; the revisions {first} to {last} are readable")
+        })
+    }
+
+    fn has_reason(&self, checks: &Checks, status: &Status) -> bool {
+        match (&self.request, status.kind()) {
+            (EtcdRequest::Compact(asked), COMPACTED) => Some(unsigned(*asked)) <= checks.model.latest.compacted,
+            (EtcdRequest::Compact(asked), FUTURE) => *asked > self.outset.floor,
+            (EtcdRequest::Revoke(id), NO_LEASE) => self.was_lease_absent(checks, *id),
+            // An expired lease keeps its id until its keys are deleted.
+            (EtcdRequest::Grant(request), LEASE_EXISTS) => checks.etcd.reused_ids.contains(&request.id),
+            // The model judges the use of the quota when it runs the entry.
+            (EtcdRequest::Kv(request), NO_SPACE) => {
+                let states = checks.model.states_since(self.outset.acknowledged).iter();
+                let mut prefixes = states.flat_map(|state| state.users.quotas.keys());
+                prefixes.any(|prefix| puts_of(request).any(|put| put.key.starts_with(prefix)))
+            }
+            (EtcdRequest::Kv(request), DUPLICATE_KEY) => has_duplicate_key(request),
+            (EtcdRequest::Kv(request) | EtcdRequest::RangeStream(request), kind) => {
+                (self.outset.floor..=signed(checks.model.revision())).any(|began| {
+                    let (execution, _) = Execution::run(&checks.model, began, request);
+                    match kind {
+                        COMPACTED => execution.needed_revisions.iter().any(|needed| *needed < first_readable(checks)),
+                        FUTURE => execution.needed_revisions.iter().any(|needed| *needed > began),
+                        NO_LEASE => execution.needed_leases.iter().any(|id| self.was_lease_absent(checks, *id)),
+                        NO_KEY => execution.lacks_key,
+                        _ => false,
+                    }
+                })
+            }
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The client's side of gRPC over HTTP/2, as far as the agents need it. Bytes go in, and bytes come out.
+//!
+//! The client turns the server's table of headers off, and opens its windows wide. Its own messages are too small to fill a window.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+
+use super::channel::{Received, Status, StreamId};
+
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+const FRAME_HEAD_BYTES: usize = 9;
+const MESSAGE_HEAD_BYTES: usize = 5;
+const WINDOW_BYTES: u32 = 1 << 30;
+
+// The types of frames, their flags, two settings, and an error code.
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const GOAWAY: u8 = 7;
+const WINDOW_UPDATE: u8 = 8;
+const END_STREAM: u8 = 1;
+const ACK: u8 = 1;
+const END_HEADERS: u8 = 4;
+const HEADER_TABLE_SIZE: u16 = 1;
+const INITIAL_WINDOW_SIZE: u16 = 4;
+const CANCEL: u32 = 8;
+
+/// The printable characters by the length of their Huffman codes, from 5 bits on. The code is canonical (RFC 7541, appendix B).
+#[rustfmt::skip]
+const SYMBOLS_BY_LENGTH: [&str; 15] = [
+    "012aceiost", " %-./3456789=A_bdfghlmnpru", ":BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz", "&*,;XZ", "",
+    "!\"()?", "'+|", "#>", "\0$@[]~", "^}", "<`{", "", "", "", "\\",
+];
+const CODE_BITS_MIN: usize = 5;
+
+pub struct Http2Client {
+    pub output: BytesMut,
+    pub has_gone_away: bool,
+    /// The incomplete message of each stream.
+    bodies: BTreeMap<StreamId, BytesMut>,
+}
+
+impl Http2Client {
+    pub fn open() -> Http2Client {
+        let mut client = Http2Client { output: PREFACE.into(), has_gone_away: false, bodies: BTreeMap::new() };
+        let mut settings = Vec::new();
+        for (setting, value) in [(HEADER_TABLE_SIZE, 0), (INITIAL_WINDOW_SIZE, WINDOW_BYTES)] {
+            settings.put_u16(setting);
+            settings.put_u32(value);
+        }
+        client.put_frame(SETTINGS, 0, 0, &settings);
+        client.put_frame(WINDOW_UPDATE, 0, 0, &WINDOW_BYTES.to_be_bytes());
+        client
+    }
+
+    fn put_frame(&mut self, kind: u8, flags: u8, stream: StreamId, payload: &[u8]) {
+        self.output.put_uint(payload.len() as u64, 3);
+        self.output.put_slice(&[kind, flags]);
+        self.output.put_u32(stream);
+        self.output.put_slice(payload);
+    }
+
+    pub fn begin(&mut self, stream: StreamId, path: &str, metadata: &[(&str, &str)]) {
+        let fixed = [(":method", "POST"), (":scheme", "http"), (":path", path), ("content-type", "application/grpc")];
+        let mut block = Vec::new();
+        for (name, value) in fixed.iter().chain(metadata) {
+            block.put_u8(0);
+            for text in [name, value] {
+                assert!(text.len() < 127, "the length takes one byte");
+                block.put_u8(text.len() as u8);
+                block.put_slice(text.as_bytes());
+            }
+        }
+        self.put_frame(HEADERS, END_HEADERS, stream, &block);
+    }
+
+    pub fn send(&mut self, stream: StreamId, message: &[u8]) {
+        self.put_frame(DATA, 0, stream, &[&[0][..], &(message.len() as u32).to_be_bytes(), message].concat());
+    }
+
+    pub fn end(&mut self, stream: StreamId) {
+        self.put_frame(DATA, END_STREAM, stream, &[]);
+    }
+
+    pub fn cancel(&mut self, stream: StreamId) {
+        self.put_frame(RST_STREAM, 0, stream, &CANCEL.to_be_bytes());
+    }
+
+    /// Takes the complete frames off `input`.
+    pub fn receive(&mut self, input: &mut BytesMut) -> Vec<(StreamId, Received)> {
+        let mut received = Vec::new();
+        while let Some(mut head) = input.get(..FRAME_HEAD_BYTES) {
+            let frame_bytes = FRAME_HEAD_BYTES + head.get_uint(3) as usize;
+            let (kind, flags, stream) = (head.get_u8(), head.get_u8(), head.get_u32());
+            if input.len() < frame_bytes {
+                break;
+            }
+            let payload = input.split_to(frame_bytes).split_off(FRAME_HEAD_BYTES);
+            match kind {
+                DATA => {
+                    let body = self.bodies.entry(stream).or_default();
+                    body.unsplit(payload);
+                    received.extend(std::iter::from_fn(|| Some((stream, Received::Message(take_message(body)?)))));
+                }
+                HEADERS if flags & END_STREAM != 0 => {
+                    self.bodies.remove(&stream);
+                    received.push((stream, Received::End(status_in(&payload))));
+                }
+                RST_STREAM => received.push((stream, Received::Reset)),
+                SETTINGS if flags & ACK == 0 => self.put_frame(SETTINGS, ACK, 0, &[]),
+                GOAWAY => self.has_gone_away = true,
+                _ => {}
+            }
+        }
+        received
+    }
+}
+
+fn take_message(body: &mut BytesMut) -> Option<Bytes> {
+    let bytes = MESSAGE_HEAD_BYTES + body.get(1..MESSAGE_HEAD_BYTES)?.get_u32() as usize;
+    (body.len() >= bytes).then(|| body.split_to(bytes).freeze().slice(MESSAGE_HEAD_BYTES..))
+}
+
+fn status_in(block: &[u8]) -> Result<(), Status> {
+    let mut trailers = literal_headers(block);
+    let code = trailers["grpc-status"].parse().expect("a status is a number");
+    if code == 0 {
+        return Ok(());
+    }
+    Err(Status {
+        code,
+        message: trailers.remove("grpc-message").unwrap_or_default(),
+        cause: trailers.remove("raftkv-cause").unwrap_or_default(),
+        is_in_doubt: trailers.contains_key("grpc-retry-pushback-ms"),
+    })
+}
+
+/// Leaves out the names from HPACK's static table, because gRPC's trailers use none of them.
+fn literal_headers(mut block: &[u8]) -> BTreeMap<String, String> {
+    let mut headers = BTreeMap::new();
+    while let Some(first) = block.first() {
+        let (prefix_bits, has_value) = match first.leading_zeros() {
+            0 => (7, false),
+            1 => (6, true),
+            2 => (5, false),
+            _ => (4, true),
+        };
+        let index = take_integer(&mut block, prefix_bits);
+        if has_value {
+            let name = (index == 0).then(|| take_text(&mut block));
+            headers.extend(name.zip(Some(take_text(&mut block))));
+        }
+    }
+    headers
+}
+
+fn take_integer(block: &mut &[u8], prefix_bits: u32) -> usize {
+    let mask = (1 << prefix_bits) - 1;
+    let prefix = usize::from(block.get_u8()) & mask;
+    if prefix < mask {
+        return prefix;
+    }
+    prefix + prost::encoding::decode_varint(block).expect("the block is complete") as usize
+}
+
+fn take_text(block: &mut &[u8]) -> String {
+    let is_coded = block[0] & 0x80 != 0;
+    let length = take_integer(block, 7);
+    let bytes = block.copy_to_bytes(length);
+    if is_coded { decode_huffman(&bytes) } else { String::from_utf8_lossy(&bytes).into_owned() }
+}
+
+fn decode_huffman(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    // `rank` counts from the first code that has `length` bits.
+    let (mut rank, mut length) = (0, 0_usize);
+    for bit in bytes.iter().flat_map(|byte| (0..8).rev().map(move |position| byte >> position & 1)) {
+        rank = 2 * rank + usize::from(bit);
+        length += 1;
+        let symbols = length.checked_sub(CODE_BITS_MIN).map_or("", |row| SYMBOLS_BY_LENGTH[row]);
+        if let Some(symbol) = symbols.as_bytes().get(rank) {
+            text.push(char::from(*symbol));
+            (rank, length) = (0, 0);
+        } else {
+            rank -= symbols.len();
+        }
+    }
+    text
+}

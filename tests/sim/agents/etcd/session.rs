@@ -1,0 +1,117 @@
+//! One connection of an agent, with its open calls. The session has each answer judged before its agent sees it.
+
+use std::collections::BTreeMap;
+
+use raftkv_base::limits::WRITE_ORDER_LEVEL;
+use raftkv_etcd::Dialect;
+
+use super::calls::{EtcdCall, EtcdRequest, Outset};
+use super::channel::{Channel, Received, Status, StreamId};
+use super::semantics::is_serializable;
+use super::users::EtcdUser;
+use crate::chance::Chance;
+use crate::checkers::Violation;
+use crate::faults::Fault;
+use crate::features::Feature;
+use crate::plan::SECOND;
+use crate::trace::Kind;
+use crate::world::{Time, World};
+
+pub struct EndedCall {
+    pub call: EtcdCall,
+    pub result: Result<(), Status>,
+}
+
+pub struct EtcdSession {
+    who: usize,
+    pub user: EtcdUser,
+    pub channel: Channel,
+    calls: BTreeMap<StreamId, EtcdCall>,
+    /// The revision of the last acknowledged write.
+    written: i64,
+    /// The agent moves to another node at this time, or when a call takes longer than its patience.
+    ends_at: Time,
+    patience: Time,
+}
+
+impl EtcdSession {
+    pub fn open(world: &mut World, who: usize, user: EtcdUser, dialect: Dialect, lifetime: Time) -> EtcdSession {
+        EtcdSession {
+            who,
+            channel: Channel::open(world, who, dialect, user.token.clone()),
+            user,
+            calls: BTreeMap::new(),
+            written: 0,
+            ends_at: world.now + lifetime,
+            patience: world.random.skewed(SECOND / 2, 9 * SECOND),
+        }
+    }
+
+    pub fn open_calls(&self) -> usize {
+        self.calls.len()
+    }
+
+    pub fn is_over(&self, now: Time) -> bool {
+        match self.calls.values().next() {
+            Some(oldest) => now > oldest.outset.at + self.patience,
+            None => now > self.ends_at || self.channel.has_gone_away(),
+        }
+    }
+
+    pub fn note(&self, world: &mut World, kind: Kind, what: &dyn std::fmt::Debug) {
+        let (who, node) = (self.who, world.conns[self.channel.conn as usize].at + 1);
+        world.trace.note(world.now, 0, kind, who as u64, format_args!("agent {who} at n{node}: {what:?}"));
+    }
+
+    pub fn call(&mut self, world: &mut World, request: EtcdRequest, timeout_ms: Option<u64>) {
+        world.asked += 1;
+        let mut outset = Outset::now(world, self.user.caller);
+        if let Some(request) = request.kv() {
+            // After an upgrade, a node that lags may still assume the older level.
+            let has_upgrade = world.plan.features.has_any(&[Feature::MixedVersions, Feature::HeldUpgrade]);
+            world.checks.etcd.on_sent(request, !has_upgrade && world.checks.level >= WRITE_ORDER_LEVEL);
+            if is_serializable(request) && self.channel.dialect() == Dialect::Grpc {
+                outset = outset.unconfirmed(self.written);
+            }
+        }
+        let (path, messages) = request.encode(&self.user);
+        let stream = self.channel.call(world, path, &messages, timeout_ms);
+        self.note(world, Kind::Ask, &(stream, &request));
+        self.calls.insert(stream, EtcdCall { request, user: self.user.clone(), outset, messages: Vec::new() });
+    }
+
+    pub fn cancel_last_call(&mut self, world: &mut World) {
+        if let Some((stream, _)) = self.calls.pop_last() {
+            self.channel.grpc().cancel(stream);
+            self.channel.flush(world);
+        }
+    }
+
+    pub fn on_received(
+        &mut self,
+        world: &mut World,
+        stream: StreamId,
+        received: Received,
+    ) -> Result<Option<EndedCall>, Violation> {
+        let Some(mut call) = self.calls.remove(&stream) else { return Ok(None) };
+        let result = match received {
+            Received::Message(message) => {
+                call.messages.push(message);
+                self.calls.insert(stream, call);
+                return Ok(None);
+            }
+            Received::Reset => return Ok(None),
+            Received::End(result) => result,
+        };
+        self.note(world, Kind::Answer, &(stream, &result, &call.messages));
+        if let Err(status) = &result {
+            world.refused += 1;
+            call.on_failure(world, status)?;
+        } else {
+            world.answered += 1;
+            world.tally.count(Fault::EtcdAnswerChecked);
+            self.written = self.written.max(call.on_success(&mut world.checks)?);
+        }
+        Ok(Some(EndedCall { call, result }))
+    }
+}
