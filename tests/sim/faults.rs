@@ -28,9 +28,14 @@ faults! {
     PartitionBridge "partition, one node bridges two halves",
     PartitionRolling "partition, rolling",
     Clogged "link clogged, opened later",
+    LookUpFailed "name not resolved",
+    LookUpSlow "look-up of a name took long",
+    AcceptedSilently "connection accepted by a peer that stays silent",
+    LeaderWithLearners "partition, the leader reaches only learners",
     Killed "process killed",
     Stopped "process stopped, and hands over before",
     Transferred "leader told to hand over",
+    SuccessorFailed "named successor failed at the start of a hand-over",
     KilledVoting "process killed while it makes a vote durable",
     KilledSaving "process killed while it works on a snapshot",
     Absent "process down for long",
@@ -57,6 +62,8 @@ faults! {
     CutShort "operation cut short",
     SyncFailed "fsync failed",
     Stalled "disk stalled",
+    DiskHung "disk hung",
+    LeaderDiskHung "disk of the leader alone hung",
     Full "disk full, noticed or write refused",
     FullForSmall "disk too full for a small file",
     FullForOverwrite "disk too full to overwrite",
@@ -65,7 +72,6 @@ faults! {
     BitFlipped "bit flipped at rest",
     SectorBroken "sector unreadable",
     MajorityDamaged "a majority of the nodes damaged",
-    EntryNamedLost "end of a cluster: no copy of an entry is left, and a node names it",
     WentAstray "write went to the wrong place",
     ReadFailed "read failed",
     Wiped "directory wiped",
@@ -132,6 +138,8 @@ faults! {
     VoterReplaced "members changed: voter replaced",
     VoterDemoted "members changed: voter became a learner",
     VoterRemoved "members changed: voter removed",
+    AskedToLoseQuorum "change of the members asked for that would cost the quorum",
+    AskedToPromoteUnfit "promotion of a faulty learner asked for",
     Returned "directory of a removed node deleted, for a new node",
     VolumeLost "node restarted with an empty directory, the old one kept",
     VoterRejoined "members changed: voter got a new directory",
@@ -165,6 +173,7 @@ faults! {
     RateLimited "request refused by a rate limit",
     SteadyHolderKept "lease kept alive for a whole TTL under a steady leader",
     CheckFailedWithoutVote "status --check failed while a voter lacked its vote",
+    CheckFailedWithoutQuorum "status --check failed while a leader lacked a live quorum",
     SafeStop "node stopped after --safe-to-stop agreed",
     NodeReplaced "next step taken: node replaced",
     DirectoryBroughtBack "next step taken: node started with its directory",
@@ -228,9 +237,7 @@ impl Tally {
     }
 
     pub fn never(&self) -> Vec<Fault> {
-        // `EntryNamedLost` is not a fault, and a run may be without it.
-        let fired = |fault: &Fault| *fault == Fault::EntryNamedLost || self.times(*fault) > 0;
-        Fault::ALL.iter().copied().filter(|fault| !fired(fault)).collect()
+        Fault::ALL.iter().copied().filter(|fault| self.times(*fault) == 0).collect()
     }
 }
 

@@ -12,6 +12,7 @@
 //! | `features` | the features that a seed may draw, and how often each pair has acted |
 //! | `world` | time, the order of events, the phases of a run |
 //! | `liveness`, `slow_election`, `healing` | the phases after the faults: a majority serves; a slow election; the whole cluster heals |
+//! | `availability` | during the faults: the time without writes, changes of the members, `--check` and `--safe-to-stop` |
 //! | `node` | the settings and the memory of a node; its threads, as actors around the production code |
 //! | `network`, `client` | sockets and connections as bytes; the clients, the greedy client, and the monitor that checks the status |
 //! | `agents` | the clients that use leases, watches, locks, scripts and etcd's interface, or fill the store; root and the limited users |
@@ -30,6 +31,7 @@
 
 mod agents;
 mod arguments;
+mod availability;
 mod chance;
 mod checkers;
 mod checks;

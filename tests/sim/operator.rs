@@ -335,6 +335,34 @@ impl World {
 
     // ---- the operator's choice -----------------------------------------------------------------------------
 
+    /// These faults matter only while the members change, and chance would seldom bring them at the right time.
+    fn maybe_strike_by_role(&mut self) {
+        match self.operator.random.below(32) {
+            _ if self.plan.nemeses.is_empty() || self.is_in_lull() => {}
+            0 => self.leave_bare_quorum(),
+            1..5 => self.maybe_leave_leader_with_learners(),
+            _ => {}
+        }
+    }
+
+    /// A change that the leader should refuse: it takes the vote of a needed voter, or gives a vote to a faulty learner.
+    fn draw_dangerous_change(&mut self, members: &Members) -> Option<MemberChange> {
+        let leader = self.leader_slot().filter(|_| self.operator.random.below(2) == 0)?;
+        let live = members.voters.iter().filter(|voter| !self.is_missing(leader, voter, self.now));
+        let live = Vec::from_iter(live.map(|voter| voter.id));
+        if members.voters.len() >= 3 && 2 * live.len() == members.voters.len() + 1 && self.operator.leaving.is_empty() {
+            self.tally.count(Fault::AskedToLoseQuorum);
+            let id = self.operator.pick(&live)?;
+            let removes = self.operator.random.below(2) == 0;
+            return Some(if removes { MemberChange::Remove { id } } else { MemberChange::Demote { id } });
+        }
+        let started = members.learners.iter().filter(|learner| learner.instance.is_some()).map(|learner| learner.id);
+        let unfit = Vec::from_iter(started.filter(|id| !self.availability.conditions[slot_of(*id)].is_fit));
+        let id = self.operator.pick(&unfit).filter(|_| self.operator.random.below(2) == 0)?;
+        self.tally.count(Fault::AskedToPromoteUnfit);
+        Some(MemberChange::Promote { id })
+    }
+
     /// The operator first removes members that have lost their directories. Where nodes rejoin, it mostly leaves them to that.
     fn draw_change(&mut self) -> Option<MemberChange> {
         let changes = self.plan.changes?;
@@ -347,6 +375,10 @@ impl World {
         let lost: Vec<NodeId> = members.all().filter(is_lost).map(|member| member.id).collect();
         if !lost.is_empty() && (self.plan.rejoins.is_none() || self.operator.random.below(16) == 0) {
             return self.operator.pick(&lost).map(|id| MemberChange::Remove { id });
+        }
+        self.maybe_strike_by_role();
+        if let Some(change) = self.draw_dangerous_change(&members) {
+            return Some(change);
         }
         let ids = |set: &[Member]| set.iter().map(|member| member.id).collect::<Vec<_>>();
         let (voters, learners) = (ids(&members.voters), ids(&members.learners));

@@ -10,6 +10,7 @@ use super::checkers::judgements::Judgements;
 use super::checkers::{Verdict, Violation};
 use super::faults::Tally;
 use super::features::{Features, PairCounts};
+use super::liveness::UnhealedCounts;
 use super::plan::Load;
 use super::shrink::{Cuts, shrink};
 use super::trace::{Readers, show_log};
@@ -84,6 +85,7 @@ struct Total {
     tally: Tally,
     judgements: Judgements,
     pairs: PairCounts,
+    unhealed: UnhealedCounts,
     hash: u64,
 }
 
@@ -144,6 +146,7 @@ fn run_seed(seed: u64, load: Load, mode: Mode, total: &Mutex<Total>) {
     total.elections += ran.world.checks.leaders.count() as u64;
     total.tally.merge(&ran.world.tally);
     total.judgements.merge(&ran.judgements);
+    total.unhealed.add_seed(ran.world.unhealed);
     total.pairs.add_seed(Features::acted(&ran.world.tally));
     // The order in which the seeds finish does not matter here.
     total.hash ^= ran.world.trace.hash().rotate_left((seed % 64) as u32);
@@ -196,6 +199,7 @@ fn report(total: &Total, elapsed: Duration, cores: usize, load: Load, is_test: b
         total.elections,
         total.events
     );
+    print!("{}", total.unhealed);
     let (changes, of_voters) = total.tally.changes();
     println!("{changes} changes of the members, {of_voters} of them change the voters");
     let (lost, rejoins, returns) = total.tally.rejoins();
@@ -218,12 +222,16 @@ fn report(total: &Total, elapsed: Duration, cores: usize, load: Load, is_test: b
     if lacks_pairs {
         println!("FAILED: a pair of features has acted in too few seeds");
     }
+    let lacks_healing = total.unhealed.are_too_many();
+    if lacks_healing {
+        println!("FAILED: too many seeds end without healing");
+    }
     let failed = total.failed.len() as u64;
     if failed > 0 {
         println!("FAILED seeds: {:?}", total.failed);
     }
     println!("{} passed, {failed} failed, trace {:016x}", total.seeds - failed, total.hash);
-    if failed == 0 && !lacks_faults && !lacks_pairs { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if failed == 0 && !lacks_faults && !lacks_pairs && !lacks_healing { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Processor time that all threads of this process have used so far.

@@ -15,8 +15,9 @@ use raftkv_interthread::events::{ConnectionId, ToNet};
 use raftkv_workers::consensus::ConsensusEvent;
 
 use super::agents::{Agent, EtcdAgent};
+use super::availability::Availability;
 use super::chance::Chance;
-use super::checkers::{Verdict, Violation};
+use super::checkers::{Verdict, ensure};
 use super::checks::Checks;
 use super::client::greedy::GreedyClient;
 use super::client::monitor::Monitor;
@@ -27,8 +28,9 @@ use super::drills::Course;
 use super::faults::{Fault, Tally};
 use super::features::Feature;
 use super::healing::HealingState;
+use super::liveness::Unhealed;
 use super::nemesis::FaultEnd;
-use super::network::{Network, Stage, WireEvent, WireId};
+use super::network::{LookUp, Network, Stage, WireEvent, WireId};
 use super::node::{Actor, Node};
 use super::operator::Operator;
 use super::plan::{Load, Nemesis, Plan, SECOND};
@@ -106,6 +108,10 @@ pub enum Event {
         wake: u64,
     },
     GreedyBurst,
+    /// A slow look-up of a name ends.
+    LookedUp(Box<LookUp>),
+    /// Looks at the availability of the cluster.
+    Sample,
     MonitorWake {
         wake: u64,
     },
@@ -228,6 +234,9 @@ pub struct World {
     pub phase: Phase,
     pub slow_election: Option<SlowElection>,
     pub healing: HealingState,
+    /// Why the run has ended without healing.
+    pub unhealed: Option<Unhealed>,
+    pub availability: Availability,
     pub course: Course,
     pub operator: Operator,
     pub volumes: VolumeOperator,
@@ -263,6 +272,8 @@ impl World {
             greedy: GreedyClient::default(),
             monitor: Monitor::default(),
             healing: HealingState::default(),
+            unhealed: None,
+            availability: Availability::new(plan.slots()),
             agents: Vec::new(),
             etcd_agents: Vec::new(),
             clocks: ClockBounds::default(),
@@ -348,6 +359,7 @@ impl World {
         } else {
             self.start_monitor(2 * SECOND);
         }
+        self.schedule(0, Event::Sample);
         self.schedule(self.plan.faults_end(), Event::FaultsEnd);
         while self.phase != Phase::Over {
             let (due, event) = self.queue.pop().expect("nodes tick for ever");
@@ -392,7 +404,7 @@ impl World {
                 Ok(())
             }
             Event::Shot { at, epoch, while_it } => {
-                if self.nodes[at].epoch == epoch && self.faults_are_on {
+                if self.nodes[at].epoch == epoch && self.faults_are_on && !self.is_in_lull() {
                     self.on_shot(at, while_it);
                 }
                 Ok(())
@@ -412,6 +424,8 @@ impl World {
                 self.on_greedy_burst();
                 Ok(())
             }
+            Event::LookedUp(look_up) => self.on_looked_up(look_up),
+            Event::Sample => self.on_sample(),
             Event::Nemesis => self.on_nemesis(),
             Event::Ask { who, wake } => {
                 self.on_ask(usize::from(who), wake);
@@ -453,11 +467,10 @@ impl World {
         for record in self.history.records() {
             self.trace.mix(record.completed_ns.unwrap_or(0));
         }
-        let wrong = |violation: linearizability::Violation| Violation {
-            property: "linearizability of all answers to clients",
-            what: violation.to_string(),
-        };
-        linearizability::check(&self.history, Limits::default()).map_err(wrong)?;
+        let violation = linearizability::check(&self.history, Limits::default()).err();
+        ensure("linearizability of all answers to clients", violation.is_none(), || {
+            violation.iter().map(ToString::to_string).collect()
+        })?;
         self.tally.add(Fault::SessionEvicted, self.checks.model.sessions.evictions);
         self.tally.add(Fault::Compacted, u64::from(self.checks.model.latest.compacted.is_some()));
         self.tally.add(Fault::Trimmed, self.checks.past.trims());

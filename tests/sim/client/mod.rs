@@ -58,6 +58,8 @@ pub struct Client {
     only_reads: bool,
     /// Any node may answer most of this client's reads.
     reads_anywhere: bool,
+    /// For a while, the client only reads, and only from the node in this slot.
+    pub reads_from: Option<usize>,
     /// The open connection.
     conn: Option<u32>,
     asked: VecDeque<Asked>,
@@ -97,6 +99,7 @@ impl Client {
             speech,
             only_reads,
             reads_anywhere,
+            reads_from: None,
             conn: None,
             asked: VecDeque::new(),
             next: 0,
@@ -233,7 +236,8 @@ impl World {
         };
         let wait_max = self.plan.client_timeout;
         let overdue = self.clients[who].asked.front().is_some_and(|asked| asked.at + wait_max <= self.now);
-        if overdue {
+        let is_elsewhere = self.clients[who].reads_from.is_some_and(|at| at != self.conns[conn as usize].at);
+        if overdue || is_elsewhere {
             return self.hang_up(who);
         }
         let is_live = matches!(self.phase, Phase::Liveness | Phase::Healing);
@@ -243,7 +247,7 @@ impl World {
             let wants = match self.plan.drill {
                 _ if is_live => Wants::Writes,
                 Some(Drill::LateForward) => Wants::Writes, // in this drill, one write overtakes another
-                _ if self.course.nobody_writes => Wants::Reads,
+                _ if self.course.nobody_writes || self.clients[who].reads_from.is_some() => Wants::Reads,
                 _ => Wants::Anything,
             };
             self.ask(who, conn, wants);
@@ -256,7 +260,7 @@ impl World {
     pub fn connect(&mut self, who: usize) {
         let allowed = self.reachable();
         let client = &mut self.clients[who];
-        let at = allowed[client.random.index(allowed.len())];
+        let at = client.reads_from.unwrap_or_else(|| allowed[client.random.index(allowed.len())]);
         client.input.clear();
         client.listed.clear();
         client.order = Order::default();

@@ -1,14 +1,16 @@
 //! The monitor asks all nodes as `raftkv status --check` does, and the production code gives the verdict.
 //!
-//! The check must never pass while a voter lacks its vote. After the faults, `healing` also acts on the answers.
+//! The check must never pass while a voter lacks its vote, and `availability` judges it further. After the faults, `healing` also acts on the answers.
 
 use bytes::BytesMut;
 use raftkv_api::{IfNotLeading, MemberList, Outcome, Request, Status, StoredData};
 use raftkv_base::{LogIndex, NodeId, Role};
 use raftkv_health::check::{Answers, AskedNode, CheckFault, StorageAnswer};
+use raftkv_health::stop_safety::add_stall;
 
 use super::Parcel;
 use crate::agents::FIRST_AGENT;
+use crate::availability::RoundStart;
 use crate::checkers::{Verdict, ensure};
 use crate::faults::Fault;
 use crate::network::ProcessId;
@@ -23,6 +25,8 @@ pub const MONITOR: usize = FIRST_AGENT - 2;
 const QUESTIONS: [Request; 3] = [Request::Status, Request::Storage, Request::Members];
 const ANSWERS_WITHIN: Time = 2 * SECOND;
 const PAUSE_DURING_FAULTS: Time = 4 * SECOND;
+/// The verdicts matter most while a voter has a fault.
+const PAUSE_WITH_UNFIT_VOTER: Time = 1500 * MILLI;
 const PAUSE_WHILE_HEALING: Time = 500 * MILLI;
 
 #[derive(Default)]
@@ -32,6 +36,7 @@ pub struct Monitor {
     /// The last committed entry when the previous round began, and when this one began. Under steady writes, no node has the latest one.
     goal: LogIndex,
     next_goal: LogIndex,
+    start: RoundStart,
     /// The processes that ran in the place of a voter without its directory, when the round began.
     without_vote: Vec<ProcessId>,
     /// The number of the current wake. Earlier wakes do nothing.
@@ -53,7 +58,10 @@ pub struct Findings {
     pub faults: Vec<CheckFault>,
     /// Each node should have applied the log up to here.
     pub goal: LogIndex,
-    /// According to the leader.
+    pub leader: Option<NodeId>,
+    /// The nodes that have sent their status.
+    pub answered: Vec<NodeId>,
+    /// According to the leader, with the stalls that the members report themselves.
     pub members: Option<Box<MemberList>>,
 }
 
@@ -87,13 +95,19 @@ fn findings_of(nodes: &[NodeAnswers], goal: LogIndex) -> Findings {
     let highest_term = nodes.iter().filter_map(|node| Some(node.status.as_ref()?.term)).max();
     let leads = |status: &Status| status.role == Role::Leader && Some(status.term) == highest_term;
     let leader = nodes.iter().find(|node| node.status.as_deref().is_some_and(leads));
-    let members = leader.and_then(|leader| leader.members.clone());
+    let mut members = leader.and_then(|leader| leader.members.clone());
     let answers = Answers {
         nodes: nodes.iter().map(NodeAnswers::asked).collect(),
         leader: leader.map(|leader| leader.id),
         members: members.as_deref(),
     };
-    Findings { faults: answers.faults(goal), goal, members }
+    let faults = answers.faults(goal);
+    let statuses = nodes.iter().filter_map(|node| node.status.as_deref());
+    if let Some(list) = &mut members {
+        statuses.clone().for_each(|status| add_stall(list, status));
+    }
+    let answered = statuses.map(|status| status.id).collect();
+    Findings { faults, goal, leader: leader.map(|leader| leader.id), answered, members }
 }
 
 impl World {
@@ -124,6 +138,7 @@ impl World {
             return self.end_monitor_round();
         }
         self.monitor.goal = std::mem::replace(&mut self.monitor.next_goal, self.checks.commit.last());
+        self.monitor.start = self.round_start();
         self.monitor.without_vote = self.processes_without_vote();
         for at in 0..self.plan.nodes {
             let (conn, mut out) = (self.open_connection(MONITOR, at), BytesMut::new());
@@ -155,6 +170,7 @@ impl World {
 
     pub(super) fn on_parcel_for_monitor(&mut self, conn: u32, parcel: &Parcel) -> Verdict {
         let Some(node) = self.monitor.nodes.iter_mut().find(|node| node.conn == conn && node.unanswered > 0) else {
+            self.on_parcel_for_probe(conn, parcel);
             return Ok(());
         };
         if let Parcel::Bytes(bytes) = parcel {
@@ -179,19 +195,20 @@ impl World {
         if let Some(process) =
             self.processes_without_vote().iter().find(|process| self.monitor.without_vote.contains(process))
         {
-            // The member that never starts would fail each check.
-            let has_fault =
-                faults.iter().any(|fault| fault.node.is_none_or(|id| Some(slot_of(id)) != self.plan.unstarted));
-            ensure("status --check fails while a voter lacks its vote", has_fault, || {
+            ensure("status --check fails while a voter lacks its vote", self.fails_check(&findings), || {
                 format!("all started nodes are well, although node {} runs without its directory", process.at + 1)
             })?;
             self.tally.count(Fault::CheckFailedWithoutVote);
         }
+        let start = std::mem::take(&mut self.monitor.start);
+        self.check_verdicts(&start, &findings)?;
         if self.phase == Phase::Healing {
             self.monitor_after(PAUSE_WHILE_HEALING);
             return self.on_findings(&findings);
         }
-        self.monitor_after(PAUSE_DURING_FAULTS);
+        let voters = self.checks.roster.members().map_or(&[][..], |members| &members.voters);
+        let are_fit = voters.iter().all(|voter| self.availability.conditions[slot_of(voter.id)].is_fit);
+        self.monitor_after(if are_fit { PAUSE_DURING_FAULTS } else { PAUSE_WITH_UNFIT_VOTER });
         Ok(())
     }
 }

@@ -21,7 +21,7 @@ use raftkv_health::ProblemKind;
 use raftkv_health::check::CheckFault;
 
 use self::safe_stop::SafeStop;
-use crate::checkers::{Verdict, Violation, ensure};
+use crate::checkers::{Verdict, ensure, excuse};
 use crate::client::monitor::{Findings, describe};
 use crate::faults::Fault;
 use crate::operator::slot_of;
@@ -29,6 +29,9 @@ use crate::plan::{MILLI, Program, SECOND};
 use crate::rejoins::Standing;
 use crate::trace::Kind;
 use crate::world::{Phase, Time, World};
+
+pub const HEALS: &str = "the cluster heals";
+const PASSES_CHECK: &str = "a whole cluster passes status --check";
 
 /// Longer than the time after which a node reports that its rejoin has stalled.
 const HEALING_MAX: Time = 60 * SECOND;
@@ -90,41 +93,40 @@ impl World {
             return Ok(());
         }
         let (shortfall, faults) = (self.describe_shortfall(findings.goal), self.lasting_faults(findings));
-        if shortfall.is_none() && faults.is_empty() {
-            if !self.maybe_finish_upgrade() {
-                self.tally.count(Fault::Healed);
-                self.phase = Phase::Over;
+        let is_healed = shortfall.is_none() && faults.is_empty();
+        if is_healed && self.maybe_finish_upgrade() {
+            return Ok(());
+        }
+        if !is_healed {
+            self.take_next_steps(findings);
+            if self.now < (self.healing.stepped_at + HEALING_MAX).min(self.healing.began_at + ALL_STEPS_MAX) {
+                return Ok(());
             }
-            return Ok(());
+            if let Some(loss) = self.confirmed_loss() {
+                return self.end_unhealed(loss);
+            }
         }
-        self.take_next_steps(findings);
-        if self.now < (self.healing.stepped_at + HEALING_MAX).min(self.healing.began_at + ALL_STEPS_MAX) {
-            return Ok(());
+        ensure(HEALS, shortfall.is_none(), || {
+            let faults = describe(&findings.faults);
+            format!("{}; status --check: {faults}; {}", shortfall.unwrap_or_default(), self.describe_nodes())
+        })?;
+        self.tally.count(Fault::Healed);
+        self.phase = Phase::Over;
+        if is_healed && self.fails_check(findings) {
+            return excuse(PASSES_CHECK);
         }
-        if self.names_a_lost_entry() {
-            self.tally.count(Fault::EntryNamedLost);
-            self.phase = Phase::Over;
-            return Ok(());
-        }
-        ensure("a whole cluster passes status --check", shortfall.is_some(), || describe(&findings.faults))?;
-        let what = format!(
-            "{}; status --check: {}; {}",
-            shortfall.unwrap_or_default(),
-            describe(&findings.faults),
-            self.describe_nodes()
-        );
-        Err(Violation { property: "the cluster heals", what })
+        ensure(PASSES_CHECK, is_healed, || describe(&findings.faults))
     }
 
     /// Leaves out the faults that are true of a whole cluster, too.
     fn lasting_faults<'a>(&self, findings: &'a Findings) -> Vec<&'a CheckFault> {
         let is_expected = |fault: &CheckFault| match ProblemKind::of_code(&fault.problem.code) {
-            Some(ProblemKind::Unreachable) => fault.node.map(slot_of) == self.plan.unstarted,
+            Some(ProblemKind::Unreachable) => fault.node.is_some_and(|id| Some(slot_of(id)) == self.plan.unstarted),
             // A leader reports this until its term ends.
-            Some(ProblemKind::WritesMayBeLost) => self.tally.times(Fault::Damaged) > 0,
+            Some(ProblemKind::WritesMayBeLost) => fault.node == findings.leader && self.availability.was_quorum_damaged,
             // Unlike TCP, the simulated network may deliver a follower's refusal after its later acknowledgement.
             Some(ProblemKind::OldDirectory) => {
-                [Fault::Delayed, Fault::Reordered, Fault::Repeated].iter().any(|fault| self.tally.times(*fault) > 0)
+                self.leader_slot().is_some_and(|leader| self.availability.contacts[leader].has_led_in_disorder())
             }
             _ => false,
         };

@@ -9,7 +9,7 @@ use raftkv_health::stop_safety::{StopSafety, assess};
 use raftkv_workers::consensus::ConsensusEvent;
 
 use crate::chance::Chance;
-use crate::checkers::Violation;
+use crate::checkers::{Violation, ensure};
 use crate::client::monitor::Findings;
 use crate::faults::Fault;
 use crate::operator::slot_of;
@@ -44,23 +44,23 @@ impl World {
         self.healing.safe_stop = match self.healing.safe_stop {
             SafeStop::Undecided if self.random.below(2) == 0 => SafeStop::Over,
             SafeStop::Undecided | SafeStop::Wanted => self.maybe_stop(findings),
-            SafeStop::Stopping { at, .. } if !self.nodes[at].is_up() => {
+            SafeStop::Stopping { at, deadline } if !self.nodes[at].is_up() || self.now >= deadline => {
+                ensure("a clean stop ends", !self.nodes[at].is_up(), || {
+                    format!("node {} still runs; {}", at + 1, self.describe_nodes())
+                })?;
                 SafeStop::Stopped { at, last: self.checks.matching.last_index(), deadline: self.now + COMMIT_WITHIN }
             }
-            SafeStop::Stopping { at, deadline } if self.now >= deadline => {
-                let what = format!("node {} still runs; {}", at + 1, self.describe_nodes());
-                return Err(Violation { property: "a clean stop ends", what });
-            }
-            SafeStop::Stopped { at, last, .. } if self.checks.commit.last() > last => {
+            SafeStop::Stopped { at, last, deadline } if self.checks.commit.last() > last || self.now >= deadline => {
+                ensure(
+                    "a stop to which --safe-to-stop agrees costs no quorum",
+                    self.checks.commit.last() > last,
+                    || format!("nothing is committed without node {}; {}", at + 1, self.describe_nodes()),
+                )?;
                 self.tally.count(Fault::SafeStop);
                 self.healing.stepped_at = self.now;
                 self.nodes[at].is_absent = false;
                 self.start(at);
                 SafeStop::Over
-            }
-            SafeStop::Stopped { at, deadline, .. } if self.now >= deadline => {
-                let what = format!("nothing is committed without node {}; {}", at + 1, self.describe_nodes());
-                return Err(Violation { property: "a stop to which --safe-to-stop agrees costs no quorum", what });
             }
             unchanged => unchanged,
         };

@@ -91,6 +91,7 @@ impl World {
                 let frame = self.between_versions(frame, to.expect("it has replied").at, at);
                 self.with_links(at, |links, io| links.on_reply_frame(io, peer, host, Ok(frame)));
                 self.network.wires[id as usize].is_answered = true;
+                self.availability.contacts[at].on_handshake(self.now, peer);
             }
             WireEvent::ClosedByDialed => self.break_wire(id, "it closed the connection"),
             WireEvent::Unanswered => {

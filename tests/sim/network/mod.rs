@@ -6,6 +6,7 @@
 //! any network, so its messages are lost, repeated and reordered at random. Forwarded requests and their answers rely
 //! on TCP: they arrive once and in order, or the link breaks.
 
+mod dialing;
 mod handshakes;
 mod http;
 mod moves;
@@ -19,10 +20,13 @@ mod watches;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use raftkv_base::NodeId;
 use raftkv_interthread::events::FromNet;
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::event_sink::EventSink;
 
+use self::dialing::Dialing;
+pub use self::dialing::LookUp;
 pub use self::handshakes::WireEvent;
 pub use self::serving::Stage;
 pub use self::shown::Brief;
@@ -43,6 +47,7 @@ pub struct Network {
     /// For each slot, the wires that its processes have dialed and not closed.
     open: Vec<Vec<WireId>>,
     hosts: Hosts,
+    pub dialing: Dialing,
     /// The processes that hang for good, with their addresses. Their kernels still accept connections and data.
     pub hung: Vec<(Arc<str>, ProcessId)>,
     /// For each sender and receiver, how many partitions block the path.
@@ -58,6 +63,7 @@ impl Network {
             wires: Vec::new(),
             open: vec![Vec::new(); nodes],
             hosts: Hosts::default(),
+            dialing: Dialing::default(),
             hung: Vec::new(),
             blocked: vec![0; nodes * nodes],
             clogged: vec![false; nodes * nodes],
@@ -77,7 +83,20 @@ impl Network {
         self.open[from].iter().copied().filter(leads_there).collect()
     }
 
-    fn is_clogged(&self, from: usize, to: usize) -> bool {
+    fn answered_wires(&self, from: usize) -> impl Iterator<Item = &Wire> {
+        self.open[from].iter().map(|id| &self.wires[*id as usize]).filter(|wire| wire.is_answered)
+    }
+
+    /// The peers to which the node has a connection, as far as it can know.
+    pub fn linked_peers(&self, from: usize) -> impl Iterator<Item = NodeId> {
+        self.answered_wires(from).map(|wire| wire.peer)
+    }
+
+    pub fn has_link(&self, from: usize, to: ProcessId) -> bool {
+        self.answered_wires(from).any(|wire| wire.to == Some(to) && wire.accepted.is_some())
+    }
+
+    pub fn is_clogged(&self, from: usize, to: usize) -> bool {
         self.clogged[self.path_index(from, to)]
     }
 }

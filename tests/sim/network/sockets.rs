@@ -15,6 +15,7 @@ use raftkv_interthread::events::{ConnectionId, FromNet};
 use raftkv_net::{LinkIo, Links};
 use raftkv_wire::Identity;
 
+use super::dialing::LookUp;
 use super::handshakes::WireEvent;
 use crate::faults::Fault;
 use crate::node::ProcessState;
@@ -30,6 +31,9 @@ pub struct ProcessId {
     pub at: usize,
     pub epoch: u32,
 }
+
+/// No process has this number, so nobody reads a wire that leads to it.
+const SILENT_EPOCH: u32 = u32::MAX;
 
 pub struct Wire {
     pub from: ProcessId,
@@ -160,8 +164,7 @@ impl World {
             }
             Decision::LookUp { peer, dial, address } => {
                 self.checks.reconnections.on_dial(self.now, at, peer, &address);
-                let resolved = self.network.hosts.resolve(&address);
-                self.with_links(at, |links, io| links.on_resolved(io, peer, dial, Ok(vec![resolved])));
+                self.begin_look_up(LookUp { process: self.process_in(at), peer, dial, address });
             }
             Decision::Connect { peer, address } => self.open_wire(at, peer, self.network.hosts.address_of(address)),
             Decision::Accept { wire, from, welcome } => {
@@ -214,8 +217,12 @@ impl World {
     }
 
     fn open_wire(&mut self, at: usize, peer: NodeId, address: Arc<str>) {
-        let (id, to) = (self.network.wires.len() as WireId, self.listener_at(&address));
+        let (id, mut to) = (self.network.wires.len() as WireId, self.listener_at(&address));
         let host = to.map_or(crate::operator::slot_of(peer), |to| to.at);
+        if self.network.dialing.is_silent(self.now, at, host) {
+            self.tally.count(Fault::AcceptedSilently);
+            to = Some(ProcessId { at: host, epoch: SILENT_EPOCH });
+        }
         self.network.wires.push(Wire {
             from: self.process_in(at),
             peer,

@@ -15,7 +15,7 @@ use crate::faults::Fault;
 use crate::features::Feature;
 use crate::node::ProcessState;
 use crate::trace::Kind;
-use crate::world::{Event, Time, World};
+use crate::world::{Event, World};
 
 /// Two for each of the seven agents that log in.
 const ABANDONED_LOGINS_MAX: usize = 14;
@@ -131,7 +131,11 @@ impl World {
             self.network.wires[id as usize].last_due = due;
             return self.queue.push(due, Event::Frame { wire: id, frame });
         }
-        let rates = if self.faults_are_on { self.plan.network } else { self.plan.network.without_faults() };
+        let rates = if self.faults_are_on && !self.is_in_lull() {
+            self.plan.network
+        } else {
+            self.plan.network.without_faults()
+        };
         if is_blocked || self.random.happens(rates.lose) {
             self.tally.count(Fault::Lost);
             return self.trace.note(
@@ -145,14 +149,17 @@ impl World {
         if self.random.happens(rates.repeat) {
             self.tally.count(Fault::Repeated);
             let again = due + self.random.within(1, 20 * rates.delay.high);
+            self.availability.contacts[to].on_disordered_frame(again);
             self.queue.push(again, Event::Frame { wire: id, frame: frame.clone() });
         }
         if self.random.happens(rates.delay_long) {
             self.tally.count(Fault::Delayed);
-            due += self.random.within(rates.delay.high, 2 * self.plan.election_timeout_max.as_nanos() as Time);
+            due += self.random.within(rates.delay.high, 2 * self.plan.election_time());
+            self.availability.contacts[to].on_disordered_frame(due);
         } else if self.random.happens(rates.overtake) {
             self.tally.count(Fault::Reordered);
             due += self.random.within(rates.delay.high, 10 * rates.delay.high);
+            self.availability.contacts[to].on_disordered_frame(due);
         } else {
             due = due.max(last_due + 1);
             self.network.wires[id as usize].last_due = due;
@@ -172,6 +179,7 @@ impl World {
             self.schedule_at(again, Event::Frame { wire: id, frame });
             return Ok(());
         }
+        self.availability.contacts[to].on_frame(self.now, instance);
         let (me, length) = (self.nodes[to].id, frame.len());
         let frame = raftkv_wire::decode_peer(frame, from_id, me, instance).map_err(|error| Violation {
             property: "a node understands what its peers say",

@@ -69,6 +69,10 @@ pub enum Nemesis {
     ReadErrors,
     Wipe,
     Memory,
+    Names,
+    SilentPeer,
+    DiskHang,
+    BareQuorum,
     // Only features add the faults from here on.
     Move,
     SecondProcess,
@@ -78,7 +82,7 @@ pub enum Nemesis {
 }
 
 impl Nemesis {
-    pub const ALL: [Nemesis; 25] = [
+    pub const ALL: [Nemesis; 29] = [
         Nemesis::Split,
         Nemesis::OneWay,
         Nemesis::Bridge,
@@ -104,6 +108,10 @@ impl Nemesis {
         Nemesis::ReadErrors,
         Nemesis::Wipe,
         Nemesis::Memory,
+        Nemesis::Names,
+        Nemesis::SilentPeer,
+        Nemesis::DiskHang,
+        Nemesis::BareQuorum,
     ];
 
     /// Whether this fault may destroy acknowledged data in a directory.
@@ -337,6 +345,11 @@ impl Plan {
     /// Whether agents use expiring keys and leases.
     pub fn has_expiry(&self) -> bool {
         self.features.has_any(&[Feature::KeptLeases, Feature::Locks])
+    }
+
+    /// The longest election timeout.
+    pub fn election_time(&self) -> Time {
+        self.election_timeout_max.as_nanos() as Time
     }
 
     /// When the faults end.

@@ -228,7 +228,7 @@ fn draw_nemeses(random: &mut Random) -> Vec<Nemesis> {
         // Only faults that often change the leader.
         5..=7 => {
             use Nemesis::*;
-            vec![Split, OneWay, Bridge, Clog, Kill, Stop, Transfer, Transfer, Pause]
+            vec![Split, OneWay, Bridge, Clog, Kill, Stop, Transfer, Transfer, Pause, DiskHang]
         }
         _ => Nemesis::ALL.into_iter().filter(|_| random.below(5) < 2).collect(),
     }

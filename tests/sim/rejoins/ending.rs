@@ -101,6 +101,20 @@ impl World {
         self.end_faults()
     }
 
+    /// The operator brings back the voters' directories, because the others are too few for a rejoin.
+    pub fn return_voters(&mut self) {
+        // A leader could still act on the request of a directory that leaves now, and take the vote from the returning one.
+        for at in self.slots_where(|world, at| world.nodes[at].leads()) {
+            self.kill(at);
+        }
+        let voters = Vec::from_iter(self.checks.needed().into_iter().flat_map(|members| members.voters));
+        for voter in &voters {
+            if !voters.iter().any(|other| other.id == voter.id && self.is_mounted(other)) {
+                self.return_member(voter);
+            }
+        }
+    }
+
     /// Whether the nodes in `some` can lead, commit and elect under `members`, by their directories.
     ///
     /// A node with a damaged log may need the votes of all voters. If any directory is missing, the undamaged nodes must

@@ -114,6 +114,9 @@ impl World {
         let every = self.plan.rejoins.expect("only this plan has the event").every;
         let pause = self.volumes.random.within(every / 4, 2 * every);
         self.schedule(pause, Event::Volumes(VolumeEvent::Act));
+        if self.is_in_lull() {
+            return;
+        }
         let replaced = self.slots_where(|world, at| world.standing(at) == Standing::Replaced);
         let absent = self.slots_where(World::is_seat_kept);
         if !self.has_majority_without(None) && !self.volumes.one_in(4) {
@@ -166,7 +169,7 @@ impl World {
         self.return_directory(at, position);
     }
 
-    fn leave_down(&mut self, at: usize, lasts: Time) {
+    pub fn leave_down(&mut self, at: usize, lasts: Time) {
         self.tally.count(Fault::Killed);
         self.kill(at);
         self.restart_after(at, lasts, lasts);

@@ -14,7 +14,7 @@ const UNAWARE_BEFORE_END: Time = 12 * SECOND;
 
 impl World {
     /// The leader in slot `leader` has appended an entry with these members. It has sent the entry to nobody yet.
-    pub fn on_members_appended(&mut self, leader: usize, members: &Members) {
+    pub fn aim_at_rejoin(&mut self, leader: usize, members: &Members) {
         let joint = members.voters.iter().find(|voter| members.is_rejoining(voter.id)).map(|voter| slot_of(voter.id));
         // The entry after a joint entry ends its change.
         let Some(rejoiner) = joint.or(std::mem::replace(&mut self.volumes.rejoiner, joint)) else { return };
@@ -33,7 +33,7 @@ impl World {
     /// Disturbs the spread of the entry, and often changes the rejoiner's directory meanwhile.
     pub(super) fn strike_rejoin(&mut self, leader: usize, rejoiner: usize) {
         self.tally.count(Fault::RejoinStruck);
-        let election = self.plan.election_timeout_max.as_nanos() as Time;
+        let election = self.plan.election_time();
         let lasts = self.volumes.random.within(election / 2, 4 * election);
         if self.volumes.one_in(4) {
             return self.leave_entry_with_rejoiner(leader, rejoiner, election);

@@ -3,19 +3,26 @@
 //! That majority must also complete each pending rejoin. A cluster that has lost a majority of its directories must commit nothing until
 //! they return.
 
-use raftkv_base::{NodeId, Role};
+mod unhealed;
+
+use raftkv_base::{Members, NodeId, Role};
 use raftkv_health::Problem;
 
+pub use self::unhealed::{Unhealed, UnhealedCounts};
 use super::chance::Chance;
-use super::checkers::{Verdict, Violation, state};
-use super::disk::reliable_copy;
+use super::checkers::members::is_quorum;
+use super::checkers::{Verdict, ensure, excuse, state};
 use super::drills::Course;
 use super::faults::Fault;
 use super::node::{Node, ProcessState};
+use super::operator::slot_of;
 use super::plan::{Damages, MILLI, SECOND};
 use super::rejoins::Standing;
 use super::trace::Kind;
 use super::world::{Event, Phase, Time, World};
+
+const SERVES: &str = "a majority without faults serves and converges";
+const DRAINS: &str = "each request gets its turn, and returns its charge";
 
 /// When the faults have ended, a majority must elect a leader, commit a write of each client, and converge within this
 /// many ticks of consensus.
@@ -32,33 +39,26 @@ impl World {
         self.faults_ended_at = self.now;
         self.course = Course::default();
         self.phase = Phase::Liveness;
-        // The node whose disk may have any fault is allowed to refuse a start, now or later.
-        let is_given_up = |at: usize| self.plan.damages == Damages::One(at) && self.nodes[at].is_damaged;
-        let is_gone = |at: &usize| {
-            let node = &self.nodes[*at];
-            let members = self.checks.roster.members().filter(|_| self.plan.has_operator());
-            let has_slot = members.map_or(*at < self.plan.founders(), |members| self.has_seat(*at, members));
-            let is_wiped = node.is_wiped && self.plan.changes.is_none();
-            is_wiped || !has_slot || is_given_up(*at) || matches!(node.process_state, ProcessState::Refused)
-        };
-        let intact: Vec<usize> = (0..self.plan.nodes).filter(|at| !is_gone(at)).collect();
+        self.free_readers();
+        if self.plan.rejoins.is_some() && !self.are_enough(&self.intact_slots()) {
+            self.return_voters();
+        }
+        let intact = self.intact_slots();
         let may_run = |at: &usize| {
             let node = &self.nodes[*at];
-            !is_given_up(*at) && !node.is_absent && !matches!(node.process_state, ProcessState::Refused)
+            !self.is_given_up(*at) && !node.is_absent && !matches!(node.process_state, ProcessState::Refused)
         };
         let rejoining: Vec<usize> = (0..self.plan.nodes).filter(|at| self.awaits_rejoin(*at) && may_run(at)).collect();
         let is_damaged = self.nodes.iter().any(|node| node.is_damaged);
         if !self.are_enough(&intact) {
-            self.trace.note(self.now, 0, Kind::Phase, 0, format_args!("no majority is intact"));
-            self.phase = Phase::Over;
-            return Ok(());
+            let has_formed = self.checks.roster.members().is_some();
+            return self.end_unhealed(if has_formed { Unhealed::NoIntactMajority } else { Unhealed::NeverFormed });
         }
         let right: Vec<usize> = intact.iter().copied().filter(|at| !self.needs_right_state(*at)).collect();
         let is_any_wrong = (0..self.nodes.len()).any(|at| self.needs_right_state(at));
-        if is_any_wrong && !self.are_enough(&right) {
-            self.trace.note(self.now, 0, Kind::Phase, 0, format_args!("no majority has the right state"));
-            self.phase = Phase::Over;
-            return Ok(());
+        let agrees = |members: &Members| is_quorum(members, |member| right.contains(&slot_of(member.id)));
+        if is_any_wrong && !self.checks.needed().iter().all(agrees) {
+            return self.end_unhealed(Unhealed::NoRightMajority);
         }
         // What one disk has lost may exist on only one other disk, so all intact nodes take part.
         let mut majority = intact;
@@ -84,6 +84,22 @@ impl World {
         }
         self.schedule(100 * MILLI, Event::Converged);
         Ok(())
+    }
+
+    /// The node whose disk may have any fault is allowed to refuse a start, now or later.
+    fn is_given_up(&self, at: usize) -> bool {
+        self.plan.damages == Damages::One(at) && self.nodes[at].is_damaged
+    }
+
+    fn intact_slots(&self) -> Vec<usize> {
+        let is_gone = |at: &usize| {
+            let node = &self.nodes[*at];
+            let members = self.checks.roster.members().filter(|_| self.plan.has_operator());
+            let has_slot = members.map_or(*at < self.plan.founders(), |members| self.has_seat(*at, members));
+            let is_wiped = node.is_wiped && self.plan.changes.is_none();
+            is_wiped || !has_slot || self.is_given_up(*at) || matches!(node.process_state, ProcessState::Refused)
+        };
+        (0..self.plan.nodes).filter(|at| !is_gone(at)).collect()
     }
 
     /// Such a node gets another state only if a majority of the others agrees on it.
@@ -148,36 +164,32 @@ impl World {
             self.trace.note(self.now, 0, Kind::Phase, 1, format_args!("every client was served"));
         }
         let backlog = if self.phase == Phase::Quiet { self.describe_backlog() } else { None };
-        if self.phase == Phase::Quiet && backlog.is_none() && self.are_equal() {
-            if self.random.below(2) == 0 {
-                self.begin_slow_election();
+        let has_converged = self.phase == Phase::Quiet && backlog.is_none() && self.are_equal();
+        if !has_converged {
+            if !late {
+                self.schedule(100 * MILLI, Event::Converged);
                 return Ok(());
             }
-            return self.begin_healing();
+            if let Some(loss) = self.confirmed_loss() {
+                excuse(SERVES)?;
+                return self.end_unhealed(loss);
+            }
+            // A leader that has just heard a node may still accept a change that needs this node, although the node stays down now.
+            if self.plan.changes.is_some() && !self.are_enough(&self.majority) {
+                excuse(SERVES)?;
+                return self.begin_healing();
+            }
         }
-        if late && self.names_a_lost_entry() {
-            self.tally.count(Fault::EntryNamedLost);
-            self.phase = Phase::Over;
+        ensure(DRAINS, backlog.is_none(), || backlog.unwrap_or_default())?;
+        ensure(SERVES, has_converged, || {
+            let nodes = self.describe_nodes();
+            format!("{LIVENESS_TICKS} ticks after the faults, {unanswered} clients have written nothing; {nodes}")
+        })?;
+        if self.random.below(2) == 0 {
+            self.begin_slow_election();
             return Ok(());
         }
-        // A leader that has just heard a node may still accept a change that needs this node, although the node stays down now.
-        if late && self.plan.changes.is_some() && !self.are_enough(&self.majority) {
-            return self.begin_healing();
-        }
-        if let Some(what) = backlog.filter(|_| late) {
-            return Err(Violation { property: "each request gets its turn, and returns its charge", what });
-        }
-        if late {
-            return Err(Violation {
-                property: "a majority without faults serves and converges",
-                what: format!(
-                    "{LIVENESS_TICKS} ticks after the faults, {unanswered} clients have written nothing; {}",
-                    self.describe_nodes()
-                ),
-            });
-        }
-        self.schedule(100 * MILLI, Event::Converged);
-        Ok(())
+        self.begin_healing()
     }
 
     /// The agents never stop, so it is enough that each node has been drained at one of these calls.
@@ -223,18 +235,6 @@ impl World {
             digests.push(state::digest(replica, keys));
         }
         digests.windows(2).all(|pair| pair[0] == pair[1])
-    }
-
-    /// Whether a node reports that no node is intact, or names a lost entry of which no disk has a copy.
-    pub fn names_a_lost_entry(&mut self) -> bool {
-        let health = |node: &mut Node| Some(node.running()?.replica().health());
-        if self.nodes.iter_mut().filter_map(health).any(|health| health.nobody_is_intact) {
-            return true;
-        }
-        let lost = |node: &mut Node| health(node)?.lost;
-        let Some(lost) = self.nodes.iter_mut().find_map(lost) else { return false };
-        let disks: Vec<_> = self.nodes.iter().map(|node| reliable_copy(&node.disk)).collect();
-        !disks.iter().any(|disk| self.held_by(disk).is_some_and(|held| held.has(lost.index, lost.term)))
     }
 
     pub fn describe_nodes(&mut self) -> String {

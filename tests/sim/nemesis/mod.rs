@@ -1,9 +1,11 @@
 //! Random faults of the nodes, the network, the clocks and the disks, and how each fault ends.
 
+mod aimed;
+
 use raftkv_api::access::Caller;
 use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::limits::LEASE_DRIFT_PERCENT;
-use raftkv_base::{Moment, Random};
+use raftkv_base::{Moment, NodeId, Random};
 use raftkv_disk::DiskRates;
 use raftkv_interthread::events::{FromNet, LoopId, Origin, ReplyAddress, RequestHandle, Requester};
 use raftkv_replica::MemoryUse;
@@ -49,6 +51,8 @@ pub enum FaultEnd {
     BuffersFreed {
         at: usize,
     },
+    /// The clients choose their nodes again.
+    ReadersFreed,
 }
 
 pub type Pairs = Vec<(usize, usize)>;
@@ -99,6 +103,9 @@ impl World {
     }
 
     fn strike(&mut self, nemesis: Nemesis) {
+        if self.is_in_lull() {
+            return;
+        }
         let number = nemesis as u64;
         self.trace.note(self.now, 0, Kind::Nemesis, number, format_args!("{nemesis:?}"));
         let at = self.random.index(self.plan.nodes);
@@ -116,7 +123,11 @@ impl World {
                 self.tally.add(Fault::Stopped, u64::from(self.nodes[at].leads()));
                 self.tell_consensus(at, ConsensusEvent::Stop);
             }
-            Nemesis::Transfer => self.transfer(),
+            Nemesis::Transfer => self.transfer_at_random(at),
+            Nemesis::Names => self.fail_names(at),
+            Nemesis::SilentPeer => self.silence_listener(at),
+            Nemesis::DiskHang => self.hang_disks(at),
+            Nemesis::BareQuorum => self.leave_bare_quorum(),
             Nemesis::Absence => self.leave_for_long(at),
             Nemesis::Move => self.move_some(),
             Nemesis::SecondProcess => self.start_second_process(at),
@@ -146,8 +157,7 @@ impl World {
             }
             Nemesis::Stall => {
                 let until = self.now + self.random.skewed(50 * MILLI, 4 * SECOND);
-                self.nodes[at].stalled_until = until;
-                self.stall(at, until);
+                self.stall_disk(at, until);
             }
             Nemesis::Full => {
                 // Sometimes not even a small file, such as an identity or a mark, has space.
@@ -172,6 +182,9 @@ impl World {
     }
 
     pub fn heal_after(&mut self, delay: Time, end: FaultEnd) {
+        if let FaultEnd::DiskIsFine { at } | FaultEnd::BuffersFreed { at } = end {
+            self.availability.conditions[at].on_shortage(self.now + delay);
+        }
         self.schedule(delay, Event::Heal(Box::new(end)));
     }
 
@@ -181,6 +194,7 @@ impl World {
         }
         match end {
             FaultEnd::Unblock(pairs) => self.unblock(&pairs),
+            FaultEnd::ReadersFreed => self.free_readers(),
             FaultEnd::Roll { next } => self.roll(next),
             FaultEnd::Unclog { from, to } => return self.unclog(from, to),
             FaultEnd::DiskIsFine { at } => self.nodes[at].mend_disk(),
@@ -265,6 +279,10 @@ impl World {
 
     /// An operator's request to each node that believes that it leads. The answer goes nowhere.
     pub fn transfer(&mut self) {
+        self.transfer_to(None);
+    }
+
+    fn transfer_to(&mut self, to: Option<NodeId>) {
         let caller = if self.plan.has(Feature::Users) { Caller::RESCUE } else { Caller::ANONYMOUS };
         let origin =
             Origin::new(ReplyAddress::Multiplexed(LoopId::FIRST, RequestHandle { slot: u32::MAX, generation: 0 }), 0);
@@ -274,7 +292,8 @@ impl World {
                 continue;
             }
             self.tally.count(Fault::Transferred);
-            let request = Request::Transfer { to: None };
+            self.availability.conditions[at].on_transfer_request();
+            let request = Request::Transfer { to };
             let (if_not_leading, handed_on) = (IfNotLeading::Refuse, Moment::ZERO);
             let request = FromNet::Request { origin, request, if_not_leading, handed_on };
             self.tell_consensus(at, ConsensusEvent::FromNet(request));
@@ -334,12 +353,13 @@ impl World {
             return self.suspend(at, by);
         }
         self.nodes[at].clock.jump(self.now, by);
+        self.availability.conditions[at].on_clock_jump(self.now);
         self.tally.count(Fault::ClockJumped);
         self.rearm(at);
     }
 
     fn pause(&mut self, at: usize) {
-        let election = self.plan.election_timeout_max.as_nanos() as Time;
+        let election = self.plan.election_time();
         let lasts = self.random.within(election + election / 4, 4 * election + SECOND);
         if self.stand_still(at, lasts) {
             self.tally.count(Fault::Paused);

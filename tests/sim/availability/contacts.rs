@@ -1,0 +1,83 @@
+//! Which members a leader must know to be missing, according to the packets that the simulated network has delivered to it.
+//!
+//! No leader can know of a failure at once. A member is *missing* if the leader's connection to it has ended, or if the member has been
+//! silent for longer than an election timeout.
+
+use std::collections::BTreeMap;
+
+use raftkv_base::{InstanceId, Member, NodeId, Term};
+
+use crate::plan::MILLI;
+use crate::world::{Time, World};
+
+/// Covers the time between two samples, and the way of an event from the net thread to consensus.
+const NOTICE_DELAY: Time = 200 * MILLI;
+
+/// The times at which one node has last had each kind of contact with its peers.
+#[derive(Clone, Default)]
+pub struct Contacts {
+    frames: BTreeMap<InstanceId, Time>,
+    handshakes: BTreeMap<NodeId, Time>,
+    links: BTreeMap<NodeId, Time>,
+    /// The term that the node leads, and the first sample in that term.
+    lead: Option<(Term, Time)>,
+    /// The arrival of the last frame that was late or repeated.
+    disordered_at: Option<Time>,
+}
+
+impl Contacts {
+    pub fn on_frame(&mut self, now: Time, from: InstanceId) {
+        self.frames.insert(from, now);
+    }
+
+    pub fn on_handshake(&mut self, now: Time, peer: NodeId) {
+        self.handshakes.insert(peer, now);
+        self.links.insert(peer, now);
+    }
+
+    pub fn on_disordered_frame(&mut self, due: Time) {
+        self.disordered_at = self.disordered_at.max(Some(due));
+    }
+
+    /// Whether the node leads, and has got a frame out of order in its term.
+    pub fn has_led_in_disorder(&self) -> bool {
+        self.lead.zip(self.disordered_at).is_some_and(|((_, since), at)| at + NOTICE_DELAY >= since)
+    }
+}
+
+impl World {
+    pub(super) fn sample_contacts(&mut self) {
+        for at in 0..self.nodes.len() {
+            let term = self.led_term(at);
+            let contacts = &mut self.availability.contacts[at];
+            if contacts.lead.map(|(term, _)| term) != term {
+                contacts.lead = term.map(|term| (term, self.now));
+            }
+            contacts.links.extend(self.network.linked_peers(at).map(|peer| (peer, self.now)));
+        }
+    }
+
+    /// Since when the node leads without a pause. The events that wait during a pause look new afterwards.
+    pub(super) fn attentive_since(&self, leader: usize) -> Time {
+        let lead = self.availability.contacts[leader].lead.filter(|(term, _)| self.led_term(leader) == Some(*term));
+        let since = lead.map_or(self.now, |(_, since)| since);
+        since.max(self.nodes[leader].consensus_paused_until).max(self.faults_ended_at)
+    }
+
+    /// Whether the member was silent for too long at `time`, and has stayed so.
+    pub(super) fn is_silent(&self, leader: usize, member: &Member, time: Time) -> bool {
+        let contacts = &self.availability.contacts[leader];
+        let frame = member.instance.and_then(|instance| contacts.frames.get(&instance));
+        let heard_at = frame.max(contacts.handshakes.get(&member.id)).copied().unwrap_or_default();
+        let silence_max = (self.plan.election_time() + self.plan.heartbeat.as_nanos() as Time) * 11 / 10;
+        member.id != self.nodes[leader].id
+            && heard_at.max(self.attentive_since(leader)) + silence_max + NOTICE_DELAY < time
+    }
+
+    /// Whether the member was missing at `time`, and has stayed so.
+    pub fn is_missing(&self, leader: usize, member: &Member, time: Time) -> bool {
+        let linked_at = self.availability.contacts[leader].links.get(&member.id).copied().unwrap_or_default();
+        let lacks_link = linked_at.max(self.attentive_since(leader)) + NOTICE_DELAY < time;
+        member.id != self.nodes[leader].id && (lacks_link || self.is_silent(leader, member, time))
+    }
+}

@@ -1,0 +1,81 @@
+//! Judges the cluster's availability, and the nodes' claims about it, in the middle of the faults.
+//!
+//! | file | content |
+//! |---|---|
+//! | `conditions` | which nodes and paths no fault touches |
+//! | `contacts` | which members a leader must know to be missing |
+//! | `writes` | the longest time without a write, and the longest hand-over |
+//! | `probe` | a write that tests a cluster whose clients write nothing |
+//! | `changes` | an accepted change of the members keeps a live quorum |
+//! | `verdicts` | `--check` and `--safe-to-stop` agree with the simulated world |
+
+mod changes;
+mod conditions;
+mod contacts;
+mod probe;
+mod verdicts;
+mod writes;
+
+use raftkv_base::LogIndex;
+
+use self::conditions::Condition;
+use self::contacts::Contacts;
+use self::probe::Probe;
+pub use self::verdicts::RoundStart;
+use self::writes::WriteGap;
+use crate::checkers::{Verdict, Violation};
+use crate::plan::MILLI;
+use crate::world::{Event, Time, World};
+
+const SAMPLE_INTERVAL: Time = 50 * MILLI;
+
+pub struct Availability {
+    /// For each slot.
+    pub conditions: Vec<Condition>,
+    pub contacts: Vec<Contacts>,
+    gap: WriteGap,
+    probe: Probe,
+    /// The last committed entry at each sample.
+    commits: Vec<LogIndex>,
+    /// At some time, the undamaged voters were no quorum.
+    pub was_quorum_damaged: bool,
+    /// A violation from the middle of a node's turn, which the next sample reports.
+    violation: Option<Violation>,
+}
+
+impl Availability {
+    pub fn new(slots: usize) -> Availability {
+        Availability {
+            conditions: vec![Condition::default(); slots],
+            contacts: vec![Contacts::default(); slots],
+            gap: WriteGap::default(),
+            probe: Probe::default(),
+            commits: Vec::new(),
+            was_quorum_damaged: false,
+            violation: None,
+        }
+    }
+}
+
+impl World {
+    pub fn on_sample(&mut self) -> Verdict {
+        self.schedule(SAMPLE_INTERVAL, Event::Sample);
+        self.availability.violation.take().map_or(Ok(()), Err)?;
+        self.availability.commits.push(self.checks.commit.last());
+        self.sample_conditions();
+        self.sample_contacts();
+        self.check_hand_overs()?;
+        // A drill holds messages back, and a further write would disturb its course.
+        if self.faults_are_on && self.plan.drill.is_none() {
+            self.check_writes()?;
+            self.maybe_probe();
+        }
+        Ok(())
+    }
+
+    /// The slot of the leader of the latest term, while it leads.
+    pub fn leader_slot(&self) -> Option<usize> {
+        let (term, _) = self.checks.leaders.latest()?;
+        (0..self.nodes.len()).find(|at| self.led_term(*at) == Some(term))
+    }
+}

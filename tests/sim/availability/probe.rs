@@ -1,0 +1,59 @@
+//! Sends a write to the leader while the clients write nothing. They may only read, wait for a faulty node, or meet a full store.
+//!
+//! The write deletes a key that never exists. Each version knows that request, and no limit on the data refuses it.
+
+use bytes::{Bytes, BytesMut};
+use raftkv_api::{IfNotLeading, Operation, Request};
+
+use crate::client::Parcel;
+use crate::client::monitor::MONITOR;
+use crate::plan::{MILLI, SECOND};
+use crate::world::{Time, World};
+
+const PROBE_INTERVAL: Time = 500 * MILLI;
+const ANSWER_WITHIN: Time = 4 * SECOND;
+
+#[derive(Default)]
+pub struct Probe {
+    /// The connection of the unanswered write.
+    conn: Option<u32>,
+    sent_at: Time,
+    input: BytesMut,
+}
+
+impl World {
+    pub(super) fn maybe_probe(&mut self) {
+        let Probe { conn, sent_at, .. } = self.availability.probe;
+        let is_due = sent_at.max(self.availability.gap.written_at) + PROBE_INTERVAL <= self.now;
+        let Some(leader) = self.leader_slot().filter(|_| is_due) else { return };
+        if let Some(conn) = conn {
+            if self.conns[conn as usize].at == leader && self.now < sent_at + ANSWER_WITHIN {
+                return;
+            }
+            self.close_to_server(conn);
+        }
+        let request = Request::Write(Operation::Delete { key: Bytes::from_static(b"probe") });
+        let mut bytes = BytesMut::new();
+        raftkv_wire::encode_request(0, &request, IfNotLeading::Refuse, &mut bytes);
+        let conn = self.open_connection(MONITOR, leader);
+        self.send_to_server(conn, Parcel::Bytes(bytes.freeze()));
+        self.availability.probe = Probe { conn: Some(conn), sent_at: self.now, input: BytesMut::new() };
+    }
+
+    pub fn on_parcel_for_probe(&mut self, conn: u32, parcel: &Parcel) {
+        let probe = &mut self.availability.probe;
+        if probe.conn != Some(conn) {
+            return;
+        }
+        if let Parcel::Bytes(bytes) = parcel {
+            probe.input.extend_from_slice(bytes);
+            let answer = raftkv_wire::take_reply(&mut probe.input, &mut None).expect("a node sends intact answers");
+            let Some((_, reply)) = answer else { return };
+            if reply.result.is_ok() {
+                self.availability.gap.written_at = self.now;
+            }
+        }
+        probe.conn = None;
+        self.close_to_server(conn);
+    }
+}

@@ -1,0 +1,103 @@
+//! The runs that end without healing, because their faults have left a cluster that needs `raftkv recover`.
+//!
+//! Such a run passes, but skips the last checks. A bug could hide in these runs, so a long series fails if their share grows.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use raftkv_base::Members;
+
+use crate::checkers::{Verdict, excuse};
+use crate::disk::reliable_copy;
+use crate::healing::HEALS;
+use crate::operator::slot_of;
+use crate::trace::Kind;
+use crate::world::{Phase, World};
+
+const UNHEALED_PERCENT_MAX: u64 = 6;
+/// With fewer seeds, chance decides whether a series stays below that share.
+const SEEDS_MIN: u64 = 500;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Unhealed {
+    NeverFormed,
+    NoIntactMajority,
+    NoRightMajority,
+    AllVotersDamaged,
+    EntryLost,
+}
+
+impl fmt::Display for Unhealed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Unhealed::NeverFormed => "a founder was lost before the cluster formed",
+            Unhealed::NoIntactMajority => "no majority has intact directories",
+            Unhealed::NoRightMajority => "no majority has the right state",
+            Unhealed::AllVotersDamaged => "each voter is damaged, and none is sure of its log",
+            Unhealed::EntryLost => "no copy of an entry is left",
+        })
+    }
+}
+
+#[derive(Default)]
+pub struct UnhealedCounts {
+    seeds: u64,
+    by_reason: BTreeMap<Unhealed, u64>,
+}
+
+impl UnhealedCounts {
+    pub fn add_seed(&mut self, unhealed: Option<Unhealed>) {
+        self.seeds += 1;
+        if let Some(reason) = unhealed {
+            *self.by_reason.entry(reason).or_default() += 1;
+        }
+    }
+
+    fn total(&self) -> u64 {
+        self.by_reason.values().sum()
+    }
+
+    pub fn are_too_many(&self) -> bool {
+        self.seeds >= SEEDS_MIN && self.total() * 100 > self.seeds * UNHEALED_PERCENT_MAX
+    }
+}
+
+impl fmt::Display for UnhealedCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let percent = 100.0 * self.total() as f64 / self.seeds as f64;
+        writeln!(
+            f,
+            "{percent:.1} % of the seeds end without healing; a long series may have {UNHEALED_PERCENT_MAX} %"
+        )?;
+        self.by_reason.iter().try_for_each(|(reason, seeds)| writeln!(f, "  {seeds:>10}  {reason}"))
+    }
+}
+
+impl World {
+    pub fn end_unhealed(&mut self, reason: Unhealed) -> Verdict {
+        self.trace.note(self.now, 0, Kind::Phase, 0, format_args!("{reason}"));
+        self.unhealed = Some(reason);
+        self.phase = Phase::Over;
+        excuse(HEALS)
+    }
+
+    /// A loss that a node reports, and that the damage in the simulated world confirms.
+    pub fn confirmed_loss(&mut self) -> Option<Unhealed> {
+        (0..self.plan.nodes).find_map(|at| self.confirmed_loss_of(at))
+    }
+
+    fn confirmed_loss_of(&mut self, at: usize) -> Option<Unhealed> {
+        let health = self.nodes[at].running()?.replica().health();
+        if !self.nodes[at].is_damaged {
+            return None;
+        }
+        let are_all_damaged =
+            |members: &Members| members.voters.iter().all(|voter| self.nodes[slot_of(voter.id)].is_damaged);
+        if health.nobody_is_intact && self.checks.needed().iter().any(are_all_damaged) {
+            return Some(Unhealed::AllVotersDamaged);
+        }
+        let lost = health.lost?;
+        let mut disks = self.nodes.iter().filter_map(|node| self.held_by(&reliable_copy(&node.disk)));
+        (!disks.any(|held| held.has(lost.index, lost.term))).then_some(Unhealed::EntryLost)
+    }
+}

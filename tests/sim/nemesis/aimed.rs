@@ -1,0 +1,136 @@
+//! Faults that choose their nodes by role: the leader, its successor, its learners, or the largest minority of the voters.
+
+use raftkv_base::Member;
+
+use super::FaultEnd;
+use crate::chance::Chance;
+use crate::faults::Fault;
+use crate::operator::slot_of;
+use crate::plan::{MILLI, SECOND};
+use crate::trace::Kind;
+use crate::world::{Time, World};
+
+/// Mostly longer than the bound on the time without writes, so that a leader must give way.
+const HANG_MIN: Time = 12 * SECOND;
+const HANG_MAX: Time = 26 * SECOND;
+/// Long enough for the nodes' reports. The cluster writes nothing meanwhile.
+const SHARED_HANG: Time = 9 * SECOND;
+
+const ISOLATIONS_MAX: u64 = 2;
+
+fn slots_of(members: &[Member]) -> Vec<usize> {
+    members.iter().map(|member| slot_of(member.id)).collect()
+}
+
+impl World {
+    pub(super) fn stall_disk(&mut self, at: usize, until: Time) {
+        if self.nodes[at].stalled_until <= self.now {
+            self.on_stall_begun(at);
+        }
+        self.nodes[at].stalled_until = until.max(self.nodes[at].stalled_until);
+        self.stall(at, until);
+    }
+
+    /// Hangs the disk of the leader, of node `at`, of all followers, or of all nodes. That takes much of a run, so it happens once.
+    pub(super) fn hang_disks(&mut self, at: usize) {
+        let Some(leader) = self.leader_slot().filter(|_| self.tally.times(Fault::DiskHung) == 0) else { return };
+        let mut slots = Vec::from_iter(0..self.plan.nodes);
+        match self.random.below(8) {
+            0..4 => slots = vec![leader],
+            4..6 => slots = vec![at],
+            6 => slots.retain(|other| *other != leader),
+            _ => {}
+        }
+        let others = Vec::from_iter((0..self.plan.nodes).filter(|other| !slots.contains(other)));
+        let lasts = if self.are_enough(&others) { self.random.within(HANG_MIN, HANG_MAX) } else { SHARED_HANG };
+        self.tally.add(Fault::LeaderDiskHung, u64::from(slots == [leader]));
+        for at in slots {
+            self.tally.count(Fault::DiskHung);
+            self.trace.note(
+                self.now,
+                at + 1,
+                Kind::Nemesis,
+                lasts,
+                format_args!("disk hangs for {} ms", lasts / MILLI),
+            );
+            self.stall_disk(at, (self.now + lasts).min(self.plan.faults_end()));
+        }
+    }
+
+    /// Some transfers name node `at`, which may lag, be down, or have no vote.
+    pub(super) fn transfer_at_random(&mut self, at: usize) {
+        match self.random.below(5) {
+            0 | 1 => self.transfer(),
+            2 => self.transfer_to(Some(self.nodes[at].id)),
+            _ => self.transfer_to_failing_node(),
+        }
+    }
+
+    /// The successor fails before the leader can know, so the leader must give up the hand-over.
+    fn transfer_to_failing_node(&mut self) {
+        let followers = self.fit_followers();
+        if followers.is_empty() {
+            return self.transfer();
+        }
+        let at = followers[self.random.index(followers.len())];
+        let lasts = self.random.within(2, 5) * self.plan.election_time();
+        self.tally.count(Fault::SuccessorFailed);
+        self.take_out(at, lasts);
+        self.transfer_to(Some(self.nodes[at].id));
+    }
+
+    /// The voters without a fault, except the leader. There are none without a leader.
+    fn fit_followers(&self) -> Vec<usize> {
+        let Some((leader, members)) = self.leader_slot().zip(self.checks.roster.members()) else { return Vec::new() };
+        let mut followers = slots_of(&members.voters);
+        followers.retain(|at| *at != leader && self.availability.conditions[*at].is_fit);
+        followers
+    }
+
+    fn take_out(&mut self, at: usize, lasts: Time) {
+        self.trace.note(self.now, at + 1, Kind::Nemesis, lasts, format_args!("is out for {} ms", lasts / MILLI));
+        match self.random.below(5) {
+            0 | 1 => self.leave_down(at, lasts),
+            2 => self.cut_off(&[at], lasts),
+            3 => self.suspend(at, lasts),
+            _ => self.stall_disk(at, self.now + lasts),
+        }
+    }
+
+    /// Takes out followers until the cluster needs each remaining voter.
+    pub fn leave_bare_quorum(&mut self) {
+        let voters = self.checks.roster.members().map_or(0, |members| members.voters.len());
+        let mut followers = self.fit_followers();
+        let lasts = self.plan.election_time() + self.random.within(SECOND, 3 * SECOND);
+        while followers.len() > voters / 2 {
+            let at = followers.swap_remove(self.random.index(followers.len()));
+            self.take_out(at, lasts);
+        }
+    }
+
+    /// The leader reaches only its learners, while the voters elect another one. The learners' answers must neither extend its lease
+    /// nor confirm its reads. So some clients go on reading from this side, while the others write.
+    pub fn maybe_leave_leader_with_learners(&mut self) {
+        let Some((leader, members)) = self.leader_slot().zip(self.checks.roster.members()) else { return };
+        let is_fit = |at: &usize| *at != leader && self.availability.conditions[*at].is_fit;
+        let mut side = Vec::from_iter(slots_of(&members.learners).into_iter().filter(is_fit));
+        let is_due = self.tally.times(Fault::LeaderWithLearners) < ISOLATIONS_MAX
+            && self.clients.iter().all(|client| client.reads_from.is_none());
+        if side.is_empty() || leader >= self.plan.nodes || !is_due || !self.are_enough(&self.fit_followers()) {
+            return;
+        }
+        self.tally.count(Fault::LeaderWithLearners);
+        self.trace.note(self.now, leader + 1, Kind::Nemesis, 0, format_args!("reaches only its learners"));
+        for (who, at) in (0..self.plan.clients / 2).zip([leader, side[0], leader]) {
+            self.clients[who].reads_from = Some(at);
+        }
+        side.push(leader);
+        let lasts = 2 * self.plan.election_time() + self.random.within(SECOND, 2 * SECOND);
+        self.cut_off(&side, lasts);
+        self.heal_after(lasts, FaultEnd::ReadersFreed);
+    }
+
+    pub fn free_readers(&mut self) {
+        self.clients.iter_mut().for_each(|client| client.reads_from = None);
+    }
+}
