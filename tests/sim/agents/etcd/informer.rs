@@ -247,7 +247,8 @@ impl Informer {
             .user
             .complete(response.events.iter_mut().flat_map(|event| event.kv.iter_mut().chain(&mut event.prev_kv)));
         session.note(world, Kind::Answer, &response);
-        if troubled_at >= stream.opened.at && Some(troubled_at) > stream.disturbed_at {
+        let has_new_trouble = troubled_at >= stream.opened.at && Some(troubled_at) > stream.disturbed_at;
+        if has_new_trouble || session.longest_wait(world.now) > PROBE_MAX {
             stream.checker.on_disturbance();
         }
         stream.checker.on_response(&world.checks, &response, troubled_at)?;

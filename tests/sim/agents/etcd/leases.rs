@@ -13,7 +13,7 @@ use super::semantics::pairs_at;
 use super::users::lease_id;
 use crate::checkers::{Verdict, Violation, ensure, excuse};
 use crate::checks::Checks;
-use crate::model::lifetimes::Mortal;
+use crate::model::lifetimes::{GRACE_MAX_MS, Mortal};
 use crate::plan::SECOND;
 
 const PROPERTY: &str = "etcd: an answer about a lease fits the model";
@@ -105,6 +105,7 @@ impl EtcdCall {
         pairs.retain(|_, pair| pair.lease == request.id && request.keys && granted.is_some());
         response.keys.sort();
         let fits = response.id == request.id
+            && response.ttl <= response.granted_ttl + (GRACE_MAX_MS / 1000).cast_signed()
             && self.had_ttl(checks, request.id, |stored| stored == granted)
             && pairs.keys().filter_map(|key| key.strip_prefix(&self.user.home[..])).eq(&response.keys);
         ensure(PROPERTY, fits, || format!("{request:?} got {response:?}; the model has the keys {:?}", pairs.keys()))

@@ -51,6 +51,10 @@ impl EtcdSession {
         self.calls.len()
     }
 
+    pub fn longest_wait(&self, now: Time) -> Time {
+        self.calls.values().next().map_or(0, |oldest| now - oldest.outset.at)
+    }
+
     pub fn is_over(&self, now: Time) -> bool {
         match self.calls.values().next() {
             Some(oldest) => now > oldest.outset.at + self.patience,

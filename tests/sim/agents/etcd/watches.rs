@@ -34,6 +34,8 @@ struct OpenWatch {
     next: i64,
     /// The node has had the time to search all revisions before this one. So their compaction must not end the watch.
     searched: i64,
+    /// When the client has asked to cancel the watch.
+    canceled_at: Option<Time>,
 }
 
 #[derive(Default)]
@@ -139,7 +141,12 @@ impl WatchChecker {
                 self.latest_start = self.latest_start.max(request.start_revision);
                 self.creating.push_back((request, outset));
             }
-            RequestUnion::CancelRequest(request) => self.canceling.push(request.watch_id),
+            RequestUnion::CancelRequest(request) => {
+                self.canceling.push(request.watch_id);
+                if let Some(watch) = self.watches.get_mut(&request.watch_id) {
+                    watch.canceled_at.get_or_insert(outset.at);
+                }
+            }
             RequestUnion::ProgressRequest(_) => {
                 self.progress_floors.push_back(outset.floor);
                 self.awaited_progress.push(outset);
@@ -198,7 +205,7 @@ impl WatchChecker {
             ensure(CURRENT, revision >= outset.floor, told)?;
         }
         let next = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
-        self.watches.insert(response.watch_id, OpenWatch { request, outset, next, searched: 0 });
+        self.watches.insert(response.watch_id, OpenWatch { request, outset, next, searched: 0, canceled_at: None });
         Ok(())
     }
 
@@ -241,6 +248,7 @@ impl WatchChecker {
             watch.check_uncompacted()?;
             let missing = watch.events_until(checks, revision);
             ensure(TIMELY, missing.is_empty(), || format!("{watch:?} lacks {missing:?} since {then} ns"))?;
+            ensure(TIMELY, watch.canceled_at.is_none_or(|at| at >= then), || format!("{watch:?} is still open"))?;
             watch.searched = revision + 1;
         }
         Ok(())
