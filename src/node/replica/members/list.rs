@@ -55,6 +55,8 @@ pub fn member_list(cluster: &ClusterState, state: &StateMachine, budget: &DataBu
         let joining = members.joining.iter().find(|joining| joining.id == member.id);
         let role = match joining {
             _ if is_in(&members.voters, member.id) => MemberRole::Voter,
+            // The joint entry of a demotion may still need this vote, so `--safe-to-stop` must not see a learner.
+            _ if is_in(&members.outgoing, member.id) && is_in(&members.learners, member.id) => MemberRole::Voter,
             Some(_) => MemberRole::Joining,
             None if is_in(&members.learners, member.id) => MemberRole::Learner,
             None => MemberRole::Leaving,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_api::{MemberChange, Outcome, Request};
+use raftkv_api::{MemberChange, MemberRole, Outcome, Request};
 use raftkv_base::limits::{HEARTBEAT_INTERVAL, PEER_PROTOCOL_LEVEL};
 use raftkv_base::{EntryKind, InstanceId, Member, Space, Term};
 use raftkv_interthread::events::{FromNet, ToNet};
@@ -51,6 +51,26 @@ fn the_list_names_a_used_directory_as_the_reason_although_its_node_gets_no_link(
     let effects = rig.ask(Request::Members);
     let Ok(Outcome::Members(list)) = &super::replies(&effects)[0].1.result else { panic!("{effects:?}") };
     assert_eq!(list.members[5].problem_code, "join_blocked", "{list:?}");
+}
+
+#[test]
+fn a_voter_is_listed_with_its_vote_until_its_demotion_is_complete() {
+    let listed_role = |rig: &mut Rig| {
+        let effects = rig.ask(Request::Members);
+        let Ok(Outcome::Members(list)) = &super::replies(&effects)[0].1.result else { panic!("{effects:?}") };
+        list.members[4].role
+    };
+    let (mut rig, _) = with_learner();
+    commit_all(&mut rig);
+    rig.tick();
+    rig.ask(Request::ChangeMembers { change: MemberChange::Demote { id: node(5) }, force: false });
+    assert!(rig.replica.view().members.is_joint());
+    assert_eq!(listed_role(&mut rig), MemberRole::Voter);
+    for _ in 0..2 {
+        commit_all(&mut rig);
+        rig.tick();
+    }
+    assert_eq!(listed_role(&mut rig), MemberRole::Learner);
 }
 
 #[test]
