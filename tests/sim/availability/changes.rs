@@ -2,9 +2,8 @@
 //!
 //! The operator never uses `--force`.
 
-use raftkv_base::{LogIndex, Member, Members};
+use raftkv_base::{Member, Members};
 
-use super::SAMPLE_INTERVAL;
 use crate::checkers::{Verdict, ensure, excuse};
 use crate::plan::{MILLI, SECOND};
 use crate::world::{Time, World};
@@ -56,8 +55,7 @@ impl World {
         let was_quick = self.faults_are_on
             && self.availability.conditions[leader].disturbed_at + self.lag_max(SLOW_WRITE_MAX) < self.now;
         let lag_max = self.lag_max(if was_quick { QUICK_WRITE_MAX } else { SLOW_WRITE_MAX });
-        let sample = self.now.saturating_sub(lag_max) / SAMPLE_INTERVAL;
-        let goal = self.availability.commits.get(sample as usize).copied().unwrap_or(LogIndex::ZERO);
+        let goal = self.commit_before(lag_max);
         ensure(KEEPS_UP, self.may_have_acknowledged(voter, goal), || {
             format!("node {} gets a vote without entry {goal}, which is {} ms old", voter.id, lag_max / MILLI)
         })

@@ -45,8 +45,8 @@ impl Condition {
         self.disturbed_at = now;
     }
 
-    /// One hand-over may follow the other at once.
-    pub fn on_transfer_request(&mut self) {
+    /// The leader tells a successor to take over. One hand-over may follow the other at once.
+    pub fn on_hand_over_begun(&mut self) {
         self.hands_over_since = None;
     }
 

@@ -73,6 +73,12 @@ impl World {
         Ok(())
     }
 
+    /// The last entry that has been committed for at least `age`.
+    fn commit_before(&self, age: Time) -> LogIndex {
+        let sample = self.now.saturating_sub(age) / SAMPLE_INTERVAL;
+        self.availability.commits.get(sample as usize).copied().unwrap_or(LogIndex::ZERO)
+    }
+
     /// The slot of the leader of the latest term, while it leads.
     pub fn leader_slot(&self) -> Option<usize> {
         let (term, _) = self.checks.leaders.latest()?;

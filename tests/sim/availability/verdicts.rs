@@ -41,9 +41,10 @@ impl World {
 
     pub fn check_verdicts(&mut self, start: &RoundStart, findings: &Findings) -> Verdict {
         for at in (0..self.plan.nodes).filter(|at| self.must_report_stall(*at, start, findings)) {
-            let is_named = findings.faults.iter().any(|fault| fault.node == Some(self.nodes[at].id));
+            let mut faults = findings.faults.iter().filter(|fault| fault.node == Some(self.nodes[at].id));
+            let is_named = faults.any(|fault| fault.problem.code == "disk_stalled");
             ensure("a node whose disk hangs fails status --check", is_named, || {
-                format!("node {} is not among the faults: {}", at + 1, describe(&findings.faults))
+                format!("the stall of node {} is not among the faults: {}", at + 1, describe(&findings.faults))
             })?;
         }
         let end = self.round_start();

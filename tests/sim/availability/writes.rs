@@ -20,6 +20,9 @@ const ELECTIONS_MAX: u64 = 4;
 /// A leader gives way after this stall of a quick disk: ten times the longest write without a fault.
 const QUICK_DISK_STALL: Time = 2500 * MILLI;
 
+/// The followers get this time for the leader's last entries, although messages are lost.
+const REPLICATION_MAX: Time = 3 * SECOND;
+
 /// A set of slots, with one bit for each.
 type Slots = u16;
 
@@ -41,6 +44,8 @@ pub struct WriteGap {
     neighbours: Vec<Slots>,
     /// For each slot: the length of its durable log, up to the last committed entry.
     caught_up: Vec<LogIndex>,
+    /// Since when the leader should give way, because only its own disk hangs.
+    replaceable_since: Option<Time>,
 }
 
 impl World {
@@ -51,6 +56,7 @@ impl World {
 
     pub(super) fn check_writes(&mut self) -> Verdict {
         self.follow_gap();
+        self.check_hung_leader()?;
         if self.availability.gap.written_at < self.now && !self.should_write() {
             self.availability.gap.able_since = self.now;
             return excuse(PROPERTY);
@@ -64,6 +70,28 @@ impl World {
             let fit = Vec::from_iter(fit.map(|at| at + 1));
             format!("nodes {fit:?} are fit, and have not written since {} ms; {}", since / MILLI, self.describe_nodes())
         })
+    }
+
+    /// The followers' disks commit entries until the leader's memory for the log is full. So the writes alone seldom show such a leader.
+    fn check_hung_leader(&mut self) -> Verdict {
+        let is_replaceable = self.leader_slot().is_some_and(|leader| self.is_replaceable(leader));
+        let since = &mut self.availability.gap.replaceable_since;
+        *since = is_replaceable.then(|| since.unwrap_or(self.now));
+        let Some(since) = *since else { return Ok(()) };
+        let deadline = since + REPLICATION_MAX + 2 * self.plan.election_time();
+        ensure("a leader whose disk hangs gives way to a fit quorum", self.now <= deadline, || {
+            format!("it could have since {} ms; {}", since / MILLI, self.describe_nodes())
+        })
+    }
+
+    fn is_replaceable(&self, leader: usize) -> bool {
+        let conditions = &self.availability.conditions;
+        if !conditions[leader].has_noticed_stall(self.now, QUICK_DISK_STALL) {
+            return false;
+        }
+        let goal = self.commit_before(SECOND);
+        let current = self.slots_with(|at| conditions[at].is_fit && self.holds_committed(at, goal));
+        self.checks.needed().iter().all(|members| self.is_quorum_of(current & self.connected_with(leader), members))
     }
 
     fn follow_gap(&mut self) {
@@ -121,7 +149,7 @@ impl World {
         is_enough(heard & fit) && (condition.is_fit || condition.has_noticed_stall(self.now, QUICK_DISK_STALL))
     }
 
-    /// A leader gives up a hand-over after an election timeout, whatever happens to the other nodes. A second attempt may follow.
+    /// A leader gives up a hand-over after an election timeout, whatever happens to the other nodes.
     pub(super) fn check_hand_overs(&mut self) -> Verdict {
         for at in 0..self.nodes.len() {
             // A leader that hands over names no leader. A damaged leader that only lends its log does the same.
@@ -135,9 +163,18 @@ impl World {
                 *hand_over = term.map(|term| (term, self.now));
             }
             if let Some((_, since)) = *hand_over {
-                ensure("a hand-over ends", self.now <= since + 3 * self.plan.election_time() + SECOND / 2, || {
-                    format!("node {} has refused writes since {} ms; {}", at + 1, since / MILLI, self.describe_nodes())
-                })?;
+                ensure(
+                    "a hand-over ends",
+                    self.now <= since + self.plan.election_time() * 11 / 10 + SECOND / 4,
+                    || {
+                        format!(
+                            "node {} has refused writes since {} ms; {}",
+                            at + 1,
+                            since / MILLI,
+                            self.describe_nodes()
+                        )
+                    },
+                )?;
             }
         }
         Ok(())

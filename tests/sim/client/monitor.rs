@@ -22,7 +22,8 @@ use crate::world::{Event, Phase, Time, World};
 /// Its number among the owners of connections.
 pub const MONITOR: usize = FIRST_AGENT - 2;
 
-const QUESTIONS: [Request; 3] = [Request::Status, Request::Storage, Request::Members];
+/// The answers keep this order, and the last one may wait for a hanging disk.
+const QUESTIONS: [Request; 3] = [Request::Status, Request::Members, Request::Storage];
 const ANSWERS_WITHIN: Time = 2 * SECOND;
 const PAUSE_DURING_FAULTS: Time = 4 * SECOND;
 /// The verdicts matter most while a voter has a fault.
@@ -104,9 +105,9 @@ fn findings_of(nodes: &[NodeAnswers], goal: LogIndex) -> Findings {
     let faults = answers.faults(goal);
     let statuses = nodes.iter().filter_map(|node| node.status.as_deref());
     if let Some(list) = &mut members {
-        statuses.clone().for_each(|status| add_stall(list, status));
+        statuses.for_each(|status| add_stall(list, status));
     }
-    let answered = statuses.map(|status| status.id).collect();
+    let answered = nodes.iter().filter(|node| node.status.is_some()).map(|node| node.id).collect();
     Findings { faults, goal, leader: leader.map(|leader| leader.id), answered, members }
 }
 

@@ -292,7 +292,6 @@ impl World {
                 continue;
             }
             self.tally.count(Fault::Transferred);
-            self.availability.conditions[at].on_transfer_request();
             let request = Request::Transfer { to };
             let (if_not_leading, handed_on) = (IfNotLeading::Refuse, Moment::ZERO);
             let request = FromNet::Request { origin, request, if_not_leading, handed_on };

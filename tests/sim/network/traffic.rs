@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use bytes::{Bytes, BytesMut};
 use raftkv_interthread::events::ToNet;
 use raftkv_net::ForwardedRequest;
+use raftkv_raft::Body;
 
 use super::shown::Shown;
 use super::sockets::dialing_end;
@@ -25,7 +26,12 @@ impl World {
         match event {
             ToNet::Reply { origin, reply, .. } => self.on_reply(at, origin, reply),
             ToNet::WatchSignal(_) => self.on_watch_signal(at),
-            ToNet::Send { message } => _ = self.with_links(at, |links, io| links.on_send(io, message)),
+            ToNet::Send { message } => {
+                if matches!(message.body, Body::TakeOver { .. }) {
+                    self.availability.conditions[at].on_hand_over_begun();
+                }
+                self.with_links(at, |links, io| links.on_send(io, message));
+            }
             ToNet::Forward { to, id, term, caller, request } => {
                 self.with_links(at, |links, io| {
                     links.on_forward(io, to, ForwardedRequest { id, term, caller, request })
