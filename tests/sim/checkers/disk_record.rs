@@ -74,9 +74,13 @@ pub struct DiskRecord {
     /// The damaged locations since the last start that found the log intact.
     log_hits: u32,
     term_hits: u32,
+    /// A write of the term has stopped halfway, which can cost one of its two slots.
+    has_torn_term: bool,
     snapshots: BTreeSet<String>,
     /// The end of the log at the last read that failed at random.
     unreadable_until: Option<LogIndex>,
+    /// The same for entries before the start of the log, which a repair does not restore.
+    unrestored_until: Option<LogIndex>,
     /// The end of the log at the last misdirected write.
     misdirected_until: Option<LogIndex>,
     /// A start or a repair has misdirected a write. Its zeros can replace the last batches, which no format can detect.
@@ -114,6 +118,10 @@ impl DiskRecord {
             self.misdirected_until = Some(newest.index);
             self.may_lose_silently |= step != DiskStep::Append;
             self.lose_history(newest.revision);
+        }
+        if self.term_hits > 0 {
+            let tears = [DiskFault::InterruptedOperation, DiskFault::RefusedOverwrite];
+            self.has_torn_term = tears.into_iter().any(|fault| disk.faults_in(fault, |name| name == TERM_FILE) > 0);
         }
         self.counts = counts;
         self.counted_at = now;
@@ -156,7 +164,7 @@ impl DiskRecord {
         self.log_hits = 0;
         self.term_hits = 0;
         if !self.may_fail_reads() {
-            self.unreadable_until = None;
+            self.unrestored_until = self.unrestored_until.max(self.unreadable_until.take().min(Some(start)));
         }
     }
 
@@ -174,7 +182,8 @@ impl DiskRecord {
     }
 
     pub fn may_lack(&self, index: LogIndex, term: Term) -> bool {
-        self.entries.contains(&(index, term)) || Some(index) <= self.unreadable_until.max(self.misdirected_until)
+        self.entries.contains(&(index, term))
+            || Some(index) <= self.unreadable_until.max(self.unrestored_until).max(self.misdirected_until)
     }
 
     pub fn had_random_read_errors(&self) -> bool {
@@ -192,7 +201,7 @@ impl DiskRecord {
     /// Whether a start may give up at `file`. The term and the description of each batch have two copies, so one hit never suffices.
     pub fn may_be_beyond_repair(&self, file: &str) -> bool {
         if file == TERM_FILE {
-            return self.term_hits >= 2 || self.has_unlocated_damage();
+            return self.term_hits + u32::from(self.has_torn_term) >= 2 || self.has_unlocated_damage();
         }
         self.log_hits >= 2 || self.has_damaged_snapshot()
     }
