@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_api::access::Caller;
-use raftkv_base::LogIndex;
+use raftkv_base::{LogIndex, Revision};
 
+use super::calls::{EtcdRequest, Outset};
 use super::semantics::{Execution, KvRequest, pairs_at, puts_of, signed, unsigned};
-use crate::checkers::{Verdict, ensure};
+use super::users::equal_in_rights;
+use crate::checkers::{Verdict, ensure, rights};
 use crate::keys::SHARED_KEYS;
 use crate::model::Model;
 
@@ -18,6 +20,7 @@ const ONCE: &str = "etcd: a write happens once, and only as its answer says";
 
 struct SentValue {
     request: Arc<KvRequest>,
+    outset: Outset,
     /// All members keep the order of a Txn's writes for the watches.
     keeps_order: bool,
     written_at: Option<i64>,
@@ -59,9 +62,10 @@ pub fn check_effect(model: &Model, request: &KvRequest, execution: &Execution<'_
 }
 
 impl EtcdLedger {
-    pub(super) fn on_sent(&mut self, request: &Arc<KvRequest>, keeps_order: bool) {
+    pub(super) fn on_sent(&mut self, request: &Arc<KvRequest>, outset: Outset, keeps_order: bool) {
         for put in puts_of(request).filter(|put| !put.value.is_empty()) {
-            let sent = SentValue { request: Arc::clone(request), keeps_order, written_at: None, is_answered: false };
+            let sent =
+                SentValue { request: Arc::clone(request), outset, keeps_order, written_at: None, is_answered: false };
             self.values.insert(put.value.clone(), sent);
         }
     }
@@ -90,6 +94,8 @@ impl EtcdLedger {
         ensure(ONCE, earlier.is_none() && !sent.is_answered, || {
             format!("{:?} writes at revision {revision}, after its answer or its write at {earlier:?}", sent.request)
         })?;
+        let needs = equal_in_rights(&EtcdRequest::Kv(Arc::clone(&sent.request)));
+        rights::on_allowed(model, sent.outset.acknowledged, sent.outset.caller, &needs, Revision::ZERO)?;
         let (execution, _) = Execution::run(model, revision - 1, &sent.request);
         check_effect(model, &sent.request, &execution, revision)?;
         if sent.keeps_order {

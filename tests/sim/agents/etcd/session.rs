@@ -73,7 +73,7 @@ impl EtcdSession {
         if let Some(request) = request.kv() {
             // After an upgrade, a node that lags may still assume the older level.
             let has_upgrade = world.plan.features.has_any(&[Feature::MixedVersions, Feature::HeldUpgrade]);
-            world.checks.etcd.on_sent(request, !has_upgrade && world.checks.level >= WRITE_ORDER_LEVEL);
+            world.checks.etcd.on_sent(request, outset, !has_upgrade && world.checks.level >= WRITE_ORDER_LEVEL);
             if is_serializable(request) && self.channel.dialect() == Dialect::Grpc {
                 outset = outset.unconfirmed(self.written);
             }
