@@ -6,6 +6,7 @@
 //! | [`BULK_PREFIX`] | the filler | Their values would fill a page, so other clients read only their names. |
 //! | `greedy`, `k0` to `k4` | the greedy client; the plain clients | The search for a linearizable order must know each write. |
 //! | `lock/`, `raised` | the candidates of the lock; the counters | A foreign write would break their protocols. |
+//! | `probe` | the probe of `availability` | It is only deleted, and never exists. |
 //! | [`SHARED_KEYS`] | transactions, routines, tenants, limited users and etcd's clients | |
 //!
 //! So any client may read or watch a range that begins at `k` or later, and delete one that begins at `t` or later. Such a range needs

@@ -110,7 +110,7 @@ impl Backup {
             }
             _ => {
                 let image = Image::new(call.request.clone(), chunk.clone());
-                *self = Backup::Reading { at: world.conns[call.conn as usize].at, image };
+                *self = Backup::Reading { at: call.route.at, image };
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ use raftkv_api::access::Caller;
 use raftkv_api::{Action, Command, ErrorCode, LeaseCommand, LeaseResult, Lifetime, Outcome, Request};
 use raftkv_base::{LogIndex, Revision};
 
-use crate::checkers::past::asked_revision;
+use crate::checkers::past::{Route, asked_revision};
 use crate::checkers::replies::revision_of;
 use crate::checkers::rights::{self, UNLIMITED};
 use crate::checkers::{Verdict, Violation, ensure, keep_alives, reads};
@@ -23,7 +23,7 @@ pub struct Call {
     pub request: Request,
     pub sender: Caller,
     pub conn: u32,
-    pub sent_at: Time,
+    pub route: Route,
     pub floor: Revision,
     pub committed: LogIndex,
     pub acknowledged: LogIndex,
@@ -37,7 +37,7 @@ impl Call {
             request,
             sender: UNLIMITED,
             conn,
-            sent_at: world.now,
+            route: Route { at: world.conns[conn as usize].at, sent_at: world.now },
             floor: world.checks.linear.floor(),
             committed: world.checks.commit.last(),
             acknowledged: world.checks.transactions.acknowledged(),
@@ -96,7 +96,7 @@ impl Call {
             // The agent checks the pages of its watch.
             (Request::Changes(_), Ok(Outcome::Changes { .. }) | Err(ErrorCode::RevisionCompacted)) => return Ok(()),
             (request, _) if asked_revision(request).is_some() => {
-                return checks.past.on_answer(&checks.model, request, self.floor, answer);
+                return checks.past.on_answer(&checks.model, request, self.route, self.floor, answer);
             }
             (request @ (Request::Get { .. } | Request::Scan { .. } | Request::List { .. }), Ok(outcome)) => {
                 checks.replies.on_answer(&checks.model, request, outcome)?;
@@ -129,7 +129,7 @@ impl Call {
         self.check_allowed(world, Revision::ZERO)?;
         let states = world.checks.model.states_since(self.committed);
         let Some(revision) = keep_alives::explain(states, id, answer) else {
-            if !world.checks.keep_alives.has_overtaken_long_entry(states, id, self.sent_at, answer) {
+            if !world.checks.keep_alives.has_overtaken_long_entry(states, id, self.route.sent_at, answer) {
                 return Err(violation);
             }
             world.tally.count(Fault::KeptBesideLongEntry);

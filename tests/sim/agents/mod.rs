@@ -16,6 +16,7 @@ mod scripter;
 mod steady_holder;
 mod tenant;
 mod user;
+mod watch_set;
 mod watcher;
 
 use bytes::{Bytes, BytesMut};
@@ -34,6 +35,7 @@ use self::scripter::Scripter;
 use self::steady_holder::SteadyHolder;
 use self::tenant::Tenant;
 use self::user::User;
+use self::watch_set::CheckedSet;
 use self::watcher::Watcher;
 use super::chance::Chance;
 use super::checkers::{Verdict, Violation};
@@ -194,7 +196,7 @@ impl Agent {
             Err(ErrorCode::OutcomeUnknown) => self.retry_later(world),
             Err(code) if has_outside_reason(code) => {
                 if code == ErrorCode::NoSpace {
-                    world.on_no_space(&call.request, call.sent_at)?;
+                    world.on_no_space(&call.request, call.route.sent_at)?;
                     self.behaviour.on_no_space();
                 }
                 world.tally.add(Fault::RateLimited, u64::from(code == ErrorCode::RateLimited));
@@ -233,6 +235,7 @@ impl World {
             self.add_agents([SteadyHolder::default()]);
         }
         if self.plan.has(Feature::Watches) {
+            self.add_agents([CheckedSet::default()]);
             self.add_agents([
                 Watcher::default(),
                 Watcher::of_laggards(),

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::access::{Caller, Secret};
+use raftkv_api::past::PastAnswer;
 use raftkv_api::{
     ActionResult, ErrorCode, InstructionResult, KeyRange, LeaseCommand, Outcome, Request, ScanPage, Watch, WatchCursor,
 };
 use raftkv_base::{LogIndex, Revision};
 
+use super::watch_set::CheckedSet;
 use super::{Behaviour, Call};
 use crate::chance::Chance;
 use crate::checkers::rights::{self, is_denial};
@@ -25,7 +27,7 @@ pub const NAMES: [&str; 3] = ["ann", "bob", "homed"];
 pub const ALL: [(&str, Job); 6] = [
     ("ann", Job::Keys),
     ("ann", Job::Watches),
-    ("bob", Job::Keys),
+    ("bob", Job::Set),
     ("bob", Job::Keys),
     ("homed", Job::Keys),
     ("homed", Job::Watches),
@@ -35,6 +37,7 @@ pub const ALL: [(&str, Job); 6] = [
 pub enum Job {
     Keys,
     Watches,
+    Set,
 }
 
 pub struct User {
@@ -48,6 +51,7 @@ pub struct User {
     /// The last request, as the user has sent it and with whole keys.
     last: Option<(Request, Request)>,
     watch: Option<UserWatch>,
+    set: CheckedSet,
 }
 
 struct UserWatch {
@@ -61,7 +65,16 @@ struct UserWatch {
 
 impl User {
     pub fn new(name: &'static str, job: Job) -> User {
-        User { name, job, secret: Secret::default(), caller: None, home: Bytes::new(), last: None, watch: None }
+        User {
+            name,
+            job,
+            secret: Secret::default(),
+            caller: None,
+            home: Bytes::new(),
+            last: None,
+            watch: None,
+            set: CheckedSet::default(),
+        }
     }
 
     fn log_in(&mut self, world: &mut World) -> Request {
@@ -97,7 +110,7 @@ impl User {
 
     /// Makes the same draws twice: with the keys as the user names them, and with whole keys. So the checkers need not translate a
     /// request as the production code does.
-    fn draw_twice<T>(&self, world: &mut World, caller: Caller, draw: fn(&mut Workload<'_>) -> T) -> (T, T) {
+    fn draw_twice<T>(&self, world: &mut World, caller: Caller, draw: impl Fn(&mut Workload<'_>) -> T) -> (T, T) {
         let random = world.random.split();
         let draw_with = |names| draw(&mut Workload { caller, names, ..Workload::new(world, &mut random.clone()) });
         (draw_with(KeyNames::WithoutHome(&self.home)), draw_with(KeyNames::WithHome(&self.home)))
@@ -131,7 +144,9 @@ impl User {
                 self.watch = Some(watch);
                 Ok(())
             }
-            Err(ErrorCode::RevisionCompacted) => watch.delivery.on_compacted(&world.checks.model, &world.checks.past),
+            Err(ErrorCode::RevisionCompacted) => {
+                watch.delivery.on_compacted(&world.checks.model, &world.checks.past, call.route)
+            }
             _ => Ok(()),
         }
     }
@@ -142,6 +157,7 @@ impl Behaviour for User {
         let Some(caller) = self.caller else { return self.log_in(world) };
         let next = match self.last.take() {
             _ if self.job == Job::Watches => self.poll(world, caller),
+            _ if self.job == Job::Set => self.draw_twice(world, caller, |workload| self.set.draw_call(workload)),
             // The kept answer must not outlive the user's right.
             Some(last @ (Request::Once { .. }, _)) if world.random.below(3) == 0 => last,
             _ => self.draw_twice(world, caller, |workload| workload.any_request()),
@@ -165,7 +181,9 @@ impl Behaviour for User {
 
     fn check(&self, world: &mut World, call: &Call, answer: &Answer) -> Verdict {
         match (&call.request, answer) {
-            (Request::Login(_), _) => Ok(()),
+            (Request::Login(_) | Request::WatchSet(_), _) => Ok(()),
+            // A node without a usable state says so before it looks at the rights.
+            (_, Err(ErrorCode::NoSnapshot)) => Ok(()),
             // No value of the simulator has these words, with which Redis denies a command.
             (_, Ok(Outcome::Script(text))) if text.windows(7).any(|word| word == b"-NOPERM" || word == b"-NOAUTH") => {
                 call.check(world, &Err(ErrorCode::PermissionDenied))
@@ -178,6 +196,7 @@ impl Behaviour for User {
     fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
         match call.request {
             Request::Login(_) => self.on_login(world, call, answer)?,
+            Request::WatchSet(_) => self.set.check_answer(world, call, answer)?,
             Request::Changes(_) => self.on_poll(world, call, answer)?,
             _ => {}
         }
@@ -198,6 +217,7 @@ impl Behaviour for User {
 
     fn on_connected(&mut self) {
         self.caller = None;
+        self.set.on_connected();
         self.watch.iter_mut().for_each(|watch| watch.cursor.confirm_next());
     }
 }
@@ -219,6 +239,7 @@ fn keys_in(outcome: &mut Outcome) -> Vec<&mut Bytes> {
         Outcome::Keys { keys, .. } => keys.iter_mut().collect(),
         Outcome::Scanned { page, .. } => keys_in_page(page),
         Outcome::Changes { page, .. } => page.changes.iter_mut().map(|change| &mut change.key).collect(),
+        Outcome::WatchSet { page, .. } => page.events.iter_mut().map(|(change, _)| &mut change.key).collect(),
         Outcome::Routine(result) => keys_in_result(&mut result.returned),
         Outcome::Transaction(result) => {
             let results = result.results.iter_mut();
@@ -241,6 +262,12 @@ fn keys_in_result(result: &mut InstructionResult) -> Vec<&mut Bytes> {
         InstructionResult::Branch { results, .. } => results.iter_mut().flat_map(keys_in_result).collect(),
         InstructionResult::Page { page, .. } => keys_in_page(page),
         InstructionResult::Lease { keys, .. } => keys.iter_mut().collect(),
+        InstructionResult::Past(answer) => match &mut **answer {
+            PastAnswer::Differences(page) => {
+                page.differences.iter_mut().map(|difference| &mut difference.key).collect()
+            }
+            _ => Vec::new(),
+        },
         _ => Vec::new(),
     }
 }

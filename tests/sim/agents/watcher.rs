@@ -7,7 +7,6 @@ use raftkv_base::Revision;
 
 use super::super::chance::Chance;
 use super::super::checkers::Violation;
-use super::super::checkers::past::Route;
 use super::super::checkers::watches::Delivery;
 use super::super::faults::Fault;
 use super::super::plan::{MILLI, SECOND};
@@ -29,8 +28,7 @@ impl CheckedWatch {
     pub fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Option<usize>, Violation> {
         let Ok(Outcome::Changes { revision, page }) = answer else {
             world.tally.count(Fault::WatchCompacted);
-            let route = Route { at: world.conns[call.conn as usize].at, sent_at: call.sent_at };
-            return self.delivery.on_compacted_via(&world.checks.model, &world.checks.past, Some(route)).map(|()| None);
+            return self.delivery.on_compacted(&world.checks.model, &world.checks.past, call.route).map(|()| None);
         };
         self.delivery.on_page(&world.checks.model, call.floor, page)?;
         world.tally.add(Fault::WatchFromNow, u64::from(self.cursor.next_revision().is_none()));

@@ -43,8 +43,6 @@ pub struct Past {
     losses: BTreeMap<usize, Loss>,
     /// In the order of their ends.
     ended_losses: Vec<Loss>,
-    /// Some node has lost the history before this revision.
-    lost_before: Revision,
 }
 
 /// The revision that a read asks for.
@@ -83,28 +81,22 @@ impl Past {
         self.trims[..count].last().map_or(revision, |(_, oldest)| *oldest)
     }
 
-    /// Like [`Past::oldest`], without the revisions that any node has ever lost. Prefer [`Past::was_lost`] if the node is known.
-    pub fn oldest_on_all_nodes(&self, revision: Revision) -> Revision {
-        self.oldest(revision).max(self.lost_before)
-    }
-
     /// The revision before which the node in slot `at` lacks untrimmed history. It is 0 without a loss.
     pub fn lost_by(&self, at: usize) -> Revision {
         self.losses.get(&at).map_or(Revision::ZERO, |loss| loss.history.oldest)
     }
 
-    /// Whether a node that may have answered a read lacked `revision` meanwhile. The leader answers a forwarded read.
-    /// Without a route, each loss of the run counts.
-    pub fn was_lost(&self, route: Option<Route>, revision: Revision) -> bool {
-        let Some(route) = route else { return revision < self.lost_before };
+    /// The oldest revision that each node had while it may have answered a read. The leader answers a forwarded read.
+    pub fn oldest_on(&self, model: &Model, route: Route) -> Revision {
         let is_recent = |loss: &&Loss| loss.seen_at >= route.sent_at;
         let recent = self.losses.values().filter(is_recent).chain(self.ended_losses.iter().rev().take_while(is_recent));
-        let mut answering = recent.map(|loss| loss.history).filter(|history| history.at == route.at || history.leads);
-        revision < self.lost_by(route.at) || answering.any(|history| revision < history.oldest)
+        let answering = recent.map(|loss| loss.history).filter(|history| history.at == route.at || history.leads);
+        let own = self.oldest(model.revision()).max(self.lost_by(route.at));
+        answering.map(|history| history.oldest).fold(own, Revision::max)
     }
 
     pub fn has_loss(&self) -> bool {
-        self.lost_before > Revision::ZERO
+        !self.losses.is_empty() || !self.ended_losses.is_empty()
     }
 
     /// A node has loaded a state, or ended a turn. It may lack revisions whose committed trim it has not applied yet.
@@ -118,7 +110,6 @@ impl Past {
         }
         if oldest > trimmed {
             self.losses.insert(at, Loss { history, seen_at: now });
-            self.lost_before = self.lost_before.max(oldest);
         }
         if known < oldest && oldest <= may_lose_until {
             return excuse(LOSS);
@@ -131,17 +122,12 @@ impl Past {
         })
     }
 
-    /// For callers that don't know the node.
-    pub fn on_answer(&self, model: &Model, request: &Request, floor: Revision, answer: &Answer) -> Verdict {
-        self.on_answer_via(model, request, None, floor, answer)
-    }
-
     /// `floor`: the highest revision that any client knew when the read began.
-    pub fn on_answer_via(
+    pub fn on_answer(
         &self,
         model: &Model,
         request: &Request,
-        route: Option<Route>,
+        route: Route,
         floor: Revision,
         answer: &Answer,
     ) -> Verdict {
@@ -154,7 +140,9 @@ impl Past {
                     matches!(request, Request::Get { .. }) || at >= self.oldest(Revision(floor.0.saturating_sub(1)));
                 is_kept && at <= model.revision() && *outcome == model.read(request, at)
             }
-            Err(ErrorCode::RevisionCompacted) if at >= oldest && self.was_lost(route, at) => return excuse(PROPERTY),
+            Err(ErrorCode::RevisionCompacted) if (oldest..self.oldest_on(model, route)).contains(&at) => {
+                return excuse(PROPERTY);
+            }
             Err(ErrorCode::RevisionCompacted) => at < oldest,
             Err(ErrorCode::RevisionFuture) => at > floor,
             Err(_) => false,

@@ -5,8 +5,9 @@
 
 use raftkv_api::access::Caller;
 use raftkv_api::lease_list::ListedLease;
-use raftkv_api::{Instruction, InstructionResult, Outcome, Request, TimeLeft};
-use raftkv_base::{LeaseId, LogIndex};
+use raftkv_api::past::{PastAnswer, PastQuery};
+use raftkv_api::{Instruction, InstructionResult, Outcome, Request, TimeLeft, Watch};
+use raftkv_base::{LeaseId, LogIndex, Revision};
 
 use super::{Verdict, ensure};
 use crate::model::lifetimes::{Countdown, CountdownState};
@@ -68,9 +69,33 @@ fn returns(model: &Model, state: &State, caller: Caller, root: &Instruction, ret
             };
             visible.map(|(id, _)| id).eq(page.leases.iter().map(|listed| listed.id)) && page.leases.iter().all(is_right)
         }
-        // Only the rights of these queries are judged. `contents` compares the users and the history themselves.
-        (Instruction::DescribeAccess(_), InstructionResult::Access(_))
-        | (Instruction::QueryPast(_), InstructionResult::Past(_)) => true,
+        (Instruction::QueryPast(query), InstructionResult::Past(answer)) => has_past(model, state, query, answer),
+        // Only the right to ask is judged here. `contents` compares the users themselves.
+        (Instruction::DescribeAccess(_), InstructionResult::Access(_)) => true,
         _ => model.read_routine(state, caller, root).as_ref() == Ok(returned),
+    }
+}
+
+fn has_past(model: &Model, state: &State, query: &PastQuery, answer: &PastAnswer) -> bool {
+    match (query, answer) {
+        // The node's history may lack the older versions.
+        (PastQuery::Versions { key, until: None }, PastAnswer::Versions(page)) => {
+            let changes = model.changes(&Watch::key(key), Revision::ZERO..state.revision.next());
+            let count = page.versions.len().max(model.get(key, state.revision).iter().len());
+            let newest = changes
+                .into_iter()
+                .rev()
+                .take(count)
+                .map(|change| (change.revision, change.current.map(|found| found.value)));
+            newest.eq(page.versions.iter().map(|version| (version.revision, version.value.clone())))
+        }
+        (PastQuery::Differences { range, from: None, to: None }, PastAnswer::Differences(page)) => {
+            let answered = page
+                .differences
+                .iter()
+                .map(|difference| (&difference.key, difference.new.as_ref().map(|new| &new.value)));
+            answered.eq(model.pairs(range, state.revision).map(|(key, found)| (key, Some(&found.value))))
+        }
+        _ => false,
     }
 }

@@ -105,10 +105,6 @@ impl Refusals {
         held_since(self.disk_full, asked_at)
     }
 
-    pub fn has_short_memory(&self, now: Time) -> bool {
-        held_since(self.memory_short, now)
-    }
-
     pub fn on_no_space(&self, refused: Refused, asked_at: Time) -> Verdict {
         if self.has_full_disk(asked_at) {
             return excuse(FITS);

@@ -41,14 +41,9 @@ impl Delivery {
         })
     }
 
-    /// For callers that don't know the node.
-    pub fn on_compacted(&self, model: &Model, past: &Past) -> Verdict {
-        self.on_compacted_via(model, past, None)
-    }
-
-    pub fn on_compacted_via(&self, model: &Model, past: &Past, route: Option<Route>) -> Verdict {
+    pub fn on_compacted(&self, model: &Model, past: &Past, route: Route) -> Verdict {
         let oldest = past.oldest(model.revision());
-        if self.rest.from.is_some_and(|from| from > oldest && past.was_lost(route, from.prev())) {
+        if self.rest.from.is_some_and(|from| from > oldest && from <= past.oldest_on(model, route)) {
             return excuse(END);
         }
         ensure(END, self.rest.from.is_some_and(|from| from <= oldest), || {

@@ -78,6 +78,7 @@ impl Permissions<'_> {
             Request::List { prefix, .. } => self.range(Read, &range_of_prefix(prefix)),
             Request::Scan { scan, .. } => self.range(Read, &scan.range),
             Request::Changes(poll) => self.range(Read, &poll.watch.range),
+            Request::WatchSet(call) => call.add.iter().all(|(_, watch)| self.range(Read, &watch.range)),
             // The scripts of limited users only get keys.
             Request::Script(call) => {
                 self.user.roles.contains("scripts") && call.commands.iter().all(|words| self.key(Read, &words[1]))

@@ -90,6 +90,8 @@ impl Workload<'_> {
         let mut requests = vec![
             Request::Image { prefix: Bytes::new() },
             Request::WholeImage,
+            Request::EtcdImage { taken_ms: 0, cluster_name: String::new(), may_be_stale: self.random.below(2) == 0 },
+            Request::Load { after_ms: 0 },
             Request::Log(Box::default()),
             Request::Snapshot { at_least: LogIndex::ZERO },
             Request::Scrub,

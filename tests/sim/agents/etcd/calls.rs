@@ -18,6 +18,7 @@ use super::semantics::{
     Execution, KvRequest, KvResponse, has_duplicate_key, is_serializable, puts_of, signed, unsigned,
 };
 use super::users::{EtcdUser, equal_in_rights};
+use crate::checkers::past::Route;
 use crate::checkers::refusals::Refused;
 use crate::checkers::rights::{self, UNLIMITED};
 use crate::checkers::{Verdict, Violation, ensure, excuse};
@@ -117,13 +118,6 @@ fn header_of(response: &mut KvResponse) -> &mut Option<ResponseHeader> {
     }
 }
 
-/// The first revision that each node must still show.
-pub fn first_readable(checks: &Checks) -> i64 {
-    signed(
-        checks.past.oldest_on_all_nodes(checks.model.revision()).max(checks.model.latest.compacted.unwrap_or_default()),
-    )
-}
-
 impl Status {
     fn kind(&self) -> (u64, &str) {
         (self.code, &self.message)
@@ -144,6 +138,8 @@ impl Status {
 #[derive(Clone, Copy, Debug)]
 pub struct Outset {
     pub at: Time,
+    /// The slot of the node that gets the request.
+    node: usize,
     pub by_fastest_clock: Time,
     pub committed: LogIndex,
     /// The answer must respect the rights and the leases after this entry.
@@ -156,9 +152,10 @@ pub struct Outset {
 }
 
 impl Outset {
-    pub fn now(world: &World, caller: Caller) -> Outset {
+    pub fn now(world: &World, conn: u32, caller: Caller) -> Outset {
         Outset {
             at: world.now,
+            node: world.conns[conn as usize].at,
             by_fastest_clock: world.clocks.fastest(world.now),
             committed: world.checks.commit.last(),
             acknowledged: world.checks.transactions.acknowledged().max(world.checks.etcd.acknowledged),
@@ -166,6 +163,16 @@ impl Outset {
             floor: signed(world.checks.linear.floor()),
             compacted: world.checks.etcd.compacted,
         }
+    }
+
+    /// The oldest revision that the history of the answering node must have.
+    pub fn oldest(&self, checks: &Checks) -> i64 {
+        signed(checks.past.oldest_on(&checks.model, Route { at: self.node, sent_at: self.at }))
+    }
+
+    /// The first revision that this node must still show.
+    pub fn first_readable(&self, checks: &Checks) -> i64 {
+        self.oldest(checks).max(signed(checks.model.latest.compacted.unwrap_or_default()))
     }
 
     /// For a request that a node may answer from its own stale state.
@@ -316,7 +323,7 @@ impl EtcdCall {
             return checks.refusals.on_no_space(refused, self.outset.at);
         }
         ensure(REFUSAL, self.has_reason(checks, status), || {
-            let (first, last) = (first_readable(checks), checks.model.revision());
+            let (first, last) = (self.outset.first_readable(checks), checks.model.revision());
             format!("{self:?} got {status:?}; the revisions {first} to {last} are readable")
         })
     }
@@ -339,7 +346,9 @@ impl EtcdCall {
                 (self.outset.floor..=signed(checks.model.revision())).any(|began| {
                     let (execution, _) = Execution::run(&checks.model, began, request);
                     match kind {
-                        COMPACTED => execution.needed_revisions.iter().any(|needed| *needed < first_readable(checks)),
+                        COMPACTED => {
+                            execution.needed_revisions.iter().any(|needed| *needed < self.outset.first_readable(checks))
+                        }
                         FUTURE => execution.needed_revisions.iter().any(|needed| *needed > began),
                         NO_LEASE => execution.needed_leases.iter().any(|id| self.was_lease_absent(checks, *id)),
                         NO_KEY => execution.lacks_key,

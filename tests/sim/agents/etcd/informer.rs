@@ -140,7 +140,7 @@ impl OpenStream {
         OpenStream {
             id: session.channel.begin(world, "/etcdserverpb.Watch/Watch", None),
             checker: WatchChecker::default(),
-            opened: Outset::now(world, session.user.caller),
+            opened: Outset::now(world, session.channel.conn, session.user.caller),
             quiet_until: 0,
             disturbed_at: None,
             probes: VecDeque::new(),
@@ -149,7 +149,7 @@ impl OpenStream {
 
     fn send(&mut self, world: &mut World, session: &mut EtcdSession, mut request: RequestUnion) {
         session.note(world, Kind::Ask, &request);
-        self.checker.on_sent(request.clone(), Outset::now(world, session.user.caller));
+        self.checker.on_sent(request.clone(), Outset::now(world, session.channel.conn, session.user.caller));
         if let RequestUnion::CreateRequest(create) = &mut request {
             session.user.shorten([&mut create.key, &mut create.range_end]);
         }

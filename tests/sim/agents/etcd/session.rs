@@ -69,7 +69,7 @@ impl EtcdSession {
 
     pub fn call(&mut self, world: &mut World, request: EtcdRequest, timeout_ms: Option<u64>) {
         world.asked += 1;
-        let mut outset = Outset::now(world, self.user.caller);
+        let mut outset = Outset::now(world, self.channel.conn, self.user.caller);
         if let Some(request) = request.kv() {
             // After an upgrade, a node that lags may still assume the older level.
             let has_upgrade = world.plan.features.has_any(&[Feature::MixedVersions, Feature::HeldUpgrade]);

@@ -10,7 +10,7 @@ use raftkv_etcd::messages::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use raftkv_etcd::messages::mvccpb::event::EventType;
 use raftkv_etcd::messages::mvccpb::{Event, KeyValue};
 
-use super::calls::{HIDDEN, Outset, REFUSAL, first_readable};
+use super::calls::{HIDDEN, Outset, REFUSAL};
 use super::semantics::{NO_END, key_range, pair_at, signed, unsigned};
 use super::users::reading;
 use crate::checkers::{Verdict, ensure, excuse};
@@ -117,11 +117,10 @@ impl OpenWatch {
 
     /// A watch may begin at a compaction. After a trim, it also needs the revision before its start.
     fn on_compacted(&self, checks: &Checks, compact_revision: i64) -> Verdict {
-        let oldest = signed(checks.past.oldest_on_all_nodes(checks.model.revision()));
-        let first = first_readable(checks).max(oldest + 1);
+        let first = self.outset.first_readable(checks).max(self.outset.oldest(checks) + 1);
         let holds = self.next.max(self.searched) < compact_revision && compact_revision <= first;
         ensure("etcd: only a compaction of its events ends a watch", holds, || {
-            format!("{self:?} is told to begin at {compact_revision}; each node can serve a watch from {first}")
+            format!("{self:?} is told to begin at {compact_revision}; its node can serve a watch from {first}")
         })
     }
 }
