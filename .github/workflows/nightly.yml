@@ -20,8 +20,9 @@ jobs:
     timeout-minutes: 240
     container:
       image: rust:1.95-bookworm
-      # Reaps the orphans of killed processes, which would otherwise seem to live on.
-      options: --init
+      #   --init                 reaps the orphans of killed processes, which would otherwise seem to live on
+      #   --cap-add=SYS_PTRACE   a guard's test runs strace -D, which traces its own ancestor; Ubuntu's kernel restricts that
+      options: --init --cap-add=SYS_PTRACE
     steps:
       - uses: actions/checkout@v7
         with:
