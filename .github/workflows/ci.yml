@@ -5,6 +5,8 @@ name: CI
   push:
     branches: [main]
   pull_request:
+  # packages.yml calls this workflow for a tag.
+  workflow_call:
 
 permissions:
   contents: read

@@ -1,4 +1,5 @@
-# Builds and checks the chart and the packages for a tag, and publishes them after a person's approval. CONTRIBUTING.md has the setup.
+# For a tag, runs the tests, checks the advisories, and builds and checks the chart and the packages. If all these jobs pass, it
+# publishes the release after a person's approval. CONTRIBUTING.md has the setup.
 # Only the job `publish` has a token that can write. That job builds nothing, so the dependencies' build scripts never get the token.
 # No job of this file has run on GitHub yet. actionlint has checked it, and the shell steps of `publish` have run against a local
 # registry and a mock of GitHub's API. The steps that sign the provenance have never run.
@@ -17,6 +18,27 @@ defaults:
     shell: bash
 
 jobs:
+  # A tag may name a commit that CI has never tested.
+  tests:
+    uses: ./.github/workflows/ci.yml
+
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+      # tools/release/check would skip this check without RustSec's database, and pass. This call fetches the database, or fails.
+      - name: Check Cargo.lock for known vulnerabilities
+        run: |
+          source tools/src/conda.sh
+          fetch_conda "$RUNNER_TEMP/audit" 'cargo-audit>=0.22'
+          "$RUNNER_TEMP/audit/bin/cargo-audit" audit
+
   chart:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -94,7 +116,7 @@ jobs:
 
   # This job has no checkout, and runs no file of the artifact. The runner's image has gh, skopeo and Helm.
   publish:
-    needs: package
+    needs: [tests, advisories, package]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     environment: release
