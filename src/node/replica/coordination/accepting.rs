@@ -57,7 +57,9 @@ impl Replica {
         effects: &mut Effects,
     ) -> Destination {
         if !self.access.is_in_use() {
-            return Destination::Proposals(term);
+            // A new leader may not have applied its users yet. Their rights and quotas must still judge a list as a whole.
+            let has_user = !recipient.caller().is_anonymous();
+            return if has_user { Destination::UndividedProposals(term) } else { Destination::Proposals(term) };
         }
         match self.check_write(recipient, write) {
             Ok(()) => Destination::UndividedProposals(term),

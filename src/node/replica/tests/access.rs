@@ -91,6 +91,22 @@ pub fn change(rig: &mut Rig, change: AccessChange) {
 }
 
 #[test]
+fn a_leader_that_has_not_applied_its_users_logs_the_list_of_a_user_as_one_command() {
+    let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
+    let origin = Origin { requester: Requester::local(Caller(3)), ..Origin::single(CLIENT, 99) };
+    let request = Request::Writes(vec![raftkv_api::Operation::Delete { key: "k".into() }; 2]);
+    let effects = rig.on_net(FromNet::Request {
+        origin,
+        request,
+        if_not_leading: IfNotLeading::Forward,
+        handed_on: Moment::ZERO,
+    });
+    let logged = raftkv_api::protobuf::decode_envelope(effects.raft.persists[0].entries[0].data.clone()).unwrap();
+    let kinds = Vec::from_iter(logged.commands.into_iter().map(|command| command.kind));
+    assert_eq!(kinds, [CommandKind::Caller(Caller(3)), CommandKind::List]);
+}
+
+#[test]
 fn authentication_needs_certified_peers_also_within_a_session() {
     let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
     change(&mut rig, add_user("root", &["root"]));
