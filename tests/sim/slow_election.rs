@@ -6,7 +6,7 @@ use raftkv_base::{Role, Term};
 use raftkv_raft::Persist;
 
 use super::chance::{Chance, Delay};
-use super::checkers::{Verdict, Violation};
+use super::checkers::{Verdict, ensure};
 use super::faults::Fault;
 use super::plan::{DistantNode, MILLI, SECOND};
 use super::trace::Kind;
@@ -99,11 +99,11 @@ impl World {
                 self.slow_election = None;
                 return self.begin_healing();
             }
-            None if self.now >= election.deadline => {
-                let property = "a majority with slow disks and links elects a leader";
-                return Err(Violation { property, what: self.describe_nodes() });
+            leader => {
+                let is_in_time = leader.is_some() || self.now < election.deadline;
+                ensure("a majority with slow disks and links elects a leader", is_in_time, || self.describe_nodes())?;
+                self.schedule(CHECK_INTERVAL, Event::SlowElection);
             }
-            _ => self.schedule(CHECK_INTERVAL, Event::SlowElection),
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftkv_base::NodeId;
 
-use super::{Verdict, Violation};
+use super::{Verdict, Violation, ensure};
 use crate::world::Time;
 
 #[derive(Default)]
@@ -29,9 +29,10 @@ impl Reconnections {
     }
 
     pub fn on_dial(&mut self, now: Time, at: usize, peer: NodeId, address: &Arc<str>) {
-        if now == self.closed_at && self.closed.contains(&(at, peer, Arc::clone(address))) {
-            let what = format!("the node in slot {} has closed its link to node {peer} at {address}", at + 1);
-            self.violation = Some(Violation { property: "a working link is not closed only to dial it again", what });
+        let is_needless = now == self.closed_at && self.closed.contains(&(at, peer, Arc::clone(address)));
+        let what = || format!("the node in slot {} has closed its link to node {peer} at {address}", at + 1);
+        if let Err(violation) = ensure("a working link is not closed only to dial it again", !is_needless, what) {
+            self.violation = Some(violation);
         }
     }
 

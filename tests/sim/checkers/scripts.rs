@@ -75,12 +75,14 @@ impl Scripts {
 
     /// Returns the revision of the script's effects.
     pub fn on_raised(&self, tag: &Bytes, answered: i64) -> Result<Revision, Violation> {
-        match self.fates[tag] {
-            Fate::Applied { number, revision } if number == answered => Ok(revision),
-            fate => {
-                let what = format!("the script {tag:?} got {answered}, and in the model it is {fate:?}");
-                Err(Violation { property: OWN_NUMBER, what })
-            }
-        }
+        let fate = self.fates[tag];
+        let revision = match fate {
+            Fate::Applied { number, revision } if number == answered => Some(revision),
+            _ => None,
+        };
+        ensure(OWN_NUMBER, revision.is_some(), || {
+            format!("the script {tag:?} got {answered}, and in the model it is {fate:?}")
+        })?;
+        Ok(revision.expect("it was just checked"))
     }
 }
