@@ -74,8 +74,12 @@ impl Membership {
     /// a directory that has data of the cluster was a member for certain, and it can't be taken in a second time.
     pub fn gets_log(&self, peer: NodeId, commit: LogIndex) -> bool {
         // A voter that is becoming a learner still counts, so the leader needs its acknowledgements.
-        self.current().is_voter(peer)
-            || self.committed(commit).get(peer).is_some_and(|member| member.instance.is_some())
+        if self.current().is_voter(peer) {
+            return true;
+        }
+        // After a restart, the commit index may lie before the removal of an earlier member with this id.
+        let named = self.committed(commit).get(peer).and_then(|member| member.instance);
+        named.is_some() && self.current().get(peer).is_none_or(|member| member.instance == named)
     }
 
     /// Adopts the members from `entry` if it is a Members entry.
@@ -234,5 +238,34 @@ impl Membership {
             "the cluster knows node {id} by data directory {recorded}, but this is directory {own}: the node follows \
              the leader, but counts in no quorum"
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_base::ClusterId;
+
+    use super::*;
+
+    #[test]
+    fn a_learner_does_not_get_the_log_through_the_entry_of_an_earlier_member_with_its_id() {
+        let [leader, learner] = [1, 2].map(|id| NodeId::new(id).unwrap());
+        let member =
+            |id, instance: Option<u128>| Member { id, instance: instance.map(InstanceId), address: "host:1".into() };
+        let with =
+            |learners| Arc::new(Members { learners, ..Members::of(ClusterId(1), vec![member(leader, Some(1))]) });
+        let mut membership = Membership {
+            id: leader,
+            instance: InstanceId(1),
+            bootstrap: with(vec![]),
+            history: vec![(LogIndex(1), with(vec![member(learner, Some(2))])), (LogIndex(2), with(vec![]))],
+            removed_at: None,
+            has_withdrawn: false,
+        };
+        assert!(membership.gets_log(learner, LogIndex(1)), "the earlier member may learn of its removal");
+        membership.history.push((LogIndex(3), with(vec![member(learner, None)])));
+        assert!(!membership.gets_log(learner, LogIndex(1)));
+        membership.history.push((LogIndex(4), with(vec![member(learner, Some(3))])));
+        assert_eq!([1, 3, 4].map(|commit| membership.gets_log(learner, LogIndex(commit))), [false, false, true]);
     }
 }
