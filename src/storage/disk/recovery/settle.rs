@@ -63,7 +63,8 @@ impl ScannedLog {
             remove_unneeded(disk, &snapshots, &names)?;
         }
         names.remove_unfinished(disk)?;
-        let step = u32::from(holds(Guard::IncarnationRaised));
+        // No sector has the number 0, so even the planted bug raises that number.
+        let step = u32::from(holds(Guard::IncarnationRaised) || self.walk.incarnation == 0);
         let incarnation = self.walk.incarnation.checked_add(step).ok_or_else(|| {
             Damage::new(WAL_DIR, "no incarnation number is left after four thousand million starts of the process")
         })?;
