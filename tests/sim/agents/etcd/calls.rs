@@ -23,6 +23,7 @@ use crate::checkers::refusals::Refused;
 use crate::checkers::rights::{self, UNLIMITED};
 use crate::checkers::{Verdict, Violation, ensure, excuse};
 use crate::checks::Checks;
+use crate::node::ProcessState;
 use crate::world::{Time, World};
 
 const ANSWER: &str = "etcd: an answer shows the state of its revision";
@@ -140,6 +141,8 @@ pub struct Outset {
     pub at: Time,
     /// The slot of the node that gets the request.
     node: usize,
+    /// The last entry that this node has applied.
+    pub applied: LogIndex,
     pub by_fastest_clock: Time,
     pub committed: LogIndex,
     /// The answer must respect the rights and the leases after this entry.
@@ -153,9 +156,15 @@ pub struct Outset {
 
 impl Outset {
     pub fn now(world: &World, conn: u32, caller: Caller) -> Outset {
+        let node = world.conns[conn as usize].at;
+        let applied = match &world.nodes[node].process_state {
+            ProcessState::Up(running) => running.replica().applied(),
+            _ => LogIndex::ZERO,
+        };
         Outset {
             at: world.now,
-            node: world.conns[conn as usize].at,
+            node,
+            applied,
             by_fastest_clock: world.clocks.fastest(world.now),
             committed: world.checks.commit.last(),
             acknowledged: world.checks.transactions.acknowledged().max(world.checks.etcd.acknowledged),

@@ -187,6 +187,13 @@ impl WatchChecker {
             excuse(CURRENT)?;
             outset = outset.unconfirmed(0);
         }
+        // As in etcd, a node that lags uses its own rules and compaction. It sends only events from before their change.
+        if outset.applied < outset.acknowledged {
+            excuse(CURRENT)?;
+            outset.acknowledged = outset.applied;
+            outset.compacted =
+                outset.compacted.min(signed(checks.model.after(outset.applied).compacted.unwrap_or_default()));
+        }
         let read = reading(&request.key, &request.range_end).into();
         if is_denial(response) {
             return outset.on_denied(checks, &read);
