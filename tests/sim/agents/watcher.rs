@@ -43,7 +43,7 @@ pub struct Watcher {
     watch: Option<CheckedWatch>,
     /// This watcher always waits in the node that lags most, because that node may install a snapshot.
     seeks_laggards: bool,
-    /// The watchers of the crowd watch the same keys, so that they share their polls.
+    /// The watchers of the crowd watch the same keys, so that they share their polls if their options are equal.
     is_in_crowd: bool,
 }
 
@@ -84,7 +84,7 @@ impl Behaviour for Watcher {
         let watch = self.watch.get_or_insert_with(|| {
             let mut watch = draw_watch(world);
             if self.is_in_crowd {
-                watch = Watch::new(KeyRange::key("k0"), watch.from, false);
+                watch = Watch::new(KeyRange::key("k0"), watch.from, watch.with_previous);
             }
             CheckedWatch::new(watch)
         });

@@ -15,8 +15,8 @@ use raftkv_api::{Envelope, Found, ImageChunk, LogPage, Request};
 use raftkv_backup::{ImageReader, Restoring};
 use raftkv_base::{EntryKind, InstanceId, LogIndex, NodeId, Revision};
 use raftkv_disk::{DataDir, ImageHead, ImageKind, MemoryDisk, WalSettings, Wanted, records_of_chunk};
-use raftkv_kv::Store;
 use raftkv_kv::apply::{Results, apply};
+use raftkv_kv::{LoadedState, SnapshotAbout, Store};
 
 use super::contents::{Contents, comparable};
 use super::{Verdict, Violation, ensure};
@@ -74,9 +74,9 @@ impl Image {
             Request::Image { prefix } => self.compare_keys(checks, prefix).map(|()| None),
             _ => {
                 let file = self.as_file(ImageKind::Whole);
-                let loaded =
-                    ImageReader::open_as(&file[..], ImageKind::Whole).and_then(|mut reader| reader.load(|_| Ok(())));
-                let store = loaded.map_err(unusable)?;
+                let mut reader = ImageReader::open_as(&file[..], ImageKind::Whole).map_err(unusable)?;
+                check_time(checks, reader.about())?;
+                let store = reader.load(|_| Ok(())).map_err(unusable)?;
                 compare_continuous(checks, &store, self.index()).map(|()| Some(store))
             }
         }
@@ -108,7 +108,8 @@ impl Image {
     }
 
     fn compare_restored(&self, checks: &Checks, settings: WalSettings) -> Verdict {
-        let store = self.restore(settings).map_err(unusable)?;
+        let LoadedState { about, store } = self.restore(settings).map_err(unusable)?;
+        check_time(checks, &about)?;
         let first = store.view().oldest_revision();
         ensure("a restored cluster gives no revision a second meaning", first > checks.model.revision(), || {
             format!("it can read revision {first}, and the old cluster has reached {}", checks.model.revision())
@@ -121,8 +122,8 @@ impl Image {
             .compare_current()
     }
 
-    /// The store with which a node starts on the restored directory, after a loss of power.
-    fn restore(&self, settings: WalSettings) -> Result<Store, Box<dyn std::error::Error>> {
+    /// The state with which a node starts on the restored directory, after a loss of power.
+    fn restore(&self, settings: WalSettings) -> Result<LoadedState, Box<dyn std::error::Error>> {
         let (disk, file) = (MemoryDisk::new(), self.as_file(ImageKind::Backup));
         let wanted = Wanted { node: NodeId::new(1).expect("it is not 0"), cluster_name: "new".to_string() };
         let open = || DataDir::on(disk.attach(), &wanted, InstanceId(1));
@@ -131,8 +132,16 @@ impl Image {
         while restoring.step()?.is_none() {}
         drop(restoring);
         disk.lose_power();
-        Ok(open()?.open_log(settings, &mut |_| {})?.state.ok_or("the restored directory has no state")?.store)
+        Ok(open()?.open_log(settings, &mut |_| {})?.state.ok_or("the restored directory has no state")?)
     }
+}
+
+/// A state has absolute deadlines. With another cluster time, all its lifetimes would be too long or too short.
+pub fn check_time(checks: &Checks, about: &SnapshotAbout) -> Verdict {
+    let (stored_ms, expected_ms) = (about.cluster_time_ms, checks.model.after(about.last.index).lifetimes.time_ms);
+    ensure("a stored state has the cluster time of its last entry", stored_ms == expected_ms, || {
+        format!("after entry {}, it has {stored_ms} ms, and the model has {expected_ms} ms", about.last.index)
+    })
 }
 
 /// Continues the store of a whole image with the next page of the log.

@@ -89,6 +89,13 @@ pub fn on_leader(id: NodeId, term: Term, members: &Members) -> Verdict {
     })
 }
 
+/// Node `id` goes by the members `known`. `logged` are the last ones in its log or its snapshot.
+pub fn on_log(id: NodeId, known: &Members, logged: Option<Members>) -> Verdict {
+    ensure("a node goes by the last members in its log", logged.as_ref().is_none_or(|logged| logged == known), || {
+        format!("node {id} has {known:?}, and its log has {logged:?}")
+    })
+}
+
 impl Roster {
     pub fn new(has_fixed_ids: bool) -> Roster {
         Roster { has_fixed_ids, ..Roster::default() }

@@ -2,11 +2,18 @@
 //!
 //! One node is cut off until the others have dropped the log that it needs. Then it gets a snapshot in parts. Between two
 //! of its parts, the leader or the node itself is lost for a while, or the node's disk is full.
+//!
+//! In some rounds, the leader itself is cut off, just as it changes the members. The snapshot must then take that change away.
+
+use raftkv_api::{MemberChange, Request};
 
 use super::super::chance::Chance;
 use super::super::nemesis::across;
 use super::super::plan::{MILLI, SECOND};
-use super::super::world::World;
+use super::super::world::{Time, World};
+use crate::node::Node;
+
+const CUT_MAX: Time = 6 * SECOND;
 
 impl World {
     /// The leader, the node that lags, and the third one.
@@ -15,10 +22,23 @@ impl World {
         (leader, laggard, third)
     }
 
+    /// The change must never be committed. So the other two nodes must be able to elect a leader before the faults end.
+    fn may_supersede_change(&mut self) -> bool {
+        let last = self.checks.commit.last();
+        let is_current = |node: &mut Node| node.running().is_some_and(|running| running.replica().view().last >= last);
+        self.now + 2 * CUT_MAX < self.plan.faults_end() && self.nodes[..self.plan.nodes].iter_mut().all(is_current)
+    }
+
     pub(super) fn leave_laggard_behind(&mut self) {
+        if self.random.below(3) == 0 && self.may_supersede_change() {
+            let (leader, _, third) = self.of_laggard();
+            let change = MemberChange::Demote { id: self.nodes[third].id };
+            self.order_directly(leader, Request::ChangeMembers { change, force: false });
+            self.course.cast.swap(0, 1);
+        }
         let (leader, laggard, third) = self.of_laggard();
         self.cut(across(&[laggard], &[leader, third]));
-        let delay = self.random.within(2 * SECOND, 6 * SECOND);
+        let delay = self.random.within(2 * SECOND, CUT_MAX);
         self.stage_in(1, delay);
     }
 

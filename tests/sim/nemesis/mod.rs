@@ -283,20 +283,25 @@ impl World {
     }
 
     fn transfer_to(&mut self, to: Option<NodeId>) {
+        for at in 0..self.plan.nodes {
+            if self.nodes[at].leads() {
+                self.tally.count(Fault::Transferred);
+                self.order_directly(at, Request::Transfer { to });
+            }
+        }
+    }
+
+    /// An operator's request reaches the consensus of a node at once. The answer goes nowhere.
+    pub fn order_directly(&mut self, at: usize, request: Request) {
         let caller = if self.plan.has(Feature::Users) { Caller::RESCUE } else { Caller::ANONYMOUS };
         let origin =
             Origin::new(ReplyAddress::Multiplexed(LoopId::FIRST, RequestHandle { slot: u32::MAX, generation: 0 }), 0);
         let origin = Origin { requester: Requester::local(caller), ..origin };
-        for at in 0..self.plan.nodes {
-            if !self.nodes[at].leads() {
-                continue;
-            }
-            self.tally.count(Fault::Transferred);
-            let request = Request::Transfer { to };
-            let (if_not_leading, handed_on) = (IfNotLeading::Refuse, Moment::ZERO);
-            let request = FromNet::Request { origin, request, if_not_leading, handed_on };
-            self.tell_consensus(at, ConsensusEvent::FromNet(request));
-        }
+        let (if_not_leading, handed_on) = (IfNotLeading::Refuse, Moment::ZERO);
+        self.tell_consensus(
+            at,
+            ConsensusEvent::FromNet(FromNet::Request { origin, request, if_not_leading, handed_on }),
+        );
     }
 
     /// Each node sees its memory grow far beyond its data, and so defragments it. Such holes need ample memory.

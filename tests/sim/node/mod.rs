@@ -162,6 +162,8 @@ struct Seen {
     term: Term,
     commit: LogIndex,
     applied: LogIndex,
+    /// The last term and the start of the log when the node's members were last compared with its log.
+    members_checked_at: Option<(Term, LogIndex)>,
 }
 
 impl Node {

@@ -70,7 +70,12 @@ impl World {
         // Nobody may see the state in the middle of a long command. A node that ends finishes that command, and does not count its entry.
         let is_settled = replica.store().is_settled() && !has_ended;
         let (applied, start) = (if is_settled { replica.applied() } else { seen.applied }, replica.log_start().index);
-        running.seen = Seen { role: view.role, term: view.term, commit: view.commit, applied };
+        // Only entries of a new term and snapshots replace entries. A damaged log may lack its last members.
+        let members_checked_at = replica.term_at(view.last).map(|term| (term, start));
+        if members_checked_at != seen.members_checked_at && !node.is_damaged {
+            members::on_log(id, &view.members, self.checks.members_in_log_of(at))?;
+        }
+        running.seen = Seen { role: view.role, term: view.term, commit: view.commit, applied, members_checked_at };
         let is_elected = view.role == Role::Leader && (seen.role, seen.term) != (Role::Leader, view.term);
         if is_elected {
             self.trace.note(self.now, at + 1, Kind::Lead, view.term.0, format_args!("term {}", view.term));

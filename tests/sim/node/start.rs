@@ -15,6 +15,7 @@ use super::history::StateOrigin;
 use super::scripts::NoLua;
 use super::{Actors, CLUSTER_NAME, Channels, ProcessState, Running, Seen, log_terms};
 use crate::chance::Chance;
+use crate::checkers::backups::check_time;
 use crate::checkers::disk_record::DiskStep;
 use crate::checkers::recovery::Start;
 use crate::checkers::{Verdict, levels};
@@ -83,6 +84,7 @@ impl World {
         if log.recovered.lacks_state() && log.recovered.members.is_empty() && self.nodes[at].joins {
             return self.refuse_start(at, "it knows no other node that could send it the data");
         }
+        log.state.iter().try_for_each(|state| check_time(&self.checks, &state.about))?;
         log.snapshots.part_bytes = self.plan.snapshots.part_bytes;
         self.check_recovery(at, &data_dir, &log)?;
 
@@ -96,7 +98,13 @@ impl World {
 
         let replica = consensus.replica();
         let view = replica.view();
-        let seen = Seen { role: view.role, term: view.term, commit: view.commit, applied: replica.applied() };
+        let seen = Seen {
+            role: view.role,
+            term: view.term,
+            commit: view.commit,
+            applied: replica.applied(),
+            members_checked_at: None,
+        };
         let scripts = ScriptWork::new(Arc::clone(&net.shared), Arc::default(), Box::new(NoLua));
         let actors = Actors {
             consensus,
