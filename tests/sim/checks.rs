@@ -28,6 +28,7 @@ use super::checkers::past::Past;
 use super::checkers::reconnections::Reconnections;
 use super::checkers::refusals::Refusals;
 use super::checkers::replies::Replies;
+use super::checkers::restarts::Restarts;
 use super::checkers::retention::Retention;
 use super::checkers::rights::{Logins, UNLIMITED};
 use super::checkers::scripts::{Scripts, effects_of};
@@ -60,6 +61,7 @@ pub struct Checks {
     /// The store after all committed entries.
     pub model: Model,
     pub replies: Replies,
+    pub restarts: Restarts,
     pub transactions: Transactions,
     pub scripts: Scripts,
     pub past: Past,

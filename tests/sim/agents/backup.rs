@@ -32,9 +32,10 @@ pub enum Backup {
 impl Behaviour for Backup {
     fn request(&mut self, world: &mut World) -> Request {
         match self {
-            Backup::Beginning => match world.random.below(4) {
+            Backup::Beginning => match world.random.below(6) {
                 0 => Request::Image { prefix: ["k", "t", "t1"][world.random.index(3)].into() },
                 1 => Request::Image { prefix: "".into() },
+                2..4 => Request::EtcdImage { taken_ms: 0, cluster_name: String::new(), may_be_stale: true },
                 _ => Request::WholeImage,
             },
             Backup::Reading { image, .. } => image.next_request(),
@@ -67,7 +68,7 @@ impl Behaviour for Backup {
                 return checks.linear.on_answer(call.floor, page.revision, false);
             }
             (Request::Snapshot { at_least }, Ok(Outcome::Snapshot { index, .. })) => index >= at_least,
-            (Request::ImageChunk { .. }, Ok(Outcome::ImageChunk(_))) => true,
+            (Request::ImageChunk { .. } | Request::EtcdImage { .. }, Ok(Outcome::ImageChunk(_))) => true,
             // The node lacks a usable state, or has restarted and so forgotten the image.
             (_, Err(ErrorCode::NoSnapshot)) => true,
             _ => false,

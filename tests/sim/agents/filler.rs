@@ -27,6 +27,8 @@ const REFUSALS_MAX: u32 = 6;
 #[derive(Default)]
 pub struct Filler {
     refusals: u32,
+    /// Some fillings outlast the time for which the nodes remember an alarm.
+    stays_full: bool,
     /// The last request has deleted the keys.
     has_deleted: bool,
 }
@@ -74,11 +76,13 @@ fn have_all_lost_history(world: &mut World) -> bool {
 impl Behaviour for Filler {
     fn request(&mut self, world: &mut World) -> Request {
         let (plan, keys) = (&world.plan, world.checks.bulk_keys());
-        let compacts = plan.features.has_any(&[Feature::EtcdQuota, Feature::EtcdCompaction]);
+        let compacts = plan.features.has_any(&[Feature::EtcdQuota, Feature::EtcdCompaction])
+            || (!world.faults_are_on && world.checks.model.latest.compacted.is_some());
         if std::mem::take(&mut self.has_deleted) && compacts {
             return Instruction::Compact(world.checks.model.revision()).into();
         }
-        let may_fill = world.faults_are_on && self.refusals < REFUSALS_MAX;
+        let may_fill =
+            world.faults_are_on && self.refusals < if self.stays_full { 8 * REFUSALS_MAX } else { REFUSALS_MAX };
         if may_fill && plan.has(Feature::LargeDeletes) && keys < small_keys_wanted(world) {
             return puts(keys, SMALL_KEYS_AT_ONCE, Bytes::new());
         }
@@ -95,7 +99,7 @@ impl Behaviour for Filler {
                 world.random.below(100 * MILLI)
             }
             Request::Transaction(_) => {
-                *self = Filler { refusals: 0, has_deleted: true };
+                *self = Filler { refusals: 0, stays_full: world.random.below(3) == 0, has_deleted: true };
                 world.random.below(if world.faults_are_on { 4 * SECOND } else { MILLI })
             }
             _ => world.random.below(2 * SECOND),
@@ -106,7 +110,7 @@ impl Behaviour for Filler {
         if world.faults_are_on && world.plan.drill == Some(Drill::LongEntry) {
             has_work_in_drill(world)
         } else if world.faults_are_on {
-            world.has_its_users()
+            world.has_its_users() && world.plan.features.has_any(&Filler::FEATURES)
         } else {
             is_store_reported_full(world) || have_all_lost_history(world)
         }

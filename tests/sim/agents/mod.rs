@@ -247,7 +247,8 @@ impl World {
         if self.plan.has(Feature::Locks) {
             self.add_agents([(); 3].map(|()| LockCandidate::default()));
         }
-        if self.plan.features.has_any(&Filler::FEATURES) {
+        // After the faults, the filler also compacts the history that etcd's clients have left.
+        if self.plan.features.has_any(&Filler::FEATURES) || self.plan.has(Feature::EtcdClients) {
             self.add_agents([Filler::default()]);
         }
         if self.plan.has(Feature::Backups) {

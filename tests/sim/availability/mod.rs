@@ -7,14 +7,18 @@
 //! | `writes` | the longest time without a write, and the longest hand-over |
 //! | `probe` | a write that tests a cluster whose clients write nothing |
 //! | `changes` | an accepted change of the members keeps a live quorum |
+//! | `alarms` | the followers show the leader's alarm about space |
 //! | `verdicts` | `--check` and `--safe-to-stop` agree with the simulated world |
 
+mod alarms;
 mod changes;
 mod conditions;
 mod contacts;
 mod probe;
 mod verdicts;
 mod writes;
+
+use std::collections::BTreeMap;
 
 use raftkv_base::LogIndex;
 
@@ -30,6 +34,8 @@ use crate::world::{Event, Time, World};
 const SAMPLE_INTERVAL: Time = 50 * MILLI;
 
 pub struct Availability {
+    /// By slot.
+    lacks_alarm_since: BTreeMap<usize, Time>,
     /// For each slot.
     pub conditions: Vec<Condition>,
     pub contacts: Vec<Contacts>,
@@ -49,6 +55,7 @@ impl Availability {
             conditions: vec![Condition::default(); slots],
             contacts: vec![Contacts::default(); slots],
             gap: WriteGap::default(),
+            lacks_alarm_since: BTreeMap::new(),
             probe: Probe::default(),
             commits: Vec::new(),
             was_quorum_damaged: false,
@@ -65,6 +72,7 @@ impl World {
         self.sample_conditions();
         self.sample_contacts();
         self.check_hand_overs()?;
+        self.check_alarms()?;
         // A drill holds messages back, and a further write would disturb its course.
         if self.faults_are_on && self.plan.drill.is_none() {
             self.check_writes()?;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | an image of a prefix | It has exactly the model's keys with that prefix. |
 //! | an image of all keys | The production code restores it into a new directory, whose store has the contents of the model. |
+//! | a stale image for etcd | It names a committed entry with its revision. `restarts` bounds its age. Its bytes are not read. |
 //! | a whole image | It loads with its history. Each later page of the log has only committed entries, and leads to the model's state. |
 
 use std::fmt::Display;
@@ -72,6 +73,7 @@ impl Image {
         match &self.request {
             Request::Image { prefix } if prefix.is_empty() => self.compare_restored(checks, settings).map(|()| None),
             Request::Image { prefix } => self.compare_keys(checks, prefix).map(|()| None),
+            Request::EtcdImage { .. } => Ok(None),
             _ => {
                 let file = self.as_file(ImageKind::Whole);
                 let mut reader = ImageReader::open_as(&file[..], ImageKind::Whole).map_err(unusable)?;

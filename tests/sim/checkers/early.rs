@@ -3,14 +3,16 @@
 //! Few lifetimes end just after a change of the leader. So this checker also compares all pairs of committed stamps, as if
 //! a lifetime lay between them. All times here come from `clock::ClockBounds::fastest`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_base::{Entry, LogIndex, Term};
 
 use super::super::plan::{MICRO, MILLI};
 use super::super::world::Time;
-use super::{Verdict, ensure};
+use super::{Verdict, ensure, excuse};
 use crate::model::lifetimes::{Lifetimes, Mortal};
+
+const PROPERTY: &str = "no key or lease ends early";
 
 /// Stamps are whole milliseconds, and the simulated clocks round too.
 const ROUNDING: Time = MILLI + MICRO;
@@ -22,6 +24,8 @@ pub struct Early {
     proposed: BTreeMap<(LogIndex, Term), Time>,
     /// The committed stamp that lags most, and the time of its proposal.
     slowest: Option<(Time, Time)>,
+    /// A client of etcd has asked for these ids again. A promise and an end may then belong to different leases.
+    pub reused_ids: BTreeSet<i64>,
     pub stamps_checked: u64,
 }
 
@@ -42,9 +46,10 @@ impl Early {
 
     fn check(&self, mortal: &Mortal) -> Verdict {
         let (Some(until), Some(ended)) = (self.promised.get(mortal), self.ended.get(mortal)) else { return Ok(()) };
-        ensure("no key or lease ends early", ended >= until, || {
-            format!("{mortal:?} ended {} us early", (until - ended) / MICRO)
-        })
+        if ended < until && matches!(mortal, Mortal::Lease(id) if self.reused_ids.contains(&id.0.cast_signed())) {
+            return excuse(PROPERTY);
+        }
+        ensure(PROPERTY, ended >= until, || format!("{mortal:?} ended {} us early", (until - ended) / MICRO))
     }
 
     pub fn ends_checked(&self) -> u64 {

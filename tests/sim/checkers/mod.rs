@@ -6,7 +6,7 @@
 //! | subject | files |
 //! |---|---|
 //! | consensus | `leaders`, `matching`, `completeness`, `commit`, `members`, `state`; `lease` for the leader lease |
-//! | storage | `durable`, `recovery`, `ends`, `backups`, `levels`, `retention`; `disk_record` knows the faults of a disk |
+//! | storage | `durable`, `recovery`, `restarts`, `ends`, `backups`, `levels`, `retention`; `disk_record` knows the faults of a disk |
 //! | answers | `linear`, `replies`, `order`, `transactions`, `reads`, `scripts`, `past`, `watches` |
 //! | leases and TTLs | `early`, `late`, `keep_alives`, `holders`, `locks`; `steadiness` defines an undisturbed leader |
 //! | users | `rights`, `audit` |
@@ -43,6 +43,7 @@ pub mod reconnections;
 pub mod recovery;
 pub mod refusals;
 pub mod replies;
+pub mod restarts;
 pub mod retention;
 pub mod rights;
 pub mod scripts;

@@ -10,7 +10,8 @@ use raftkv_api::{MemberChange, Request};
 use super::super::chance::Chance;
 use super::super::nemesis::across;
 use super::super::plan::{MILLI, SECOND};
-use super::super::world::{Time, World};
+use super::super::world::{Event, Time, World};
+use crate::faults::Fault;
 use crate::node::Node;
 
 const CUT_MAX: Time = 6 * SECOND;
@@ -30,20 +31,33 @@ impl World {
     }
 
     pub(super) fn leave_laggard_behind(&mut self) {
+        let mut delay = self.random.within(2 * SECOND, CUT_MAX);
         if self.random.below(3) == 0 && self.may_supersede_change() {
             let (leader, _, third) = self.of_laggard();
             let change = MemberChange::Demote { id: self.nodes[third].id };
             self.order_directly(leader, Request::ChangeMembers { change, force: false });
             self.course.cast.swap(0, 1);
+            // After a short cut, entries replace the change in place of a snapshot.
+            delay = [delay, 100 * MILLI][self.random.index(2)];
         }
         let (leader, laggard, third) = self.of_laggard();
         self.cut(across(&[laggard], &[leader, third]));
-        let delay = self.random.within(2 * SECOND, CUT_MAX);
         self.stage_in(1, delay);
     }
 
     /// Stage 2 waits for the first part of a snapshot. If the log goes back far enough, there is none.
     pub(super) fn let_laggard_in(&mut self) {
+        let (_, laggard, _) = self.of_laggard();
+        let led_term = self.checks.shadows[laggard].queued.last().copied();
+        let has_change = self.checks.members_in_log_of(laggard).is_some_and(|members| members.is_joint());
+        if has_change && self.checks.commit.term(self.checks.commit.last()) <= led_term {
+            return self.stage_in(1, 100 * MILLI);
+        }
+        // The change must not return from the disk either.
+        if has_change {
+            let (delay, epoch) = (self.random.within(100 * MILLI, SECOND), self.nodes[laggard].epoch);
+            self.schedule(delay, Event::Shot { at: laggard, epoch, while_it: Fault::Killed });
+        }
         self.cut(Vec::new());
         self.stage_in(2, 2 * SECOND);
     }
@@ -58,6 +72,12 @@ impl World {
 
     pub(super) fn disturb_laggard(&mut self) {
         let (leader, laggard, third) = self.of_laggard();
+        // In the last round, the sender never returns, and the other two nodes must serve alone.
+        if self.now + 2 * CUT_MAX > self.plan.faults_end() {
+            let sender = self.leader_slot().filter(|at| *at != laggard).unwrap_or(leader);
+            self.course.stays_down = Some(sender);
+            return self.kill(sender);
+        }
         let lasts = self.random.skewed(10 * MILLI, SECOND);
         match self.random.below(6) {
             0 => self.kill_for(leader, lasts),

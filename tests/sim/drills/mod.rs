@@ -76,6 +76,8 @@ impl Drill {
 /// How far the drill has come. Each round has its own cast.
 #[derive(Default)]
 pub struct Course {
+    /// This node stays down while a majority alone must serve.
+    pub stays_down: Option<usize>,
     stage: u32,
     /// Counts the stages. An event that was scheduled for an earlier stage does nothing.
     turn: u64,

@@ -37,7 +37,7 @@ impl World {
     pub fn end_faults(&mut self) -> Verdict {
         self.faults_are_on = false;
         self.faults_ended_at = self.now;
-        self.course = Course::default();
+        let Course { stays_down, .. } = std::mem::take(&mut self.course);
         self.phase = Phase::Liveness;
         self.free_readers();
         if self.plan.rejoins.is_some() && !self.are_enough(&self.intact_slots()) {
@@ -62,6 +62,7 @@ impl World {
         }
         // What one disk has lost may exist on only one other disk, so all intact nodes take part.
         let mut majority = intact;
+        majority.retain(|at| Some(*at) != stays_down);
         while !is_damaged && !is_any_wrong && self.may_lose_any(&majority) && self.random.below(2) == 0 {
             let gone = self.random.index(majority.len());
             // Nodes that have moved find each other only through the node that stays.

@@ -2,6 +2,8 @@
 
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{EntryKind, LogIndex, Members, Role};
+use raftkv_replica::jobs::NodeRequest;
+use raftkv_workers::background::BackgroundEvent;
 use raftkv_workers::wal::WalEvent;
 
 use super::super::checkers::lease::Lease;
@@ -143,6 +145,7 @@ impl World {
         }
         if is_settled {
             self.observe_memory(at)?;
+            self.check_shown_state(at)?;
             self.check_history(at)?;
         } else {
             self.on_drill_slice(at)?;
@@ -192,6 +195,27 @@ impl World {
             self.note_short_memory(at, self.now);
         }
         memory::on_state(self.nodes[at].id, state_bytes, limit_bytes)
+    }
+
+    fn check_shown_state(&mut self, at: usize) -> Verdict {
+        let node = &self.nodes[at];
+        let (ProcessState::Up(running), Some(directory)) = (&node.process_state, self.checks.shadows[at].instance)
+        else {
+            return Ok(());
+        };
+        let (restarts, applied) = (&mut self.checks.restarts, running.replica().applied());
+        if node.is_damaged || node.is_wrong || !running.replica().is_intact() {
+            restarts.on_fault(directory);
+            return Ok(());
+        }
+        let is_image =
+            |event: &BackgroundEvent| matches!(event, BackgroundEvent::Request { request: NodeRequest::Image(_), .. });
+        let begins_image = running.channels.background[0].newest().is_some_and(is_image);
+        if begins_image || running.actors.net.shared.served.intact_revision().is_some() {
+            restarts.on_shown(directory, applied)?;
+        }
+        restarts.on_applied(directory, applied.min(running.replica().view().durable));
+        Ok(())
     }
 
     fn check_lease(&self, at: usize) -> Verdict {

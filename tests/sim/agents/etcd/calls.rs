@@ -343,7 +343,7 @@ impl EtcdCall {
             (EtcdRequest::Compact(asked), FUTURE) => *asked > self.outset.floor,
             (EtcdRequest::Revoke(id), NO_LEASE) => self.was_lease_absent(checks, *id),
             // An expired lease keeps its id until its keys are deleted.
-            (EtcdRequest::Grant(request), LEASE_EXISTS) => checks.etcd.reused_ids.contains(&request.id),
+            (EtcdRequest::Grant(request), LEASE_EXISTS) => checks.early.reused_ids.contains(&request.id),
             // The model judges the use of the quota when it runs the entry.
             (EtcdRequest::Kv(request), NO_SPACE) => {
                 let states = checks.model.states_since(self.outset.acknowledged).iter();

@@ -44,7 +44,7 @@ impl EtcdCall {
         let was_live = is_live.next();
         let position = is_live.position(|is_live| Some(is_live) != was_live);
         // One entry may end a lease, and grant its id again.
-        if position.is_none() && checks.etcd.reused_ids.contains(&id) {
+        if position.is_none() && checks.early.reused_ids.contains(&id) {
             return excuse(PROPERTY);
         }
         let entry = position.map(|position| LogIndex(self.outset.committed.0 + 1 + position as u64));
@@ -53,7 +53,7 @@ impl EtcdCall {
     }
 
     fn promise(&self, checks: &mut Checks, id: i64, ttl_s: i64) -> Verdict {
-        if ttl_s <= 0 || checks.etcd.reused_ids.contains(&id) {
+        if ttl_s <= 0 {
             return Ok(());
         }
         let until = self.outset.by_fastest_clock + ttl_s.cast_unsigned() * SECOND;
@@ -64,7 +64,7 @@ impl EtcdCall {
         let LeaseGrantResponse { header, id, ttl, .. } = self.response();
         self.outset.current_revision_in(checks, header)?;
         let is_as_asked = id != 0 && [0, id].contains(&request.id) && ttl >= request.ttl.max(1);
-        let is_stored = checks.etcd.reused_ids.contains(&id) || self.had_ttl(checks, id, |stored| stored == Some(ttl));
+        let is_stored = checks.early.reused_ids.contains(&id) || self.had_ttl(checks, id, |stored| stored == Some(ttl));
         ensure(PROPERTY, is_as_asked && is_stored, || format!("{request:?} got the lease {id} for {ttl} s"))?;
         checks.etcd.leases.push(GrantedLease { id, ttl_s: ttl, owner: self.user.caller });
         self.acknowledge(checks, id)?;

@@ -2,7 +2,7 @@
 //!
 //! Each put has a unique value, so the ledger finds its revision in the model. It thus judges a write whose answer is lost, too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -43,8 +43,6 @@ pub struct EtcdLedger {
     /// The last entry with an acknowledged grant or revocation.
     pub(super) acknowledged: LogIndex,
     pub(super) leases: Vec<GrantedLease>,
-    /// A second grant has named these ids, so each may stand for two leases.
-    pub(super) reused_ids: BTreeSet<i64>,
     /// The keys of some revisions, in the order in which a watch must show them.
     pub(super) write_orders: BTreeMap<i64, Vec<Bytes>>,
     values: BTreeMap<Bytes, SentValue>,

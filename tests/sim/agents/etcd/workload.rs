@@ -243,7 +243,7 @@ impl<'a> Workload<'a> {
             _ => (0, self.below(5)),
         };
         if id == FIRST_CHOSEN_ID || self.world.checks.etcd.leases.iter().any(|lease| lease.id == id) {
-            self.world.checks.etcd.reused_ids.insert(id);
+            self.world.checks.early.reused_ids.insert(id);
         }
         LeaseGrantRequest { id, ttl }
     }
