@@ -3,7 +3,7 @@
 //! | a node loses history | up to |
 //! |---|---|
 //! | at a start | the loss of its files (`disk_record`), or a trim in its own log, which may never be committed |
-//! | at an install | the loss of the sender's files or of its own; everything, if its disk was too full to get the history |
+//! | at an install | the loss of the sender's files or of its own; everything, if its disk was too full to get the history, or that history was damaged |
 //! | at both | everything, if the history is large beside its memory |
 //! | at any other time | everything, while its own memory is short |
 
@@ -60,11 +60,11 @@ impl World {
     }
 
     pub(super) fn on_snapshot_part_sent(&mut self, at: usize, to: NodeId) {
-        let sent_from = if self.nodes[at].history.full_receivers.contains(&to) {
-            self.checks.model.revision()
-        } else {
-            self.checks.shadows[at].disk.history_from()
-        };
+        let (in_files, revision) = (self.checks.shadows[at].disk.history_from(), self.checks.model.revision());
+        // All history files travel as one file, so the receiver also loses the intact ones after a damaged chunk.
+        let may_send_damage = self.nodes[at].is_damaged && in_files > Revision::ZERO;
+        let sent_from =
+            if may_send_damage || self.nodes[at].history.full_receivers.contains(&to) { revision } else { in_files };
         for receiver in self.nodes.iter_mut().filter(|node| node.id == to) {
             receiver.history.received_from = receiver.history.received_from.max(sent_from);
         }
