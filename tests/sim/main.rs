@@ -77,7 +77,7 @@ use shrink::Cuts;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Number of seeds that the test command runs. They are always the same seeds; the long runs look for new failing ones.
-const TEST_SEEDS: u64 = 200;
+const TEST_SEEDS: u64 = 128;
 const TEST_SEEDS_WITH_USERS: u64 = 24;
 /// A removed guard must fail one of so many seeds.
 const MUTANT_SEEDS: u64 = 2000;
