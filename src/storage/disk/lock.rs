@@ -72,12 +72,18 @@ impl LockState {
     /// Looks at the lock of `directory`, and changes nothing. Without a lock, no node has used the directory.
     pub fn read(directory: &Path) -> io::Result<LockState> {
         let path = directory.join(LOCK_FILE);
-        let mut file = match File::open(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(LockState::default()),
-            file => file.map_err(|error| explained_error(directory, "open", &path, error))?,
-        };
-        let locked = rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockShared);
-        Ok(LockState { is_held: locked == Err(rustix::io::Errno::WOULDBLOCK), holder: holder(&mut file) })
+        match File::open(&path) {
+            Ok(file) => Ok(LockState::probe(file)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(LockState::default()),
+            Err(error) => Err(explained_error(directory, "open", &path, error)),
+        }
+    }
+
+    /// flock has no query, so the probe takes a shared lock for a moment.
+    fn probe(file: File) -> LockState {
+        let mut shared = DirectoryLock(file);
+        let locked = rustix::fs::flock(&shared.0, rustix::fs::FlockOperation::NonBlockingLockShared);
+        LockState { is_held: locked == Err(rustix::io::Errno::WOULDBLOCK), holder: holder(&mut shared.0) }
     }
 }
 
@@ -101,5 +107,15 @@ mod tests {
         assert!(lock(directory.path()).is_err());
         drop(held);
         lock(directory.path()).unwrap();
+    }
+
+    #[test]
+    fn a_probe_leaves_the_lock_as_it_was_although_a_copy_of_its_descriptor_is_open() {
+        let directory = tempfile::tempdir().unwrap();
+        let inherited = File::create(directory.path().join(LOCK_FILE)).unwrap();
+        assert!(!LockState::probe(inherited.try_clone().unwrap()).is_held);
+        let _held = lock(directory.path()).unwrap();
+        assert!(LockState::probe(inherited.try_clone().unwrap()).is_held);
+        assert!(lock(directory.path()).is_err());
     }
 }
