@@ -11,6 +11,12 @@ pub enum LoweredLimit {
     AppliedKeys,
     /// The bytes of history that a node keeps, however short its memory is.
     RetainedBytes,
+    /// The versions and changes that one slice of a read or a watch of etcd's API visits.
+    SliceVisits,
+    /// The events in one fragment of an etcd watch.
+    FragmentBytes,
+    /// The time between two automatic compactions by revisions.
+    CompactionIntervalSeconds,
 }
 
 #[cfg(not(feature = "mutants"))]
@@ -30,7 +36,7 @@ mod switch {
     use super::LoweredLimit;
 
     thread_local! {
-        static BOUNDS: [Cell<Option<u64>>; 3] = const { [const { Cell::new(None) }; 3] };
+        static BOUNDS: [Cell<Option<u64>>; 6] = const { [const { Cell::new(None) }; 6] };
     }
 
     /// Lowers `limit` on this thread from now on. `None` gives it its usual value again.

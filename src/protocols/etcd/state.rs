@@ -13,6 +13,7 @@ use std::time::Duration;
 use raftkv_api::access::Privilege;
 use raftkv_api::{ErrorCode, KeyRange, Outcome, Request, SetId, WatchPoll};
 use raftkv_base::limits::SCAN_VISITS_MAX;
+use raftkv_base::lowered_limits::{LoweredLimit, lowered};
 use raftkv_base::{Moment, Revision, Role};
 use raftkv_interthread::open_lists::ListPart;
 use raftkv_kv::View;
@@ -30,6 +31,12 @@ const STATE_AWAITED_MAX: Duration = Duration::from_secs(10);
 const MEMORY_AWAITED_MAX: Duration = Duration::from_secs(30);
 /// The length of a small list's slice while other lists hold that memory. Whole slices would add up over many lists.
 const SHORT_SLICE_VISITS: usize = 256;
+
+/// The number of versions and changes after which a slice releases the lock of the state.
+#[inline(always)]
+pub(crate) fn slice_visits_max() -> usize {
+    lowered(LoweredLimit::SliceVisits, SCAN_VISITS_MAX as u64) as usize
+}
 
 /// Asks consensus for the current revision, by a linearizable read without a key. This *confirmation* also makes a
 /// follower catch up with the leader. All confirmations in one turn of the loop share one request.
@@ -148,7 +155,7 @@ impl<R: SlicedRead> ListPart for SliceRunner<R> {
 
 impl<R: SlicedRead> SliceRunner<R> {
     fn resume(mut self, cx: &mut Context<'_>, then: impl Continuation<Result<R, CallError>>) -> StepResult {
-        let mut skipped_visits = 0;
+        let mut skipped_visits = SCAN_VISITS_MAX - slice_visits_max();
         if R::IS_LIST {
             if cx.call.list.is_small() {
                 if cx.node.open_lists().is_share_full() {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use raftkv_api::{CommandKind, Instruction, Routine};
 use raftkv_base::limits::ETCD_LEVEL;
+use raftkv_base::lowered_limits::{LoweredLimit, lowered};
 use raftkv_base::{Moment, Revision};
 
 use crate::cluster::ClusterState;
@@ -42,7 +43,9 @@ impl AutoCompaction {
     fn interval(self) -> Duration {
         match self {
             AutoCompaction::Periodic(retention) => retention.min(PERIODIC_INTERVAL_MAX),
-            AutoCompaction::Revisions(_) => REVISIONS_INTERVAL,
+            AutoCompaction::Revisions(_) => {
+                Duration::from_secs(lowered(LoweredLimit::CompactionIntervalSeconds, REVISIONS_INTERVAL.as_secs()))
+            }
         }
     }
 }

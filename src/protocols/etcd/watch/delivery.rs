@@ -20,6 +20,7 @@ use prost::Message;
 use raftkv_api::ErrorCode;
 use raftkv_api::protobuf::fields::Append;
 use raftkv_base::Revision;
+use raftkv_base::lowered_limits::{LoweredLimit, lowered};
 
 use super::events::{DamagedRevision, EventSource, EventView};
 use super::subscription::Subscription;
@@ -357,6 +358,7 @@ fn append_revision(
 /// Appends `event` to `events`, unless `events` would become too large for one fragment. The first event always fits.
 fn append_if_fits(event: &EventView<'_>, events: &mut Vec<u8>, dialect: Dialect) -> bool {
     let bytes_max = if dialect == Dialect::Grpc { FRAGMENT_BYTES_MAX } else { GATEWAY_FRAGMENT_BYTES_MAX };
+    let bytes_max = lowered(LoweredLimit::FragmentBytes, bytes_max as u64) as usize;
     let fits = events.is_empty() || events.len() + event.field_bytes() <= bytes_max;
     if fits {
         event.encode(&mut Append(events));

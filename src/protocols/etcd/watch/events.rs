@@ -4,13 +4,13 @@
 use bytes::Bytes;
 use raftkv_api::RecordParts;
 use raftkv_api::protobuf::fields::Fields;
-use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_base::{LeaseId, Revision};
 use raftkv_kv::{KeyChange, PlainRecord, RevisionError, Version, View};
 
 use super::subscription::Subscription;
 use crate::encoding::{PairView, nested_bytes, put_nested};
 use crate::messages::mvccpb::event::EventType;
+use crate::state::slice_visits_max;
 
 /// The field `events` of a `WatchResponse`.
 const EVENTS_FIELD: u32 = 11;
@@ -45,7 +45,7 @@ struct EventRecord<'a> {
 impl EventSource<'_> {
     /// Passes the events of `revision` to `take`, in the order in which a Txn has written their keys. The events of
     /// other writes come in the order of their keys. Begins with the event of the key `from`, or else with the first
-    /// event. Stops when `take` declines an event by returning false. Also stops after `SCAN_VISITS_MAX` steps in the
+    /// event. Stops when `take` declines an event by returning false. Also stops after [`slice_visits_max`] steps in the
     /// history, so that the caller can release the lock. Each step increments `visits`.
     ///
     /// Returns the key at which to continue, or `None` after the last event of the revision.
@@ -56,7 +56,7 @@ impl EventSource<'_> {
         visits: &mut usize,
         mut take: impl FnMut(&EventView<'_>) -> bool,
     ) -> Result<Option<Bytes>, DamagedRevision> {
-        let visits_max = *visits + SCAN_VISITS_MAX;
+        let visits_max = *visits + slice_visits_max();
         let range = &self.watch.range;
         let written_parts = self.view.write_order(revision, range);
         let parts = written_parts.as_deref().unwrap_or(std::slice::from_ref(range));

@@ -11,12 +11,12 @@ use bytes::{BufMut, BytesMut};
 use prost::Message;
 use raftkv_api::KeyRange;
 use raftkv_base::Revision;
-use raftkv_base::limits::SCAN_VISITS_MAX;
 
 use super::subscription::EventOptions;
 use crate::call::{Dialect, OUTPUT_BYTES_TARGET};
 use crate::encoding::put_prefix;
 use crate::messages::etcdserverpb::{ResponseHeader, WatchResponse};
+use crate::state::slice_visits_max;
 
 pub(super) struct Writer<'a> {
     header: ResponseHeader,
@@ -48,7 +48,7 @@ impl Writer<'_> {
 
     #[inline]
     pub fn has_visits_left(&self) -> bool {
-        self.visits < SCAN_VISITS_MAX
+        self.visits < slice_visits_max()
     }
 
     #[inline]
