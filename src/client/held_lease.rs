@@ -141,8 +141,8 @@ fn with_expiry<T>(ttl: Duration, call: impl FnOnce() -> Result<T, Error>) -> Res
     Ok((answer, lease_valid_until(ttl, sent..raftkv_clock::now())))
 }
 
-/// The moment until which a lease is certainly valid after a successful grant or keep-alive, which took the time `call`. The
-/// simulator's holders use this rule too.
+/// The moment until which a lease is certainly valid after a successful grant or keep-alive. `call` lasts from the sending to the
+/// answer. The simulator's holders use this rule too.
 #[doc(hidden)]
 pub fn lease_valid_until(ttl: Duration, call: Range<Moment>) -> Moment {
     #[cfg(feature = "mutants")]

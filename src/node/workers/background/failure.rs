@@ -50,7 +50,7 @@ impl fmt::Display for TaskFailure {
             Task::RemoveWrongSnapshot => "a snapshot of a wrong state can't be removed",
             Task::RemoveOldLog => "the old part of the log can't be removed",
             Task::RemoveReplacedLog => "the log before a snapshot can't be removed",
-            Task::Scrub => "the disk was scrubbed",
+            Task::Scrub => "the disk can't be scrubbed",
             Task::RepairLog => "a damaged log can't be repaired",
             Task::ClearMark => "the mark of damage can't be removed",
         };
