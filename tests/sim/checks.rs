@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_api::access::{AccessChange, Caller};
 use raftkv_api::{Command, CommandKind, Instruction, InstructionResult, Outcome};
-use raftkv_base::limits::TRANSACTIONS_LEVEL;
 use raftkv_base::{Entry, EntryKind, LogIndex, Members, PersistSeq, SessionId, Term};
 use raftkv_replica::Replica;
 
@@ -29,12 +28,12 @@ use super::checkers::reconnections::Reconnections;
 use super::checkers::refusals::Refusals;
 use super::checkers::replies::Replies;
 use super::checkers::restarts::Restarts;
-use super::checkers::retention::Retention;
+use super::checkers::retention::{Retention, check_client_trim};
 use super::checkers::rights::{Logins, UNLIMITED};
 use super::checkers::scripts::{Scripts, effects_of};
 use super::checkers::state::States;
 use super::checkers::transactions::{CommitPosition, Effect, Transactions};
-use super::checkers::{Verdict, Violation, ensure, levels};
+use super::checkers::{Verdict, Violation, ensure, excuse, levels};
 use super::features::Feature;
 use super::plan::Plan;
 use super::world::Time;
@@ -165,18 +164,12 @@ impl Checks {
             self.level = self.level.max(levels::announced_by(entry));
             self.model.on_level(self.level);
         }
-        match kind {
-            EntryKind::Level if levels::announced_by(entry) >= TRANSACTIONS_LEVEL => {
-                self.past.begin(self.model.revision())
-            }
-            EntryKind::Commands => {
-                let envelope = raftkv_wire::decode_envelope(entry.data.clone()).map_err(wrong)?;
-                self.on_stamp(now, index, term, envelope.cluster_time_ms)?;
-                self.on_commands(envelope.commands, position)?;
-                // The removal of a mark ends its lease without a further stamp.
-                self.early.on_time(now, &self.model.latest.lifetimes)?;
-            }
-            _ => {}
+        if kind == EntryKind::Commands {
+            let envelope = raftkv_wire::decode_envelope(entry.data.clone()).map_err(wrong)?;
+            self.on_stamp(now, index, term, envelope.cluster_time_ms)?;
+            self.on_commands(envelope.commands, position)?;
+            // The removal of a mark ends its lease without a further stamp.
+            self.early.on_time(now, &self.model.latest.lifetimes)?;
         }
         self.model.end_entry();
         self.etcd.on_committed(&self.model)?;
@@ -195,15 +188,12 @@ impl Checks {
         for command in commands {
             ensure(
                 "a new kind of command follows its feature level",
-                is_plain(&command) || self.past.has_begun(),
+                is_plain(&command) || self.model.has_history(),
                 || format!("entry {} has {command:?}", position.index),
             )?;
             match command.kind {
                 CommandKind::Caller(named) => caller = named,
-                CommandKind::Trim { oldest } => {
-                    self.model.trim(oldest);
-                    self.past.on_trim(self.model.revision(), oldest);
-                }
+                CommandKind::Trim { oldest } => self.model.trim(oldest),
                 CommandKind::Expire => {
                     self.late.on_expiry(&self.model.latest.lifetimes);
                     self.model.expire();
@@ -224,21 +214,14 @@ impl Checks {
         };
         root.into_iter().for_each(|root| self.keep_alives.on_routine(root));
         if let Some(Instruction::Trim(oldest)) = root {
-            let state = &self.model.latest;
-            self.past.on_trim(state.revision, state.trimmed.unwrap_or_default());
-            ensure("etcd: a compaction keeps the revision before it", Some(*oldest) < state.compacted, || {
-                format!("a call trims up to {oldest}, and the last compaction is {:?}", state.compacted)
-            })?;
+            check_client_trim(&self.model, *oldest)?;
         }
         let changes_users = matches!(root, Some(Instruction::ChangeAccess(change)) if !matches!(**change, AccessChange::SetSigningKey(_)));
         if changes_users {
             self.logins.on_users(&self.model.latest.users);
         }
         if self.has_audit_log {
-            let user = self.model.latest.users.user_of(caller).map(|user| user.name.clone());
-            let user = user.or_else(|| (caller == Caller::NODE).then(|| "(node)".to_string()));
-            let changed_keys = self.model.changed_keys().to_vec();
-            let write = ModelledWrite { user, revision: self.model.revision(), changed_keys, changes_users };
+            let write = ModelledWrite::last_of(&self.model, caller, changes_users);
             self.audit.on_command(position.index, has_succeeded.then_some(write));
         }
         Ok(())
@@ -291,11 +274,14 @@ impl Checks {
 
     pub fn compare_contents(&self, replica: &Replica) -> Verdict {
         let (store, applied) = (replica.store(), replica.applied());
-        if !store.is_settled() || applied == LogIndex::ZERO {
+        if applied == LogIndex::ZERO {
             return Ok(());
         }
-        let (name, state) = (&format!("node {} after entry {applied}", replica.id()), self.model.after(applied));
         let property = "each node has the contents of the model";
+        if !store.is_settled() {
+            return excuse(property); // the node is in the middle of a long command
+        }
+        let (name, state) = (&format!("node {} after entry {applied}", replica.id()), self.model.after(applied));
         Contents { property, name, store: store.view(), model: &self.model, state }.compare_all()
     }
 

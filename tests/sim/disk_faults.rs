@@ -1,4 +1,4 @@
-//! Injects the faults of disks: a lack of space, failing operations, damage and wipes.
+//! Starts the faults of disks: a lack of space, failing operations, damage and wipes.
 
 use raftkv_disk::DiskRates;
 

@@ -20,9 +20,9 @@
 //! | `operator` | changes of the members, and new nodes |
 //! | `rejoins` | volumes that are lost, old directories that return, and two processes with one id |
 //! | `damage` | the data that a disk may lose for good |
-//! | `checks`, `checkers` | the properties that must hold, one in each file |
+//! | `checks`, `checkers` | the properties that must hold, grouped by subject |
 //! | `keys`, `workload`, `passwords`, `model` | the keys, the requests and the passwords of the clients; the naive model that judges them all |
-//! | `trace` | what happened in a run, as a hash and as text |
+//! | `chance`, `trace` | random choices and delays; what happened in a run, as a hash and as text |
 //! | `arguments`, `runs`, `shrink`, `mutants` | the command line; runs seeds; reduces a failing seed; runs seeds without a guard |
 //!
 //! As a test, the simulator runs a fixed number of seeds, some of them twice. It fails if a seed breaks a property, if

@@ -15,7 +15,7 @@ use raftkv_base::guard::Guard;
 use super::checkers::Violation;
 use super::drills::Drill;
 use super::features::Feature;
-use super::plan::Load;
+use super::plan::{Damages, Load};
 use super::runs;
 use super::shrink::Cuts;
 use super::trace::Readers;
@@ -157,7 +157,13 @@ fn may_notice(guard: Guard, wanted: &Wanted, seed: u64) -> bool {
     let plan = World::new(seed, load_for(guard, wanted), Readers::None, &Cuts::default()).plan;
     match guard {
         Guard::SuccessorDialed => plan.rejoins.is_some() && plan.has(Feature::TwoProcesses),
-        Guard::RejoinerVotes | Guard::RejoinerAwaitsChange => plan.rejoins.is_some(),
+        Guard::RejoinerVotes | Guard::RejoinerAwaitsChange | Guard::OnlyNewDirectoryRejoins => plan.rejoins.is_some(),
+        Guard::LeaseFromRequest | Guard::ClockAfterRequest => plan.drill == Some(Drill::Lease),
+        Guard::VoteAfterDurable => plan.drill == Some(Drill::DoubleVote),
+        Guard::MarkFirst | Guard::SuspectVoteApart | Guard::MissingAskedFor => plan.damages != Damages::None,
+        Guard::DistanceAllowed => plan.has(Feature::DistantNode),
+        Guard::SharesFair => plan.work_bytes_min.is_some(),
+        Guard::LeaseFromSending => plan.has(Feature::Locks),
         Guard::KeepAliveRateApart => plan.has(Feature::RateLimits),
         Guard::PollsWokenByInstall => plan.has(Feature::Watches),
         Guard::ReadGapInSeries

@@ -212,26 +212,34 @@ fn report(total: &Total, elapsed: Duration, cores: usize, load: Load, is_test: b
         elapsed.as_secs_f64(),
         simulated.as_secs_f64() / spent
     );
-    let never = total.tally.never();
-    let lacks_faults = is_test && load != Load::Users && !never.is_empty();
-    if lacks_faults {
-        let names: Vec<&str> = never.iter().map(|fault| fault.name()).collect();
-        println!("FAILED: never happened: {}", names.join(", "));
-    }
-    let lacks_pairs = load != Load::Users && !total.pairs.are_enough();
-    if lacks_pairs {
-        println!("FAILED: a pair of features has acted in too few seeds");
-    }
-    let lacks_healing = total.unhealed.are_too_many();
-    if lacks_healing {
-        println!("FAILED: too many seeds end without healing");
+    let failures = failures_of(total, load, is_test);
+    for failure in &failures {
+        println!("{failure}");
     }
     let failed = total.failed.len() as u64;
-    if failed > 0 {
-        println!("FAILED seeds: {:?}", total.failed);
-    }
     println!("{} passed, {failed} failed, trace {:016x}", total.seeds - failed, total.hash);
-    if failed == 0 && !lacks_faults && !lacks_pairs && !lacks_healing { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// A series also fails if its seeds have tested too little.
+fn failures_of(total: &Total, load: Load, is_test: bool) -> Vec<String> {
+    let mut failures = Vec::new();
+    if is_test && load != Load::Users {
+        failures.extend(total.tally.never().iter().map(|fault| format!("FAILED: never happened: {}", fault.name())));
+        failures.extend(
+            total.judgements.always_excused().iter().map(|property| format!("FAILED: always excused: {property}")),
+        );
+    }
+    if load != Load::Users && !total.pairs.are_enough() {
+        failures.push("FAILED: a pair of features has acted in too few seeds".into());
+    }
+    if total.unhealed.are_too_many() {
+        failures.push("FAILED: too many seeds end without healing".into());
+    }
+    if !total.failed.is_empty() {
+        failures.push(format!("FAILED seeds: {:?}", total.failed));
+    }
+    failures
 }
 
 /// Processor time that all threads of this process have used so far.

@@ -473,7 +473,7 @@ impl World {
         })?;
         self.tally.add(Fault::SessionEvicted, self.checks.model.sessions.evictions);
         self.tally.add(Fault::Compacted, u64::from(self.checks.model.latest.compacted.is_some()));
-        self.tally.add(Fault::Trimmed, self.checks.past.trims());
+        self.tally.add(Fault::Trimmed, self.checks.model.trims());
         self.tally.add(Fault::HistoryLost, u64::from(self.checks.past.has_loss()));
         self.tally.add(Fault::ExpiredAfterPromise, self.checks.early.ends_checked());
         self.tally.add(Fault::MarkRemoved, self.checks.keep_alives.removals);

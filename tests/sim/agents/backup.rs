@@ -18,6 +18,10 @@ use crate::world::{Time, World};
 pub enum Backup {
     #[default]
     Beginning,
+    /// The node in the slot `at` has just started, and gets a request for a stale image.
+    AfterStart {
+        at: usize,
+    },
     /// Only the node in the slot `at` has the image.
     Reading {
         at: usize,
@@ -29,15 +33,23 @@ pub enum Backup {
     },
 }
 
+fn stale_image() -> Request {
+    Request::EtcdImage { taken_ms: 0, cluster_name: String::new(), may_be_stale: true }
+}
+
 impl Behaviour for Backup {
     fn request(&mut self, world: &mut World) -> Request {
         match self {
             Backup::Beginning => match world.random.below(6) {
                 0 => Request::Image { prefix: ["k", "t", "t1"][world.random.index(3)].into() },
                 1 => Request::Image { prefix: "".into() },
-                2..4 => Request::EtcdImage { taken_ms: 0, cluster_name: String::new(), may_be_stale: true },
+                2 => stale_image(),
                 _ => Request::WholeImage,
             },
+            Backup::AfterStart { .. } => {
+                *self = Backup::Beginning;
+                stale_image()
+            }
             Backup::Reading { image, .. } => image.next_request(),
             Backup::Following { after, .. } if world.random.below(8) == 0 => {
                 Request::Snapshot { at_least: after.index }
@@ -47,7 +59,15 @@ impl Behaviour for Backup {
     }
 
     fn wanted_node(&self, _: &mut World) -> Option<usize> {
-        if let Backup::Reading { at, .. } = self { Some(*at) } else { None }
+        if let Backup::AfterStart { at } | Backup::Reading { at, .. } = self { Some(*at) } else { None }
+    }
+
+    fn on_node_started(&mut self, world: &mut World, at: usize) -> bool {
+        let asks = world.reachable().contains(&at) && world.random.below(3) == 0;
+        if asks {
+            *self = Backup::AfterStart { at };
+        }
+        asks
     }
 
     fn certificate(&self) -> Option<&'static str> {

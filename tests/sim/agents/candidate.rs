@@ -58,9 +58,8 @@ impl Claim {
         format!("{PREFIX}{}", self.lease).into()
     }
 
-    /// An answer after the deadline does not extend the claim.
-    fn on_lease(&mut self, world: &mut World, call: &Call, ttl: Duration) {
-        let now = world.clocks.slowest(world.now);
+    /// The candidate reads the answer at the time `now`. An answer after the deadline does not extend the claim.
+    fn on_lease(&mut self, world: &mut World, call: &Call, ttl: Duration, now: Time) {
         if now >= self.until {
             return;
         }
@@ -107,6 +106,11 @@ impl Claim {
     }
 }
 
+/// How long the candidate's process stalls before it reads an answer, for example in a garbage collection.
+fn draw_stall(world: &mut World, ttl: Duration) -> Time {
+    if world.random.below(4) == 0 { world.random.below(ttl.as_nanos() as Time * 2 / 3) } else { 0 }
+}
+
 impl Behaviour for LockCandidate {
     fn request(&mut self, world: &mut World) -> Request {
         let now = world.clocks.slowest(world.now);
@@ -134,7 +138,12 @@ impl Behaviour for LockCandidate {
     fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
         if let Some((Mortal::Lease(lease), ttl)) = call.promise(answer) {
             let new = Claim { lease, until: Time::MAX, keep_alive_due: 0, step: LockStep::Join };
-            self.claim.get_or_insert(new).on_lease(world, call, ttl);
+            let stall = draw_stall(world, ttl);
+            let read_at = world.clocks.slowest(world.now + stall);
+            self.claim.get_or_insert(new).on_lease(world, call, ttl, read_at);
+            if stall > 0 {
+                return Ok(stall);
+            }
         } else if let Some(claim) = &mut self.claim {
             claim.on_answer(world, call, answer)?;
         }

@@ -34,7 +34,7 @@ use self::long_entry_client::LongEntryClient;
 use self::scripter::Scripter;
 use self::steady_holder::SteadyHolder;
 use self::tenant::Tenant;
-use self::user::User;
+use self::user::UserAgent;
 use self::watch_set::CheckedSet;
 use self::watcher::Watcher;
 use super::chance::Chance;
@@ -75,6 +75,11 @@ trait Behaviour {
     }
 
     fn on_connected(&mut self) {}
+
+    /// Returns whether the agent drops its open request, and asks again at once.
+    fn on_node_started(&mut self, _world: &mut World, _at: usize) -> bool {
+        false
+    }
 
     fn on_no_space(&mut self) {}
 
@@ -220,7 +225,7 @@ impl World {
     pub fn start_agents(&mut self) {
         if self.plan.has(Feature::Users) {
             self.add_agents([Administrator::default()]);
-            self.add_agents(user::ALL.map(|(name, job)| User::new(name, job)));
+            self.add_agents(user::ALL.map(|(name, job)| UserAgent::new(name, job)));
         }
         if self.plan.has(Feature::Routines) {
             self.add_agents([Counter::default(), Counter::default()]);
@@ -265,6 +270,18 @@ impl World {
             let mut agent = Agent { who, behaviour, conn: None, input: BytesMut::new(), call: None, wake: 0 };
             agent.retry_later(self);
             self.agents.push(agent);
+        }
+    }
+
+    /// A node mostly replays its log within milliseconds, so a request at a random time would hardly meet that state.
+    pub fn tell_agents_of_start(&mut self, at: usize) {
+        for who in 0..self.agents.len() {
+            self.with_agent(who, |agent, world| {
+                if agent.behaviour.on_node_started(world, at) {
+                    agent.hang_up(world);
+                    agent.sleep(world, 0);
+                }
+            });
         }
     }
 

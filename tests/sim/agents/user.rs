@@ -40,7 +40,7 @@ pub enum Job {
     Set,
 }
 
-pub struct User {
+pub struct UserAgent {
     name: &'static str,
     job: Job,
     /// The secret of the connection's last login.
@@ -63,9 +63,9 @@ struct UserWatch {
     acknowledged: LogIndex,
 }
 
-impl User {
-    pub fn new(name: &'static str, job: Job) -> User {
-        User {
+impl UserAgent {
+    pub fn new(name: &'static str, job: Job) -> UserAgent {
+        UserAgent {
             name,
             job,
             secret: Secret::default(),
@@ -97,7 +97,7 @@ impl User {
                 let caller = world.conns[call.conn as usize].caller;
                 let home = world.checks.logins.on_accepted(&self.secret, caller)?;
                 if home != self.home {
-                    *self = User { home, ..User::new(self.name, self.job) };
+                    *self = UserAgent { home, ..UserAgent::new(self.name, self.job) };
                 }
                 self.caller = Some(caller);
                 let by_password = matches!(&call.request, Request::Login(credentials) if !credentials.user.is_empty());
@@ -152,7 +152,7 @@ impl User {
     }
 }
 
-impl Behaviour for User {
+impl Behaviour for UserAgent {
     fn request(&mut self, world: &mut World) -> Request {
         let Some(caller) = self.caller else { return self.log_in(world) };
         let next = match self.last.take() {

@@ -60,7 +60,7 @@ impl Watcher {
 /// No range includes the key `UNREAD`.
 fn draw_watch(world: &mut World) -> Watch {
     let (random, newest) = (&mut world.random, world.checks.model.revision());
-    let oldest = world.checks.past.oldest(newest);
+    let oldest = world.checks.model.oldest();
     let keys = ["k0", "k1", "lock/", "t/0", "t0", "t1", "t3"];
     let [one, other] = [(); 2].map(|()| keys[random.index(keys.len())]);
     let mut watch = match random.below(3) {

@@ -23,7 +23,6 @@ impl World {
         {
             self.availability.violation.get_or_insert(violation);
         }
-        self.aim_at_rejoin(leader, members);
     }
 
     fn check_change(&self, leader: usize, joint: &Members) -> Verdict {

@@ -20,7 +20,7 @@ const SHORTAGE_AFTERMATH: Time = 2 * SECOND;
 const SLOW_DISK_STALL: Time = 10 * SECOND;
 
 #[derive(Clone, Default)]
-pub struct Condition {
+pub struct Fitness {
     epoch: u32,
     pub is_fit: bool,
     /// The last sample that has found a fault.
@@ -35,7 +35,7 @@ pub struct Condition {
     pub(super) hands_over_since: Option<(Term, Time)>,
 }
 
-impl Condition {
+impl Fitness {
     pub fn on_shortage(&mut self, until: Time) {
         self.short_until = self.short_until.max(until + SHORTAGE_AFTERMATH);
     }
@@ -63,6 +63,11 @@ impl World {
         Some(running.replica())
     }
 
+    /// The last entry that the process in slot `at` has applied.
+    pub fn applied_by(&self, at: usize) -> LogIndex {
+        self.replica_in(at).map_or(LogIndex::ZERO, Replica::applied)
+    }
+
     pub(super) fn led_term(&self, at: usize) -> Option<Term> {
         self.replica_in(at).filter(|replica| replica.role() == Role::Leader).map(|replica| replica.view().term)
     }
@@ -88,7 +93,7 @@ impl World {
             if std::mem::replace(&mut condition.durable_entries, shadow.durable.len()) != shadow.durable.len() {
                 condition.is_disk_quick = condition.disturbed_at + QUICK_AFTER < now;
             }
-            // The write that ends a stall may have only a vote.
+            // The write that ends a stall may store only a vote, and leave the log's length unchanged.
             condition.is_disk_quick &= works && (is_stalled || condition.disturbed_at + QUICK_AFTER < now);
             let waits = works && is_stalled && !shadow.pending.is_empty();
             condition.stalled_since = waits.then(|| condition.stalled_since.unwrap_or(now));
@@ -96,6 +101,9 @@ impl World {
                 condition.disturbed_at = now;
             }
         }
+    }
+
+    pub(super) fn sample_damage(&mut self) {
         if !self.availability.was_quorum_damaged && self.nodes.iter().any(|node| node.is_damaged) {
             let is_undamaged = |member: &Member| !self.nodes[slot_of(member.id)].is_damaged;
             self.availability.was_quorum_damaged =

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 
 use raftkv_base::LogIndex;
 
-use self::conditions::Condition;
+use self::conditions::Fitness;
 use self::contacts::Contacts;
 use self::probe::Probe;
 pub use self::verdicts::RoundStart;
@@ -37,7 +37,7 @@ pub struct Availability {
     /// By slot.
     lacks_alarm_since: BTreeMap<usize, Time>,
     /// For each slot.
-    pub conditions: Vec<Condition>,
+    pub conditions: Vec<Fitness>,
     pub contacts: Vec<Contacts>,
     gap: WriteGap,
     probe: Probe,
@@ -52,7 +52,7 @@ pub struct Availability {
 impl Availability {
     pub fn new(slots: usize) -> Availability {
         Availability {
-            conditions: vec![Condition::default(); slots],
+            conditions: vec![Fitness::default(); slots],
             contacts: vec![Contacts::default(); slots],
             gap: WriteGap::default(),
             lacks_alarm_since: BTreeMap::new(),
@@ -70,6 +70,7 @@ impl World {
         self.availability.violation.take().map_or(Ok(()), Err)?;
         self.availability.commits.push(self.checks.commit.last());
         self.sample_conditions();
+        self.sample_damage();
         self.sample_contacts();
         self.check_hand_overs()?;
         self.check_alarms()?;

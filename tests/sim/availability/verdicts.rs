@@ -55,7 +55,9 @@ impl World {
             start.leader == end.leader && findings.leader.map(slot_of) == Some(*at) && findings.members.is_some()
         };
         let Some((leader, members)) = start.leader.as_ref().filter(is_steady) else {
-            return excuse(STOP_IS_SAFE); // the leader or the members have changed during the round
+            // The leader or the members have changed during the round.
+            excuse(CHECK_FAILS)?;
+            return excuse(STOP_IS_SAFE);
         };
         let is_live = |member: &Member| {
             !self.is_missing(*leader, member, start.time)

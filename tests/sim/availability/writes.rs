@@ -13,9 +13,9 @@ use crate::world::{Time, World};
 
 const PROPERTY: &str = "a quorum without faults writes within a bound";
 
-/// The bound has this time for a new link, a learned timeout, and a campaign that defers to a lower id.
+/// The time allowed for a new link, a learned timeout, and a campaign that defers to a lower id.
 const RECOVERY_MAX: Time = 7 * SECOND;
-/// It also has the time of this many elections, because votes may split.
+/// The number of elections allowed, because votes may split.
 const ELECTIONS_MAX: u64 = 4;
 /// A leader gives way after this stall of a quick disk: ten times the longest write without a fault.
 const QUICK_DISK_STALL: Time = 2500 * MILLI;

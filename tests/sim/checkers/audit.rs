@@ -4,18 +4,20 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use raftkv_api::access::Caller;
 use raftkv_base::{LogIndex, NodeId, Revision};
 use raftkv_interthread::audit::{AuditEvent, Detail, EventTime};
 
 use super::{Verdict, ensure};
+use crate::model::Model;
 
 /// A command that has succeeded in the model.
 #[derive(Debug)]
 pub struct ModelledWrite {
-    pub user: Option<String>,
-    pub revision: Revision,
-    pub changed_keys: Vec<Bytes>,
-    pub changes_users: bool,
+    user: Option<String>,
+    revision: Revision,
+    changed_keys: Vec<Bytes>,
+    changes_users: bool,
 }
 
 fn detail<'a>(event: &'a AuditEvent, wanted: &str) -> Option<&'a Detail> {
@@ -30,11 +32,19 @@ fn names_key(event: &AuditEvent, key: &Bytes) -> bool {
 }
 
 impl ModelledWrite {
+    /// Describes the command that `model` has just run.
+    pub fn last_of(model: &Model, caller: Caller, changes_users: bool) -> ModelledWrite {
+        let user = model.latest.users.user_of(caller).map(|user| user.name.clone());
+        let user = user.or_else(|| (caller == Caller::NODE).then(|| "(node)".to_string()));
+        ModelledWrite { user, revision: model.revision(), changed_keys: model.changed_keys().to_vec(), changes_users }
+    }
+
+    fn has_caused(&self, event: &AuditEvent) -> bool {
+        event.user == self.user && detail(event, "revision") == Some(&Detail::Number(self.revision.0))
+    }
+
     fn is_named_by(&self, events: &[AuditEvent]) -> bool {
-        let is_own = |event: &&AuditEvent| {
-            event.user == self.user && detail(event, "revision") == Some(&Detail::Number(self.revision.0))
-        };
-        let own = Vec::from_iter(events.iter().filter(is_own));
+        let own = Vec::from_iter(events.iter().filter(|event| self.has_caused(event)));
         self.changed_keys.iter().all(|key| own.iter().any(|event| names_key(event, key)))
             && (!self.changes_users || own.iter().any(|event| event.event != "write"))
     }
@@ -59,7 +69,7 @@ impl Audit {
         for (index, writes) in self.unapplied.extract_if(..=applied, |_, _| true) {
             let events = self.entries.get(&index.0).map_or(&[][..], |(_, events)| events);
             let is_complete = writes.iter().all(|write| write.is_named_by(events));
-            let is_true = events.iter().all(|event| writes.iter().any(|write| write.user == event.user));
+            let is_true = events.iter().all(|event| writes.iter().any(|write| write.has_caused(event)));
             ensure("the audit log names the writes of the model", is_complete && is_true, || {
                 format!("for entry {index}, it has {events:?}, and the model has {writes:?}")
             })?;

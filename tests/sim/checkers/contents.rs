@@ -25,7 +25,7 @@ pub struct Contents<'a> {
     pub state: &'a State,
 }
 
-/// Leaves out the value that a fault may have changed in the memory of a node. `state` judges that value.
+/// Leaves out the value that a fault may have changed in the memory of a node. `checkers::state` judges that value.
 pub fn comparable(key: &Bytes, found: Found) -> (Bytes, Found) {
     (key.clone(), if key == UNREAD { Found { value: Bytes::new().into(), ..found } } else { found })
 }

@@ -1,6 +1,6 @@
-//! Counts how often each property was judged, and how often a fault excused its breach.
+//! Counts how often each property was judged, and how often it was *excused*: a fault explained the breach, or prevented the judgement.
 //!
-//! A checker that never judges, or that excuses nearly everything, can't fail. These counts show such a checker.
+//! A checker that excuses everything can't fail, so the test run refuses such a checker. A checker that is never called has no row.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -42,6 +42,10 @@ impl Judgements {
         for (property, counts) in &other.0 {
             self.add(property, *counts);
         }
+    }
+
+    pub fn always_excused(&self) -> Vec<&'static str> {
+        self.0.iter().filter(|(_, counts)| counts.judged == 0).map(|(property, _)| *property).collect()
     }
 
     fn add(&mut self, property: &'static str, counts: Counts) {

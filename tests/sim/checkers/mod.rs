@@ -1,4 +1,4 @@
-//! The properties that must hold in every run, one in each file. The checkers see all nodes at once, which no node can.
+//! The properties that must hold in every run, grouped by subject. The checkers see all nodes at once, which no node can.
 //!
 //! Each checker is told what has happened, and returns a violation if that breaks its property. The first violation
 //! ends the run. `judgements` counts the calls of [`ensure`] and [`excuse`].
@@ -14,6 +14,7 @@
 //! | the whole store | `contents` |
 //!
 //! `healing` and `client::monitor` check the reports of health. `drills::long_entries` checks the clients beside a long entry.
+//! `availability`, `agents::etcd` and `agents::watch_set` have their own checks.
 
 pub mod audit;
 pub mod backups;

@@ -37,8 +37,6 @@ struct Loss {
 
 #[derive(Default)]
 pub struct Past {
-    /// For the start of the history and each trim: the revision at that time, and the oldest revision left.
-    trims: Vec<(Revision, Revision)>,
     /// By slot.
     losses: BTreeMap<usize, Loss>,
     /// In the order of their ends.
@@ -55,32 +53,6 @@ pub fn asked_revision(request: &Request) -> Option<Revision> {
 }
 
 impl Past {
-    /// The feature level with the history is committed at `revision`.
-    pub fn begin(&mut self, revision: Revision) {
-        if !self.has_begun() {
-            self.trims.push((revision, revision));
-        }
-    }
-
-    pub fn has_begun(&self) -> bool {
-        !self.trims.is_empty()
-    }
-
-    pub fn on_trim(&mut self, revision: Revision, oldest: Revision) {
-        self.trims.push((revision, oldest.max(self.oldest(revision))));
-    }
-
-    pub fn trims(&self) -> u64 {
-        self.trims.len().saturating_sub(1) as u64
-    }
-
-    /// The oldest readable revision after all trims that were committed while the store was at `revision` or before.
-    /// Without a history, only the current revision is readable.
-    pub fn oldest(&self, revision: Revision) -> Revision {
-        let count = self.trims.partition_point(|(at, _)| *at <= revision);
-        self.trims[..count].last().map_or(revision, |(_, oldest)| *oldest)
-    }
-
     /// The revision before which the node in slot `at` lacks untrimmed history. It is 0 without a loss.
     pub fn lost_by(&self, at: usize) -> Revision {
         self.losses.get(&at).map_or(Revision::ZERO, |loss| loss.history.oldest)
@@ -91,7 +63,7 @@ impl Past {
         let is_recent = |loss: &&Loss| loss.seen_at >= route.sent_at;
         let recent = self.losses.values().filter(is_recent).chain(self.ended_losses.iter().rev().take_while(is_recent));
         let answering = recent.map(|loss| loss.history).filter(|history| history.at == route.at || history.leads);
-        let own = self.oldest(model.revision()).max(self.lost_by(route.at));
+        let own = model.oldest().max(self.lost_by(route.at));
         answering.map(|history| history.oldest).fold(own, Revision::max)
     }
 
@@ -103,7 +75,7 @@ impl Past {
     /// Its faults since the last call explain a new loss up to `may_lose_until`.
     pub fn on_state(&mut self, now: Time, model: &Model, history: NodeHistory, may_lose_until: Revision) -> Verdict {
         let NodeHistory { at, oldest, .. } = history;
-        let trimmed = self.oldest(model.revision());
+        let trimmed = model.oldest();
         let known = trimmed.max(self.lost_by(at));
         if let Some(loss) = self.losses.remove(&at).filter(|loss| loss.history != history) {
             self.ended_losses.push(Loss { seen_at: now, ..loss });
@@ -132,12 +104,12 @@ impl Past {
         answer: &Answer,
     ) -> Verdict {
         let at = asked_revision(request).expect("the read names a revision");
-        let oldest = self.oldest(model.revision());
+        let oldest = model.oldest();
         let holds = match answer {
             Ok(outcome) => {
                 // A plain get needs no history for a value that has not changed since.
-                let is_kept =
-                    matches!(request, Request::Get { .. }) || at >= self.oldest(Revision(floor.0.saturating_sub(1)));
+                let is_kept = matches!(request, Request::Get { .. })
+                    || at >= model.oldest_at(Revision(floor.0.saturating_sub(1)));
                 is_kept && at <= model.revision() && *outcome == model.read(request, at)
             }
             Err(ErrorCode::RevisionCompacted) if (oldest..self.oldest_on(model, route)).contains(&at) => {

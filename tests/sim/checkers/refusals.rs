@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use raftkv_api::{Command, Instruction};
 use raftkv_base::{Entry, EntryKind, LogIndex};
 use raftkv_replica::{Replica, RetentionPolicy};
-use raftkv_workers::host::memory::data_share;
 
 use super::{Verdict, ensure, excuse};
 use crate::model::Model;
+use crate::model::sizes::data_limit_of;
 use crate::plan::{Plan, SECOND};
 use crate::world::Time;
 
@@ -47,7 +47,7 @@ pub struct Refusals {
 
 impl Refusals {
     pub fn new(plan: &Plan) -> Refusals {
-        let limit_bytes_min = plan.memory_bytes_min.map(data_share);
+        let limit_bytes_min = plan.memory_bytes_min.map(data_limit_of);
         Refusals { limit_bytes_min, retention: plan.retention, ..Refusals::default() }
     }
 

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 
 use raftkv_base::{InstanceId, LogIndex};
 
-use super::{Verdict, ensure};
+use super::{Verdict, ensure, excuse};
+
+const PROPERTY: &str = "a restarted node shows no older state";
 
 #[derive(Default)]
 pub struct Restarts {
@@ -22,14 +24,15 @@ impl Restarts {
     }
 
     /// Damage, or a wrong state in memory, may make a node go back to an older snapshot.
-    pub fn on_fault(&mut self, directory: InstanceId) {
+    pub fn on_fault(&mut self, directory: InstanceId) -> Verdict {
         self.reached.remove(&directory);
+        excuse(PROPERTY)
     }
 
     /// The node on `directory` gives clients its state after the entry `shown`.
     pub fn on_shown(&self, directory: InstanceId, shown: LogIndex) -> Verdict {
         let reached = self.reached.get(&directory).copied().unwrap_or_default();
-        ensure("a restarted node shows no older state", shown >= reached, || {
+        ensure(PROPERTY, shown >= reached, || {
             format!(
                 "directory {directory} had reached entry {reached}, and its node shows the state after entry {shown}"
             )

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use raftkv_api::{Change, CommandKind, Found, Instruction, Watch};
+use raftkv_api::{CommandKind, Instruction};
 use raftkv_base::{Entry, EntryKind, LogIndex, NodeId, Revision};
 use raftkv_replica::{AutoCompaction, HistoryBudget, RetentionPolicy};
 
@@ -24,12 +24,6 @@ const COMPACTION: &str = "an automatic compaction respects its retention";
 const RETENTION: &str = "etcd's history stays until a compaction";
 const BUDGET: &str = "the history stays within the leader's budget";
 
-/// Upper bounds on the memory that the history needs beside keys and values: for a revision, for each of its changes, and for the
-/// index. The index has the last version of each key, and one in `INDEX_STRIDE` of the others.
-const REVISION_OVERHEAD_BYTES: u64 = 48;
-const CHANGE_OVERHEAD_BYTES: u64 = 160;
-const INDEX_OVERHEAD_BYTES: u64 = 128;
-const INDEX_STRIDE: u64 = 32;
 /// The history may always take this share of the limit on the data, in percent.
 const HISTORY_SHARE_PERCENT: u64 = 15;
 
@@ -67,6 +61,14 @@ pub fn compaction_of(root: &Instruction) -> Option<Revision> {
     if let Instruction::Compact(revision) = root { Some(*revision) } else { None }
 }
 
+/// Judges a committed trim that follows a compaction through etcd's interface.
+pub fn check_client_trim(model: &Model, oldest: Revision) -> Verdict {
+    let compacted = model.latest.compacted;
+    ensure("etcd: a compaction keeps the revision before it", Some(oldest) < compacted, || {
+        format!("a call trims up to {oldest}, and the last compaction is {compacted:?}")
+    })
+}
+
 /// The options and the situation of a leader at its decision.
 #[derive(Debug)]
 pub struct Proposer {
@@ -92,8 +94,6 @@ struct CommitTime {
 pub struct Retention {
     /// By revision.
     times: Vec<CommitTime>,
-    /// By revision: a running total of the history's size. It grows on demand.
-    total_bytes: Vec<u64>,
     /// The compactions that clients have asked for.
     requested: BTreeSet<Revision>,
 }
@@ -110,9 +110,10 @@ impl Retention {
     }
 
     /// `now` comes from the fastest clock.
-    pub fn check(&mut self, now: Time, model: &Model, leader: &Proposer, decision: Decision) -> Verdict {
+    pub fn check(&self, now: Time, model: &Model, leader: &Proposer, decision: Decision) -> Verdict {
         let (oldest, timestamp_ms) = match decision {
             Decision::Compact(revision) => return self.check_compaction(now, model, leader, revision),
+            // See `check_client_trim`.
             Decision::ClientTrim(_) => return Ok(()),
             Decision::Trim { oldest, timestamp_ms } => (oldest, timestamp_ms),
         };
@@ -123,12 +124,13 @@ impl Retention {
         } else {
             (BUDGET, self.is_beyond_budget(model, leader, oldest, timestamp_ms))
         };
-        if !is_due && (leader.has_member_short_of_memory || oldest <= leader.lost_for_good) {
+        let lacks_age = leader.policy.is_none() && timestamp_ms == 0;
+        if !is_due && (lacks_age || leader.has_member_short_of_memory || oldest <= leader.lost_for_good) {
             return excuse(property);
         }
         ensure(property, is_due, || {
             let written_ms = self.times.get(oldest.0 as usize).map(|time| time.cluster_ms);
-            let (bytes, compacted) = (self.bytes_from(model, oldest), model.latest.compacted);
+            let (bytes, compacted) = (model.sizes.history_memory_bytes(&model.latest, oldest), model.latest.compacted);
             format!(
                 "{decision:?} drops a change of the cluster time {written_ms:?}; with it, the history has at most {bytes} bytes; \
                  the last compaction is {compacted:?}; {leader:?}"
@@ -160,47 +162,19 @@ impl Retention {
     }
 
     /// Whether a history with the changes of `oldest` would exceed a limit.
-    fn is_beyond_budget(&mut self, model: &Model, leader: &Proposer, oldest: Revision, timestamp_ms: u64) -> bool {
+    fn is_beyond_budget(&self, model: &Model, leader: &Proposer, oldest: Revision, timestamp_ms: u64) -> bool {
         let Some(written) = self.times.get(oldest.0 as usize) else { return false };
         let is_suspended = model.after(leader.applied).compacted.is_some()
             && Some(oldest) >= model.latest.compacted
             && !leader.budget.resumes_after_compaction;
         let mut bytes_max = leader.data_bytes_min.map_or(u64::MAX, |bytes| bytes / 100 * HISTORY_SHARE_PERCENT);
         if !is_suspended {
-            if timestamp_ms == 0 || written.cluster_ms + leader.budget.age_max.as_millis() as u64 <= timestamp_ms {
+            if written.cluster_ms + leader.budget.age_max.as_millis() as u64 <= timestamp_ms {
                 return true;
             }
             bytes_max = bytes_max.min(leader.budget.bytes_max);
         }
         // A trim may leave a margin of 1 %.
-        self.bytes_from(model, oldest) >= bytes_max / 100 * 99
+        model.sizes.history_memory_bytes(&model.latest, oldest) >= bytes_max / 100 * 99
     }
-
-    /// An upper bound on the memory for the changes of `first` and of all later revisions.
-    pub fn bytes_from(&mut self, model: &Model, first: Revision) -> u64 {
-        let new = self.total_bytes.len() as u64..model.revision().0 + 1;
-        let mut all = Watch::prefix("");
-        all.with_previous = true;
-        let mut changes = model.changes(&all, Revision(new.start)..Revision(new.end)).into_iter().peekable();
-        let mut total = self.total_bytes.last().copied().unwrap_or_default();
-        for revision in new.map(Revision) {
-            total += REVISION_OVERHEAD_BYTES;
-            while let Some(change) = changes.next_if(|change| change.revision == revision) {
-                total += bytes_of(&change);
-            }
-            self.total_bytes.push(total);
-        }
-        self.total_bytes.get(first.0.saturating_sub(1) as usize).map_or(0, |before| total - before)
-    }
-}
-
-/// The allocator rounds a size up by a quarter at most.
-fn bytes_of(change: &Change) -> u64 {
-    let key_bytes = change.key.len() as u64;
-    let value_bytes = change.previous.as_ref().map_or(0, |previous| previous.value.len() as u64);
-    let stretch =
-        |found: &Option<Found>| found.as_ref().map(|found| (found.create_revision, found.version / INDEX_STRIDE));
-    let is_indexed = change.previous.is_some() && stretch(&change.previous) != stretch(&change.current);
-    let index_bytes = if is_indexed { INDEX_OVERHEAD_BYTES + key_bytes } else { 0 };
-    (key_bytes + value_bytes) * 5 / 4 + CHANGE_OVERHEAD_BYTES + index_bytes
 }

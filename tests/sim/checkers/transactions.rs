@@ -2,7 +2,7 @@
 //!
 //! Each command in the log must equal a request *as its user sent it*, so a node that alters a request or its caller gets noticed.
 //! Each answer must equal the model's answer for a copy that was committed between the request and the answer. So the order respects
-//! real time.
+//! real time. For a call of etcd, the request is the node's translation, which `agents::etcd` judges.
 
 use std::collections::BTreeMap;
 

@@ -42,7 +42,7 @@ impl Delivery {
     }
 
     pub fn on_compacted(&self, model: &Model, past: &Past, route: Route) -> Verdict {
-        let oldest = past.oldest(model.revision());
+        let oldest = model.oldest();
         if self.rest.from.is_some_and(|from| from > oldest && from <= past.oldest_on(model, route)) {
             return excuse(END);
         }

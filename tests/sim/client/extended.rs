@@ -36,7 +36,7 @@ impl World {
             return None;
         }
         // A cluster with an older member refuses most extended requests, and needs plain writes for its log.
-        let percent = if self.checks.past.has_begun() { 60 } else { 15 };
+        let percent = if self.checks.model.has_history() { 60 } else { 15 };
         if client.random.below(100) >= percent {
             return None;
         }

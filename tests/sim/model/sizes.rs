@@ -9,14 +9,35 @@ use raftkv_kv::record_bytes;
 
 use super::State;
 
-/// The history's own memory for one change of a key is less than this.
+/// Upper bounds on the memory that the history needs beside keys and values: for a revision, for each of its changes, and for the
+/// index. The index has the last version of each key, and one in `INDEX_STRIDE` of the others.
+const REVISION_OVERHEAD_BYTES: u64 = 48;
 const CHANGE_OVERHEAD_BYTES: u64 = 160;
+const INDEX_OVERHEAD_BYTES: u64 = 128;
+const INDEX_STRIDE: u64 = 32;
+/// The manual's limit on the data of a node with little memory, in percent of that memory.
+const DATA_MEMORY_PERCENT: u64 = 40;
+
+pub fn data_limit_of(memory_bytes: u64) -> u64 {
+    memory_bytes / 100 * DATA_MEMORY_PERCENT
+}
+
+/// An upper bound on the memory that the history allocates for one change. The allocator rounds a size up by a quarter at most.
+fn allocated_bytes(key: &[u8], old: Option<&Found>, new: Option<&Found>) -> u64 {
+    let key_bytes = key.len() as u64;
+    let value_bytes = old.map_or(0, |old| old.value.len() as u64);
+    let stretch = |found: &Found| (found.create_revision, found.version / INDEX_STRIDE);
+    let is_indexed = old.is_some() && old.map(stretch) != new.map(stretch);
+    let index_bytes = if is_indexed { INDEX_OVERHEAD_BYTES + key_bytes } else { 0 };
+    (key_bytes + value_bytes) * 5 / 4 + CHANGE_OVERHEAD_BYTES + index_bytes
+}
 
 #[derive(Clone, Copy, Default)]
 struct Totals {
     record_bytes: u64,
     /// Of all changes so far.
     history_bytes: u64,
+    allocated_bytes: u64,
 }
 
 /// The totals after each change of a key, with ascending revisions.
@@ -34,6 +55,7 @@ impl Sizes {
         let mut totals = self.at(revision);
         totals.record_bytes = totals.record_bytes + bytes(new) - bytes(old);
         totals.history_bytes += bytes(old) + CHANGE_OVERHEAD_BYTES;
+        totals.allocated_bytes += allocated_bytes(key, old, new);
         self.0.push((revision, totals));
     }
 
@@ -43,7 +65,14 @@ impl Sizes {
         self.at(*revision).record_bytes + (of_keys + lifetimes.lease_count() * EXPIRY_OVERHEAD_BYTES) as u64
     }
 
-    /// An upper bound on the uncompressed history after `oldest`.
+    /// An upper bound on the memory for the changes of `first` and of all later revisions.
+    pub fn history_memory_bytes(&self, state: &State, first: Revision) -> u64 {
+        let before = Revision(first.0.saturating_sub(1)).min(state.revision);
+        let of_changes = self.at(state.revision).allocated_bytes - self.at(before).allocated_bytes;
+        of_changes + (state.revision.0 - before.0) * REVISION_OVERHEAD_BYTES
+    }
+
+    /// An upper bound on the uncompressed history after `oldest`, as etcd's quota counts it.
     pub fn history_bytes(&self, state: &State, oldest: Option<Revision>) -> u64 {
         self.at(state.revision).history_bytes - self.at(oldest.unwrap_or(state.revision)).history_bytes
     }

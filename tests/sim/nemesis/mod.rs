@@ -1,4 +1,6 @@
 //! Random faults of the nodes, the network, the clocks and the disks, and how each fault ends.
+//!
+//! `aimed` chooses its nodes by their roles, and `disk_faults` starts the faults of disks.
 
 mod aimed;
 

@@ -11,12 +11,12 @@ use std::collections::BTreeSet;
 
 use raftkv_base::{LogIndex, NodeId, Revision, Role, Space};
 use raftkv_workers::background::BackgroundEvent;
-use raftkv_workers::host::memory::data_share;
 
 use super::ProcessState;
 use crate::checkers::Verdict;
 use crate::checkers::past::NodeHistory;
 use crate::checkers::retention::{Decision, Proposer, decisions_in};
+use crate::model::sizes::data_limit_of;
 use crate::operator::slot_of;
 use crate::world::World;
 
@@ -106,7 +106,7 @@ impl World {
             return false;
         }
         let model = &self.checks.model;
-        let history_bytes = self.checks.retention.bytes_from(model, self.checks.past.oldest(model.revision()));
+        let history_bytes = model.sizes.history_memory_bytes(&model.latest, model.oldest());
         let data_bytes = self.nodes[at].running().map_or(0, |running| running.replica().store().view().bytes());
         data_bytes + history_bytes >= self.nodes[at].memory.limits().memory_bytes / 100 * LOADED_PERCENT_MIN
     }
@@ -126,7 +126,7 @@ impl World {
     /// The node has made `decision` in a turn before which it had applied the entry `applied`.
     pub(super) fn check_decision(&mut self, at: usize, applied: LogIndex, decision: Decision) -> Verdict {
         let (node, model) = (&self.nodes[at], &self.checks.model);
-        if matches!(decision, Decision::Trim { oldest, .. } if oldest <= self.checks.past.oldest(model.revision())) {
+        if matches!(decision, Decision::Trim { oldest, .. } if oldest <= model.oldest()) {
             return Ok(());
         }
         let lost = self.checks.past.lost_by(at);
@@ -137,7 +137,7 @@ impl World {
             applied,
             policy: self.plan.retention,
             budget: self.plan.histories[slot_of(node.id)],
-            data_bytes_min: self.plan.memory_bytes_min.map(data_share),
+            data_bytes_min: self.plan.memory_bytes_min.map(data_limit_of),
             has_member_short_of_memory: node.shortages.any_memory.may_act(),
             lost_for_good: if is_lost_for_good { lost } else { Revision::ZERO },
         };

@@ -58,6 +58,7 @@ impl World {
         }
         for members in appended {
             self.on_members_appended(at, &members);
+            self.aim_at_rejoin(at, &members);
         }
         Ok(())
     }
@@ -205,8 +206,7 @@ impl World {
         };
         let (restarts, applied) = (&mut self.checks.restarts, running.replica().applied());
         if node.is_damaged || node.is_wrong || !running.replica().is_intact() {
-            restarts.on_fault(directory);
-            return Ok(());
+            return restarts.on_fault(directory);
         }
         let is_image =
             |event: &BackgroundEvent| matches!(event, BackgroundEvent::Request { request: NodeRequest::Image(_), .. });

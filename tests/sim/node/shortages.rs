@@ -1,7 +1,7 @@
 //! Tracks how long a node may act on a shortage of memory or of disk space.
 //!
-//! A node learns from its own samples that a shortage has ended. It takes none while it is down, paused or stalled. So the grace
-//! period after a shortage counts only the time in which the node's threads work.
+//! A node learns from its own samples that a shortage has ended. It takes none while it is down, paused or stalled. So the reaction
+//! time after a shortage counts only the time in which the node's threads work.
 
 use crate::plan::SECOND;
 use crate::world::Time;
@@ -9,17 +9,17 @@ use crate::world::Time;
 /// A working node takes a sample at least this often.
 const SAMPLE_INTERVAL_MAX: Time = SECOND;
 /// The time for a sample, for the report to the leader, and for a snapshot that began before both.
-const GRACE_PERIOD: Time = 5 * SECOND;
+const REACTION_TIME_MAX: Time = 5 * SECOND;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Shortage {
     until: Option<Time>,
-    grace_left: Time,
+    reaction_time_left: Time,
 }
 
 impl Shortage {
     pub fn extend(&mut self, until: Time) {
-        *self = Shortage { until: self.until.max(Some(until)), grace_left: GRACE_PERIOD };
+        *self = Shortage { until: self.until.max(Some(until)), reaction_time_left: REACTION_TIME_MAX };
     }
 
     pub fn lasts_at(&self, now: Time) -> bool {
@@ -27,7 +27,7 @@ impl Shortage {
     }
 
     pub fn may_act(&self) -> bool {
-        self.grace_left > 0
+        self.reaction_time_left > 0
     }
 }
 
@@ -49,7 +49,7 @@ impl Shortages {
         self.worked_at = now;
         for shortage in [&mut self.disk, &mut self.memory, &mut self.any_memory] {
             if !shortage.lasts_at(now) {
-                shortage.grace_left = shortage.grace_left.saturating_sub(worked);
+                shortage.reaction_time_left = shortage.reaction_time_left.saturating_sub(worked);
             }
         }
     }

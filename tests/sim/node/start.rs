@@ -126,6 +126,7 @@ impl World {
         // Before its first sleep, the wal asks for another segment.
         self.run_wal(at)?;
         self.arm(at);
+        self.tell_agents_of_start(at);
         if asks && at < self.plan.nodes {
             self.ask_to_join(at);
         }

@@ -255,7 +255,7 @@ impl<'a> Workload<'a> {
     /// A revision in the history, or just outside it.
     fn revision(&mut self) -> Revision {
         let newest = self.checks.model.revision();
-        let oldest = self.checks.past.oldest(newest);
+        let oldest = self.checks.model.oldest();
         Revision(
             match self.random.below(4) {
                 0 => (oldest.0 + 1).saturating_sub(self.random.below(3)),

@@ -1,33 +1,23 @@
-//! The calls of etcd's agents except Watch, and the judgement of their answers. `leases` judges the answers about leases.
-
-use std::sync::Arc;
+//! Judges the answers and the refusals of all calls except Watch. `leases` judges the answers about leases.
 
 use bytes::Bytes;
 use prost::Message;
-use raftkv_api::Request;
-use raftkv_api::access::Caller;
-use raftkv_base::LogIndex;
-use raftkv_etcd::messages::etcdserverpb::{
-    CompactionRequest, CompactionResponse, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest,
-    LeaseTimeToLiveRequest, RangeStreamResponse, ResponseHeader,
-};
+use raftkv_etcd::messages::etcdserverpb::{CompactionResponse, RangeStreamResponse, ResponseHeader};
 
 use super::channel::Status;
 use super::ledger::check_effect;
+use super::outset::Outset;
+use super::requests::EtcdRequest;
 use super::semantics::{
     Execution, KvRequest, KvResponse, has_duplicate_key, is_serializable, puts_of, signed, unsigned,
 };
 use super::users::{EtcdUser, equal_in_rights};
-use crate::checkers::past::Route;
 use crate::checkers::refusals::Refused;
-use crate::checkers::rights::{self, UNLIMITED};
 use crate::checkers::{Verdict, Violation, ensure, excuse};
 use crate::checks::Checks;
-use crate::node::ProcessState;
-use crate::world::{Time, World};
+use crate::world::World;
 
 const ANSWER: &str = "etcd: an answer shows the state of its revision";
-const COMMITTED: &str = "etcd: a header names a committed revision, and never 0";
 pub const REFUSAL: &str = "etcd: the model has the reason for a refusal";
 pub const HIDDEN: &str = "etcd: compacted and future revisions are refused";
 
@@ -46,65 +36,6 @@ const INVALID_TOKEN: (u64, &str) = (16, "etcdserver: invalid auth token");
 const REDIRECTED: (u64, &str) = (1, "etcdserver: no leader");
 const DEADLINE_EXCEEDED: u64 = 4;
 const UNAVAILABLE: u64 = 14;
-
-#[derive(Debug)]
-pub enum EtcdRequest {
-    Kv(Arc<KvRequest>),
-    /// It holds a range.
-    RangeStream(Arc<KvRequest>),
-    Compact(i64),
-    Grant(LeaseGrantRequest),
-    Revoke(i64),
-    KeepAlive(Vec<i64>),
-    TimeToLive(LeaseTimeToLiveRequest),
-}
-
-impl From<KvRequest> for EtcdRequest {
-    fn from(request: KvRequest) -> EtcdRequest {
-        EtcdRequest::Kv(Arc::new(request))
-    }
-}
-
-impl EtcdRequest {
-    /// The path of the method, and the messages.
-    pub fn encode(&self, user: &EtcdUser) -> (&'static str, Vec<Vec<u8>>) {
-        let (path, message) = match *self {
-            EtcdRequest::Kv(ref request) => encode_kv(request, user),
-            EtcdRequest::RangeStream(ref request) => ("/etcdserverpb.KV/RangeStream", encode_kv(request, user).1),
-            EtcdRequest::Compact(revision) => {
-                ("/etcdserverpb.KV/Compact", CompactionRequest { revision, physical: false }.encode_to_vec())
-            }
-            EtcdRequest::Grant(request) => ("/etcdserverpb.Lease/LeaseGrant", request.encode_to_vec()),
-            EtcdRequest::Revoke(id) => ("/etcdserverpb.Lease/LeaseRevoke", LeaseRevokeRequest { id }.encode_to_vec()),
-            EtcdRequest::TimeToLive(request) => ("/etcdserverpb.Lease/LeaseTimeToLive", request.encode_to_vec()),
-            EtcdRequest::KeepAlive(ref ids) => {
-                let messages = ids.iter().map(|&id| LeaseKeepAliveRequest { id }.encode_to_vec());
-                return ("/etcdserverpb.Lease/LeaseKeepAlive", messages.collect());
-            }
-        };
-        (path, vec![message])
-    }
-
-    pub fn kv(&self) -> Option<&Arc<KvRequest>> {
-        if let EtcdRequest::Kv(request) | EtcdRequest::RangeStream(request) = self { Some(request) } else { None }
-    }
-
-    fn frees_space(&self) -> bool {
-        matches!(self, EtcdRequest::Compact(_) | EtcdRequest::Revoke(_))
-            || self.kv().is_some_and(|request| matches!(**request, KvRequest::RequestDeleteRange(_)))
-    }
-}
-
-fn encode_kv(request: &KvRequest, user: &EtcdUser) -> (&'static str, Vec<u8>) {
-    let mut request = request.clone();
-    user.shorten_request(&mut request);
-    match request {
-        KvRequest::RequestRange(range) => ("/etcdserverpb.KV/Range", range.encode_to_vec()),
-        KvRequest::RequestPut(put) => ("/etcdserverpb.KV/Put", put.encode_to_vec()),
-        KvRequest::RequestDeleteRange(delete) => ("/etcdserverpb.KV/DeleteRange", delete.encode_to_vec()),
-        KvRequest::RequestTxn(txn) => ("/etcdserverpb.KV/Txn", txn.encode_to_vec()),
-    }
-}
 
 pub fn decode<M: Message + Default>(bytes: &[u8]) -> M {
     M::decode(bytes).expect("a node sends intact messages")
@@ -132,90 +63,6 @@ impl Status {
     pub fn is_about_cluster(&self, world: &World) -> bool {
         matches!(self.kind(), BUSY | REDIRECTED | (DEADLINE_EXCEEDED | UNAVAILABLE, _))
             || (self.kind() == NO_USER && world.root_certificate().is_some())
-    }
-}
-
-/// The state of the world when an agent sent a message.
-#[derive(Clone, Copy, Debug)]
-pub struct Outset {
-    pub at: Time,
-    /// The slot of the node that gets the request.
-    node: usize,
-    /// The last entry that this node has applied.
-    pub applied: LogIndex,
-    pub by_fastest_clock: Time,
-    pub committed: LogIndex,
-    /// The answer must respect the rights and the leases after this entry.
-    pub acknowledged: LogIndex,
-    pub caller: Caller,
-    /// The answer must show this revision, or a later one.
-    pub floor: i64,
-    /// The answer must respect this compaction.
-    pub compacted: i64,
-}
-
-impl Outset {
-    pub fn now(world: &World, conn: u32, caller: Caller) -> Outset {
-        let node = world.conns[conn as usize].at;
-        let applied = match &world.nodes[node].process_state {
-            ProcessState::Up(running) => running.replica().applied(),
-            _ => LogIndex::ZERO,
-        };
-        Outset {
-            at: world.now,
-            node,
-            applied,
-            by_fastest_clock: world.clocks.fastest(world.now),
-            committed: world.checks.commit.last(),
-            acknowledged: world.checks.transactions.acknowledged().max(world.checks.etcd.acknowledged),
-            caller,
-            floor: signed(world.checks.linear.floor()),
-            compacted: world.checks.etcd.compacted,
-        }
-    }
-
-    /// The oldest revision that the history of the answering node must have.
-    pub fn oldest(&self, checks: &Checks) -> i64 {
-        signed(checks.past.oldest_on(&checks.model, Route { at: self.node, sent_at: self.at }))
-    }
-
-    /// The first revision that this node must still show.
-    pub fn first_readable(&self, checks: &Checks) -> i64 {
-        self.oldest(checks).max(signed(checks.model.latest.compacted.unwrap_or_default()))
-    }
-
-    /// For a request that a node may answer from its own stale state.
-    pub fn unconfirmed(self, floor: i64) -> Outset {
-        Outset { floor, compacted: 0, acknowledged: LogIndex::ZERO, ..self }
-    }
-
-    pub fn on_allowed(&self, checks: &Checks, request: &Request, revision: i64) -> Verdict {
-        if self.caller == UNLIMITED {
-            return Ok(());
-        }
-        rights::on_allowed(&checks.model, self.acknowledged, self.caller, request, unsigned(revision))
-    }
-
-    pub fn on_denied(&self, checks: &Checks, request: &Request) -> Verdict {
-        rights::on_denied(&checks.model, self.acknowledged, self.caller, request)
-    }
-
-    /// Checks `header`, and returns its revision.
-    pub fn revision_in(&self, checks: &Checks, header: Option<ResponseHeader>) -> Result<i64, Violation> {
-        let (revision, last) = (header.unwrap_or_default().revision, signed(checks.model.revision()));
-        // A full disk refuses the write that moves a new store to revision 1, and the node must still answer reads.
-        if revision == 0 && checks.refusals.has_full_disk(self.at) {
-            excuse(COMMITTED)?;
-        } else {
-            ensure(COMMITTED, (1..=last).contains(&revision), || format!("{header:?} comes at revision {last}"))?;
-        }
-        Ok(revision)
-    }
-
-    /// Like [`Outset::revision_in`], for a linearizable call.
-    pub fn current_revision_in(&self, checks: &mut Checks, header: Option<ResponseHeader>) -> Result<i64, Violation> {
-        let revision = self.revision_in(checks, header)?;
-        checks.linear.on_answer(unsigned(self.floor), unsigned(revision), false).map(|()| revision)
     }
 }
 

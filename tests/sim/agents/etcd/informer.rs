@@ -16,13 +16,15 @@ use raftkv_etcd::messages::etcdserverpb::{
 };
 use raftkv_etcd::messages::mvccpb::event::EventType;
 
-use super::calls::{EtcdRequest, Outset, REFUSAL, decode};
+use super::calls::{REFUSAL, decode};
 use super::channel::{Received, StreamId};
+use super::outset::Outset;
+use super::requests::EtcdRequest;
 use super::semantics::{KvRequest, KvResponse, Pairs, pairs_at, select};
 use super::session::{EndedCall, EtcdSession};
 use super::users::EtcdUser;
 use super::watches::{ALL_WATCHES, TIMELY, WatchChecker, revision_of};
-use super::workload::Workload;
+use super::workload::EtcdWorkload;
 use crate::chance::Chance;
 use crate::checkers::{Verdict, ensure, excuse};
 use crate::plan::{MILLI, SECOND};
@@ -77,7 +79,7 @@ pub struct Informer {
 impl Cache {
     fn next_page(&mut self, world: &mut World, user: &EtcdUser) -> EtcdRequest {
         if self.state == CacheState::Empty {
-            let (key, range_end) = Workload::of(world, user).readable_range();
+            let (key, range_end) = EtcdWorkload::of(world, user).readable_range();
             *self = Cache { state: CacheState::Listing, key, range_end, ..Cache::default() };
         }
         let page = KvRequest::RequestRange(RangeRequest {
@@ -162,7 +164,7 @@ impl OpenStream {
             let request = match (world.random.below(3), ids.get(world.random.index(WATCHES_MAX))) {
                 (0, _) => RequestUnion::ProgressRequest(WatchProgressRequest {}),
                 (_, Some(&watch_id)) => RequestUnion::CancelRequest(WatchCancelRequest { watch_id }),
-                (_, None) => RequestUnion::CreateRequest(Workload::of(world, &session.user).watch()),
+                (_, None) => RequestUnion::CreateRequest(EtcdWorkload::of(world, &session.user).watch()),
             };
             self.send(world, session, request);
         }

@@ -7,8 +7,9 @@ use raftkv_etcd::messages::etcdserverpb::{
     LeaseTimeToLiveResponse,
 };
 
-use super::calls::{EtcdCall, EtcdRequest, decode};
+use super::calls::{EtcdCall, decode};
 use super::ledger::GrantedLease;
+use super::requests::EtcdRequest;
 use super::semantics::pairs_at;
 use super::users::lease_id;
 use crate::checkers::{Verdict, Violation, ensure, excuse};

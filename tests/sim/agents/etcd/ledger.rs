@@ -9,7 +9,8 @@ use bytes::Bytes;
 use raftkv_api::access::Caller;
 use raftkv_base::{LogIndex, Revision};
 
-use super::calls::{EtcdRequest, Outset};
+use super::outset::Outset;
+use super::requests::EtcdRequest;
 use super::semantics::{Execution, KvRequest, pairs_at, puts_of, signed, unsigned};
 use super::users::equal_in_rights;
 use crate::checkers::{Verdict, ensure, rights};

@@ -3,10 +3,12 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `workload`, `informer` | the requests; the agent that lists and watches |
+//! | `requests`, `workload` | the requests; their random choice |
+//! | `informer` | the agent that lists and watches |
 //! | `session`, `channel` | the open calls of a connection; its transport |
 //! | `http2`, `gateway` | the two transports |
 //! | `semantics` | the answers and the effects that etcd's service KV must have |
+//! | `outset` | the facts at the start of a call |
 //! | `calls`, `leases`, `watches` | judge the answers |
 //! | `users` | the rights and the homes of limited users |
 //! | `ledger` | judges each write in the model, with or without an answer |
@@ -18,6 +20,8 @@ mod http2;
 mod informer;
 mod leases;
 mod ledger;
+mod outset;
+mod requests;
 mod semantics;
 mod session;
 mod users;
@@ -32,7 +36,7 @@ pub use self::ledger::EtcdLedger;
 use self::semantics::signed;
 use self::session::EtcdSession;
 use self::users::EtcdUser;
-use self::workload::Workload;
+use self::workload::EtcdWorkload;
 use crate::chance::Chance;
 use crate::checkers::Verdict;
 use crate::client::Parcel;
@@ -134,7 +138,7 @@ fn write(world: &mut World, session: &mut EtcdSession) {
     }
     let calls_max = if dialect == Dialect::Grpc { OPEN_CALLS_MAX } else { 1 };
     if session.open_calls() < calls_max {
-        let request = Workload::of(world, &session.user).request(dialect);
+        let request = EtcdWorkload::of(world, &session.user).request(dialect);
         let timeout_ms = (world.random.below(4) == 0).then(|| world.random.skewed(1, 2000));
         session.call(world, request, timeout_ms);
     }

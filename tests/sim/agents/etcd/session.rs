@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use raftkv_base::limits::WRITE_ORDER_LEVEL;
 use raftkv_etcd::Dialect;
 
-use super::calls::{EtcdCall, EtcdRequest, Outset};
+use super::calls::EtcdCall;
 use super::channel::{Channel, Received, Status, StreamId};
+use super::outset::Outset;
+use super::requests::EtcdRequest;
 use super::semantics::is_serializable;
 use super::users::EtcdUser;
 use crate::chance::Chance;

@@ -8,7 +8,7 @@ use raftkv_api::{Expiry, Instruction, LeaseCommand, Request};
 use raftkv_base::LeaseId;
 use raftkv_etcd::messages::mvccpb::KeyValue;
 
-use super::calls::EtcdRequest;
+use super::requests::EtcdRequest;
 use super::semantics::{KvRequest, KvResponse, NO_END, key_range, parts_of, unsigned};
 use crate::chance::Chance;
 use crate::checkers::rights::UNLIMITED;

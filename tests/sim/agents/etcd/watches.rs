@@ -1,5 +1,5 @@
 //! Judges one stream of etcd's service Watch. Each watch gets exactly the model's changes, in whole revisions and in order.
-//! Progress never overtakes an event, and never goes back. On an undisturbed node, neither events nor progress stay out.
+//! Progress never overtakes an event, and never goes back. An undisturbed node delivers events and progress in time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,7 +10,8 @@ use raftkv_etcd::messages::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use raftkv_etcd::messages::mvccpb::event::EventType;
 use raftkv_etcd::messages::mvccpb::{Event, KeyValue};
 
-use super::calls::{HIDDEN, Outset, REFUSAL};
+use super::calls::{HIDDEN, REFUSAL};
+use super::outset::Outset;
 use super::semantics::{NO_END, key_range, pair_at, signed, unsigned};
 use super::users::reading;
 use crate::checkers::{Verdict, ensure, excuse};

@@ -10,7 +10,7 @@ use raftkv_etcd::messages::etcdserverpb::{
 };
 use raftkv_etcd::messages::mvccpb::KeyValue;
 
-use super::calls::EtcdRequest;
+use super::requests::EtcdRequest;
 use super::semantics::{FIRST_KEY, KvRequest, NO_END, has_duplicate_key, pair_at, signed};
 use super::users::EtcdUser;
 use crate::chance::Chance;
@@ -22,7 +22,7 @@ use crate::world::World;
 const FIRST_CHOSEN_ID: i64 = 1 << 40;
 const NESTING_MAX: u32 = 2;
 
-pub struct Workload<'a> {
+pub struct EtcdWorkload<'a> {
     world: &'a mut World,
     user: &'a EtcdUser,
     /// The values in this request so far.
@@ -33,9 +33,9 @@ fn branch(requests: impl IntoIterator<Item = KvRequest>) -> Vec<RequestOp> {
     requests.into_iter().map(|request| RequestOp { request: Some(request) }).collect()
 }
 
-impl<'a> Workload<'a> {
-    pub fn of(world: &'a mut World, user: &'a EtcdUser) -> Workload<'a> {
-        Workload { world, user, values: 0 }
+impl<'a> EtcdWorkload<'a> {
+    pub fn of(world: &'a mut World, user: &'a EtcdUser) -> EtcdWorkload<'a> {
+        EtcdWorkload { world, user, values: 0 }
     }
 
     fn below(&mut self, end: i64) -> i64 {
