@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_api::access::{AccessChange, Caller};
+use raftkv_api::access::Caller;
 use raftkv_api::{Command, CommandKind, Instruction, InstructionResult, Outcome};
-use raftkv_base::{Entry, EntryKind, LogIndex, Members, PersistSeq, SessionId, Term};
+use raftkv_base::{Entry, EntryKind, LogIndex, Members, PersistSeq, Revision, SessionId, Term};
 use raftkv_replica::Replica;
 
 use super::agents::EtcdLedger;
@@ -26,7 +26,7 @@ use super::checkers::members::Roster;
 use super::checkers::past::Past;
 use super::checkers::reconnections::Reconnections;
 use super::checkers::refusals::Refusals;
-use super::checkers::replies::Replies;
+use super::checkers::replies::{Replies, revision_of};
 use super::checkers::restarts::Restarts;
 use super::checkers::retention::{Retention, check_client_trim};
 use super::checkers::rights::{Logins, UNLIMITED};
@@ -84,6 +84,16 @@ pub struct Checks {
 /// Each feature level has such a write.
 fn is_plain(command: &Command) -> bool {
     matches!(command.kind, CommandKind::Plain | CommandKind::List) && command.session == 0
+}
+
+fn revision_of_write(outcome: &Outcome) -> Revision {
+    match outcome {
+        Outcome::Transaction(result) => result.revision,
+        Outcome::Writes { revision, .. } | Outcome::Lease { revision, .. } | Outcome::Session { revision, .. } => {
+            *revision
+        }
+        other => revision_of(other).expect("each other write names its revision"),
+    }
 }
 
 impl Checks {
@@ -206,9 +216,10 @@ impl Checks {
 
     fn on_write(&mut self, caller: Caller, command: &Command, position: CommitPosition) -> Verdict {
         let (before, root) = (self.model.revision(), command.routine().map(|routine| routine.root()));
-        let has_succeeded = match root.and_then(effects_of) {
+        let succeeded_at = match root.and_then(effects_of) {
             Some(effects) => {
-                self.scripts.on_committed(&mut self.model, effects).map(|()| self.model.revision() > before)?
+                self.scripts.on_committed(&mut self.model, effects)?;
+                Some(self.model.revision()).filter(|revision| *revision > before)
             }
             None => self.run_request(caller, command, position)?,
         };
@@ -216,19 +227,23 @@ impl Checks {
         if let Some(Instruction::Trim(oldest)) = root {
             check_client_trim(&self.model, *oldest)?;
         }
-        let changes_users = matches!(root, Some(Instruction::ChangeAccess(change)) if !matches!(**change, AccessChange::SetSigningKey(_)));
-        if changes_users {
+        if let Some(Instruction::ChangeAccess(_)) = root {
             self.logins.on_users(&self.model.latest.users);
         }
         if self.has_audit_log {
-            let write = ModelledWrite::last_of(&self.model, caller, changes_users);
-            self.audit.on_command(position.index, has_succeeded.then_some(write));
+            let write = succeeded_at.map(|revision| ModelledWrite::last_of(&self.model, caller, revision, root));
+            self.audit.on_command(position.index, write);
         }
         Ok(())
     }
 
-    /// Runs a command on the model, and keeps the answer that its client must get. Returns whether the command has succeeded.
-    fn run_request(&mut self, caller: Caller, command: &Command, position: CommitPosition) -> Result<bool, Violation> {
+    /// Runs a command on the model, and keeps the answer that its client must get. Returns the revision of a successful answer.
+    fn run_request(
+        &mut self,
+        caller: Caller,
+        command: &Command,
+        position: CommitPosition,
+    ) -> Result<Option<Revision>, Violation> {
         let after = match command.kind {
             CommandKind::OpenSession { after } | CommandKind::Lease { after, .. } => after,
             _ => SessionId(0),
@@ -245,7 +260,7 @@ impl Checks {
         }
         let is_refused_change =
             matches!(&answer, Ok(Outcome::Routine(result)) if result.returned == InstructionResult::Nothing);
-        Ok(answer.is_ok() && !is_refused_change)
+        Ok(answer.ok().filter(|_| !is_refused_change).map(|outcome| revision_of_write(&outcome)))
     }
 
     /// The number of the filler's keys.

@@ -20,7 +20,7 @@ impl World {
         self.nodes[at].shortages.disk.extend(self.now + lasts);
         self.nodes[at].shortages.may_report_disk = true;
         self.checks.shadows[at].disk.lose_history(self.checks.model.revision());
-        self.checks.refusals.on_disk_full(self.now + lasts);
+        self.availability.full_disks.on_fault(at, self.now + lasts);
         self.heal_after(lasts, FaultEnd::DiskIsFine { at });
     }
 
@@ -29,7 +29,7 @@ impl World {
         let lasts = self.random.skewed(200 * MILLI, 5 * SECOND);
         if rates.sync_error > 0 {
             // A node that can't create a segment refuses writes as with a full disk.
-            self.checks.refusals.on_disk_full(self.now + lasts);
+            self.availability.full_disks.on_fault(at, self.now + lasts);
             self.nodes[at].shortages.may_report_disk = true;
         }
         if rates.read_error > 0 {

@@ -93,7 +93,6 @@ pub enum Event {
     },
     ToServer {
         conn: u32,
-        parcel: Parcel,
     },
     ToClient {
         conn: u32,
@@ -375,6 +374,9 @@ impl World {
         lower(LoweredLimit::Sessions, self.plan.sessions_max);
         lower(LoweredLimit::AppliedKeys, self.plan.has(Feature::LargeDeletes).then_some(APPLIED_KEYS_MAX));
         lower(LoweredLimit::RetainedBytes, self.plan.memory_bytes_min.map(|bytes| bytes / 64));
+        lower(LoweredLimit::SliceVisits, self.plan.etcd.slice_visits_max);
+        lower(LoweredLimit::FragmentBytes, self.plan.etcd.fragment_bytes_max);
+        lower(LoweredLimit::CompactionIntervalSeconds, Some(2));
     }
 
     fn on_event(&mut self, event: Event) -> Verdict {
@@ -389,7 +391,7 @@ impl World {
                 Ok(())
             }
             Event::Reading { .. } | Event::HttpWake { .. } => Ok(()),
-            Event::ToServer { conn, parcel } => self.on_parcel_for_server(conn, parcel),
+            Event::ToServer { conn } => self.on_parcel_for_server(conn),
             Event::ToClient { conn, parcel } => self.on_parcel_for_client(conn, parcel),
             Event::ClientWake { client, wake } => self.on_client_wake(usize::from(client), wake),
             Event::Started { at, epoch } if self.nodes[at].epoch == epoch => self.on_started(at),
@@ -416,10 +418,7 @@ impl World {
                 self.on_recurring(nemesis);
                 Ok(())
             }
-            Event::AgentWake { agent, wake } => {
-                self.on_agent_wake(agent, wake);
-                Ok(())
-            }
+            Event::AgentWake { agent, wake } => self.on_agent_wake(agent, wake),
             Event::GreedyBurst => {
                 self.on_greedy_burst();
                 Ok(())

@@ -24,7 +24,7 @@ use crate::workload::Workload;
 use crate::world::{Time, World};
 
 /// The roles that limited users get.
-const HELD_ROLES: [&str; 4] = ["one", "two", "home", "scripts"];
+const HELD_ROLES: [&str; 5] = ["one", "two", "home", "scripts", "monitor"];
 /// Those among them that have rules.
 const ROLES: [&str; 2] = ["one", "two"];
 

@@ -2,7 +2,7 @@
 //! it asks a node for a snapshot, as an operator does before a copy of the disk.
 
 use raftkv_api::{ErrorCode, ImageChunk, LogPoll, Outcome, Request};
-use raftkv_base::EntryId;
+use raftkv_base::{EntryId, LogIndex};
 use raftkv_kv::Store;
 
 use super::{Behaviour, Call};
@@ -63,7 +63,9 @@ impl Behaviour for Backup {
     }
 
     fn on_node_started(&mut self, world: &mut World, at: usize) -> bool {
-        let asks = world.reachable().contains(&at) && world.random.below(3) == 0;
+        // A node without a snapshot has no state that it could send.
+        let has_snapshot = world.applied_by(at) > LogIndex::ZERO;
+        let asks = has_snapshot && world.reachable().contains(&at) && world.random.below(4) > 0;
         if asks {
             *self = Backup::AfterStart { at };
         }

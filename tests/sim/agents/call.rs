@@ -9,7 +9,7 @@ use raftkv_base::{LogIndex, Revision};
 use crate::checkers::past::{Route, asked_revision};
 use crate::checkers::replies::revision_of;
 use crate::checkers::rights::{self, UNLIMITED};
-use crate::checkers::{Verdict, Violation, ensure, keep_alives, reads};
+use crate::checkers::{Verdict, Violation, early, ensure, keep_alives, reads};
 use crate::client::is_about_cluster;
 use crate::faults::Fault;
 use crate::model::Answer;
@@ -27,6 +27,10 @@ pub struct Call {
     pub floor: Revision,
     pub committed: LogIndex,
     pub acknowledged: LogIndex,
+    /// The last entry that the asked node has applied.
+    pub applied: LogIndex,
+    /// See [`crate::checkers::early::Early::promised_until`]. It is 0 unless the request asks for the time of a lease.
+    pub promised_until: Time,
     pub by_fastest_clock: Time,
     pub by_slowest_clock: Time,
 }
@@ -34,6 +38,12 @@ pub struct Call {
 impl Call {
     pub fn new(world: &World, conn: u32, request: Request) -> Call {
         Call {
+            applied: world.applied_by(world.conns[conn as usize].at),
+            promised_until: if let Request::LeaseTimeLeft(id) = request {
+                world.checks.early.promised_until(id)
+            } else {
+                0
+            },
             request,
             sender: UNLIMITED,
             conn,
@@ -102,7 +112,15 @@ impl Call {
                 checks.replies.on_answer(&checks.model, request, outcome)?;
             }
             (request, Ok(outcome)) => {
-                reads::on_answer(&checks.model, self.acknowledged, self.sender, request, outcome)?
+                if let Outcome::TimeLeft { left: Some(left), .. } = outcome {
+                    early::check_time_left(world.clocks.fastest(world.now), left.time, self.promised_until)?;
+                }
+                let oldest = checks.past.oldest_on(&checks.model, self.route);
+                reads::Reader { model: &checks.model, caller: self.sender, oldest }.on_answer(
+                    self.acknowledged,
+                    request,
+                    outcome,
+                )?
             }
             (request, Err(code)) => {
                 ensure("an answer fits its request", false, || format!("{request:?} got {code:?}"))?

@@ -153,6 +153,9 @@ impl Agent {
 
     fn ask(&mut self, world: &mut World) {
         if !self.behaviour.has_work(world) {
+            if !world.faults_are_on {
+                self.hang_up(world);
+            }
             return self.sleep(world, world.plan.agent_idle_pause);
         }
         let (conn, request) = (self.connect(world), self.behaviour.request(world));
@@ -264,6 +267,11 @@ impl World {
         }
     }
 
+    /// Whether each later request must find authentication on.
+    fn is_login_required(&self) -> bool {
+        self.checks.model.after(self.checks.transactions.acknowledged()).users.is_on
+    }
+
     fn add_agents(&mut self, behaviours: impl IntoIterator<Item = impl Behaviour + 'static>) {
         for behaviour in behaviours {
             let (who, behaviour) = (self.agents.len(), Box::new(behaviour));
@@ -285,12 +293,14 @@ impl World {
         }
     }
 
-    pub fn on_agent_wake(&mut self, who: usize, wake: u64) {
+    pub fn on_agent_wake(&mut self, who: usize, wake: u64) -> Verdict {
         if who >= FIRST_ETCD_AGENT {
-            self.with_etcd_agent(who, EtcdAgent::on_wake);
-        } else if self.agents[who].wake == wake {
+            return self.with_etcd_agent(who, EtcdAgent::on_wake);
+        }
+        if self.agents[who].wake == wake {
             self.with_agent(who, Agent::ask);
         }
+        Ok(())
     }
 
     pub fn on_parcel_for_agent(&mut self, who: usize, conn: u32, parcel: &Parcel) -> Verdict {

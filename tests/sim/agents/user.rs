@@ -1,5 +1,5 @@
 //! An agent that logs in as a limited user, and sends every kind of request, whatever its rights are. It also tries ended credentials,
-//! and the leases and sessions of others.
+//! and the leases and sessions of others. One of these agents never logs in.
 
 use std::time::Duration;
 
@@ -16,17 +16,18 @@ use super::{Behaviour, Call};
 use crate::chance::Chance;
 use crate::checkers::rights::{self, is_denial};
 use crate::checkers::watches::Delivery;
-use crate::checkers::{Verdict, Violation};
+use crate::checkers::{Verdict, Violation, ensure};
 use crate::faults::Fault;
-use crate::model::Answer;
+use crate::model::{Answer, Model, reads_figures};
 use crate::plan::MILLI;
 use crate::workload::{KeyNames, Workload};
 use crate::world::{Time, World};
 
 pub const NAMES: [&str; 3] = ["ann", "bob", "homed"];
-pub const ALL: [(&str, Job); 6] = [
+pub const ALL: [(&str, Job); 7] = [
     ("ann", Job::Keys),
     ("ann", Job::Watches),
+    ("ann", Job::WithoutLogin),
     ("bob", Job::Set),
     ("bob", Job::Keys),
     ("homed", Job::Keys),
@@ -38,6 +39,7 @@ pub enum Job {
     Keys,
     Watches,
     Set,
+    WithoutLogin,
 }
 
 pub struct UserAgent {
@@ -157,6 +159,7 @@ impl Behaviour for UserAgent {
         let Some(caller) = self.caller else { return self.log_in(world) };
         let next = match self.last.take() {
             _ if self.job == Job::Watches => self.poll(world, caller),
+            _ if self.job == Job::WithoutLogin && world.random.below(8) == 0 => self.poll(world, caller),
             _ if self.job == Job::Set => self.draw_twice(world, caller, |workload| self.set.draw_call(workload)),
             // The kept answer must not outlive the user's right.
             Some(last @ (Request::Once { .. }, _)) if world.random.below(3) == 0 => last,
@@ -170,6 +173,9 @@ impl Behaviour for UserAgent {
             call.sender = caller;
             call.request = whole.clone();
             call.acknowledged = self.watch.as_ref().map_or(call.acknowledged, |watch| watch.acknowledged);
+            if is_for_one_node(whole) {
+                call.acknowledged = call.acknowledged.min(call.applied);
+            }
         }
     }
 
@@ -188,7 +194,13 @@ impl Behaviour for UserAgent {
             (_, Ok(Outcome::Script(text))) if text.windows(7).any(|word| word == b"-NOPERM" || word == b"-NOAUTH") => {
                 call.check(world, &Err(ErrorCode::PermissionDenied))
             }
-            (_, Ok(Outcome::Script(_))) => call.check_allowed(world, Revision::ZERO),
+            (Request::Script(script), Ok(Outcome::Script(text))) => {
+                call.check_allowed(world, Revision::ZERO)?;
+                check_script(&world.checks.model, call, &script.commands[0][1], text)
+            }
+            // The event loop answers this request if the user has the right, and the simulator has no such loop.
+            (Request::Latency, Err(ErrorCode::BadArguments)) => call.check_allowed(world, Revision::ZERO),
+            (request, Ok(_)) if is_for_one_node(request) => call.check_allowed(world, Revision::ZERO),
             _ => call.check(world, answer),
         }
     }
@@ -204,10 +216,14 @@ impl Behaviour for UserAgent {
             self.on_connected();
         }
         counted(&call.request, answer).into_iter().for_each(|event| world.tally.count(event));
-        Ok(world.random.skewed(5 * MILLI, 600 * MILLI))
+        let pause_min = if self.job == Job::WithoutLogin { 200 * MILLI } else { 5 * MILLI };
+        Ok(world.random.skewed(pause_min, 600 * MILLI))
     }
 
     fn has_work(&self, world: &mut World) -> bool {
+        if self.job == Job::WithoutLogin {
+            return world.faults_are_on && world.is_login_required();
+        }
         world.faults_are_on && world.checks.logins.issued.iter().any(|issued| issued.user == self.name)
     }
 
@@ -216,10 +232,27 @@ impl Behaviour for UserAgent {
     }
 
     fn on_connected(&mut self) {
-        self.caller = None;
+        self.caller = (self.job == Job::WithoutLogin).then_some(Caller::ANONYMOUS);
         self.set.on_connected();
         self.watch.iter_mut().for_each(|watch| watch.cursor.confirm_next());
     }
+}
+
+/// A node serves these requests without a leader, so it can only apply the rules that it has.
+fn is_for_one_node(request: &Request) -> bool {
+    reads_figures(request)
+        || matches!(request, Request::Slow(_) | Request::Scrub | Request::Report | Request::Snapshot { .. })
+}
+
+/// The script has read only `key`. `reply` is in Redis's protocol.
+fn check_script(model: &Model, call: &Call, key: &[u8], reply: &[u8]) -> Verdict {
+    let fits = model.states_since(call.acknowledged).iter().any(|state| match model.get(key, state.revision) {
+        Some(found) => reply.ends_with(&[b"\r\n", &found.value[..], b"\r\n"].concat()),
+        None => reply.ends_with(b"$-1\r\n"),
+    });
+    ensure("a user's script reads the key in the user's home", fits, || {
+        format!("{:?} got {}", call.request, reply.escape_ascii())
+    })
 }
 
 /// How the totals of a run count an answer.

@@ -8,12 +8,14 @@
 //! | `probe` | a write that tests a cluster whose clients write nothing |
 //! | `changes` | an accepted change of the members keeps a live quorum |
 //! | `alarms` | the followers show the leader's alarm about space |
+//! | `full_disks` | when full disks explain a refusal, and must fail `--check` |
 //! | `verdicts` | `--check` and `--safe-to-stop` agree with the simulated world |
 
 mod alarms;
 mod changes;
 mod conditions;
 mod contacts;
+mod full_disks;
 mod probe;
 mod verdicts;
 mod writes;
@@ -24,6 +26,7 @@ use raftkv_base::LogIndex;
 
 use self::conditions::Fitness;
 use self::contacts::Contacts;
+use self::full_disks::FullDisks;
 use self::probe::Probe;
 pub use self::verdicts::RoundStart;
 use self::writes::WriteGap;
@@ -39,6 +42,7 @@ pub struct Availability {
     /// For each slot.
     pub conditions: Vec<Fitness>,
     pub contacts: Vec<Contacts>,
+    pub full_disks: FullDisks,
     gap: WriteGap,
     probe: Probe,
     /// The last committed entry at each sample.
@@ -54,6 +58,7 @@ impl Availability {
         Availability {
             conditions: vec![Fitness::default(); slots],
             contacts: vec![Contacts::default(); slots],
+            full_disks: FullDisks::default(),
             gap: WriteGap::default(),
             lacks_alarm_since: BTreeMap::new(),
             probe: Probe::default(),
@@ -71,6 +76,7 @@ impl World {
         self.availability.commits.push(self.checks.commit.last());
         self.sample_conditions();
         self.sample_damage();
+        self.sample_full_disks();
         self.sample_contacts();
         self.check_hand_overs()?;
         self.check_alarms()?;

@@ -3,7 +3,7 @@
 //! The write deletes a key that never exists. Each version knows that request, and no limit on the data refuses it.
 
 use bytes::{Bytes, BytesMut};
-use raftkv_api::{IfNotLeading, Operation, Request};
+use raftkv_api::{ErrorCode, IfNotLeading, Operation, Request};
 
 use crate::client::Parcel;
 use crate::client::monitor::MONITOR;
@@ -51,6 +51,11 @@ impl World {
             let Some((_, reply)) = answer else { return };
             if reply.result.is_ok() {
                 self.availability.gap.written_at = self.now;
+            } else if reply.result.is_err_and(|error| error.code == ErrorCode::NoSpace)
+                && let Err(violation) =
+                    self.availability.full_disks.on_probe_refused(probe.sent_at, self.now, self.checks.commit.last())
+            {
+                self.availability.violation.get_or_insert(violation);
             }
         }
         probe.conn = None;

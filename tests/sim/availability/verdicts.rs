@@ -47,9 +47,11 @@ impl World {
                 format!("the stall of node {} is not among the faults: {}", at + 1, describe(&findings.faults))
             })?;
         }
+        let has_failed = self.fails_check(findings);
+        self.availability.full_disks.on_check(start.time, self.now, has_failed);
         let end = self.round_start();
         if start.leaderless_after.is_some() && start.leaderless_after == end.leaderless_after {
-            return ensure(CHECK_FAILS, self.fails_check(findings), || "all is well, and no node leads".to_string());
+            return ensure(CHECK_FAILS, has_failed, || "all is well, and no node leads".to_string());
         }
         let is_steady = |(at, _): &&(usize, Members)| {
             start.leader == end.leader && findings.leader.map(slot_of) == Some(*at) && findings.members.is_some()
@@ -69,7 +71,7 @@ impl World {
             return Ok(());
         }
         self.tally.count(Fault::CheckFailedWithoutQuorum);
-        ensure(CHECK_FAILS, self.fails_check(findings), || format!("all is well; {}", self.describe_nodes()))
+        ensure(CHECK_FAILS, has_failed, || format!("all is well; {}", self.describe_nodes()))
     }
 
     fn must_report_stall(&self, at: usize, start: &RoundStart, findings: &Findings) -> bool {

@@ -115,15 +115,15 @@ impl World {
         }
     }
 
-    fn slots_with(&self, holds: impl Fn(usize) -> bool) -> Slots {
+    pub(super) fn slots_with(&self, holds: impl Fn(usize) -> bool) -> Slots {
         (0..self.plan.nodes).filter(|at| holds(*at)).fold(0, |slots, at| slots | 1 << at)
     }
 
-    fn connected_with(&self, at: usize) -> Slots {
+    pub(super) fn connected_with(&self, at: usize) -> Slots {
         self.slots_with(|other| other == at || (self.is_path_clear(at, other) && self.is_path_clear(other, at)))
     }
 
-    fn is_quorum_of(&self, slots: Slots, members: &Members) -> bool {
+    pub(super) fn is_quorum_of(&self, slots: Slots, members: &Members) -> bool {
         let is_replaced = |member: &Member| members.is_rejoining(member.id) && members.outgoing.contains(member);
         is_quorum(members, |member| {
             contains(slots, slot_of(member.id)) && self.is_mounted(member) && !is_replaced(member)

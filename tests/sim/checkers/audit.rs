@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv_api::access::Caller;
+use raftkv_api::Instruction;
+use raftkv_api::access::{AccessChange, Caller};
 use raftkv_base::{LogIndex, NodeId, Revision};
 use raftkv_interthread::audit::{AuditEvent, Detail, EventTime};
 
@@ -32,11 +33,17 @@ fn names_key(event: &AuditEvent, key: &Bytes) -> bool {
 }
 
 impl ModelledWrite {
-    /// Describes the command that `model` has just run.
-    pub fn last_of(model: &Model, caller: Caller, changes_users: bool) -> ModelledWrite {
+    /// Describes the command that `model` has just run. A repeated write names the `revision` of its first copy.
+    pub fn last_of(model: &Model, caller: Caller, revision: Revision, root: Option<&Instruction>) -> ModelledWrite {
         let user = model.latest.users.user_of(caller).map(|user| user.name.clone());
         let user = user.or_else(|| (caller == Caller::NODE).then(|| "(node)".to_string()));
-        ModelledWrite { user, revision: model.revision(), changed_keys: model.changed_keys().to_vec(), changes_users }
+        let mut changed_keys = model.changed_keys().to_vec();
+        // The audit log names the keys of a list with their own parts.
+        if let Some(Instruction::DeleteList(part)) = root {
+            changed_keys.retain(|key| part.keys.contains(key));
+        }
+        let changes_users = matches!(root, Some(Instruction::ChangeAccess(change)) if !matches!(**change, AccessChange::SetSigningKey(_)));
+        ModelledWrite { user, revision, changed_keys, changes_users }
     }
 
     fn has_caused(&self, event: &AuditEvent) -> bool {

@@ -4,8 +4,9 @@
 //! a lifetime lay between them. All times here come from `clock::ClockBounds::fastest`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use raftkv_base::{Entry, LogIndex, Term};
+use raftkv_base::{Entry, LeaseId, LogIndex, Term};
 
 use super::super::plan::{MICRO, MILLI};
 use super::super::world::Time;
@@ -16,6 +17,18 @@ const PROPERTY: &str = "no key or lease ends early";
 
 /// Stamps are whole milliseconds, and the simulated clocks round too.
 const ROUNDING: Time = MILLI + MICRO;
+
+/// An answer says that a lease has the time `left`. The promise is older than the question.
+pub fn check_time_left(now: Time, left: Duration, promised_until: Time) -> Verdict {
+    if promised_until == 0 {
+        return Ok(());
+    }
+    ensure(
+        "a lease reports at least its promised time",
+        now + left.as_nanos() as Time + 2 * ROUNDING >= promised_until,
+        || format!("at {now} ns, it reports {left:?}, and was promised until {promised_until} ns"),
+    )
+}
 
 #[derive(Default)]
 pub struct Early {
@@ -32,8 +45,18 @@ pub struct Early {
 impl Early {
     /// An answer has told a client that `mortal` lasts until `until`.
     pub fn on_promise(&mut self, mortal: &Mortal, until: Time) -> Verdict {
-        self.promised.insert(mortal.clone(), until);
+        let promised = self.promised.entry(mortal.clone()).or_default();
+        *promised = until.max(*promised);
         self.check(mortal)
+    }
+
+    /// The time until which the answers so far have promised the lease. It is 0 if that is unknown.
+    pub fn promised_until(&self, id: LeaseId) -> Time {
+        self.promised
+            .get(&Mortal::Lease(id))
+            .copied()
+            .filter(|_| !self.reused_ids.contains(&id.0.cast_signed()))
+            .unwrap_or(0)
     }
 
     /// Call this after each commit of a stamp.

@@ -16,8 +16,8 @@ use crate::world::Time;
 
 const FITS: &str = "no write gets no_space while it clearly fits";
 
-/// A leader may act on a reason for this long after its end: the longest pause of a process, and the age of a member's report.
-const REASON_LIFETIME: Time = 10 * SECOND;
+/// A leader may act on a shortage for this long after its end: the longest pause of a process, and the age of a member's report.
+pub const REPORT_LIFETIME: Time = 10 * SECOND;
 /// The largest write of the simulator needs less. Under a quota, one such write that does not fit keeps all smaller ones out.
 const WRITE_BYTES_MAX: u64 = 16 * 1024;
 /// A put needs less than this beside its key and its value.
@@ -51,8 +51,9 @@ impl Refusals {
         Refusals { limit_bytes_min, retention: plan.retention, ..Refusals::default() }
     }
 
-    pub fn on_disk_full(&mut self, until: Time) {
-        self.disk_full = self.disk_full.max(Some(until));
+    /// Full disks may keep the cluster from writing now.
+    pub fn on_disk_full(&mut self, now: Time) {
+        self.disk_full = Some(now);
     }
 
     pub fn on_memory_short(&mut self, until: Time) {
@@ -102,7 +103,8 @@ impl Refusals {
     }
 
     pub fn has_full_disk(&self, asked_at: Time) -> bool {
-        held_since(self.disk_full, asked_at)
+        // A member that has returned must first tell the leader that it has space.
+        self.disk_full >= Some(asked_at.saturating_sub(2 * SECOND))
     }
 
     pub fn on_no_space(&self, refused: Refused, asked_at: Time) -> Verdict {
@@ -112,7 +114,7 @@ impl Refusals {
         ensure("no limit on the data refuses a delete", refused != Refused::Delete, || {
             format!("a delete from {asked_at} ns has got no_space; a disk was full until {:?}", self.disk_full)
         })?;
-        if held_since(self.memory_short, asked_at) {
+        if self.memory_short.is_some_and(|last| last + REPORT_LIFETIME >= asked_at) {
             return excuse(FITS);
         }
         ensure(FITS, self.store_near_limit >= Some(asked_at.saturating_sub(SECOND)), || {
@@ -133,8 +135,4 @@ fn unlogged_bytes(command: &Command) -> u64 {
         _ => PUT_OVERHEAD_BYTES,
     });
     command.puts().count() as u64 * PUT_OVERHEAD_BYTES + of_instructions.sum::<u64>()
-}
-
-fn held_since(last: Option<Time>, asked_at: Time) -> bool {
-    last.is_some_and(|last| last + REASON_LIFETIME >= asked_at)
 }

@@ -22,6 +22,7 @@ pub fn is_denial(code: ErrorCode) -> bool {
 }
 
 /// A token or a password that root has asked for.
+#[derive(Clone, Debug)]
 pub struct Issued {
     pub user: &'static str,
     /// Its digest or its hash. Root never gives out one twice.
@@ -50,6 +51,12 @@ impl Logins {
         if self.callers.contains_key(&caller) { caller } else { UNLIMITED }
     }
 
+    /// The last caller that `secret` has had, with its home.
+    pub fn caller_of(&self, secret: &Secret) -> Option<(Caller, Bytes)> {
+        let (caller, (_, home)) = self.callers.iter().rfind(|(_, (own, _))| own.as_ref() == Some(secret))?;
+        Some((*caller, home.clone()))
+    }
+
     /// Returns the caller's home. A node without a leader may accept an ended credential, whose later requests are judged again.
     pub fn on_accepted(&self, secret: &Secret, caller: Caller) -> Result<Bytes, Violation> {
         let known = self.callers.get(&caller).filter(|(own, _)| own.as_ref() == Some(secret));
@@ -75,7 +82,8 @@ pub fn on_login_failed(model: &Model, since: LogIndex, secret: &Secret) -> Verdi
 }
 
 pub fn on_denied(model: &Model, since: LogIndex, caller: Caller, request: &Request) -> Verdict {
-    ensure(GRANTED, model.states_since(since).iter().any(|state| !state.allows(caller, request)), || {
+    let mut states = model.states_since(since).iter().chain(model.denials_since(since));
+    ensure(GRANTED, states.any(|state| !state.allows(caller, request)), || {
         format!("{request:?} of {caller:?} is denied, and all rules from entry {since} on allow it")
     })
 }

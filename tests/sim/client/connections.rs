@@ -1,5 +1,7 @@
 //! The connections between clients and nodes. Their bytes arrive late, but in order.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use raftkv_api::access::Caller;
 use raftkv_interthread::events::ConnectionId;
@@ -20,6 +22,8 @@ pub struct Conn {
     pub is_open: bool,
     /// The process that has accepted the connection, and the connection's id there.
     pub server: Option<(u32, ConnectionId)>,
+    /// The parcels on their way to the node. A pause that ends early reorders their events, so each event takes the oldest parcel.
+    to_server: VecDeque<Parcel>,
     to_server_due: Time,
     to_client_due: Time,
 }
@@ -62,6 +66,7 @@ impl World {
             caller: Caller::ANONYMOUS,
             is_open: true,
             server: None,
+            to_server: VecDeque::new(),
             to_server_due: 0,
             to_client_due: 0,
         });
@@ -80,7 +85,8 @@ impl World {
         let due = self.client_trip();
         let way = &mut self.conns[conn as usize].to_server_due;
         *way = due.max(*way + 1);
-        self.queue.push(*way, Event::ToServer { conn, parcel });
+        self.queue.push(*way, Event::ToServer { conn });
+        self.conns[conn as usize].to_server.push_back(parcel);
     }
 
     pub fn send_to_client(&mut self, conn: u32, bytes: Bytes) {
@@ -100,15 +106,15 @@ impl World {
         self.push_to_client(conn, Parcel::Closed);
     }
 
-    pub fn on_parcel_for_server(&mut self, conn: u32, parcel: Parcel) -> Verdict {
+    pub fn on_parcel_for_server(&mut self, conn: u32) -> Verdict {
         let at = self.conns[conn as usize].at;
         if self.nodes[at].paused_until > self.now {
             let again = self.after_pause(at);
-            self.schedule_at(again, Event::ToServer { conn, parcel });
+            self.schedule_at(again, Event::ToServer { conn });
             return Ok(());
         }
         let is_http = self.conns[conn as usize].client >= FIRST_AGENT + FIRST_ETCD_AGENT;
-        match parcel {
+        match self.conns[conn as usize].to_server.pop_front().expect("each event has a parcel") {
             Parcel::Opened if is_http => self.on_http_opened(conn),
             Parcel::Bytes(bytes) if is_http => self.on_http_input(conn, Some(bytes)),
             Parcel::Closed if is_http => self.on_http_input(conn, None),

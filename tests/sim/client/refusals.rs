@@ -33,6 +33,7 @@ impl World {
     }
 
     pub fn on_no_space(&mut self, request: &Request, asked_at: Time) -> Verdict {
+        self.sample_full_disks();
         if !self.checks.refusals.has_full_disk(asked_at) {
             self.count_reached_limits();
         }

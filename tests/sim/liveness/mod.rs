@@ -151,13 +151,25 @@ impl World {
         }
     }
 
+    /// A directory may show its damage only at its first start after the faults. `checkers::ends` judges that refusal. Returns whether
+    /// the majority has lost a node.
+    fn drop_refused_nodes(&mut self) -> bool {
+        let count = self.majority.len();
+        self.majority.retain(|at| !matches!(self.nodes[*at].process_state, ProcessState::Refused));
+        self.majority.len() < count
+    }
+
     pub fn check_converged(&mut self) -> Verdict {
+        if self.drop_refused_nodes() && !self.are_enough(&self.majority) {
+            return self.end_unhealed(Unhealed::NoIntactMajority);
+        }
         if self.now == self.faults_ended_at + OPTIONS_RENEWED_AFTER {
             self.renew_options();
         }
         let tick = self.plan.heartbeat.as_nanos() as Time / 5;
         let late = self.now >= self.faults_ended_at + LIVENESS_MIN.max(LIVENESS_TICKS * tick);
-        let unanswered = self.clients.iter().filter(|client| !client.is_content).count();
+        let unanswered = self.clients.iter().filter(|client| !client.is_content).count()
+            + self.etcd_agents.iter().filter(|agent| !agent.is_content()).count();
         // A rejoin must not need a pause in the writes.
         let has_rejoin = self.majority.iter().any(|at| self.awaits_rejoin(*at));
         if self.phase == Phase::Liveness && unanswered == 0 && !has_rejoin {
@@ -199,7 +211,10 @@ impl World {
         for net in self.nodes.iter_mut().filter_map(Node::running).map(|running| &mut running.actors.net) {
             net.was_drained |= net.is_drained();
             if !net.was_drained {
-                backlog = Some(format!("the windows and queues of node {} never become empty", net.id));
+                backlog = Some(format!(
+                    "the windows, the queues and the memory for watches of node {} never become empty",
+                    net.id
+                ));
             }
         }
         let open = self.greedy.open_connections();

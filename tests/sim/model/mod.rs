@@ -8,11 +8,13 @@
 //! |---|---|
 //! | `versions`, `sizes` | the keys at each revision, and their memory |
 //! | `lifetimes`, `users`, `sessions` | leases and TTLs; users, roles and quotas; numbered writes |
+//! | `lists` | the deletes that come in several parts |
 //! | `permissions` | the rights that each request needs |
 //! | `draft`, `routines`, `reads` | the meaning of writes and transactions, of routines, and of reads |
 
 mod draft;
 pub mod lifetimes;
+mod lists;
 mod permissions;
 pub mod reads;
 mod routines;
@@ -34,6 +36,8 @@ use raftkv_base::{LeaseId, LogIndex, Revision, SessionId};
 
 use self::draft::Draft;
 use self::lifetimes::{Lifetimes, Mortal};
+use self::lists::StagedLists;
+pub use self::permissions::reads_figures;
 use self::sessions::{Handling, SessionModel};
 use self::sizes::Sizes;
 use self::users::Users;
@@ -48,6 +52,7 @@ pub struct State {
     pub revision: Revision,
     pub lifetimes: Lifetimes,
     pub users: Rc<Users>,
+    pub lists: Rc<StagedLists>,
     /// The oldest revision of the history. `None`: the feature level has no history yet.
     pub trimmed: Option<Revision>,
     /// The revision of the last compaction.
@@ -60,6 +65,8 @@ pub struct Model {
     pub latest: State,
     /// After each committed entry, by its index. The first state is that of the empty log.
     states: Vec<State>,
+    /// Each state that has denied a command, with the index of that entry. A later command of the entry may remove the reason.
+    denials: Vec<(LogIndex, State)>,
     versions: Versions,
     pub sizes: Sizes,
     pub sessions: SessionModel,
@@ -69,9 +76,9 @@ pub struct Model {
     changed_keys: Vec<Bytes>,
 }
 
-/// No key of the simulator ends with the byte 255.
 pub fn range_of_prefix(prefix: &[u8]) -> KeyRange {
-    let end = prefix.split_last().map(|(last, first)| [first, &[last + 1]].concat().into());
+    let raised = prefix.iter().rposition(|byte| *byte < u8::MAX);
+    let end = raised.map(|position| [&prefix[..position], &[prefix[position] + 1]].concat().into());
     KeyRange { start: Bytes::copy_from_slice(prefix), end }
 }
 
@@ -92,6 +99,11 @@ impl Model {
     /// The states after the committed entry `index`, and after each later one.
     pub fn states_since(&self, index: LogIndex) -> &[State] {
         &self.states[index.0 as usize..]
+    }
+
+    /// The states that have denied a command in an entry after `index`.
+    pub fn denials_since(&self, index: LogIndex) -> impl Iterator<Item = &State> {
+        self.denials.iter().rev().take_while(move |(at, _)| *at > index).map(|(_, state)| state)
     }
 
     /// Whether the committed feature level has a history.
@@ -146,6 +158,7 @@ impl Model {
     pub fn run(&mut self, caller: Caller, request: &Request, after: SessionId) -> (Handling, Answer) {
         self.changed_keys.clear();
         if !self.latest.allows(caller, request) {
+            self.denials.push((LogIndex(self.states.len() as u64), self.latest.clone()));
             return (Handling::Executed, Err(ErrorCode::PermissionDenied));
         }
         let Request::Once { id, write } = request else {

@@ -5,13 +5,24 @@
 use raftkv_api::access::Permission::{self, Read, ReadWrite, Write};
 use raftkv_api::access::{AccessQuery, Caller, Rule, UserId};
 use raftkv_api::past::PastQuery;
-use raftkv_api::{Action, Expiry, Instruction, KeyRange, LeaseCommand, Lifetime, Request, RoutineCondition};
+use raftkv_api::{
+    Action, Expiry, Instruction, KeyRange, LeaseCommand, Lifetime, Request, RoutineCondition, SlowCommand,
+};
 use raftkv_base::LeaseId;
 
 use super::users::User;
 use super::{State, is_in, range_of_prefix};
 
 impl State {
+    /// The live leases that `caller` may list.
+    pub fn leases_of(&self, caller: Caller) -> impl Iterator<Item = LeaseId> {
+        let confined = self.users.confined(caller);
+        self.lifetimes
+            .live_leases()
+            .filter(move |(_, lease)| confined.is_none_or(|user| user == lease.user))
+            .map(|(id, _)| id)
+    }
+
     /// The keys of `request` are whole: they begin with the caller's home.
     pub fn allows(&self, caller: Caller, request: &Request) -> bool {
         match self.users.user_of(caller) {
@@ -20,6 +31,11 @@ impl State {
             None => caller == Caller::NODE || caller == Caller::RESCUE,
         }
     }
+}
+
+/// Whether `request` asks for figures that only its node knows. That node judges it by its own rules.
+pub fn reads_figures(request: &Request) -> bool {
+    matches!(request, Request::Load { .. } | Request::Storage | Request::Latency | Request::Slow(SlowCommand::List))
 }
 
 /// Each method tells whether a limited user may send that part of a request.
@@ -31,6 +47,10 @@ struct Permissions<'a> {
 impl Permissions<'_> {
     fn rules(&self) -> impl Iterator<Item = &Rule> {
         self.user.roles.iter().filter_map(|role| self.state.users.roles.get(role)).flatten()
+    }
+
+    fn is_monitor(&self) -> bool {
+        self.user.roles.contains("monitor")
     }
 
     fn key(&self, wanted: Permission, key: &[u8]) -> bool {
@@ -84,6 +104,7 @@ impl Permissions<'_> {
                 self.user.roles.contains("scripts") && call.commands.iter().all(|words| self.key(Read, &words[1]))
             }
             Request::Lease(LeaseCommand::Grant { .. }) | Request::OpenSession => true,
+            _ if reads_figures(request) => self.is_monitor(),
             // The rest needs a built-in role that no limited user gets.
             _ => false,
         }
@@ -145,12 +166,14 @@ impl Permissions<'_> {
                 AccessQuery::User(user) | AccessQuery::Explain { user, .. } => *user == self.user.name,
                 AccessQuery::Role(role) => self.user.roles.contains(role),
                 AccessQuery::Status | AccessQuery::RedisPrefix => true,
-                AccessQuery::Users | AccessQuery::Roles | AccessQuery::Quotas => false,
+                AccessQuery::Quotas => self.is_monitor(),
+                AccessQuery::Users | AccessQuery::Roles => false,
             },
             BeginScript => self.user.roles.contains("scripts"),
             Grant { .. } | Leases | ListLeases { .. } | Refuse(_) | HoldHistory | RequireRevision(_) => true,
             BeginRevisions | CompareInSlices | KeepWriteOrder => true,
-            Trim(_) | Compact(_) | Survey(_) | ChangeAccess(_) => false,
+            Survey(prefix) => self.is_monitor() && self.range(Read, &range_of_prefix(prefix)),
+            Trim(_) | Compact(_) | ChangeAccess(_) => false,
             ExtendLeases { .. } | NoteUrl { .. } | RemoveMarks(_) | RemoveAllMarks | NoteRenewals(_) => false,
         }
     }

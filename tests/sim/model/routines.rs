@@ -56,8 +56,7 @@ impl Draft<'_> {
             Delete(key) => Number(self.delete(key).into()),
             DeleteRange(range) => Number(self.delete_range(range) as i64),
             Clear(range) => Number(self.clear(range) as i64),
-            // The simulator's lists have one part.
-            DeleteList(part) if part.is_last => Number(self.delete_all(&part.keys) as i64),
+            DeleteList(part) => self.delete_list(part),
             Grant { id, ttl_ms } => Number(self.grant(*id, *ttl_ms).into()),
             ChangeAccess(change) => self.change_access(change),
             other => self.perform_without_result(other).map(|()| Done)?,
@@ -86,7 +85,7 @@ impl Draft<'_> {
             RemoveAllMarks => state.lifetimes.remove_all_marks(),
             NoteRenewals(renewals) => state.lifetimes.note_renewals(renewals),
             RequireRevision(_) | RequireRead(_) | HoldHistory | CompareInSlices | KeepWriteOrder => {}
-            DeleteList(_) | NoteUrl { .. } | Publish { .. } => {}
+            NoteUrl { .. } | Publish { .. } => {}
             other => unreachable!("no client sends {other:?}"),
         }
         Ok(())
@@ -202,6 +201,8 @@ impl Draft<'_> {
             self.state.lifetimes.on_user_removed(self.state.users.users[user].id);
         }
         self.state.users = Rc::new(users);
+        // The old rules have judged the staged parts.
+        self.state.lists = Rc::default();
         Done
     }
 }

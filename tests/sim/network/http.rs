@@ -11,6 +11,7 @@ use raftkv_base::limits::{ETCD_LEVEL, REQUESTS_MAX};
 use raftkv_http::{Site, open_connection};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, LoopId, Origin};
+use raftkv_interthread::status::NodeCondition;
 use raftkv_net::{
     CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, PortState, Recipients, Remote, RequestContext,
 };
@@ -18,6 +19,7 @@ use raftkv_net::{
 use crate::chance::Chance;
 use crate::client::is_about_cluster;
 use crate::features::Feature;
+use crate::plan::SECOND;
 use crate::world::{Event, Time, World};
 
 /// The longest time between two turns of a connection that has work. The state changes meanwhile, as between the slices of a read.
@@ -78,6 +80,19 @@ impl World {
         let now = self.now;
         let port = self.net(self.conns[conn as usize].at).map(|net| &net.http);
         port.filter(|port| port.connections.0.contains_key(&conn)).map_or(now, |port| port.troubled_at)
+    }
+
+    /// The start of the present time without a leader, by the clock of the node of `conn`. It is `None` unless that node works, has a
+    /// readable state, and reports each of `conditions`.
+    pub fn leaderless_since(&mut self, conn: u32, conditions: &[NodeCondition]) -> Option<Moment> {
+        let at = self.conns[conn as usize].at;
+        let works = self.nodes[at].paused_until.max(self.nodes[at].consensus_paused_until) + SECOND < self.now;
+        let shared = &self.net(at).filter(|net| works && net.http.connections.0.contains_key(&conn))?.shared;
+        shared.served.intact_revision()?;
+        shared
+            .status
+            .leaderless_since()
+            .filter(|_| conditions.iter().all(|condition| shared.status.conditions.has(*condition)))
     }
 
     /// Below [`ETCD_LEVEL`], a node forgets the leases of past versions, which the agents check.

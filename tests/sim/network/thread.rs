@@ -151,6 +151,7 @@ impl NodeNet {
 
     pub fn is_drained(&self) -> bool {
         self.dispatchers.iter().chain([&self.http.dispatcher]).all(Dispatcher::is_drained)
+            && self.shared.watch_index.lock().sets_bytes() == 0
     }
 
     pub fn free_slot(&mut self) -> u32 {

@@ -21,20 +21,23 @@ const MEMORY_PERCENT_MAX: u64 = 175;
 #[derive(Debug)]
 pub struct ModelledMemory(Mutex<MemoryFigures>);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct MemoryFigures {
     pub limit_bytes: u64,
     /// The data and the stored history.
     pub state_bytes: u64,
     /// The state at the node's last sample, and all growth since. A node does not count on memory that it has freed since then.
     pub touched_bytes: u64,
+    /// The log in memory, and its growth since the last sample.
+    pub log_bytes: u64,
+    pub log_growth_bytes: u64,
     /// Buffers fill the memory up to this share of the limit, in percent.
     pub filled_percent: u64,
 }
 
 impl ModelledMemory {
     pub fn new(limit_bytes: u64) -> ModelledMemory {
-        ModelledMemory(Mutex::new(MemoryFigures { limit_bytes, state_bytes: 0, touched_bytes: 0, filled_percent: 0 }))
+        ModelledMemory(Mutex::new(MemoryFigures { limit_bytes, ..MemoryFigures::default() }))
     }
 
     pub fn change<T>(&self, change: impl FnOnce(&mut MemoryFigures) -> T) -> T {
@@ -60,6 +63,7 @@ impl MemoryGauge for ModelledMemory {
     fn resident_bytes(&self) -> Option<u64> {
         let mut figures = self.0.lock();
         figures.touched_bytes = figures.state_bytes;
+        figures.log_growth_bytes = 0;
         Some(figures.state_bytes.max(figures.limit_bytes / 100 * figures.filled_percent))
     }
 }

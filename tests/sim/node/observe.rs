@@ -144,8 +144,8 @@ impl World {
         if has_raised_level {
             self.check_holds()?;
         }
+        self.observe_memory(at)?;
         if is_settled {
-            self.observe_memory(at)?;
             self.check_shown_state(at)?;
             self.check_history(at)?;
         } else {
@@ -173,7 +173,8 @@ impl World {
         Ok(())
     }
 
-    /// Updates the model of the node's memory, and tells the checkers how full its store is.
+    /// Updates the model of the node's memory, and tells the checkers how full its store is. A node that catches up may end
+    /// each turn within a long command, so the growth counts in such turns too.
     fn observe_memory(&mut self, at: usize) -> Verdict {
         let node = &self.nodes[at];
         let ProcessState::Up(running) = &node.process_state else { return Ok(()) };
@@ -181,21 +182,24 @@ impl World {
         let store = replica.store();
         let (data_bytes, history) = (store.view().bytes(), store.view().history());
         let state_bytes = data_bytes + history.map_or(0, |history| history.stored_bytes());
+        let log_bytes = replica.log_bytes().0 as u64;
         let (limit_bytes, touched_bytes) = node.memory.change(|figures| {
             figures.touched_bytes += state_bytes.saturating_sub(figures.state_bytes);
             figures.state_bytes = state_bytes;
-            (figures.limit_bytes, figures.touched_bytes)
+            figures.log_growth_bytes += log_bytes.saturating_sub(figures.log_bytes);
+            figures.log_bytes = log_bytes;
+            (figures.limit_bytes, figures.touched_bytes + log_bytes.max(figures.log_growth_bytes))
         });
-        let is_short =
-            touched_bytes + data_bytes + replica.log_bytes().0 as u64 >= limit_bytes / 100 * EVICTION_PERCENT_MIN;
-        if running.seen.role == Role::Leader {
+        let is_short = touched_bytes + data_bytes >= limit_bytes / 100 * EVICTION_PERCENT_MIN;
+        let is_settled = store.is_settled();
+        if is_settled && running.seen.role == Role::Leader {
             self.checks.refusals.on_leader_turn(self.now, replica, &self.checks.model)?;
         }
         drop(store);
         if is_short {
             self.note_short_memory(at, self.now);
         }
-        memory::on_state(self.nodes[at].id, state_bytes, limit_bytes)
+        if is_settled { memory::on_state(self.nodes[at].id, state_bytes, limit_bytes) } else { Ok(()) }
     }
 
     fn check_shown_state(&mut self, at: usize) -> Verdict {

@@ -182,7 +182,9 @@ impl World {
             http_url: String::new(),
             hold: self.hold_of(at, data_dir),
         };
-        let mut net = NodeNet::new(me, self.net_limits(), self.random.next(), Arc::<SharedState>::default(), now);
+        let mut shared = SharedState::default();
+        shared.call_limits.progress_interval = self.plan.etcd.progress_interval;
+        let mut net = NodeNet::new(me, self.net_limits(), self.random.next(), Arc::new(shared), now);
         net.links.add_optional_addresses(self.peers_in_options(at));
         net.use_loops(self.plan.net_threads);
         if let Some(bytes) = self.plan.work_bytes_min {

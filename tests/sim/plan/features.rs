@@ -11,7 +11,9 @@ use raftkv_base::limits::{
 use raftkv_replica::{AutoCompaction, RetentionPolicy};
 
 use super::swarm::draw_damages;
-use super::{ChangePlan, Damages, DistantNode, Load, MILLI, NEVER, Nemesis, Plan, Program, RejoinPlan, SECOND};
+use super::{
+    ChangePlan, Damages, DistantNode, EtcdPlan, Load, MILLI, NEVER, Nemesis, Plan, Program, RejoinPlan, SECOND,
+};
 use crate::chance::Chance;
 use crate::drills::Drill;
 use crate::features::Feature::{self, *};
@@ -23,7 +25,7 @@ type AddFeature = fn(Plan, &mut Random) -> Plan;
 
 /// In this order, because the later steps depend on the earlier ones, above all on the number of nodes. The other features need only
 /// their clients.
-const STEPS: [(Feature, AddFeature); 17] = [
+const STEPS: [(Feature, AddFeature); 18] = [
     (Damage, Plan::with_damage),
     (MemberChanges, Plan::with_changes),
     (Rejoins, Plan::with_rejoins),
@@ -37,6 +39,7 @@ const STEPS: [(Feature, AddFeature); 17] = [
     (FullStore, Plan::with_little_memory),
     (EtcdQuota, Plan::with_etcd_quota),
     (EtcdCompaction, Plan::with_compactions),
+    (EtcdClients, Plan::with_etcd_limits),
     (FullDisk, |plan, _| plan.recurring(Nemesis::Full)),
     (CleanStops, |plan, _| plan.recurring(Nemesis::Stop)),
     (ExpiringSessions, |plan, random| Plan { sessions_max: Some(random.within(2, 8)), ..plan }),
@@ -220,12 +223,25 @@ impl Plan {
         Plan { retention: Some(retention), ..self.with_small_log() }
     }
 
+    fn with_etcd_limits(self, random: &mut Random) -> Plan {
+        let etcd = EtcdPlan {
+            slice_visits_max: (random.below(2) == 0).then(|| random.skewed(2, 32)),
+            fragment_bytes_max: (random.below(2) == 0).then(|| random.skewed(40, 2000)),
+            // Each notification wakes the stream, so a short interval hides a lost signal.
+            progress_interval: Duration::from_millis([200, 5000, 5000][random.index(3)]),
+        };
+        Plan { etcd, ..self }
+    }
+
     /// In a third of these plans, only a client compacts.
     fn with_compactions(self, random: &mut Random) -> Plan {
         if random.below(3) == 0 {
             return self;
         }
-        let auto_compaction = Some(AutoCompaction::Periodic(Duration::from_millis(random.within(1000, 5000))));
+        let auto_compaction = Some(match random.below(3) {
+            0 => AutoCompaction::Revisions(random.skewed(5, 100)),
+            _ => AutoCompaction::Periodic(Duration::from_millis(random.within(1000, 5000))),
+        });
         Plan { retention: Some(RetentionPolicy { auto_compaction, ..self.retention.unwrap_or_default() }), ..self }
     }
 }

@@ -159,6 +159,14 @@ pub struct SnapshotPlan {
     pub dies_installing: PerMillion,
 }
 
+/// The limits for etcd's clients. `None`: the usual limit, which no run reaches.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct EtcdPlan {
+    pub slice_visits_max: Option<u64>,
+    pub fragment_bytes_max: Option<u64>,
+    pub progress_interval: Duration,
+}
+
 /// Which disks lose durable data. In each case, an intact copy of everything that may have been acknowledged remains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Damages {
@@ -302,6 +310,7 @@ pub struct Plan {
     pub memory_bytes_min: Option<u64>,
     /// `Some`: the history stays until a compaction, as in etcd.
     pub retention: Option<RetentionPolicy>,
+    pub etcd: EtcdPlan,
     /// `None`: the usual limit, which no run reaches.
     pub sessions_max: Option<u64>,
     /// The rate limit of the user that the agents' certificates name.

@@ -7,7 +7,7 @@ use raftkv_base::limits::{LEASE_DRIFT_PERCENT, PROMISE_MAX, SNAPSHOT_PART_BYTES}
 use raftkv_raft::LeaderLeaseConfig;
 use raftkv_replica::HistoryBudget;
 
-use super::{Damages, Delays, Load, MICRO, MILLI, Nemesis, NetworkPlan, Plan, SECOND, SnapshotPlan};
+use super::{Damages, Delays, EtcdPlan, Load, MICRO, MILLI, Nemesis, NetworkPlan, Plan, SECOND, SnapshotPlan};
 use crate::chance::{Chance, Delay, PerMillion};
 use crate::drills::Drill;
 use crate::features::Feature;
@@ -71,6 +71,7 @@ impl Plan {
             first_node_stays: false,
             memory_bytes_min: None,
             retention: None,
+            etcd: EtcdPlan::default(),
             sessions_max: None,
             requests_per_second: None,
             histories: Vec::new(),

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_api::access::{AccessChange, AccessMode, AccessQuery};
+use raftkv_api::access::{AccessChange, AccessMode, AccessQuery, Permission, Rule};
 use raftkv_api::past::PastQuery;
 use raftkv_api::redis::ScriptCall;
 use raftkv_api::{
-    Instruction, LeaseCommand, MemberChange, Request, RunAdmission, SlowCommand, Transaction, WriteId, WriteRun,
+    Instruction, KeyRange, LeaseCommand, MemberChange, Request, RunAdmission, SlowCommand, Transaction, WriteId,
+    WriteRun,
 };
 use raftkv_base::{LogIndex, NodeId};
 
 use super::{Workload, draw_ttl};
+use crate::keys::HOME;
 
 impl Workload<'_> {
     pub fn any_request(&mut self) -> Request {
@@ -28,8 +30,8 @@ impl Workload<'_> {
             // Such a lease outlasts some changes of the rights.
             (23..28, None) => Request::Lease(LeaseCommand::Grant { ttl: 3 * draw_ttl(self.random) }),
             (28..30, _) => self.query(),
-            (30..32, _) => self.privileged(),
-            (32..34, _) => Request::Get { key: self.any_key(), revision: None },
+            (30..33, _) => self.privileged(),
+            (33..35, _) => Request::Get { key: self.any_key(), revision: None },
             _ => self.read(),
         }
     }
@@ -77,15 +79,31 @@ impl Workload<'_> {
         root.into()
     }
 
+    fn access_change(&mut self) -> AccessChange {
+        let rule = Rule { permission: Permission::ReadWrite, range: KeyRange::default() };
+        self.one_of(&[
+            AccessChange::SetMode(AccessMode::Off),
+            AccessChange::GrantRole { user: "ann".into(), role: "root".into() },
+            AccessChange::SetPassword { user: "bob".into(), hash: None },
+            AccessChange::SetHome { user: "homed".into(), home: Bytes::new() },
+            AccessChange::RemoveUser { user: "bob".into() },
+            AccessChange::AddRule { role: "one".into(), rule },
+            AccessChange::RemoveQuota { prefix: HOME.into() },
+        ])
+    }
+
     fn privileged(&mut self) -> Request {
         let id = NodeId::new(1).expect("it is not 0");
-        let instructions: [Instruction; 6] = [
+        let instructions: [Instruction; 9] = [
             Instruction::Compact(self.revision()),
             Instruction::Survey(self.shared_key()),
+            Instruction::RemoveAllMarks,
             AccessQuery::Users.into(),
+            AccessQuery::Roles.into(),
             AccessQuery::Quotas.into(),
-            AccessChange::SetMode(AccessMode::Off).into(),
-            AccessChange::GrantRole { user: "ann".into(), role: "root".into() }.into(),
+            self.access_change().into(),
+            self.access_change().into(),
+            self.access_change().into(),
         ];
         let mut requests = vec![
             Request::Image { prefix: Bytes::new() },
@@ -99,6 +117,7 @@ impl Workload<'_> {
             Request::Latency,
             Request::Report,
             Request::Slow(SlowCommand::List),
+            Request::Slow(SlowCommand::Reset),
             Request::Transfer { to: None },
             Request::ChangeMembers { change: MemberChange::Demote { id }, force: false },
         ];

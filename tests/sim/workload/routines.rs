@@ -13,15 +13,18 @@ impl Workload<'_> {
             0..2 => self.reading_instruction().into(),
             2 => self.question_about_lifetime(),
             3..6 => self.writing_instruction().into(),
-            // An unfinished list stays in the snapshots, as a staged part.
-            6 => {
-                let (is_last, keys) = (self.random.below(2) == 0, self.several(1, 3, Self::shared_key));
-                Instruction::DeleteList(Box::new(ListPart { list: self.number, number: 0, is_last, keys })).into()
-            }
+            6 => Instruction::DeleteList(Box::new(self.list_part())).into(),
             7 => Instruction::when(vec![self.each()], vec![self.writing_instruction(), Instruction::CompareInSlices])
                 .into(),
             _ => self.branch().into(),
         }
+    }
+
+    /// The part mostly continues a staged list, which may belong to another caller. An unfinished list stays in the snapshots.
+    fn list_part(&mut self) -> ListPart {
+        let staged = self.checks.model.latest.lists.iter().map(|((_, list), staged)| (*list, staged.parts));
+        let (list, number) = self.one_of(&Vec::from_iter(staged.chain([(self.number, 0)])));
+        ListPart { list, number, is_last: self.random.below(3) == 0, keys: self.several(1, 3, Self::shared_key) }
     }
 
     fn question_about_lifetime(&mut self) -> Request {

@@ -1,7 +1,10 @@
-//! Judges the answers and the refusals of all calls except Watch. `leases` judges the answers about leases.
+//! Judges the answers and the refusals of all calls except Watch. `leases`, `locks` and `users` judge the answers of their services.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
+use raftkv_base::LeaseId;
 use raftkv_etcd::messages::etcdserverpb::{CompactionResponse, RangeStreamResponse, ResponseHeader};
 
 use super::channel::Status;
@@ -13,9 +16,9 @@ use super::semantics::{
 };
 use super::users::{EtcdUser, equal_in_rights};
 use crate::checkers::refusals::Refused;
-use crate::checkers::{Verdict, Violation, ensure, excuse};
+use crate::checkers::{Verdict, Violation, ensure, excuse, rights};
 use crate::checks::Checks;
-use crate::world::World;
+use crate::world::{Time, World};
 
 const ANSWER: &str = "etcd: an answer shows the state of its revision";
 pub const REFUSAL: &str = "etcd: the model has the reason for a refusal";
@@ -33,6 +36,9 @@ const BUSY: (u64, &str) = (8, "etcdserver: too many requests");
 const NO_USER: (u64, &str) = (3, "etcdserver: user name is empty");
 const DENIED: (u64, &str) = (7, "etcdserver: permission denied");
 const INVALID_TOKEN: (u64, &str) = (16, "etcdserver: invalid auth token");
+const LOGIN_FAILED: (u64, &str) = (3, "etcdserver: authentication failed, invalid user ID or password");
+const LOCK_WITHOUT_LEASE: (u64, &str) = (2, NO_LEASE.1);
+const LOCK_LOST: (u64, &str) = (2, "mutex: session is expired");
 const REDIRECTED: (u64, &str) = (1, "etcdserver: no leader");
 const DEADLINE_EXCEEDED: u64 = 4;
 const UNAVAILABLE: u64 = 14;
@@ -62,7 +68,7 @@ impl Status {
     /// Whether the reason lies outside the store. A node that lags does not know the user of a certificate.
     pub fn is_about_cluster(&self, world: &World) -> bool {
         matches!(self.kind(), BUSY | REDIRECTED | (DEADLINE_EXCEEDED | UNAVAILABLE, _))
-            || (self.kind() == NO_USER && world.root_certificate().is_some())
+            || (self.message == NO_USER.1 && world.root_certificate().is_some())
     }
 }
 
@@ -71,6 +77,9 @@ pub struct EtcdCall {
     pub request: EtcdRequest,
     pub user: EtcdUser,
     pub outset: Outset,
+    pub has_timeout: bool,
+    /// For a question about leases: until when the earlier answers have promised each live lease.
+    pub promises: BTreeMap<LeaseId, Time>,
     /// The node's messages so far.
     pub messages: Vec<Bytes>,
 }
@@ -96,7 +105,9 @@ impl EtcdCall {
     }
 
     /// Returns the revision that later serializable reads at this node must show.
-    pub fn on_success(&self, checks: &mut Checks) -> Result<i64, Violation> {
+    pub fn on_success(&self, world: &mut World) -> Result<i64, Violation> {
+        let checks = &mut world.checks;
+        let now = world.clocks.fastest(world.now);
         self.outset.on_allowed(checks, &equal_in_rights(&self.request), 0)?;
         match &self.request {
             EtcdRequest::Kv(request) | EtcdRequest::RangeStream(request) => return self.on_kv_answer(checks, request),
@@ -104,7 +115,11 @@ impl EtcdCall {
             EtcdRequest::Compact(revision) => self.on_compacted(checks, *revision)?,
             EtcdRequest::Grant(request) => self.on_granted(checks, request)?,
             EtcdRequest::KeepAlive(ids) => self.on_kept(checks, ids)?,
-            EtcdRequest::TimeToLive(request) => self.on_time_to_live(checks, request)?,
+            EtcdRequest::TimeToLive(request) => self.on_time_to_live(checks, now, request)?,
+            EtcdRequest::Leases => self.on_leases(checks, now)?,
+            EtcdRequest::Lock(lease) => self.on_locked(checks, *lease)?,
+            EtcdRequest::Unlock(key) => self.on_unlocked(checks, key)?,
+            EtcdRequest::Authenticate(issued) => self.on_authenticated(checks, issued)?,
         }
         Ok(0)
     }
@@ -167,10 +182,17 @@ impl EtcdCall {
         if let Some(request) = self.request.kv().filter(|_| status.code != UNAVAILABLE || !status.is_in_doubt) {
             world.checks.etcd.on_answer(request, None)?;
         }
+        if status.code == DEADLINE_EXCEEDED {
+            return ensure(REFUSAL, self.has_timeout, || format!("{self:?} got {status:?}"));
+        }
         if status.is_about_cluster(world) {
             return excuse(REFUSAL);
         }
+        world.sample_full_disks();
         let checks = &world.checks;
+        if let (EtcdRequest::Authenticate(issued), LOGIN_FAILED) = (&self.request, status.kind()) {
+            return rights::on_login_failed(&checks.model, self.outset.acknowledged, &issued.secret);
+        }
         if status.is_denial() {
             return self.outset.on_denied(checks, &equal_in_rights(&self.request));
         }
@@ -188,7 +210,10 @@ impl EtcdCall {
         match (&self.request, status.kind()) {
             (EtcdRequest::Compact(asked), COMPACTED) => Some(unsigned(*asked)) <= checks.model.latest.compacted,
             (EtcdRequest::Compact(asked), FUTURE) => *asked > self.outset.floor,
-            (EtcdRequest::Revoke(id), NO_LEASE) => self.was_lease_absent(checks, *id),
+            (EtcdRequest::Lock(lease), LOCK_LOST) => self.has_left_queue(&checks.model, *lease),
+            (EtcdRequest::Revoke(id), NO_LEASE) | (EtcdRequest::Lock(id), LOCK_WITHOUT_LEASE) => {
+                self.was_lease_absent(checks, *id)
+            }
             // An expired lease keeps its id until its keys are deleted.
             (EtcdRequest::Grant(request), LEASE_EXISTS) => checks.early.reused_ids.contains(&request.id),
             // The model judges the use of the quota when it runs the entry.

@@ -1,10 +1,13 @@
 //! A connection to the HTTP port of some node, in gRPC or through the JSON gateway. It carries encoded messages.
 
+use std::collections::BTreeMap;
+
 use bytes::{Bytes, BytesMut};
 use raftkv_etcd::Dialect;
 
 use super::gateway;
 use super::http2::Http2Client;
+use super::users::EtcdUser;
 use crate::agents::FIRST_AGENT;
 use crate::chance::Chance;
 use crate::client::Parcel;
@@ -25,7 +28,17 @@ pub struct Status {
 pub enum Received {
     Message(Bytes),
     End(Result<(), Status>),
-    Reset,
+    /// After some error codes, a client sends the call again.
+    Reset {
+        may_repeat: bool,
+    },
+}
+
+#[derive(Clone, Copy)]
+pub struct CallOptions {
+    pub timeout_ms: Option<u64>,
+    /// The client wants an error from a node that has no leader.
+    pub requires_leader: bool,
 }
 
 enum Transport {
@@ -39,17 +52,19 @@ pub struct Channel {
     transport: Transport,
     input: BytesMut,
     last_stream: StreamId,
-    /// Without a token, the connection has root's certificate.
+    /// The streams that the client has not ended yet, with their further messages.
+    unsent: BTreeMap<StreamId, Vec<Vec<u8>>>,
     token: Option<String>,
     /// A node that is cut off sends only the callers with Go's library elsewhere.
-    is_go: bool,
+    pub is_go: bool,
 }
 
 impl Channel {
-    pub fn open(world: &mut World, who: usize, dialect: Dialect, token: Option<String>) -> Channel {
+    pub fn open(world: &mut World, who: usize, dialect: Dialect, user: &EtcdUser) -> Channel {
         let allowed = world.reachable();
-        let at = allowed[world.random.index(allowed.len())];
-        let certificate = world.root_certificate().filter(|_| token.is_none());
+        // After the faults, an agent stays with one node, so that a method can't pass by working only on the leader.
+        let at = allowed[if world.faults_are_on { world.random.index(allowed.len()) } else { who % allowed.len() }];
+        let certificate = world.root_certificate().filter(|_| user.is_root());
         let transport = match dialect {
             Dialect::Grpc => Transport::Grpc(Http2Client::open()),
             Dialect::Gateway => Transport::Gateway(""),
@@ -59,7 +74,8 @@ impl Channel {
             transport,
             input: BytesMut::new(),
             last_stream: 1,
-            token,
+            unsent: BTreeMap::new(),
+            token: user.token.clone(),
             is_go: world.random.below(4) > 0,
         }
     }
@@ -79,13 +95,13 @@ impl Channel {
     }
 
     /// Opens a stream of gRPC.
-    pub fn begin(&mut self, world: &mut World, path: &str, timeout_ms: Option<u64>) -> StreamId {
+    pub fn begin(&mut self, path: &str, options: CallOptions) -> StreamId {
         self.last_stream += 2;
         let (stream, token) = (self.last_stream, self.token.clone());
-        let timeout = timeout_ms.map(|ms| format!("{ms}m"));
+        let timeout = options.timeout_ms.map(|ms| format!("{ms}m"));
         let metadata = [
             self.is_go.then_some(("client-api-version", "3.5")),
-            (world.random.below(3) == 0).then_some(("hasleader", "true")),
+            options.requires_leader.then_some(("hasleader", "true")),
             timeout.as_deref().map(|timeout| ("grpc-timeout", timeout)),
             token.as_deref().map(|token| ("token", token)),
         ];
@@ -93,7 +109,7 @@ impl Channel {
         stream
     }
 
-    /// Sends a whole call.
+    /// Sends a call. Of several messages, some may wait for [`Channel::end_calls`].
     pub fn call(
         &mut self,
         world: &mut World,
@@ -107,11 +123,25 @@ impl Channel {
             world.send_to_server(self.conn, Parcel::Bytes(request.into()));
             return self.last_stream;
         }
-        let stream = self.begin(world, path, timeout_ms);
-        messages.iter().for_each(|message| self.grpc().send(stream, message));
-        self.grpc().end(stream);
+        let stream = self.begin(path, CallOptions { timeout_ms, requires_leader: world.random.below(3) == 0 });
+        let (first, later) = messages.split_at(1 + world.random.index(messages.len()));
+        first.iter().for_each(|message| self.grpc().send(stream, message));
+        if later.is_empty() {
+            self.grpc().end(stream);
+        } else {
+            self.unsent.insert(stream, later.to_vec());
+        }
         self.flush(world);
         stream
+    }
+
+    /// Go's client sends all its keep-alives on one stream, with pauses between them.
+    pub fn end_calls(&mut self, world: &mut World, is_open: impl Fn(StreamId) -> bool) {
+        for (stream, messages) in std::mem::take(&mut self.unsent).into_iter().filter(|(stream, _)| is_open(*stream)) {
+            messages.iter().for_each(|message| self.grpc().send(stream, message));
+            self.grpc().end(stream);
+            self.flush(world);
+        }
     }
 
     pub fn flush(&mut self, world: &mut World) {

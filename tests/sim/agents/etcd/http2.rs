@@ -13,7 +13,7 @@ const FRAME_HEAD_BYTES: usize = 9;
 const MESSAGE_HEAD_BYTES: usize = 5;
 const WINDOW_BYTES: u32 = 1 << 30;
 
-// The types of frames, their flags, two settings, and an error code.
+// The types of frames, their flags, two settings, and two error codes.
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
@@ -25,6 +25,7 @@ const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 const HEADER_TABLE_SIZE: u16 = 1;
 const INITIAL_WINDOW_SIZE: u16 = 4;
+const REFUSED_STREAM: u32 = 7;
 const CANCEL: u32 = 8;
 
 /// The printable characters by the length of their Huffman codes, from 5 bits on. The code is canonical (RFC 7541, appendix B).
@@ -108,7 +109,10 @@ impl Http2Client {
                     self.bodies.remove(&stream);
                     received.push((stream, Received::End(status_in(&payload))));
                 }
-                RST_STREAM => received.push((stream, Received::Reset)),
+                RST_STREAM => {
+                    let may_repeat = matches!((&payload[..]).get_u32(), REFUSED_STREAM | CANCEL);
+                    received.push((stream, Received::Reset { may_repeat }));
+                }
                 SETTINGS if flags & ACK == 0 => self.put_frame(SETTINGS, ACK, 0, &[]),
                 GOAWAY => self.has_gone_away = true,
                 _ => {}

@@ -9,15 +9,17 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use prost::Message;
 use raftkv_api::Instruction;
+use raftkv_base::Moment;
 use raftkv_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use raftkv_etcd::messages::etcdserverpb::{
     RangeRequest, RangeResponse, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
     WatchResponse,
 };
 use raftkv_etcd::messages::mvccpb::event::EventType;
+use raftkv_interthread::status::NodeCondition;
 
 use super::calls::{REFUSAL, decode};
-use super::channel::{Received, StreamId};
+use super::channel::{CallOptions, Received, StreamId};
 use super::outset::Outset;
 use super::requests::EtcdRequest;
 use super::semantics::{KvRequest, KvResponse, Pairs, pairs_at, select};
@@ -38,6 +40,8 @@ const WATCHES_MAX: usize = 6;
 const PROBE_MAX: Time = 300 * MILLI;
 /// A stream that waits for a leader looks for it twice a second.
 const DELIVERY_MAX: Time = SECOND;
+/// A node keeps a new stream for a second, and checks its streams twice a second.
+const ABANDONED_MAX: Time = 1750 * MILLI;
 
 #[derive(Default, PartialEq)]
 enum CacheState {
@@ -66,6 +70,9 @@ struct OpenStream {
     disturbed_at: Option<Time>,
     /// The time and the revision of the recent probes' answers.
     probes: VecDeque<(Time, i64)>,
+    requires_leader: bool,
+    /// The start of the node's time without a leader, and since when that has been a reason to end the stream.
+    abandoned: Option<(Moment, Time)>,
 }
 
 #[derive(Default)]
@@ -139,9 +146,12 @@ impl Cache {
 
 impl OpenStream {
     fn open(world: &mut World, session: &mut EtcdSession) -> OpenStream {
+        let requires_leader = world.random.below(3) == 0;
         OpenStream {
-            id: session.channel.begin(world, "/etcdserverpb.Watch/Watch", None),
+            id: session.channel.begin("/etcdserverpb.Watch/Watch", CallOptions { timeout_ms: None, requires_leader }),
             checker: WatchChecker::default(),
+            requires_leader,
+            abandoned: None,
             opened: Outset::now(world, session.channel.conn, session.user.caller),
             quiet_until: 0,
             disturbed_at: None,
@@ -171,6 +181,25 @@ impl OpenStream {
         self.quiet_until = world.now + world.random.skewed(50 * MILLI, 6 * SECOND);
     }
 
+    /// A node that is cut off gets no events. It must end the stream, if the client then moves to another node.
+    fn check_abandoned(&mut self, world: &mut World, session: &EtcdSession) -> Verdict {
+        let conditions: &[NodeCondition] = if self.requires_leader {
+            &[NodeCondition::LeaderLost]
+        } else if session.channel.is_go {
+            &[NodeCondition::LeaderLost, NodeCondition::CutOff]
+        } else {
+            return Ok(());
+        };
+        let leaderless_since = world.leaderless_since(session.channel.conn, conditions);
+        self.abandoned.take_if(|(since, _)| Some(*since) != leaderless_since);
+        let Some(since) = leaderless_since else { return Ok(()) };
+        let (_, noticed_at) = *self.abandoned.get_or_insert((since, world.now));
+        let deadline = noticed_at + ABANDONED_MAX;
+        ensure("etcd: a node that is cut off ends its streams", world.now <= deadline, || {
+            format!("the node of {:?} has {conditions:?} since {noticed_at} ns", self.opened)
+        })
+    }
+
     /// `revision` is `None` if the probe was slow, or has failed.
     fn on_probe(&mut self, world: &mut World, conn: u32, revision: Option<i64>) -> Verdict {
         let troubled_at = if revision.is_some() { world.http_troubled_at(conn) } else { world.now };
@@ -185,12 +214,13 @@ impl OpenStream {
         self.probes.push_back((world.now, revision));
         let due = self.probes.partition_point(|(at, _)| at + DELIVERY_MAX < world.now);
         let Some((then, revision)) = self.probes.drain(..due).next_back() else { return Ok(()) };
+        self.checker.check_notified(world.now, world.plan.etcd.progress_interval, revision)?;
         self.checker.check_delivered(&world.checks, then, revision)
     }
 }
 
 impl Informer {
-    pub fn act(&mut self, world: &mut World, session: &mut EtcdSession) {
+    pub fn act(&mut self, world: &mut World, session: &mut EtcdSession) -> Verdict {
         if self.home != session.user.home {
             *self = Informer { home: session.user.home.clone(), ..Informer::default() };
         }
@@ -210,6 +240,12 @@ impl Informer {
             session.call(world, request, None);
         }
         session.channel.flush(world);
+        self.stream.as_mut().map_or(Ok(()), |stream| stream.check_abandoned(world, session))
+    }
+
+    /// A real client has no timeout for its watch, and relies on the node to end it.
+    pub fn awaits_end_of_stream(&self) -> bool {
+        self.stream.as_ref().is_some_and(|stream| stream.abandoned.is_some())
     }
 
     pub fn on_stream_lost(&mut self) {
@@ -243,7 +279,7 @@ impl Informer {
                 let has_reason = result.as_ref().is_err_and(|status| status.is_about_cluster(world));
                 return ensure(REFUSAL, has_reason, || format!("a stream of watches ends with {result:?}"));
             }
-            Received::Reset => return ensure(REFUSAL, false, || "a stream of watches is reset".into()),
+            Received::Reset { .. } => return ensure(REFUSAL, false, || "a stream of watches is reset".into()),
         };
         session
             .user
@@ -253,6 +289,7 @@ impl Informer {
         if has_new_trouble || session.longest_wait(world.now) > PROBE_MAX {
             stream.checker.on_disturbance();
         }
+        let Some(response) = stream.checker.join_fragments(response)? else { return Ok(()) };
         stream.checker.on_response(&world.checks, &response, troubled_at)?;
         let is_open = stream.checker.ids().any(|id| id == CACHE_WATCH);
         if is_open && !response.created && [CACHE_WATCH, ALL_WATCHES].contains(&response.watch_id) {

@@ -1,10 +1,12 @@
 //! Judges the answers of etcd's service Lease. Leases have no revisions, so an answer must fit the model after some entry
 //! between the request and the answer.
 
-use raftkv_base::LogIndex;
+use std::time::Duration;
+
+use raftkv_base::{LeaseId, LogIndex};
 use raftkv_etcd::messages::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseRevokeResponse, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 
 use super::calls::{EtcdCall, decode};
@@ -12,10 +14,13 @@ use super::ledger::GrantedLease;
 use super::requests::EtcdRequest;
 use super::semantics::pairs_at;
 use super::users::lease_id;
+use crate::checkers::early::check_time_left;
+use crate::checkers::reads::left_ms_max;
 use crate::checkers::{Verdict, Violation, ensure, excuse};
 use crate::checks::Checks;
-use crate::model::lifetimes::{GRACE_MAX_MS, Mortal};
+use crate::model::lifetimes::Mortal;
 use crate::plan::SECOND;
+use crate::world::Time;
 
 const PROPERTY: &str = "etcd: an answer about a lease fits the model";
 
@@ -97,8 +102,8 @@ impl EtcdCall {
         ensure(PROPERTY, unanswered.is_empty(), || format!("the keep-alives for {unanswered:?} got no answer"))
     }
 
-    /// An ended lease has the TTL -1.
-    pub fn on_time_to_live(&self, checks: &mut Checks, request: &LeaseTimeToLiveRequest) -> Verdict {
+    /// An ended lease has the TTL -1. `now` comes from the fastest clock.
+    pub fn on_time_to_live(&self, checks: &mut Checks, now: Time, request: &LeaseTimeToLiveRequest) -> Verdict {
         let mut response: LeaseTimeToLiveResponse = self.response();
         let revision = self.outset.current_revision_in(checks, response.header)?;
         let granted = (response.ttl != -1).then_some(response.granted_ttl);
@@ -106,9 +111,43 @@ impl EtcdCall {
         pairs.retain(|_, pair| pair.lease == request.id && request.keys && granted.is_some());
         response.keys.sort();
         let fits = response.id == request.id
-            && response.ttl <= response.granted_ttl + (GRACE_MAX_MS / 1000).cast_signed()
+            && (-1..=self.left_s_max(checks, request.id)).contains(&response.ttl)
             && self.had_ttl(checks, request.id, |stored| stored == granted)
             && pairs.keys().filter_map(|key| key.strip_prefix(&self.user.home[..])).eq(&response.keys);
-        ensure(PROPERTY, fits, || format!("{request:?} got {response:?}; the model has the keys {:?}", pairs.keys()))
+        ensure(PROPERTY, fits, || format!("{request:?} got {response:?}; the model has the keys {:?}", pairs.keys()))?;
+        if granted.is_none() || checks.early.reused_ids.contains(&request.id) {
+            return Ok(());
+        }
+        // The node rounds down.
+        check_time_left(
+            now,
+            Duration::from_secs(response.ttl.unsigned_abs() + 1),
+            self.promised_until(lease_id(request.id)),
+        )
+    }
+
+    fn left_s_max(&self, checks: &Checks, id: i64) -> i64 {
+        let states = checks.model.states_since(self.outset.acknowledged).iter();
+        let left_ms = states.filter_map(|state| Some(left_ms_max(state, state.lifetimes.lease(lease_id(id))?)));
+        (left_ms.max().unwrap_or(0) / 1000).cast_signed()
+    }
+
+    fn promised_until(&self, id: LeaseId) -> Time {
+        self.promises.get(&id).copied().unwrap_or(0)
+    }
+
+    /// A limited user sees only its own leases. The node's clock is ahead of the log, so a lease may be missing after its promised time.
+    pub fn on_leases(&self, checks: &mut Checks, now: Time) -> Verdict {
+        let LeaseLeasesResponse { header, leases } = self.response();
+        self.outset.current_revision_in(checks, header)?;
+        let mut listed = Vec::from_iter(leases.iter().map(|lease| lease_id(lease.id)));
+        listed.sort();
+        let is_expected = |id: &LeaseId| {
+            listed.contains(id)
+                || (self.promised_until(*id) > now && !checks.early.reused_ids.contains(&id.0.cast_signed()))
+        };
+        let mut states = checks.model.states_since(self.outset.acknowledged).iter();
+        let fits = states.any(|state| state.leases_of(self.user.caller).filter(is_expected).eq(listed.iter().copied()));
+        ensure(PROPERTY, fits, || format!("{self:?} lists {listed:?}"))
     }
 }

@@ -12,7 +12,7 @@ use raftkv_base::{LogIndex, Revision};
 use super::outset::Outset;
 use super::requests::EtcdRequest;
 use super::semantics::{Execution, KvRequest, pairs_at, puts_of, signed, unsigned};
-use super::users::equal_in_rights;
+use super::users::{EtcdUser, equal_in_rights};
 use crate::checkers::{Verdict, ensure, rights};
 use crate::keys::SHARED_KEYS;
 use crate::model::Model;
@@ -44,6 +44,8 @@ pub struct EtcdLedger {
     /// The last entry with an acknowledged grant or revocation.
     pub(super) acknowledged: LogIndex,
     pub(super) leases: Vec<GrantedLease>,
+    /// The users with signed tokens, in the order of their logins.
+    pub(super) logins: Vec<EtcdUser>,
     /// The keys of some revisions, in the order in which a watch must show them.
     pub(super) write_orders: BTreeMap<i64, Vec<Bytes>>,
     values: BTreeMap<Bytes, SentValue>,

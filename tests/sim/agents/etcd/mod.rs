@@ -1,5 +1,6 @@
 //! The agents that use etcd's interface, as Kubernetes and other programs do. They talk to the production code of the HTTP port
-//! on any node, and share their keys with the other clients. They stop when the faults end.
+//! on any node, and share their keys with the other clients. After the faults, each writer must get an answer from each essential
+//! method.
 //!
 //! | file | content |
 //! |---|---|
@@ -9,7 +10,7 @@
 //! | `http2`, `gateway` | the two transports |
 //! | `semantics` | the answers and the effects that etcd's service KV must have |
 //! | `outset` | the facts at the start of a call |
-//! | `calls`, `leases`, `watches` | judge the answers |
+//! | `calls`, `leases`, `locks`, `watches` | judge the answers |
 //! | `users` | the rights and the homes of limited users |
 //! | `ledger` | judges each write in the model, with or without an answer |
 
@@ -20,6 +21,7 @@ mod http2;
 mod informer;
 mod leases;
 mod ledger;
+mod locks;
 mod outset;
 mod requests;
 mod semantics;
@@ -36,12 +38,12 @@ pub use self::ledger::EtcdLedger;
 use self::semantics::signed;
 use self::session::EtcdSession;
 use self::users::EtcdUser;
-use self::workload::EtcdWorkload;
+use self::workload::{ESSENTIAL_METHODS, EtcdWorkload};
 use crate::chance::Chance;
 use crate::checkers::Verdict;
 use crate::client::Parcel;
 use crate::plan::{MILLI, SECOND};
-use crate::world::{Event, World};
+use crate::world::{Event, Phase, World};
 
 /// The agents from this number on are of this kind.
 pub const FIRST_ETCD_AGENT: usize = 50;
@@ -50,6 +52,9 @@ const OPEN_CALLS_MAX: usize = 3;
 enum EtcdJob {
     Writer,
     Informer(Box<Informer>),
+    /// After the faults, with the number of essential methods that have answered.
+    Finishing(usize),
+    Done,
 }
 
 pub struct EtcdAgent {
@@ -69,6 +74,7 @@ impl EtcdAgent {
     fn rest(&self, world: &mut World) {
         let pause = match self.job {
             EtcdJob::Writer if world.random.below(3) == 0 => world.random.below(10 * MILLI),
+            EtcdJob::Finishing(_) => 20 * MILLI,
             _ => world.random.within(10 * MILLI, 400 * MILLI),
         };
         world.schedule(pause, Event::AgentWake { agent: self.who, wake: 0 });
@@ -87,31 +93,54 @@ impl EtcdAgent {
         let (dialect, lifetime_max) = match self.job {
             EtcdJob::Writer if world.random.below(4) == 0 => (Dialect::Gateway, 3 * SECOND),
             EtcdJob::Writer => (Dialect::Grpc, 4 * SECOND),
-            EtcdJob::Informer(_) => (Dialect::Grpc, 15 * SECOND),
+            _ => (Dialect::Grpc, 15 * SECOND),
         };
         let lifetime = world.random.below(lifetime_max);
-        let user = EtcdUser::draw(world).filter(|_| world.random.below(3) > 0).unwrap_or(EtcdUser::ROOT);
+        let user = if world.faults_are_on { EtcdUser::draw(world) } else { EtcdUser::ROOT };
         EtcdSession::open(world, self.who, user, dialect, lifetime)
     }
 
-    pub fn on_wake(&mut self, world: &mut World) {
+    pub fn is_content(&self) -> bool {
+        matches!(self.job, EtcdJob::Done)
+    }
+
+    fn choose_job_after_faults(&mut self, world: &mut World) {
+        self.job = match self.job {
+            EtcdJob::Writer if world.checks.etcd.first_revision.is_some() => EtcdJob::Finishing(0),
+            EtcdJob::Finishing(..ESSENTIAL_METHODS) if world.phase == Phase::Liveness => return,
+            _ => EtcdJob::Done,
+        };
+        self.hang_up(world);
+    }
+
+    pub fn on_wake(&mut self, world: &mut World) -> Verdict {
         if !world.faults_are_on {
-            return self.hang_up(world);
+            self.choose_job_after_faults(world);
+        }
+        if self.is_content() {
+            return Ok(());
         }
         self.rest(world);
         if !world.has_its_users() || world.checks.level < ETCD_LEVEL {
-            return;
+            return Ok(());
         }
         world.checks.etcd.first_revision.get_or_insert(signed(world.checks.model.revision()));
-        if self.session.as_ref().is_some_and(|session| session.is_over(world.now)) {
+        let stays = matches!(&self.job, EtcdJob::Informer(informer) if informer.awaits_end_of_stream());
+        if !stays && self.session.as_ref().is_some_and(|session| session.is_over(world.now)) {
             self.hang_up(world);
         }
         let mut session = self.session.take().unwrap_or_else(|| self.connect(world));
         match &mut self.job {
             EtcdJob::Writer => write(world, &mut session),
-            EtcdJob::Informer(informer) => informer.act(world, &mut session),
+            EtcdJob::Informer(informer) => informer.act(world, &mut session)?,
+            EtcdJob::Finishing(answered) if session.open_calls() == 0 => {
+                let request = EtcdWorkload::of(world, &session.user).essentials().into_iter().nth(*answered);
+                session.call(world, request.expect("a method is left"), None);
+            }
+            EtcdJob::Finishing(_) | EtcdJob::Done => {}
         }
         self.session = Some(session);
+        Ok(())
     }
 
     pub fn on_parcel(&mut self, world: &mut World, conn: u32, parcel: &Parcel) -> Verdict {
@@ -122,7 +151,13 @@ impl EtcdAgent {
         };
         for (stream, received) in session.channel.on_bytes(bytes) {
             match &mut self.job {
-                EtcdJob::Writer => drop(session.on_received(world, stream, received)?),
+                EtcdJob::Writer | EtcdJob::Done => drop(session.on_received(world, stream, received)?),
+                EtcdJob::Finishing(answered) => {
+                    if let Some(ended) = session.on_received(world, stream, received)? {
+                        *answered +=
+                            usize::from(ended.result.err().is_none_or(|status| !status.is_about_cluster(world)));
+                    }
+                }
                 EtcdJob::Informer(informer) => informer.on_received(world, session, stream, received)?,
             }
         }
@@ -130,8 +165,9 @@ impl EtcdAgent {
     }
 }
 
-/// One step of a writer. It also reads, compacts, and uses leases.
+/// One step of a writer. It also reads, compacts, logs in, and uses leases and the lock.
 fn write(world: &mut World, session: &mut EtcdSession) {
+    session.end_calls(world);
     let dialect = session.channel.dialect();
     if dialect == Dialect::Grpc && world.random.below(16) == 0 {
         session.cancel_last_call(world);

@@ -61,7 +61,7 @@ impl Outset {
 
     /// For a request that a node may answer from its own stale state.
     pub fn unconfirmed(self, floor: i64) -> Outset {
-        Outset { floor, compacted: 0, acknowledged: LogIndex::ZERO, ..self }
+        Outset { floor, compacted: 0, acknowledged: self.acknowledged.min(self.applied), ..self }
     }
 
     pub fn on_allowed(&self, checks: &Checks, request: &Request, revision: i64) -> Verdict {

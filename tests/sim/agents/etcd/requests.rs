@@ -2,13 +2,18 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use prost::Message;
 use raftkv_etcd::messages::etcdserverpb::{
-    CompactionRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
+    AuthenticateRequest, CompactionRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest,
+    LeaseTimeToLiveRequest,
 };
+use raftkv_etcd::messages::v3lockpb::{LockRequest, UnlockRequest};
 
+use super::locks::LOCK_NAME;
 use super::semantics::KvRequest;
 use super::users::EtcdUser;
+use crate::checkers::rights::Issued;
 
 #[derive(Debug)]
 pub enum EtcdRequest {
@@ -20,6 +25,11 @@ pub enum EtcdRequest {
     Revoke(i64),
     KeepAlive(Vec<i64>),
     TimeToLive(LeaseTimeToLiveRequest),
+    Leases,
+    /// With the id of the contender's lease.
+    Lock(i64),
+    Unlock(Bytes),
+    Authenticate(Box<Issued>),
 }
 
 impl From<KvRequest> for EtcdRequest {
@@ -40,6 +50,20 @@ impl EtcdRequest {
             EtcdRequest::Grant(request) => ("/etcdserverpb.Lease/LeaseGrant", request.encode_to_vec()),
             EtcdRequest::Revoke(id) => ("/etcdserverpb.Lease/LeaseRevoke", LeaseRevokeRequest { id }.encode_to_vec()),
             EtcdRequest::TimeToLive(request) => ("/etcdserverpb.Lease/LeaseTimeToLive", request.encode_to_vec()),
+            EtcdRequest::Leases => ("/etcdserverpb.Lease/LeaseLeases", Vec::new()),
+            EtcdRequest::Lock(lease) => {
+                ("/v3lockpb.Lock/Lock", LockRequest { name: LOCK_NAME.into(), lease }.encode_to_vec())
+            }
+            EtcdRequest::Unlock(ref key) => {
+                ("/v3lockpb.Lock/Unlock", UnlockRequest { key: key.clone() }.encode_to_vec())
+            }
+            EtcdRequest::Authenticate(ref issued) => {
+                let password = String::from_utf8_lossy(issued.login.secret.expose()).into_owned();
+                (
+                    "/etcdserverpb.Auth/Authenticate",
+                    AuthenticateRequest { name: issued.user.into(), password }.encode_to_vec(),
+                )
+            }
             EtcdRequest::KeepAlive(ref ids) => {
                 let messages = ids.iter().map(|&id| LeaseKeepAliveRequest { id }.encode_to_vec());
                 return ("/etcdserverpb.Lease/LeaseKeepAlive", messages.collect());
@@ -53,7 +77,7 @@ impl EtcdRequest {
     }
 
     pub fn frees_space(&self) -> bool {
-        matches!(self, EtcdRequest::Compact(_) | EtcdRequest::Revoke(_))
+        matches!(self, EtcdRequest::Compact(_) | EtcdRequest::Revoke(_) | EtcdRequest::Unlock(_))
             || self.kv().is_some_and(|request| matches!(**request, KvRequest::RequestDeleteRange(_)))
     }
 }

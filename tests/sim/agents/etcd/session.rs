@@ -40,7 +40,7 @@ impl EtcdSession {
     pub fn open(world: &mut World, who: usize, user: EtcdUser, dialect: Dialect, lifetime: Time) -> EtcdSession {
         EtcdSession {
             who,
-            channel: Channel::open(world, who, dialect, user.token.clone()),
+            channel: Channel::open(world, who, dialect, &user),
             user,
             calls: BTreeMap::new(),
             written: 0,
@@ -83,7 +83,26 @@ impl EtcdSession {
         let (path, messages) = request.encode(&self.user);
         let stream = self.channel.call(world, path, &messages, timeout_ms);
         self.note(world, Kind::Ask, &(stream, &request));
-        self.calls.insert(stream, EtcdCall { request, user: self.user.clone(), outset, messages: Vec::new() });
+        let mut promises = BTreeMap::new();
+        if matches!(request, EtcdRequest::TimeToLive(_) | EtcdRequest::Leases) {
+            let live = world.checks.model.latest.lifetimes.live_leases();
+            promises.extend(live.map(|(id, _)| (id, world.checks.early.promised_until(id))));
+        }
+        self.calls.insert(
+            stream,
+            EtcdCall {
+                request,
+                user: self.user.clone(),
+                outset,
+                has_timeout: timeout_ms.is_some(),
+                promises,
+                messages: Vec::new(),
+            },
+        );
+    }
+
+    pub fn end_calls(&mut self, world: &mut World) {
+        self.channel.end_calls(world, |stream| self.calls.contains_key(&stream));
     }
 
     pub fn cancel_last_call(&mut self, world: &mut World) {
@@ -106,7 +125,12 @@ impl EtcdSession {
                 self.calls.insert(stream, call);
                 return Ok(None);
             }
-            Received::Reset => return Ok(None),
+            Received::Reset { may_repeat } => {
+                if let Some(request) = call.request.kv().filter(|_| may_repeat) {
+                    world.checks.etcd.on_answer(request, None)?;
+                }
+                return Ok(None);
+            }
             Received::End(result) => result,
         };
         self.note(world, Kind::Answer, &(stream, &result, &call.messages));
@@ -116,7 +140,7 @@ impl EtcdSession {
         } else {
             world.answered += 1;
             world.tally.count(Fault::EtcdAnswerChecked);
-            self.written = self.written.max(call.on_success(&mut world.checks)?);
+            self.written = self.written.max(call.on_success(world)?);
         }
         Ok(Some(EndedCall { call, result }))
     }

@@ -1,4 +1,4 @@
-//! The limited users among etcd's agents: the rights that their calls need, and their homes.
+//! The limited users among etcd's agents: their logins, the rights that their calls need, and their homes.
 //!
 //! All other files see whole keys. A session takes the home off each key that it sends, and puts it before each key that it gets.
 
@@ -6,27 +6,46 @@ use bytes::Bytes;
 use raftkv_api::access::Caller;
 use raftkv_api::{Expiry, Instruction, LeaseCommand, Request};
 use raftkv_base::LeaseId;
+use raftkv_etcd::messages::etcdserverpb::AuthenticateResponse;
 use raftkv_etcd::messages::mvccpb::KeyValue;
 
+use super::calls::EtcdCall;
 use super::requests::EtcdRequest;
 use super::semantics::{KvRequest, KvResponse, NO_END, key_range, parts_of, unsigned};
 use crate::chance::Chance;
-use crate::checkers::rights::UNLIMITED;
+use crate::checkers::rights::{Issued, UNLIMITED};
+use crate::checkers::{Verdict, ensure};
+use crate::checks::Checks;
 use crate::world::World;
 
 #[derive(Clone, Debug)]
 pub struct EtcdUser {
     pub caller: Caller,
     pub home: Bytes,
-    /// `None` for root.
+    /// `None` for root, who has a certificate, and for an anonymous client.
     pub token: Option<String>,
 }
 
 impl EtcdUser {
     pub const ROOT: EtcdUser = EtcdUser { caller: UNLIMITED, home: Bytes::new(), token: None };
 
+    pub fn draw(world: &mut World) -> EtcdUser {
+        let limited = match world.random.below(12) {
+            0 if world.is_login_required() => Some(EtcdUser { caller: Caller::ANONYMOUS, ..EtcdUser::ROOT }),
+            // The password may have changed since.
+            1..4 => world.checks.etcd.logins.iter().nth_back(world.random.index(3)).cloned(),
+            4..9 => EtcdUser::draw_with_token(world),
+            _ => None,
+        };
+        limited.unwrap_or(EtcdUser::ROOT)
+    }
+
+    pub fn is_root(&self) -> bool {
+        self.caller == UNLIMITED
+    }
+
     /// A limited user with a token that is valid now.
-    pub fn draw(world: &mut World) -> Option<EtcdUser> {
+    fn draw_with_token(world: &mut World) -> Option<EtcdUser> {
         let tokens = world.checks.logins.issued.iter().filter(|issued| issued.login.user.is_empty());
         let mut valid = Vec::from_iter(tokens.filter_map(|issued| {
             let user = world.checks.model.latest.users.users.get(issued.user)?;
@@ -76,6 +95,17 @@ impl EtcdUser {
     }
 }
 
+impl EtcdCall {
+    /// Later sessions use the signed token on any node. Their calls must have exactly the rights of the password.
+    pub fn on_authenticated(&self, checks: &mut Checks, issued: &Issued) -> Verdict {
+        let token = Some(self.response::<AuthenticateResponse>().token);
+        let user = checks.logins.caller_of(&issued.secret).map(|(caller, home)| EtcdUser { caller, home, token });
+        ensure("etcd: only a stored password gets a token", user.is_some(), || format!("{} has got one", issued.user))?;
+        checks.etcd.logins.extend(user);
+        Ok(())
+    }
+}
+
 pub fn lease_id(id: i64) -> LeaseId {
     LeaseId(id.cast_unsigned())
 }
@@ -89,7 +119,9 @@ pub fn equal_in_rights(request: &EtcdRequest) -> Request {
     match request {
         EtcdRequest::Kv(request) | EtcdRequest::RangeStream(request) => Instruction::all(accesses_of(request)).into(),
         EtcdRequest::Compact(revision) => Instruction::Compact(unsigned(*revision)).into(),
-        EtcdRequest::Grant(_) => Instruction::nothing().into(),
+        EtcdRequest::Grant(_) | EtcdRequest::Leases => Instruction::nothing().into(),
+        // Only root sends these.
+        EtcdRequest::Lock(_) | EtcdRequest::Unlock(_) | EtcdRequest::Authenticate(_) => Instruction::nothing().into(),
         EtcdRequest::Revoke(id) => Request::Lease(LeaseCommand::End(lease_id(*id))),
         // A limited user keeps only one lease alive in each call.
         EtcdRequest::KeepAlive(ids) => Request::Lease(LeaseCommand::Keep(lease_id(ids[0]))),

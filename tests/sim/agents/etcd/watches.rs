@@ -2,6 +2,7 @@
 //! Progress never overtakes an event, and never goes back. An undisturbed node delivers events and progress in time.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use raftkv_api::Watch;
 use raftkv_etcd::messages::etcdserverpb::watch_create_request::FilterType;
@@ -14,13 +15,15 @@ use super::calls::{HIDDEN, REFUSAL};
 use super::outset::Outset;
 use super::semantics::{NO_END, key_range, pair_at, signed, unsigned};
 use super::users::reading;
-use crate::checkers::{Verdict, ensure, excuse};
+use crate::checkers::{Verdict, Violation, ensure, excuse};
 use crate::checks::Checks;
+use crate::plan::MILLI;
 use crate::world::Time;
 
 const EVENTS: &str = "etcd: a watch has no gap, repetition or reordering";
 const PROGRESS: &str = "etcd: progress neither overtakes an event nor goes back";
 const ASKED: &str = "etcd: a stream sends only messages that its client has asked for";
+const FRAGMENTS: &str = "etcd: fragments come in a row, and only on request";
 const CURRENT: &str = "etcd: a new watch knows the current revision";
 pub const TIMELY: &str = "etcd: an undisturbed stream delivers events and progress";
 
@@ -31,12 +34,16 @@ pub const ALL_WATCHES: i64 = -1;
 struct OpenWatch {
     request: WatchCreateRequest,
     outset: Outset,
+    /// The revision in the response to the request.
+    created: i64,
     /// The client would resume at this revision.
     next: i64,
     /// The node has had the time to search all revisions before this one. So their compaction must not end the watch.
     searched: i64,
     /// When the client has asked to cancel the watch.
     canceled_at: Option<Time>,
+    /// Since when the watch waits for a periodic notification.
+    quiet_since: Option<Time>,
 }
 
 #[derive(Default)]
@@ -49,6 +56,8 @@ pub struct WatchChecker {
     progress_floors: VecDeque<i64>,
     /// The requests after which no sufficient progress has come.
     awaited_progress: Vec<Outset>,
+    /// The fragments of an incomplete revision, as one response.
+    fragments: Option<WatchResponse>,
     progress: i64,
     /// Progress waits until the store reaches the start of each watch.
     latest_start: i64,
@@ -154,6 +163,21 @@ impl WatchChecker {
         }
     }
 
+    /// Returns a response once it is complete. Go's client loses events if another watch's response comes between two fragments.
+    pub fn join_fragments(&mut self, mut response: WatchResponse) -> Result<Option<WatchResponse>, Violation> {
+        if let Some(earlier) = self.fragments.take() {
+            ensure(FRAGMENTS, earlier.watch_id == response.watch_id, || format!("{response:?} follows {earlier:?}"))?;
+            response.events.splice(..0, earlier.events);
+        }
+        if !response.fragment {
+            return Ok(Some(response));
+        }
+        let is_allowed = self.watches.get(&response.watch_id).is_some_and(|watch| watch.request.fragment);
+        ensure(FRAGMENTS, is_allowed, || format!("the stream sends {response:?}"))?;
+        self.fragments = Some(response);
+        Ok(None)
+    }
+
     /// `troubled_at`: the last time at which the node could not confirm a revision.
     pub fn on_response(&mut self, checks: &Checks, response: &WatchResponse, troubled_at: Time) -> Verdict {
         let id = response.watch_id;
@@ -162,8 +186,7 @@ impl WatchChecker {
             ALL_WATCHES => !self.progress_floors.is_empty() && response.events.is_empty(),
             _ => self.watches.contains_key(&id),
         };
-        // No revision of the simulator fills a fragment.
-        ensure(ASKED, is_expected && !response.fragment, || format!("the stream sends {response:?}"))?;
+        ensure(ASKED, is_expected, || format!("the stream sends {response:?}"))?;
         if response.created {
             return self.on_created(checks, response, troubled_at);
         }
@@ -173,6 +196,7 @@ impl WatchChecker {
         let Some(watch) = self.watches.get_mut(&id) else {
             return self.on_progress(checks, response.header.unwrap_or_default().revision);
         };
+        watch.quiet_since = None;
         let revision = watch.outset.revision_in(checks, response.header)?;
         if response.events.is_empty() {
             watch.on_progress(checks, revision)
@@ -212,7 +236,10 @@ impl WatchChecker {
             ensure(CURRENT, revision >= outset.floor, told)?;
         }
         let next = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
-        self.watches.insert(response.watch_id, OpenWatch { request, outset, next, searched: 0, canceled_at: None });
+        self.watches.insert(
+            response.watch_id,
+            OpenWatch { request, outset, created: revision, next, searched: 0, canceled_at: None, quiet_since: None },
+        );
         Ok(())
     }
 
@@ -241,7 +268,28 @@ impl WatchChecker {
     /// The node may have dropped the progress requests so far, and the position of its search.
     pub fn on_disturbance(&mut self) {
         self.awaited_progress.clear();
-        self.watches.values_mut().for_each(|watch| watch.searched = 0);
+        for watch in self.watches.values_mut() {
+            watch.searched = 0;
+            watch.quiet_since = None;
+        }
+    }
+
+    /// Kubernetes' bookmarks need the periodic notifications. An event skips the next one, even if a filter drops that event.
+    /// The node is undisturbed, and has had `revision` for a while.
+    pub fn check_notified(&mut self, now: Time, interval: Duration, revision: i64) -> Verdict {
+        for watch in self.watches.values_mut() {
+            if watch.request.progress_notify
+                && watch.request.filters.is_empty()
+                && watch.request.start_revision.max(watch.created) <= revision
+            {
+                let deadline =
+                    *watch.quiet_since.get_or_insert(now) + 5 * interval.as_nanos() as Time / 2 + 300 * MILLI;
+                ensure("etcd: a quiet watch gets periodic progress", now <= deadline, || {
+                    format!("{watch:?} gets none")
+                })?;
+            }
+        }
+        Ok(())
     }
 
     /// The node had `revision` at the time `then`, and has since had enough undisturbed time.

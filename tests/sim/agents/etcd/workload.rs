@@ -10,6 +10,7 @@ use raftkv_etcd::messages::etcdserverpb::{
 };
 use raftkv_etcd::messages::mvccpb::KeyValue;
 
+use super::locks::queue_at;
 use super::requests::EtcdRequest;
 use super::semantics::{FIRST_KEY, KvRequest, NO_END, has_duplicate_key, pair_at, signed};
 use super::users::EtcdUser;
@@ -20,6 +21,7 @@ use crate::world::World;
 
 /// The ids that clients choose lie far from those that the cluster chooses.
 const FIRST_CHOSEN_ID: i64 = 1 << 40;
+pub const ESSENTIAL_METHODS: usize = 7;
 const NESTING_MAX: u32 = 2;
 
 pub struct EtcdWorkload<'a> {
@@ -248,13 +250,46 @@ impl<'a> EtcdWorkload<'a> {
         LeaseGrantRequest { id, ttl }
     }
 
+    /// Mostly the newest lease joins the queue. Any key may leave it, so a contender's predecessor need not have held the lock.
+    fn lock_or_unlock(&mut self) -> EtcdRequest {
+        let model = &self.world.checks.model;
+        let mut queue = queue_at(model, model.revision());
+        let position = self.world.random.index(queue.len() + 2);
+        if position < queue.len() && queue.len() > 1 {
+            EtcdRequest::Unlock(queue.swap_remove(position))
+        } else {
+            EtcdRequest::Lock(self.lease().0)
+        }
+    }
+
+    /// Tries one of the last passwords.
+    fn authenticate(&mut self) -> Option<EtcdRequest> {
+        let age = self.rarely(2, |this| this.below(3)) as usize;
+        let mut passwords = self.world.checks.logins.issued.iter().filter(|issued| !issued.login.user.is_empty());
+        passwords.nth_back(age).map(|issued| EtcdRequest::Authenticate(Box::new(issued.clone())))
+    }
+
+    /// One request for each of the methods that Kubernetes and the holders of leases need.
+    pub fn essentials(&mut self) -> [EtcdRequest; ESSENTIAL_METHODS] {
+        [
+            KvRequest::RequestRange(self.range()).into(),
+            KvRequest::RequestPut(self.put()).into(),
+            self.guarded_write().into(),
+            EtcdRequest::Revoke(self.lease().0),
+            EtcdRequest::TimeToLive(LeaseTimeToLiveRequest { id: self.lease().0, keys: true }),
+            EtcdRequest::KeepAlive(vec![self.lease().0]),
+            EtcdRequest::Grant(LeaseGrantRequest { id: 0, ttl: 1 }),
+        ]
+    }
+
     pub fn request(&mut self, dialect: Dialect) -> EtcdRequest {
-        match self.below(40) {
+        let is_root_in_grpc = self.user.is_root() && dialect == Dialect::Grpc;
+        match self.below(48) {
             0..3 => EtcdRequest::Grant(self.grant()),
             3 => EtcdRequest::Revoke(self.lease().0),
             4 | 5 => EtcdRequest::TimeToLive(LeaseTimeToLiveRequest { id: self.lease().0, keys: !self.one_in(4) }),
             6..9 if dialect == Dialect::Grpc => {
-                let further = if self.user.token.is_none() { self.below(3) } else { 0 };
+                let further = if self.user.is_root() { self.below(3) } else { 0 };
                 EtcdRequest::KeepAlive((0..=further).map(|_| self.lease().0).collect())
             }
             9 => EtcdRequest::Compact(self.revision()),
@@ -265,6 +300,9 @@ impl<'a> EtcdWorkload<'a> {
             11..18 => self.txn(|this| this.operation(1)).into(),
             18..28 => self.guarded_write().into(),
             28..32 => KvRequest::RequestRange(self.range()).into(),
+            32 => EtcdRequest::Leases,
+            33..39 if is_root_in_grpc => self.lock_or_unlock(),
+            39..41 if is_root_in_grpc => self.authenticate().unwrap_or_else(|| self.guarded_write().into()),
             _ => self.operation(NESTING_MAX).into(),
         }
     }
