@@ -11,6 +11,7 @@ use crate::checkers::backups::{Image, check_log_page, replay};
 use crate::checkers::{Verdict, Violation, ensure};
 use crate::faults::Fault;
 use crate::model::Answer;
+use crate::network::stale_images::stale_image;
 use crate::plan::MILLI;
 use crate::world::{Time, World};
 
@@ -33,10 +34,6 @@ pub enum Backup {
     },
 }
 
-fn stale_image() -> Request {
-    Request::EtcdImage { taken_ms: 0, cluster_name: String::new(), may_be_stale: true }
-}
-
 impl Behaviour for Backup {
     fn request(&mut self, world: &mut World) -> Request {
         match self {
@@ -44,6 +41,7 @@ impl Behaviour for Backup {
                 0 => Request::Image { prefix: ["k", "t", "t1"][world.random.index(3)].into() },
                 1 => Request::Image { prefix: "".into() },
                 2 => stale_image(),
+                3 => Request::EtcdImage { taken_ms: 0, cluster_name: String::new(), may_be_stale: false },
                 _ => Request::WholeImage,
             },
             Backup::AfterStart { .. } => {
@@ -65,7 +63,7 @@ impl Behaviour for Backup {
     fn on_node_started(&mut self, world: &mut World, at: usize) -> bool {
         // A node without a snapshot has no state that it could send.
         let has_snapshot = world.applied_by(at) > LogIndex::ZERO;
-        let asks = has_snapshot && world.reachable().contains(&at) && world.random.below(4) > 0;
+        let asks = has_snapshot && world.reachable().contains(&at) && world.random.below(2) == 0;
         if asks {
             *self = Backup::AfterStart { at };
         }
@@ -79,7 +77,10 @@ impl Behaviour for Backup {
     fn check(&self, world: &mut World, call: &Call, answer: &Answer) -> Verdict {
         let checks = &mut world.checks;
         let fits = match (&call.request, answer) {
-            (Request::Image { .. } | Request::WholeImage, Ok(Outcome::ImageChunk(first))) => {
+            (
+                Request::Image { .. } | Request::WholeImage | Request::EtcdImage { may_be_stale: false, .. },
+                Ok(Outcome::ImageChunk(first)),
+            ) => {
                 ensure("an image has all acknowledged writes", first.index >= call.acknowledged, || {
                     format!("it ends with entry {}, before entry {}", first.index, call.acknowledged)
                 })?;

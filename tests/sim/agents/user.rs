@@ -241,6 +241,7 @@ impl Behaviour for UserAgent {
 /// A node serves these requests without a leader, so it can only apply the rules that it has.
 fn is_for_one_node(request: &Request) -> bool {
     reads_figures(request)
+        || matches!(request, Request::EtcdImage { may_be_stale: true, .. })
         || matches!(request, Request::Slow(_) | Request::Scrub | Request::Report | Request::Snapshot { .. })
 }
 

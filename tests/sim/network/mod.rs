@@ -13,6 +13,7 @@ mod moves;
 mod serving;
 mod shown;
 mod sockets;
+pub mod stale_images;
 mod thread;
 mod traffic;
 mod watches;

@@ -16,6 +16,7 @@ use super::super::client::greedy::{GREEDY_ADDRESS, GREEDY_CLIENT};
 use super::super::faults::Fault;
 use super::super::node::Actor;
 use super::super::world::{Event, World};
+use super::stale_images::restore_staleness;
 use super::thread::OrderedConnection;
 
 /// No client speaks Redis's protocol. A host has many counters, so a new one for each connection would slow the run.
@@ -91,7 +92,8 @@ impl World {
         if events.is_empty() {
             return;
         }
-        for outgoing in events {
+        for mut outgoing in events {
+            restore_staleness(&mut outgoing);
             self.observe_admission(at, &outgoing);
             self.pass_on(at, outgoing);
         }

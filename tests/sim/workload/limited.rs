@@ -14,6 +14,7 @@ use raftkv_base::{LogIndex, NodeId};
 
 use super::{Workload, draw_ttl};
 use crate::keys::HOME;
+use crate::network::stale_images::stale_image;
 
 impl Workload<'_> {
     pub fn any_request(&mut self) -> Request {
@@ -108,7 +109,8 @@ impl Workload<'_> {
         let mut requests = vec![
             Request::Image { prefix: Bytes::new() },
             Request::WholeImage,
-            Request::EtcdImage { taken_ms: 0, cluster_name: String::new(), may_be_stale: self.random.below(2) == 0 },
+            Request::EtcdImage { taken_ms: 0, cluster_name: String::new(), may_be_stale: false },
+            stale_image(),
             Request::Load { after_ms: 0 },
             Request::Log(Box::default()),
             Request::Snapshot { at_least: LogIndex::ZERO },

@@ -250,16 +250,17 @@ impl<'a> EtcdWorkload<'a> {
         LeaseGrantRequest { id, ttl }
     }
 
-    /// Mostly the newest lease joins the queue. Any key may leave it, so a contender's predecessor need not have held the lock.
+    /// Any live lease may join the queue. Any key may leave it, so a contender's predecessor need not have held the lock.
     fn lock_or_unlock(&mut self) -> EtcdRequest {
         let model = &self.world.checks.model;
         let mut queue = queue_at(model, model.revision());
-        let position = self.world.random.index(queue.len() + 2);
-        if position < queue.len() && queue.len() > 1 {
-            EtcdRequest::Unlock(queue.swap_remove(position))
-        } else {
-            EtcdRequest::Lock(self.lease().0)
+        let position = self.world.random.index(queue.len() + 1);
+        if queue.len() > 2 && position < queue.len() {
+            return EtcdRequest::Unlock(queue.swap_remove(position));
         }
+        let live = Vec::from_iter(model.latest.lifetimes.live_leases().map(|(id, _)| id.0.cast_signed()));
+        let chosen = live.get(self.world.random.index(live.len() + 1)).copied();
+        EtcdRequest::Lock(chosen.unwrap_or_else(|| self.lease().0))
     }
 
     /// Tries one of the last passwords.
