@@ -68,7 +68,7 @@ impl World {
         self.replica_in(at).map_or(LogIndex::ZERO, Replica::applied)
     }
 
-    pub(super) fn led_term(&self, at: usize) -> Option<Term> {
+    pub fn led_term(&self, at: usize) -> Option<Term> {
         self.replica_in(at).filter(|replica| replica.role() == Role::Leader).map(|replica| replica.view().term)
     }
 

@@ -103,6 +103,8 @@ impl World {
     /// The node has closed its end, or there is no node.
     pub fn close_to_client(&mut self, conn: u32) {
         self.conns[conn as usize].is_open = false;
+        // Otherwise the node's next process could accept this connection, and would never see its end.
+        self.conns[conn as usize].to_server.iter_mut().for_each(|parcel| *parcel = Parcel::Closed);
         self.push_to_client(conn, Parcel::Closed);
     }
 

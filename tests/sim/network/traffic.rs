@@ -3,6 +3,7 @@
 use std::io::{self, ErrorKind};
 
 use bytes::{Bytes, BytesMut};
+use raftkv_base::{LogIndex, Term};
 use raftkv_interthread::events::ToNet;
 use raftkv_net::ForwardedRequest;
 use raftkv_raft::Body;
@@ -11,24 +12,27 @@ use super::shown::Shown;
 use super::sockets::dialing_end;
 use super::{WireEvent, WireId, frames_of, is_consensus};
 use crate::chance::Chance;
-use crate::checkers::{Verdict, Violation, memory};
+use crate::checkers::{Verdict, Violation, ensure, memory};
 use crate::faults::Fault;
 use crate::features::Feature;
 use crate::node::ProcessState;
 use crate::trace::Kind;
 use crate::world::{Event, World};
 
-/// Two for each of the seven agents that log in.
-const ABANDONED_LOGINS_MAX: usize = 14;
+/// Two for each of the nine agents that log in.
+const ABANDONED_LOGINS_MAX: usize = 18;
 
 impl World {
-    pub fn on_net_event(&mut self, at: usize, event: ToNet) {
+    pub fn on_net_event(&mut self, at: usize, event: ToNet) -> Verdict {
         match event {
             ToNet::Reply { origin, reply, .. } => self.on_reply(at, origin, reply),
             ToNet::WatchSignal(_) => self.on_watch_signal(at),
             ToNet::Send { message } => {
                 if matches!(message.body, Body::TakeOver { .. }) {
                     self.availability.conditions[at].on_hand_over_begun();
+                }
+                if let Body::AppendAccepted { matched, .. } = message.body {
+                    self.check_acknowledgement(at, message.term, matched)?;
                 }
                 self.with_links(at, |links, io| links.on_send(io, message));
             }
@@ -55,6 +59,20 @@ impl World {
             }
             ToNet::DrainClients(_) | ToNet::Notifications(_) | ToNet::Stop => {}
         }
+        Ok(())
+    }
+
+    /// A false acknowledgement seldom decides a commit, so the check does not wait for that consequence.
+    fn check_acknowledgement(&self, at: usize, term: Term, matched: LogIndex) -> Verdict {
+        // The leader of a later term may have changed the follower's log since.
+        let Some(leader) = self.leader_slot().filter(|leader| self.led_term(*leader) == Some(term)) else {
+            return Ok(());
+        };
+        let term_in = |slot: usize| self.checks.shadows[slot].queued.get((matched.0 as usize).checked_sub(1)?);
+        let Some((own, wanted)) = term_in(at).zip(term_in(leader)) else { return Ok(()) };
+        ensure("a follower acknowledges only its leader's entries", own == wanted, || {
+            format!("node {} acknowledges entry {matched} of term {own}, and the leader's has term {wanted}", at + 1)
+        })
     }
 
     /// Sends the queue of each link whose socket takes data.

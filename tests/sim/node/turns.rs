@@ -374,7 +374,7 @@ impl World {
         let Some((_, exits)) = self.turn(at, Actor::Net) else { return Ok(()) };
         take_due(&mut exits.channels.net, exits.now, exits.random, &mut events, 4096);
         for event in events.drain(..) {
-            self.on_net_event(at, event);
+            self.on_net_event(at, event)?;
         }
         self.scratch_net = events;
         self.finish_net(at)
