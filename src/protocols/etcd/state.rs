@@ -176,6 +176,11 @@ impl<R: SlicedRead> SliceRunner<R> {
         let result = match attempt.map(Option::flatten) {
             Ok(Some(result)) => result,
             Ok(None) => return self.await_state(cx, then),
+            // A state that is too old for the read has old rules too. A node that lags far passes confirmations to its leader, so
+            // they don't make it catch up.
+            Err(_) if cx.node.intact_revision().is_some_and(|own| own < self.needed) => {
+                return self.await_state(cx, then);
+            }
             Err(refusal) if self.has_confirmed_rules => Err(refusal),
             // Granting a right does not advance the revision. So this node may have the needed revision, and still lack
             // the grant. Catch up, and try again.

@@ -53,6 +53,10 @@ pub struct Follower {
     /// The next requests fail with these errors, the last one first.
     pub failures: Vec<ErrorCode>,
     pub is_readable: bool,
+    /// The node's rules deny all reads until it has applied this revision.
+    pub denies_before: Revision,
+    /// The node lags so far that its leader answers the confirmations, and it does not catch up.
+    pub lags: bool,
     /// Writes get their results, but confirmations time out.
     pub is_stalled: bool,
     /// Polls go to a leader that has lost the history before this revision.
@@ -107,6 +111,8 @@ impl Follower {
             election_timeout: Duration::from_millis(150),
             failures: Vec::new(),
             is_readable: true,
+            denies_before: Revision::ZERO,
+            lags: false,
             is_stalled: false,
             lost_before: Revision::ZERO,
             is_overloaded: false,
@@ -208,6 +214,9 @@ impl Follower {
     }
 
     fn catch_up(&mut self) {
+        if self.lags {
+            return;
+        }
         for command in self.unapplied.drain(..) {
             self.own.apply(&command);
         }
@@ -374,6 +383,9 @@ impl CallHost for Follower {
     }
 
     fn read(&self, _: access::Caller, _: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error> {
+        if self.own.view().revision() < self.denies_before {
+            return Err(Error::new(ErrorCode::PermissionDenied, "the user lacks the right"));
+        }
         if self.is_readable {
             read(self.own.view());
         }
@@ -477,7 +489,7 @@ impl CallHost for Follower {
             return Some(Err(Error::new(ErrorCode::Timeout, "the node applies nothing")));
         }
         self.catch_up();
-        Some(Ok(Outcome::Value { revision: self.own.view().revision(), found: None }))
+        Some(Ok(Outcome::Value { revision: self.leader.view().revision(), found: None }))
     }
 
     fn end_wait(&mut self) {

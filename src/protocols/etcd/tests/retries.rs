@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_api::ErrorCode;
+use raftkv_api::{ErrorCode, Operation, Request};
 
 use super::node::GRPC;
 use super::{LEASE, node_with_lease};
@@ -65,5 +65,25 @@ fn a_keep_alive_without_an_answer_is_repeated_but_no_other_write() {
         assert_eq!(stream.receive::<LeaseKeepAliveResponse>().map(|answer| answer.ttl), Some(600), "{code:?}");
         node.failures.push(code);
         assert_eq!(node.begin(PUT, &put()).end.unwrap().unwrap_err().message, "etcdserver: request timed out");
+    }
+}
+
+#[test]
+fn a_node_that_lags_denies_a_read_only_after_it_has_caught_up() {
+    for is_granted in [true, false] {
+        let mut node = node_with_lease();
+        node.lags = true;
+        node.write(Request::Write(Operation::Put { key: "a".into(), value: "new".into() }));
+        let latest = node.leader.view().revision();
+        node.denies_before = if is_granted { latest } else { latest.next() };
+        let mut reader = node.begin("/etcdserverpb.KV/Range", &RangeRequest { key: "a".into(), ..Default::default() });
+        assert_eq!(reader.end, None);
+        node.meanwhile(|node| node.lags = false);
+        node.pass(MOMENT, &mut reader);
+        if is_granted {
+            assert_eq!(reader.receive::<RangeResponse>().unwrap().kvs[0].value, "new");
+        } else {
+            assert_eq!(reader.end.unwrap().unwrap_err().message, "etcdserver: permission denied");
+        }
     }
 }
