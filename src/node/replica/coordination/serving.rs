@@ -146,6 +146,11 @@ impl Replica {
         to: Option<NodeId>,
         effects: &mut Effects,
     ) {
+        let (request, route) = (Request::Transfer { to }, MembersRoute::Transfer { to });
+        if let Err(refusal) = self.access.check_members_request(&self.cluster, &self.state, recipient, &request, route)
+        {
+            return effects.reply(recipient, self.cluster.reply(Err(refusal)));
+        }
         let deadline = now + self.request_timeout;
         match to.or(self.cluster.raft().hands_over_to()) {
             Some(to) => self.transfers.add(recipient, to, deadline),

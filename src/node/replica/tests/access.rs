@@ -194,3 +194,17 @@ fn a_trial_of_the_rules_counts_each_waiting_poll_that_lacks_a_right() {
         assert_eq!(rig.shared.access_counters.trial_refusals.load(std::sync::atomic::Ordering::Relaxed), count);
     }
 }
+
+#[test]
+fn only_root_may_wait_for_a_hand_over_that_has_begun() {
+    let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
+    rig.replica = rig.replica.guarded(AccessSettings { certifies_peers: true, ..AccessSettings::default() });
+    for step in [add_user("root", &["root"]), add_user("ann", &[]), AccessChange::SetMode(AccessMode::On)] {
+        change(&mut rig, step);
+    }
+    let transfer = Request::Transfer { to: Some(node(2)) };
+    assert_eq!(codes(&ask_as(&mut rig, "root", transfer.clone())), []);
+    assert_eq!(rig.replica.view().leader, None);
+    assert_eq!(codes(&ask_as(&mut rig, "ann", transfer.clone())), [Some(ErrorCode::PermissionDenied)]);
+    assert_eq!(codes(&ask_as(&mut rig, "root", transfer)), []);
+}
