@@ -82,7 +82,7 @@ struct Caught {
 pub fn run(wanted: &Wanted) -> ExitCode {
     runs::keep_panics();
     let guards = wanted.guards();
-    println!("{:<28} {:<18} {:<18} first failure", "removed guard", "seeds needed", "without assertions");
+    println!("{:<28} {:<18} {:<20} first failure", "removed guard", "seeds needed", "without assertions");
     let starts: Vec<(Guard, u64)> =
         guards.iter().flat_map(|guard| (0..wanted.starts).map(|start| (*guard, start))).collect();
     let (next, missed) = (AtomicUsize::new(0), AtomicUsize::new(0));
@@ -205,6 +205,6 @@ fn report(guard: Guard, caught: &mut [Caught], wanted: &Wanted) -> bool {
     };
     let (without, is_caught_without) = figures(|caught| caught.after_without);
     let (with, is_caught) = figures(|caught| caught.after);
-    println!("{:<28} {with:<18} {without:<18} {}", format!("{guard:?}"), caught[median].by);
+    println!("{:<28} {with:<18} {without:<20} {}", format!("{guard:?}"), caught[median].by);
     is_caught && is_caught_without
 }

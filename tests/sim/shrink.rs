@@ -92,7 +92,7 @@ pub struct Cuts {
 impl Cuts {
     /// Reads the values of `--without` and `--clients`.
     pub fn read(without: Option<&str>, clients: Option<usize>) -> Result<Cuts, String> {
-        let named = |name: &str| Part::all().find(|part| part.to_string() == name);
+        let named = |name: &str| Part::all().find(|part| part.to_string().eq_ignore_ascii_case(name));
         let unknown = |name: &str| {
             let all: Vec<String> = Part::all().map(|part| part.to_string()).collect();
             format!("no feature or fault is called {name:?}; there are {}", all.join(", "))

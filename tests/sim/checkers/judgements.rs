@@ -57,6 +57,7 @@ impl Judgements {
 
 impl fmt::Display for Judgements {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "checks with a verdict, and further checks that a fault has excused:")?;
         writeln!(f, "  {:>10}  {:>8}  property", "judged", "excused")?;
         for (property, Counts { judged, excused }) in &self.0 {
             writeln!(f, "  {judged:>10}  {excused:>8}  {property}")?;

@@ -65,7 +65,7 @@ pub struct Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.property, self.what)
+        write!(f, "the property \"{}\" is broken: {}", self.property, self.what)
     }
 }
 

@@ -67,7 +67,8 @@ impl fmt::Display for UnhealedCounts {
         let percent = 100.0 * self.total() as f64 / self.seeds as f64;
         writeln!(
             f,
-            "{percent:.1} % of the seeds end without healing; a long series may have {UNHEALED_PERCENT_MAX} %"
+            "{percent:.1} % of the seeds end without healing, because they need raftkv recover; \
+             a series of {SEEDS_MIN} seeds or more fails above {UNHEALED_PERCENT_MAX} %"
         )?;
         self.by_reason.iter().try_for_each(|(reason, seeds)| writeln!(f, "  {seeds:>10}  {reason}"))
     }
