@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use raftkv_api::access::Caller;
 use raftkv_interthread::events::{LoopId, Origin, ReplyAddress, RequestClass};
 use raftkv_net::PendingRequest;
 
@@ -30,7 +31,8 @@ pub struct Shares {
 
 #[derive(Default)]
 struct AdmittedWrites {
-    count: usize,
+    /// The sender of each admitted write.
+    callers: Vec<Caller>,
     /// The time of the last write of the other clients, and of the greedy client.
     last_at: [usize; 2],
 }
@@ -42,7 +44,7 @@ impl Shares {
 
     pub fn on_submitted(&mut self, address: ReplyAddress, pending: &[PendingRequest]) {
         for write in pending.iter().filter(|pending| pending.request.is_write()) {
-            let now = self.loops.entry(address.loop_id()).or_default().count;
+            let now = self.loops.entry(address.loop_id()).or_default().callers.len();
             self.waiting.entry(address).or_default().push_back((write.sequence, now));
         }
     }
@@ -62,15 +64,18 @@ impl Shares {
         };
         let admitted = self.loops.entry(origin.address.loop_id()).or_default();
         if let Some((_, next_since)) = waiting.front_mut() {
-            *next_since = admitted.count;
+            *next_since = admitted.callers.len();
         }
         if origin.charge.class != RequestClass::Writes {
             return Ok(());
         }
         let side = usize::from(origin.requester.address() == GREEDY_ADDRESS);
-        let overtaking = admitted.count - since.max(admitted.last_at[side]);
-        admitted.count += 1;
-        admitted.last_at[side] = admitted.count;
+        // Each user has a share of its own, so the writes of different users don't add up.
+        let mut others = admitted.callers[since.max(admitted.last_at[side])..].to_vec();
+        others.sort();
+        let overtaking = others.chunk_by(Caller::eq).map(<[Caller]>::len).max().unwrap_or(0);
+        admitted.callers.push(origin.requester.caller);
+        admitted.last_at[side] = admitted.callers.len();
         ensure(FAIRNESS, self.overtaking_max.is_none_or(|most| overtaking <= most), || {
             format!("another address had {overtaking} writes in a row admitted while {origin:?} waited")
         })
