@@ -270,6 +270,8 @@ impl Replica {
             return Destination::Held;
         }
         if recipient.takes_any_node() && self.cluster.awaits_data() {
+            // The leader may answer a confirmation before the next tick. A new token would then seem to be wrong.
+            self.state.publish_users_state(&self.cluster);
             self.forward_follower_reads(now, effects);
         }
         self.choose_node(now, recipient, route, request, effects)

@@ -6,6 +6,7 @@ use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Secret};
 use raftkv_api::{Command, CommandKind, Envelope, Instruction, Routine, Watch, WatchPoll, WriteId};
 use raftkv_base::{Entry, HardState, SessionId};
 use raftkv_interthread::events::Requester;
+use raftkv_interthread::users::check_users_confirmed;
 use raftkv_raft::LogTail;
 
 use super::*;
@@ -207,4 +208,18 @@ fn only_root_may_wait_for_a_hand_over_that_has_begun() {
     assert_eq!(rig.replica.view().leader, None);
     assert_eq!(codes(&ask_as(&mut rig, "ann", transfer.clone())), [Some(ErrorCode::PermissionDenied)]);
     assert_eq!(codes(&ask_as(&mut rig, "root", transfer)), []);
+}
+
+#[test]
+fn a_follower_doubts_its_users_as_soon_as_it_forwards_its_reads() {
+    let mut rig = Rig::start(0);
+    rig.follow();
+    rig.append(2, 2, (1, 1), history().into_iter().take(1).collect(), 2);
+    rig.tick();
+    let confirmation = Outcome::Value { revision: Revision(1), found: None };
+    assert_eq!(check_users_confirmed(&rig.shared, Ok(confirmation.clone())), Ok(()));
+    rig.receive(2, 2, Body::LogDropped { start: LogIndex(9) });
+    let (origin, request) = (Origin::single(CLIENT, 99), Request::for_revision());
+    rig.on_net(FromNet::Request { origin, request, if_not_leading: IfNotLeading::Read, handed_on: Moment::ZERO });
+    assert_eq!(check_users_confirmed(&rig.shared, Ok(confirmation)).unwrap_err().code, ErrorCode::NoLeader);
 }
