@@ -145,7 +145,8 @@ impl DiskRecord {
                 self.snapshots.insert(location.name.clone());
                 self.lose_history(revision);
             }
-            Content::History { until } => self.lose_history(until.next()),
+            // A running snapshot has released the versions of this file. It then writes no history, and only the repair does.
+            Content::History { until } => self.lose_history(revision.max(until.next())),
         }
     }
 

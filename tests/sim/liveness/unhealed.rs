@@ -92,6 +92,10 @@ impl World {
         if !self.nodes[at].is_damaged {
             return None;
         }
+        // A suspect founder may have lost the only sign of an earlier cluster, so no new cluster forms with it.
+        if health.suspect && self.checks.shadows.iter().all(|shadow| shadow.queued.is_empty()) {
+            return Some(Unhealed::NeverFormed);
+        }
         let are_all_damaged =
             |members: &Members| members.voters.iter().all(|voter| self.nodes[slot_of(voter.id)].is_damaged);
         if health.nobody_is_intact && self.checks.needed().iter().any(are_all_damaged) {
