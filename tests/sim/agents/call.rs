@@ -116,7 +116,7 @@ impl Call {
                     early::check_time_left(world.clocks.fastest(world.now), left.time, self.promised_until)?;
                 }
                 let oldest = checks.past.oldest_on(&checks.model, self.route);
-                reads::Reader { model: &checks.model, caller: self.sender, oldest }.on_answer(
+                reads::ReadChecker { model: &checks.model, caller: self.sender, oldest }.on_answer(
                     self.acknowledged,
                     request,
                     outcome,

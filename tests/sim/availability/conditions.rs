@@ -20,7 +20,7 @@ const SHORTAGE_AFTERMATH: Time = 2 * SECOND;
 const SLOW_DISK_STALL: Time = 10 * SECOND;
 
 #[derive(Clone, Default)]
-pub struct Fitness {
+pub struct NodeFitness {
     epoch: u32,
     pub is_fit: bool,
     /// The last sample that has found a fault.
@@ -35,7 +35,7 @@ pub struct Fitness {
     pub(super) hands_over_since: Option<(Term, Time)>,
 }
 
-impl Fitness {
+impl NodeFitness {
     pub fn on_shortage(&mut self, until: Time) {
         self.short_until = self.short_until.max(until + SHORTAGE_AFTERMATH);
     }

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 
 use raftkv_base::LogIndex;
 
-use self::conditions::Fitness;
+use self::conditions::NodeFitness;
 use self::contacts::Contacts;
 use self::full_disks::FullDisks;
 use self::probe::Probe;
@@ -40,7 +40,7 @@ pub struct Availability {
     /// By slot.
     lacks_alarm_since: BTreeMap<usize, Time>,
     /// For each slot.
-    pub conditions: Vec<Fitness>,
+    pub conditions: Vec<NodeFitness>,
     pub contacts: Vec<Contacts>,
     pub full_disks: FullDisks,
     gap: WriteGap,
@@ -56,7 +56,7 @@ pub struct Availability {
 impl Availability {
     pub fn new(slots: usize) -> Availability {
         Availability {
-            conditions: vec![Fitness::default(); slots],
+            conditions: vec![NodeFitness::default(); slots],
             contacts: vec![Contacts::default(); slots],
             full_disks: FullDisks::default(),
             gap: WriteGap::default(),

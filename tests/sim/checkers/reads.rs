@@ -17,14 +17,14 @@ use crate::model::{Model, State};
 /// A page has room for this many of the simulator's values.
 const PAGE_VERSIONS_MIN: usize = 32;
 
-pub struct Reader<'a> {
+pub struct ReadChecker<'a> {
     pub model: &'a Model,
     pub caller: Caller,
     /// The answering node has the history from this revision on.
     pub oldest: Revision,
 }
 
-impl Reader<'_> {
+impl ReadChecker<'_> {
     pub fn on_answer(&self, since: LogIndex, request: &Request, outcome: &Outcome) -> Verdict {
         let revision = super::replies::revision_of(outcome);
         let mut states = self.model.states_since(since).iter().filter(|state| Some(state.revision) == revision);

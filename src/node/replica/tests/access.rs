@@ -118,13 +118,19 @@ fn authentication_needs_certified_peers_also_within_a_session() {
     }
 }
 
-#[test]
-fn a_leader_without_a_lease_confirms_a_refusal_and_logs_nothing() {
+/// Authentication is on, and the user ann has no role.
+fn leader_with_users() -> Rig {
     let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
     rig.replica = rig.replica.guarded(AccessSettings { certifies_peers: true, ..AccessSettings::default() });
     for step in [add_user("root", &["root"]), add_user("ann", &[]), AccessChange::SetMode(AccessMode::On)] {
         change(&mut rig, step);
     }
+    rig
+}
+
+#[test]
+fn a_leader_without_a_lease_confirms_a_refusal_and_logs_nothing() {
+    let mut rig = leader_with_users();
     let last = rig.replica.view().last;
     let asked = ask_as(&mut rig, "ann", put());
     assert_eq!((codes(&asked), rig.replica.view().last), (vec![], last));
@@ -198,11 +204,7 @@ fn a_trial_of_the_rules_counts_each_waiting_poll_that_lacks_a_right() {
 
 #[test]
 fn only_root_may_wait_for_a_hand_over_that_has_begun() {
-    let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
-    rig.replica = rig.replica.guarded(AccessSettings { certifies_peers: true, ..AccessSettings::default() });
-    for step in [add_user("root", &["root"]), add_user("ann", &[]), AccessChange::SetMode(AccessMode::On)] {
-        change(&mut rig, step);
-    }
+    let mut rig = leader_with_users();
     let transfer = Request::Transfer { to: Some(node(2)) };
     assert_eq!(codes(&ask_as(&mut rig, "root", transfer.clone())), []);
     assert_eq!(rig.replica.view().leader, None);
@@ -219,7 +221,6 @@ fn a_follower_doubts_its_users_as_soon_as_it_forwards_its_reads() {
     let confirmation = Outcome::Value { revision: Revision(1), found: None };
     assert_eq!(check_users_confirmed(&rig.shared, Ok(confirmation.clone())), Ok(()));
     rig.receive(2, 2, Body::LogDropped { start: LogIndex(9) });
-    let (origin, request) = (Origin::single(CLIENT, 99), Request::for_revision());
-    rig.on_net(FromNet::Request { origin, request, if_not_leading: IfNotLeading::Read, handed_on: Moment::ZERO });
+    rig.ask_with(Request::for_revision(), IfNotLeading::Read);
     assert_eq!(check_users_confirmed(&rig.shared, Ok(confirmation)).unwrap_err().code, ErrorCode::NoLeader);
 }

@@ -35,7 +35,7 @@ pub enum Received {
 }
 
 #[derive(Clone, Copy)]
-pub struct CallOptions {
+pub struct CallMetadata {
     pub timeout_ms: Option<u64>,
     /// The client wants an error from a node that has no leader.
     pub requires_leader: bool,
@@ -95,7 +95,7 @@ impl Channel {
     }
 
     /// Opens a stream of gRPC.
-    pub fn begin(&mut self, path: &str, options: CallOptions) -> StreamId {
+    pub fn begin(&mut self, path: &str, options: CallMetadata) -> StreamId {
         self.last_stream += 2;
         let (stream, token) = (self.last_stream, self.token.clone());
         let timeout = options.timeout_ms.map(|ms| format!("{ms}m"));
@@ -123,7 +123,7 @@ impl Channel {
             world.send_to_server(self.conn, Parcel::Bytes(request.into()));
             return self.last_stream;
         }
-        let stream = self.begin(path, CallOptions { timeout_ms, requires_leader: world.random.below(3) == 0 });
+        let stream = self.begin(path, CallMetadata { timeout_ms, requires_leader: world.random.below(3) == 0 });
         let (first, later) = messages.split_at(1 + world.random.index(messages.len()));
         first.iter().for_each(|message| self.grpc().send(stream, message));
         if later.is_empty() {

@@ -19,7 +19,7 @@ use raftkv_etcd::messages::mvccpb::event::EventType;
 use raftkv_interthread::status::NodeCondition;
 
 use super::calls::{REFUSAL, decode};
-use super::channel::{CallOptions, Received, StreamId};
+use super::channel::{CallMetadata, Received, StreamId};
 use super::outset::Outset;
 use super::requests::EtcdRequest;
 use super::semantics::{KvRequest, KvResponse, Pairs, pairs_at, select};
@@ -148,7 +148,7 @@ impl OpenStream {
     fn open(world: &mut World, session: &mut EtcdSession) -> OpenStream {
         let requires_leader = world.random.below(3) == 0;
         OpenStream {
-            id: session.channel.begin("/etcdserverpb.Watch/Watch", CallOptions { timeout_ms: None, requires_leader }),
+            id: session.channel.begin("/etcdserverpb.Watch/Watch", CallMetadata { timeout_ms: None, requires_leader }),
             checker: WatchChecker::default(),
             requires_leader,
             abandoned: None,
