@@ -1,4 +1,4 @@
-//! The map in `src/README.md` agrees with the source.
+//! The maps in `src/README.md` and `src/core/raft/README.md` agree with the source.
 
 use std::fs;
 use std::path::Path;
@@ -6,6 +6,7 @@ use std::path::Path;
 use crate::crates::{crate_folders, folders_in};
 
 const MAP: &str = include_str!("../../src/README.md");
+const RAFT_MAP: &str = include_str!("../../src/core/raft/README.md");
 
 /// The texts between backticks.
 fn quoted(line: &str) -> Vec<&str> {
@@ -29,6 +30,35 @@ fn the_map_names_only_existing_files_and_functions() {
                 let name = function.rsplit("::").next().unwrap();
                 let is_defined = source.contains(&format!("fn {name}(")) || source.contains(&format!("fn {name}<"));
                 assert!(is_defined, "{function} is not in {files:?}");
+            }
+        }
+    }
+}
+
+fn read_file_of_raft_map(file: &str) -> String {
+    let folders = ["src/core/raft", "tests/scenarios/raft", "."];
+    let text = folders.iter().find_map(|folder| fs::read_to_string(Path::new(folder).join(file)).ok());
+    text.unwrap_or_else(|| panic!("{file} is in none of {folders:?}"))
+}
+
+/// Whether a line looks like the definition of a function, type, variant or field with this name.
+fn defines(source: &str, name: &str) -> bool {
+    source.lines().filter(|line| !line.trim_start().starts_with("//")).any(|line| {
+        let mut words = line.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+        let first_name = words.find(|word| !["", "pub", "super", "crate", "fn", "struct", "enum"].contains(word));
+        first_name == Some(name) || line.contains(&format!(" {name}: "))
+    })
+}
+
+/// A quoted name belongs to the next file in its line or cell.
+#[test]
+fn the_map_from_the_raft_paper_names_only_existing_code_and_tests() {
+    for cell in RAFT_MAP.split("```").step_by(2).flat_map(|prose| prose.split(['\n', '|'])) {
+        for group in quoted(cell).split_inclusive(|name| name.contains('.')) {
+            let (file, names) = group.split_last().unwrap();
+            let source = read_file_of_raft_map(file);
+            for name in names.iter().flat_map(|name| name.split("::")) {
+                assert!(defines(&source, name), "{name} is not in {file}");
             }
         }
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::limits::ENTRY_OVERHEAD_BYTES;
 use crate::{LogIndex, NodeId, Term};
 
-/// One entry of the replicated log. Cloning shares `data`.
+/// One entry of the replicated log, and so one input of the replicated state machine. Cloning shares `data`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub index: LogIndex,

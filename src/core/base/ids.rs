@@ -34,7 +34,7 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// Names a session, in which each numbered write takes effect once. The cluster chooses the id, which is never 0.
+/// Names a session, which makes each numbered write idempotent: it takes effect once. The cluster chooses the id, which is never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
 
@@ -93,7 +93,7 @@ counter!(
     LogIndex
 );
 counter!(
-    /// A version of the key-value state. Each atomic list of operations makes the next one. 0 is the empty state.
+    /// An MVCC version of the whole key-value state. Each atomic list of operations makes the next one. 0 is the empty state.
     Revision
 );
 counter!(

@@ -43,7 +43,7 @@ pub struct Member {
     pub address: Arc<str>,
 }
 
-/// A configuration (Raft dissertation, section 4.3). While `outgoing` is not empty, the configuration is joint: a
+/// A configuration (Raft dissertation, section 4.3). While `outgoing` is not empty, the cluster is in joint consensus: a
 /// quorum needs a majority of both sets. Learners receive the log but count in no quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members {

@@ -35,6 +35,7 @@ use super::tree::{Path, Tree};
 const SHARE_BYTES: usize = SESSIONS_BYTES_MAX / SESSIONS_MAX;
 const KEPT_BUFFER_BYTES: usize = 4096;
 
+/// The deduplication table that makes a client's retries idempotent: a repeated write gets its first result again.
 #[derive(Debug, Default)]
 pub struct Sessions {
     table: Tree<Arc<StoredSession>>,

@@ -1,4 +1,4 @@
-//! Changes of the members, one at a time (dissertation, chapter 4).
+//! Membership changes by joint consensus, one at a time (dissertation, chapter 4).
 //!
 //! The driver names the members that it wants. If the voters stay the same, one entry is enough. Otherwise the change takes
 //! two entries:

@@ -19,6 +19,7 @@ const DELIVER_BYTES_MAX: usize = 4 * FETCH_BYTES_MAX;
 /// The progress of the state machine, and the reads from the segments in progress.
 #[derive(Default)]
 pub(super) struct Delivery {
+    /// The paper's lastApplied: the last entry that the state machine has received.
     pub delivered: LogIndex,
     /// The first index of each read in progress. The state machine and all peers that need the same entries wait for
     /// the same read.

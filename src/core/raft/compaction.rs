@@ -1,4 +1,4 @@
-//! Decides when the log may drop its beginning, which a snapshot replaces.
+//! Log compaction: decides when the log may drop its beginning, which a snapshot replaces.
 //!
 //! A snapshot that was taken of a wrong state would make the mistake permanent. So the log stays until a majority has
 //! agreed with this node's digest at the snapshot's last entry or later (see `agreement`). Even then, the node keeps the

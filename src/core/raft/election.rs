@@ -1,4 +1,4 @@
-//! Elections: who may campaign, who votes for whom, and which votes make a leader.
+//! Leader election, with the paper's RequestVote: who may campaign, who votes for whom, and which votes make a leader.
 //!
 //! An election has two rounds. In the *PreVote* round, a node asks its peers whether they would vote for it. This
 //! changes no state, so a node that can't win never raises the term. In the *Vote* round, votes are binding. A voter

@@ -12,7 +12,7 @@ use raftkv_base::{Entry, EntryId, EntryKind, LogIndex, Members, Moment, NodeId, 
 
 use super::{Body, COUNTER_MAX, Check, Outputs, Raft, RoleState};
 
-/// The body of an append.
+/// The arguments of the paper's AppendEntries.
 pub(super) struct Append {
     pub prev_index: LogIndex,
     pub prev_term: Term,

@@ -1,4 +1,4 @@
-//! A node that gets its state from another node, because the log no longer goes back far enough.
+//! The paper's InstallSnapshot: a node gets its state from another node, because the log no longer goes back far enough.
 //!
 //! A node *needs* a snapshot in five cases:
 //!

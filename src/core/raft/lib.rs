@@ -1,5 +1,9 @@
 //! The Raft consensus algorithm, without I/O.
 //!
+//! **If you know Raft, start with `README.md` in this folder.** Its tables lead from the paper's messages, variables and safety
+//! properties to the code and its tests. RequestVote is [`Body::Vote`], AppendEntries is [`Body::Append`], and InstallSnapshot
+//! is [`Body::SnapshotPart`].
+//!
 //! A [`Raft`] is the consensus state of one node. [`Raft::step`] takes one [`Input`], such as a message or a tick, and
 //! appends requests to [`Outputs`], such as messages to send or entries to write. The driver, which is the consensus
 //! thread in a real node, carries them out. `io.rs` describes this contract on one page.
@@ -144,11 +148,11 @@ pub use replication::PeerProgress;
 /// a node would take 290,000 years to reach this value.
 const COUNTER_MAX: u64 = u64::MAX / 2;
 
-/// The consensus state of one node.
+/// The consensus state of one node: the paper's consensus module.
 pub struct Raft {
     config: Config,
     random: Random,
-    /// The current term, and this node's vote in it. `durability` knows whether they are durable.
+    /// The paper's currentTerm and votedFor. `durability` knows whether they are durable.
     hard_state: HardState,
     /// The data directory that has got this node's last vote since the start. The stored vote names only its id.
     voted_directory: Option<InstanceId>,
@@ -179,8 +183,9 @@ pub struct Raft {
     has_caught_up: bool,
     /// Until then, this node helps no other node to become leader (see `lease`).
     promised_until: Moment,
+    /// The paper's commitIndex: the last entry that this node knows to be committed.
     commit: LogIndex,
-    /// The commit index in the last append of a leader.
+    /// The paper's leaderCommit: the commit index in the last append of a leader.
     leader_commit: LogIndex,
     delivery: Delivery,
     read_index_requests: ReadIndexRequests,

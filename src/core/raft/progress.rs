@@ -48,9 +48,9 @@ pub(super) enum Probe {
 
 pub(super) struct Progress {
     pub mode: Mode,
-    /// The peer has acknowledged in this term that it holds the log durably up to here.
+    /// The paper's matchIndex: the peer has acknowledged in this term that it holds the log durably up to here.
     pub matched: LogIndex,
-    /// The next entry to send.
+    /// The paper's nextIndex: the next entry to send.
     pub next: LogIndex,
     /// Messages of this round and later ones were sent after the leader last began to doubt `next`.
     since: u64,

@@ -1,5 +1,5 @@
-//! The end of a lead. If possible, the leader chooses its successor, so that no election timeout passes (dissertation,
-//! section 3.10).
+//! The end of a lead: leadership transfer and CheckQuorum. If possible, the leader chooses its successor, so that no election
+//! timeout passes (dissertation, section 3.10).
 //!
 //! ```text
 //! leader:    accepts no more proposals, and gives up its lease for the rest of the term

@@ -1,4 +1,4 @@
-//! Term and vote: two slots in the file `term`, overwritten in place.
+//! Term and vote (Raft's currentTerm and votedFor): two slots in the file `term`, overwritten in place.
 //!
 //! ```text
 //! slot A at 0, slot B at 4096, each 512 bytes in a block of its own, big-endian; the rest is zero:

@@ -72,6 +72,7 @@ const INDEX_STRIDE: u64 = 32;
 /// The most memory of [`History::oldest_keys`]. No budget counts it.
 const OLDEST_KEYS_BYTES_MAX: usize = 1024 * 1024;
 
+/// The past versions of all keys, for multi-version concurrency control (MVCC). A trim of them is etcd's compaction.
 #[derive(Debug)]
 pub struct History {
     /// The first readable revision. All versions in the queue were replaced after it.

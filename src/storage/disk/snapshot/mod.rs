@@ -105,7 +105,7 @@ fn write_head(file: &dyn DiskFile, head: &Head) -> io::Result<()> {
     file.sync_data()
 }
 
-/// The snapshots of a node, and the log that they need. It belongs to the background thread.
+/// The snapshots (checkpoints) of a node's state machine, and the log that they need. It belongs to the background thread.
 pub struct Snapshots {
     disk: Arc<dyn Disk>,
     map: Arc<Mutex<LogMap>>,

@@ -62,6 +62,7 @@ pub struct OpenedLog {
     pub report: RecoveryReport,
 }
 
+/// The write-ahead log (WAL), which is Raft's stable storage. All queued entries share one fsync (group commit).
 pub struct Wal {
     settings: WalSettings,
     disk: Arc<dyn Disk>,
