@@ -113,6 +113,7 @@ pub use peers::link_queue::{LinkQueue, QueueFull, Urgency};
 #[doc(hidden)]
 pub use peers::links::{ForwardedRequest, HelloSource, Link, LinkIo, LinkSettings, Links};
 pub use peers::query::{MemberQuery, QueryAnswer, QueryError};
+use pipeline::protocol::ConnectionProtocol;
 #[doc(hidden)]
 pub use pipeline::request_queue::deferred_read::is_repeatable;
 pub use pipeline::request_queue::{PendingRequest, RequestQueue};

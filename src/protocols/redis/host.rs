@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_api::KeyRange;
-use raftkv_api::access::Caller;
+use raftkv_api::access::{Caller, Identity};
 use raftkv_api::redis::Cursor;
-use raftkv_wire::protocol::UserState;
 
 use crate::commands::databases::Scope;
 use crate::pubsub::channels::Channels;
@@ -56,6 +55,21 @@ pub struct NodeFigures {
     pub clients_total: u64,
     /// The reads and writes of all clients at this port.
     pub requests_total: u64,
+}
+
+/// The connection's user, and the cluster's rules for logins. The node checks the rights of all requests. So `Resp`
+/// needs this state only for the commands that it answers itself.
+#[derive(Clone, Debug, Default)]
+pub struct UserState {
+    pub identity: Arc<Identity>,
+    /// Whether the cluster has ever had a user.
+    pub has_users: bool,
+    /// Whether a client needs a user.
+    pub is_enforced: bool,
+    /// Whether the client has a verified certificate with a name.
+    pub has_certificate: bool,
+    /// The key prefix of each client of Redis whose user has no home.
+    pub redis_prefix: Bytes,
 }
 
 /// The node's services for the user of one connection. A cursor reveals the position of a key, so only its own user may

@@ -77,7 +77,7 @@ fn converse(said: &[u8], level: u32, choose: &mut dyn FnMut(Choice, usize) -> us
         match pipeline.advance(&mut admission, &mut asked) {
             Ok(OtherSide::Client) => {}
             Ok(OtherSide::Peer(hello)) => {
-                let rest = [&pipeline.take_rest()[..], unsaid].concat();
+                let rest = [&pipeline.input.bytes[..], unsaid].concat();
                 assert!(said.ends_with(&rest), "bytes after the handshake were lost or invented");
                 break End::Hello(hello, rest);
             }
@@ -91,13 +91,13 @@ fn converse(said: &[u8], level: u32, choose: &mut dyn FnMut(Choice, usize) -> us
         if let Some(reason) = pipeline.finished() {
             break End::Finished(reason);
         }
-        if pipeline.has_output() {
-            take(pipeline.requests().output(), &mut output);
+        if pipeline.requests.has_output() {
+            take(pipeline.requests.output(), &mut output);
         } else if !asked.is_empty() {
             let PendingRequest { sequence, request, admitted, .. } = asked.remove(choose(Choice::Answer, asked.len()));
             assert_eq!(request.check(), Ok(()), "the pipeline lets only valid requests pass");
             admission.give_back(admitted as usize);
-            pipeline.on_reply(sequence, answer(&request), &admission);
+            pipeline.requests.on_reply(sequence, answer(&request), &admission);
         } else if pipeline.wants_input() && !unsaid.is_empty() {
             let (now, later) = unsaid.split_at(choose(Choice::Bytes, unsaid.len()));
             pipeline.on_bytes(now);
@@ -105,7 +105,7 @@ fn converse(said: &[u8], level: u32, choose: &mut dyn FnMut(Choice, usize) -> us
         } else {
             assert!(!has_ended, "the input has ended and no request is open, but the pipeline does not finish");
             has_ended = true;
-            pipeline.on_end();
+            pipeline.input.end();
         }
     };
     Heard { output, end }
@@ -119,7 +119,7 @@ fn take(from: &mut BytesMut, output: &mut Vec<u8>) {
 /// The requests in progress are those that wait in the pipeline, and those that it has passed on.
 fn check_counts(pipeline: &RequestPipeline, admission: &Admission, asked: &[PendingRequest]) {
     let passed_on: usize = asked.iter().map(|asked| asked.admitted as usize).sum();
-    assert_eq!(admission.requests(), pipeline.undispatched() + passed_on, "requests are counted wrongly");
+    assert_eq!(admission.requests(), pipeline.requests.undispatched() + passed_on, "requests are counted wrongly");
 }
 
 fn check_bounds(pipeline: &RequestPipeline, said: &[u8]) {

@@ -186,7 +186,7 @@ impl World {
                 Ok(OtherSide::Client) => {}
                 other => unreachable!("a client sent a handshake or a broken frame: {other:?}"),
             }
-            let more = open.client.pipeline.requests().output().split();
+            let more = open.client.pipeline.requests.output().split();
             if more.is_empty() {
                 break;
             }

@@ -17,6 +17,7 @@ use raftkv_api::CloseReason;
 use raftkv_base::Moment;
 use raftkv_interthread::events::{ConnectionId, Deliver, DrainCause};
 
+use crate::ConnectionProtocol;
 use crate::clients::recipients::TableRecipients;
 use crate::clients::{ClientPort, Clients, LoopPhase};
 use crate::connections::ConnectionTable;
@@ -77,12 +78,16 @@ impl Clients {
         {
             // The client's first bytes fit two protocols, and the node has waited for more input. The deadline only
             // ends this wait: the node now chooses a protocol, and the connection stays open.
-            if client.pipeline.awaits_detection() {
-                client.pipeline.decide();
+            if let ConnectionProtocol::Detecting(detection) = &mut client.pipeline.protocol
+                && detection.is_ambiguous()
+            {
+                detection.time_out();
                 self.advance(table, consensus, id);
                 return table.schedule_write(id);
             }
-            if let Some(output) = client.pipeline.why_too_slow() {
+            if let ConnectionProtocol::Lines(lines) = &client.pipeline.protocol
+                && let Some(output) = lines.why_incomplete(&client.pipeline.input.bytes)
+            {
                 return self.linger(table, id, output, reason);
             }
         }
@@ -102,9 +107,9 @@ impl Clients {
         for id in table.ids() {
             match table.get_mut(id).map(|connection| &mut connection.role) {
                 Some(ConnectionRole::Ordered(client))
-                    if cause == DrainCause::Removed || client.pipeline.closes_at_stop() =>
+                    if cause == DrainCause::Removed || client.pipeline.protocol.retries_only_after_close() =>
                 {
-                    client.pipeline.begin_drain()
+                    client.pipeline.phase.begin_drain()
                 }
                 Some(ConnectionRole::Multiplexed(client))
                     if cause == DrainCause::StillRemoved && client.idle_since().is_some() =>
@@ -127,9 +132,9 @@ impl Clients {
         if reason == CloseReason::MessagesLost
             && self.dispatcher.shared().status.leaderless_since().is_some()
             && let Some(client) = table.get_mut(id).and_then(OpenConnection::ordered)
-            && !client.pipeline.requests().is_drained()
+            && !client.pipeline.requests.is_drained()
         {
-            return client.pipeline.begin_drain();
+            return client.pipeline.phase.begin_drain();
         }
         self.close(table, id, reason);
     }

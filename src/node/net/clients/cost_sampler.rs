@@ -118,14 +118,14 @@ impl Clients {
 /// Finds the requests that the loop does not time: simple gets, watches, and requests that have not left the connection yet.
 fn ordered_activity(client: &OrderedClient, last_input: Option<&[u8]>) -> Option<ClientActivity> {
     let pipeline = &client.pipeline;
-    let request = if last_input.is_some_and(|input| pipeline.is_simple_get(input)) {
+    let request = if last_input.is_some_and(|input| pipeline.protocol.is_simple_get(input)) {
         Some("get")
-    } else if pipeline.is_watching() || client.waiting_poll().is_some() {
+    } else if pipeline.protocol.is_watching() || client.waiting_poll().is_some() {
         Some("watch")
     } else {
-        pipeline.oldest_undispatched().and_then(RequestSummary::of).map(|summary| summary.command)
+        pipeline.requests.oldest_undispatched().and_then(RequestSummary::of).map(|summary| summary.command)
     };
-    Some(ClientActivity { protocol: pipeline.protocol_name()?, request })
+    Some(ClientActivity { protocol: pipeline.protocol.name()?, request })
 }
 
 #[cfg(test)]

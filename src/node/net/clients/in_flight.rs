@@ -192,7 +192,7 @@ impl InFlightRequests {
     #[cold]
     pub fn follow_output(&self, connection: &mut OpenConnection, written: usize) {
         let left = match &mut connection.role {
-            ConnectionRole::Ordered(client) => client.pipeline.requests().output().len(),
+            ConnectionRole::Ordered(client) => client.pipeline.requests.output().len(),
             ConnectionRole::Multiplexed(client) => client.output.len(),
             _ => 0,
         };

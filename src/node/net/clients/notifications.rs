@@ -163,10 +163,10 @@ fn push(
         return if is_kept { Ok(()) } else { Err(CloseReason::MessagesLost) };
     }
 
-    if pipeline.requests().pending_bytes() + delivery.message.len() > bytes_max {
+    if pipeline.requests.pending_bytes() + delivery.message.len() > bytes_max {
         return Err(CloseReason::TooMuchUnread);
     }
-    pipeline.push(delivery);
+    pipeline.push_delivery(delivery);
     if delivery.message.len() > SMALL_ANSWER_BYTES && table.ledger().port().should_share_output() {
         table.share_output(id);
     }

@@ -78,9 +78,7 @@ impl OrderedPort {
         let number = subscriber_number(dispatcher.loop_id(), id);
         let mut pipeline =
             RequestPipeline::new(self.node, Arc::clone(&self.limits), Arc::clone(&self.resp_host), number);
-        if dispatcher.shared().status.conditions.has(NodeCondition::Removed) {
-            pipeline.admit_only_operators();
-        }
+        pipeline.admits_redis = !dispatcher.shared().status.conditions.has(NodeCondition::Removed);
         OrderedClient::new(dispatcher.loop_id(), id, remote, pipeline)
     }
 
@@ -100,10 +98,10 @@ impl OrderedPort {
         // Simple gets at the front of the input are answered before they get slots.
         self.read_by_lease(connection, dispatcher, budget, now);
         let Some(client) = connection.ordered() else { return Ok(false) };
-        let output_before = client.pipeline.requests().output().len();
-        let held_before = client.pipeline.requests().held_bytes();
+        let output_before = client.pipeline.requests.output().len();
+        let held_before = client.pipeline.requests.held_bytes();
         let other_side = dispatcher.advance(client, &mut self.pending);
-        let requests = client.pipeline.requests();
+        let requests = &mut client.pipeline.requests;
         // Charge the size of the new output or the size of the consumed answers, whichever is larger. A protocol may
         // filter a large answer, and write only a small part.
         let taken_bytes = held_before.saturating_sub(requests.held_bytes());
@@ -159,7 +157,7 @@ impl OrderedPort {
         now: Instant,
     ) -> bool {
         let ConnectionRole::Ordered(client) = &mut connection.role else { return false };
-        let output_before = client.pipeline.requests().output().len();
+        let output_before = client.pipeline.requests.output().len();
         let (mut gets, mut replies) = (0, 0);
         while (gets < self.limits.connection_requests_max || !budget.is_spent())
             && self.may_begin_with_read(client)
@@ -184,7 +182,7 @@ impl OrderedPort {
                 add_timeline(trace, lease_timeline(self.node, now.elapsed()));
             }
         }
-        budget.spend(client.pipeline.requests().output().len() - output_before);
+        budget.spend(client.pipeline.requests.output().len() - output_before);
         replies > 0
     }
 
@@ -200,7 +198,7 @@ impl OrderedPort {
         dispatcher: &mut Dispatcher,
     ) -> Result<(), Interruption> {
         let ConnectionRole::Ordered(client) = &mut connection.role else { return Ok(()) };
-        let is_client = client.pipeline.is_client();
+        let is_client = client.pipeline.protocol.detection().is_none();
         let (code, message, reason) = if connection.transport.lacks_certificate()
             && (is_client || !self.pending.is_empty())
         {
@@ -234,12 +232,12 @@ impl OrderedPort {
         // A stopping node will never answer the remaining requests of a Redis client. Close the connection, because
         // such a client repeats a request only after a close.
         let is_left_over = phase == LoopPhase::Stopping
-            && pipeline.closes_at_stop()
-            && (connection.readable || !pipeline.requests().is_drained())
-            && !pipeline.has_output()
-            && !pipeline.requests().has_work(admission);
+            && pipeline.protocol.retries_only_after_close()
+            && (connection.readable || !pipeline.requests.is_drained())
+            && !pipeline.requests.has_output()
+            && !pipeline.requests.has_work(admission);
         if let Some(reason) = pipeline.finished().or(is_left_over.then_some(CloseReason::Stopping)) {
-            if pipeline.input_ended() {
+            if pipeline.input.has_ended() {
                 return NextStep::Close(reason);
             }
             return NextStep::Linger(reason);
@@ -247,17 +245,20 @@ impl OrderedPort {
         // A watcher such as netcat may end its input and go on reading. Until the next write, such a watcher looks like
         // a disconnected watcher. So the node closes the watcher's connection if clients use more than half of the
         // port's connections.
-        if pipeline.input_ended() && pipeline.is_watching() && self.counts.clients() > self.limits.connections_max / 2 {
+        if pipeline.input.has_ended()
+            && pipeline.protocol.is_watching()
+            && self.counts.clients() > self.limits.connections_max / 2
+        {
             return NextStep::Close(CloseReason::Finished);
         }
-        if pipeline.requests().unread_bytes() > 2 * self.limits.connection_buffered_bytes_max {
+        if pipeline.requests.unread_bytes() > 2 * self.limits.connection_buffered_bytes_max {
             return NextStep::Close(CloseReason::TooMuchUnread);
         }
-        let has_work = pipeline.requests().has_work(admission) || may_write_more;
+        let has_work = pipeline.requests.has_work(admission) || may_write_more;
         let has_unread_input = connection.readable && pipeline.wants_input() && holds(Guard::UnreadRemembered);
         if has_work {
             NextStep::Continue
-        } else if let Some(answer_bytes) = pipeline.requests().awaited_answer_bytes() {
+        } else if let Some(answer_bytes) = pipeline.requests.awaited_answer_bytes() {
             NextStep::AwaitMemory(answer_bytes)
         } else if has_unread_input {
             NextStep::Read

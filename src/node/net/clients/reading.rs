@@ -144,7 +144,8 @@ impl Clients {
                 if let Some(connection) = table.get_mut(id)
                     && let Some(client) = connection.ordered()
                 {
-                    connection.role = ConnectionRole::Introduced { input: client.pipeline.take_rest() };
+                    connection.role =
+                        ConnectionRole::Introduced { input: std::mem::take(&mut client.pipeline.input.bytes) };
                     self.hellos.push_back((id, hello));
                 }
             }

@@ -25,7 +25,7 @@ use crate::connections::backpressure::ClientMemory;
 use crate::connections::deadlines::OutputDeadline;
 use crate::connections::transport::Transport;
 use crate::listening::ConnectionPool;
-use crate::{OrderedClient, OutputPool, PendingInput, SharedOutput, UnreadAnswer};
+use crate::{ConnectionProtocol, OrderedClient, OutputPool, PendingInput, SharedOutput, UnreadAnswer};
 
 #[derive(Debug)]
 pub struct OpenConnection {
@@ -217,7 +217,7 @@ impl OpenConnection {
     /// The part of [`OpenConnection::buffered_bytes`] that only the client's reading can free.
     pub fn answer_bytes(&self) -> usize {
         match &self.role {
-            ConnectionRole::Ordered(client) => client.pipeline.answer_bytes() + self.transport.unsent_bytes(),
+            ConnectionRole::Ordered(client) => client.pipeline.requests.answer_bytes() + self.transport.unsent_bytes(),
             ConnectionRole::Multiplexed(client) => client.answer_bytes() + self.transport.unsent_bytes(),
             ConnectionRole::Lingering { .. } => self.buffered_bytes(),
             _ => 0,
@@ -244,8 +244,8 @@ impl OpenConnection {
     pub fn share_output(&mut self, pool: &OutputPool) {
         match &mut self.role {
             ConnectionRole::Ordered(client) => {
-                self.shared_output.take_from(client.pipeline.requests().output(), pool);
-                client.pipeline.requests().shared_output_bytes = self.shared_output.len();
+                self.shared_output.take_from(client.pipeline.requests.output(), pool);
+                client.pipeline.requests.shared_output_bytes = self.shared_output.len();
             }
             ConnectionRole::Multiplexed(client) => client.share_output(&mut self.shared_output, pool),
             ConnectionRole::Lingering { output, .. } => self.shared_output.take_from(output, pool),
@@ -253,14 +253,15 @@ impl OpenConnection {
         }
     }
 
-    /// See [`crate::RequestPipeline::cut_watch`]. The connection must end after this call.
+    /// Returns a short final output for a watcher that reads too slowly. The connection must end after this call.
     pub fn cut_watch(&mut self) -> Option<BytesMut> {
         let ConnectionRole::Ordered(client) = &mut self.role else { return None };
         let mut unsent = std::mem::take(&mut self.shared_output).copy_front(usize::MAX);
-        unsent.extend_from_slice(client.pipeline.requests().output());
-        *client.pipeline.requests().output() = unsent;
+        unsent.extend_from_slice(client.pipeline.requests.output());
+        *client.pipeline.requests.output() = unsent;
+        let ConnectionProtocol::Lines(lines) = &client.pipeline.protocol else { return None };
         // TLS may have encrypted the first bytes of the output already, so those bytes must stay.
-        client.pipeline.cut_watch(self.transport.unsent_bytes())
+        lines.cut_watch(client.pipeline.requests.output(), self.transport.unsent_bytes())
     }
 
     /// Whether the node should wait for this connection before it stops. An early close would drop the unwritten
@@ -272,7 +273,7 @@ impl OpenConnection {
 
     pub fn has_output(&self) -> bool {
         match &self.role {
-            ConnectionRole::Ordered(client) => client.pipeline.has_output(),
+            ConnectionRole::Ordered(client) => client.pipeline.requests.has_output(),
             ConnectionRole::Multiplexed(client) => !client.output.is_empty(),
             ConnectionRole::Peer(peer) => !peer.output.is_empty(),
             ConnectionRole::Arriving { .. } | ConnectionRole::Introduced { .. } | ConnectionRole::Dialed { .. } => {
@@ -315,7 +316,7 @@ impl OpenConnection {
         self.readable &= !bytes.is_empty();
         self.read_bytes += bytes.len() as u64;
         match &mut self.role {
-            ConnectionRole::Ordered(client) if bytes.is_empty() => client.pipeline.on_end(),
+            ConnectionRole::Ordered(client) if bytes.is_empty() => client.pipeline.input.end(),
             ConnectionRole::Ordered(client) => {
                 Step::BytesIn.pass(format_args!("{} bytes from {}", bytes.len(), self.remote));
                 client.pipeline.on_bytes(bytes);
@@ -330,7 +331,7 @@ impl OpenConnection {
     /// messages.
     pub fn flush(&mut self, bytes_max: usize) -> io::Result<usize> {
         let output = match &mut self.role {
-            ConnectionRole::Ordered(client) => client.pipeline.requests().output(),
+            ConnectionRole::Ordered(client) => client.pipeline.requests.output(),
             ConnectionRole::Multiplexed(client) => &mut client.output,
             ConnectionRole::Peer(peer) => &mut peer.output,
             ConnectionRole::Lingering { output, .. } => output,
@@ -360,7 +361,7 @@ impl OpenConnection {
             }
         }
         if let ConnectionRole::Ordered(client) = &mut self.role {
-            client.pipeline.requests().shared_output_bytes = self.shared_output.len();
+            client.pipeline.requests.shared_output_bytes = self.shared_output.len();
         }
         Ok(total)
     }

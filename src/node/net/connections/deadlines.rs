@@ -117,11 +117,11 @@ impl OpenConnection {
         let (incomplete_request, output_bytes) = match &mut self.role {
             // A watcher has no deadline for reading. Its output holds only one page of changes, and it must stay
             // connected to learn where to resume.
-            ConnectionRole::Ordered(client) if client.pipeline.is_watching() => {
+            ConnectionRole::Ordered(client) if client.pipeline.protocol.is_watching() => {
                 (client.pipeline.incomplete_request(), 0)
             }
             ConnectionRole::Ordered(client) => {
-                (client.pipeline.incomplete_request(), client.pipeline.requests().output().len())
+                (client.pipeline.incomplete_request(), client.pipeline.requests.output().len())
             }
             ConnectionRole::Multiplexed(client) => (None, client.output.len()),
             ConnectionRole::Peer(peer) => (None, peer.output.len()),
@@ -181,8 +181,11 @@ impl OpenConnection {
     /// The next deadline of this connection, and the reason for which the loop closes the connection then.
     pub fn deadline(&self, limits: &NetLimits) -> Option<(Instant, CloseReason)> {
         let request_time = match &self.role {
-            ConnectionRole::Ordered(client) if client.pipeline.may_be_hello() => limits.hello_deadline,
-            ConnectionRole::Ordered(client) if client.pipeline.awaits_detection() => DETECTION_WAIT,
+            ConnectionRole::Ordered(client) => match client.pipeline.protocol.detection() {
+                Some(detection) if detection.may_be_hello(&client.pipeline.input.bytes) => limits.hello_deadline,
+                Some(detection) if detection.is_ambiguous() => DETECTION_WAIT,
+                _ => limits.frame_deadline,
+            },
             _ => limits.frame_deadline,
         };
         let lingering = match &self.role {

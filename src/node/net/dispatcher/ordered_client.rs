@@ -23,7 +23,7 @@ use raftkv_interthread::status::NodeCondition;
 
 use crate::dispatcher::outgoing::OutgoingQueue;
 use crate::dispatcher::waiting::OrderedQueue;
-use crate::{Admission, PendingRequest, RequestPipeline};
+use crate::{Admission, ConnectionProtocol, PendingRequest, RequestPipeline};
 
 #[derive(Debug)]
 pub struct OrderedClient {
@@ -138,20 +138,23 @@ impl OrderedClient {
         if self.waiting_poll.take_if(|waiting| *waiting == sequence).is_some() {
             admission.end_wait();
         }
-        self.pipeline.on_reply(sequence, reply, admission);
+        self.pipeline.requests.on_reply(sequence, reply, admission);
     }
 
     /// Reacts to a request that has failed with `code`. If this node can't serve, it *drains* the connection: the node
     /// sends the outstanding answers, and then closes the connection. The client then tries another node.
     #[cold]
     pub(super) fn on_error(&mut self, code: ErrorCode, shared: &SharedState) {
-        if shared.status.is_stopping() {
-            self.pipeline.on_node_stopping();
+        if shared.status.is_stopping()
+            && let ConnectionProtocol::Redis(resp) = &mut self.pipeline.protocol
+        {
+            resp.on_node_stopping();
         }
         let must_leave = shared.status.conditions.has(NodeCondition::Removed)
-            || (shared.status.conditions.has(NodeCondition::Isolated) && self.pipeline.closes_at_stop());
+            || (shared.status.conditions.has(NodeCondition::Isolated)
+                && self.pipeline.protocol.retries_only_after_close());
         if must_leave && code == ErrorCode::NoLeader {
-            self.pipeline.begin_drain();
+            self.pipeline.phase.begin_drain();
         }
     }
 

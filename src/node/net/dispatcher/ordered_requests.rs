@@ -19,7 +19,8 @@ impl Dispatcher {
     /// different user, reports that login to consensus.
     #[inline(always)]
     pub fn refresh_user(&mut self, client: &mut OrderedClient, certificate_name: impl FnOnce() -> Option<String>) {
-        if client.pipeline.refresh_user(&self.shared, certificate_name).is_some() {
+        let is_outdated = client.pipeline.requests.user.is_outdated(&self.shared);
+        if is_outdated && client.pipeline.refresh_user(&self.shared, certificate_name()) {
             self.outgoing.push(FromNet::Certified(client.requester()));
         }
     }
@@ -117,7 +118,7 @@ impl Dispatcher {
         let queued = self.waiting.take_all_ordered(&mut client.queue, &mut self.scheduler);
         pending.extend(queued.into_iter().map(|queued| queued.pending));
         self.discard(pending);
-        self.admission.give_back(client.pipeline.requests().take_undispatched());
+        self.admission.give_back(client.pipeline.requests.take_undispatched());
         client.end_watches(&mut self.admission, &mut self.outgoing);
     }
 

@@ -92,9 +92,11 @@ impl Dispatcher {
         clock: &dyn Fn() -> Moment,
     ) {
         let mut queued_at = None;
-        let answer_bytes = client.pipeline.requests().last_answer_bytes();
+        let answer_bytes = client.pipeline.requests.last_answer_bytes();
         // A client with few bytes of open writes and no further input is a light writer.
-        if (1..=LIGHT_BYTES_MAX).contains(&client.pipeline.requests().writing_bytes()) && !client.pipeline.has_input() {
+        if (1..=LIGHT_BYTES_MAX).contains(&client.pipeline.requests.writing_bytes())
+            && client.pipeline.input.bytes.is_empty()
+        {
             self.note_light_write();
         }
         for next in pending.drain(..) {
@@ -119,7 +121,7 @@ impl Dispatcher {
         let id = client.id();
         let flow = self.flow_of(client.requester(), id);
         client.queue.schedule(id, flow, &mut self.scheduler);
-        client.pipeline.pause_input();
+        client.pipeline.input.pause();
     }
 
     /// Begins a turn of the event loop. The previous turn may have suspended admission until a connection's socket is
@@ -192,7 +194,7 @@ impl Dispatcher {
             self.enqueue_ordered(client);
             return false;
         }
-        client.pipeline.resume_input();
+        client.pipeline.input.resume();
         recipients.on_resumed(id);
         true
     }
@@ -230,7 +232,7 @@ impl Dispatcher {
                 }
                 QueuedWork::Ordered { id, .. } => {
                     let client = recipients.ordered(id).expect("the close of a connection ends its wait");
-                    client.pipeline.resume_input();
+                    client.pipeline.input.resume();
                     let queued = self.waiting.take_all_ordered(&mut client.queue, &mut self.scheduler);
                     for origin in Vec::from_iter(queued.iter().map(|queued| client.origin_of(&queued.pending))) {
                         self.answer_connection(id, &origin, refusal(), recipients);

@@ -352,7 +352,7 @@ fn a_stopping_node_refuses_the_waiting_writes_as_not_applied() {
     assert!(matches!(&connections.answers[..], [(1, Err(error))] if error.code == ErrorCode::ShuttingDown));
     let mut client = connections.ordered.unwrap();
     dispatcher.advance(&mut client, &mut Vec::new()).unwrap();
-    assert!(client.pipeline.requests().output().starts_with(b"ERR shutting_down"));
+    assert!(client.pipeline.requests.output().starts_with(b"ERR shutting_down"));
 }
 
 #[test]

@@ -37,7 +37,7 @@ impl Net {
         let Some(connection) = self.table.get_mut(id) else { return };
         // A client that watches keys may have closed its sending side. While its keys don't change, the loop neither
         // reads nor writes its socket. So only this error event shows that the connection has broken.
-        if event.is_error() && connection.ordered().is_some_and(|client| client.pipeline.is_watching()) {
+        if event.is_error() && connection.ordered().is_some_and(|client| client.pipeline.protocol.is_watching()) {
             return self.close(id, CloseReason::Broken);
         }
         let has_ended = event.is_read_closed() || event.is_error();

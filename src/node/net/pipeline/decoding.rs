@@ -16,62 +16,91 @@
 use bytes::Bytes;
 use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Request, SimpleAction, SimpleRequest};
 use raftkv_wire::protocol::{AnswerLength, Next};
-use raftkv_wire::{CompoundRequest, Hello, input};
+use raftkv_wire::{CompoundRequest, input};
 
-use crate::{Admission, RequestPipeline};
+use crate::pipeline::detection::Detected;
+use crate::pipeline::request_queue::Pacing;
+use crate::{Admission, ConnectionProtocol, OtherSide, RequestPipeline};
 
 impl RequestPipeline {
-    /// Decodes requests until the input is incomplete or no slot is free. If the other side turns out to be another
-    /// node, returns that node's hello message.
-    pub(super) fn decode(&mut self, admission: &mut Admission) -> Result<Option<Box<Hello>>, CloseReason> {
+    /// Chooses the connection's protocol, if the input already shows it.
+    #[cold]
+    pub(super) fn detect(&mut self, admission: &mut Admission) -> Result<OtherSide, CloseReason> {
+        let ConnectionProtocol::Detecting(detection) = &mut self.protocol else { return Ok(OtherSide::Client) };
+        let is_input_ended = self.input.has_ended();
+        match detection.inspect(&mut self.input.bytes, is_input_ended) {
+            Detected::Incomplete if is_input_ended => self.begin_close(CloseReason::Finished),
+            Detected::Incomplete => {}
+            Detected::Lines(lines) => self.protocol = ConnectionProtocol::Lines(lines),
+            Detected::Frames(mut frames, first_request) => {
+                self.take_next(frames.on_request(first_request), admission);
+                self.protocol = ConnectionProtocol::Frames(frames);
+            }
+            Detected::Redis(mut resp) => {
+                resp.on_user_state(self.requests.user.state());
+                self.protocol = ConnectionProtocol::Redis(resp);
+                self.requests.pacing = Pacing::Strict;
+                if !self.admits_redis {
+                    self.refuse_as_removed();
+                }
+            }
+            Detected::Peer(hello) => return Ok(OtherSide::Peer(hello)),
+            Detected::Malformed(answer, reason) => {
+                self.requests.output().extend_from_slice(&answer);
+                self.begin_close(reason);
+            }
+            Detected::Unsupported(reason) => return Err(reason),
+        }
+        Ok(OtherSide::Client)
+    }
+
+    /// Decodes requests until the input is incomplete or no slot is free.
+    pub(super) fn decode(&mut self, admission: &mut Admission) {
         while !self.phase.is_closing() && self.may_decode() {
-            if !self.input.is_empty() {
+            if !self.input.bytes.is_empty() {
                 self.take_simple_requests(admission);
                 if !self.requests.has_capacity_for_request() {
-                    break;
+                    return;
                 }
-                if !self.input.is_empty() && self.take_compound_writes(admission) {
+                if !self.input.bytes.is_empty() && self.take_compound_writes(admission) {
                     continue;
                 }
             }
-            let input_ended = self.input_ended();
-            match self.protocol.next(&mut self.input, input_ended) {
-                Next::Incomplete => {
-                    if self.input_ended() {
-                        self.begin_close(CloseReason::Finished);
-                    }
-                    break;
-                }
-                Next::Request { request, if_not_leading, length } => {
-                    self.decoded_requests += 1;
-                    self.take_request(request, if_not_leading, length, admission);
-                }
-                Next::Answer(answer) => {
-                    self.decoded_requests += 1;
-                    self.push_encoded(answer);
-                }
-                Next::Speak(protocol) => {
-                    self.requests.pacing = protocol.pacing();
-                    self.protocol = protocol;
-                    self.protocol.on_user_state(self.requests.user.state());
-                    // `closes_at_stop` is true only for Redis's protocol, so this condition detects Redis's clients.
-                    if !self.admits_redis && self.closes_at_stop() {
-                        self.refuse_as_removed();
-                    }
-                }
-                Next::Hello(hello) => return Ok(Some(hello)),
-                Next::Last { answer, reason } => {
-                    self.push_encoded(answer);
-                    self.begin_close(reason);
-                }
-                Next::Close(reason) => return Err(reason),
+            let Some(codec) = self.protocol.codec() else { return };
+            let is_input_ended = self.input.has_ended();
+            let next = codec.next(&mut self.input.bytes, is_input_ended);
+            if !self.take_next(next, admission) {
+                return;
             }
         }
-        Ok(None)
     }
 
-    /// Queues a request from `Protocol::next`.
-    #[inline]
+    /// Queues the result of `Protocol::next`. Returns whether another request may follow in the input.
+    #[inline(always)]
+    fn take_next(&mut self, next: Next, admission: &mut Admission) -> bool {
+        match next {
+            Next::Request { request, if_not_leading, length } => {
+                self.take_request(request, if_not_leading, length, admission)
+            }
+            Next::Answer(answer) => self.push_encoded(answer),
+            Next::Incomplete => {
+                if self.input.has_ended() {
+                    self.begin_close(CloseReason::Finished);
+                }
+                return false;
+            }
+            Next::Last { answer, reason } => {
+                self.push_encoded(answer);
+                self.begin_close(reason);
+                return false;
+            }
+        }
+        self.decoded_requests += 1;
+        true
+    }
+
+    /// Adds a small write to a run, and gives any other request its own slot.
+    #[inline(always)]
     fn take_request(
         &mut self,
         request: Request,
@@ -107,12 +136,13 @@ impl RequestPipeline {
         admission: &mut Admission,
         enter: impl for<'a> Fn(SimpleAction<'a>, &'a mut Vec<u8>) -> Result<SimpleAction<'a>, Error>,
     ) {
-        let mut rest = &self.input[..];
+        let Some(codec) = self.protocol.codec() else { return };
+        let mut rest = &self.input.bytes[..];
         while self.requests.has_capacity_for_request()
-            && let Some(SimpleRequest { action, if_not_leading, id, input_bytes }) = self.protocol.simple(rest)
+            && let Some(SimpleRequest { action, if_not_leading, id, input_bytes }) = codec.simple(rest)
         {
             rest = &rest[input_bytes..];
-            self.protocol.open_simple(id);
+            codec.open_simple(id);
             self.decoded_requests += 1;
             match enter(action, &mut self.whole_key) {
                 Ok(SimpleAction::Write(write)) if self.joins_writes && admission.has_capacity() => {
@@ -136,13 +166,14 @@ impl RequestPipeline {
         if !self.joins_writes || !self.requests.user.home().is_none() {
             return false;
         }
-        let mut rest = &self.input[..];
+        let Some(codec) = self.protocol.codec() else { return false };
+        let mut rest = &self.input.bytes[..];
         while self.requests.has_capacity_for_request()
             && admission.has_capacity()
-            && let Some(CompoundRequest { write, if_not_leading, id, input_bytes }) = &self.protocol.compound(rest)
+            && let Some(CompoundRequest { write, if_not_leading, id, input_bytes }) = &codec.compound(rest)
         {
             rest = &rest[*input_bytes..];
-            self.protocol.open_simple(*id);
+            codec.open_simple(*id);
             self.decoded_requests += 1;
             self.requests.join_simple(write, *if_not_leading, admission, || rest.len() / input_bytes);
         }
@@ -153,16 +184,16 @@ impl RequestPipeline {
     /// were removed.
     #[inline]
     fn finish_borrowing(&mut self, rest_bytes: usize) -> bool {
-        let taken_bytes = self.input.len() - rest_bytes;
+        let taken_bytes = self.input.bytes.len() - rest_bytes;
         if taken_bytes > 0 {
-            input::consume(&mut self.input, taken_bytes);
+            input::consume(&mut self.input.bytes, taken_bytes);
             self.requests.fit_last_run();
         }
         taken_bytes > 0
     }
 
     /// Adds a small write to a run. If the request needs its own slot, this method returns the request in `Err`.
-    #[inline]
+    #[inline(always)]
     fn join_if_small(
         &mut self,
         request: Request,

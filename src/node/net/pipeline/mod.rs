@@ -4,7 +4,7 @@
 //! An *ordered* connection speaks the line protocol, frames or Redis's RESP. Its client may send many requests without
 //! waiting. The requests must take effect in the order of their arrival, and the answers must leave in that order too.
 //!
-//! The connection's [`Protocol`] finds the requests in the input. Each request gets a slot in the [`RequestQueue`],
+//! The connection's protocol finds the requests in the input. Each request gets a slot in the [`RequestQueue`],
 //! which keeps the order. While all slots are taken, the input stays undecoded, and the loop stops reading
 //! ([`RequestPipeline::wants_input`]). The [`Dispatcher`](crate::Dispatcher) decides where each request goes after the
 //! queue has *released* it. The queue releases a request as soon as that request can't overtake an earlier request.
@@ -14,38 +14,44 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `state` | whether the input is open, and how far the connection is from its close |
-//! | `detection` | chooses the protocol by the first bytes |
+//! | `input` | the undecoded bytes, and whether the loop may read more |
+//! | `detection` | chooses the protocol by the first bytes, and recognizes a peer's hello |
+//! | `protocol` | the chosen protocol, and the differences between the protocols |
 //! | `decoding` | gives each request in the input a slot |
 //! | `request_queue` | the order of requests and answers |
 //! | `simple_gets` | decodes and answers simple gets in one pass, without slots |
 //! | `user` | the user of the connection |
+//! | `phase` | how near the connection is to its close |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod decoding;
 mod detection;
+mod input;
+mod phase;
+pub(crate) mod protocol;
 pub(crate) mod request_queue;
 pub(crate) mod simple_gets;
-mod state;
 pub(crate) mod user;
 
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_api::access::Caller;
-use raftkv_api::{CloseReason, ErrorCode, Reply, Request, SimpleAction};
+use raftkv_api::{CloseReason, Error, ErrorCode, Reply};
 use raftkv_base::NodeId;
 use raftkv_interthread::SharedState;
 use raftkv_redis::{Delivery, RespHost};
-use raftkv_wire::protocol::{Pacing, Protocol};
-use raftkv_wire::{Hello, input};
+use raftkv_wire::Hello;
+use raftkv_wire::protocol::lines;
 
 use crate::dispatcher::runs;
 use crate::memory::ledger::UNCOUNTED_BYTES;
 use crate::pipeline::detection::Detection;
-use crate::pipeline::state::{InputState, Phase};
-use crate::{Admission, NetLimits, PendingInput, PendingRequest, RequestQueue};
+use crate::pipeline::input::{InputBuffer, InputState};
+use crate::pipeline::phase::Phase;
+use crate::pipeline::request_queue::Pacing;
+use crate::{Admission, ConnectionProtocol, NetLimits, PendingInput, PendingRequest, RequestQueue};
 
 /// The kind of program at the other end of the connection.
 #[derive(Debug)]
@@ -53,33 +59,36 @@ pub enum OtherSide {
     /// A client, or a program that has not shown its kind yet.
     Client,
     /// Another node, which has sent this hello message. The connection no longer needs the pipeline.
-    /// [`RequestPipeline::take_rest`] returns the bytes after the hello.
+    /// [`RequestPipeline::input`] holds the bytes after the hello.
     Peer(Box<Hello>),
 }
 
 /// The buffers, the protocol and the open requests of one ordered connection.
+///
+/// The event loop repeats these steps until [`Self::finished`] returns a reason:
+///
+/// 1. While [`Self::wants_input`] is true, pass the socket's bytes to [`Self::on_bytes`].
+/// 2. Call [`Self::advance`], and submit the released requests.
+/// 3. Pass each answer to [`RequestQueue::on_reply`], and call `advance` again, which encodes the answer.
+/// 4. Write [`RequestQueue::output`] to the socket, and call [`Self::shrink_buffers`].
 #[derive(Debug)]
 pub struct RequestPipeline {
     limits: Arc<NetLimits>,
-    protocol: Box<dyn Protocol>,
-    input: BytesMut,
-    /// The largest length of `input` since it was last copied. Its capacity omits the decoded bytes, which still take memory.
-    input_peak_bytes: usize,
+    pub input: InputBuffer,
+    pub(crate) protocol: ConnectionProtocol,
+    pub requests: RequestQueue,
+    pub(crate) phase: Phase,
+    /// Whether the connection may speak Redis's protocol. A node that was removed from the cluster refuses Redis's
+    /// clients. A connection pool would otherwise get `PONG`, and take the node for healthy.
+    pub(crate) admits_redis: bool,
     /// The number of requests that have been decoded so far.
     decoded_requests: u64,
-    requests: RequestQueue,
-    input_state: InputState,
-    phase: Phase,
-    /// Whether the connection may speak Redis's protocol. A node that was removed from the cluster refuses Redis's
-    /// clients.
-    admits_redis: bool,
     /// Whether consecutive small writes are joined into one request, a *run*. This requires that all members of the
     /// cluster can decode runs.
     joins_writes: bool,
     /// The offset of the first provisional answer in the output. The loop has read these answers from the state, but
     /// has not checked the leader lease yet. The answers must not be sent before that check.
     unconfirmed_from: Option<usize>,
-
     /// A scratch buffer for a key together with the user's key prefix (the user's *home*).
     whole_key: Vec<u8>,
 }
@@ -93,18 +102,16 @@ impl RequestPipeline {
         resp_host: Arc<dyn RespHost>,
         connection: u64,
     ) -> RequestPipeline {
+        let detection = Detection::new(answering, limits.page_keys, resp_host, connection);
         RequestPipeline {
-            protocol: Box::new(Detection::new(answering, limits.page_keys, resp_host, connection)),
-            input: BytesMut::new(),
-            input_peak_bytes: 0,
-            decoded_requests: 0,
-            input_state: InputState::Open,
+            input: InputBuffer::default(),
+            protocol: ConnectionProtocol::Detecting(Box::new(detection)),
+            requests: RequestQueue::new(Arc::clone(&limits)),
             phase: Phase::Serving,
             admits_redis: true,
+            decoded_requests: 0,
             joins_writes: false,
             unconfirmed_from: None,
-
-            requests: RequestQueue::new(Arc::clone(&limits)),
             whole_key: Vec::new(),
             limits,
         }
@@ -114,16 +121,10 @@ impl RequestPipeline {
     /// drops the bytes.
     pub fn on_bytes(&mut self, bytes: &[u8]) {
         if !self.phase.is_closing() {
-            let announced = if self.input.is_empty() { 0 } else { self.protocol.announced_bytes(&self.input) };
-            input::append(&mut self.input, bytes, announced);
-            self.input_peak_bytes = self.input_peak_bytes.max(self.input.len());
+            let earlier = &self.input.bytes;
+            let announced_bytes = if earlier.is_empty() { 0 } else { self.protocol.announced_bytes(earlier) };
+            self.input.append(bytes, announced_bytes);
         }
-    }
-
-    /// Notes that the client has shut down its sending side. The client still gets its answers. A last line without an
-    /// LF is executed too, unless it is a write.
-    pub fn on_end(&mut self) {
-        self.input_state = InputState::Ended;
     }
 
     /// Sets the feature level that all members of the cluster can read.
@@ -131,99 +132,29 @@ impl RequestPipeline {
         self.joins_writes = level >= runs::ORDERED_LEVEL;
     }
 
-    /// Updates the connection's user if the cluster's users have changed. `certificate_name` returns the common name in
-    /// the client's verified certificate. Returns the new caller if that certificate has just logged a user in.
-    #[inline(always)]
-    pub fn refresh_user(
-        &mut self,
-        shared: &SharedState,
-        certificate_name: impl FnOnce() -> Option<String>,
-    ) -> Option<Caller> {
-        if !self.requests.user.is_outdated(shared) {
-            return None;
-        }
-        self.on_access_changed(shared, certificate_name)
-    }
-
+    /// Updates the connection's user after a change of the cluster's users. `certificate_name` is the common name in the
+    /// client's verified certificate. Returns whether that certificate has just logged a user in.
     #[cold]
-    fn on_access_changed(
-        &mut self,
-        shared: &SharedState,
-        certificate_name: impl FnOnce() -> Option<String>,
-    ) -> Option<Caller> {
+    pub(crate) fn refresh_user(&mut self, shared: &SharedState, certificate_name: Option<String>) -> bool {
         let before = self.caller();
         let has_requests = !self.requests.is_idle();
-        self.requests.user.refresh(shared, certificate_name().as_deref(), has_requests);
+        self.requests.user.refresh(shared, certificate_name.as_deref(), has_requests);
         self.update_protocol_user();
-        Some(self.caller()).filter(|caller| *caller != before && !caller.is_anonymous())
+        self.caller() != before && !self.caller().is_anonymous()
     }
 
-    /// Tells the protocol about a change of the user.
+    /// Tells Redis's protocol about a change of the user. The other protocols leave all checks of rights to the node.
     #[inline]
     fn update_protocol_user(&mut self) {
-        if let Some(state) = self.requests.user.take_change() {
-            self.protocol.on_user_state(state);
+        if let Some(state) = self.requests.user.take_change()
+            && let ConnectionProtocol::Redis(resp) = &mut self.protocol
+        {
+            resp.on_user_state(state);
         }
     }
 
     pub fn caller(&self) -> Caller {
         self.requests.user.caller()
-    }
-
-    /// Takes the answer to the [`PendingRequest`] with this `sequence`.
-    pub fn on_reply(&mut self, sequence: u64, reply: Reply, admission: &Admission) {
-        self.requests.on_reply(sequence, reply, admission);
-    }
-
-    /// Writes a message to a subscriber of Redis's channels, after the answers to all earlier requests.
-    pub fn push(&mut self, delivery: &Delivery<'_>) {
-        if self.phase.is_closing() {
-            return;
-        }
-        if self.requests.is_idle() {
-            return self.protocol.write_delivery(
-                delivery.pattern,
-                delivery.channel,
-                delivery.message,
-                self.requests.output(),
-            );
-        }
-        let mut written = BytesMut::new();
-        self.protocol.write_delivery(delivery.pattern, delivery.channel, delivery.message, &mut written);
-        self.requests.push_encoded(written.freeze());
-    }
-
-    /// Whether the first bytes fit two protocols, so that the detection waits briefly for more input.
-    pub fn awaits_detection(&self) -> bool {
-        self.protocol.awaits_detection()
-    }
-
-    /// Stops waiting for more input to detect the protocol. The next [`RequestPipeline::advance`] chooses the protocol
-    /// from the input received so far.
-    pub fn decide(&mut self) {
-        self.protocol.decide();
-    }
-
-    /// See [`Protocol::on_node_stopping`].
-    pub fn on_node_stopping(&mut self) {
-        self.protocol.on_node_stopping();
-    }
-
-    /// Makes the connection close as soon as it is between two requests. All requests then have their answers, so the
-    /// client need not repeat a request.
-    pub fn begin_drain(&mut self) {
-        self.phase.begin_drain();
-    }
-
-    /// Makes the pipeline refuse a client of Redis at once, because this node is removed. A connection pool would
-    /// otherwise get `PONG`, and take the node for healthy.
-    pub fn admit_only_operators(&mut self) {
-        self.admits_redis = false;
-    }
-
-    /// See [`Protocol::closes_at_stop`].
-    pub fn closes_at_stop(&self) -> bool {
-        self.protocol.closes_at_stop()
     }
 
     /// Decodes input, encodes answers, and appends the released requests to `pending`, as far as possible. Call this
@@ -236,10 +167,13 @@ impl RequestPipeline {
     ) -> Result<OtherSide, CloseReason> {
         assert!(self.unconfirmed_from.is_none(), "the caller ends its reads first");
         self.requests.limit_depth(admission.pipeline_depth_max());
+        if self.protocol.detection().is_some()
+            && let OtherSide::Peer(hello) = self.detect(admission)?
+        {
+            return Ok(OtherSide::Peer(hello));
+        }
         loop {
-            if let Some(hello) = self.decode(admission)? {
-                return Ok(OtherSide::Peer(hello));
-            }
+            self.decode(admission);
             if self.requests.is_idle() {
                 self.update_protocol_user();
                 break;
@@ -247,7 +181,8 @@ impl RequestPipeline {
             // Encoded answers free their slots. If the decoding has stopped for lack of a slot, another pass decodes
             // more input.
             let could_decode = self.may_decode();
-            self.requests.answer_and_dispatch(&mut *self.protocol, admission, pending);
+            let Some(codec) = self.protocol.codec() else { break };
+            self.requests.answer_and_dispatch(codec, admission, pending);
             self.update_protocol_user();
             if self.requests.is_aborted() {
                 self.begin_close(CloseReason::Stopping);
@@ -261,6 +196,20 @@ impl RequestPipeline {
         Ok(OtherSide::Client)
     }
 
+    /// Writes a Pub/Sub message to a subscriber, after the answers to all earlier requests.
+    pub(crate) fn push_delivery(&mut self, delivery: &Delivery<'_>) {
+        let ConnectionProtocol::Redis(resp) = &self.protocol else { return };
+        if self.phase.is_closing() {
+            return;
+        }
+        if self.requests.is_idle() {
+            return delivery.write(resp.version(), self.requests.output());
+        }
+        let mut encoded = BytesMut::new();
+        delivery.write(resp.version(), &mut encoded);
+        self.requests.push_encoded(encoded.freeze());
+    }
+
     /// Whether the caller should read more input now.
     pub fn wants_input(&self) -> bool {
         let bytes_max = self.limits.connection_buffered_bytes_max;
@@ -269,46 +218,21 @@ impl RequestPipeline {
         let has_capacity = self.may_decode() && (self.requests.is_drained() || self.buffered_bytes() <= bytes_max);
         // A client of Redis may write its whole pipeline before it reads an answer. If the node stopped reading because
         // of unread answers, each side would wait for the other.
-        let reads_ahead =
-            || self.has_output() && self.requests.pacing == Pacing::Strict && self.input.len() < bytes_max / 3 * 2;
-        match self.input_state {
+        let reads_ahead = || {
+            self.requests.has_output()
+                && self.requests.pacing == Pacing::Strict
+                && self.input.bytes.len() < bytes_max / 3 * 2
+        };
+        match self.input.state {
             InputState::Open => !self.phase.is_closing() && (has_capacity || reads_ahead()),
             InputState::Paused => !self.phase.is_closing() && reads_ahead(),
             InputState::Ended => false,
         }
     }
 
-    /// See [`Protocol::name`].
-    pub(crate) fn protocol_name(&self) -> Option<&'static str> {
-        self.protocol.name()
-    }
-
-    /// Whether `bytes` begin with a simple get in this connection's protocol.
-    pub(crate) fn is_simple_get(&self, bytes: &[u8]) -> bool {
-        self.protocol.simple_get(bytes).is_some_and(|simple| matches!(simple.action, SimpleAction::Get(_)))
-    }
-
-    /// See [`RequestQueue::oldest_undispatched`].
-    pub(crate) fn oldest_undispatched(&self) -> Option<&Request> {
-        self.requests.oldest_undispatched()
-    }
-
-    /// Whether a further request has begun to arrive.
-    pub(crate) fn has_input(&self) -> bool {
-        !self.input.is_empty()
-    }
-
-    /// Makes the loop leave further requests in the socket, because earlier requests wait for admission.
-    pub(crate) fn pause_input(&mut self) {
-        self.input_state.pause();
-    }
-
-    pub(crate) fn resume_input(&mut self) {
-        self.input_state.resume();
-    }
-
     /// Whether the pipeline may decode the next request. A slot must be free, and the protocol must not be waiting for
     /// the answer to an earlier request.
+    #[inline(always)]
     fn may_decode(&self) -> bool {
         self.requests.has_capacity_for_request() && !self.protocol.is_paused()
     }
@@ -316,61 +240,32 @@ impl RequestPipeline {
     /// Returns an id for the incomplete request, if the node waits for the rest of a request. The deadline for slow
     /// senders starts again whenever this id changes.
     pub fn incomplete_request(&self) -> Option<u64> {
-        (!self.input.is_empty() && self.wants_input() && self.may_decode()).then(|| {
-            // During the detection of the protocol, each further byte restarts the wait.
-            self.decoded_requests + if self.awaits_detection() { self.input.len() as u64 } else { 0 }
+        (!self.input.bytes.is_empty() && self.wants_input() && self.may_decode()).then(|| {
+            // While the input fits two protocols, each further byte restarts the wait.
+            let is_ambiguous = self.protocol.detection().is_some_and(Detection::is_ambiguous);
+            self.decoded_requests + if is_ambiguous { self.input.bytes.len() as u64 } else { 0 }
         })
-    }
-
-    /// Whether the incomplete frame may be a peer's hello. A hello has a shorter deadline than other frames.
-    pub fn may_be_hello(&self) -> bool {
-        self.protocol.may_be_hello(&self.input)
-    }
-
-    /// Whether the other side is known to be a client.
-    pub fn is_client(&self) -> bool {
-        self.protocol.is_client()
-    }
-
-    /// See [`Protocol::is_watching`].
-    pub fn is_watching(&self) -> bool {
-        self.protocol.is_watching()
-    }
-
-    /// The loop closes the connection of a watcher that reads too slowly. This method returns a short final output for
-    /// such a watcher. See [`Protocol::cut_watch`]. If the result is `Some`, don't use the pipeline any more.
-    pub fn cut_watch(&mut self, kept_bytes_min: usize) -> Option<BytesMut> {
-        self.protocol.cut_watch(self.requests.output(), kept_bytes_min)
     }
 
     /// Whether the poll with this `sequence` may keep waiting for a change. A *poll* is a request of a watch. A poll
     /// must not delay the answer to a later request, or the close of the connection.
     pub fn may_wait(&self, sequence: u64) -> bool {
-        self.requests.is_last(sequence) && (!self.phase.is_closing() || self.is_watching())
-    }
-
-    pub fn requests(&mut self) -> &mut RequestQueue {
-        &mut self.requests
-    }
-
-    pub fn has_output(&self) -> bool {
-        self.requests.has_output()
+        self.requests.is_last(sequence) && (!self.phase.is_closing() || self.protocol.is_watching())
     }
 
     /// The memory of this connection that counts against the buffer budget.
     pub fn buffered_bytes(&self) -> usize {
-        self.input.capacity() + self.protocol.held_bytes() + self.requests.buffered_bytes()
+        self.input.bytes.capacity() + self.protocol.held_bytes() + self.requests.buffered_bytes()
     }
 
-    /// The part of [`RequestPipeline::buffered_bytes`] that belongs to answers.
-    pub(crate) fn answer_bytes(&self) -> usize {
-        self.requests.answer_bytes()
-    }
-
-    /// An open transaction counts as one incomplete request, because only its end frees its memory.
+    /// The memory of this connection's requests, for the backpressure on its input.
+    /// An open transaction of Redis counts as one incomplete request, because only its end frees its memory.
     pub(crate) fn pending_input(&self) -> PendingInput {
-        let transaction_bytes = self.protocol.open_transaction_bytes();
-        let incomplete_bytes = self.input.len() + transaction_bytes.unwrap_or(0);
+        let transaction_bytes = match &self.protocol {
+            ConnectionProtocol::Redis(resp) => resp.open_transaction_bytes(),
+            _ => None,
+        };
+        let incomplete_bytes = self.input.bytes.len() + transaction_bytes.unwrap_or(0);
         let lasting_bytes = self.protocol.held_bytes().saturating_sub(UNCOUNTED_BYTES);
         PendingInput {
             request_number: if transaction_bytes.is_some() { u64::MAX } else { self.decoded_requests },
@@ -380,63 +275,43 @@ impl RequestPipeline {
     }
 
     /// Returns the reason to close the connection, or `None` if the connection must stay open. A connection stays open
-    /// until it has written its last answer. The module `state` has the rules.
+    /// until it has written its last answer. The module `phase` has the rules.
     pub fn finished(&self) -> Option<CloseReason> {
-        let is_between_requests = || self.requests.is_drained() && self.input.is_empty() && !self.protocol.is_paused();
+        let is_between_requests =
+            || self.requests.is_drained() && self.input.bytes.is_empty() && !self.protocol.is_paused();
         match self.phase {
             Phase::Draining | Phase::DrainingAndClosing(_) if is_between_requests() => Some(CloseReason::Dismissed),
             Phase::Serving | Phase::Draining => None,
             Phase::Closing(reason) | Phase::DrainingAndClosing(reason) => {
-                let has_written_all = self.requests.is_drained() || (self.requests.is_aborted() && !self.has_output());
+                let has_written_all =
+                    self.requests.is_drained() || (self.requests.is_aborted() && !self.requests.has_output());
                 has_written_all.then_some(reason)
             }
         }
     }
 
-    /// The number of admitted requests that the queue has not released yet. [`Admission`] already counts these
-    /// requests.
-    pub fn undispatched(&self) -> usize {
-        self.requests.undispatched()
-    }
-
     /// Returns the last output for a client that the node does not serve. Call this method only before any request of
-    /// the client has reached consensus.
+    /// the client has reached consensus. Each frame gets the error under its own id. The other protocols send it once.
     pub fn refuse(&mut self, code: ErrorCode, message: &str) -> BytesMut {
-        let refusal = Reply::refused(code, message, None);
-        match self.protocol.refuse(&refusal) {
-            Some(answer) => answer,
-            None => self.requests.refuse_all(&refusal, &mut *self.protocol),
+        match &mut self.protocol {
+            ConnectionProtocol::Detecting(_) => self.requests.output().split(),
+            ConnectionProtocol::Frames(frames) => {
+                self.requests.refuse_all(&Reply::refused(code, message, None), &mut **frames)
+            }
+            ConnectionProtocol::Lines(_) => lines::error(Error::new(code, message)).into(),
+            ConnectionProtocol::Redis(resp) => resp.refuse(&Error::new(code, message)),
         }
-    }
-
-    pub fn input_ended(&self) -> bool {
-        self.input_state == InputState::Ended
-    }
-
-    /// Returns an error message for a client that did not complete its first request in time. Returns `None` if the
-    /// input does not show the cause.
-    pub fn why_too_slow(&self) -> Option<BytesMut> {
-        self.protocol.why_incomplete(&self.input)
-    }
-
-    /// The bytes after a peer's hello.
-    pub fn take_rest(&mut self) -> BytesMut {
-        std::mem::take(&mut self.input)
     }
 
     /// Drops all further input. The connection closes after its last answer.
     fn begin_close(&mut self, reason: CloseReason) {
         self.phase.begin_close(reason);
-        self.input = BytesMut::new();
+        self.input.bytes = BytesMut::new();
     }
 
     /// Frees the memory that an idle connection does not need. Call it after each write to the socket.
     pub fn shrink_buffers(&mut self) {
-        if self.input_peak_bytes > UNCOUNTED_BYTES && self.input.len() < self.input_peak_bytes / 2 {
-            self.input_peak_bytes = self.input.len();
-            self.input = BytesMut::from(&self.input[..]);
-        }
-        input::release_drained(&mut self.input);
+        self.input.shrink();
         self.protocol.release_drained();
         self.requests.shrink_buffers();
     }

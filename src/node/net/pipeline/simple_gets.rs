@@ -50,7 +50,7 @@ impl RequestPipeline {
     /// Whether the connection has input, and no earlier request is open. Only then may gets bypass the request queue.
     #[inline]
     pub(crate) fn may_have_simple_gets(&self) -> bool {
-        !self.input.is_empty() && self.requests.is_idle()
+        !self.input.bytes.is_empty() && self.requests.is_idle()
     }
 
     /// Prepares to answer the simple gets at the front of the input. Returns `None` if an earlier request is still
@@ -61,10 +61,12 @@ impl RequestPipeline {
             return None;
         }
         let RequestPipeline { protocol, input, requests, limits, whole_key, unconfirmed_from, .. } = self;
+        let protocol = protocol.codec()?;
+        let input = &input.bytes;
         let first = protocol.simple_get(input).filter(|first| matches!(first.action, SimpleAction::Get(_)))?;
         let bytes_target = limits.encoded_bytes_target.saturating_sub(requests.shared_output_bytes);
         let (out, user) = requests.output_and_user();
-        let codec = GetCodec { protocol: &mut **protocol, input, first, out, bytes_target };
+        let codec = GetCodec { protocol, input, first, out, bytes_target };
         Some(SimpleGets { codec, home: user.home(), whole_key, unconfirmed_from })
     }
 
@@ -72,7 +74,7 @@ impl RequestPipeline {
     #[inline]
     pub(crate) fn confirm_gets(&mut self, gets: &AnsweredGets) {
         self.unconfirmed_from = None;
-        input::consume(&mut self.input, gets.input_bytes);
+        input::consume(&mut self.input.bytes, gets.input_bytes);
         self.decoded_requests += gets.count as u64;
     }
 

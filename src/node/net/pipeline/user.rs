@@ -22,7 +22,7 @@ use std::sync::Arc;
 use raftkv_api::access::{AccessMode, Caller, Home, Identity};
 use raftkv_api::{Answer, Error, Outcome, Reply, Request};
 use raftkv_interthread::SharedState;
-use raftkv_wire::protocol::UserState;
+use raftkv_redis::UserState;
 
 /// Whether `request` carries a password or a token. An empty login carries no secret, because it only logs the
 /// connection out.

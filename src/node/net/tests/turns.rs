@@ -233,7 +233,7 @@ fn an_answer_to_a_client_that_is_gone_ends_its_connection_and_nothing_else() {
     let origin = node.next_request();
     let has_ended = |node: &Stepped| {
         let connection = node.net.table().get(origin.address.connection().unwrap()).expect("it waits for its answer");
-        matches!(&connection.role, ConnectionRole::Ordered(client) if client.pipeline.input_ended())
+        matches!(&connection.role, ConnectionRole::Ordered(client) if client.pipeline.input.has_ended())
     };
     while !has_ended(&node) {
         node.net.turn().unwrap();

@@ -1,4 +1,4 @@
-//! The state of one client connection, and the commands that depend on this state. A net thread calls it through [`Protocol`].
+//! The state of one client connection, and the commands that depend on this state. The connection's event loop runs this code.
 //!
 //! Some commands *pause* the connection: it takes no further command until they have their answer. Either a later
 //! command needs the result, or the answer is costly.
@@ -30,9 +30,10 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use raftkv_api::access::Home;
 use raftkv_api::{
-    CloseReason, ErrorCode, Expiry, Instruction, Operation, Outcome, ReadBy, Reply, Request, SimpleRead, SimpleRequest,
+    CloseReason, Error, ErrorCode, Expiry, Instruction, Operation, Outcome, ReadBy, Reply, Request, SimpleRead,
+    SimpleRequest,
 };
-use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Next, Pacing, PendingAnswers, Protocol, UserState};
+use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Next, PendingAnswers, Protocol};
 use raftkv_wire::subscribers::TopicKind;
 use smallvec::SmallVec;
 
@@ -46,7 +47,7 @@ use self::subscriptions::Subscribed;
 use crate::commands::databases::Scope;
 use crate::commands::plan::{AnswerShape, CommandPlan};
 use crate::commands::table::{self, Handler, ReportInput, ReportWriter};
-use crate::host::{RespHost, UserHost};
+use crate::host::{RespHost, UserHost, UserState};
 use crate::limits::RESP_REPORT_WORDS_MAX;
 use crate::resp::value::{self, RespValue, RespVersion};
 use crate::resp::words::{self, RespCall, WordReader};
@@ -123,6 +124,65 @@ impl Resp {
             follow_up: None,
             is_node_stopping: false,
         }
+    }
+
+    pub fn version(&self) -> RespVersion {
+        self.version
+    }
+
+    /// Applies a change of the connection's user, or of the cluster's rules for logins.
+    pub fn on_user_state(&mut self, user: &UserState) {
+        let was_confined = self.scope.is_confined();
+        self.scope.has_home = !user.identity.home.is_none();
+        self.scope.key_prefix = if self.scope.has_home { Home::default() } else { Home(user.redis_prefix.clone()) };
+        self.must_reconnect |= was_confined && !self.scope.is_confined() && self.scope.database > 0;
+        self.host.user = user.clone();
+        self.update_is_plain();
+    }
+
+    /// Notes that the node has begun to stop, so the stop may be the cause of later errors.
+    pub fn on_node_stopping(&mut self) {
+        self.is_node_stopping = true;
+    }
+
+    /// The only answer to a client whose connection the node refuses, for example at the limit on connections.
+    pub fn refuse(&self, error: &Error) -> BytesMut {
+        let answer = match error.code {
+            // Clients recognize this message of Redis.
+            ErrorCode::Busy => RespValue::error("max number of clients reached"),
+            ErrorCode::TlsRequired => RespValue::error(format!(
+                "tls_required: {}. Redis's clients use options such as redis-cli --tls --cacert ca.pem --cert cert.pem --key key.pem",
+                error.message
+            )),
+            _ => error.into(),
+        };
+        answer.encoded(self.version)
+    }
+
+    /// Whether the next command must wait for an open answer. The connection must not decode meanwhile.
+    #[inline]
+    pub fn is_paused(&self) -> bool {
+        !matches!(self.open.newest(), None | Some((PendingCommand::Shaped(_) | PendingCommand::Login(_), _)))
+    }
+
+    /// The memory of the commands that wait for `EXEC`. Returns `None` if no transaction is open.
+    pub fn open_transaction_bytes(&self) -> Option<usize> {
+        self.multi.is_open().then(|| self.multi.held_bytes())
+    }
+
+    /// The memory of the open commands, the transaction and the subscriptions.
+    pub fn held_bytes(&self) -> usize {
+        self.open.held_bytes()
+            + self.pending_bytes
+            + self.multi.held_bytes()
+            + self.subscribed.bytes
+            + self.reader.held_bytes()
+    }
+
+    /// Frees the memory that an idle connection does not need.
+    #[inline]
+    pub fn release_drained(&mut self) {
+        self.open.release_drained();
     }
 
     fn update_is_plain(&mut self) {
@@ -338,10 +398,6 @@ impl PendingCommand {
 }
 
 impl Protocol for Resp {
-    fn name(&self) -> Option<&'static str> {
-        Some("redis")
-    }
-
     fn next(&mut self, input: &mut BytesMut, _: bool) -> Next {
         self.handle_next(input).unwrap_or_else(|error| self.answer_now(&error))
     }
@@ -380,64 +436,5 @@ impl Protocol for Resp {
         };
         answer.write(version, out);
         AnswerRemainder::Nothing
-    }
-
-    fn write_delivery(&self, pattern: Option<&Bytes>, channel: &[u8], message: &[u8], out: &mut BytesMut) {
-        subscriptions::write_delivery(pattern, channel, message, self.version, out);
-    }
-
-    fn on_user_state(&mut self, user: &UserState) {
-        let was_confined = self.scope.is_confined();
-        self.scope.has_home = !user.identity.home.is_none();
-        self.scope.key_prefix = if self.scope.has_home { Home::default() } else { Home(user.redis_prefix.clone()) };
-        self.must_reconnect |= was_confined && !self.scope.is_confined() && self.scope.database > 0;
-        self.host.user = user.clone();
-        self.update_is_plain();
-    }
-
-    fn on_node_stopping(&mut self) {
-        self.is_node_stopping = true;
-    }
-
-    fn closes_at_stop(&self) -> bool {
-        true
-    }
-
-    fn refuse(&self, refusal: &Reply) -> Option<BytesMut> {
-        let error = refusal.result.as_ref().err()?;
-        let answer = match error.code {
-            // Clients recognize this message of Redis.
-            ErrorCode::Busy => RespValue::error("max number of clients reached"),
-            ErrorCode::TlsRequired => RespValue::error(format!(
-                "tls_required: {}. Redis's clients use options such as redis-cli --tls --cacert ca.pem --cert cert.pem --key key.pem",
-                error.message
-            )),
-            _ => error.into(),
-        };
-        Some(answer.encoded(self.version))
-    }
-
-    fn is_paused(&self) -> bool {
-        !matches!(self.open.newest(), None | Some((PendingCommand::Shaped(_) | PendingCommand::Login(_), _)))
-    }
-
-    fn pacing(&self) -> Pacing {
-        Pacing::Strict
-    }
-
-    fn open_transaction_bytes(&self) -> Option<usize> {
-        self.multi.is_open().then(|| self.multi.held_bytes())
-    }
-
-    fn held_bytes(&self) -> usize {
-        self.open.held_bytes()
-            + self.pending_bytes
-            + self.multi.held_bytes()
-            + self.subscribed.bytes
-            + self.reader.held_bytes()
-    }
-
-    fn release_drained(&mut self) {
-        self.open.release_drained();
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use raftkv_api::{Instruction, KeyRange};
 use raftkv_base::limits::KEY_BYTES_MAX;
 use raftkv_wire::subscribers::TopicKind;
@@ -18,7 +18,7 @@ use crate::commands::sentinel::is_sentinel_event;
 use crate::commands::table::{ReportInput, unknown_subcommand};
 use crate::glob::Glob;
 use crate::pubsub::channels::{Channels, PATTERNS_MAX, Subscriber, USER_PATTERNS_MAX, is_open_to_all};
-use crate::resp::value::{RespValue, RespVersion, write_bulk};
+use crate::resp::value::RespValue;
 use crate::resp::words::{RespCall, keyword};
 
 const SUBSCRIPTIONS_MAX: usize = 65_536;
@@ -158,25 +158,6 @@ pub fn answer_to_subscriber(name: &str, arguments: &[Bytes]) -> Option<RespValue
             "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
         ))),
     }
-}
-
-pub fn write_delivery(
-    pattern: Option<&Bytes>,
-    channel: &[u8],
-    message: &[u8],
-    version: RespVersion,
-    out: &mut BytesMut,
-) {
-    out.extend_from_slice(if version == RespVersion::Three { b">" } else { b"*" });
-    match pattern {
-        Some(pattern) => {
-            out.extend_from_slice(b"4\r\n$8\r\npmessage\r\n");
-            write_bulk(pattern, out);
-        }
-        None => out.extend_from_slice(b"3\r\n$7\r\nmessage\r\n"),
-    }
-    write_bulk(channel, out);
-    write_bulk(message, out);
 }
 
 impl Resp {

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use raftkv_interthread::subscribers::{Interest, Notification};
 use raftkv_wire::subscribers::{CountReport, Topic, TopicKind};
 
@@ -17,6 +17,7 @@ use super::counts::{ChangedTopics, CountCursor, PeerCounts, PrefixCounts, page_o
 use crate::commands::databases::database_of;
 use crate::commands::sentinel::{SWITCH_MASTER, is_sentinel_event, switch_messages};
 use crate::glob::{Glob, GlobMatcher};
+use crate::resp::value::{RespVersion, write_bulk};
 
 const KEY_EVENTS: &[u8] = b"__key";
 /// Each message is compared with each pattern of its key prefix, in one step. With the longest channel, that can take 25 ms.
@@ -34,6 +35,20 @@ pub struct Delivery<'a> {
 }
 
 impl Delivery<'_> {
+    /// Encodes the message for a subscriber that speaks this `version` of RESP.
+    pub fn write(&self, version: RespVersion, out: &mut BytesMut) {
+        out.extend_from_slice(if version == RespVersion::Three { b">" } else { b"*" });
+        match self.pattern {
+            Some(pattern) => {
+                out.extend_from_slice(b"4\r\n$8\r\npmessage\r\n");
+                write_bulk(pattern, out);
+            }
+            None => out.extend_from_slice(b"3\r\n$7\r\nmessage\r\n"),
+        }
+        write_bulk(self.channel, out);
+        write_bulk(self.message, out);
+    }
+
     /// The subscription has needed no right, so a missing right only leaves this notification out.
     pub fn is_filtered(&self) -> bool {
         is_open_to_all(self.pattern.map_or(self.channel, |pattern| pattern), self.matcher)

@@ -1,20 +1,17 @@
 //! Protobuf messages in frames. A frame holds a typed request, or a text command of a legacy client: a client of the
-//! original program. The first frame decides whether the other side is a client or a peer.
+//! original program.
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::{CloseReason, Error, ErrorCode, IfNotLeading, Reply, Request, SimpleRead, SimpleRequest};
 use raftkv_base::NodeId;
-use raftkv_base::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
 
-use super::{AnswerLength, AnswerRemainder, Next, PendingAnswers, Protocol, lines};
-use crate::{ClientRequest, CompoundRequest, FirstFrame, Style, input};
+use super::{AnswerLength, AnswerRemainder, Next, PendingAnswers, Protocol};
+use crate::{ClientRequest, CompoundRequest, Style, input};
 
 #[derive(Debug)]
 pub struct Frames {
     /// The id of this node. Each answer contains it.
     answering: NodeId,
-    /// No frame has been taken yet, so the other side may still be a peer.
-    is_first: bool,
     open: PendingAnswers<PendingFrame>,
 }
 
@@ -36,27 +33,11 @@ enum FrameForm {
 
 impl Frames {
     pub fn new(answering: NodeId) -> Frames {
-        Frames { answering, is_first: true, open: PendingAnswers::default() }
+        Frames { answering, open: PendingAnswers::default() }
     }
 
-    /// Takes the first frame, which is a client's request or a peer's hello. The content decides, never the sender's
-    /// address.
-    fn first(&mut self, input: &mut BytesMut) -> Next {
-        if crate::looks_wide(input) {
-            return lines::too_wide();
-        }
-        match input::take_with(input, crate::take_first) {
-            Ok(None) => Next::Incomplete,
-            Ok(Some(FirstFrame::Client(asked))) => {
-                self.is_first = false;
-                self.on_request(asked)
-            }
-            Ok(Some(FirstFrame::Hello(hello))) => Next::Hello(Box::new(hello)),
-            Err(error) => bad_frame(self.answering, error.0),
-        }
-    }
-
-    fn on_request(&mut self, asked: ClientRequest) -> Next {
+    /// Opens the answer to a decoded frame, and returns the frame's request.
+    pub fn on_request(&mut self, asked: ClientRequest) -> Next {
         let ClientRequest { id, style, if_not_leading, request } = asked;
         let (form, request, if_not_leading) = match (request, style) {
             (Ok(request), Style::Typed) => (FrameForm::Typed, request, if_not_leading),
@@ -67,37 +48,42 @@ impl Frames {
         self.open.push(PendingFrame { id, form });
         Next::Request { request, if_not_leading, length: AnswerLength::Whole }
     }
+
+    /// The memory of the open answers.
+    #[inline]
+    pub fn held_bytes(&self) -> usize {
+        self.open.held_bytes()
+    }
+
+    /// Frees the memory that an idle connection does not need.
+    #[inline]
+    pub fn release_drained(&mut self) {
+        self.open.release_drained();
+    }
 }
 
 impl Protocol for Frames {
-    fn name(&self) -> Option<&'static str> {
-        Some("frames")
-    }
-
     fn next(&mut self, input: &mut BytesMut, _: bool) -> Next {
         if input.is_empty() {
             return Next::Incomplete;
         }
-        if self.is_first {
-            return self.first(input);
-        }
         match input::take_with(input, crate::take_request) {
             Ok(None) => Next::Incomplete,
             Ok(Some(asked)) => self.on_request(asked),
-            Err(error) => bad_frame(self.answering, error.0),
+            Err(error) => Next::Last { answer: bad_frame(self.answering, error.0), reason: CloseReason::BadFrame },
         }
     }
 
     fn simple<'a>(&self, input: &'a [u8]) -> Option<SimpleRequest<'a>> {
-        if self.is_first { None } else { crate::simple_request(input) }
+        crate::simple_request(input)
     }
 
     fn simple_get<'a>(&self, input: &'a [u8]) -> Option<SimpleRequest<'a>> {
-        if self.is_first { None } else { crate::simple_get(input) }
+        crate::simple_get(input)
     }
 
     fn compound<'a>(&self, input: &'a [u8]) -> Option<CompoundRequest<'a>> {
-        if self.is_first { None } else { crate::compound_request(input) }
+        crate::compound_request(input)
     }
 
     fn open_simple(&mut self, id: u64) {
@@ -121,38 +107,13 @@ impl Protocol for Frames {
         self.open.close_oldest();
         AnswerRemainder::Nothing
     }
-
-    fn announced_bytes(&self, input: &[u8]) -> usize {
-        announced_bytes(input)
-    }
-
-    fn is_client(&self) -> bool {
-        !self.is_first
-    }
-
-    fn may_be_hello(&self, input: &[u8]) -> bool {
-        self.is_first && announced_bytes(input) <= crate::FRAME_HEADER_BYTES + HELLO_BYTES_MAX
-    }
-
-    fn held_bytes(&self) -> usize {
-        self.open.held_bytes()
-    }
-
-    fn release_drained(&mut self) {
-        self.open.release_drained();
-    }
 }
 
-pub fn announced_bytes(input: &[u8]) -> usize {
-    input::announced_bytes(input, FRAME_BYTES_MAX)
-}
-
-/// Ends the connection, because the start of the next frame is unknown. The answer has the id 0, because the id of the
-/// request is unknown too.
-pub fn bad_frame(answering: NodeId, why: String) -> Next {
+/// The last answer after a malformed frame. The connection must end, because the start of the next frame is unknown. The
+/// answer has the id 0, because the id of the request is unknown too.
+pub fn bad_frame(answering: NodeId, why: String) -> Bytes {
     log::debug!("net: {why}");
-    let answer = refusal(answering, 0, Error::new(ErrorCode::BadFrame, why));
-    Next::Last { answer, reason: CloseReason::BadFrame }
+    refusal(answering, 0, Error::new(ErrorCode::BadFrame, why))
 }
 
 fn refusal(answering: NodeId, id: u64, error: Error) -> Bytes {

@@ -65,6 +65,48 @@ impl Lines {
         }
     }
 
+    /// The error for a client that did not complete its first line in time, if `input` shows the cause.
+    pub fn why_incomplete(&self, input: &[u8]) -> Option<BytesMut> {
+        let refused = crate::check_returns(input).err().filter(|_| self.is_first)?;
+        Some(BytesMut::from(&error(refused)[..]))
+    }
+
+    /// Whether a traced line waits for an answer. The connection must not decode meanwhile.
+    #[inline]
+    pub fn is_paused(&self) -> bool {
+        self.traced.is_some() && self.open.newest().is_some()
+    }
+
+    /// Whether the newest open answer is a watch that no later command has ended.
+    #[inline]
+    pub fn is_watching(&self) -> bool {
+        matches!(self.open.newest(), Some(OpenAnswer::Watch(watch)) if !watch.is_ending())
+    }
+
+    /// Shortens the `unsent` output of a watcher that reads too slowly. The result keeps at least the first
+    /// `kept_bytes_min` bytes, and ends with an error that tells the watcher where to resume.
+    pub fn cut_watch(&self, unsent: &[u8], kept_bytes_min: usize) -> Option<BytesMut> {
+        match self.open.newest()? {
+            OpenAnswer::Watch(watch) if !watch.is_ending() => watch.cut(unsent, kept_bytes_min),
+            _ => None,
+        }
+    }
+
+    /// The memory of the open answers, and of the commands that have not become requests yet.
+    pub fn held_bytes(&self) -> usize {
+        let traced_bytes = match self.traced.as_deref() {
+            Some(TracedLine::Waiting(LineCommand::Request { request, .. })) => request.describe().memory_bytes(),
+            _ => 0,
+        };
+        self.open.held_bytes() + self.open_answers_bytes + self.reader.held_bytes() + traced_bytes
+    }
+
+    /// Frees the memory that an idle connection does not need.
+    #[inline]
+    pub fn release_drained(&mut self) {
+        self.open.release_drained();
+    }
+
     /// Takes a line. A last line without its LF may be incomplete, because the client may have died before it wrote the
     /// rest. So such a line must not write.
     fn on_line(&mut self, line: &[u8], has_line_feed: bool) -> Next {
@@ -154,10 +196,6 @@ impl Lines {
 }
 
 impl Protocol for Lines {
-    fn name(&self) -> Option<&'static str> {
-        Some("lines")
-    }
-
     fn next(&mut self, input: &mut BytesMut, is_input_ended: bool) -> Next {
         if let Some(traced) = self.traced.take() {
             return self.continue_trace(*traced);
@@ -247,45 +285,6 @@ impl Protocol for Lines {
         }
         rest
     }
-
-    /// The refusal is one line, however many lines the client has sent.
-    fn refuse(&self, refusal: &Reply) -> Option<BytesMut> {
-        let mut out = BytesMut::new();
-        crate::write_reply(refusal, &mut out);
-        Some(out)
-    }
-
-    fn why_incomplete(&self, input: &[u8]) -> Option<BytesMut> {
-        let refused = crate::check_returns(input).err().filter(|_| self.is_first)?;
-        Some(BytesMut::from(&error(refused)[..]))
-    }
-
-    fn is_paused(&self) -> bool {
-        self.traced.is_some() && self.open.newest().is_some()
-    }
-
-    fn is_watching(&self) -> bool {
-        matches!(self.open.newest(), Some(OpenAnswer::Watch(watch)) if !watch.is_ending())
-    }
-
-    fn cut_watch(&self, unsent: &[u8], kept_bytes_min: usize) -> Option<BytesMut> {
-        match self.open.newest()? {
-            OpenAnswer::Watch(watch) if !watch.is_ending() => watch.cut(unsent, kept_bytes_min),
-            _ => None,
-        }
-    }
-
-    fn held_bytes(&self) -> usize {
-        let traced_bytes = match self.traced.as_deref() {
-            Some(TracedLine::Waiting(LineCommand::Request { request, .. })) => request.describe().memory_bytes(),
-            _ => 0,
-        };
-        self.open.held_bytes() + self.open_answers_bytes + self.reader.held_bytes() + traced_bytes
-    }
-
-    fn release_drained(&mut self) {
-        self.open.release_drained();
-    }
 }
 
 fn is_write(command: &LineCommand) -> bool {
@@ -312,9 +311,4 @@ fn too_long(bytes: usize) -> Next {
         "the line has {bytes} bytes or more, the limit is {LINE_BYTES_MAX}; use a shorter key or value, or frames"
     );
     Next::Last { answer: error(Error::new(ErrorCode::LineTooLong, message)), reason: CloseReason::LineTooLong }
-}
-
-/// Ends a connection whose first bytes are text in UTF-16 or UTF-32.
-pub fn too_wide() -> Next {
-    Next::Last { answer: error(crate::too_wide()), reason: CloseReason::UnknownProtocol }
 }

@@ -100,7 +100,7 @@ impl WatchAnswer {
         }
     }
 
-    /// See [`super::Protocol::cut_watch`]. Only whole lines stay, because the client would take half a value for a
+    /// See [`super::Lines::cut_watch`]. Only whole lines stay, because the client would take half a value for a
     /// whole value.
     pub fn cut(&self, unsent: &[u8], kept_bytes_min: usize) -> Option<BytesMut> {
         let earlier_answers_bytes = unsent.len().saturating_sub(self.written_bytes);

@@ -46,7 +46,7 @@ use raftkv_base::limits::VALUE_BYTES_MAX;
 use raftkv_interthread::events::reply_cost_bytes;
 use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_wire::input;
-use raftkv_wire::protocol::{AnswerLength, Pacing, Protocol};
+use raftkv_wire::protocol::{AnswerLength, Protocol};
 
 use self::deferred_read::DeferredRead;
 use self::ordering::WriteOrder;
@@ -68,6 +68,16 @@ pub struct PendingRequest {
     /// one `pending` list. Once the caller has sent one read of the list to consensus, the caller must not answer the
     /// later reads itself.
     pub may_read_locally: bool,
+}
+
+/// How a connection treats a long pipeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pacing {
+    /// The connection dispatches as many requests as its output buffer can probably hold the answers for.
+    Eager,
+    /// For clients that retry nothing, and that write a whole pipeline before they read. The connection buffers more
+    /// input, reserves capacity for the largest answer to each read, and keeps few bytes of writes in flight.
+    Strict,
 }
 
 #[derive(Debug)]
@@ -220,7 +230,7 @@ impl RequestQueue {
     }
 
     /// The oldest open request, if the queue still holds it.
-    pub(super) fn oldest_undispatched(&self) -> Option<&Request> {
+    pub(crate) fn oldest_undispatched(&self) -> Option<&Request> {
         match &self.slots.front()?.state {
             RequestState::Waiting { request, .. } | RequestState::NextPart { request, .. } => Some(request),
             _ => None,
@@ -260,7 +270,8 @@ impl RequestQueue {
         self.output.capacity() + self.held_bytes + self.slots.capacity() * size_of::<Slot>()
     }
 
-    pub(super) fn answer_bytes(&self) -> usize {
+    /// The part of [`RequestQueue::buffered_bytes`] that belongs to answers.
+    pub(crate) fn answer_bytes(&self) -> usize {
         self.output.capacity() + self.held_answer_bytes
     }
 

@@ -15,10 +15,10 @@ use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES, UNAPPLIED_COPIES_BYTES_MAX};
 use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
-use raftkv_wire::protocol::{AnswerLength, Pacing};
+use raftkv_wire::protocol::AnswerLength;
 
 use super::deferred_read::DeferredRead;
-use super::{RequestState, Slot};
+use super::{Pacing, RequestState, Slot};
 use crate::limits::STRICT_WRITING_BYTES_MAX;
 use crate::{Admission, MemoryPressure, PendingRequest, RequestQueue};
 

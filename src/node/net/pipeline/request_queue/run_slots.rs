@@ -15,9 +15,9 @@ use bytes::BytesMut;
 use raftkv_api::protobuf::BorrowedWrite;
 use raftkv_api::{IfNotLeading, Operation, Reply, Request, WriteRun};
 use raftkv_base::Step;
-use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Pacing, Protocol};
+use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Protocol};
 
-use super::{RequestState, Slot};
+use super::{Pacing, RequestState, Slot};
 use crate::dispatcher::runs;
 use crate::dispatcher::runs::Joined;
 use crate::limits::RESP_MERGED_SETS_MAX;
@@ -40,7 +40,7 @@ impl RequestQueue {
 
     /// Like [`RequestQueue::join_simple`], for a decoded request. If the request can't be part of a run, this method
     /// returns the request in `Err`.
-    #[inline]
+    #[inline(always)]
     pub fn join(
         &mut self,
         write: Request,

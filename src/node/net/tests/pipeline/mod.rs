@@ -12,7 +12,7 @@ use raftkv_base::{Random, Revision};
 
 use super::{Store, node_id, put_done, value};
 use crate::settings::MemoryPressure;
-use crate::{Admission, NetLimits, OtherSide, PendingRequest, RequestPipeline};
+use crate::{Admission, ConnectionProtocol, NetLimits, OtherSide, PendingRequest, RequestPipeline};
 
 struct Talk {
     pipeline: RequestPipeline,
@@ -52,8 +52,13 @@ impl Talk {
     }
 
     fn ends(&mut self) {
-        self.pipeline.on_end();
+        self.pipeline.input.end();
         self.advance();
+    }
+
+    fn on_node_stopping(&mut self) {
+        let ConnectionProtocol::Redis(resp) = &mut self.pipeline.protocol else { panic!("no client of Redis") };
+        resp.on_node_stopping();
     }
 
     /// The requests without an answer, each as `verb key`.
@@ -96,13 +101,13 @@ impl Talk {
     fn answer(&mut self, index: usize, reply: Reply) {
         let pending = self.pending.remove(index);
         self.admission.give_back(pending.admitted as usize);
-        self.pipeline.on_reply(pending.sequence, reply, &self.admission);
+        self.pipeline.requests.on_reply(pending.sequence, reply, &self.admission);
         self.advance();
     }
 
     /// Reads all answers that are ready.
     fn hears(&mut self) -> String {
-        let output = self.pipeline.requests().output();
+        let output = self.pipeline.requests.output();
         let all = String::from_utf8(output.to_vec()).unwrap();
         output.advance(all.len());
         self.pipeline.shrink_buffers();
@@ -258,7 +263,7 @@ fn frames_are_answered_in_order_under_their_own_ids() {
         let reply = value(&key.clone());
         talk.answer(index, reply);
     }
-    let output = talk.pipeline.requests().output();
+    let output = talk.pipeline.requests.output();
     let mut ids = Vec::new();
     while let Some((id, reply)) = raftkv_wire::take_reply(output, &mut None).unwrap() {
         assert_eq!(reply.result, value(&format!("k{id}").into()).result);
@@ -480,9 +485,9 @@ fn a_read_that_waits_for_buffer_space_goes_when_the_answers_before_it_were_taken
     assert_eq!(talk.asks(), ["get a"], "the size of the answers is not known yet");
     talk.answer(0, value(&Bytes::from(vec![b'x'; 900])));
     assert!(talk.asks().is_empty(), "the client has not read the first answer yet");
-    let output = talk.pipeline.requests().output();
+    let output = talk.pipeline.requests.output();
     output.advance(output.len());
-    assert!(talk.pipeline.requests().has_work(&talk.admission));
+    assert!(talk.pipeline.requests.has_work(&talk.admission));
     talk.advance();
     assert_eq!(talk.asks(), ["get b"]);
 }
@@ -498,7 +503,7 @@ fn buffers_of_an_idle_connection_are_given_back() {
     talk.hears();
     assert!(talk.pipeline.buffered_bytes() <= 16 * 1024, "{} bytes", talk.pipeline.buffered_bytes());
     // The buffer is also free of memory that `buffered_bytes` does not count.
-    assert!(!talk.pipeline.requests().output().try_reclaim(16 * 1024));
+    assert!(!talk.pipeline.requests.output().try_reclaim(16 * 1024));
 }
 
 #[test]
@@ -537,7 +542,7 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
         let (mut one_by_one, mut store, mut expected) = (talk_within(limits.clone()), Store::default(), String::new());
         for line in &script {
             one_by_one.says(line);
-            while !one_by_one.pending.is_empty() || one_by_one.pipeline.has_output() {
+            while !one_by_one.pending.is_empty() || one_by_one.pipeline.requests.has_output() {
                 if !one_by_one.pending.is_empty() {
                     let reply = store.answer(one_by_one.pending[0].request.clone());
                     one_by_one.answer(0, reply);
@@ -564,13 +569,13 @@ fn pipelining_changes_nothing_that_a_client_can_see() {
                 1 if !replies.is_empty() => {
                     let (sequence, reply) = replies.remove(random.below(replies.len() as u64) as usize);
                     piped.admission.give_back(1);
-                    piped.pipeline.on_reply(sequence, reply, &piped.admission);
+                    piped.pipeline.requests.on_reply(sequence, reply, &piped.admission);
                     piped.advance();
                 }
                 _ => heard += &piped.hears(),
             }
-            let quiet = !piped.pipeline.has_output() && piped.pending.is_empty() && replies.is_empty();
-            if input.is_empty() && quiet && !piped.pipeline.requests().has_work(&piped.admission) {
+            let quiet = !piped.pipeline.requests.has_output() && piped.pending.is_empty() && replies.is_empty();
+            if input.is_empty() && quiet && !piped.pipeline.requests.has_work(&piped.admission) {
                 break;
             }
         }
@@ -596,21 +601,21 @@ fn a_client_of_redis_gets_its_earlier_answers_and_no_error_that_a_stop_has_cause
         let get = "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n";
         talk.says([get, get, "*1\r\n$4\r\nPING\r\n*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n"].concat());
         if code != ShuttingDown {
-            talk.pipeline.on_node_stopping();
+            talk.on_node_stopping();
         }
         talk.answer(1, Reply::refused(code, "", None));
         talk.answer(0, value(&"v".into()));
         assert_eq!(talk.pipeline.finished(), None, "an answer is unwritten");
         assert_eq!(talk.hears(), "$1\r\nv\r\n");
         assert_eq!((talk.pipeline.finished(), talk.pending.len()), (Some(CloseReason::Stopping), 0));
-        assert_eq!(talk.admission.requests(), talk.pipeline.undispatched());
+        assert_eq!(talk.admission.requests(), talk.pipeline.requests.undispatched());
     }
 }
 
 #[test]
 fn a_client_of_redis_learns_of_an_unknown_outcome_at_a_stop() {
     let mut talk = talk();
-    talk.says("*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n").pipeline.on_node_stopping();
+    talk.says("*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n").on_node_stopping();
     talk.answer(0, Reply::refused(raftkv_api::ErrorCode::OutcomeUnknown, "", None));
     assert!(talk.hears().starts_with("-ERR outcome_unknown"));
 }

@@ -99,7 +99,7 @@ fn many_sets_count_as_one_request_of_the_node_also_while_the_cluster_has_an_olde
 fn a_waiting_run_is_given_back_when_its_connection_closes() {
     let mut talk = joining(NetLimits::default());
     talk.says("GET a\nPUT a 1\nPUT b 1\n").says("PUT c 1\n");
-    assert_eq!((talk.admission.requests(), talk.pipeline.undispatched()), (4, 3));
+    assert_eq!((talk.admission.requests(), talk.pipeline.requests.undispatched()), (4, 3));
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn simple_compound_and_other_writes_in_frames_share_a_run_in_their_order() {
     assert_eq!(talk.says(input).pending[0].request, Request::Run(Box::new(expected)));
     talk.answer(0, puts_done(6));
     for id in 1..=6 {
-        let answer = raftkv_wire::take_reply(talk.pipeline.requests().output(), &mut None);
+        let answer = raftkv_wire::take_reply(talk.pipeline.requests.output(), &mut None);
         assert_eq!(answer, Ok(Some((id, put_done()))));
     }
     assert_eq!(talk.admission.requests(), 0);

@@ -1,41 +1,6 @@
-//! The two state machines of a [`RequestPipeline`](crate::RequestPipeline), which decodes the requests of one client
-//! connection and encodes the answers.
-//!
-//! `InputState` says whether the event loop may read from the client. `Phase` says how near the connection is to its
-//! close. The two machines are independent: a client can end its input in any phase, and still gets its answers.
-//!
-//! The connection's event loop runs this code. The code does no I/O and reads no clock.
+//! The state machine that ends an ordered connection. The connection's event loop runs this pure code.
 
 use raftkv_api::CloseReason;
-
-/// Whether the loop may read more bytes from the client.
-///
-/// | state | event | next state |
-/// |---|---|---|
-/// | `Open` | a request must wait in the fair queue | `Paused` |
-/// | `Paused` | the scheduler has admitted or refused all waiting requests | `Open` |
-/// | any | the client shuts down its sending side | `Ended`, for ever |
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum InputState {
-    Open,
-    /// Further requests stay in the socket. This is the scheduler's backpressure on the client.
-    Paused,
-    Ended,
-}
-
-impl InputState {
-    pub fn pause(&mut self) {
-        if *self == InputState::Open {
-            *self = InputState::Paused;
-        }
-    }
-
-    pub fn resume(&mut self) {
-        if *self == InputState::Paused {
-            *self = InputState::Open;
-        }
-    }
-}
 
 /// How near the connection is to its close.
 ///
@@ -50,7 +15,7 @@ impl InputState {
 /// | `Closing` | no | `DrainingAndClosing` | no change | after its last answer |
 /// | `DrainingAndClosing` | no | no change | no change | as in `Draining` (checked first), or as in `Closing` |
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     Serving,
     Draining,
     Closing(CloseReason),
@@ -63,6 +28,8 @@ impl Phase {
         matches!(self, Phase::Closing(_) | Phase::DrainingAndClosing(_))
     }
 
+    /// Makes the connection close as soon as it is between two requests. All requests then have their answers, so the
+    /// client need not repeat a request.
     pub fn begin_drain(&mut self) {
         match *self {
             Phase::Serving => *self = Phase::Draining,
@@ -72,7 +39,7 @@ impl Phase {
     }
 
     /// A connection that is closing already keeps its first reason.
-    pub fn begin_close(&mut self, reason: CloseReason) {
+    pub(super) fn begin_close(&mut self, reason: CloseReason) {
         match *self {
             Phase::Serving => *self = Phase::Closing(reason),
             Phase::Draining => *self = Phase::DrainingAndClosing(reason),
