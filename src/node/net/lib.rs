@@ -89,7 +89,6 @@ pub use clients::resp_host::{HostParts, resp_host};
 pub use dispatcher::Dispatcher;
 pub use dispatcher::admission::Admission;
 pub use dispatcher::context::{PortState, Remote, RequestContext};
-pub use dispatcher::local_reads::{ConfirmedReads, ReadBatch};
 pub use dispatcher::ordered_client::OrderedClient;
 pub use dispatcher::outgoing::Outgoing;
 pub use dispatcher::recipients::Recipients;
@@ -117,6 +116,7 @@ use pipeline::protocol::ConnectionProtocol;
 #[doc(hidden)]
 pub use pipeline::request_queue::deferred_read::is_repeatable;
 pub use pipeline::request_queue::{PendingRequest, RequestQueue};
+pub use pipeline::simple_gets::AnsweredGets;
 pub use pipeline::{OtherSide, RequestPipeline};
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::SharedState;

@@ -8,7 +8,7 @@ use raftkv_api::{Outcome, Reply};
 use raftkv_base::Moment;
 use raftkv_interthread::events::{ConnectionId, FromNet, LoopId, Origin, ReplyAddress, Requester};
 use raftkv_interthread::reads::Unconfirmed;
-use raftkv_net::{OrderedClient, OtherSide, Outgoing, ReadBatch, RequestPipeline};
+use raftkv_net::{AnsweredGets, OrderedClient, OtherSide, Outgoing, RequestPipeline};
 use raftkv_redis::RespHost;
 
 use super::super::checkers::{Verdict, memory};
@@ -158,7 +158,12 @@ impl World {
             return true;
         }
         dispatcher.refresh_user(&mut open.client, || open.certificate.map(String::from));
-        let Some(batch) = dispatcher.read_batch(&mut open.client, &open.pending) else { return false };
+        let batch = if open.pending.is_empty() {
+            dispatcher.read_gets(&mut open.client).map(ReadBatch::Gets)
+        } else {
+            dispatcher.read_pending(&open.client, &open.pending).map(ReadBatch::Pending)
+        };
+        let Some(batch) = batch else { return false };
         open.is_reading = true;
         let delay = stands.draw(exits.random);
         self.schedule(delay, Event::Reading { at, epoch, connection, stage: Stage::Read(batch) });
@@ -227,17 +232,25 @@ impl World {
         Ok(())
     }
 
-    fn confirm(&mut self, at: usize, connection: ConnectionId, batch: Unconfirmed<ReadBatch>) {
+    fn confirm(&mut self, at: usize, connection: ConnectionId, batch: ReadBatch) {
         let (epoch, stands, now) = (self.nodes[at].epoch, self.plan.read_stands, self.nodes[at].clock.now(self.now));
         let Some((actors, exits)) = self.turn(at, Actor::Net) else { return };
         // A pause stops the thread in the middle of a turn.
         raftkv_net::mutants::begin_turn(|| actors.stood_since.unwrap_or(now));
         let Some((open, dispatcher)) = actors.net.connection(connection) else { return };
-        let confirmed = dispatcher.confirm_batch(&mut open.client, &mut open.pending, batch, || now, |_| {});
+        let confirmed = match batch {
+            ReadBatch::Gets(gets) => dispatcher.confirm_gets(&mut open.client, gets, || now),
+            ReadBatch::Pending(replies) => {
+                let mut reads = 0;
+                let work_bytes =
+                    dispatcher.confirm_pending(&mut open.client, &mut open.pending, replies, || now, |_| reads += 1);
+                work_bytes.map(|_| reads)
+            }
+        };
         let delay = stands.draw(exits.random);
         let stage = match confirmed {
             Some(reads) => {
-                self.tally.add(Fault::LeaseRead, (reads.gets + reads.replies) as u64);
+                self.tally.add(Fault::LeaseRead, reads as u64);
                 Stage::Confirmed
             }
             None => {
@@ -259,7 +272,13 @@ impl World {
 
 /// The last completed step of a batch of reads that the net thread answers itself.
 pub enum Stage {
-    Read(Unconfirmed<ReadBatch>),
+    Read(ReadBatch),
     Confirmed,
     Withdrawn,
+}
+
+/// The answers that wait for the check of the lease.
+pub enum ReadBatch {
+    Gets(Unconfirmed<AnsweredGets>),
+    Pending(Unconfirmed<Vec<Reply>>),
 }

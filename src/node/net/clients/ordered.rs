@@ -27,6 +27,7 @@ use crate::clients::in_flight::{add_timeline, lease_timeline};
 use crate::clients::notifications::subscriber_number;
 use crate::clients::{LoopPhase, NextStep};
 use crate::connections::connection::{ConnectionRole, OpenConnection};
+use crate::limits::TURN_READ_COST_BYTES;
 use crate::pipeline::user::has_secret;
 use crate::port::{PortCounts, PortHandles};
 use crate::tls::TlsPolicy;
@@ -42,6 +43,38 @@ pub enum Interruption {
     Refused(BytesMut, CloseReason),
     /// The other side is a peer, which has sent this hello as its first message.
     Hello(Box<Hello>),
+}
+
+/// The work that is left after [`OrderedPort::advance`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum RemainingWork {
+    /// The connection waits for its socket or for consensus.
+    Nothing,
+    /// The loop has answered requests itself. These answers wait in their slots, like answers from consensus.
+    EncodeAnswers,
+}
+
+/// Whether the port serves a connection. The loop answers reads only for an `Accepted` connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Acceptance {
+    Accepted,
+    /// The port requires a certificate, and the connection has shown none.
+    LacksCertificate,
+    /// The connection is one of a few beyond the clients' limit. This *reserve* lets peers connect to a full port.
+    InReserve,
+}
+
+impl Acceptance {
+    #[inline]
+    fn of(connection: &OpenConnection) -> Acceptance {
+        if connection.transport.lacks_certificate() {
+            Acceptance::LacksCertificate
+        } else if connection.reserve_deadline.is_some() {
+            Acceptance::InReserve
+        } else {
+            Acceptance::Accepted
+        }
+    }
 }
 
 /// The state that the ordered connections of one loop share.
@@ -84,9 +117,6 @@ impl OrderedPort {
 
     /// Decodes the connection's requests, answers or submits them, and encodes the ready answers. `now` is the start of
     /// this turn.
-    ///
-    /// Returns true if a read by lease has put an answer into a slot. The caller can then call `advance` again. The
-    /// second call encodes the answer, and starts the requests that have waited for the answer.
     #[inline]
     pub fn advance(
         &mut self,
@@ -94,129 +124,147 @@ impl OrderedPort {
         dispatcher: &mut Dispatcher,
         budget: &mut TurnBudget,
         now: Instant,
-    ) -> Result<bool, Interruption> {
-        // Simple gets at the front of the input are answered before they get slots.
-        self.read_by_lease(connection, dispatcher, budget, now);
-        let Some(client) = connection.ordered() else { return Ok(false) };
-        let output_before = client.pipeline.requests.output().len();
-        let held_before = client.pipeline.requests.held_bytes();
-        let other_side = dispatcher.advance(client, &mut self.pending);
-        let requests = &mut client.pipeline.requests;
-        // Charge the size of the new output or the size of the consumed answers, whichever is larger. A protocol may
-        // filter a large answer, and write only a small part.
-        let taken_bytes = held_before.saturating_sub(requests.held_bytes());
-        budget.spend(requests.output().len().saturating_sub(output_before).max(taken_bytes));
-        if may_be_refused(connection) {
-            self.check_client(connection, dispatcher)?;
+    ) -> Result<RemainingWork, Interruption> {
+        let acceptance = Acceptance::of(connection);
+        let ConnectionRole::Ordered(client) = &mut connection.role else { return Ok(RemainingWork::Nothing) };
+        dispatcher.refresh_user(client, || connection.transport.certificate_name());
+        if acceptance == Acceptance::Accepted && client.pipeline.may_have_simple_gets() {
+            self.answer_simple_gets(client, dispatcher, budget, now);
         }
-        let has_answered = !self.pending.is_empty() && self.read_by_lease(connection, dispatcher, budget, now);
-        if let Some(client) = connection.ordered() {
-            dispatcher.submit(client, &mut self.pending, &self.clock);
+        let other_side = self.run_pipeline(client, dispatcher, budget);
+        if acceptance != Acceptance::Accepted {
+            self.accept_or_refuse(connection, dispatcher)?;
         }
+
+        let mut remaining = RemainingWork::Nothing;
+        let ConnectionRole::Ordered(client) = &mut connection.role else { return Ok(remaining) };
+        if let Some(first) = self.pending.first() {
+            dispatcher.refresh_user(client, || connection.transport.certificate_name());
+            // Most writes come in runs, so this quick test spares them the attempt to read.
+            if !matches!(first.request, Request::Run(_)) {
+                remaining = self.answer_pending_reads(client, &mut connection.unread, dispatcher, budget, now);
+            }
+        }
+        dispatcher.submit(client, &mut self.pending, &self.clock);
         budget.spend(dispatcher.take_work_bytes());
         match other_side {
-            Ok(OtherSide::Client) => Ok(has_answered),
+            Ok(OtherSide::Client) => Ok(remaining),
             Ok(OtherSide::Peer(hello)) => Err(Interruption::Hello(hello)),
             Err(reason) => Err(Interruption::Close(reason)),
         }
     }
 
-    /// Refreshes the connection's user, and answers its oldest open reads under the lease. Returns whether a read with
-    /// a slot has got its answer.
-    #[inline(always)]
-    fn read_by_lease(
-        &mut self,
-        connection: &mut OpenConnection,
+    /// Answers the simple gets at the front of the input by lease, straight into the output. After
+    /// `connection_requests_max` gets, the method stops if the turn's budget is spent.
+    fn answer_simple_gets(
+        &self,
+        client: &mut OrderedClient,
         dispatcher: &mut Dispatcher,
         budget: &mut TurnBudget,
         now: Instant,
-    ) -> bool {
-        let may_be_refused = may_be_refused(connection);
-        let ConnectionRole::Ordered(client) = &mut connection.role else { return false };
-        dispatcher.refresh_user(client, || connection.transport.certificate_name());
-        !may_be_refused && self.may_begin_with_read(client) && self.read_batches(connection, dispatcher, budget, now)
-    }
-
-    /// Whether the connection's next request may be a read. This quick test recognizes most writes, so that the loop
-    /// does not try a read by lease for them.
-    #[inline(always)]
-    fn may_begin_with_read(&self, client: &OrderedClient) -> bool {
-        match self.pending.first() {
-            Some(first) => !matches!(first.request, Request::Run(_)),
-            None => client.pipeline.may_have_simple_gets(),
-        }
-    }
-
-    /// Answers batches of reads until no read is left or the lease fails. After `connection_requests_max` simple gets,
-    /// the method also stops if the turn's budget is spent. Returns whether a read with a slot has got its answer.
-    fn read_batches(
-        &mut self,
-        connection: &mut OpenConnection,
-        dispatcher: &mut Dispatcher,
-        budget: &mut TurnBudget,
-        now: Instant,
-    ) -> bool {
-        let ConnectionRole::Ordered(client) = &mut connection.role else { return false };
+    ) {
         let output_before = client.pipeline.requests.output().len();
-        let (mut gets, mut replies) = (0, 0);
-        while (gets < self.limits.connection_requests_max || !budget.is_spent())
-            && self.may_begin_with_read(client)
-            && let Some(batch) = dispatcher.read_batch(client, &self.pending)
+        let mut answered = 0;
+        while (answered < self.limits.connection_requests_max || !budget.is_spent())
+            && client.pipeline.may_have_simple_gets()
+            && let Some(batch) = dispatcher.read_gets(client)
+            && let Some(gets) = dispatcher.confirm_gets(client, batch, self.clock)
         {
-            let caller = client.pipeline.caller();
-            // A simple get has a slot only if the output was full. So the answer to any read with a slot may have to
-            // wait for a slow client. Remember the first such read for the log of slow requests.
-            let on_read = |request: &Request| {
-                if connection.unread.is_none() {
-                    connection.unread = UnreadAnswer::of(request, caller);
-                }
-            };
-            let Some(confirmed) = dispatcher.confirm_batch(client, &mut self.pending, batch, self.clock, on_read)
-            else {
-                break;
-            };
-            budget.spend(confirmed.work_bytes);
-            gets += confirmed.gets;
-            replies += confirmed.replies;
-            if let Some(trace) = &mut client.trace {
-                add_timeline(trace, lease_timeline(self.node, now.elapsed()));
-            }
+            answered += gets;
+            budget.spend(gets * TURN_READ_COST_BYTES);
+            self.trace_lease_read(client, now);
         }
         budget.spend(client.pipeline.requests.output().len() - output_before);
-        replies > 0
     }
 
-    /// Refuses a client that lacks the required certificate. Also refuses a client in the *reserve*. The reserve is a
-    /// few connections beyond the clients' limit. It lets peers connect to a full port.
-    ///
-    /// A peer must not be refused here, so the check waits until the first bytes show that the other side is a client.
-    /// The check runs before the requests are submitted, so no refused request reaches consensus.
+    /// Decodes requests into `pending`, encodes the ready answers, and charges that work.
+    #[inline]
+    fn run_pipeline(
+        &mut self,
+        client: &mut OrderedClient,
+        dispatcher: &mut Dispatcher,
+        budget: &mut TurnBudget,
+    ) -> Result<OtherSide, CloseReason> {
+        let output_before = client.pipeline.requests.output().len();
+        let held_before = client.pipeline.requests.held_bytes();
+        let other_side = dispatcher.advance(client, &mut self.pending);
+        // Charge the size of the new output or the size of the consumed answers, whichever is larger. A protocol may
+        // filter a large answer, and write only a small part.
+        let taken_bytes = held_before.saturating_sub(client.pipeline.requests.held_bytes());
+        budget.spend(client.pipeline.requests.output().len().saturating_sub(output_before).max(taken_bytes));
+        other_side
+    }
+
+    /// Answers the short reads at the front of `pending` by lease, into their slots. Such an answer may have to wait for
+    /// a slow client, so `unread` remembers the first read for the log of slow requests.
+    #[inline(never)]
+    fn answer_pending_reads(
+        &mut self,
+        client: &mut OrderedClient,
+        unread: &mut Option<UnreadAnswer>,
+        dispatcher: &mut Dispatcher,
+        budget: &mut TurnBudget,
+        now: Instant,
+    ) -> RemainingWork {
+        let caller = client.pipeline.caller();
+        let mut on_read = |request: &Request| {
+            if unread.is_none() {
+                *unread = UnreadAnswer::of(request, caller);
+            }
+        };
+        let mut remaining = RemainingWork::Nothing;
+        while let Some(batch) = dispatcher.read_pending(client, &self.pending)
+            && let Some(work_bytes) =
+                dispatcher.confirm_pending(client, &mut self.pending, batch, self.clock, &mut on_read)
+        {
+            remaining = RemainingWork::EncodeAnswers;
+            budget.spend(work_bytes);
+            self.trace_lease_read(client, now);
+        }
+        remaining
+    }
+
+    #[inline(always)]
+    fn trace_lease_read(&self, client: &mut OrderedClient, turn_start: Instant) {
+        if let Some(trace) = &mut client.trace {
+            add_timeline(trace, lease_timeline(self.node, turn_start.elapsed()));
+        }
+    }
+
+    /// Decides about a connection that is not accepted yet. Call this method before the connection's requests are
+    /// answered or submitted, so that no refused request takes effect.
     #[cold]
-    fn check_client(
+    fn accept_or_refuse(
         &mut self,
         connection: &mut OpenConnection,
         dispatcher: &mut Dispatcher,
     ) -> Result<(), Interruption> {
+        let acceptance = Acceptance::of(connection);
         let ConnectionRole::Ordered(client) = &mut connection.role else { return Ok(()) };
-        let is_client = client.pipeline.protocol.detection().is_none();
-        let (code, message, reason) = if connection.transport.lacks_certificate()
-            && (is_client || !self.pending.is_empty())
-        {
-            if self.pending.iter().any(|pending| has_secret(&pending.request)) {
-                self.tls.note_secret(connection.remote, &connection.transport);
+        // During the detection, the other side may still be a peer, which must not be refused here.
+        if client.pipeline.protocol.detection().is_some() {
+            assert!(self.pending.is_empty(), "a connection has no requests before it has a protocol");
+            return Ok(());
+        }
+        let (code, message, reason) = match acceptance {
+            Acceptance::LacksCertificate => {
+                if self.pending.iter().any(|pending| has_secret(&pending.request)) {
+                    self.tls.note_secret(connection.remote, &connection.transport);
+                }
+                let message = self.tls.refuse_client(connection.remote, &connection.transport);
+                (ErrorCode::TlsRequired, message, CloseReason::Unauthenticated)
             }
-            let message = self.tls.refuse_client(connection.remote, &connection.transport);
-            (ErrorCode::TlsRequired, message, CloseReason::Unauthenticated)
-        } else if connection.reserve_deadline.is_none() || !is_client {
-            return Ok(());
-        } else if self.counts.is_overfull() {
-            let connections = self.limits.connections_max;
-            let message = format!("all {connections} connections for clients are taken; try again later, or elsewhere");
-            (ErrorCode::Busy, message, CloseReason::TooManyConnections)
-        } else {
-            // Another client has left meanwhile, so this client no longer needs the reserve.
-            connection.reserve_deadline = None;
-            return Ok(());
+            Acceptance::InReserve if self.counts.is_overfull() => {
+                let connections = self.limits.connections_max;
+                let message =
+                    format!("all {connections} connections for clients are taken; try again later, or elsewhere");
+                (ErrorCode::Busy, message, CloseReason::TooManyConnections)
+            }
+            Acceptance::InReserve | Acceptance::Accepted => {
+                // Another client has left meanwhile, so this client no longer needs the reserve.
+                connection.reserve_deadline = None;
+                return Ok(());
+            }
         };
         dispatcher.close_ordered(client, &mut self.pending);
         Err(Interruption::Refused(client.pipeline.refuse(code, &message), reason))
@@ -266,11 +314,4 @@ impl OrderedPort {
             NextStep::Wait
         }
     }
-}
-
-/// Whether [`OrderedPort::check_client`] may refuse this connection. If so, the loop must not answer the connection's
-/// reads before that check.
-#[inline]
-fn may_be_refused(connection: &OpenConnection) -> bool {
-    connection.transport.lacks_certificate() || connection.reserve_deadline.is_some()
 }

@@ -11,7 +11,7 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_interthread::events::{ConnectionId, Deliver};
 
 use crate::clients::cost_sampler::SampledWork;
-use crate::clients::ordered::Interruption;
+use crate::clients::ordered::{Interruption, RemainingWork};
 use crate::clients::{ClientPort, Clients, LOG_TARGET, lingering};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
@@ -97,26 +97,21 @@ impl Clients {
         }
     }
 
-    /// Lets the connection's protocol decode requests and encode answers. Returns true if the loop has answered a
-    /// request itself, without consensus. The caller can then call `advance` again. The second call encodes the answer,
-    /// and starts the requests that have waited for the answer.
+    /// Lets the connection's protocol decode requests and encode answers.
     pub(super) fn advance(
         &mut self,
         table: &mut ConnectionTable,
         consensus: &mut dyn Deliver,
         id: ConnectionId,
-    ) -> bool {
+    ) -> RemainingWork {
         match &mut self.port {
             ClientPort::Ordered(port) => {
                 let now = table.now();
-                let Some(connection) = table.get_mut(id) else { return false };
+                let Some(connection) = table.get_mut(id) else { return RemainingWork::Nothing };
                 match port.advance(connection, &mut self.dispatcher, &mut self.budget, now) {
-                    Ok(has_answered) => {
-                        if !self.dispatcher.has_outgoing() {
-                            return has_answered;
-                        }
-                        let meter_has_answered = self.deliver(table, consensus);
-                        return has_answered || meter_has_answered;
+                    Ok(remaining) => {
+                        let meter_has_answered = self.dispatcher.has_outgoing() && self.deliver(table, consensus);
+                        return if meter_has_answered { RemainingWork::EncodeAnswers } else { remaining };
                     }
                     Err(interruption) => self.interrupt(table, id, interruption),
                 }
@@ -129,7 +124,7 @@ impl Clients {
                 }
             }
         }
-        false
+        RemainingWork::Nothing
     }
 
     /// Stops serving a connection as a client. This usually ends the connection. But the other side may be a node that

@@ -11,6 +11,7 @@ use raftkv_interthread::events::{ConnectionId, Deliver};
 
 use crate::clients::cost_sampler::SampledWork;
 use crate::clients::multiplexed::MultiplexedPort;
+use crate::clients::ordered::RemainingWork;
 use crate::clients::{ClientPort, Clients, LOG_TARGET, LoopPhase, NextStep, lingering};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::ConnectionRole;
@@ -49,7 +50,7 @@ impl Clients {
             role => matches!(role, Some(ConnectionRole::Multiplexed(_))),
         };
         if has_work {
-            while self.advance(table, consensus, id) && !self.budget.is_spent() {}
+            while self.advance(table, consensus, id) == RemainingWork::EncodeAnswers && !self.budget.is_spent() {}
         }
         // If the node is stopping, a waiting watch request (a *poll*) will get no further changes. So refuse the poll.
         // In the line protocol, the refusal tells the watcher where to resume.

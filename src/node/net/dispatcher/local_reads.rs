@@ -14,14 +14,7 @@
 //!    consensus.
 //!
 //! A multiplexed connection (HTTP or gRPC) takes these steps for each read. An ordered connection (lines, frames or
-//! RESP) takes the steps once for a batch of reads. The batch begins with the connection's oldest unanswered request. A
-//! *simple get* reads one key, and is decoded directly from the input buffer. Other requests have a *slot* in the
-//! connection's request queue, and reach this file in the list `pending`.
-//!
-//! | the oldest request | the batch | its answers |
-//! |---|---|---|
-//! | is a simple get that is still in the input buffer | the simple gets at the front of the input | go straight into the output buffer |
-//! | is a short read with a slot in the request queue | the short reads at the front of `pending` | go into their slots |
+//! RESP) takes the steps once for a batch of reads. The file `ordered_requests` forms those batches.
 
 use raftkv_api::access::Caller;
 use raftkv_api::{Leader, Reply, Request, Subject};
@@ -33,60 +26,10 @@ use raftkv_interthread::reads::{CallerView, Unconfirmed};
 
 use crate::dispatcher::read_rounds::Confirmation;
 use crate::limits::{TURN_CLIENT_BYTES_MAX, TURN_READ_COST_BYTES};
-use crate::pipeline::simple_gets::AnsweredGets;
-use crate::{PendingRequest, RequestPipeline};
 
 /// A batch ends after this many keys. The batch holds the lock of the state, so consensus can't apply entries
 /// meanwhile.
 pub const BATCH_KEYS_MAX: usize = 64;
-
-/// The answers to a batch of reads, between steps 1 and 3. Only one of the two fields is filled.
-#[derive(Debug)]
-pub struct ReadBatch {
-    /// The simple gets whose answers are in the output buffer.
-    pub(super) gets: AnsweredGets,
-    /// The answers to the first pending requests.
-    pub(super) replies: Vec<Reply>,
-}
-
-/// The size of a batch that has passed step 3.
-#[derive(Debug, Default)]
-pub struct ConfirmedReads {
-    /// The number of simple gets, which needed no slot.
-    pub gets: usize,
-    /// The number of reads whose slots hold an answer now.
-    pub replies: usize,
-    /// The work of the batch, in bytes. It counts against the work budget of the event loop's turn. The caller adds the
-    /// size of the output.
-    pub work_bytes: usize,
-}
-
-/// Step 1: answers the simple gets at the front of the input. Returns `None` if the input does not begin with such a
-/// get, or if the node has no lease.
-#[inline]
-pub(super) fn read_gets(shared: &SharedState, pipeline: &mut RequestPipeline) -> Option<Unconfirmed<ReadBatch>> {
-    let caller = pipeline.caller();
-    let gets = pipeline.simple_gets()?;
-    shared
-        .served
-        .read(caller, |view| Some(ReadBatch { gets: gets.answer(view, &shared.read_samples)?, replies: Vec::new() }))
-}
-
-/// Step 1: answers the short reads at the front of `pending`. Returns `None` if `pending` does not begin with such a
-/// read, or if the node has no lease.
-pub(super) fn read_pending(
-    shared: &SharedState,
-    caller: Caller,
-    pending: &[PendingRequest],
-) -> Option<Unconfirmed<ReadBatch>> {
-    let may_read = |read: &&PendingRequest| read.may_read_locally && read.request.describe().is_short_read();
-    pending.first().filter(may_read)?;
-    shared.served.read(caller, |view| {
-        let mut replies = Vec::new();
-        read_some(view, view.leader, pending.iter().take_while(may_read).map(|read| &read.request), &mut replies)?;
-        Some(ReadBatch { gets: AnsweredGets::default(), replies })
-    })
-}
 
 /// Step 3: returns the result of the read if the lease was still valid at `now`.
 #[inline]
@@ -132,7 +75,7 @@ pub(super) fn read_confirmed<'a>(
 
 /// Answers the reads at the front of `reads`, until the batch is full. Returns `None` if consensus must answer the
 /// first read.
-fn read_some<'a>(
+pub(super) fn read_some<'a>(
     view: &CallerView<'_>,
     leader: Option<&Leader>,
     reads: impl IntoIterator<Item = &'a Request>,

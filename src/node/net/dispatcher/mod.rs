@@ -93,11 +93,11 @@ enum HeldReads {
 /// 3. Serve an **ordered connection** after it has got input or answers. The following methods all use the same list,
 ///    `pending`. The list must contain no request of another connection.
 ///    1. Call [`Self::refresh_user`], so that the requests run as the right user.
-///    2. Call [`Self::read_batch`]. If it returns a batch, sample the clock *afterwards*, and call
-///       [`Self::confirm_batch`]. Between these two calls, don't write the connection's output, append to its input, or
-///       call `advance`. You may repeat this step.
-///    3. Call [`Self::advance`], which adds the released requests to `pending`. Then you may repeat steps 1 and 2 of
-///       this inner list, to answer the reads in `pending`.
+///    2. Call [`Self::read_gets`]. If it returns a batch, call [`Self::confirm_gets`], whose clock must be sampled *after*
+///       the read. Between these two calls, don't write the connection's output, append to its input, or call `advance`.
+///       You may repeat this step.
+///    3. Call [`Self::advance`], which adds the released requests to `pending`. To answer the reads among them, refresh
+///       the user again, and call [`Self::read_pending`] and [`Self::confirm_pending`] by the rules of the previous step.
 ///    4. Call [`Self::submit`], even if `pending` is empty. A watch may be waiting for a change, and would delay the
 ///       answers to later requests. `submit` also ends that wait.
 /// 4. Serve a **multiplexed connection** through a new [`RequestContext`](crate::RequestContext). Create the context

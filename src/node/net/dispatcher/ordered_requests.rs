@@ -4,6 +4,15 @@
 //! The event loop calls these methods for one connection at a time. The comment on [`Dispatcher`] says in which order.
 //! The connection's pipeline *releases* a request as soon as the request can't overtake an earlier request. A released
 //! request stays in the list `pending` until it is answered or submitted. The code does no I/O.
+//!
+//! The loop reads by lease in batches, with the steps that `local_reads` describes. A batch begins with the connection's
+//! oldest unanswered request. A *simple get* reads one key, and is decoded directly from the input buffer. Other requests
+//! have a *slot* in the connection's request queue.
+//!
+//! | the oldest request | the batch | its answers |
+//! |---|---|---|
+//! | is a simple get that is still in the input buffer | the simple gets at the front of the input | go straight into the output buffer |
+//! | is a short read with a slot in the request queue | the short reads at the front of `pending` | go into their slots |
 
 use raftkv_api::{CloseReason, Reply, Request};
 use raftkv_base::Moment;
@@ -11,8 +20,7 @@ use raftkv_interthread::events::FromNet;
 use raftkv_interthread::reads::Unconfirmed;
 
 use super::{Dispatcher, HeldReads, local_reads};
-use crate::limits::TURN_READ_COST_BYTES;
-use crate::{ConfirmedReads, MemoryPressure, OrderedClient, OtherSide, PendingRequest, ReadBatch};
+use crate::{AnsweredGets, MemoryPressure, OrderedClient, OtherSide, PendingRequest};
 
 impl Dispatcher {
     /// Updates the connection's user if the cluster's users have changed. If the connection's certificate now names a
@@ -37,52 +45,76 @@ impl Dispatcher {
         client.pipeline.advance(&mut self.admission, pending)
     }
 
-    /// Answers the connection's oldest open requests from the applied state, if they are short reads. Returns `None` if
-    /// they are not short reads, or if this node has no leader lease. The answers are provisional until
-    /// [`Dispatcher::confirm_batch`].
-    pub fn read_batch(&self, client: &mut OrderedClient, pending: &[PendingRequest]) -> Option<Unconfirmed<ReadBatch>> {
-        if !pending.is_empty() {
-            local_reads::read_pending(&self.shared, client.pipeline.caller(), pending)
-        } else if self.admission.has_capacity() && self.admission.memory_pressure() == MemoryPressure::Low {
-            // `read_gets` answers gets directly from the input buffer, and bypasses the limits on requests and on
-            // memory. So the loop uses this fast path only while it has capacity under both limits.
-            local_reads::read_gets(&self.shared, &mut client.pipeline)
-        } else {
-            None
+    /// Answers the simple gets at the front of the input, provisionally until [`Dispatcher::confirm_gets`]. Returns `None`
+    /// if the input does not begin with such a get, or if this node has no leader lease.
+    #[inline]
+    pub fn read_gets(&self, client: &mut OrderedClient) -> Option<Unconfirmed<AnsweredGets>> {
+        // This fast path bypasses the limits on requests and on memory, so it needs capacity under both limits.
+        if !self.admission.has_capacity() || self.admission.memory_pressure() != MemoryPressure::Low {
+            return None;
         }
+        let caller = client.pipeline.caller();
+        let gets = client.pipeline.simple_gets()?;
+        self.shared.served.read(caller, |view| gets.answer(view, &self.shared.read_samples))
     }
 
-    /// Checks by `clock` that the lease is still valid, and then makes the answers of `batch` final. Also removes the
-    /// answered requests from `pending`, and calls `on_read` for each removed request.
-    ///
-    /// Returns `None` if the lease has expired. The answers are then withdrawn, and their requests stay open.
-    pub fn confirm_batch(
+    /// Makes the answers to `gets` final, and returns their number. Returns `None` if `clock` shows that the lease has
+    /// expired. The answers are then withdrawn, and the gets stay in the input.
+    pub fn confirm_gets(
         &mut self,
         client: &mut OrderedClient,
-        pending: &mut Vec<PendingRequest>,
-        batch: Unconfirmed<ReadBatch>,
+        gets: Unconfirmed<AnsweredGets>,
         clock: impl FnOnce() -> Moment,
-        mut on_read: impl FnMut(&Request),
-    ) -> Option<ConfirmedReads> {
-        #[cfg(feature = "mutants")]
-        let clock = || crate::mutants::lease_time(clock);
-        let Some(ReadBatch { gets, replies }) = local_reads::confirm(&self.shared, batch, clock()) else {
+    ) -> Option<usize> {
+        let Some(gets) = self.check_lease(gets, clock) else {
             client.pipeline.withdraw_gets();
             return None;
         };
         client.pipeline.confirm_gets(&gets);
         self.counters.count_reads(gets.count);
-        let mut confirmed =
-            ConfirmedReads { gets: gets.count, replies: replies.len(), work_bytes: gets.count * TURN_READ_COST_BYTES };
-        if replies.is_empty() {
-            return Some(confirmed);
-        }
+        Some(gets.count)
+    }
+
+    /// Answers the short reads at the front of `pending`, provisionally until [`Dispatcher::confirm_pending`]. Returns
+    /// `None` if `pending` does not begin with such a read, or if this node has no leader lease.
+    pub fn read_pending(&self, client: &OrderedClient, pending: &[PendingRequest]) -> Option<Unconfirmed<Vec<Reply>>> {
+        let may_read = |read: &&PendingRequest| read.may_read_locally && read.request.describe().is_short_read();
+        pending.first().filter(may_read)?;
+        self.shared.served.read(client.pipeline.caller(), |view| {
+            let reads = pending.iter().take_while(may_read).map(|read| &read.request);
+            let mut replies = Vec::new();
+            local_reads::read_some(view, view.leader, reads, &mut replies)?;
+            Some(replies)
+        })
+    }
+
+    /// Puts `replies` into their slots, removes their requests from `pending`, and calls `on_read` for each request.
+    /// Returns the work of these reads, in bytes. Returns `None` and leaves the requests open if `clock` shows that the
+    /// lease has expired.
+    pub fn confirm_pending(
+        &mut self,
+        client: &mut OrderedClient,
+        pending: &mut Vec<PendingRequest>,
+        replies: Unconfirmed<Vec<Reply>>,
+        clock: impl FnOnce() -> Moment,
+        mut on_read: impl FnMut(&Request),
+    ) -> Option<usize> {
+        let replies = self.check_lease(replies, clock)?;
+        let mut work_bytes = 0;
         for (read, reply) in pending.drain(..replies.len()).zip(replies) {
             on_read(&read.request);
-            confirmed.work_bytes += local_reads::work_bytes(&read.request, &reply);
+            work_bytes += local_reads::work_bytes(&read.request, &reply);
             self.answer_locally(client, &read, reply);
         }
-        Some(confirmed)
+        Some(work_bytes)
+    }
+
+    /// Samples the clock after a batch of reads, and returns the batch if the lease is still valid.
+    #[inline]
+    fn check_lease<T>(&self, batch: Unconfirmed<T>, clock: impl FnOnce() -> Moment) -> Option<T> {
+        #[cfg(feature = "mutants")]
+        let clock = || crate::mutants::lease_time(clock);
+        local_reads::confirm(&self.shared, batch, clock())
     }
 
     /// Gives the connection an answer that the loop has read itself.

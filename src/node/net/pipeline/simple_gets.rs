@@ -4,7 +4,7 @@
 //! A *simple get* reads one key, and is decoded directly from the input buffer. It needs no allocation, and no slot in
 //! the connection's request queue.
 //!
-//! The dispatcher (`local_reads`) supplies the state, and checks the lease afterwards. Until that check, the gets stay
+//! `Dispatcher::read_gets` supplies the state, and the dispatcher checks the lease afterwards. Until then, the gets stay
 //! in the input, and their answers must not be written to the socket. If the lease has expired, the pipeline removes
 //! the answers from the output. The gets then go through the request queue like other requests.
 //!
