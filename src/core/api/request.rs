@@ -199,7 +199,10 @@ impl MemberRequest {
     }
 }
 
-/// Names one write of a session.
+/// Names one write of a client session, and serves as its idempotency key.
+///
+/// The cluster stores the write's result under this id, and answers each retry with that result. Retries are therefore
+/// idempotent, and the write has exactly-once semantics while the cluster knows the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteId {
     pub session: SessionId,

@@ -100,19 +100,20 @@ impl AccessState {
         self.rules.rights_of(caller).map_or(AuthorId::ANONYMOUS, |rights| AuthorId(rights.id.0))
     }
 
-    /// The number of simple writes at the front that are allowed, and under no quota. Such writes change no rule.
+    /// Counts the leading simple writes that `caller` may make, and that no quota covers. Simple writes change no rule, so the
+    /// store can check them all before it applies the first.
     #[inline]
-    pub fn free_writes(&self, caller: Caller, commands: &[LoggedCommand<'_>], leases: &Expiries) -> usize {
+    pub fn count_granted(&self, caller: Caller, commands: &[LoggedCommand<'_>], leases: &Expiries) -> usize {
         if !matches!(commands.first(), Some(LoggedCommand::Simple(_))) {
             return 0;
         }
         let (authorizer, quotas) = (self.rules.authorizer(caller, leases), self.quotas());
-        let is_free = |command: &&LoggedCommand<'_>| {
+        let is_granted = |command: &&LoggedCommand<'_>| {
             let LoggedCommand::Simple(write) = command else { return false };
             (authorizer.enforce(write).is_ok() || !holds(Guard::JudgedAtApply))
                 && (quotas.is_empty() || quotas.prefix_of(write.key()).is_none())
         };
-        commands.iter().take_while(is_free).count()
+        commands.iter().take_while(is_granted).count()
     }
 
     /// Applies a change of the current caller, under the feature `level`.

@@ -1,4 +1,4 @@
-//! The key-value state machine. [`Store::apply`] and [`Store::apply_all`] change the state, and
+//! The key-value state machine. [`Store::apply_all`] changes the state, and
 //! [`Store::view`] reads it. [`Store::freeze`] gives a copy that another thread can read, and [`StoreBuilder`] makes a
 //! store from such a copy. [`Store::on_level`] and [`Store::on_time`] apply the level and the time of an entry.
 //!

@@ -10,7 +10,7 @@ use raftkv_base::LeaseId;
 use super::Permission::{self, Read, ReadWrite, Write};
 use super::{AccessChange, AccessQuery, Caller};
 use crate::past::PastQuery;
-use crate::protobuf::LoggedCommand;
+use crate::protobuf::{LoggedCommand, NumberedOperation};
 use crate::{
     Action, Command, CommandKind, Expiry, Instruction, KeyRange, LeaseCommand, Lifetime, Operation, Request,
     RoutineCondition, SimpleWrite, SlowCommand, Transaction, WatchPoll, WatchSetCall,
@@ -185,9 +185,16 @@ impl Needs for LoggedCommand<'_> {
     fn try_each_need<E>(&self, meet: &mut impl FnMut(Need<'_>) -> Result<(), E>) -> Result<(), E> {
         match self {
             LoggedCommand::Simple(write) => write.try_each_need(meet),
-            LoggedCommand::Numbered(operation) => operation.without_session().try_each_need(meet),
+            LoggedCommand::Numbered(operation) => operation.try_each_need(meet),
             LoggedCommand::Other(command) => command.try_each_need(meet),
         }
+    }
+}
+
+impl Needs for NumberedOperation<'_> {
+    #[inline(always)]
+    fn try_each_need<E>(&self, meet: &mut impl FnMut(Need<'_>) -> Result<(), E>) -> Result<(), E> {
+        self.without_session().try_each_need(meet)
     }
 }
 

@@ -5,7 +5,8 @@
 //! | file | content |
 //! |---|---|
 //! | this one | the components; the level and the time; work that leaves the state as it is |
-//! | `entries` | the steps of each command of a log entry: its caller, its session, its author |
+//! | `entries` | the steps of each command of a log entry: its caller, its rights, its session |
+//! | `offline` | applies commands outside a running node |
 //! | `commands`, `single_key` | pass a command to the components that it concerns |
 //! | `settling` | works the backlog off; frees the memory of large trims |
 //! | `view` | reads |
@@ -15,6 +16,7 @@ pub(crate) mod builder;
 mod commands;
 mod entries;
 mod freezing;
+mod offline;
 mod settling;
 mod single_key;
 pub(crate) mod view;
@@ -44,7 +46,10 @@ use super::revisions::Revisions;
 use super::sessions::Sessions;
 use super::urls::AnnouncedUrls;
 
-/// The current state. Starts empty, at revision 0.
+/// Raft's replicated state machine: each node applies the same log to its own store. A store starts empty, at revision 0.
+///
+/// The store uses multi-version concurrency control (MVCC). Each change gets a revision, and the history keeps the replaced
+/// versions for reads at past revisions. Client sessions make retries idempotent, so a numbered write takes effect exactly once.
 #[derive(Debug, Default)]
 pub struct Store {
     // Snapshots and the digest cover these components.
