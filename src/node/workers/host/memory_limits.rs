@@ -100,12 +100,8 @@ struct Detection {
 }
 
 impl LimitTracker {
-    pub fn new(options: MemoryOptions) -> LimitTracker {
-        LimitTracker::beside_files(options, None)
-    }
-
     /// The tracker keeps the limit of `files` up to date.
-    pub fn beside_files(options: MemoryOptions, files: Option<Arc<FilesInMemory>>) -> LimitTracker {
+    pub fn new(options: MemoryOptions, files: Option<Arc<FilesInMemory>>) -> LimitTracker {
         let mut detector = LimitDetector::default();
         let detected_at_start = detector.detect();
         let detection = Mutex::new(Detection { detector, limits: None, due_at: Moment::ZERO });

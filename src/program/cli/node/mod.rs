@@ -43,7 +43,7 @@ use raftkv_base::NodeOption;
 use raftkv_disk::{OpenError, OwnerRights};
 use raftkv_server::node::settings::{MoreSettings, Settings};
 use raftkv_server::node::start::failure::StartFailure;
-use raftkv_server::node::start::{Node, NodeError, Stopper};
+use raftkv_server::node::start::{self, Node, NodeError, OnFullDisk, Stopper};
 use raftkv_workers::background::report::PROGRAM;
 use raftkv_workers::end::End;
 use raftkv_workers::logging::latest_lines::LATEST_LINES;
@@ -145,7 +145,7 @@ pub(crate) fn start_node(settings: &Settings, more: &MoreSettings) -> Result<Nod
     raftkv_threads::time_slice::enable();
     #[cfg(target_os = "linux")]
     let _huge_pages = huge_pages::HugePages::allow_for(&settings.data_dir, more);
-    Node::start_for_program(settings, more)
+    start::start(settings, more, OnFullDisk::Wait)
 }
 
 /// Reports why the node ends, even if the log level hides errors.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use raftkv_base::limits::{BUFFERED_BYTES_MAX, LOG_MEMORY_BYTES_MAX};
 use raftkv_base::mebibytes;
+use raftkv_disk::FilesInMemory;
 use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_net::{BudgetSizing, NetLimits};
 use raftkv_workers::host::memory_gauge::MemoryGauge;
@@ -14,13 +15,16 @@ use super::{MoreSettings, Tuning};
 
 /// Replaces the default limits by those of this machine.
 pub fn with_limits(settings: &MoreSettings) -> MoreSettings {
-    with_watched_limits(settings).0
+    with_watched_limits(settings, None).0
 }
 
-/// Like [`with_limits`]. The watch follows the later changes of these limits.
-pub(crate) fn with_watched_limits(settings: &MoreSettings) -> (MoreSettings, MemoryWatch) {
+/// Like [`with_limits`], but leaves memory for the node's `files` on tmpfs or ramfs. The watch follows later changes of the limits.
+pub(crate) fn with_watched_limits(
+    settings: &MoreSettings,
+    files: Option<Arc<FilesInMemory>>,
+) -> (MoreSettings, MemoryWatch) {
     let options = MemoryOptions { memory_bytes: settings.memory_bytes_max, data_bytes: settings.data_bytes_max };
-    let tracker = LimitTracker::new(options);
+    let tracker = LimitTracker::new(options, files);
     let mut completed = settings.clone();
     if let Some(limits) = tracker.at_start() {
         completed.memory_bytes_max = Some(limits.memory_bytes);

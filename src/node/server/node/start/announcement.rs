@@ -1,36 +1,78 @@
-//! The lines with which a starting node introduces itself in its log.
+//! The lines with which a starting node introduces itself in its log, and reports a long recovery.
 
-use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use raftkv_api::release::{HOLD_VARIABLE, Release, UpgradeHold, why_hold_has_no_effect};
-use raftkv_base::{InstanceId, NodeOption, OptionNames};
+use raftkv_base::{NodeOption, OptionNames};
+use raftkv_disk::ReadSoFar;
 use raftkv_interthread::memory_shares::MemoryShares;
-use raftkv_net::NodeTls;
 use raftkv_threads::wake_cost::SpinDecision;
 
-use super::listen;
+use super::{ResolvedStart, listen, warnings};
 use crate::node::core::OpenedCore;
-use crate::node::settings::{MoreSettings, Settings, memory};
+use crate::node::settings::{Settings, memory};
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::node::start";
 
+/// Reports the progress while the node reads its log and loads its snapshot, if that takes long. It logs nothing before
+/// the first report. So a start that fails at once logs only its error.
+pub(super) struct RecoveryProgress {
+    /// The first line of the log, until it is written.
+    first_line: Option<String>,
+    reported_at: Instant,
+}
+
+impl RecoveryProgress {
+    const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+
+    pub fn new(resolved: &ResolvedStart) -> RecoveryProgress {
+        RecoveryProgress { first_line: Some(first_line(resolved)), reported_at: Instant::now() }
+    }
+
+    pub fn announce(&mut self) {
+        if let Some(line) = self.first_line.take() {
+            log::info!(target: LOG_TARGET, "{line}");
+        }
+    }
+
+    pub fn on_read(&mut self, read: ReadSoFar) {
+        if self.reported_at.elapsed() >= RecoveryProgress::REPORT_INTERVAL {
+            self.reported_at = Instant::now();
+            self.announce();
+            log::info!(target: LOG_TARGET, "{}", progress_line(&read));
+        }
+    }
+}
+
+/// A line of the log about a start that takes long.
+fn progress_line(read: &ReadSoFar) -> String {
+    let ReadSoFar { segment, segments, index, is_loading, .. } = read;
+    let what = match is_loading {
+        true => "loading the snapshot".to_string(),
+        false => format!("reading the log: segment {segment} of {segments}, up to entry {index}"),
+    };
+    format!("{what}; {} % of the start is done", read.percent())
+}
+
 /// Logs the warnings, and then the state in which the node has found its log, its memory and its machine.
-pub(super) fn log_start(opened: &OpenedCore, warnings: &[String], more: &MoreSettings, tls: Option<&NodeTls>) {
-    for warning in warnings {
+pub(super) fn log_start(resolved: &ResolvedStart, opened: &OpenedCore) {
+    let ResolvedStart { settings, more, tls, .. } = resolved;
+    for warning in settings.warnings.iter().chain(&warnings::after_recovery(resolved, opened)) {
         log::warn!(target: LOG_TARGET, "{warning}");
     }
     log::info!(target: LOG_TARGET, "log: {}", opened.report());
     log::info!(target: LOG_TARGET, "{}", memory::describe(more));
-    let mode = tls.map_or("off: connections are neither encrypted nor authenticated", |tls| tls.mode.as_str());
+    let mode = tls.as_ref().map_or("off: connections are neither encrypted nor authenticated", |tls| tls.mode.as_str());
     log::info!(target: LOG_TARGET, "TLS is {}", more.split_tls.as_ref().map_or(mode.to_string(), raftkv_net::SplitTls::describe));
     log::info!(target: LOG_TARGET, "{}", describe_spin(opened.wakes, more.option_names));
     if more.net_threads > 1 {
         log::info!(target: LOG_TARGET, "{} threads serve the clients of each port", more.net_threads);
     }
+    log_hold(more.hold, resolved.oldest_reader);
 }
 
-pub(super) fn log_hold(hold: Option<UpgradeHold>, oldest_reader: Release) {
+fn log_hold(hold: Option<UpgradeHold>, oldest_reader: Release) {
     let Some(UpgradeHold { release, .. }) = hold else { return };
     match why_hold_has_no_effect(release, oldest_reader) {
         Some(why) => log::warn!(target: LOG_TARGET, "{why}"),
@@ -62,13 +104,8 @@ fn describe_spin(decision: SpinDecision, names: OptionNames) -> String {
 }
 
 /// Names the node, its addresses and its main limits.
-pub(super) fn first_line(
-    settings: &Settings,
-    more: &MoreSettings,
-    address: SocketAddr,
-    limits: &raftkv_net::NetLimits,
-    instance: InstanceId,
-) -> String {
+fn first_line(resolved: &ResolvedStart) -> String {
+    let ResolvedStart { settings, more, instance, .. } = resolved;
     let leases = match &settings.tuning.leases {
         Some(leases) => {
             let promise = leases.promise(settings.tuning.election_timeout_min);
@@ -76,8 +113,8 @@ pub(super) fn first_line(
         }
         None => "every read asks a majority".to_string(),
     };
-    let Settings { id, cluster_name, advertise, data_dir, tuning, .. } = settings;
-    let listen = listen::shown(&settings.listen, address);
+    let Settings { id, cluster_name, advertise, data_dir, tuning, net: limits, .. } = settings;
+    let listen = listen::shown(&settings.listen, resolved.address);
     // The address of a named member is in its log, which is not open yet.
     let advertised = if more.named_member.is_some() { String::new() } else { format!(", advertised as {advertise}") };
     format!(
@@ -99,8 +136,6 @@ pub(super) fn first_line(
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

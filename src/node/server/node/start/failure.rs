@@ -1,13 +1,40 @@
-//! Why a start failed, for the program. The released [`NodeError`] has only a sentence for a failed bind or a
-//! refused certificate.
+//! The errors of a start.
 
-use raftkv_base::OptionNames;
+use raftkv_base::{OptionNames, Worded};
 use raftkv_disk::OpenError;
 use raftkv_tls::CertificateError;
 
-use super::NodeError;
 use super::listen::ListenError;
 
+/// Why a node did not start, with the way out.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum NodeError {
+    /// The settings can't work, contradict each other, or don't suit this machine.
+    #[error("{0}")]
+    Configuration(String),
+    #[error("{0}")]
+    Open(#[from] OpenError),
+    #[error("{what}: {source}")]
+    Io { what: String, source: std::io::Error },
+}
+
+/// The sentence of [`NodeError::Configuration`] has the names of `MoreSettings::option_names` already.
+#[doc(hidden)]
+impl Worded for NodeError {
+    fn worded(&self, names: OptionNames) -> String {
+        match self {
+            NodeError::Open(error) => error.worded(names),
+            other => other.to_string(),
+        }
+    }
+}
+
+pub(super) fn io_error(what: &str) -> impl Fn(std::io::Error) -> NodeError + Copy {
+    move |source| NodeError::Io { what: what.to_string(), source }
+}
+
+/// Why a start failed, for the program. The released [`NodeError`] has only a sentence for a failed bind or a refused certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum StartFailure {
     #[error(transparent)]

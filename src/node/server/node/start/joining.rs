@@ -11,7 +11,9 @@ use raftkv_api::{ChangeRefusal, ErrorCode, MemberChange, Request};
 use raftkv_base::NodeId;
 use raftkv_client::{Client, ClientSettings, Deadline, Error};
 use raftkv_interthread::SharedState;
-use raftkv_tls::Certificates;
+use raftkv_net::Me;
+
+use super::{Node, ResolvedStart};
 
 /// Time limit for one attempt. After it, the log says why the node still waits.
 const ATTEMPT: Duration = Duration::from_secs(3);
@@ -20,18 +22,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// A leader has dialed a node that root has added within this many pauses.
 const LEADER_PAUSES_MAX: u32 = 10;
 
-pub struct JoinRequest {
-    pub id: NodeId,
-    /// Names this node.
-    pub change: MemberChange,
-    /// The cluster in this node's options.
-    pub cluster_name: String,
-    /// The option `--auto-rejoin`.
-    pub may_rejoin: bool,
-    /// Shows whether a leader has reached this node.
-    pub shared: Arc<SharedState>,
-}
-
 /// The thread that asks a cluster to add this node.
 pub struct JoinThread {
     ends: Arc<AtomicBool>,
@@ -39,20 +29,19 @@ pub struct JoinThread {
 }
 
 impl JoinThread {
-    /// Asks the nodes at `addresses`.
-    pub fn begin(
-        addresses: Vec<String>,
-        request: JoinRequest,
-        seed: u64,
-        certificates: Option<Certificates>,
-    ) -> io::Result<JoinThread> {
+    /// Asks the nodes in `--join`.
+    pub(super) fn begin(resolved: &ResolvedStart, node: &Node) -> io::Result<JoinThread> {
+        let ResolvedStart { more, tls, seed, .. } = resolved;
         let ends = Arc::new(AtomicBool::new(false));
         let interrupt = Some(Arc::clone(&ends));
-        let settings = ClientSettings { timeout: ATTEMPT, seed, interrupt, ..ClientSettings::default() };
-        let client = Client::with_tls(addresses, settings, certificates);
+        let settings = ClientSettings { timeout: ATTEMPT, seed: *seed, interrupt, ..ClientSettings::default() };
+        let client = Client::with_tls(more.join.clone(), settings, tls.as_ref().map(|tls| tls.certificates.clone()));
         let ask = {
             let ends = Arc::clone(&ends);
-            move || ask(client, request, &ends)
+            let shared = Arc::clone(&node.access.shared);
+            let me = node.me.clone();
+            let may_rejoin = more.auto_rejoin;
+            move || ask(client, me, may_rejoin, &shared, &ends)
         };
         Ok(JoinThread { ends, thread: thread::Builder::new().name("join".into()).spawn(ask)? })
     }
@@ -92,9 +81,9 @@ fn await_leader(id: NodeId, address: &str, shared: &SharedState, ends: &AtomicBo
     );
 }
 
-fn ask(mut client: Client, request: JoinRequest, ends: &AtomicBool) {
-    let JoinRequest { id, change, cluster_name, may_rejoin, shared } = request;
-    let address = change.address().map_or("HOST:PORT".to_string(), ToString::to_string);
+fn ask(mut client: Client, me: Me, may_rejoin: bool, shared: &SharedState, ends: &AtomicBool) {
+    let Me { id, instance, cluster_name, advertise: address, .. } = me;
+    let change = MemberChange::Join { id, address: Arc::clone(&address), instance };
     let request = Request::ChangeMembers { change, force: false };
     let mut said = String::new();
     while !ends.load(Ordering::Relaxed) {
@@ -103,7 +92,7 @@ fn ask(mut client: Client, request: JoinRequest, ends: &AtomicBool) {
             None => match client.call(&request) {
                 // Further attempts would only fill the cluster's audit log. The leader dials a node that root has added.
                 Err(error) if error.is(ErrorCode::LoginRequired) || error.is(ErrorCode::PermissionDenied) => {
-                    return await_leader(id, &address, &shared, ends);
+                    return await_leader(id, &address, shared, ends);
                 }
                 Err(Error::Refused(refusal))
                     if may_rejoin && ChangeRefusal::of(&refusal) == Some(ChangeRefusal::OtherDirectory) =>

@@ -96,7 +96,9 @@ impl ListenError {
     /// sentence, so the error is worded here.
     pub fn into_node_error(self, names: OptionNames) -> NodeError {
         match self {
-            ListenError::Prepare { address, source } => super::io(&format!("can't listen on {address}"), source),
+            ListenError::Prepare { address, source } => {
+                NodeError::Io { what: format!("can't listen on {address}"), source }
+            }
             other => NodeError::Configuration(other.worded(names)),
         }
     }

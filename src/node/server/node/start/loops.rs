@@ -1,17 +1,44 @@
-//! The event loops of a node, and the way from consensus to them. Each port has one loop, unless the operator asks for more.
+//! The event loops of a node, and their channels to and from consensus. Each port has one loop, unless the operator asks for more.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
-use raftkv_interthread::events::{KnownMembers, LoopId, Outbox, ToNet};
+use raftkv_interthread::events::{Deliver, FromNet, KnownMembers, LoopId, Outbox, ToNet};
 use raftkv_net::{BudgetSizing, LoopMessage, LoopRole, Mailbox, Me, MultiplexedSettings, Net, NetConfig};
 use raftkv_threads::{InboxSender, Spin};
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::end::{End, ShutdownHandle, spawn};
 
-use super::{Node, NodeError, ToConsensus};
+use super::{Node, NodeError, io_error};
+
+/// Delivers the events of the net thread to consensus.
+pub struct ToConsensus {
+    entrance: InboxSender<ConsensusEvent>,
+    /// Whether this turn has delivered an event. Without one, the consensus thread can sleep on.
+    delivered: bool,
+}
+
+impl ToConsensus {
+    pub fn boxed(entrance: &InboxSender<ConsensusEvent>) -> Box<dyn Deliver> {
+        Box::new(ToConsensus { entrance: entrance.clone(), delivered: false })
+    }
+}
+
+impl Deliver for ToConsensus {
+    /// Consensus ends before the net thread. Events after that need no answer.
+    fn deliver(&mut self, event: FromNet) {
+        self.entrance.put(ConsensusEvent::FromNet(event));
+        self.delivered = true;
+    }
+
+    fn turn_ends(&mut self) {
+        if std::mem::take(&mut self.delivered) {
+            self.entrance.ring();
+        }
+    }
+}
 
 /// The loops of one port before they run, in the order of their ids.
 pub struct PortLoops {
@@ -121,7 +148,7 @@ impl Node {
     #[doc(hidden)]
     pub fn serve_multiplexed(&mut self, settings: MultiplexedSettings) -> Result<(), NodeError> {
         let MultiplexedSettings { listeners, limits, counters, open } = settings;
-        let failed = |source| super::io("the HTTP thread can't be started", source);
+        let failed = io_error("the HTTP thread can't be started");
         let config = NetConfig {
             me: Me { known: KnownMembers::default(), ..self.me.clone() },
             optional_addresses: Vec::new(),
@@ -132,7 +159,7 @@ impl Node {
             budget_sizing: BudgetSizing::WithinShare,
             spin: Spin::OFF,
             seed: 0,
-            shared: Arc::clone(&self.shared),
+            shared: Arc::clone(&self.access.shared),
             redis: Arc::clone(&self.redis),
             clock: raftkv_clock::now,
             stages: self.access.stages.clone(),

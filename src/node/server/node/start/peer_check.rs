@@ -14,10 +14,12 @@ use raftkv_base::LogIndex;
 use raftkv_base::url::Url;
 use raftkv_client::{Client, ClientSettings, Deadline};
 use raftkv_interthread::events::{ClusterSign, FromNet, OtherCluster};
-use raftkv_net::{MemberQuery, QueryAnswer, SharedRoster};
+use raftkv_net::{Me, MemberQuery, QueryAnswer, SharedRoster};
 use raftkv_threads::InboxSender;
 use raftkv_tls::Certificates;
 use raftkv_workers::consensus::ConsensusEvent;
+
+use super::{Node, ResolvedStart, peers_of};
 
 /// Time limit for one request.
 const ATTEMPT: Duration = Duration::from_secs(1);
@@ -33,12 +35,11 @@ pub struct PeerCheck {
 }
 
 /// The facts about this node that each checking thread needs.
-#[derive(Clone)]
-pub struct CheckedNode {
-    pub cluster_name: String,
-    pub roster: SharedRoster,
-    pub certificates: Option<Certificates>,
-    pub to_consensus: InboxSender<ConsensusEvent>,
+struct CheckedNode {
+    cluster_name: String,
+    roster: SharedRoster,
+    certificates: Option<Certificates>,
+    to_consensus: InboxSender<ConsensusEvent>,
 }
 
 /// A node in the options, and the way to ask it.
@@ -56,12 +57,28 @@ enum CheckRound {
     Later,
 }
 
+/// The other nodes in the options.
+fn checked_peers(resolved: &ResolvedStart, me: &Me) -> Vec<CheckedPeer> {
+    if let Some(member) = &resolved.more.named_member {
+        return member.checked_peers(me);
+    }
+    let peers = peers_of(&resolved.settings, &resolved.bootstrap).into_iter().map(|(_, address)| address);
+    let joined = resolved.more.join.iter().map(|address| address.as_str().into());
+    peers.chain(joined).map(CheckedPeer::Address).collect()
+}
+
 impl PeerCheck {
-    pub fn begin(node: &CheckedNode, peers: Vec<CheckedPeer>) -> io::Result<PeerCheck> {
+    pub(super) fn begin(resolved: &ResolvedStart, node: &Node) -> io::Result<PeerCheck> {
         let mut check = PeerCheck { ends: Arc::default(), threads: Vec::new() };
-        for peer in peers {
-            let (node, ends) = (node.clone(), Arc::clone(&check.ends));
-            let ask = move || node.keep_asking(&peer, &ends);
+        for peer in checked_peers(resolved, &node.me) {
+            let checked = CheckedNode {
+                cluster_name: node.me.cluster_name.clone(),
+                roster: node.access.roster.clone(),
+                certificates: resolved.tls.as_ref().map(|tls| tls.certificates.clone()),
+                to_consensus: node.core.inbox.clone(),
+            };
+            let ends = Arc::clone(&check.ends);
+            let ask = move || checked.keep_asking(&peer, &ends);
             check.threads.push(thread::Builder::new().name("peer check".into()).spawn(ask)?);
         }
         Ok(check)

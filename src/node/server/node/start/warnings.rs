@@ -1,55 +1,58 @@
-//! The warnings of a start about options that contradict the log, or that may be a mistake.
+//! The warnings of a start about its files, and about options that contradict the log or may be a mistake.
 //!
 //! A named member gets only the warnings about files. So the other warnings spell the options of `raftkv node`.
 
 use std::sync::Arc;
 
-use raftkv_base::{ClusterId, Members, NodeId, is_same_address};
+use raftkv_base::{Members, NodeId, is_same_address, mebibytes};
+use raftkv_disk::FilesInMemory;
 
-use super::peers_of;
+use super::{ResolvedStart, peers_of};
 use crate::node::core::OpenedCore;
 use crate::node::settings::Settings;
 
-/// Warns about `--peer` and `--join`, if the log contradicts them.
-pub(super) fn about_the_options(
-    settings: &Settings,
-    opened: &OpenedCore,
-    cluster: Option<ClusterId>,
-    flags: &[(NodeId, Arc<str>)],
-    join: &[String],
-) -> Vec<String> {
-    // The options of a node that has joined name no peers.
-    let expected = opened.members().filter(|_| flags.is_empty() && !join.is_empty());
-    let named = expected.map_or_else(|| flags.to_vec(), |members| peers_of(settings, members));
-    let mut warnings = about_the_log(settings, opened, cluster, &named);
-    let alone = opened.members().filter(|members| !join.is_empty() && peers_of(settings, members).is_empty());
-    warnings.extend(alone.map(|members| {
-        format!(
+pub(super) fn about_files_in_memory(files: &FilesInMemory) -> String {
+    let folders: Vec<String> = files.folders().map(|folder| folder.display().to_string()).collect();
+    let share = files.bytes_max().map_or("the size of their file system".to_string(), mebibytes);
+    format!(
+        "the files in {} are on tmpfs or ramfs, so they count as memory, and a reboot loses them; they may take {share}, \
+         and the node keeps that memory free for them; see raftkv manual sizing",
+        folders.join(" and ")
+    )
+}
+
+/// The warnings that depend on the recovered log.
+pub(super) fn after_recovery(resolved: &ResolvedStart, opened: &OpenedCore) -> Vec<String> {
+    let about_files = opened.report().warnings.iter().chain(&opened.report().damaged).cloned();
+    if resolved.more.named_member.is_some() {
+        return about_files.collect();
+    }
+    if resolved.must_join(&opened.known_members().members) {
+        return Vec::new();
+    }
+    match opened.members() {
+        Some(members) => about_files.chain(about_the_options(resolved, members)).collect(),
+        None if resolved.cluster.is_none() => about_files.chain(about_a_new_cluster(&resolved.settings)).collect(),
+        None => about_files.collect(),
+    }
+}
+
+/// Warns about `--peer` and `--join`, if the `members` in the log contradict them.
+fn about_the_options(resolved: &ResolvedStart, members: &Members) -> Vec<String> {
+    let ResolvedStart { settings, more, bootstrap, .. } = resolved;
+    let in_options = peers_of(settings, bootstrap);
+    let in_log = peers_of(settings, members);
+    // The options of a node that has joined name no peers, so they contradict no peers in the log.
+    let expected = if in_options.is_empty() && !more.join.is_empty() { &in_log } else { &in_options };
+    let mut warnings = about_members(settings, members, expected);
+    if in_log.is_empty() && !more.join.is_empty() {
+        warnings.push(format!(
             "--join has no effect: this directory is a cluster of its own ({}), and joins no other. If it holds \
              nothing that you need, start the node with an empty directory",
             members.cluster
-        )
-    }));
+        ));
+    }
     warnings
-}
-
-/// Warnings about the opened log.
-fn about_the_log(
-    settings: &Settings,
-    opened: &OpenedCore,
-    cluster: Option<ClusterId>,
-    flags: &[(NodeId, Arc<str>)],
-) -> Vec<String> {
-    let of_members = match opened.members() {
-        Some(members) => about_members(settings, members, flags),
-        None if cluster.is_none() => about_a_new_cluster(settings).into_iter().collect(),
-        None => Vec::new(),
-    };
-    about_the_files(opened).chain(of_members).collect()
-}
-
-pub(super) fn about_the_files(opened: &OpenedCore) -> impl Iterator<Item = String> {
-    opened.report().warnings.iter().chain(&opened.report().damaged).cloned()
 }
 
 /// Warnings about differences between the options and the members in the log.
@@ -107,7 +110,7 @@ fn about_a_new_cluster(settings: &Settings) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::start::bootstrap;
+    use crate::node::start::resolve::bootstrap;
 
     fn settings(peers: &[(u32, &str)]) -> Settings {
         let id = |id| NodeId::new(id).unwrap();
