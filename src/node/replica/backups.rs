@@ -9,19 +9,17 @@
 //! The node keeps no log for a continuous backup that lags. Such a backup takes a new image.
 
 use raftkv_api::{ErrorCode, LogPage, LogPoll, Outcome, Reply};
+use raftkv_base::counted;
 use raftkv_base::limits::FETCH_BYTES_MAX;
-use raftkv_base::{Moment, counted};
 
 use crate::access::auditing::Auditor;
-use crate::cluster::ClusterState;
 use crate::cluster::availability::why_no_member;
+use crate::context::TurnContext;
 use crate::effects::Recipient;
 use crate::jobs::{ImageFormat, ImageStart, NodeRequest, StateCopy};
 use crate::log_pages::{LogRead, blank_signing_keys, checksum_of_first};
 use crate::reply;
 use crate::snapshots::freeze::why_no_image;
-use crate::state_machine::StateMachine;
-use crate::time::ClusterTime;
 use crate::writes::budget::DataBudget;
 
 /// The next step for a confirmed request of a backup.
@@ -31,95 +29,93 @@ pub enum BackupStep {
 }
 
 pub fn begin_image(
-    cluster: &ClusterState,
-    state: &StateMachine,
+    turn: &TurnContext,
     budget: &DataBudget,
     auditor: &mut Auditor,
     recipient: Recipient,
     format: ImageFormat,
-    freeze: fn(&ClusterState, &StateMachine) -> Option<StateCopy>,
+    freeze: fn(&TurnContext) -> Option<StateCopy>,
 ) -> BackupStep {
     // Even a copy that the background thread refuses at once could make the leader refuse all puts: see `budget`.
     if budget.is_short_of_memory() {
         let why = "the memory of this node is nearly full, so it begins no image";
-        return BackupStep::Reply(reply::busy(why, cluster.leader()));
+        return BackupStep::Reply(reply::busy(why, turn.cluster.leader()));
     }
-    if let Some(frozen) = freeze(cluster, state) {
-        auditor.on_image(state, recipient, &format.prefix());
-        let start = ImageStart { format, state: frozen, data_bytes: state.data_bytes() };
+    if let Some(frozen) = freeze(turn) {
+        auditor.on_image(&turn.state, recipient, &format.prefix());
+        let start = ImageStart { format, state: frozen, data_bytes: turn.state.data_bytes() };
         return BackupStep::AskBackground(NodeRequest::Image(Box::new(start)));
     }
-    BackupStep::Reply(match why_no_image(cluster) {
-        Some(why) => Reply::refused(ErrorCode::NoSnapshot, why, cluster.leader()),
-        None => reply::busy("the cluster is still agreeing on the format of images", cluster.leader()),
+    BackupStep::Reply(match why_no_image(&turn.cluster) {
+        Some(why) => Reply::refused(ErrorCode::NoSnapshot, why, turn.cluster.leader()),
+        None => reply::busy("the cluster is still agreeing on the format of images", turn.cluster.leader()),
     })
 }
 
 /// Why the applied state is no fit result for a client that accepts a stale image. The state may then lack far more than the last
 /// writes, or be wrong.
-pub fn why_no_stale_image(cluster: &ClusterState, state: &StateMachine) -> Option<String> {
-    let id = cluster.id();
-    if let Some(why) = why_no_image(cluster).filter(|_| !state.is_replaying()).or_else(|| why_no_member(cluster)) {
+pub fn why_no_stale_image(turn: &TurnContext) -> Option<String> {
+    let id = turn.cluster.id();
+    if let Some(why) =
+        why_no_image(&turn.cluster).filter(|_| !turn.state.is_replaying()).or_else(|| why_no_member(&turn.cluster))
+    {
         return Some(why);
     }
-    if cluster.raft().is_suspect() {
+    if turn.cluster.raft().is_suspect() {
         return Some(format!("the log of node {id} is damaged, and its repair needs the other nodes"));
     }
-    state.is_replaying().then(|| {
+    turn.state.is_replaying().then(|| {
         format!(
             "node {id} has not caught up with a leader since its start, so its state may lack writes that its disk has"
         )
     })
 }
 
-pub fn warn_of_stale_image(cluster: &ClusterState, state: &StateMachine) {
+pub fn warn_of_stale_image(turn: &TurnContext) {
     log::warn!(
         "a client saves a snapshot without a quorum: it has the state of node {} at revision {}, may lack acknowledged \
          writes, and does not count as the last backup. The node's log has {} after that state, which raftkv recover would keep",
-        cluster.id(),
-        state.revision(),
-        counted(cluster.raft().view().last.0.saturating_sub(state.applied().0), "entry", "entries")
+        turn.cluster.id(),
+        turn.state.revision(),
+        counted(turn.cluster.raft().view().last.0.saturating_sub(turn.state.applied().0), "entry", "entries")
     );
 }
 
 pub fn read_log_page(
-    cluster: &ClusterState,
-    state: &StateMachine,
-    time: &mut ClusterTime,
+    turn: &mut TurnContext,
     auditor: &mut Auditor,
-    now: Moment,
     recipient: Recipient,
     poll: &LogPoll,
 ) -> BackupStep {
-    auditor.on_log_poll(state, recipient, poll.after.index);
-    state.shared().status.publish_backup_poll(now, poll);
-    let is_continued =
-        poll.after.index <= state.applied() && cluster.raft().term_at(poll.after.index) == Some(poll.after.term);
+    auditor.on_log_poll(&turn.state, recipient, poll.after.index);
+    turn.state.shared().status.publish_backup_poll(turn.now, poll);
+    let is_continued = poll.after.index <= turn.state.applied()
+        && turn.cluster.raft().term_at(poll.after.index) == Some(poll.after.term);
     let mut page = Box::new(LogPage {
-        cluster: cluster.raft().view().members.cluster,
+        cluster: turn.cluster.raft().view().members.cluster,
         entries: Vec::new(),
-        applied: state.applied(),
-        revision: state.revision(),
-        digest: state.store().view().digest_for_log(),
-        date_ms: time.date_ms(now),
+        applied: turn.state.applied(),
+        revision: turn.state.revision(),
+        digest: turn.state.store().view().digest_for_log(),
+        date_ms: turn.time.date_ms(turn.now),
         is_gone: !is_continued,
         after_checksum: None,
     });
-    let (after, held) = (poll.after.index, cluster.raft().first_held());
+    let (after, held) = (poll.after.index, turn.cluster.raft().first_held());
     if is_continued && after >= held {
-        page.after_checksum = checksum_of_first(cluster.raft().held_entries(after, 0));
+        page.after_checksum = checksum_of_first(turn.cluster.raft().held_entries(after, 0));
     }
-    if is_continued && after < state.applied() {
+    if is_continued && after < turn.state.applied() {
         if after.next() >= held {
-            page.entries = cluster.raft().held_entries(after.next(), FETCH_BYTES_MAX);
-            page.entries.retain(|entry| entry.index <= state.applied());
+            page.entries = turn.cluster.raft().held_entries(after.next(), FETCH_BYTES_MAX);
+            page.entries.retain(|entry| entry.index <= turn.state.applied());
             blank_signing_keys(&mut page.entries);
         }
         if after < held {
             // The disk may still have replaced entries at the indexes of those in memory.
-            let read = LogRead { page, after, hi: state.applied().min(held.prev()) };
+            let read = LogRead { page, after, hi: turn.state.applied().min(held.prev()) };
             return BackupStep::AskBackground(NodeRequest::Log(read));
         }
     }
-    BackupStep::Reply(cluster.reply(Ok(Outcome::Log(page))))
+    BackupStep::Reply(turn.cluster.reply(Ok(Outcome::Log(page))))
 }

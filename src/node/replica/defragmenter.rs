@@ -20,7 +20,7 @@ use std::time::Duration;
 use raftkv_base::{Moment, mebibytes};
 use raftkv_kv::Defragmentation;
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::limits::HOLES_BYTES_MIN;
 use crate::memory::lists::ListLimiter;
@@ -87,22 +87,14 @@ impl Defragmenter {
     }
 
     /// Takes a periodic sample of the memory of this process.
-    pub fn on_resident(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        now: Moment,
-        memory: MemoryUse,
-        kept_bytes: u64,
-        effects: &mut Effects,
-    ) {
-        if cluster.raft().lacks_state() {
+    pub fn on_resident(&mut self, turn: &TurnContext, memory: MemoryUse, kept_bytes: u64, effects: &mut Effects) {
+        if turn.cluster.raft().lacks_state() {
             return;
         }
         self.kept_bytes = kept_bytes;
-        let estimated = state.data_and_history_bytes();
-        let store = state.store();
-        let is_excess_large = self.update_stage(now, memory, estimated, store.has_copies());
+        let estimated = turn.state.data_and_history_bytes();
+        let store = turn.state.store();
+        let is_excess_large = self.update_stage(turn.now, memory, estimated, store.has_copies());
         effects.are_copies_costly = is_excess_large && store.has_copies();
     }
 
@@ -139,21 +131,21 @@ impl Defragmenter {
         is_large
     }
 
-    pub fn tick(&mut self, state: &StateMachine, lists: &mut ListLimiter, now: Moment) {
+    pub fn tick(&mut self, turn: &TurnContext, lists: &mut ListLimiter) {
         let Defragmenter { stage, is_tight, .. } = self;
         let DefragmenterStage::Moving { pass, step_at } = stage else { return };
-        if step_at.is_some_and(|at| now < at) {
+        if step_at.is_some_and(|at| turn.now < at) {
             return;
         }
-        if !state.is_settled() || state.store().has_copies() || state.store().has_unfreed_history() {
+        if !turn.state.is_settled() || turn.state.store().has_copies() || turn.state.store().has_unfreed_history() {
             *step_at = None;
             return;
         }
-        lists.on_moved(state.shared().served.write().store.defragment(pass));
+        lists.on_moved(turn.state.shared().served.write().store.defragment(pass));
         let usual_interval = if *is_tight { HURRIED_STEP_INTERVAL } else { STEP_INTERVAL };
-        *step_at = Some(now + if lists.needs_time() { SLOWED_STEP_INTERVAL } else { usual_interval });
+        *step_at = Some(turn.now + if lists.needs_time() { SLOWED_STEP_INTERVAL } else { usual_interval });
         if matches!(pass, Defragmentation::Done) {
-            *stage = DefragmenterStage::Returning { until: now + RETURN_DELAY };
+            *stage = DefragmenterStage::Returning { until: turn.now + RETURN_DELAY };
         }
     }
 

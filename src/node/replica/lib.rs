@@ -4,15 +4,16 @@
 //! threads read it through `SharedState`. The replica runs on the consensus thread of a real or embedded node. It uses no
 //! clock, socket, file or thread, so the simulator runs it too.
 //!
-//! A turn consists of any number of events and one [`Replica::end_turn`]. `end_turn` proposes the collected writes,
-//! applies committed entries, and answers requests.
+//! A turn consists of [`Replica::begin_turn`], any number of events, and [`Replica::end_turn`]. `end_turn` proposes the
+//! collected writes, applies committed entries, and answers requests.
 //!
 //! The module `coordination` defines [`Replica`], orders the steps of a turn, and routes the requests. The logic is in
-//! components with private fields. Each function of a component gets the other components that it needs as arguments.
+//! components with private fields. The components share one `TurnContext`, and a component that only reads gets no write access to it.
 //!
 //! | module | content |
 //! |---|---|
 //! | `coordination` | the [`Replica`]: its events, the steps of its turn, and its router |
+//! | `context` | the time of the turn, and the state that the components share: `cluster`, `state_machine` and `time` |
 //! | `route` | the route of each kind of request |
 //! | `effects`, `reply` | the output of a turn, and the addresses of replies; the texts of replies |
 //! | `cluster` | the Raft state, the peers, the leader and the feature level |
@@ -42,6 +43,7 @@
 mod access;
 mod backups;
 mod cluster;
+mod context;
 mod coordination;
 mod defragmenter;
 mod effects;

@@ -10,14 +10,12 @@ use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Privilege, S
 use raftkv_api::{CommandKind, Error, ErrorCode, Handling, Instruction, Request, Routine};
 use raftkv_auth::{Access, ROOT, secrets};
 use raftkv_base::limits::ACCESS_LEVEL;
-use raftkv_base::{LogIndex, Moment, Term};
+use raftkv_base::{LogIndex, Term};
 use raftkv_health::Problem;
 
-use crate::cluster::ClusterState;
 use crate::cluster::levels::{level_in_log, why_below_level};
+use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
-use crate::state_machine::StateMachine;
-use crate::time::ClusterTime;
 
 /// The password that root gets if the cluster has no such user.
 #[derive(Debug)]
@@ -74,25 +72,19 @@ impl LoginGate {
 
     /// Checks a request of a client, or one that a peer has forwarded.
     #[inline(never)]
-    pub fn check(
-        &self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        recipient: Recipient,
-        request: &Request,
-    ) -> Result<(), Error> {
-        if state.shared().served.is_gate_closed() {
-            self.check_at_closed_gate(cluster, state, recipient, request)?;
+    pub fn check(&self, turn: &TurnContext, recipient: Recipient, request: &Request) -> Result<(), Error> {
+        if turn.state.shared().served.is_gate_closed() {
+            self.check_at_closed_gate(turn, recipient, request)?;
         }
         // A caller without the right gets the usual refusal later.
         if self.root_password.is_some()
             && weakens_authentication(request)
-            && state.shared().served.enforce(recipient.caller(), request).is_ok()
+            && turn.state.shared().served.enforce(recipient.caller(), request).is_ok()
         {
             let message = format!(
                 "authentication stays on, because node {} has the option --root-password-file; first restart all nodes without \
                  it, or remove the root password from the Helm chart's values",
-                cluster.id()
+                turn.cluster.id()
             );
             return Err(Error::new(ErrorCode::BadArguments, message));
         }
@@ -100,69 +92,56 @@ impl LoginGate {
     }
 
     #[cold]
-    fn check_at_closed_gate(
-        &self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        recipient: Recipient,
-        request: &Request,
-    ) -> Result<(), Error> {
+    fn check_at_closed_gate(&self, turn: &TurnContext, recipient: Recipient, request: &Request) -> Result<(), Error> {
         let (caller, handling) = (recipient.caller(), request.describe().handling);
         let is_about_node = handling == Handling::AboutNode;
         // The peer has checked the rights of its user, whom this node may not know yet.
         let is_checked = is_about_node && matches!(recipient, Recipient::Peer { .. }) && !caller.is_anonymous();
         if (is_about_node || self.root_password.is_some()) && !is_checked {
-            state.shared().served.check_gate(state.store().view(), caller)?;
+            turn.state.shared().served.check_gate(turn.state.store().view(), caller)?;
         }
         // The entry would name its caller, which members below this level can't read.
         if request.is_write()
             && handling != Handling::ChangeMembers
             && !caller.is_anonymous()
-            && cluster.level() < ACCESS_LEVEL
+            && turn.cluster.level() < ACCESS_LEVEL
         {
             let message =
-                format!("node {} does not know yet whether all members support users; try again", cluster.id());
+                format!("node {} does not know yet whether all members support users; try again", turn.cluster.id());
             return Err(Error::new(ErrorCode::NoLeader, message));
         }
         Ok(())
     }
 
     /// Runs with every tick. The entries don't wait for each other, so that they are committed about when the node gets ready.
-    pub fn tick(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &mut ClusterTime,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        let served = &state.shared().served;
+    pub fn tick(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
+        let served = &turn.state.shared().served;
         let Some(password) = self.root_password.as_ref().filter(|_| served.is_gate_closed()) else { return };
-        if !state.has_applied_own_entry(cluster) || level_in_log(cluster) < ACCESS_LEVEL {
+        if !turn.state.has_applied_own_entry(&turn.cluster) || level_in_log(&turn.cluster) < ACCESS_LEVEL {
             return;
         }
-        let (term, _) = cluster.raft().term_and_leader();
+        let (term, _) = turn.cluster.raft().term_and_leader();
         let attempt = Some((term, served.access().changes()));
-        if self.proposed > (term, state.applied()) || self.attempted == attempt {
+        if self.proposed > (term, turn.state.applied()) || self.attempted == attempt {
             return;
         }
         let changes = password.changes(&served.access(), self.may_have_certificate_logins);
         for change in changes {
             let routine = CommandKind::Routine(Arc::new(Routine::new(change.into())));
             // Without space for the entry, a later tick tries again.
-            let Ok(proposed) = time.propose_with_timestamp(cluster, state, now, routine, effects) else { return };
+            let Ok(proposed) = turn.propose_with_timestamp(routine, effects) else { return };
             self.proposed = (proposed.term, proposed.index);
         }
         self.attempted = attempt;
     }
 
     /// Why the gate stays closed although the cluster has a leader.
-    pub fn problem(&self, cluster: &ClusterState, state: &StateMachine) -> Option<Problem> {
-        if self.root_password.is_none() || !state.shared().served.is_gate_closed() || !cluster.has_leader() {
+    pub fn problem(&self, turn: &TurnContext) -> Option<Problem> {
+        if self.root_password.is_none() || !turn.state.shared().served.is_gate_closed() || !turn.cluster.has_leader() {
             return None;
         }
-        let leads = state.has_applied_own_entry(cluster);
-        Some(Problem::AuthenticationPending { leads, below_level: why_below_level(cluster, ACCESS_LEVEL) })
+        let leads = turn.state.has_applied_own_entry(&turn.cluster);
+        Some(Problem::AuthenticationPending { leads, below_level: why_below_level(&turn.cluster, ACCESS_LEVEL) })
     }
 }
 
@@ -175,6 +154,7 @@ fn weakens_authentication(request: &Request) -> bool {
 #[cfg(test)]
 mod tests {
     use raftkv_api::IfNotLeading;
+    use raftkv_base::Moment;
     use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
     use raftkv_interthread::events::{FromNet, Origin, Requester, ToNet};
     use raftkv_raft::Body;

@@ -11,6 +11,7 @@ use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::events::ToNet;
 
 use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::Forwarder;
 use crate::jobs::NodeRequest;
@@ -57,13 +58,13 @@ impl NodeRequests {
 
     pub fn ask_member(
         &mut self,
-        cluster: &ClusterState,
+        turn: &TurnContext,
         forwarder: &mut Forwarder,
-        now: Moment,
         recipient: Recipient,
         (to, question): (NodeId, MemberRequest),
         effects: &mut Effects,
     ) {
+        let cluster = &turn.cluster;
         // A restarted node applies no level before there is a leader, so the member's announcement counts, too.
         let has_announced = cluster.levels().announced_by(to) >= Some(CHANGE_METADATA_LEVEL);
         let knows_all_questions = has_announced || cluster.level() >= CHANGE_METADATA_LEVEL;
@@ -83,7 +84,7 @@ impl NodeRequests {
             return effects.reply(recipient, Reply::refused(code, why, cluster.leader()));
         }
         let (id, term) = (forwarder.new_forward_id(), cluster.raft().term_and_leader().0);
-        self.of_members.insert((to, id), (recipient, now + ANSWER_DEADLINE));
+        self.of_members.insert((to, id), (recipient, turn.now + ANSWER_DEADLINE));
         effects.net.push(ToNet::Forward { to, id, term, caller: recipient.caller(), request: question.request() });
     }
 
@@ -92,12 +93,12 @@ impl NodeRequests {
         self.of_members.remove(&(to, id)).map(|(recipient, _)| recipient)
     }
 
-    pub fn expire(&mut self, cluster: &ClusterState, now: Moment, effects: &mut Effects) {
+    pub fn expire(&mut self, turn: &TurnContext, effects: &mut Effects) {
         if self.waiting.is_empty() && self.of_members.is_empty() {
             return;
         }
-        let why = format!("the disk of node {} keeps it busy; ask again", cluster.id());
-        self.refuse_if(cluster, ErrorCode::Timeout, &why, |deadline| deadline <= now, effects);
+        let why = format!("the disk of node {} keeps it busy; ask again", turn.cluster.id());
+        self.refuse_if(&turn.cluster, ErrorCode::Timeout, &why, |deadline| deadline <= turn.now, effects);
     }
 
     pub fn refuse_if(

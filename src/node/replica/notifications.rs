@@ -1,14 +1,14 @@
 //! Finds the notifications for the subscribers of Redis's channels at this node. A node without subscribers takes none of these steps.
 
 use bytes::Bytes;
-use raftkv_base::{Moment, Revision};
+use raftkv_base::Revision;
 use raftkv_interthread::events::ToNet;
 use raftkv_interthread::subscribers::{LeaderChange, Notification};
 use raftkv_kv::View;
 use raftkv_kv::apply::AppliedEntry;
 
-use crate::cluster::ClusterState;
 use crate::cluster::availability::has_lost_leader;
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::state_machine::StateMachine;
 
@@ -57,13 +57,13 @@ pub fn notify_of_gap(state: &StateMachine, effects: &mut Effects) {
     }
 }
 
-pub fn tick_subscribers(cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
-    if state.shared().subscribers.begin_round(now) {
+pub fn tick_subscribers(turn: &TurnContext, effects: &mut Effects) {
+    if turn.state.shared().subscribers.begin_round(turn.now) {
         effects.net.push(ToNet::ExchangeCounts);
     }
     // A subscriber at a node without a leader would hear nothing, and so would not look for another node.
-    if has_lost_leader(cluster, now) {
-        notify_of_gap(state, effects);
+    if has_lost_leader(turn) {
+        notify_of_gap(&turn.state, effects);
     }
 }
 

@@ -130,10 +130,11 @@ impl Rig {
     }
 
     /// Runs one turn with one event. Its persists are durable at once, and the next turns report them to the replica.
-    pub fn turn(&mut self, event: impl FnOnce(&mut Replica, Moment, &mut Effects)) -> Effects {
+    pub fn turn(&mut self, event: impl FnOnce(&mut Replica, &mut Effects)) -> Effects {
         let mut effects = Effects::default();
-        event(&mut self.replica, self.now, &mut effects);
-        self.replica.end_turn(self.now, &mut effects);
+        self.replica.begin_turn(self.now);
+        event(&mut self.replica, &mut effects);
+        self.replica.end_turn(&mut effects);
         if let Some(seq) = effects.raft.persists.last().map(|persist| persist.seq) {
             self.persisted(seq, &mut effects);
         }
@@ -159,7 +160,7 @@ impl Rig {
             ready: Moment::ZERO,
         }));
         for event in passed {
-            effects.net.extend(self.turn(|replica, now, effects| replica.on_net(now, event, effects)).net);
+            effects.net.extend(self.turn(|replica, effects| replica.on_net(event, effects)).net);
         }
     }
 
@@ -170,26 +171,25 @@ impl Rig {
                 self.engine.on_request(self.now, origin, request, &mut |event| passed.push(event));
             }
             WatchRoute::Consensus(event) => {
-                return self.turn(|replica, now, effects| replica.on_net(now, event, effects));
+                return self.turn(|replica, effects| replica.on_net(event, effects));
             }
         }
-        let mut effects = self.turn(|_, _, _| {});
+        let mut effects = self.turn(|_, _| {});
         self.run_engine(passed, &mut effects);
         effects
     }
 
     pub fn on_disk(&mut self, event: DiskEvent) -> Effects {
-        self.turn(|replica, now, effects| replica.on_disk(now, event, effects))
+        self.turn(|replica, effects| replica.on_disk(event, effects))
     }
 
     /// The sentences of the status.
     pub fn problems(&self) -> Vec<String> {
-        raftkv_health::status_sentences(&self.replica.find_problems(self.now, raftkv_base::OptionNames::OF_NODE))
-            .collect()
+        raftkv_health::status_sentences(&self.replica.find_problems(raftkv_base::OptionNames::OF_NODE)).collect()
     }
 
     pub fn tick(&mut self) -> Effects {
-        self.turn(|replica, now, effects| replica.tick(now, effects))
+        self.turn(|replica, effects| replica.tick(effects))
     }
 
     pub fn persisted(&mut self, seq: PersistSeq, effects: &mut Effects) {

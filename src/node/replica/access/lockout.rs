@@ -9,7 +9,7 @@ use raftkv_auth::{ROOT, may_lock_out};
 use raftkv_base::LogIndex;
 
 use crate::access::AccessSettings;
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Recipient;
 use crate::state_machine::StateMachine;
 use crate::writes::proposer::Proposer;
@@ -59,8 +59,7 @@ impl LockoutCheck {
     /// The caller admits `change` if this succeeds. The program of an embedded cluster needs no login.
     pub fn check(
         &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
+        turn: &TurnContext,
         proposer: &Proposer,
         recipient: Recipient,
         change: &AccessChange,
@@ -68,15 +67,15 @@ impl LockoutCheck {
         if !(may_lock_out(change) || gives_root_a_secret(change)) || recipient.caller() == Caller::NODE {
             return Ok(());
         }
-        self.forget_applied_changes(cluster, state, proposer);
-        if !state.has_applied_own_entry(cluster) || self.unapplied.len() >= UNAPPLIED_MAX {
+        self.forget_applied_changes(turn, proposer);
+        if !turn.state.has_applied_own_entry(&turn.cluster) || self.unapplied.len() >= UNAPPLIED_MAX {
             return Err(not_applied_yet());
         }
-        if self.locks_out(state, recipient.caller(), &[change]) {
+        if self.locks_out(&turn.state, recipient.caller(), &[change]) {
             return Err(refusal_of(change));
         }
         let together: Vec<_> = self.unapplied.iter().map(|earlier| &earlier.change).chain([change]).collect();
-        if self.locks_out(state, recipient.caller(), &together) {
+        if self.locks_out(&turn.state, recipient.caller(), &together) {
             return Err(not_applied_yet());
         }
         self.unapplied.push(UnappliedChange { change: change.clone(), recipient, index_max: None });
@@ -98,14 +97,14 @@ impl LockoutCheck {
         changes.contains(&&AccessChange::SetMode(AccessMode::On)) && !expects_login
     }
 
-    pub fn forget_applied_changes(&mut self, cluster: &ClusterState, state: &StateMachine, proposer: &Proposer) {
+    pub fn forget_applied_changes(&mut self, turn: &TurnContext, proposer: &Proposer) {
         if self.unapplied.is_empty() {
             return;
         }
-        let last = cluster.raft().view().last;
+        let last = turn.cluster.raft().view().last;
         self.unapplied.retain_mut(|earlier| {
             let is_admitted = proposer.has_write_of(earlier.recipient);
-            is_admitted || last.min(*earlier.index_max.get_or_insert(last)) > state.applied()
+            is_admitted || last.min(*earlier.index_max.get_or_insert(last)) > turn.state.applied()
         });
     }
 }

@@ -16,8 +16,8 @@ use raftkv_base::Moment;
 
 use crate::access::AccessSettings;
 use crate::access::auditing::Auditor;
-use crate::cluster::ClusterState;
 use crate::cluster::availability::no_leader_reply;
+use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
 use crate::state_machine::StateMachine;
 
@@ -86,77 +86,59 @@ impl Authenticator {
     /// Logs in by rules that may be out of date. `None`: the reply follows after the check of the password.
     pub fn log_in_unconfirmed(
         &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
+        turn: &TurnContext,
         auditor: &mut Auditor,
-        now: Moment,
         recipient: Recipient,
         credentials: &Credentials,
     ) -> Option<Reply> {
         // This node's state may lack the user. The client must not conclude that it has no home.
-        if self.mode == AccessMode::Off && !knows_user_of(state, credentials) && !is_logout(credentials) {
-            return Some(no_leader_reply(cluster, now));
+        if self.mode == AccessMode::Off && !knows_user_of(&turn.state, credentials) && !is_logout(credentials) {
+            return Some(no_leader_reply(turn));
         }
-        self.begin_login(
-            cluster,
-            state,
-            auditor,
-            now,
-            QueuedLogin { recipient, user: None, rules: RulesFreshness::Unconfirmed },
-            credentials,
-        )
+        let login = QueuedLogin { recipient, user: None, rules: RulesFreshness::Unconfirmed };
+        self.begin_login(turn, auditor, login, credentials)
     }
 
     /// Logs in after a confirmed read. `None`: the reply follows after the check of the password.
     pub fn log_in(
         &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
+        turn: &TurnContext,
         auditor: &mut Auditor,
-        now: Moment,
         recipient: Recipient,
         credentials: &Credentials,
     ) -> Option<Reply> {
-        self.begin_login(
-            cluster,
-            state,
-            auditor,
-            now,
-            QueuedLogin { recipient, user: None, rules: RulesFreshness::Confirmed },
-            credentials,
-        )
+        let login = QueuedLogin { recipient, user: None, rules: RulesFreshness::Confirmed };
+        self.begin_login(turn, auditor, login, credentials)
     }
 
     fn begin_login(
         &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
+        turn: &TurnContext,
         auditor: &mut Auditor,
-        now: Moment,
         mut login: QueuedLogin,
         credentials: &Credentials,
     ) -> Option<Reply> {
         let Credentials { user, secret, .. } = credentials;
         if let Some(now_s) = credentials.signed_received_s {
-            return Some(finish_login(cluster, state, auditor, login, identify_signed(state, secret, now_s)));
+            return Some(finish_login(turn, auditor, login, identify_signed(&turn.state, secret, now_s)));
         }
-        if is_logout(credentials) || (self.mode == AccessMode::Off && !knows_user_of(state, credentials)) {
-            let result = Ok(Outcome::LoggedIn(Arc::new(identity_without_login(state, login.recipient.caller()))));
-            return Some(cluster.reply(result));
+        if is_logout(credentials) || (self.mode == AccessMode::Off && !knows_user_of(&turn.state, credentials)) {
+            let result = Ok(Outcome::LoggedIn(Arc::new(identity_without_login(&turn.state, login.recipient.caller()))));
+            return Some(turn.cluster.reply(result));
         }
-        let access = state.shared().served.access();
+        let access = turn.state.shared().served.access();
         login.user = (access.has_user(user) || user == ROOT).then(|| user.clone());
         if user.is_empty() || secrets::token_digest(secret.expose()).is_some() {
             let fits = |identity: &Identity| ["", DEFAULT_USER, &identity.user].contains(&user.as_str());
             let identity = access.identify_token(secret.expose()).filter(fits);
             drop(access);
-            return Some(finish_login(cluster, state, auditor, login, identity.ok_or_else(wrong)));
+            return Some(finish_login(turn, auditor, login, identity.ok_or_else(wrong)));
         }
         let address = login.recipient.origin().expect("a login is never forwarded").requester.address();
         let attempt =
             LoginAttempt { address, user: user.clone(), password: secret.clone(), stored: access.password_of(user) };
         drop(access);
-        self.logins.add(now, attempt, login, now + self.request_timeout);
+        self.logins.add(turn.now, attempt, login, turn.now + self.request_timeout);
         None
     }
 
@@ -170,62 +152,43 @@ impl Authenticator {
     }
 
     #[inline]
-    pub fn end_turn(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        auditor: &mut Auditor,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
+    pub fn end_turn(&mut self, turn: &TurnContext, auditor: &mut Auditor, effects: &mut Effects) {
         if !self.logins.is_idle() {
-            self.pass_on(cluster, state, auditor, now, effects);
+            self.pass_on(turn, auditor, effects);
         }
     }
 
-    fn pass_on(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        auditor: &mut Auditor,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        if let Some(job) = self.logins.take_job(now) {
+    fn pass_on(&mut self, turn: &TurnContext, auditor: &mut Auditor, effects: &mut Effects) {
+        if let Some(job) = self.logins.take_job(turn.now) {
             effects.password_job = Some(job);
         }
         for (login, verdict) in self.logins.take_answers() {
             let result = match verdict {
-                PasswordVerdict::Right(caller) => state.shared().served.access().identity_of(caller).ok_or_else(|| {
-                    Error::new(ErrorCode::Busy, "the user has changed during the check of its password; try again")
-                }),
+                PasswordVerdict::Right(caller) => {
+                    turn.state.shared().served.access().identity_of(caller).ok_or_else(|| {
+                        Error::new(ErrorCode::Busy, "the user has changed during the check of its password; try again")
+                    })
+                }
                 PasswordVerdict::Wrong => Err(wrong()),
                 PasswordVerdict::Busy => {
-                    state.shared().refusals.count(CapacityLimit::Logins);
+                    turn.state.shared().refusals.count(CapacityLimit::Logins);
                     let message =
                         "too many passwords wait for their check, so this one was not checked; try again in a moment";
                     Err(Error::new(ErrorCode::Busy, message))
                 }
                 PasswordVerdict::Hashed(hash) => {
-                    let reply = cluster.reply(Ok(Outcome::Hashed(hash)));
+                    let reply = turn.cluster.reply(Ok(Outcome::Hashed(hash)));
                     effects.reply(login.recipient, reply);
                     continue;
                 }
             };
-            effects.reply(login.recipient, finish_login(cluster, state, auditor, login, result));
+            effects.reply(login.recipient, finish_login(turn, auditor, login, result));
         }
     }
 
-    pub fn give_up(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        auditor: &mut Auditor,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
+    pub fn give_up(&mut self, turn: &TurnContext, auditor: &mut Auditor, effects: &mut Effects) {
         self.logins.give_up();
-        self.pass_on(cluster, state, auditor, now, effects);
+        self.pass_on(turn, auditor, effects);
     }
 }
 
@@ -254,25 +217,24 @@ fn knows_user_of(state: &StateMachine, Credentials { user, secret, signed_receiv
 }
 
 fn finish_login(
-    cluster: &ClusterState,
-    state: &StateMachine,
+    turn: &TurnContext,
     auditor: &mut Auditor,
     login: QueuedLogin,
     result: Result<Identity, Error>,
 ) -> Reply {
     if result.is_ok() {
-        state.shared().access_counters.count_login();
+        turn.state.shared().access_counters.count_login();
     }
     let result = match result {
         Err(error) if error.code == ErrorCode::LoginFailed && login.rules == RulesFreshness::Unconfirmed => {
             let message = format!(
                 "node {} can't confirm this login yet, because it may lack the latest users; try again, or ask another node",
-                cluster.id()
+                turn.cluster.id()
             );
             Err(Error::new(ErrorCode::NoLeader, message))
         }
         result => result,
     };
     auditor.on_login(login.recipient, login.user.as_deref(), &result);
-    cluster.reply(result.map(|identity| Outcome::LoggedIn(Arc::new(identity))))
+    turn.cluster.reply(result.map(|identity| Outcome::LoggedIn(Arc::new(identity))))
 }

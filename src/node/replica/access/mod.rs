@@ -38,11 +38,11 @@ use crate::access::lockout::LockoutCheck;
 use crate::access::logins::Authenticator;
 use crate::cluster::ClusterState;
 use crate::cluster::availability::can_confirm_login;
+use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
 use crate::route::{MembersRoute, ReadRoute, Route};
 use crate::state_machine::StateMachine;
 use crate::tick_plan::TickPlan;
-use crate::time::ClusterTime;
 use crate::writes::proposer::Proposer;
 
 /// Users' log filters rely on this name.
@@ -180,13 +180,12 @@ impl AccessControl {
     /// Applies the rate limit, and checks the rights that no later step checks. Anonymous requests are checked at once.
     pub fn check_at_arrival(
         &mut self,
-        state: &StateMachine,
+        turn: &TurnContext,
         auditor: &mut Auditor,
-        now: Moment,
         origin: Origin,
         request: &Request,
     ) -> Result<(), Error> {
-        let store = state.store();
+        let store = turn.state.store();
         let (authorizer, description) = (store.view().authorizer(origin.requester.caller), request.describe());
         if auditor.is_on() && authorizer.rights().is_some() && is_status_query(origin, request) {
             auditor.ignore_refusal_of(origin);
@@ -202,8 +201,8 @@ impl AccessControl {
         let is_counted =
             description.wait().is_none() && !matches!(Route::of(request).as_read(), Some(ReadRoute::Login(_)));
         if let Some(rights) = authorizer.rights().filter(|_| is_counted) {
-            let admitted = rate_limits::admit(&mut self.rates, store.view(), rights, now, origin, request);
-            admitted.inspect_err(|_| state.shared().refusals.count(CapacityLimit::UserRate))?;
+            let admitted = rate_limits::admit(&mut self.rates, store.view(), rights, turn.now, origin, request);
+            admitted.inspect_err(|_| turn.state.shared().refusals.count(CapacityLimit::UserRate))?;
         }
         if self.mode == AccessMode::Trial
             && !authorizer.is_enforcing()
@@ -211,30 +210,23 @@ impl AccessControl {
             && !(authorizer.rights().is_some() && is_status_query(origin, request))
         {
             let user = authorizer.rights().map(|rights| audited_name(origin.requester.caller, &rights.user));
-            self.note_trial_refusal(state, auditor, now, origin, user.as_deref(), refusal);
+            self.note_trial_refusal(turn, auditor, origin, user.as_deref(), refusal);
         }
         Ok(())
     }
 
     /// The refusal for a request that has failed a check at its arrival. A lagging node calls no credential unknown.
     #[cold]
-    pub fn refusal_at_arrival(
-        &self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        now: Moment,
-        caller: Caller,
-        refusal: Error,
-    ) -> ArrivalRefusal {
+    pub fn refusal_at_arrival(&self, turn: &TurnContext, caller: Caller, refusal: Error) -> ArrivalRefusal {
         if refusal.code != ErrorCode::LoginRequired {
             return ArrivalRefusal::Final(refusal);
         }
-        if !state.shared().served.access().is_unauthenticated(caller) {
+        if !turn.state.shared().served.access().is_unauthenticated(caller) {
             return ArrivalRefusal::Final(may_lack_users());
         }
-        state.publish_users_state(cluster);
+        turn.state.publish_users_state(&turn.cluster);
         let may_have_certificate = caller.is_anonymous() && self.may_have_certificate_logins;
-        if !may_have_certificate || now < state.shared().served.until() || !can_confirm_login(cluster) {
+        if !may_have_certificate || turn.now < turn.state.shared().served.until() || !can_confirm_login(&turn.cluster) {
             return ArrivalRefusal::Final(refusal);
         }
         ArrivalRefusal::Unconfirmed(refusal)
@@ -242,16 +234,15 @@ impl AccessControl {
 
     fn note_trial_refusal(
         &mut self,
-        state: &StateMachine,
+        turn: &TurnContext,
         auditor: &mut Auditor,
-        now: Moment,
         origin: Origin,
         user: Option<&str>,
         refusal: Error,
     ) {
-        let count = state.shared().access_counters.count_trial_refusal();
-        if now >= self.trial_line_at {
-            self.trial_line_at = now + TRIAL_LINE_PAUSE;
+        let count = turn.state.shared().access_counters.count_trial_refusal();
+        if turn.now >= self.trial_line_at {
+            self.trial_line_at = turn.now + TRIAL_LINE_PAUSE;
             let address = origin.requester.address();
             log::warn!(target: LOG_TARGET, "trial: {address} would be refused: {} ({count} so far; one line a second)", refusal.message);
         }
@@ -261,21 +252,20 @@ impl AccessControl {
     /// Keeps a write without its right out of the log. A new leader may lack the latest rules, and leaves the verdict to `apply`.
     pub fn check_write(
         &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
+        turn: &TurnContext,
         proposer: &Proposer,
         recipient: Recipient,
         write: &Request,
     ) -> Result<(), Error> {
-        if state.has_applied_own_entry(cluster) && !self.allows_a_part(state, recipient, write) {
-            self.enforce(state, recipient, write)?;
+        if turn.state.has_applied_own_entry(&turn.cluster) && !self.allows_a_part(&turn.state, recipient, write) {
+            self.enforce(&turn.state, recipient, write)?;
         }
         let Request::Routine(routine) = write.unnumbered() else { return Ok(()) };
         let Instruction::ChangeAccess(change) = routine.root() else { return Ok(()) };
-        if **change == AccessChange::SetMode(AccessMode::On) && !self.is_exempt(cluster) {
-            cluster.raft().view().members.all().try_for_each(|member| self.check_peer_address(&member.address))?;
+        if **change == AccessChange::SetMode(AccessMode::On) && !self.is_exempt(&turn.cluster) {
+            turn.cluster.raft().view().members.all().try_for_each(|member| self.check_peer_address(&member.address))?;
         }
-        self.lockout.check(cluster, state, proposer, recipient, change)
+        self.lockout.check(turn, proposer, recipient, change)
     }
 
     /// The writes of a run are separate requests of their client. `apply` refuses each write that lacks its right.
@@ -334,23 +324,22 @@ impl AccessControl {
     /// No entry judges these requests later, so the leader must have the latest rules.
     pub fn check_members_request(
         &self,
-        cluster: &ClusterState,
-        state: &StateMachine,
+        turn: &TurnContext,
         recipient: Recipient,
         request: &Request,
         route: MembersRoute<'_>,
     ) -> Result<(), Error> {
-        if self.is_in_use() && request.is_write() && !state.has_applied_own_entry(cluster) {
+        if self.is_in_use() && request.is_write() && !turn.state.has_applied_own_entry(&turn.cluster) {
             return Err(Error::new(
                 ErrorCode::Busy,
                 "the new leader has not applied its log yet; try again in a moment",
             ));
         }
-        self.enforce(state, recipient, request)?;
+        self.enforce(&turn.state, recipient, request)?;
         if let MembersRoute::Change { change, .. } = route
             && self.mode == AccessMode::On
         {
-            self.check_member_change(cluster, change)?;
+            self.check_member_change(&turn.cluster, change)?;
         }
         Ok(())
     }
@@ -371,31 +360,24 @@ impl AccessControl {
         }
     }
 
-    pub fn tick(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &mut ClusterTime,
-        proposer: &Proposer,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        state.publish_users_state(cluster);
+    pub fn tick(&mut self, turn: &mut TurnContext, proposer: &Proposer, effects: &mut Effects) {
+        turn.state.publish_users_state(&turn.cluster);
         if !self.is_in_use() {
             return;
         }
-        self.lockout.forget_applied_changes(cluster, state, proposer);
-        self.authenticator.tick(now);
-        self.rates.forget_paid(now);
-        let is_proposed = self.key_proposed > (cluster.raft().term_and_leader().0, state.applied());
-        if is_proposed || !state.has_applied_own_entry(cluster) || !state.shared().served.access().lacks_signing_key() {
+        self.lockout.forget_applied_changes(turn, proposer);
+        self.authenticator.tick(turn.now);
+        self.rates.forget_paid(turn.now);
+        let is_proposed = self.key_proposed > (turn.cluster.raft().term_and_leader().0, turn.state.applied());
+        if is_proposed
+            || !turn.state.has_applied_own_entry(&turn.cluster)
+            || !turn.state.shared().served.access().lacks_signing_key()
+        {
             return;
         }
         let key = Secret::new(secrets::keyed_hash(&self.secret, &[b"signing key"]));
         let routine = Routine::new(AccessChange::SetSigningKey(key).into());
-        if let Ok(proposed) =
-            time.propose_with_timestamp(cluster, state, now, CommandKind::Routine(Arc::new(routine)), effects)
-        {
+        if let Ok(proposed) = turn.propose_with_timestamp(CommandKind::Routine(Arc::new(routine)), effects) {
             self.key_proposed = (proposed.term, proposed.index);
         }
     }

@@ -5,12 +5,13 @@ use std::time::Duration;
 use raftkv_api::Reply;
 use raftkv_base::limits::ELECTION_TAKES_MAX;
 use raftkv_base::words::nodes;
-use raftkv_base::{LogIndex, Moment, NodeId, NodeOption, OptionNames, Role, Space, SpaceShortage, Worded, counted};
+use raftkv_base::{LogIndex, NodeId, NodeOption, OptionNames, Role, Space, SpaceShortage, Worded, counted};
 use raftkv_health::Problem;
 use raftkv_health::wording::without_snapshot;
 use raftkv_raft::Health;
 
 use crate::cluster::{ClusterState, directory};
+use crate::context::TurnContext;
 use crate::limits::LEADER_AWAITED_MAX;
 use crate::limits::SILENCE_REPORT_AFTER;
 use crate::reply;
@@ -23,8 +24,9 @@ pub fn is_stuck(cluster: &ClusterState) -> bool {
 
 /// Whether a leader will soon be known, as far as this node can tell. Longer waits have other causes than an election,
 /// and the client should hear of them.
-pub fn expects_leader(cluster: &ClusterState, now: Moment) -> bool {
-    cluster.leaderless_time(now) < LEADER_AWAITED_MAX
+pub fn expects_leader(turn: &TurnContext) -> bool {
+    let cluster = &turn.cluster;
+    cluster.leaderless_time(turn.now) < LEADER_AWAITED_MAX
         && cluster.raft().role() != Role::Uncounted
         && !cluster.awaits_a_cluster()
         && !is_stuck(cluster)
@@ -37,8 +39,8 @@ pub fn election_time(cluster: &ClusterState) -> Duration {
 }
 
 /// Whether this node has had no leader for longer than an election takes. Streams outlast a shorter time.
-pub fn has_lost_leader(cluster: &ClusterState, now: Moment) -> bool {
-    cluster.leaderless_time(now) >= election_time(cluster)
+pub fn has_lost_leader(turn: &TurnContext) -> bool {
+    turn.cluster.leaderless_time(turn.now) >= election_time(&turn.cluster)
 }
 
 pub fn can_confirm_login(cluster: &ClusterState) -> bool {
@@ -74,8 +76,9 @@ pub fn why_no_member(cluster: &ClusterState) -> Option<String> {
 
 /// Why the first entry of this leader's term is not committed and reads have to wait, if the reason is a lack of
 /// space.
-pub fn why_term_uncommitted(cluster: &ClusterState, now: Moment) -> Option<Problem> {
-    if !cluster.raft().awaits_first_commit() || cluster.raft().usable_space(now) < Space::Exhausted {
+pub fn why_term_uncommitted(turn: &TurnContext) -> Option<Problem> {
+    let cluster = &turn.cluster;
+    if !cluster.raft().awaits_first_commit() || cluster.raft().usable_space(turn.now) < Space::Exhausted {
         return None;
     }
     let full = cluster.raft().short_of_space().filter(|(_, space)| *space == Space::Exhausted);
@@ -161,14 +164,15 @@ pub fn explain_no_leader(cluster: &ClusterState, names: OptionNames) -> String {
 
 /// The answer for a client while this node knows no leader. It contains the known reasons, and whether the client
 /// should try again.
-pub fn no_leader_reply(cluster: &ClusterState, now: Moment) -> Reply {
+pub fn no_leader_reply(turn: &TurnContext) -> Reply {
+    let cluster = &turn.cluster;
     let view = cluster.raft().view();
     let why = why_no_leader(cluster);
     if is_stuck(cluster) {
         return reply::no_leader(cluster.id(), &why);
     }
     if cluster.lacks_snapshot() && view.role != Role::Uncounted {
-        return reply::no_leader(cluster.id(), &format!("{why}; {}", describe_missing_peers(cluster, now)));
+        return reply::no_leader(cluster.id(), &format!("{why}; {}", describe_missing_peers(turn)));
     }
     let (members, missing) = (cluster.peers().iter().len() + 1, cluster.peers().missing().count());
     let needed = if view.last == LogIndex::ZERO { members } else { members / 2 + 1 };
@@ -181,27 +185,27 @@ pub fn no_leader_reply(cluster: &ClusterState, now: Moment) -> Reply {
         _ if why_no_campaign(cluster).is_some() => {
             "if the other disks are full too, there is no leader until there is room".to_string()
         }
-        _ if has_lost_leader(cluster, now) => format!(
+        _ if has_lost_leader(turn) => format!(
             "there has been none for {} s, which is longer than an election takes: raftkv status shows the \
              cause, such as a full or damaged disk",
-            cluster.leaderless_time(now).as_secs()
+            cluster.leaderless_time(turn.now).as_secs()
         ),
         _ => "an election is under way, try again".to_string(),
     };
-    reply::no_leader(cluster.id(), &format!("{why}; {}; {way_out}", describe_missing_peers(cluster, now)))
+    reply::no_leader(cluster.id(), &format!("{why}; {}; {way_out}", describe_missing_peers(turn)))
 }
 
 /// The peers that this node can't reach, with the reasons, in one line.
 ///
 /// A cut cable leaves the connections open for a long time. The members send each other pre-votes while there is no leader, so their
 /// silence then shows the cut.
-pub fn describe_missing_peers(cluster: &ClusterState, now: Moment) -> String {
-    let peers = cluster.peers();
+pub fn describe_missing_peers(turn: &TurnContext) -> String {
+    let peers = turn.cluster.peers();
     let mut missing =
         Vec::from_iter(peers.missing().map(|(peer, address, why)| format!("node {peer} at {address}: {why}")));
-    if missing.is_empty() && !cluster.has_leader() {
+    if missing.is_empty() && !turn.cluster.has_leader() {
         missing.extend(peers.iter().filter_map(|(peer, link)| {
-            let silence = now.since(link.heard_at().max(link.up_since()));
+            let silence = turn.now.since(link.heard_at().max(link.up_since()));
             (silence >= SILENCE_REPORT_AFTER).then(|| {
                 format!("node {peer} at {}: connected, but silent for {} s", link.address(), silence.as_secs())
             })
@@ -216,8 +220,9 @@ pub fn describe_missing_peers(cluster: &ClusterState, now: Moment) -> String {
     }
 }
 
-pub fn no_space_reply(cluster: &ClusterState, now: Moment) -> Reply {
-    let space = cluster.raft().usable_space(now);
+pub fn no_space_reply(turn: &TurnContext) -> Reply {
+    let cluster = &turn.cluster;
+    let space = cluster.raft().usable_space(turn.now);
     let short = cluster.raft().short_of_space().filter(|(_, of_node)| *of_node >= space);
     let short: Vec<NodeId> = short.map(|(node, _)| node).collect();
     let own = cluster.shortage().filter(|_| short.contains(&cluster.id()));

@@ -20,13 +20,13 @@ use raftkv_api::{ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{SNAPSHOTS_LEVEL, TRANSACTIONS_LEVEL};
 use raftkv_base::words::nodes;
-use raftkv_base::{EntryKind, Member, Moment, NodeId, Term};
+use raftkv_base::{EntryKind, Member, NodeId, Term};
 use raftkv_health::Problem;
 use raftkv_raft::Input;
 
 use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
-use crate::state_machine::StateMachine;
 
 #[derive(Debug)]
 pub struct Levels {
@@ -161,7 +161,8 @@ pub fn compatibility(cluster: &ClusterState) -> Compatibility {
 }
 
 /// Adds the notices about the members that hold back the feature level.
-pub fn add_level_notices(cluster: &ClusterState, state: &StateMachine, notices: &mut Vec<Problem>) {
+pub fn add_level_notices(turn: &TurnContext, notices: &mut Vec<Problem>) {
+    let cluster = &turn.cluster;
     let levels = cluster.levels();
     if !levels.holds.is_empty() {
         let compatibility = compatibility(cluster);
@@ -183,7 +184,7 @@ pub fn add_level_notices(cluster: &ClusterState, state: &StateMachine, notices: 
         notices.push(Problem::OlderMembers(older));
     }
     // Only the leader raises the level, and only after it has applied the levels in its log.
-    if !unreached.is_empty() && state.has_applied_own_entry(cluster) {
+    if !unreached.is_empty() && turn.state.has_applied_own_entry(cluster) {
         notices.push(Problem::UnreachedMembers(unreached));
     }
 }
@@ -210,19 +211,20 @@ pub fn why_below_level(cluster: &ClusterState, level: u32) -> Option<String> {
 
 /// Appends an entry with a new level if this node leads and all members can read the level. Without space for the
 /// entry, the next tick tries again.
-pub fn maybe_raise_level(cluster: &mut ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
-    if !state.has_applied_own_entry(cluster) {
+pub fn maybe_raise_level(turn: &mut TurnContext, effects: &mut Effects) {
+    if !turn.state.has_applied_own_entry(&turn.cluster) {
         return;
     }
-    let view = cluster.raft().view();
-    let Some(level) = cluster.levels().next(cluster.id(), deciding_members(cluster)) else { return };
-    if cluster.levels().appended == Some((view.term, level)) || cluster.raft().may_propose(now).is_err() {
+    let view = turn.cluster.raft().view();
+    let Some(level) = turn.cluster.levels().next(turn.cluster.id(), deciding_members(&turn.cluster)) else { return };
+    if turn.cluster.levels().appended == Some((view.term, level)) || turn.cluster.raft().may_propose(turn.now).is_err()
+    {
         return;
     }
     let data = Bytes::copy_from_slice(&level.to_be_bytes());
-    cluster.raft_mut().step(now, Input::Propose { kind: EntryKind::Level, data }, &mut effects.raft);
+    turn.step_raft(Input::Propose { kind: EntryKind::Level, data }, effects);
     if let Some(Ok(_)) = effects.raft.proposed.take() {
-        cluster.levels_mut().appended = Some((view.term, level));
+        turn.cluster.levels_mut().appended = Some((view.term, level));
     }
 }
 

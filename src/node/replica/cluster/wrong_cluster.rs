@@ -17,12 +17,11 @@
 use std::time::Duration;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{LogIndex, Moment, NodeId, NodeOption, OptionNames, Revision, Worded};
+use raftkv_base::{LogIndex, NodeId, NodeOption, OptionNames, Revision, Worded};
 use raftkv_interthread::events::{ClusterSign, OtherCluster};
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
-use crate::state_machine::StateMachine;
 
 /// A node that is alone waits for this time after its start, before it leads. The members of another cluster dial a missing
 /// peer more often than that.
@@ -55,58 +54,47 @@ impl Worded for WrongCluster {
     }
 }
 
-pub fn on_other_cluster(
-    cluster: &mut ClusterState,
-    state: &StateMachine,
-    now: Moment,
-    other: &OtherCluster,
-    effects: &mut Effects,
-) {
-    if cluster.wrong_cluster().is_some() || !cluster.peers().is_empty() || cluster.awaits_a_cluster() {
+pub fn on_other_cluster(turn: &mut TurnContext, other: &OtherCluster, effects: &mut Effects) {
+    if turn.cluster.wrong_cluster().is_some() || !turn.cluster.peers().is_empty() || turn.cluster.awaits_a_cluster() {
         return;
     }
     let is_wrong = match other.sign {
         ClusterSign::Dials => {
-            has_formed_alone(cluster, state) && has_no_writes(cluster, state) && cluster.uptime(now) < JUST_STARTED
+            has_formed_alone(turn) && has_no_writes(turn) && turn.cluster.uptime(turn.now) < JUST_STARTED
         }
-        ClusterSign::Lists | ClusterSign::Answers => has_formed_alone(cluster, state),
+        ClusterSign::Lists | ClusterSign::Answers => has_formed_alone(turn),
         ClusterSign::Serves => true,
     };
     if is_wrong && holds(Guard::WrongClusterWithdraws) {
-        let has_profile = cluster.raft().members().profiles.contains_key(&cluster.id());
+        let has_profile = turn.cluster.raft().members().profiles.contains_key(&turn.cluster.id());
         let evidence = if has_profile {
             Evidence::OtherClusterWithProfile(other.clone())
         } else {
             Evidence::OtherCluster(other.clone())
         };
-        cluster.withdraw(now, WrongCluster { id: cluster.id(), evidence }, effects);
+        turn.cluster.withdraw(turn.now, WrongCluster { id: turn.cluster.id(), evidence }, effects);
     }
 }
 
 /// The node at `address` demands a login. If this cluster has users, that node may be this one under another name.
-pub fn on_protected_cluster(
-    cluster: &mut ClusterState,
-    state: &StateMachine,
-    now: Moment,
-    address: &str,
-    effects: &mut Effects,
-) {
-    let is_alone = cluster.wrong_cluster().is_none() && cluster.peers().is_empty() && !cluster.awaits_a_cluster();
-    if is_alone && has_formed_alone(cluster, state) && !state.has_had_users() {
+pub fn on_protected_cluster(turn: &mut TurnContext, address: &str, effects: &mut Effects) {
+    let is_alone =
+        turn.cluster.wrong_cluster().is_none() && turn.cluster.peers().is_empty() && !turn.cluster.awaits_a_cluster();
+    if is_alone && has_formed_alone(turn) && !turn.state.has_had_users() {
         let evidence = Evidence::ProtectedCluster(address.to_string());
-        cluster.withdraw(now, WrongCluster { id: cluster.id(), evidence }, effects);
+        turn.cluster.withdraw(turn.now, WrongCluster { id: turn.cluster.id(), evidence }, effects);
     }
 }
 
-fn has_formed_alone(cluster: &ClusterState, state: &StateMachine) -> bool {
-    let is_successor = state.store().view().revision().follows_restore();
-    (cluster.raft().members_index() <= LogIndex(1) && !is_successor) || !holds(Guard::SuccessorKeepsServing)
+fn has_formed_alone(turn: &TurnContext) -> bool {
+    let is_successor = turn.state.store().view().revision().follows_restore();
+    (turn.cluster.raft().members_index() <= LogIndex(1) && !is_successor) || !holds(Guard::SuccessorKeepsServing)
 }
 
-fn has_no_writes(cluster: &ClusterState, state: &StateMachine) -> bool {
-    let summary = state.summary();
+fn has_no_writes(turn: &TurnContext) -> bool {
+    let summary = turn.state.summary();
     // A store for etcd's clients moves to revision 1 without a write.
-    state.applied() == cluster.raft().view().last && summary.revision <= Revision(1) && summary.keys == 0
+    turn.state.applied() == turn.cluster.raft().view().last && summary.revision <= Revision(1) && summary.keys == 0
 }
 
 /// A member with a profile has other options, and its operator has other commands.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftkv_api::{Answer, Error, Request};
-use raftkv_base::{Moment, Step, Term};
+use raftkv_base::{Step, Term};
 
 use crate::coordination::Replica;
 use crate::coordination::renewing::KeepAliveStep;
@@ -16,7 +16,6 @@ impl Replica {
     #[inline(always)]
     pub(super) fn accept(
         &mut self,
-        now: Moment,
         term: Term,
         recipient: Recipient,
         route: ClusterRoute<'_>,
@@ -24,22 +23,22 @@ impl Replica {
         effects: &mut Effects,
     ) -> Destination {
         let destination = match route {
-            ClusterRoute::Write => self.accept_write(now, term, recipient, request, effects),
-            ClusterRoute::KeepAlive(id) => match self.accept_keep_alive(now, recipient, id, request, effects) {
+            ClusterRoute::Write => self.accept_write(term, recipient, request, effects),
+            ClusterRoute::KeepAlive(id) => match self.accept_keep_alive(recipient, id, request, effects) {
                 KeepAliveStep::Answered => Destination::Done,
                 KeepAliveStep::Confirm => Destination::LeaderReads,
-                KeepAliveStep::Propose => self.accept_write(now, term, recipient, request, effects),
+                KeepAliveStep::Propose => self.accept_write(term, recipient, request, effects),
             },
             ClusterRoute::Script(call) => {
                 match self.check_write(recipient, request) {
-                    Ok(()) => self.scripts.add(&self.cluster, now, term, recipient, Arc::clone(call), effects),
-                    Err(refusal) => self.refuse_write(now, recipient, Err(refusal), effects),
+                    Ok(()) => self.scripts.add(&self.turn, term, recipient, Arc::clone(call), effects),
+                    Err(refusal) => self.refuse_write(recipient, Err(refusal), effects),
                 }
                 Destination::Done
             }
             ClusterRoute::Read(_) => Destination::LeaderReads,
             ClusterRoute::Members(route) => {
-                self.serve_members(now, recipient, route, request, effects);
+                self.serve_members(recipient, route, request, effects);
                 return Destination::Done;
             }
         };
@@ -50,7 +49,6 @@ impl Replica {
     #[inline(always)]
     fn accept_write(
         &mut self,
-        now: Moment,
         term: Term,
         recipient: Recipient,
         write: &Request,
@@ -64,8 +62,8 @@ impl Replica {
         match self.check_write(recipient, write) {
             Ok(()) => Destination::UndividedProposals(term),
             Err(refusal) => {
-                let refusal = self.access.refusal_of(&self.state, recipient, write, refusal);
-                self.refuse_write(now, recipient, refusal, effects);
+                let refusal = self.access.refusal_of(&self.turn.state, recipient, write, refusal);
+                self.refuse_write(recipient, refusal, effects);
                 Destination::Done
             }
         }
@@ -73,16 +71,16 @@ impl Replica {
 
     #[inline]
     fn check_write(&mut self, recipient: Recipient, write: &Request) -> Result<(), Error> {
-        self.access.check_write(&self.cluster, &self.state, &self.proposer, recipient, write)
+        self.access.check_write(&self.turn, &self.proposer, recipient, write)
     }
 
     /// Refuses a write that lacks a right. Without a leader lease, another node may lead already, and may have granted the
     /// right. The refusal then waits until a majority has confirmed that this node still leads.
-    fn refuse_write(&mut self, now: Moment, recipient: Recipient, refusal: Answer, effects: &mut Effects) {
-        let served = &self.state.shared().served;
-        let has_lease = now < served.until();
+    fn refuse_write(&mut self, recipient: Recipient, refusal: Answer, effects: &mut Effects) {
+        let served = &self.turn.state.shared().served;
+        let has_lease = self.turn.now < served.until();
         if has_lease || served.access().is_unauthenticated(recipient.caller()) {
-            effects.reply(recipient, self.cluster.reply(refusal));
+            effects.reply(recipient, self.turn.cluster.reply(refusal));
         } else {
             self.verdicts.add_as_leader(recipient, refusal);
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::lowered_limits::{LoweredLimit, lowered};
-use raftkv_base::{Entry, EntryId, Moment};
+use raftkv_base::{Entry, EntryId};
 use raftkv_kv::Store;
 use raftkv_kv::apply::{AppliedEntry, Results, begin_apply};
 
@@ -19,9 +19,9 @@ impl Replica {
     /// Applies the entries that earlier turns have deferred. A long entry goes on only at the end of the turn, so that a heartbeat
     /// waits for one part of it, and not for two.
     #[inline]
-    pub fn apply_deferred(&mut self, now: Moment, effects: &mut Effects) {
+    pub fn apply_deferred(&mut self, effects: &mut Effects) {
         if !effects.raft.committed.is_empty() {
-            self.apply_committed(now, effects);
+            self.apply_committed(effects);
         }
     }
 
@@ -33,16 +33,16 @@ impl Replica {
     ///
     /// The second limit can interrupt a long entry. The state is then *unsettled* until a later turn has finished that
     /// entry. In a series of such entries, the node also pauses for the readers (`state_machine::read_gap`).
-    pub(super) fn apply_committed(&mut self, now: Moment, effects: &mut Effects) {
-        if effects.raft.committed.is_empty() && self.state.is_settled() {
+    pub(super) fn apply_committed(&mut self, effects: &mut Effects) {
+        if effects.raft.committed.is_empty() && self.turn.state.is_settled() {
             return;
         }
-        if self.state.is_replaying() {
-            self.state.maybe_end_replay(&self.cluster);
-            self.state.publish_integrity(&self.cluster);
+        if self.turn.state.is_replaying() {
+            self.turn.state.maybe_end_replay(&self.turn.cluster);
+            self.turn.state.publish_integrity(&self.turn.cluster);
         }
         let mut committed = std::mem::take(&mut effects.raft.committed);
-        let shared = Arc::clone(self.state.shared());
+        let shared = Arc::clone(self.turn.state.shared());
         let mut locked = shared.served.write();
         let mut slice_bytes = 0;
         let work_max = locked.store.hidden_work() + lowered(LoweredLimit::AppliedKeys, TURN_APPLIED_KEYS_MAX);
@@ -51,19 +51,21 @@ impl Replica {
         // them.
         let may_stop = effects.raft.adopted.is_none() && holds(Guard::TurnKeysBounded);
         let mut entries = committed.iter();
-        while effects.fatal.is_none() && (!self.state.is_settled() || entries.len() > 0) {
-            if (locked.store.hidden_work() >= work_max || self.state.is_in_read_gap(now)) && may_stop {
-                self.cluster.raft_mut().take_back(self.state.last_begun());
+        while effects.fatal.is_none() && (!self.turn.state.is_settled() || entries.len() > 0) {
+            if (locked.store.hidden_work() >= work_max || self.turn.state.is_in_read_gap(self.turn.now)) && may_stop {
+                self.turn.cluster.raft_mut().take_back(self.turn.state.last_begun());
                 break;
             }
-            if !self.state.is_settled() {
-                if let Some(UnsettledEntry { id, applied, audited }) = self.state.settle_some(now, &mut locked.store) {
-                    self.on_applied(now, &locked.store, id, applied, audited, effects);
+            if !self.turn.state.is_settled() {
+                if let Some(UnsettledEntry { id, applied, audited }) =
+                    self.turn.state.settle_some(self.turn.now, &mut locked.store)
+                {
+                    self.on_applied(&locked.store, id, applied, audited, effects);
                 }
                 continue;
             }
             let entry = entries.next().expect("the state is settled, so the loop's condition has found an entry");
-            self.apply(now, &mut locked.store, entry, effects);
+            self.apply(&mut locked.store, entry, effects);
             slice_bytes += entry.cost_bytes();
             if slice_bytes >= APPLY_SLICE_BYTES {
                 slice_bytes = 0;
@@ -76,14 +78,16 @@ impl Replica {
     }
 
     /// Applies an entry. A long entry is only begun, and leaves the state unsettled.
-    fn apply(&mut self, now: Moment, store: &mut Store, entry: &Entry, effects: &mut Effects) {
-        assert_eq!(entry.index, self.state.applied().next(), "entries are applied in order, each once");
-        let audited = self.auditor.audited_commands(&self.state, store.view(), entry);
+    fn apply(&mut self, store: &mut Store, entry: &Entry, effects: &mut Effects) {
+        assert_eq!(entry.index, self.turn.state.applied().next(), "entries are applied in order, each once");
+        let audited = self.auditor.audited_commands(&self.turn.state, store.view(), entry);
         let is_awaited = self.writes.awaits(entry.index) || audited.is_some();
         let applied = begin_apply(store, entry, if is_awaited { Results::Wanted } else { Results::Unwanted });
         match applied {
-            Ok(applied) if store.is_settled() => self.on_applied(now, store, entry.id(), applied, audited, effects),
-            Ok(applied) => self.state.suspend_entry(now, UnsettledEntry { id: entry.id(), applied, audited }),
+            Ok(applied) if store.is_settled() => self.on_applied(store, entry.id(), applied, audited, effects),
+            Ok(applied) => {
+                self.turn.state.suspend_entry(self.turn.now, UnsettledEntry { id: entry.id(), applied, audited })
+            }
             Err(error) => effects.fatal = Some(error),
         }
     }
@@ -91,7 +95,6 @@ impl Replica {
     /// Tells the components about the applied entry `id`, and answers the requests that waited for it.
     fn on_applied(
         &mut self,
-        now: Moment,
         store: &Store,
         id: EntryId,
         mut applied: AppliedEntry,
@@ -101,34 +104,34 @@ impl Replica {
         if let Some(audited) = audited {
             audited.report(&applied.results, &mut effects.audit);
         }
-        if self.state.shared().subscribers.has_subscribers() {
-            notify_of_entry(&self.state, store.view(), self.state.revision(), &mut applied, effects);
+        if self.turn.state.shared().subscribers.has_subscribers() {
+            notify_of_entry(&self.turn.state, store.view(), self.turn.state.revision(), &mut applied, effects);
         }
-        self.watched_entries.on_applied(&self.state, now, self.state.revision(), store.view());
-        let digest = self.state.advance(id.index, applied.cluster_time_ms.unwrap_or(0), store.view());
-        self.cluster.raft_mut().note_applied(digest);
+        self.watched_entries.on_applied(&self.turn, self.turn.state.revision(), store.view());
+        let digest = self.turn.state.advance(id.index, applied.cluster_time_ms.unwrap_or(0), store.view());
+        self.turn.cluster.raft_mut().note_applied(digest);
         if let Some(timestamp_ms) = applied.cluster_time_ms {
-            self.time.on_timestamp(&self.cluster, &self.state, now, id.term, timestamp_ms);
+            self.turn.on_timestamp(id.term, timestamp_ms);
         }
         if self.access.is_behind(store.view().access()) {
             // The subscribers have subscribed with the old key prefix, so they must connect again.
             if self.access.redis_prefix() != store.view().access().redis_prefix() {
-                notify_of_gap(&self.state, effects);
+                notify_of_gap(&self.turn.state, effects);
             }
             effects.snapshot_wanted =
-                effects.snapshot_wanted.max(self.access.on_rules_changed(&self.state, store.view().access()));
+                effects.snapshot_wanted.max(self.access.on_rules_changed(&self.turn.state, store.view().access()));
             // Each waiting poll gets its answer now, so that the watch's next poll is checked against the new rules.
-            self.state.shared().watch_index.lock().end_all_waits();
+            self.turn.state.shared().watch_index.lock().end_all_waits();
         }
         if let Some(members) = applied.members {
-            self.auditor.on_members_applied(&self.state, id.index, &members, &mut effects.audit);
+            self.auditor.on_members_applied(&self.turn.state, id.index, &members, &mut effects.audit);
             self.membership.learn_cluster_id(id.index, &members);
-            self.cluster.peers_mut().note_directories(&members);
+            self.turn.cluster.peers_mut().note_directories(&members);
             effects.members = Some(members);
         }
         if let Some(level) = applied.level {
-            self.cluster.levels_mut().on_applied(level);
+            self.turn.cluster.levels_mut().on_applied(level);
         }
-        self.writes.answer_entry(&mut self.cluster, id, applied.results, store.view(), effects);
+        self.writes.answer_entry(&mut self.turn.cluster, id, applied.results, store.view(), effects);
     }
 }

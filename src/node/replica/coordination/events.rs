@@ -6,7 +6,7 @@ use std::sync::Arc;
 use raftkv_api::incident::PeerNote;
 use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_auth::logins::JobResult;
-use raftkv_base::{EntryId, Moment, NodeId, SpaceShortage};
+use raftkv_base::{EntryId, NodeId, SpaceShortage};
 use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_interthread::script_jobs::ScriptResult;
@@ -26,103 +26,98 @@ use crate::time::refilling::history_block_note;
 use crate::writes::budget::MemoryUse;
 
 impl Replica {
-    pub fn on_net(&mut self, now: Moment, event: FromNet, effects: &mut Effects) {
+    pub fn on_net(&mut self, event: FromNet, effects: &mut Effects) {
         match event {
             FromNet::Request { origin, request, if_not_leading, .. } => {
-                self.on_request(now, origin, request, if_not_leading, effects)
+                self.on_request(origin, request, if_not_leading, effects)
             }
             FromNet::PollInTrial { origin, request } => {
                 // The check only audits the missing right. The watch engine sends a poll that the rules refuse as an
                 // ordinary request.
-                let _ = self.access.check_at_arrival(&self.state, &mut self.auditor, now, origin, &request);
+                let _ = self.access.check_at_arrival(&self.turn, &mut self.auditor, origin, &request);
             }
-            FromNet::Certified(requester) => self.auditor.on_certificate(&self.state, requester),
+            FromNet::Certified(requester) => self.auditor.on_certificate(&self.turn.state, requester),
             FromNet::Raft { message } => {
-                self.cluster.peers_mut().on_heard(now, message.from);
-                self.cluster.raft_mut().step(now, Input::Message(message), &mut effects.raft);
+                self.turn.cluster.peers_mut().on_heard(self.turn.now, message.from);
+                self.turn.step_raft(Input::Message(message), effects);
             }
             FromNet::Forwarded { from, id, term, caller, request } => {
-                self.on_forwarded(now, Recipient::Peer { from, id, caller }, term, request, effects);
+                self.on_forwarded(Recipient::Peer { from, id, caller }, term, request, effects);
             }
-            FromNet::ForwardReply { from, id, reply } => self.on_peer_reply(now, (from, id), reply, effects),
-            FromNet::Told { from, note } => self.on_peer_note(now, from, note, effects),
-            FromNet::Unsent { to, id, reply } => self.forwarder.on_unsent(&self.cluster, (to, id), reply, effects),
+            FromNet::ForwardReply { from, id, reply } => self.on_peer_reply((from, id), reply, effects),
+            FromNet::Told { from, note } => self.on_peer_note(from, note, effects),
+            FromNet::Unsent { to, id, reply } => self.forwarder.on_unsent(&self.turn.cluster, (to, id), reply, effects),
             FromNet::LinkDown { peer, why } => {
-                self.follow_new_leader(now, effects);
-                self.forwarder.on_answers_lost(&self.cluster, now, peer, effects);
-                self.cluster.on_link_down(now, peer, why, effects);
+                self.follow_new_leader(effects);
+                self.forwarder.on_answers_lost(&self.turn, peer, effects);
+                self.turn.cluster.on_link_down(self.turn.now, peer, why, effects);
             }
             FromNet::LinkUp { peer, level, hold, data_bytes_max, instance, is_new } => {
-                self.cluster.levels_mut().on_announced(peer, level);
-                self.cluster.levels_mut().set_hold(peer, hold);
-                self.expiry.on_link_up(&self.cluster, &self.state, &self.time);
-                self.cluster.peers_mut().on_link_up(now, peer, (instance, is_new));
+                self.turn.cluster.levels_mut().on_announced(peer, level);
+                self.turn.cluster.levels_mut().set_hold(peer, hold);
+                self.expiry.on_link_up(&self.turn);
+                self.turn.cluster.peers_mut().on_link_up(self.turn.now, peer, (instance, is_new));
                 self.budget.on_announced(peer, data_bytes_max);
                 self.limit_announcer.on_link_up();
             }
             FromNet::HttpUrl { node, url } => self.urls.on_announced(node, url),
             FromNet::Moved { peer, address, is_announced } => {
-                self.cluster.peers_mut().on_moved(peer, address, is_announced)
+                self.turn.cluster.peers_mut().on_moved(peer, address, is_announced)
             }
-            FromNet::Removed { at, replaced_by } => {
-                on_removed(&mut self.cluster, &self.state, now, at, replaced_by, effects)
-            }
-            FromNet::ProtectedCluster(address) => {
-                on_protected_cluster(&mut self.cluster, &self.state, now, &address, effects)
-            }
-            FromNet::OtherCluster(other) => on_other_cluster(&mut self.cluster, &self.state, now, &other, effects),
+            FromNet::Removed { at, replaced_by } => on_removed(&mut self.turn, at, replaced_by, effects),
+            FromNet::ProtectedCluster(address) => on_protected_cluster(&mut self.turn, &address, effects),
+            FromNet::OtherCluster(other) => on_other_cluster(&mut self.turn, &other, effects),
             FromNet::DuplicateId { node, text } => {
-                self.membership.rejoin_requests().on_duplicate_id(&self.cluster, now, node);
-                self.health.on_duplicate_id(now, node, text);
+                self.membership.rejoin_requests().on_duplicate_id(&self.turn, node);
+                self.health.on_duplicate_id(self.turn.now, node, text);
             }
             FromNet::InboundUp { peer } => {
-                self.cluster.peers_mut().set_connects_back(peer, true);
+                self.turn.cluster.peers_mut().set_connects_back(peer, true);
                 // Answers may have been lost with the peer's previous connection, even if the link to the peer is intact.
-                self.follow_new_leader(now, effects);
-                self.forwarder.on_answers_lost(&self.cluster, now, peer, effects);
+                self.follow_new_leader(effects);
+                self.forwarder.on_answers_lost(&self.turn, peer, effects);
             }
-            FromNet::InboundDown { peer } => self.cluster.on_inbound_down(now, peer, effects),
+            FromNet::InboundDown { peer } => self.turn.cluster.on_inbound_down(self.turn.now, peer, effects),
         }
     }
 
-    fn on_peer_note(&mut self, now: Moment, from: NodeId, note: PeerNote, effects: &mut Effects) {
+    fn on_peer_note(&mut self, from: NodeId, note: PeerNote, effects: &mut Effects) {
         match note {
-            PeerNote::Snapshot { phase, .. } => self.snapshots.on_peer_phase(&self.cluster, now, from, phase, effects),
-            PeerNote::SpaceAlarm { wanted_bytes, .. } => self.budget.on_alarm_note(&self.cluster, now, wanted_bytes),
+            PeerNote::Snapshot { phase, .. } => self.snapshots.on_peer_phase(&self.turn, from, phase, effects),
+            PeerNote::SpaceAlarm { wanted_bytes, .. } => self.budget.on_alarm_note(&self.turn, wanted_bytes),
             PeerNote::DataLimit { bytes, .. } => self.budget.on_announced(from, bytes),
             PeerNote::FitnessReport(report) => {
                 if report.has_light_writers {
-                    self.state.shared().light_writers.note_of_peer(self.state.shared().status.cluster_second());
+                    let shared = self.turn.state.shared();
+                    shared.light_writers.note_of_peer(shared.status.cluster_second());
                 }
-                self.health.observer().on_fitness_report(now, from);
-                self.placement.on_fitness_report(&self.cluster, now, from, &report)
+                self.health.observer().on_fitness_report(self.turn.now, from);
+                self.placement.on_fitness_report(&self.turn, from, &report)
             }
-            PeerNote::HistoryReport(report) => self.budget.history_mut().on_report(&self.state, now, from, &report),
+            PeerNote::HistoryReport(report) => self.budget.history_mut().on_report(&self.turn, from, &report),
             PeerNote::HistoryWanted { cursor, .. } => {
-                let note = history_block_note(&self.cluster, &self.state, now, cursor);
+                let note = history_block_note(&self.turn, cursor);
                 effects.net.push(ToNet::Tell { to: Some(from), note });
             }
             PeerNote::HistoryBlock { cursor, block, .. } => {
                 let is_awaited = self.refiller.on_block(from, cursor, block);
                 if is_awaited {
-                    self.refiller.step(&self.cluster, &self.state, &self.budget, now, effects);
+                    self.refiller.step(&self.turn, &self.budget, effects);
                 }
             }
-            PeerNote::Profile(profile) => self.membership.on_profile(&self.cluster, from, *profile),
-            PeerNote::Rejoin(instance) => {
-                self.membership.rejoin_requests().on_request(&self.cluster, now, from, instance)
-            }
+            PeerNote::Profile(profile) => self.membership.on_profile(&self.turn.cluster, from, *profile),
+            PeerNote::Rejoin(instance) => self.membership.rejoin_requests().on_request(&self.turn, from, instance),
             _ => {} // the consensus thread reads the other notes, before it calls the replica
         }
     }
 
-    pub fn on_disk(&mut self, now: Moment, event: DiskEvent, effects: &mut Effects) {
+    pub fn on_disk(&mut self, event: DiskEvent, effects: &mut Effects) {
         self.known_problems.is_outdated |= !matches!(event, DiskEvent::Persisted { .. });
-        self.cluster.raft_mut().step(now, Input::Disk(event), &mut effects.raft);
+        self.turn.step_raft(Input::Disk(event), effects);
     }
 
     pub fn on_shortage(&mut self, shortage: Option<SpaceShortage>) {
-        self.cluster.on_shortage(shortage)
+        self.turn.cluster.on_shortage(shortage)
     }
 
     /// Takes a sample of the free space on the disk.
@@ -143,42 +138,42 @@ impl Replica {
         self.health.on_snapshot_refused(why)
     }
 
-    pub fn on_log_grown(&mut self, now: Moment, growth: LogGrowth, effects: &mut Effects) {
-        self.snapshots.on_log_grown(&self.cluster, &self.state, &self.budget, now, growth, effects)
+    pub fn on_log_grown(&mut self, growth: LogGrowth, effects: &mut Effects) {
+        self.snapshots.on_log_grown(&self.turn, &self.budget, growth, effects)
     }
 
     /// Freezes the state for the background thread. If that is impossible, no request gets a snapshot.
     pub fn on_snapshot_due(&mut self, effects: &mut Effects) {
-        self.snapshots.on_due(&self.cluster, &self.state, effects)
+        self.snapshots.on_due(&self.turn, effects)
     }
 
-    pub fn on_writing(&mut self, now: Moment, is_writing: bool, effects: &mut Effects) {
-        self.snapshots.on_writing(now, is_writing, effects)
+    pub fn on_writing(&mut self, is_writing: bool, effects: &mut Effects) {
+        self.snapshots.on_writing(self.turn.now, is_writing, effects)
     }
 
     /// Answers the requests that the snapshot satisfies. If it has failed, all requests that have waited for it are refused, because
     /// the next snapshot would fail too.
     pub fn on_snapshot_ended(&mut self, ended: &EndedSnapshot, effects: &mut Effects) {
-        self.snapshots.reclaimer().on_snapshot_ended(&self.state, ended, effects);
-        self.snapshots.requests().on_snapshot_ended(&self.cluster, ended, effects)
+        self.snapshots.reclaimer().on_snapshot_ended(&self.turn, ended, effects);
+        self.snapshots.requests().on_snapshot_ended(&self.turn.cluster, ended, effects)
     }
 
-    pub fn on_reclaim(&mut self, now: Moment, event: ReclaimEvent, effects: &mut Effects) {
-        self.snapshots.reclaimer().on_event(&mut self.cluster, &self.state, &mut self.forwarder, now, event, effects)
+    pub fn on_reclaim(&mut self, event: ReclaimEvent, effects: &mut Effects) {
+        self.snapshots.reclaimer().on_event(&mut self.turn, &mut self.forwarder, event, effects)
     }
 
     /// Refuses all requests that wait for a snapshot.
     pub fn refuse_snapshots(&mut self, code: ErrorCode, why: &str, effects: &mut Effects) {
-        self.snapshots.requests().refuse_all(&self.cluster, code, why, effects)
+        self.snapshots.requests().refuse_all(&self.turn.cluster, code, why, effects)
     }
 
     pub fn on_state_progress(&mut self, percent: u64) {
-        self.snapshots.on_install_progress(&self.cluster, percent)
+        self.snapshots.on_install_progress(&self.turn.cluster, percent)
     }
 
     /// The background thread has answered a request. Its client may have got another answer already.
     pub fn on_answered(&mut self, number: u64, result: Result<Outcome, Error>, effects: &mut Effects) {
-        self.node_requests.on_answered(&self.cluster, number, result, effects)
+        self.node_requests.on_answered(&self.turn.cluster, number, result, effects)
     }
 
     pub fn on_password_result(&mut self, result: JobResult) {
@@ -194,31 +189,30 @@ impl Replica {
             self.trimmer.on_more_memory();
         }
         self.budget.on_limits(limits);
-        self.state.shared().memory.publish(MemoryShares::of(Some(limits.memory_bytes)));
+        self.turn.state.shared().memory.publish(MemoryShares::of(Some(limits.memory_bytes)));
     }
 
     /// Takes a periodic sample of the memory of this process.
-    pub fn on_resident(&mut self, now: Moment, memory: MemoryUse, effects: &mut Effects) {
+    pub fn on_resident(&mut self, memory: MemoryUse, effects: &mut Effects) {
         // A control group charges the sockets too, but neither a trim nor a defragmentation frees them.
-        let published = &self.state.shared().memory;
+        let published = &self.turn.state.shared().memory;
         let charged = MemoryUse { resident: memory.resident + published.socket_bytes() as u64, ..memory };
         published.publish(published.shares().beside(charged.resident));
         let (oldest, newest) = {
-            let store = self.state.store();
+            let store = self.turn.state.store();
             (store.view().oldest_revision(), store.view().revision())
         };
-        published.set_has_short_history(self.history_turnover.observe(now, oldest, newest));
+        published.set_has_short_history(self.history_turnover.observe(self.turn.now, oldest, newest));
         self.budget.on_memory(charged.is_short().then_some(charged));
-        self.budget.history_mut().on_resident(&self.cluster, &self.state, now, memory);
-        self.memory_enforcer.on_resident(&self.cluster, &self.state, now, memory.resident);
-        let kept_bytes = self.list_limiter.on_resident(&self.state, now, charged);
-        self.defragmenter.on_resident(&self.cluster, &self.state, now, memory, kept_bytes, effects);
+        self.budget.history_mut().on_resident(&self.turn, memory);
+        self.memory_enforcer.on_resident(&self.turn, memory.resident);
+        let kept_bytes = self.list_limiter.on_resident(&self.turn, charged);
+        self.defragmenter.on_resident(&self.turn, memory, kept_bytes, effects);
     }
 
     /// Takes the results of the script worker. It may have run only the first scripts of its job.
-    pub fn on_script_results(&mut self, now: Moment, results: Vec<ScriptResult>, effects: &mut Effects) {
-        let (proposals, unconfirmed) =
-            self.scripts.on_results(&self.cluster, &self.state, &mut self.forwarder, now, results, effects);
+    pub fn on_script_results(&mut self, results: Vec<ScriptResult>, effects: &mut Effects) {
+        let (proposals, unconfirmed) = self.scripts.on_results(&self.turn, &mut self.forwarder, results, effects);
         self.proposer.add_script_effects(proposals);
         for (recipient, answer) in unconfirmed {
             self.verdicts.add_as_leader(recipient, answer);
@@ -230,35 +224,35 @@ impl Replica {
     ///
     /// The snapshot may include entries whose writes still wait for their answer here. It does not hold their results,
     /// so these writes get `outcome_unknown`.
-    pub fn on_state_loaded(&mut self, now: Moment, state: LoadedState, effects: &mut Effects) {
+    pub fn on_state_loaded(&mut self, state: LoadedState, effects: &mut Effects) {
         let SnapshotAbout { last: EntryId { index, .. }, digest, .. } = state.about;
         effects.members = Some(Arc::clone(&state.about.members.1));
-        self.restore(now, state);
+        self.restore(state);
         self.known_problems.is_outdated = true;
-        notify_of_gap(&self.state, effects);
+        notify_of_gap(&self.turn.state, effects);
         self.snapshots.on_installed(index);
         for recipient in self.writes.take_included(index) {
-            effects.reply(recipient, reply::write_expired(self.cluster.leader()));
+            effects.reply(recipient, reply::write_expired(self.turn.cluster.leader()));
         }
-        self.cluster.raft_mut().step(now, Input::Disk(DiskEvent::StateLoaded { index }), &mut effects.raft);
+        self.turn.step_raft(Input::Disk(DiskEvent::StateLoaded { index }), effects);
         // The members compare the digests of their states. Without this digest, they would check the new state only
         // after the next write.
-        self.cluster.raft_mut().note_applied(StateDigest { index, digest });
+        self.turn.cluster.raft_mut().note_applied(StateDigest { index, digest });
     }
 
     /// Takes over the state of a snapshot.
-    pub(crate) fn restore(&mut self, now: Moment, LoadedState { about, store }: LoadedState) {
-        self.state.reset_to(&about, store.view());
-        self.time.restore(now, about.cluster_time_ms);
+    pub(crate) fn restore(&mut self, LoadedState { about, store }: LoadedState) {
+        self.turn.state.reset_to(&about, store.view());
+        self.turn.time.restore(self.turn.now, about.cluster_time_ms);
         self.membership.learn_cluster_id(about.last.index, &about.members.1);
-        self.cluster.levels_mut().restore(about.level);
-        let mut locked = self.state.shared().served.write();
-        self.state.report_gap(locked.store.view().revision());
+        self.turn.cluster.levels_mut().restore(about.level);
+        let mut locked = self.turn.state.shared().served.write();
+        self.turn.state.report_gap(locked.store.view().revision());
         locked.store = store;
-        self.access.on_rules_changed(&self.state, locked.store.view().access());
-        self.state.shared().watch_index.lock().end_all_waits();
+        self.access.on_rules_changed(&self.turn.state, locked.store.view().access());
+        self.turn.state.shared().watch_index.lock().end_all_waits();
         drop(locked);
-        self.trimmer.find_gap(&self.state, now);
+        self.trimmer.find_gap(&self.turn);
         self.refiller.on_state_replaced();
     }
 }

@@ -2,7 +2,7 @@
 
 use raftkv_api::health::HealthReport;
 use raftkv_api::{OperationProgress, Outcome, StoredData};
-use raftkv_base::{Moment, NodeId, OptionNames};
+use raftkv_base::{NodeId, OptionNames};
 use raftkv_health::{Consequence, Problem};
 use raftkv_interthread::status::NodeCondition;
 
@@ -30,33 +30,33 @@ impl KnownProblems {
 
 impl Replica {
     /// All problems and notices at this moment. Those of TLS are missing, because only the net thread knows them.
-    pub fn find_problems(&self, now: Moment, names: OptionNames) -> Vec<Problem> {
-        let Replica { cluster, state, budget, .. } = self;
+    pub fn find_problems(&self, names: OptionNames) -> Vec<Problem> {
+        let Replica { turn, budget, .. } = self;
         let mut problems = Vec::new();
-        add_own_problems(cluster, now, names, &mut problems);
-        add_member_problems(cluster, now, &mut problems);
-        budget.add_problems(cluster, state, now, &mut problems);
-        self.health.add_problems(state, now, &mut problems);
-        self.snapshots.add_problems(cluster, &mut problems);
+        add_own_problems(turn, names, &mut problems);
+        add_member_problems(turn, &mut problems);
+        budget.add_problems(turn, &mut problems);
+        self.health.add_problems(turn, &mut problems);
+        self.snapshots.add_problems(&turn.cluster, &mut problems);
         self.access.add_problems(&mut problems);
-        problems.extend(self.trimmer.problem(cluster, state, budget));
+        problems.extend(self.trimmer.problem(turn, budget));
         problems.extend(self.trimmer.loss_problem());
-        problems.extend(self.login_demand.as_ref().and_then(|gate| gate.problem(cluster, state)));
-        problems.extend(self.membership.rejoin_problem(cluster, now));
+        problems.extend(self.login_demand.as_ref().and_then(|gate| gate.problem(turn)));
+        problems.extend(self.membership.rejoin_problem(turn));
         // Another problem may name the cause of the missing vote already.
         if !problems.iter().any(|problem| problem.kind().has(Consequence::NoVote)) {
-            problems.extend(vote_problem(cluster));
+            problems.extend(vote_problem(&turn.cluster));
         }
-        add_level_notices(cluster, state, &mut problems);
+        add_level_notices(turn, &mut problems);
         problems
     }
 
     /// Searches the problems, and tells the probes and etcd's calls their consequences.
     #[inline(never)]
-    pub(super) fn publish_problems(&mut self, now: Moment) {
-        let problems = self.find_problems(now, self.option_names());
+    pub(super) fn publish_problems(&mut self) {
+        let problems = self.find_problems(self.option_names());
         let has = |consequence| problems.iter().any(|problem| problem.kind().has(consequence));
-        let conditions = &self.state.shared().status.conditions;
+        let conditions = &self.turn.state.shared().status.conditions;
         conditions.publish(NodeCondition::Diverged, has(Consequence::CorruptAlarm));
         conditions.publish(NodeCondition::AwaitsData, has(Consequence::Incomplete));
         conditions.publish(NodeCondition::Stalled, has(Consequence::NoProgress));
@@ -77,77 +77,79 @@ impl Replica {
 
     /// Whether this node's log is complete, and no node's state is known to be wrong.
     pub fn is_intact(&self) -> bool {
-        is_intact(&self.cluster)
+        is_intact(&self.turn.cluster)
     }
 
     /// Whether the cluster can't continue without a missing disk, or must not continue. Waiting does not help then.
     pub fn is_stuck(&self) -> bool {
-        is_stuck(&self.cluster)
+        is_stuck(&self.turn.cluster)
     }
 
     /// Whether the cluster has removed this node.
     pub fn is_removed(&self) -> bool {
-        self.cluster.is_removed()
+        self.turn.cluster.is_removed()
     }
 
     /// The names by which the node's log calls its options.
     pub fn option_names(&self) -> OptionNames {
-        self.state.shared().option_names
+        self.turn.state.shared().option_names
     }
 
     /// For the log: why there may be no leader, as a part of a sentence.
     pub fn why_no_leader(&self) -> String {
-        explain_no_leader(&self.cluster, self.option_names())
+        explain_no_leader(&self.turn.cluster, self.option_names())
     }
 
     /// Whether this node has no data, and a peer has shown that the cluster exists already.
     pub fn has_missed_formation(&self) -> bool {
-        peer_with_data(&self.cluster).is_some()
+        peer_with_data(&self.turn.cluster).is_some()
     }
 
     /// Whether this node leads and has a connection to `peer`.
     pub fn hears(&self, peer: NodeId) -> bool {
-        self.cluster.hears(peer)
+        self.turn.cluster.hears(peer)
     }
 
     /// The address at which a peer answers.
     pub fn peer_address(&self, peer: NodeId) -> Option<&str> {
-        self.cluster.peers().address_of(peer)
+        self.turn.cluster.peers().address_of(peer)
     }
 
     /// The peers that this node can't reach, with the reasons, in one line.
-    pub fn describe_missing_peers(&self, now: Moment) -> String {
-        describe_missing_peers(&self.cluster, now)
+    pub fn describe_missing_peers(&self) -> String {
+        describe_missing_peers(&self.turn)
     }
 
-    pub(super) fn answer_with_status(&self, now: Moment, recipient: Recipient, effects: &mut Effects) {
-        let problems = self.find_problems(now, OptionNames::OF_NODE);
-        let status = self.health.status(&self.cluster, &self.state, now, self.membership.cluster_label(), &problems);
-        let status = self.access.redact_status(&self.state, recipient.caller(), status);
-        effects.reply(recipient, self.cluster.reply(Ok(Outcome::Status(Box::new(status)))));
+    pub(super) fn answer_with_status(&self, recipient: Recipient, effects: &mut Effects) {
+        let problems = self.find_problems(OptionNames::OF_NODE);
+        let status = self.health.status(&self.turn, self.membership.cluster_label(), &problems);
+        let status = self.access.redact_status(&self.turn.state, recipient.caller(), status);
+        effects.reply(recipient, self.turn.cluster.reply(Ok(Outcome::Status(Box::new(status)))));
     }
 
-    pub(crate) fn data_in_memory(&self, now: Moment) -> StoredData {
+    pub(crate) fn data_in_memory(&self) -> StoredData {
         // The client may read the published use of the quota next, which must then include its last write.
-        self.budget.publish_quota_usage(&self.state);
+        self.budget.publish_quota_usage(&self.turn.state);
         let mut stored = StoredData::default();
-        stored.data_bytes = self.state.data_bytes();
+        stored.data_bytes = self.turn.state.data_bytes();
         stored.data_bytes_max = self.budget.data_bytes_max();
         stored.memory_bytes_max = self.budget.memory_bytes_max();
-        stored.history = self.trimmer.history_size(&self.state, &self.budget);
+        stored.history = self.trimmer.history_size(&self.turn.state, &self.budget);
         let auto_compaction = self.compactor.as_ref().map(AutoCompactor::mode);
-        stored.history_retention = self.trimmer.retention(&self.state, &self.budget, auto_compaction);
-        stored.quotas = Some(self.state.store().view().access().quotas().summary());
-        stored.compatibility = Some(compatibility(&self.cluster));
-        stored.progress.install =
-            self.snapshots.install_progress(&self.cluster).map(|(_, percent)| OperationProgress::percent(percent, 100));
-        stored.progress.defragmentation = self.defragmenter.percent_done(&self.state);
-        stored.continuous_backup = self.state.shared().status.continuous_backup(now);
-        stored.rejoins = self.state.shared().cluster_events.rejoins(now);
-        stored.leadership = self.placement.status(&self.cluster, now);
-        stored.quorum = Some(self.membership.quorum_facts(&self.cluster));
-        let problems = self.find_problems(now, OptionNames::OF_NODE).iter().map(Problem::report).collect();
-        stored.health = Some(HealthReport { node: self.cluster.id(), problems });
+        stored.history_retention = self.trimmer.retention(&self.turn.state, &self.budget, auto_compaction);
+        stored.quotas = Some(self.turn.state.store().view().access().quotas().summary());
+        stored.compatibility = Some(compatibility(&self.turn.cluster));
+        stored.progress.install = self
+            .snapshots
+            .install_progress(&self.turn.cluster)
+            .map(|(_, percent)| OperationProgress::percent(percent, 100));
+        stored.progress.defragmentation = self.defragmenter.percent_done(&self.turn.state);
+        stored.continuous_backup = self.turn.state.shared().status.continuous_backup(self.turn.now);
+        stored.rejoins = self.turn.state.shared().cluster_events.rejoins(self.turn.now);
+        stored.leadership = self.placement.status(&self.turn);
+        stored.quorum = Some(self.membership.quorum_facts(&self.turn.cluster));
+        let problems = self.find_problems(OptionNames::OF_NODE).iter().map(Problem::report).collect();
+        stored.health = Some(HealthReport { node: self.turn.cluster.id(), problems });
         stored
     }
 }

@@ -1,7 +1,7 @@
 //! Holds requests while the leader changes, and returns them to the router in their order.
 
 use raftkv_api::Leader;
-use raftkv_base::{Moment, Role};
+use raftkv_base::Role;
 
 use crate::coordination::Replica;
 use crate::effects::Effects;
@@ -12,68 +12,68 @@ impl Replica {
     /// Redirects the waiting requests if the leader or the term has changed. Call it before a new request is admitted,
     /// so that the new request can't overtake them.
     #[inline]
-    pub(super) fn follow_new_leader(&mut self, now: Moment, effects: &mut Effects) {
-        if self.forwarder.has_leader_changed(&self.cluster) {
-            self.on_leader_changed(now, effects);
+    pub(super) fn follow_new_leader(&mut self, effects: &mut Effects) {
+        if self.forwarder.has_leader_changed(&self.turn.cluster) {
+            self.on_leader_changed(effects);
         }
     }
 
     /// Lets the requests that have waited for the new leader go on, before all newer ones.
     #[cold]
-    fn on_leader_changed(&mut self, now: Moment, effects: &mut Effects) {
-        self.keep_alives.follow_role(&self.cluster);
-        let before = self.forwarder.replace_leader(&self.cluster);
-        let view = self.cluster.raft().view();
-        if !self.cluster.raft().is_handing_over() {
+    fn on_leader_changed(&mut self, effects: &mut Effects) {
+        self.keep_alives.follow_role(&self.turn.cluster);
+        let before = self.forwarder.replace_leader(&self.turn.cluster);
+        let view = self.turn.cluster.raft().view();
+        if !self.turn.cluster.raft().is_handing_over() {
             // The hand-over has ended. This node now accepts the forwarded requests that it has held, or refuses them
             // for good. It routes them in their order, so that the peers get their answers in that order.
             for HeldForward { recipient, term, request } in self.forwarder.take_held_forwards() {
-                self.on_forwarded(now, recipient, term, request, effects);
+                self.on_forwarded(recipient, term, request, effects);
             }
         }
-        if before == Some(self.cluster.id()) && view.role != Role::Leader {
+        if before == Some(self.turn.cluster.id()) && view.role != Role::Leader {
             // This node has led until now. The new leader could answer a client's later read before this node answers
             // the earlier one, with an older state. So the earlier reads go to the new leader too.
             for (recipient, request) in self.reads.take_leader_reads() {
-                self.forwarder.hold_or_return(&self.cluster, now, recipient, request, effects);
+                self.forwarder.hold_or_return(&self.turn, recipient, request, effects);
             }
         }
         let Some(leader) = view.leader else { return };
-        if let Some(Leader { address, .. }) = self.cluster.leader()
+        if let Some(Leader { address, .. }) = self.turn.cluster.leader()
             && let Some(old) = self.forwarder.replace_leader_address(&address)
         {
-            notify_of_leader(&self.state, self.membership.cluster_name(), &old, &address, effects);
+            notify_of_leader(&self.turn.state, self.membership.cluster_name(), &old, &address, effects);
         }
-        self.forwarder.on_new_leader(&self.cluster, now, (leader, view.term), effects);
+        self.forwarder.on_new_leader(&self.turn, (leader, view.term), effects);
     }
 
     /// Holds the requests that this node has accepted as the leader, if it has lost the lead since.
-    pub(super) fn hold_stale(&mut self, now: Moment, effects: &mut Effects) {
+    pub(super) fn hold_stale(&mut self, effects: &mut Effects) {
         if self.proposer.is_idle() && !self.reads.has_leader_reads() {
             return;
         }
-        let (term, leader) = self.cluster.raft().term_and_leader();
-        let leads_in = (leader == Some(self.cluster.id())).then_some(term);
+        let (term, leader) = self.turn.cluster.raft().term_and_leader();
+        let leads_in = (leader == Some(self.turn.cluster.id())).then_some(term);
         let mut stale = self.proposer.take_stale(leads_in);
         stale.append(&mut self.reads.take_stale(leads_in));
         for (recipient, request) in stale {
-            self.forwarder.hold_or_return(&self.cluster, now, recipient, request, effects);
+            self.forwarder.hold_or_return(&self.turn, recipient, request, effects);
         }
     }
 
     /// Admits the held requests again if something has changed for them. It runs at the end of each turn.
     #[inline(always)]
-    pub(super) fn maybe_release(&mut self, now: Moment, effects: &mut Effects) {
-        self.follow_new_leader(now, effects);
+    pub(super) fn maybe_release(&mut self, effects: &mut Effects) {
+        self.follow_new_leader(effects);
         if self.forwarder.is_release_due() {
-            self.admit_released(now, effects);
+            self.admit_released(effects);
         }
     }
 
     #[inline(never)]
-    fn admit_released(&mut self, now: Moment, effects: &mut Effects) {
+    fn admit_released(&mut self, effects: &mut Effects) {
         for HeldRequest { recipient, request, deadline, .. } in self.forwarder.take_released() {
-            self.route_again(now, recipient, request, deadline, effects);
+            self.route_again(recipient, request, deadline, effects);
         }
     }
 }

@@ -42,6 +42,7 @@ use crate::access::auditing::Auditor;
 use crate::access::{AccessControl, AccessSettings};
 use crate::cluster::ClusterState;
 use crate::cluster::directory::OwnDirectory;
+use crate::context::TurnContext;
 use crate::coordination::health::KnownProblems;
 use crate::defragmenter::Defragmenter;
 use crate::effects::Recipient;
@@ -114,9 +115,7 @@ pub enum RequestLocation {
 }
 
 pub struct Replica {
-    cluster: ClusterState,
-    state: StateMachine,
-    time: ClusterTime,
+    turn: TurnContext,
 
     proposer: Proposer,
     writes: PendingWrites,
@@ -170,11 +169,10 @@ impl Replica {
         }
         config.shared.served.write().me = Some(cluster.me());
         config.shared.status.publish_election_timeout(cluster.raft().election_timeout_min());
+        let state = StateMachine::new(config.shared, StartupReplay::new(&cluster, last_at_start));
         let mut replica = Replica {
-            state: StateMachine::new(config.shared, StartupReplay::new(&cluster, last_at_start)),
             placement: LeaderPlacement::new(cluster.id()),
-            cluster,
-            time: ClusterTime::at_start(),
+            turn: TurnContext { now, cluster, state, time: ClusterTime::at_start() },
             proposer: Proposer::default(),
             writes: PendingWrites::new(request_timeout),
             reads: PendingReads::new(request_timeout),
@@ -210,8 +208,8 @@ impl Replica {
         };
         if let Some(loaded) = config.state {
             let digest = StateDigest { index: loaded.about.last.index, digest: loaded.about.digest };
-            replica.restore(now, loaded);
-            replica.cluster.raft_mut().note_applied(digest);
+            replica.restore(loaded);
+            replica.turn.cluster.raft_mut().note_applied(digest);
             if config.cluster.is_some() {
                 replica.membership.on_cluster_id_recorded();
             }
@@ -251,14 +249,14 @@ impl Replica {
     }
 
     pub fn dated_by(mut self, wall_clock: fn(Moment) -> u64) -> Replica {
-        self.time.set_wall_clock(wall_clock);
+        self.turn.time.set_wall_clock(wall_clock);
         self
     }
 
     /// Delays the first election until `until`, if this node is alone.
     pub fn awaiting_peers(mut self, until: Moment) -> Replica {
-        if self.cluster.peers().is_empty() {
-            self.cluster.raft_mut().campaign_after(until);
+        if self.turn.cluster.peers().is_empty() {
+            self.turn.cluster.raft_mut().campaign_after(until);
         }
         self
     }
@@ -277,14 +275,14 @@ impl Replica {
 
     /// Lets a new data directory ask for the vote of the directory that it replaces.
     pub fn rejoining(mut self, is_on: bool) -> Replica {
-        self.cluster.directory_mut().may_rejoin = is_on;
+        self.turn.cluster.directory_mut().may_rejoin = is_on;
         self
     }
 
     /// Keeps the cluster readable for an older release. The node must announce the same hold to its peers.
     pub fn holding(mut self, hold: Option<UpgradeHold>) -> Replica {
-        let id = self.cluster.id();
-        self.cluster.levels_mut().set_hold(id, hold);
+        let id = self.turn.cluster.id();
+        self.turn.cluster.levels_mut().set_hold(id, hold);
         self
     }
 
@@ -308,14 +306,14 @@ impl Replica {
 
     /// If this node's directory belongs to no cluster yet, only root sees its status and its log until it has caught up.
     pub fn hiding_while_new(self) -> Replica {
-        if self.cluster.directory().knows_cluster {
+        if self.turn.cluster.directory().knows_cluster {
             return self;
         }
         self.demanding_logins(LoginDemand::UntilCaughtUp, None)
     }
 
     fn demanding_logins(mut self, demand: LoginDemand, password: Option<RootPassword>) -> Replica {
-        self.state.shared().served.demand_logins(demand);
+        self.turn.state.shared().served.demand_logins(demand);
         self.login_demand = Some(Box::new(LoginGate::new(password, self.access.may_have_certificate_logins())));
         self
     }
@@ -324,52 +322,52 @@ impl Replica {
     /// after a read that times out, and a pause must cause neither. Leases and elections still count the pause, because
     /// the other nodes may have gone on.
     pub fn on_pause(&mut self, pause: Duration) {
-        self.cluster.on_pause(pause);
+        self.turn.cluster.on_pause(pause);
         self.reads.postpone(pause);
         self.verdicts.postpone(pause);
     }
 
     pub fn id(&self) -> NodeId {
-        self.cluster.id()
+        self.turn.cluster.id()
     }
 
     pub fn role(&self) -> Role {
-        self.cluster.raft().role()
+        self.turn.cluster.raft().role()
     }
 
     pub fn view(&self) -> raftkv_raft::RaftView {
-        self.cluster.raft().view()
+        self.turn.cluster.raft().view()
     }
 
     /// The last applied entry, and the revision up to which its state is trimmed. `None`: the state is incomplete or wrong.
     pub fn applied_trim(&self) -> Option<(EntryId, Revision)> {
-        let applied = crate::snapshots::freeze::last_of_intact_state(&self.cluster, &self.state)?;
-        Some((applied, self.state.store().view().trimmed_revision()))
+        let applied = crate::snapshots::freeze::last_of_intact_state(&self.turn)?;
+        Some((applied, self.turn.state.store().view().trimmed_revision()))
     }
 
     /// The last applied entry.
     pub fn applied(&self) -> LogIndex {
-        self.state.applied()
+        self.turn.state.applied()
     }
 
     /// The key-value state as of [`Replica::applied`].
     pub fn store(&self) -> impl Deref<Target = Store> {
-        self.state.store()
+        self.turn.state.store()
     }
 
     /// The term of the entry at `index`; `None` after the end of the log. For checks in tests.
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {
-        self.cluster.raft().term_at(index)
+        self.turn.cluster.raft().term_at(index)
     }
 
     /// See [`raftkv_raft::Raft::log_start`].
     pub fn log_start(&self) -> EntryId {
-        self.cluster.raft().log_start()
+        self.turn.cluster.raft().log_start()
     }
 
     /// See [`raftkv_raft::Raft::log_bytes`].
     pub fn log_bytes(&self) -> (usize, bool) {
-        self.cluster.raft().log_bytes()
+        self.turn.cluster.raft().log_bytes()
     }
 
     /// The limit on the data of the cluster, as far as this node knows it. 0: there is none.
@@ -379,46 +377,46 @@ impl Replica {
 
     /// See [`raftkv_raft::Raft::elected_past`].
     pub fn elected_past(&self) -> &[NodeId] {
-        self.cluster.raft().elected_past()
+        self.turn.cluster.raft().elected_past()
     }
 
     pub fn health(&self) -> Health {
-        self.cluster.raft().health()
+        self.turn.cluster.raft().health()
     }
 
     /// See [`raftkv_raft::Raft::short_of_space`]. For a node that is down, this is its last report.
     pub fn short_of_space(&self) -> impl Iterator<Item = (NodeId, Space)> {
-        self.cluster.raft().short_of_space()
+        self.turn.cluster.raft().short_of_space()
     }
 
     /// Whether a script, or a command that takes several turns, holds the other writes back.
-    pub fn runs_long_command(&self, now: Moment) -> bool {
-        !self.state.is_settled() || self.scripts.holds_writes(now)
+    pub fn runs_long_command(&self) -> bool {
+        !self.turn.state.is_settled() || self.scripts.holds_writes(self.turn.now)
     }
 
     /// The feature level that all members can read, according to the applied entries. 0 before the members have agreed
     /// on one.
     #[inline]
     pub fn level(&self) -> u32 {
-        self.cluster.level()
+        self.turn.cluster.level()
     }
 
     pub fn hold(&self) -> Option<UpgradeHold> {
-        self.cluster.levels().hold_of(self.cluster.id())
+        self.turn.cluster.levels().hold_of(self.turn.cluster.id())
     }
 
     pub fn has_leader(&self) -> bool {
-        self.cluster.has_leader()
+        self.turn.cluster.has_leader()
     }
 
     /// Whether the state comes from another node, and is not there yet.
     pub fn awaits_data(&self) -> bool {
-        self.cluster.awaits_data()
+        self.turn.cluster.awaits_data()
     }
 
     /// Whether only learners can wait for this read of the log. A repair asks for single entries.
     pub fn is_only_for_learners(&self, fetch: Fetch) -> bool {
-        is_only_for_learners(&self.cluster, &self.state, fetch)
+        is_only_for_learners(&self.turn, fetch)
     }
 
     /// Searches the waiting requests. Only traces use it.
@@ -433,8 +431,8 @@ impl Replica {
 #[cfg(test)]
 impl Replica {
     /// The budget, and the arguments of its functions.
-    pub(crate) fn budget(&mut self) -> (&mut DataBudget, &ClusterState, &StateMachine) {
-        (&mut self.budget, &self.cluster, &self.state)
+    pub(crate) fn budget(&mut self) -> (&mut DataBudget, &TurnContext) {
+        (&mut self.budget, &self.turn)
     }
 
     pub(crate) fn on_memory(&mut self, memory: Option<crate::MemoryUse>) {
@@ -442,7 +440,7 @@ impl Replica {
     }
 
     pub(crate) fn freeze_for_image(&self) -> Option<crate::jobs::StateCopy> {
-        crate::snapshots::freeze::freeze_for_image(&self.cluster, &self.state)
+        crate::snapshots::freeze::freeze_for_image(&self.turn)
     }
 
     pub(crate) fn keep_alives(&self) -> &KeepAlives {

@@ -10,8 +10,8 @@
 use std::time::Duration;
 
 use raftkv_api::{LeaseResult, Outcome, Request};
+use raftkv_base::LeaseId;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{LeaseId, Moment};
 use raftkv_interthread::reads::of_refusal;
 
 use crate::coordination::Replica;
@@ -35,23 +35,22 @@ impl Replica {
     #[inline(never)]
     pub(super) fn accept_keep_alive(
         &mut self,
-        now: Moment,
         recipient: Recipient,
         id: LeaseId,
         request: &Request,
         effects: &mut Effects,
     ) -> KeepAliveStep {
-        if !self.keep_alives.is_renewing(&self.cluster, &self.state) {
+        if !self.keep_alives.is_renewing(&self.turn) {
             return KeepAliveStep::Propose;
         }
-        if now < self.state.shared().served.until() || !holds(Guard::KeepAliveConfirmed) {
-            return self.try_answer_keep_alive(now, recipient, id, request, effects);
+        if self.turn.now < self.turn.state.shared().served.until() || !holds(Guard::KeepAliveConfirmed) {
+            return self.try_answer_keep_alive(recipient, id, request, effects);
         }
-        let now_ms = self.time.advance(now);
-        match self.keep_alives.judge(&self.cluster, &self.state, id, now_ms) {
+        let now_ms = self.turn.advance_time();
+        match self.keep_alives.judge(&self.turn, id, now_ms) {
             KeepAliveVerdict::Renew(lease) => {
                 // The keep-alive has come in time, so the lease must outlast the confirmation.
-                if self.access.enforce(&self.state, recipient, request).is_ok() {
+                if self.access.enforce(&self.turn.state, recipient, request).is_ok() {
                     self.keep_alives.renew(lease, now_ms);
                 }
                 KeepAliveStep::Confirm
@@ -64,35 +63,34 @@ impl Replica {
     /// Serves a keep-alive after [`KeepAliveStep::Confirm`]. The lease may have been revoked meanwhile, or reached its next end.
     pub(super) fn serve_confirmed_keep_alive(
         &mut self,
-        now: Moment,
         recipient: Recipient,
         id: LeaseId,
         request: &Request,
         effects: &mut Effects,
     ) {
-        if self.try_answer_keep_alive(now, recipient, id, request, effects) == KeepAliveStep::Propose {
+        if self.try_answer_keep_alive(recipient, id, request, effects) == KeepAliveStep::Propose {
             self.propose_keep_alive(recipient, request.clone());
         }
     }
 
     /// Serves the confirmed keep-alives while a long entry is partly applied. Those that it can't renew go through the log.
     #[cold]
-    pub(super) fn serve_keep_alives_beside_long_entry(&mut self, now: Moment, effects: &mut Effects) {
+    pub(super) fn serve_keep_alives_beside_long_entry(&mut self, effects: &mut Effects) {
         let keep_alives = self.reads.take_confirmed_keep_alives();
         if keep_alives.is_empty() {
             return;
         }
         let revoked = self.writes.revoked_leases();
-        let are_rights_final = self.cluster.last_access_change() <= self.state.applied();
-        let is_intact = self.cluster.raft().diverged().is_none();
-        let now_ms = self.time.advance(now);
+        let are_rights_final = self.turn.cluster.last_access_change() <= self.turn.state.applied();
+        let is_intact = self.turn.cluster.raft().diverged().is_none();
+        let now_ms = self.turn.advance_time();
         for (recipient, id, request) in keep_alives {
             let is_unaffected =
                 (are_rights_final && !revoked.contains(&id)) || !holds(Guard::OvertakingKeepAliveSeesLog);
-            let verdict = self.keep_alives.judge(&self.cluster, &self.state, id, now_ms);
+            let verdict = self.keep_alives.judge(&self.turn, id, now_ms);
             // A refusal is not final, because an unapplied entry may grant the lease.
             if is_intact && is_unaffected && matches!(verdict, KeepAliveVerdict::Renew(_)) {
-                self.serve_confirmed_keep_alive(now, recipient, id, &request, effects);
+                self.serve_confirmed_keep_alive(recipient, id, &request, effects);
             } else {
                 self.propose_keep_alive(recipient, request);
             }
@@ -101,21 +99,21 @@ impl Replica {
 
     /// If this node accepts no proposals any more, the next turn passes the request on like any other write.
     fn propose_keep_alive(&mut self, recipient: Recipient, request: Request) {
-        let (term, _) = self.cluster.raft().term_and_leader();
+        let (term, _) = self.turn.cluster.raft().term_and_leader();
         self.proposer.add(Proposal::new(term, recipient, request));
     }
 
     /// Logs the renewals on which the queued writes depend, so that they precede these writes. If the log refuses that entry, the
     /// writes get the same refusal. They would otherwise judge by an outdated deadline.
     #[inline(never)]
-    pub(super) fn log_renewals(&mut self, now: Moment, effects: &mut Effects) {
+    pub(super) fn log_renewals(&mut self, effects: &mut Effects) {
         let keys = timed_keys(self.proposer.commands_outside_runs());
         if keys.is_empty() {
             return;
         }
-        let logged = self.keep_alives.log_renewals(&keys, &mut self.cluster, &self.state, &mut self.time, now, effects);
+        let logged = self.keep_alives.log_renewals(&mut self.turn, &keys, effects);
         if let Err(refused) = logged {
-            let refusal = refused_reply(&self.cluster, &self.state, now, refused);
+            let refusal = refused_reply(&self.turn, refused);
             self.proposer.refuse_if(&refusal, effects, |commands| !timed_keys(commands).is_empty());
         }
     }
@@ -123,29 +121,28 @@ impl Replica {
     /// The lead must be confirmed.
     fn try_answer_keep_alive(
         &mut self,
-        now: Moment,
         recipient: Recipient,
         id: LeaseId,
         request: &Request,
         effects: &mut Effects,
     ) -> KeepAliveStep {
-        let now_ms = self.time.advance(now);
-        let lease = match self.keep_alives.judge(&self.cluster, &self.state, id, now_ms) {
+        let now_ms = self.turn.advance_time();
+        let lease = match self.keep_alives.judge(&self.turn, id, now_ms) {
             KeepAliveVerdict::Renew(lease) => Ok(lease),
             KeepAliveVerdict::Refuse(refusal) => Err(of_refusal(&refusal)),
             KeepAliveVerdict::Propose => return KeepAliveStep::Propose,
         };
         let permission = if holds(Guard::KeepAlivePermitted) {
-            self.access.enforce(&self.state, recipient, request)
+            self.access.enforce(&self.turn.state, recipient, request)
         } else {
             Ok(())
         };
         let answer = permission.and(lease).map(|lease| {
             self.keep_alives.renew(lease, now_ms);
             let result = LeaseResult::Kept { ttl: Duration::from_millis(lease.ttl_ms) };
-            Outcome::Lease { revision: self.state.revision(), result }
+            Outcome::Lease { revision: self.turn.state.revision(), result }
         });
-        effects.reply(recipient, self.cluster.reply(answer));
+        effects.reply(recipient, self.turn.cluster.reply(answer));
         KeepAliveStep::Answered
     }
 }

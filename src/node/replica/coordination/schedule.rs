@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_base::{EntryKind, Moment, Role};
+use raftkv_base::{EntryKind, Role};
 use raftkv_raft::Outputs;
 
 use crate::coordination::Replica;
@@ -12,11 +12,9 @@ use crate::tick_plan::TickPlan;
 impl Replica {
     /// Asks each component for its next deadline. The pattern names all fields, so that nobody forgets a new component.
     #[inline]
-    pub fn plan_ticks(&self, now: Moment) -> TickPlan {
+    pub fn plan_ticks(&self) -> TickPlan {
         let Replica {
-            cluster,
-            state,
-            time,
+            turn,
             proposer,
             forwarder,
             access,
@@ -58,17 +56,17 @@ impl Replica {
         if !self.is_idle() {
             plan.keep_ticking();
         }
-        cluster.plan_ticks(now, &mut plan);
-        state.plan_ticks(cluster, now, &mut plan);
-        proposer.plan_ticks(state, now, &mut plan);
-        forwarder.plan_ticks(now, &mut plan);
+        turn.cluster.plan_ticks(turn.now, &mut plan);
+        turn.state.plan_ticks(&turn.cluster, turn.now, &mut plan);
+        proposer.plan_ticks(turn, &mut plan);
+        forwarder.plan_ticks(turn.now, &mut plan);
         access.plan_ticks(&mut plan);
         refiller.plan_ticks(&mut plan);
         plan.tick_at(freer.step_at());
         plan.tick_at(list_limiter.step_at());
         plan.tick_at(defragmenter.step_at());
-        plan.wake_by(|| expiry.due_at(cluster, state, time, now));
-        plan.wake_by(|| keep_alives.due_at(time));
+        plan.wake_by(|| expiry.due_at(turn));
+        plan.wake_by(|| keep_alives.due_at(&turn.time));
         plan
     }
 
@@ -83,7 +81,7 @@ impl Replica {
             && !self.scripts.is_busy()
             && self.membership.is_idle()
             && self.transfers.is_idle()
-            && !self.cluster.awaits_successor()
+            && !self.turn.cluster.awaits_successor()
     }
 
     /// Whether this node is a follower, and nothing waits for its state. Acknowledgements depend on the disk alone, so the caller
@@ -91,24 +89,24 @@ impl Replica {
     #[inline]
     pub fn may_apply_later(&self, effects: &Effects) -> bool {
         let Outputs { role_changes, snapshot_is_due, adopted, committed, .. } = &effects.raft;
-        self.cluster.raft().role() == Role::Follower
+        self.turn.cluster.raft().role() == Role::Follower
             && role_changes.is_empty()
             && !snapshot_is_due
             && adopted.is_none()
             && committed.iter().all(|entry| entry.kind == EntryKind::Commands)
-            && !self.state.has_more_to_apply(&self.cluster)
-            && !self.watched_entries.has_watched_entry(&self.state)
+            && !self.turn.state.has_more_to_apply(&self.turn.cluster)
+            && !self.watched_entries.has_watched_entry(&self.turn.state)
             && self.is_idle()
     }
 
     /// See [`raftkv_raft::Raft::awaits_disk`].
     #[inline]
     pub fn awaits_disk(&self) -> bool {
-        self.cluster.raft().awaits_disk() || self.watched_entries.has_watched_entry(&self.state)
+        self.turn.cluster.raft().awaits_disk() || self.watched_entries.has_watched_entry(&self.turn.state)
     }
 
     /// See [`raftkv_raft::Raft::on_tick_postponed`].
     pub fn on_tick_postponed(&mut self, by: Duration) {
-        self.cluster.raft_mut().on_tick_postponed(by);
+        self.turn.cluster.raft_mut().on_tick_postponed(by);
     }
 }

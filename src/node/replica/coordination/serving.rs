@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use raftkv_api::access::Credentials;
 use raftkv_api::{ErrorCode, MemberChange, Outcome, Reply, Request};
-use raftkv_base::{Moment, NodeId};
+use raftkv_base::NodeId;
 
 use crate::backups::{BackupStep, begin_image, read_log_page, warn_of_stale_image, why_no_stale_image};
 use crate::coordination::Replica;
@@ -17,114 +17,93 @@ use crate::route::{BackupRoute, ClusterRoute, MembersRoute, NodeRoute, ReadRoute
 use crate::snapshots::freeze::{freeze_for_image, freeze_for_log};
 
 impl Replica {
-    pub(super) fn serve_status(&self, now: Moment, recipient: Recipient, route: StatusRoute, effects: &mut Effects) {
+    pub(super) fn serve_status(&self, recipient: Recipient, route: StatusRoute, effects: &mut Effects) {
         match route {
-            StatusRoute::Status => self.answer_with_status(now, recipient, effects),
+            StatusRoute::Status => self.answer_with_status(recipient, effects),
             StatusRoute::Scrub => {
                 effects.scrub |= recipient.origin().is_some();
-                self.answer_with_status(now, recipient, effects);
+                self.answer_with_status(recipient, effects);
             }
             StatusRoute::Load { after_ms } => {
-                let load = self.state.shared().load_samples.after(after_ms, now);
-                effects.reply(recipient, self.cluster.reply(Ok(Outcome::Load(Box::new(load)))));
+                let load = self.turn.state.shared().load_samples.after(after_ms, self.turn.now);
+                effects.reply(recipient, self.turn.cluster.reply(Ok(Outcome::Load(Box::new(load)))));
             }
-            StatusRoute::Measurements => effects.reply(recipient, reply::not_measured_here(self.cluster.leader())),
+            StatusRoute::Measurements => effects.reply(recipient, reply::not_measured_here(self.turn.cluster.leader())),
         }
     }
 
-    pub(super) fn serve_node(
-        &mut self,
-        now: Moment,
-        recipient: Recipient,
-        route: NodeRoute<'_>,
-        effects: &mut Effects,
-    ) {
-        let deadline = now + self.request_timeout;
+    pub(super) fn serve_node(&mut self, recipient: Recipient, route: NodeRoute<'_>, effects: &mut Effects) {
+        let deadline = self.turn.now + self.request_timeout;
         let for_background = match route {
             NodeRoute::Snapshot { at_least } => {
-                return self.snapshots.requests().add(
-                    &self.cluster,
-                    &self.state,
-                    recipient,
-                    at_least,
-                    deadline,
-                    effects,
-                );
+                return self.snapshots.requests().add(&self.turn, recipient, at_least, deadline, effects);
             }
             NodeRoute::HashPassword(password) => {
-                return self.access.authenticator().hash_password(now, recipient, password.clone());
+                return self.access.authenticator().hash_password(self.turn.now, recipient, password.clone());
             }
             NodeRoute::OfMember { node, question } => {
                 return self.node_requests.ask_member(
-                    &self.cluster,
+                    &self.turn,
                     &mut self.forwarder,
-                    now,
                     recipient,
                     (node, question),
                     effects,
                 );
             }
             NodeRoute::ImageChunk { image, chunk } => NodeRequest::ImageChunk { image, chunk },
-            NodeRoute::Storage => NodeRequest::Storage(Box::new(self.data_in_memory(now))),
+            NodeRoute::Storage => NodeRequest::Storage(Box::new(self.data_in_memory())),
             NodeRoute::Report => NodeRequest::Report,
             NodeRoute::Slow(command) => NodeRequest::Slow { command, caller: recipient.caller() },
         };
         self.node_requests.ask_background(recipient, for_background, deadline, effects);
     }
 
-    fn list_members(
-        &mut self,
-        now: Moment,
-        recipient: Recipient,
-        waits_to_stop: Option<NodeId>,
-        effects: &mut Effects,
-    ) {
+    fn list_members(&mut self, recipient: Recipient, waits_to_stop: Option<NodeId>, effects: &mut Effects) {
         // A false claim could end the wait of another member's stop hook. So it needs the rights of an operator.
-        let is_operator = || self.access.enforce(&self.state, recipient, &Request::Transfer { to: None }).is_ok();
+        let is_operator = || self.access.enforce(&self.turn.state, recipient, &Request::Transfer { to: None }).is_ok();
         if let Some(id) = waits_to_stop.filter(|_| is_operator()) {
-            self.membership.stop_waiters().add(&self.cluster, now, id);
+            self.membership.stop_waiters().add(&self.turn, id);
         }
-        let mut list = member_list(&self.cluster, &self.state, &self.budget, now);
-        self.membership.stop_waiters().mark(now, &mut list);
-        effects.reply(recipient, self.cluster.reply(Ok(Outcome::Members(Box::new(list)))));
+        let mut list = member_list(&self.turn, &self.budget);
+        self.membership.stop_waiters().mark(self.turn.now, &mut list);
+        effects.reply(recipient, self.turn.cluster.reply(Ok(Outcome::Members(Box::new(list)))));
     }
 
     /// Serves a request about the members. This node leads.
     pub(super) fn serve_members(
         &mut self,
-        now: Moment,
         recipient: Recipient,
         route: MembersRoute<'_>,
         request: &Request,
         effects: &mut Effects,
     ) {
-        if let Err(refusal) = self.access.check_members_request(&self.cluster, &self.state, recipient, request, route) {
-            return effects.reply(recipient, self.cluster.reply(Err(refusal)));
+        if let Err(refusal) = self.access.check_members_request(&self.turn, recipient, request, route) {
+            return effects.reply(recipient, self.turn.cluster.reply(Err(refusal)));
         }
-        self.auditor.on_members_request(&self.state, recipient, route);
+        self.auditor.on_members_request(&self.turn.state, recipient, route);
         match route {
-            MembersRoute::List { waits_to_stop } => self.list_members(now, recipient, waits_to_stop, effects),
+            MembersRoute::List { waits_to_stop } => self.list_members(recipient, waits_to_stop, effects),
             MembersRoute::Change { change, force } => {
                 if let Some(why) = self.why_foreign(change) {
                     return effects
-                        .reply(recipient, Reply::refused(ErrorCode::BadArguments, why, self.cluster.leader()));
+                        .reply(recipient, Reply::refused(ErrorCode::BadArguments, why, self.turn.cluster.leader()));
                 }
-                match self.membership.begin_change(&mut self.cluster, now, change, force, effects) {
-                    Ok(Some(proposed)) => self.membership.await_change(now, recipient, proposed),
-                    Ok(None) => effects.reply(recipient, members_reply(&self.cluster, &self.state, &self.budget, now)),
+                match self.membership.begin_change(&mut self.turn, change, force, effects) {
+                    Ok(Some(proposed)) => self.membership.await_change(self.turn.now, recipient, proposed),
+                    Ok(None) => effects.reply(recipient, members_reply(&self.turn, &self.budget)),
                     Err(refusal) => effects.reply(recipient, refusal),
                 }
             }
-            MembersRoute::Transfer { to } if to == Some(self.cluster.id()) => {
-                self.placement.suspend_priorities(&self.cluster);
-                self.answer_with_status(now, recipient, effects)
+            MembersRoute::Transfer { to } if to == Some(self.turn.cluster.id()) => {
+                self.placement.suspend_priorities(&self.turn.cluster);
+                self.answer_with_status(recipient, effects)
             }
-            MembersRoute::Transfer { to } => match choose_successor(&self.cluster, now, to) {
+            MembersRoute::Transfer { to } => match choose_successor(&self.turn, to) {
                 Ok(to) => {
-                    self.hand_over(now, to, effects);
-                    self.transfers.add(recipient, to, now + self.request_timeout);
+                    self.hand_over(to, effects);
+                    self.transfers.add(recipient, to, self.turn.now + self.request_timeout);
                 }
-                Err(refusal) => effects.reply(recipient, self.cluster.reply(Err(refusal))),
+                Err(refusal) => effects.reply(recipient, self.turn.cluster.reply(Err(refusal))),
             },
         }
     }
@@ -133,51 +112,38 @@ impl Replica {
     /// the new node can still announce one with the suffix.
     fn why_foreign(&self, change: &MemberChange) -> Option<String> {
         let MemberChange::Join { address, .. } = change else { return None };
-        let suffix = self.state.shared().peer_suffix.as_ref().filter(|suffix| !suffix.covers(address))?;
+        let suffix = self.turn.state.shared().peer_suffix.as_ref().filter(|suffix| !suffix.covers(address))?;
         Some(format!("this cluster takes only nodes whose address ends with {suffix} (--peer-suffix); check --join"))
     }
 
     /// Takes a request for a transfer that arrives while this leader already hands over. The client waits for that
     /// hand-over.
-    pub(super) fn join_transfer(
-        &mut self,
-        now: Moment,
-        recipient: Recipient,
-        to: Option<NodeId>,
-        effects: &mut Effects,
-    ) {
+    pub(super) fn join_transfer(&mut self, recipient: Recipient, to: Option<NodeId>, effects: &mut Effects) {
         let (request, route) = (Request::Transfer { to }, MembersRoute::Transfer { to });
-        if let Err(refusal) = self.access.check_members_request(&self.cluster, &self.state, recipient, &request, route)
-        {
-            return effects.reply(recipient, self.cluster.reply(Err(refusal)));
+        if let Err(refusal) = self.access.check_members_request(&self.turn, recipient, &request, route) {
+            return effects.reply(recipient, self.turn.cluster.reply(Err(refusal)));
         }
-        let deadline = now + self.request_timeout;
-        match to.or(self.cluster.raft().hands_over_to()) {
+        let deadline = self.turn.now + self.request_timeout;
+        match to.or(self.turn.cluster.raft().hands_over_to()) {
             Some(to) => self.transfers.add(recipient, to, deadline),
-            None => self.answer_with_status(now, recipient, effects),
+            None => self.answer_with_status(recipient, effects),
         }
     }
 
     /// Serves a read that `PendingReads` can't answer from the state alone. The state includes all writes that the answer
     /// must include, and the caller has the right for the read.
-    pub(super) fn serve_confirmed(
-        &mut self,
-        now: Moment,
-        recipient: Recipient,
-        request: &Request,
-        effects: &mut Effects,
-    ) {
+    pub(super) fn serve_confirmed(&mut self, recipient: Recipient, request: &Request, effects: &mut Effects) {
         match ClusterRoute::of_held(request) {
-            ClusterRoute::Read(ReadRoute::Login(credentials)) => self.serve_login(now, recipient, credentials, effects),
-            ClusterRoute::Read(ReadRoute::Backup(route)) => self.serve_backup(now, recipient, route, effects),
-            ClusterRoute::KeepAlive(id) => self.serve_confirmed_keep_alive(now, recipient, id, request, effects),
+            ClusterRoute::Read(ReadRoute::Login(credentials)) => self.serve_login(recipient, credentials, effects),
+            ClusterRoute::Read(ReadRoute::Backup(route)) => self.serve_backup(recipient, route, effects),
+            ClusterRoute::KeepAlive(id) => self.serve_confirmed_keep_alive(recipient, id, request, effects),
             _ => unreachable!("the state alone answers the other reads"),
         }
     }
 
-    fn serve_login(&mut self, now: Moment, recipient: Recipient, credentials: &Credentials, effects: &mut Effects) {
+    fn serve_login(&mut self, recipient: Recipient, credentials: &Credentials, effects: &mut Effects) {
         let authenticator = self.access.authenticator();
-        let reply = authenticator.log_in(&self.cluster, &self.state, &mut self.auditor, now, recipient, credentials);
+        let reply = authenticator.log_in(&self.turn, &mut self.auditor, recipient, credentials);
         if let Some(reply) = reply {
             effects.reply(recipient, reply);
         }
@@ -186,20 +152,12 @@ impl Replica {
     /// Serves a login for which no leader can confirm that this node's users are current.
     pub(super) fn serve_unconfirmed_login(
         &mut self,
-        now: Moment,
         recipient: Recipient,
         credentials: &Credentials,
         effects: &mut Effects,
     ) {
         let authenticator = self.access.authenticator();
-        let reply = authenticator.log_in_unconfirmed(
-            &self.cluster,
-            &self.state,
-            &mut self.auditor,
-            now,
-            recipient,
-            credentials,
-        );
+        let reply = authenticator.log_in_unconfirmed(&self.turn, &mut self.auditor, recipient, credentials);
         if let Some(reply) = reply {
             effects.reply(recipient, reply);
         }
@@ -209,48 +167,38 @@ impl Replica {
     /// after their confirmation. So this function checks them itself, by the rules that this node has applied.
     pub(super) fn serve_stale_image(
         &mut self,
-        now: Moment,
         recipient: Recipient,
         request: &Request,
         route: BackupRoute<'_>,
         effects: &mut Effects,
     ) {
-        if let Some(why) = why_no_stale_image(&self.cluster, &self.state) {
-            return effects.reply(recipient, Reply::refused(ErrorCode::NoSnapshot, why, self.cluster.leader()));
+        if let Some(why) = why_no_stale_image(&self.turn) {
+            return effects.reply(recipient, Reply::refused(ErrorCode::NoSnapshot, why, self.turn.cluster.leader()));
         }
-        match self.access.enforce(&self.state, recipient, request) {
-            Ok(()) => self.serve_backup(now, recipient, route, effects),
-            Err(refusal) => effects.reply(recipient, self.cluster.reply(Err(refusal))),
+        match self.access.enforce(&self.turn.state, recipient, request) {
+            Ok(()) => self.serve_backup(recipient, route, effects),
+            Err(refusal) => effects.reply(recipient, self.turn.cluster.reply(Err(refusal))),
         }
     }
 
-    pub(super) fn serve_backup(
-        &mut self,
-        now: Moment,
-        recipient: Recipient,
-        route: BackupRoute<'_>,
-        effects: &mut Effects,
-    ) {
-        let mut begin = |format, freeze| {
-            begin_image(&self.cluster, &self.state, &self.budget, &mut self.auditor, recipient, format, freeze)
-        };
+    pub(super) fn serve_backup(&mut self, recipient: Recipient, route: BackupRoute<'_>, effects: &mut Effects) {
+        let mut begin =
+            |format, freeze| begin_image(&self.turn, &self.budget, &mut self.auditor, recipient, format, freeze);
         let step = match route {
             BackupRoute::Image { prefix } => begin(ImageFormat::Chunks { prefix: prefix.clone() }, freeze_for_image),
             BackupRoute::WholeImage => begin(ImageFormat::Chunks { prefix: Bytes::new() }, freeze_for_log),
             BackupRoute::EtcdImage { taken_ms, cluster_name, .. } => {
                 begin(ImageFormat::Etcd { taken_ms, cluster_name: cluster_name.to_string() }, freeze_for_image)
             }
-            BackupRoute::Log(poll) => {
-                read_log_page(&self.cluster, &self.state, &mut self.time, &mut self.auditor, now, recipient, poll)
-            }
+            BackupRoute::Log(poll) => read_log_page(&mut self.turn, &mut self.auditor, recipient, poll),
         };
         match step {
             BackupStep::Reply(reply) => effects.reply(recipient, reply),
             BackupStep::AskBackground(request) => {
                 if matches!(route, BackupRoute::EtcdImage { may_be_stale: true, .. }) {
-                    warn_of_stale_image(&self.cluster, &self.state);
+                    warn_of_stale_image(&self.turn);
                 }
-                self.node_requests.ask_background(recipient, request, now + self.request_timeout, effects)
+                self.node_requests.ask_background(recipient, request, self.turn.now + self.request_timeout, effects)
             }
         }
     }

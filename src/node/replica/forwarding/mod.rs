@@ -24,6 +24,7 @@ use raftkv_interthread::events::ToNet;
 
 use crate::cluster::ClusterState;
 use crate::cluster::availability::{expects_leader, no_leader_reply};
+use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::pending::{PendingForward, PendingForwards};
 use crate::forwarding::queue::{HeldForward, HeldRequest, LeaderlessQueue};
@@ -104,18 +105,17 @@ impl Forwarder {
     /// Holds a request until a leader is reachable, or answers it if the client should look elsewhere.
     pub fn hold(
         &mut self,
-        cluster: &ClusterState,
-        now: Moment,
+        turn: &TurnContext,
         recipient: Recipient,
         request: Request,
         deadline: Moment,
         effects: &mut Effects,
     ) {
-        if recipient.waits_for_leader() && expects_leader(cluster, now) && now < deadline {
-            let until = deadline.min(now + LEADER_AWAITED_MAX);
+        if recipient.waits_for_leader() && expects_leader(turn) && turn.now < deadline {
+            let until = deadline.min(turn.now + LEADER_AWAITED_MAX);
             self.held.add(HeldRequest { recipient, request, deadline, until });
         } else {
-            effects.reply(recipient, unreachable_leader_reply(cluster, now));
+            effects.reply(recipient, unreachable_leader_reply(turn));
         }
     }
 
@@ -141,16 +141,15 @@ impl Forwarder {
     /// holds it itself.
     pub fn hold_or_return(
         &mut self,
-        cluster: &ClusterState,
-        now: Moment,
+        turn: &TurnContext,
         recipient: Recipient,
         request: Request,
         effects: &mut Effects,
     ) {
         if recipient.origin().is_some() {
-            self.hold(cluster, now, recipient, request, now + self.request_timeout, effects);
+            self.hold(turn, recipient, request, turn.now + self.request_timeout, effects);
         } else {
-            effects.reply(recipient, reply::request_returned(cluster.id(), cluster.leader()));
+            effects.reply(recipient, reply::request_returned(turn.cluster.id(), turn.cluster.leader()));
         }
     }
 
@@ -175,18 +174,12 @@ impl Forwarder {
     }
 
     /// Redirects the waiting requests to `leader`.
-    pub fn on_new_leader(
-        &mut self,
-        cluster: &ClusterState,
-        now: Moment,
-        leader: (NodeId, Term),
-        effects: &mut Effects,
-    ) {
+    pub fn on_new_leader(&mut self, turn: &TurnContext, leader: (NodeId, Term), effects: &mut Effects) {
         // A leader that has handed over was heard until now, and still answers the requests that it has got.
-        self.give_up_on_silent_leader(cluster, now, cluster.raft().election_timeout_min(), effects);
-        self.held.on_new_leader(now, self.pending.writes_not_for(leader));
+        self.give_up_on_silent_leader(turn, turn.cluster.raft().election_timeout_min(), effects);
+        self.held.on_new_leader(turn.now, self.pending.writes_not_for(leader));
         for forward in self.pending.take_reads_not_for(leader) {
-            self.repeat(cluster, now, forward, effects);
+            self.repeat(turn, forward, effects);
         }
         self.release_held();
     }
@@ -205,21 +198,16 @@ impl Forwarder {
 
     /// Answers the writes that are with a former leader, if this node has not heard it for `silence`. A frozen leader keeps its
     /// connections, so the client would wait for the whole timeout.
-    fn give_up_on_silent_leader(
-        &mut self,
-        cluster: &ClusterState,
-        now: Moment,
-        silence: Duration,
-        effects: &mut Effects,
-    ) {
-        let (term, leader) = cluster.raft().term_and_leader();
-        let is_silent = |id: NodeId| cluster.peers().get(&id).is_some_and(|peer| now.since(peer.heard_at()) >= silence);
+    fn give_up_on_silent_leader(&mut self, turn: &TurnContext, silence: Duration, effects: &mut Effects) {
+        let (term, leader) = turn.cluster.raft().term_and_leader();
+        let is_silent =
+            |id: NodeId| turn.cluster.peers().get(&id).is_some_and(|peer| turn.now.since(peer.heard_at()) >= silence);
         let is_lost = |forward: &PendingForward| {
             forward.is_write && (forward.term, Some(forward.to)) != (term, leader) && is_silent(forward.to)
         };
         for forward in self.pending.take_forwards_if(is_lost) {
             self.on_returned(&forward);
-            let reply = reply::forward_failed(true, "that node has stopped answering", cluster.leader());
+            let reply = reply::forward_failed(true, "that node has stopped answering", turn.cluster.leader());
             effects.reply(forward.recipient, reply);
         }
     }
@@ -237,31 +225,24 @@ impl Forwarder {
     }
 
     /// Answers the requests that have waited too long, and tries the others again.
-    pub fn tick(&mut self, cluster: &ClusterState, now: Moment, effects: &mut Effects) {
-        self.give_up_on_silent_leader(cluster, now, LEADER_AWAITED_MAX, effects);
-        if self.held.maybe_give_up_on_old_leader(now) {
+    pub fn tick(&mut self, turn: &TurnContext, effects: &mut Effects) {
+        self.give_up_on_silent_leader(turn, LEADER_AWAITED_MAX, effects);
+        if self.held.maybe_give_up_on_old_leader(turn.now) {
             self.pending.repeat_no_writes();
         }
         if self.held.is_empty() {
             return;
         }
-        for held in self.held.take_expired(now) {
-            effects.reply(held.recipient, unreachable_leader_reply(cluster, now));
+        for held in self.held.take_expired(turn.now) {
+            effects.reply(held.recipient, unreachable_leader_reply(turn));
         }
-        let leader = cluster.raft().term_and_leader().1;
-        let may_go_on = leader.is_some_and(|leader| !cluster.peers().has_no_link(leader));
-        self.release_due |= may_go_on || !expects_leader(cluster, now);
+        let leader = turn.cluster.raft().term_and_leader().1;
+        let may_go_on = leader.is_some_and(|leader| !turn.cluster.peers().has_no_link(leader));
+        self.release_due |= may_go_on || !expects_leader(turn);
     }
 
     /// The answer of the node to which this one has forwarded a request.
-    pub fn on_reply(
-        &mut self,
-        cluster: &ClusterState,
-        now: Moment,
-        (from, id): (NodeId, u64),
-        mut reply: Reply,
-        effects: &mut Effects,
-    ) {
+    pub fn on_reply(&mut self, turn: &TurnContext, (from, id): (NodeId, u64), mut reply: Reply, effects: &mut Effects) {
         let Some(forward) = self.pending.take_forward(from, id) else { return };
         if !forward.is_write && reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::OutcomeUnknown) {
             // The leader's net thread does not know whether a routine only reads.
@@ -272,16 +253,21 @@ impl Forwarder {
         });
         if is_refused && forward.is_write && !self.held.awaits_old_leader() {
             // The other node leads no more, and this one may not have heard of it yet.
-            self.held.on_new_leader(now, self.pending.writes_not_for((cluster.id(), Term::ZERO)));
+            self.held.on_new_leader(turn.now, self.pending.writes_not_for((turn.cluster.id(), Term::ZERO)));
         }
         let is_next = self.on_returned(&forward);
-        if is_refused && is_next && forward.request.is_some() && now < forward.deadline && !cluster.is_draining() {
-            self.repeat(cluster, now, forward, effects);
+        if is_refused
+            && is_next
+            && forward.request.is_some()
+            && turn.now < forward.deadline
+            && !turn.cluster.is_draining()
+        {
+            self.repeat(turn, forward, effects);
         } else {
             if let Some(origin) = forward.recipient.origin().filter(|_| !forward.is_write && !is_refused) {
                 self.pending.on_read_answered(origin);
             }
-            let reply = Reply { leader: reply.leader.or_else(|| cluster.leader()), ..reply };
+            let reply = Reply { leader: reply.leader.or_else(|| turn.cluster.leader()), ..reply };
             effects.reply(forward.recipient, reply);
         }
     }
@@ -295,14 +281,15 @@ impl Forwarder {
     }
 
     /// The link to or from `peer` broke. Its answers to forwarded requests are lost, so the outcome of a write is unknown.
-    pub fn on_answers_lost(&mut self, cluster: &ClusterState, now: Moment, peer: NodeId, effects: &mut Effects) {
+    pub fn on_answers_lost(&mut self, turn: &TurnContext, peer: NodeId, effects: &mut Effects) {
         for forward in self.pending.take_forwards_to(peer) {
             self.on_returned(&forward);
-            if forward.is_write || cluster.is_draining() {
-                let reply = reply::forward_failed(forward.is_write, "the connection to it broke", cluster.leader());
+            if forward.is_write || turn.cluster.is_draining() {
+                let reply =
+                    reply::forward_failed(forward.is_write, "the connection to it broke", turn.cluster.leader());
                 effects.reply(forward.recipient, reply);
             } else {
-                self.repeat(cluster, now, forward, effects);
+                self.repeat(turn, forward, effects);
             }
         }
     }
@@ -320,14 +307,14 @@ impl Forwarder {
 
     /// Sends a forwarded request again, at its position among those that are held. If this node knows no other leader yet, the
     /// request waits for the next tick.
-    fn repeat(&mut self, cluster: &ClusterState, now: Moment, forward: PendingForward, effects: &mut Effects) {
+    fn repeat(&mut self, turn: &TurnContext, forward: PendingForward, effects: &mut Effects) {
         let PendingForward { recipient, to, term, request, deadline, is_write } = forward;
         let Some(request) = request else {
-            let reply = reply::forward_failed(is_write, "another node leads now", cluster.leader());
+            let reply = reply::forward_failed(is_write, "another node leads now", turn.cluster.leader());
             return effects.reply(recipient, reply);
         };
-        let view = cluster.raft().view();
-        self.hold(cluster, now, recipient, request, deadline, effects);
+        let view = turn.cluster.raft().view();
+        self.hold(turn, recipient, request, deadline, effects);
         if view.leader.is_some() && (view.leader, view.term) != (Some(to), term) {
             self.release_held();
         }
@@ -349,9 +336,9 @@ impl Forwarder {
     }
 }
 
-fn unreachable_leader_reply(cluster: &ClusterState, now: Moment) -> Reply {
-    match cluster.leader() {
-        Some(leader) if leader.id != cluster.id() => reply::leader_unreachable(cluster.id(), leader),
-        _ => no_leader_reply(cluster, now),
+fn unreachable_leader_reply(turn: &TurnContext) -> Reply {
+    match turn.cluster.leader() {
+        Some(leader) if leader.id != turn.cluster.id() => reply::leader_unreachable(turn.cluster.id(), leader),
+        _ => no_leader_reply(turn),
     }
 }

@@ -24,13 +24,13 @@ use raftkv_base::{Moment, NodeId};
 use raftkv_health::{Problem, status_sentences};
 use raftkv_interthread::events::ToNet;
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::health::draining::update_drain_cause;
 use crate::health::observer::ClusterObserver;
 use crate::health::refusal_report::RefusalReport;
 use crate::health::stalls::StallDetector;
-use crate::state_machine::{StateMachine, StateSummary};
+use crate::state_machine::StateSummary;
 
 /// Keeps the problems that other threads have reported.
 #[derive(Debug)]
@@ -88,42 +88,36 @@ impl NodeHealth {
         &mut self.observer
     }
 
-    pub fn track_refusals(&mut self, state: &StateMachine, now: Moment) {
-        self.refusal_report.tick(now, &state.shared().refusals, state.shared().option_names);
+    pub fn track_refusals(&mut self, turn: &TurnContext) {
+        self.refusal_report.tick(turn.now, &turn.state.shared().refusals, turn.state.shared().option_names);
     }
 
-    pub fn track_stalls(&mut self, cluster: &mut ClusterState, state: &StateMachine, now: Moment) {
-        cluster.set_stalls(self.stall_detector.tick(cluster, state, now));
+    pub fn track_stalls(&mut self, turn: &mut TurnContext) {
+        turn.cluster.set_stalls(self.stall_detector.tick(turn));
     }
 
-    pub fn maybe_drain_clients(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        if let Some((cause, interval)) = update_drain_cause(cluster, state, now)
-            && now.since(self.drained_at) >= interval
+    pub fn maybe_drain_clients(&mut self, turn: &TurnContext, effects: &mut Effects) {
+        if let Some((cause, interval)) = update_drain_cause(turn)
+            && turn.now.since(self.drained_at) >= interval
         {
-            self.drained_at = now;
+            self.drained_at = turn.now;
             effects.net.push(ToNet::DrainClients(cause));
         }
     }
 
     /// Adds the problems that other threads have reported.
-    pub fn add_problems(&self, state: &StateMachine, now: Moment, problems: &mut Vec<Problem>) {
+    pub fn add_problems(&self, turn: &TurnContext, problems: &mut Vec<Problem>) {
         problems.extend(self.beyond_repair.clone().map(Problem::LogBeyondRepair));
         problems.extend(self.snapshot_refused.clone().map(Problem::SnapshotFailed));
         if self.snapshot_is_damaged {
             problems.push(Problem::SnapshotDamaged);
         }
         for (&member, (reported_at, processes)) in &self.duplicate_ids {
-            if now.since(*reported_at) < RIVAL_MEMORY {
+            if turn.now.since(*reported_at) < RIVAL_MEMORY {
                 problems.push(Problem::DuplicateId { member, processes: processes.clone() });
             }
         }
-        self.refusal_report.add_problems(now, &state.shared().refusals, problems);
+        self.refusal_report.add_problems(turn.now, &turn.state.shared().refusals, problems);
     }
 
     /// Whether the start or a scrub has found damage on the disk.
@@ -131,20 +125,14 @@ impl NodeHealth {
         self.scrub.damaged > 0
     }
 
-    pub fn status(
-        &self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        now: Moment,
-        label: String,
-        problems: &[Problem],
-    ) -> Status {
+    pub fn status(&self, turn: &TurnContext, label: String, problems: &[Problem]) -> Status {
+        let cluster = &turn.cluster;
         let view = cluster.raft().view();
         let progress = cluster.raft().progress();
         let peers = cluster.peers().iter().map(|(id, peer)| {
             let progress = progress.get(id);
             let silent =
-                cluster.silence_of(*id, now).map(|silence| format!("silent for {:.1} s", silence.as_secs_f64()));
+                cluster.silence_of(*id, turn.now).map(|silence| format!("silent for {:.1} s", silence.as_secs_f64()));
             PeerStatus {
                 id: *id,
                 address: peer.address().clone(),
@@ -153,7 +141,7 @@ impl NodeHealth {
                 counted: progress.is_none_or(|progress| progress.counted),
             }
         });
-        let StateSummary { revision, keys, digest } = state.summary();
+        let StateSummary { revision, keys, digest } = turn.state.summary();
         Status {
             id: cluster.id(),
             cluster: label,
@@ -161,7 +149,7 @@ impl NodeHealth {
             term: view.term,
             leader: cluster.leader(),
             commit: view.commit,
-            applied: state.applied(),
+            applied: turn.state.applied(),
             last: view.last,
             revision,
             keys,
@@ -170,8 +158,8 @@ impl NodeHealth {
             problems: status_sentences(problems).collect(),
             scrub: self.scrub,
             version: raftkv_base::VERSION.to_string(),
-            uptime: cluster.uptime(now),
-            holds_lease: now < state.shared().served.until(),
+            uptime: cluster.uptime(turn.now),
+            holds_lease: turn.now < turn.state.shared().served.until(),
         }
     }
 }

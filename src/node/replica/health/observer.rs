@@ -8,7 +8,7 @@ use raftkv_base::{Members, Moment, NodeId, Term};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::cluster_events::{ClusterEventKind, ClusterEvents};
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A shorter loss of a peer or of the leader is no event. Otherwise each start and each hand-over would report an outage.
@@ -40,60 +40,60 @@ impl ClusterObserver {
         }
     }
 
-    pub fn tick(&mut self, cluster: &ClusterState, shared: &SharedState, now: Moment) {
-        if now < self.next_check_at {
+    pub fn tick(&mut self, turn: &TurnContext, shared: &SharedState) {
+        if turn.now < self.next_check_at {
             return;
         }
         if self.next_check_at == Moment::ZERO {
-            shared.cluster_events.add(now, cluster.id(), ClusterEventKind::Started);
+            shared.cluster_events.add(turn.now, turn.cluster.id(), ClusterEventKind::Started);
         }
-        self.next_check_at = now + CHECK_INTERVAL;
-        self.check_leader(cluster, &shared.cluster_events, now);
-        self.check_peers(cluster, &shared.cluster_events, now);
+        self.next_check_at = turn.now + CHECK_INTERVAL;
+        self.check_leader(turn, &shared.cluster_events);
+        self.check_peers(turn, &shared.cluster_events);
         // A node that catches up passes through changes that may be months old.
-        if shared.served.has_caught_up() && !cluster.raft().is_changing() {
-            self.check_members(cluster.raft().members(), &shared.cluster_events, now);
+        if shared.served.has_caught_up() && !turn.cluster.raft().is_changing() {
+            self.check_members(turn.cluster.raft().members(), &shared.cluster_events, turn.now);
         }
     }
 
-    fn check_leader(&mut self, cluster: &ClusterState, events: &ClusterEvents, now: Moment) {
-        if let (term, Some(leader)) = cluster.raft().term_and_leader() {
+    fn check_leader(&mut self, turn: &TurnContext, events: &ClusterEvents) {
+        if let (term, Some(leader)) = turn.cluster.raft().term_and_leader() {
             if self.led_term.replace(term) != Some(term) {
-                events.add(now, leader, ClusterEventKind::Elected(term));
+                events.add(turn.now, leader, ClusterEventKind::Elected(term));
             }
-        } else if let Some(since) = cluster.leaderless_since().filter(|since| now.since(*since) >= OUTAGE_MIN)
+        } else if let Some(since) = turn.cluster.leaderless_since().filter(|since| turn.now.since(*since) >= OUTAGE_MIN)
             && self.led_term.take().is_some()
         {
-            events.add(since, cluster.id(), ClusterEventKind::LostLeader);
+            events.add(since, turn.cluster.id(), ClusterEventKind::LostLeader);
         }
     }
 
-    fn check_peers(&mut self, cluster: &ClusterState, events: &ClusterEvents, now: Moment) {
+    fn check_peers(&mut self, turn: &TurnContext, events: &ClusterEvents) {
         self.peers.retain(|id, _| {
-            let is_member = cluster.peers().get(id).is_some();
+            let is_member = turn.cluster.peers().get(id).is_some();
             if !is_member {
                 events.end_outage(*id);
             }
             is_member
         });
-        for (&id, link) in cluster.peers().iter() {
+        for (&id, link) in turn.cluster.peers().iter() {
             let peer = self.peers.entry(id).or_default();
             // An older version sends no reports.
-            let pause = (peer.last_report_at > link.up_since()).then(|| now.since(peer.last_report_at));
-            let silence = cluster.silence_of(id, now).or(pause.filter(|pause| *pause >= REPORT_PAUSE_MAX));
+            let pause = (peer.last_report_at > link.up_since()).then(|| turn.now.since(peer.last_report_at));
+            let silence = turn.cluster.silence_of(id, turn.now).or(pause.filter(|pause| *pause >= REPORT_PAUSE_MAX));
             if !link.is_missing() && silence.is_none() {
                 peer.missed_at = None;
                 if std::mem::take(&mut peer.is_reported_down) {
                     events.end_outage(id);
-                    events.add(now, id, ClusterEventKind::Up);
+                    events.add(turn.now, id, ClusterEventKind::Up);
                 }
                 continue;
             }
-            let missed_at = *peer.missed_at.get_or_insert(now);
-            if !peer.is_reported_down && now.since(missed_at) >= OUTAGE_MIN {
+            let missed_at = *peer.missed_at.get_or_insert(turn.now);
+            if !peer.is_reported_down && turn.now.since(missed_at) >= OUTAGE_MIN {
                 peer.is_reported_down = true;
                 let reason = if link.is_missing() { link.missing_because() } else { "it does not answer" };
-                let since = silence.map_or(missed_at, |silence| missed_at.min(now - silence));
+                let since = silence.map_or(missed_at, |silence| missed_at.min(turn.now - silence));
                 events.add(since, id, ClusterEventKind::Down { reason: reason.to_string() });
             }
         }

@@ -1,11 +1,12 @@
 //! Finds the problems that the Raft state shows: damaged logs, full disks, silent peers and a missing vote.
 
-use raftkv_base::{EntryId, LogIndex, Member, Moment, OptionNames, Worded};
+use raftkv_base::{EntryId, LogIndex, Member, OptionNames, Worded};
 use raftkv_health::{LogDamage, Problem};
 use raftkv_raft::Health;
 
 use crate::cluster::availability::why_term_uncommitted;
 use crate::cluster::{ClusterState, directory};
+use crate::context::TurnContext;
 use crate::limits::SILENCE_REPORT_AFTER;
 
 /// Whether this node's log is complete, and no node's state is known to be wrong.
@@ -14,18 +15,18 @@ pub fn is_intact(cluster: &ClusterState) -> bool {
 }
 
 /// Adds the problems of this node's log, state and directory.
-pub fn add_own_problems(cluster: &ClusterState, now: Moment, names: OptionNames, problems: &mut Vec<Problem>) {
-    let raft = cluster.raft();
+pub fn add_own_problems(turn: &TurnContext, names: OptionNames, problems: &mut Vec<Problem>) {
+    let raft = turn.cluster.raft();
     if raft.is_suspect() {
         add_log_problems(raft.health(), problems);
     }
-    problems.extend(cluster.wrong_cluster().map(|wrong| Problem::WrongCluster(wrong.worded(names))));
+    problems.extend(turn.cluster.wrong_cluster().map(|wrong| Problem::WrongCluster(wrong.worded(names))));
     // A leader reports this until its term ends, because the operator may have missed the log line about the election.
     if !raft.elected_past().is_empty() {
         problems.push(Problem::WritesMayBeLost { term: raft.view().term, damaged: raft.elected_past().to_vec() });
     }
-    problems.extend(uncounted_problem(cluster, names));
-    problems.extend(why_term_uncommitted(cluster, now));
+    problems.extend(uncounted_problem(&turn.cluster, names));
+    problems.extend(why_term_uncommitted(turn));
     problems.extend(raft.diverged().map(|after| Problem::StateDiffers { after }));
 }
 
@@ -56,7 +57,8 @@ fn uncounted_problem(cluster: &ClusterState, names: OptionNames) -> Option<Probl
 }
 
 /// Adds the problems that this node knows of each member. Of its own, only a full disk and a stall belong here.
-pub fn add_member_problems(cluster: &ClusterState, now: Moment, problems: &mut Vec<Problem>) {
+pub fn add_member_problems(turn: &TurnContext, problems: &mut Vec<Problem>) {
+    let cluster = &turn.cluster;
     let raft = cluster.raft();
     problems.extend(raft.went_back().map(Problem::OldDirectory));
     for (member, space) in raft.short_of_space() {
@@ -71,7 +73,7 @@ pub fn add_member_problems(cluster: &ClusterState, now: Moment, problems: &mut V
     }
     problems.extend_from_slice(cluster.stalls());
     for (&member, link) in cluster.peers().iter() {
-        if let Some(silence) = cluster.silence_of(member, now).filter(|silence| *silence >= SILENCE_REPORT_AFTER) {
+        if let Some(silence) = cluster.silence_of(member, turn.now).filter(|silence| *silence >= SILENCE_REPORT_AFTER) {
             problems.push(Problem::MemberSilent { member, address: link.address().clone(), silence });
         }
     }

@@ -4,48 +4,48 @@
 
 use std::time::Duration;
 
-use raftkv_base::{Moment, NodeId};
+use raftkv_base::NodeId;
 use raftkv_interthread::status::{NodeCondition, NodeConditions};
 
-use crate::cluster::ClusterState;
 use crate::cluster::availability::{election_time, has_lost_leader};
+use crate::context::TurnContext;
 
 /// A busy machine can cause a shorter silence, whatever the election timeout is.
 const SILENCE_MIN: Duration = Duration::from_secs(1);
 
-pub fn publish_quorum_contact(cluster: &ClusterState, conditions: &NodeConditions, now: Moment) {
-    conditions.publish(NodeCondition::QuorumSilent, is_quorum_silent(cluster, now));
-    conditions.publish(NodeCondition::CutOff, is_cut_off(cluster, now));
+pub fn publish_quorum_contact(turn: &TurnContext, conditions: &NodeConditions) {
+    conditions.publish(NodeCondition::QuorumSilent, is_quorum_silent(turn));
+    conditions.publish(NodeCondition::CutOff, is_cut_off(turn));
 }
 
 /// Whether this node still knows a leader, but a new write would probably never be confirmed. Raft gives up on the
 /// leader only after up to two election timeouts, or later on a busy machine.
-fn is_quorum_silent(cluster: &ClusterState, now: Moment) -> bool {
-    let silence = SILENCE_MIN.max(cluster.raft().election_timeout_min());
-    match cluster.raft().term_and_leader().1 {
+fn is_quorum_silent(turn: &TurnContext) -> bool {
+    let silence = SILENCE_MIN.max(turn.cluster.raft().election_timeout_min());
+    match turn.cluster.raft().term_and_leader().1 {
         None => false,
-        Some(leader) if leader == cluster.id() => !hears_majority(cluster, now, silence),
-        Some(leader) => cluster.peers().has_no_link(leader) || !hears(cluster, leader, now, silence),
+        Some(leader) if leader == turn.cluster.id() => !hears_majority(turn, silence),
+        Some(leader) => turn.cluster.peers().has_no_link(leader) || !hears(turn, leader, silence),
     }
 }
 
 /// Whether this node has had no leader, and has heard no majority, for longer than an election takes. In a slow
 /// election, the voters still hear each other's pre-votes.
-fn is_cut_off(cluster: &ClusterState, now: Moment) -> bool {
-    has_lost_leader(cluster, now) && !hears_majority(cluster, now, election_time(cluster))
+fn is_cut_off(turn: &TurnContext) -> bool {
+    has_lost_leader(turn) && !hears_majority(turn, election_time(&turn.cluster))
 }
 
 /// While the voters change, only the new voters count here.
-fn hears_majority(cluster: &ClusterState, now: Moment, within: Duration) -> bool {
-    let voters = &cluster.raft().view().members.voters;
-    let heard = voters.iter().filter(|voter| voter.id == cluster.id() || hears(cluster, voter.id, now, within));
+fn hears_majority(turn: &TurnContext, within: Duration) -> bool {
+    let voters = &turn.cluster.raft().view().members.voters;
+    let heard = voters.iter().filter(|voter| voter.id == turn.cluster.id() || hears(turn, voter.id, within));
     heard.count() > voters.len() / 2
 }
 
 /// A new node may follow a leader that its log does not list yet. The node records no messages of such a leader, so
 /// the leader counts as heard.
-fn hears(cluster: &ClusterState, peer: NodeId, now: Moment, within: Duration) -> bool {
-    cluster.peers().get(&peer).is_none_or(|link| now.since(link.heard_at()) < within)
+fn hears(turn: &TurnContext, peer: NodeId, within: Duration) -> bool {
+    turn.cluster.peers().get(&peer).is_none_or(|link| turn.now.since(link.heard_at()) < within)
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use raftkv_health::{Problem, StalledStage};
 use raftkv_interthread::status::NodeCondition;
 
 use crate::cluster::ClusterState;
-use crate::state_machine::StateMachine;
+use crate::context::TurnContext;
 
 /// A shorter wait is no stall. A node whose disk is always slow waits longer: see [`raftkv_raft::Raft::stall_threshold`].
 const STALL_MIN: Duration = Duration::from_secs(5);
@@ -56,13 +56,14 @@ pub struct StallDetector {
 
 impl StallDetector {
     /// Returns the stalls of this node, and on a leader also those of the other voters.
-    pub fn tick(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> Vec<Problem> {
-        let step = now.since(std::mem::replace(&mut self.ticked_at, now)).min(TICK_STEP_MAX);
+    pub fn tick(&mut self, turn: &TurnContext) -> Vec<Problem> {
+        let cluster = &turn.cluster;
+        let step = turn.now.since(std::mem::replace(&mut self.ticked_at, turn.now)).min(TICK_STEP_MAX);
         let threshold = STALL_MIN.max(cluster.raft().stall_threshold());
         let waits = [
             (StalledStage::Persist, self.persist.advance(pending_persist(cluster), step)),
-            (StalledStage::Commit, self.commit.advance(pending_commit(cluster, state, now), step)),
-            (StalledStage::Apply, self.apply.advance(pending_apply(cluster, state), step)),
+            (StalledStage::Commit, self.commit.advance(pending_commit(turn), step)),
+            (StalledStage::Apply, self.apply.advance(pending_apply(turn), step)),
         ];
         // An earlier stage usually holds up the later ones, so only the first is reported.
         let own = waits.into_iter().find(|(_, waited)| *waited >= threshold);
@@ -70,7 +71,7 @@ impl StallDetector {
 
         let mut earlier = std::mem::take(&mut self.voters);
         for (id, matched) in cluster.raft().awaited_followers() {
-            if cluster.raft().members().is_voter(id) && cluster.is_responsive(now, id) {
+            if cluster.raft().members().is_voter(id) && cluster.is_responsive(turn.now, id) {
                 let mut timer = earlier.remove(&id).unwrap_or_default();
                 if timer.advance(Some(matched), step) >= threshold {
                     stalls.push(Problem::MemberStalled(id));
@@ -90,24 +91,27 @@ fn pending_persist(cluster: &ClusterState) -> Option<PersistSeq> {
     cluster.raft().awaited_persist().filter(|_| has_disk_space(cluster))
 }
 
-fn pending_commit(cluster: &ClusterState, state: &StateMachine, now: Moment) -> Option<LogIndex> {
-    let raft = cluster.raft();
+fn pending_commit(turn: &TurnContext) -> Option<LogIndex> {
+    let raft = turn.cluster.raft();
     let view = raft.view();
-    if view.commit >= view.last.max(raft.leader_commit()) || view.leader.is_none() || cluster.awaits_data() {
+    if view.commit >= view.last.max(raft.leader_commit()) || view.leader.is_none() || turn.cluster.awaits_data() {
         return None;
     }
     let expects_commit = match view.role {
-        Role::Leader => raft.usable_space(now) < Space::Exhausted,
+        Role::Leader => raft.usable_space(turn.now) < Space::Exhausted,
         // A follower learns of the other members' full disks only through the leader's alarm.
-        Role::Follower => has_disk_space(cluster) && !state.shared().status.conditions.has(NodeCondition::Full),
+        Role::Follower => {
+            has_disk_space(&turn.cluster) && !turn.state.shared().status.conditions.has(NodeCondition::Full)
+        }
         _ => false,
     };
     expects_commit.then_some(view.commit)
 }
 
 /// Each turn applies a part of a long entry, so an unsettled state always progresses.
-fn pending_apply(cluster: &ClusterState, state: &StateMachine) -> Option<LogIndex> {
-    let raft = cluster.raft();
-    let needs_snapshot = cluster.awaits_data() || raft.diverged().is_some();
-    (state.applied() < raft.view().commit && state.is_settled() && !needs_snapshot).then_some(state.applied())
+fn pending_apply(turn: &TurnContext) -> Option<LogIndex> {
+    let raft = turn.cluster.raft();
+    let needs_snapshot = turn.cluster.awaits_data() || raft.diverged().is_some();
+    (turn.state.applied() < raft.view().commit && turn.state.is_settled() && !needs_snapshot)
+        .then_some(turn.state.applied())
 }

@@ -7,10 +7,9 @@ use raftkv_api::{MemberList, MemberRole, MemberStatus, Outcome, Reply};
 use raftkv_base::{LogIndex, Member, Moment, NodeId};
 use raftkv_health::{Consequence, Problem};
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::health::problems::add_member_problems;
 use crate::members::rules::{can_read_log, why_no_vote_yet};
-use crate::state_machine::StateMachine;
 use crate::writes::budget::DataBudget;
 
 /// A hook that waits for a safe stop repeats its request every second.
@@ -22,10 +21,10 @@ const STOP_WAIT_LIFETIME: Duration = Duration::from_secs(5);
 pub struct StopWaiters(BTreeMap<NodeId, Moment>);
 
 impl StopWaiters {
-    pub fn add(&mut self, cluster: &ClusterState, now: Moment, id: NodeId) {
-        self.0.retain(|_, asked_at| now.since(*asked_at) < STOP_WAIT_LIFETIME);
-        if cluster.raft().members().get(id).is_some() {
-            self.0.insert(id, now);
+    pub fn add(&mut self, turn: &TurnContext, id: NodeId) {
+        self.0.retain(|_, asked_at| turn.now.since(*asked_at) < STOP_WAIT_LIFETIME);
+        if turn.cluster.raft().members().get(id).is_some() {
+            self.0.insert(id, turn.now);
         }
     }
 
@@ -37,16 +36,17 @@ impl StopWaiters {
     }
 }
 
-pub fn members_reply(cluster: &ClusterState, state: &StateMachine, budget: &DataBudget, now: Moment) -> Reply {
-    cluster.reply(Ok(Outcome::Members(Box::new(member_list(cluster, state, budget, now)))))
+pub fn members_reply(turn: &TurnContext, budget: &DataBudget) -> Reply {
+    turn.cluster.reply(Ok(Outcome::Members(Box::new(member_list(turn, budget)))))
 }
 
-pub fn member_list(cluster: &ClusterState, state: &StateMachine, budget: &DataBudget, now: Moment) -> MemberList {
+pub fn member_list(turn: &TurnContext, budget: &DataBudget) -> MemberList {
+    let cluster = &turn.cluster;
     let (view, progress) = (cluster.raft().view(), cluster.raft().progress());
     let members = &view.members;
     let is_in = |set: &[Member], id: NodeId| set.iter().any(|member| member.id == id);
     let mut known_problems = Vec::new();
-    add_member_problems(cluster, now, &mut known_problems);
+    add_member_problems(turn, &mut known_problems);
     let mut list = MemberList::default();
     for member in members.all() {
         if list.members.iter().any(|known| known.id == member.id) {
@@ -69,7 +69,7 @@ pub fn member_list(cluster: &ClusterState, state: &StateMachine, budget: &DataBu
             None if member.id == cluster.id() => view.durable,
             None => LogIndex::ZERO,
         };
-        let of_link = link_problem(cluster, state, budget, now, member.id);
+        let of_link = link_problem(turn, budget, member.id);
         let known = known_problems.iter().filter(|problem| problem.member().unwrap_or(cluster.id()) == member.id);
         if let Some(problem) = of_link.iter().chain(known).find(|problem| problem.kind().has(Consequence::BlocksStop)) {
             status.problem = problem.in_member_list();
@@ -83,13 +83,8 @@ pub fn member_list(cluster: &ClusterState, state: &StateMachine, budget: &DataBu
 }
 
 /// A problem of the member `id` that only this list shows.
-fn link_problem(
-    cluster: &ClusterState,
-    state: &StateMachine,
-    budget: &DataBudget,
-    now: Moment,
-    id: NodeId,
-) -> Option<Problem> {
+fn link_problem(turn: &TurnContext, budget: &DataBudget, id: NodeId) -> Option<Problem> {
+    let cluster = &turn.cluster;
     if id == cluster.id() {
         return None;
     }
@@ -101,7 +96,7 @@ fn link_problem(
     if new.is_some() && peer.is_reached() && peer.directory().as_ref().is_some_and(is_foreign) {
         return Some(Problem::DirectoryUsedBefore);
     }
-    if let Some(silence) = cluster.silence_of(id, now) {
+    if let Some(silence) = cluster.silence_of(id, turn.now) {
         return Some(Problem::MemberSilent { member: id, address: peer.address().clone(), silence });
     }
     if !peer.missing_because().is_empty() {
@@ -114,5 +109,5 @@ fn link_problem(
         return Some(Problem::MemberUncounted);
     }
     let joining = members.joining.iter().find(|joining| joining.id == id)?;
-    why_no_vote_yet(cluster, state, budget, now, &members, joining)
+    why_no_vote_yet(turn, budget, &members, joining)
 }

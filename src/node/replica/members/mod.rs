@@ -47,6 +47,7 @@ use raftkv_raft::{Fetch, Input, ProposeRefused, Proposed, Recovered};
 use crate::cluster::availability::no_space_reply;
 use crate::cluster::levels::{level_in_log, why_below_level};
 use crate::cluster::{ClusterState, directory};
+use crate::context::TurnContext;
 use crate::coordination::ReplicaConfig;
 use crate::effects::{Effects, Recipient};
 use crate::members::change::{changed, note_moves, retire_removed};
@@ -55,7 +56,6 @@ use crate::members::profiles::{MemberSettings, ProfilePublisher};
 use crate::members::rejoin::{RejoinProgress, RejoinRequester, RejoinRequests};
 use crate::members::rules::{next_step, older_members, too_many_learners, vacated, why_no_promotion, why_unsafe};
 use crate::reply;
-use crate::state_machine::StateMachine;
 use crate::writes::budget::DataBudget;
 
 /// A client that waits until its change is complete.
@@ -122,8 +122,8 @@ impl MembershipManager {
         &mut self.stop_waiters
     }
 
-    pub fn rejoin_problem(&self, cluster: &ClusterState, now: Moment) -> Option<Problem> {
-        self.rejoin_progress.problem(cluster, now)
+    pub fn rejoin_problem(&self, turn: &TurnContext) -> Option<Problem> {
+        self.rejoin_progress.problem(turn)
     }
 
     pub fn is_idle(&self) -> bool {
@@ -191,26 +191,25 @@ impl MembershipManager {
     /// `Ok(None)`: the change is in effect already.
     pub fn begin_change(
         &self,
-        cluster: &mut ClusterState,
-        now: Moment,
+        turn: &mut TurnContext,
         change: &MemberChange,
         force: bool,
         effects: &mut Effects,
     ) -> Result<Option<Proposed>, Reply> {
-        let refused = |why: String| Reply::refused(ErrorCode::BadArguments, why, cluster.leader());
-        if cluster.raft().is_changing() {
-            return Err(reply::busy(&Changing.to_string(), cluster.leader()));
+        let refused = |why: String| Reply::refused(ErrorCode::BadArguments, why, turn.cluster.leader());
+        if turn.cluster.raft().is_changing() {
+            return Err(reply::busy(&Changing.to_string(), turn.cluster.leader()));
         }
-        if change.peer_urls().is_some() && cluster.level() < PROFILES_LEVEL {
-            return Err(lacks_profiles_level(cluster));
+        if change.peer_urls().is_some() && turn.cluster.level() < PROFILES_LEVEL {
+            return Err(lacks_profiles_level(&turn.cluster));
         }
-        let members = cluster.raft().view().members;
-        let Some(wanted) = changed(&members, change, &vacated(cluster, now)).map_err(refused)? else { return Ok(None) };
+        let members = turn.cluster.raft().view().members;
+        let Some(wanted) = changed(&members, change, &vacated(turn)).map_err(refused)? else { return Ok(None) };
         if let MemberChange::Promote { id } = change
             && !force
-            && let Some(why) = why_no_promotion(cluster, *id)
+            && let Some(why) = why_no_promotion(&turn.cluster, *id)
         {
-            return Err(reply::busy(&why, cluster.leader()));
+            return Err(reply::busy(&why, turn.cluster.leader()));
         }
         let settings = self.settings.as_ref();
         if let Some(why) = settings.and_then(|settings| too_many_learners(&members, change, settings.learners_max)) {
@@ -219,84 +218,70 @@ impl MembershipManager {
         let is_unprotected = settings.is_some_and(|settings| !settings.protects_quorum)
             && matches!(change, MemberChange::AddByUrls { .. } | MemberChange::Remove { .. });
         let why_not = if force || is_unprotected {
-            older_members(cluster, &wanted, false)
+            older_members(&turn.cluster, &wanted, false)
         } else {
-            older_members(cluster, &wanted, true).or_else(|| why_unsafe(cluster, now, &members, &wanted, change))
+            older_members(&turn.cluster, &wanted, true).or_else(|| why_unsafe(turn, &members, &wanted, change))
         };
         match why_not {
             Some(why) => Err(refused(why)),
-            None => self.propose_members(cluster, now, wanted, effects).map(Some).map_err(|why| match why {
-                ProposeRefused::NotLeader => reply::write_replaced(cluster.id(), cluster.leader()),
-                ProposeRefused::NoSpace => no_space_reply(cluster, now),
-                ProposeRefused::Busy => reply::busy(&LeaderNotReady.to_string(), cluster.leader()),
+            None => self.propose_members(turn, wanted, effects).map(Some).map_err(|why| match why {
+                ProposeRefused::NotLeader => reply::write_replaced(turn.cluster.id(), turn.cluster.leader()),
+                ProposeRefused::NoSpace => no_space_reply(turn),
+                ProposeRefused::Busy => reply::busy(&LeaderNotReady.to_string(), turn.cluster.leader()),
             }),
         }
     }
 
     fn propose_members(
         &self,
-        cluster: &mut ClusterState,
-        now: Moment,
+        turn: &mut TurnContext,
         mut wanted: Members,
         effects: &mut Effects,
     ) -> Result<Proposed, ProposeRefused> {
-        if cluster.level() >= MEMBER_CHANGES_LEVEL {
-            note_moves(&cluster.raft().view().members, cluster.raft().members_index(), &mut wanted);
+        if turn.cluster.level() >= MEMBER_CHANGES_LEVEL {
+            note_moves(&turn.cluster.raft().view().members, turn.cluster.raft().members_index(), &mut wanted);
         }
-        if self.retires_ids && level_in_log(cluster) >= RETIRED_IDS_LEVEL {
-            retire_removed(&cluster.raft().view().members, &mut wanted);
+        if self.retires_ids && level_in_log(&turn.cluster) >= RETIRED_IDS_LEVEL {
+            retire_removed(&turn.cluster.raft().view().members, &mut wanted);
         }
-        cluster.raft_mut().step(now, Input::ChangeMembers(Arc::new(wanted)), &mut effects.raft);
+        turn.step_raft(Input::ChangeMembers(Arc::new(wanted)), effects);
         effects.raft.proposed.take().expect("a change is answered in its own step")
     }
 
     /// Answers the clients whose change is complete, and takes the next step.
-    pub fn tick(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        budget: &DataBudget,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
+    pub fn tick(&mut self, turn: &mut TurnContext, budget: &DataBudget, effects: &mut Effects) {
         if !self.changes.is_empty() {
-            self.answer_changes(cluster, state, budget, now, effects);
+            self.answer_changes(turn, budget, effects);
         }
         if self.settings.is_some() {
-            follow_own_entry(cluster, state);
+            follow_own_entry(turn);
         }
-        self.publisher.tick(cluster, self.settings.as_ref(), now, effects);
-        self.rejoin_requester.tick(cluster, now, effects);
-        self.rejoin_progress.tick(cluster, state, now);
-        if cluster.raft().role() != Role::Leader || !cluster.raft().may_change_members(now) {
+        self.publisher.tick(turn, self.settings.as_ref(), effects);
+        self.rejoin_requester.tick(turn, effects);
+        self.rejoin_progress.tick(turn);
+        if turn.cluster.raft().role() != Role::Leader || !turn.cluster.raft().may_change_members(turn.now) {
             return;
         }
-        let wanted = next_step(cluster, state, budget, now)
-            .or_else(|| self.rejoin_requests.next_step(cluster, now))
-            .or_else(|| self.publisher.next_step(cluster, now));
+        let wanted = next_step(turn, budget)
+            .or_else(|| self.rejoin_requests.next_step(turn))
+            .or_else(|| self.publisher.next_step(turn));
         if let Some(wanted) = wanted
-            && older_members(cluster, &wanted, false).is_none()
+            && older_members(&turn.cluster, &wanted, false).is_none()
         {
             // Without space for the entry, the next tick tries again.
-            let _ = self.propose_members(cluster, now, wanted, effects);
+            let _ = self.propose_members(turn, wanted, effects);
         }
     }
 
-    fn answer_changes(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        budget: &DataBudget,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
+    fn answer_changes(&mut self, turn: &TurnContext, budget: &DataBudget, effects: &mut Effects) {
+        let cluster = &turn.cluster;
         let commit = cluster.raft().view().commit;
         for change in std::mem::take(&mut self.changes) {
             let is_there = cluster.raft().term_at(change.index).is_none_or(|term| term == change.term);
             let reply = match change.index <= commit {
                 _ if !is_there => reply::write_replaced(cluster.id(), cluster.leader()),
-                true if !cluster.raft().is_changing() => members_reply(cluster, state, budget, now),
-                _ if now >= change.deadline => unknown_change(cluster),
+                true if !cluster.raft().is_changing() => members_reply(turn, budget),
+                _ if turn.now >= change.deadline => unknown_change(cluster),
                 _ => {
                     self.changes.push(change);
                     continue;
@@ -338,31 +323,24 @@ impl MembershipManager {
 }
 
 /// A member with a profile takes its address from the log, and its process ends after its removal.
-fn follow_own_entry(cluster: &mut ClusterState, state: &StateMachine) {
-    let listed = cluster.raft().members().get(cluster.id()).map(|own| &own.address);
-    if let Some(address) = listed.filter(|listed| *listed != cluster.own_address()).cloned() {
-        cluster.set_own_address(address);
-        state.shared().served.write().me = Some(cluster.me());
+fn follow_own_entry(turn: &mut TurnContext) {
+    let listed = turn.cluster.raft().members().get(turn.cluster.id()).map(|own| &own.address);
+    if let Some(address) = listed.filter(|listed| *listed != turn.cluster.own_address()).cloned() {
+        turn.cluster.set_own_address(address);
+        turn.state.shared().served.write().me = Some(turn.cluster.me());
     }
-    if cluster.is_removed() && directory::successor(cluster).is_none() {
-        state.shared().status.conditions.publish(NodeCondition::RemovalConfirmed, true);
+    if turn.cluster.is_removed() && directory::successor(&turn.cluster).is_none() {
+        turn.state.shared().status.conditions.publish(NodeCondition::RemovalConfirmed, true);
     }
 }
 
 /// A member says that the committed entry at `at` lacks this node. After a snapshot, only this message proves the removal.
 /// `replaced_by`: the member still exists with that directory. The process then goes on, so that `status` can name the next step.
-pub fn on_removed(
-    cluster: &mut ClusterState,
-    state: &StateMachine,
-    now: Moment,
-    at: LogIndex,
-    replaced_by: Option<InstanceId>,
-    effects: &mut Effects,
-) {
-    cluster.raft_mut().step(now, Input::Removed { at }, &mut effects.raft);
-    cluster.directory_mut().replaced_by = replaced_by;
-    if at >= cluster.raft().members_index() && replaced_by.is_none() {
-        state.shared().status.conditions.publish(NodeCondition::RemovalConfirmed, true);
+pub fn on_removed(turn: &mut TurnContext, at: LogIndex, replaced_by: Option<InstanceId>, effects: &mut Effects) {
+    turn.step_raft(Input::Removed { at }, effects);
+    turn.cluster.directory_mut().replaced_by = replaced_by;
+    if at >= turn.cluster.raft().members_index() && replaced_by.is_none() {
+        turn.state.shared().status.conditions.publish(NodeCondition::RemovalConfirmed, true);
     }
 }
 
@@ -403,8 +381,11 @@ fn connected_members(cluster: &ClusterState) -> Arc<Members> {
 }
 
 /// Whether only learners can wait for this read of the log. A repair asks for single entries.
-pub fn is_only_for_learners(cluster: &ClusterState, state: &StateMachine, Fetch { lo, hi }: Fetch) -> bool {
-    let (view, progress) = (cluster.raft().view(), cluster.raft().progress());
-    let has_it = |id: NodeId| id == cluster.id() || progress.get(&id).is_some_and(|peer| peer.matched >= lo);
-    view.role == Role::Leader && lo < hi && lo <= state.applied() && view.members.voting().all(|voter| has_it(voter.id))
+pub fn is_only_for_learners(turn: &TurnContext, Fetch { lo, hi }: Fetch) -> bool {
+    let (view, progress) = (turn.cluster.raft().view(), turn.cluster.raft().progress());
+    let has_it = |id: NodeId| id == turn.cluster.id() || progress.get(&id).is_some_and(|peer| peer.matched >= lo);
+    view.role == Role::Leader
+        && lo < hi
+        && lo <= turn.state.applied()
+        && view.members.voting().all(|voter| has_it(voter.id))
 }

@@ -13,6 +13,7 @@ use raftkv_base::{MemberProfile, Members, Moment, NodeId};
 use raftkv_interthread::events::ToNet;
 
 use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::members::change::published;
 
@@ -63,32 +64,27 @@ impl ProfilePublisher {
     }
 
     /// Tells the leader this node's profile, if the log has another one.
-    pub fn tick(
-        &mut self,
-        cluster: &ClusterState,
-        settings: Option<&MemberSettings>,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        let leader = cluster.raft().term_and_leader().1;
-        if leader != Some(cluster.id()) && !self.announced.is_empty() {
+    pub fn tick(&mut self, turn: &TurnContext, settings: Option<&MemberSettings>, effects: &mut Effects) {
+        let leader = turn.cluster.raft().term_and_leader().1;
+        if leader != Some(turn.cluster.id()) && !self.announced.is_empty() {
             self.announced.clear();
         }
-        let Some((leader, profile)) = leader.zip(unpublished_profile(cluster, settings)) else { return };
-        if leader == cluster.id() {
+        let Some((leader, profile)) = leader.zip(unpublished_profile(&turn.cluster, settings)) else { return };
+        if leader == turn.cluster.id() {
             self.announced.insert(leader, profile);
-        } else if self.last_note.is_none_or(|sent| now.since(sent) >= NOTE_INTERVAL) {
-            self.last_note = Some(now);
+        } else if self.last_note.is_none_or(|sent| turn.now.since(sent) >= NOTE_INTERVAL) {
+            self.last_note = Some(turn.now);
             effects.net.push(ToNet::Tell { to: Some(leader), note: PeerNote::Profile(Box::new(profile)) });
         }
     }
 
     /// The members with the next announced profile. A learner waits until it keeps up, because installers take a member with a
     /// name as ready for its vote.
-    pub fn next_step(&mut self, cluster: &ClusterState, now: Moment) -> Option<Members> {
-        let members = cluster.raft().members();
+    pub fn next_step(&mut self, turn: &TurnContext) -> Option<Members> {
+        let members = turn.cluster.raft().members();
         while let Some((id, profile)) = self.announced.pop_first() {
-            let is_ready = cluster.is_responsive(now, id) && (members.is_voter(id) || cluster.raft().keeps_up(id));
+            let is_ready =
+                turn.cluster.is_responsive(turn.now, id) && (members.is_voter(id) || turn.cluster.raft().keeps_up(id));
             if is_ready && let Some(next) = published(members, id, profile) {
                 return Some(next);
             }

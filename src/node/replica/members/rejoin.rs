@@ -18,10 +18,10 @@ use raftkv_health::{DirectoryAdvice, Problem};
 use raftkv_interthread::events::ToNet;
 
 use crate::cluster::{ClusterState, directory};
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::limits::REJOIN_SILENCE_MIN;
 use crate::members::change::identified;
-use crate::state_machine::StateMachine;
 
 const REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 /// A request that is not repeated ends after this time, because the node may have restarted without the option.
@@ -36,13 +36,17 @@ pub struct RejoinRequester {
 }
 
 impl RejoinRequester {
-    pub fn tick(&mut self, cluster: &ClusterState, now: Moment, effects: &mut Effects) {
-        if !is_ready_to_rejoin(cluster) || self.last_request.is_some_and(|sent| now.since(sent) < REQUEST_INTERVAL) {
+    pub fn tick(&mut self, turn: &TurnContext, effects: &mut Effects) {
+        if !is_ready_to_rejoin(&turn.cluster)
+            || self.last_request.is_some_and(|sent| turn.now.since(sent) < REQUEST_INTERVAL)
+        {
             return;
         }
-        if let (_, Some(leader)) = cluster.raft().term_and_leader() {
-            self.last_request = Some(now);
-            effects.net.push(ToNet::Tell { to: Some(leader), note: PeerNote::Rejoin(cluster.directory().instance) });
+        if let (_, Some(leader)) = turn.cluster.raft().term_and_leader() {
+            self.last_request = Some(turn.now);
+            effects
+                .net
+                .push(ToNet::Tell { to: Some(leader), note: PeerNote::Rejoin(turn.cluster.directory().instance) });
         }
     }
 }
@@ -65,20 +69,21 @@ pub struct RejoinProgress {
 }
 
 impl RejoinProgress {
-    pub fn tick(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) {
-        if !expects_rejoin(cluster) {
+    pub fn tick(&mut self, turn: &TurnContext) {
+        if !expects_rejoin(&turn.cluster) {
             self.best = None;
             return;
         }
-        let lag = cluster.raft().leader_commit().0.saturating_sub(state.applied().0);
+        let lag = turn.cluster.raft().leader_commit().0.saturating_sub(turn.state.applied().0);
         if self.best.is_none_or(|(least_lag, _)| lag < least_lag) {
-            self.best = Some((lag, now));
+            self.best = Some((lag, turn.now));
         }
     }
 
-    pub fn problem(&self, cluster: &ClusterState, now: Moment) -> Option<Problem> {
+    pub fn problem(&self, turn: &TurnContext) -> Option<Problem> {
         let (_, since) = self.best?;
-        (now.since(since) >= STALLED_AFTER).then_some(Problem::RejoinStalled { id: cluster.id(), after: STALLED_AFTER })
+        (turn.now.since(since) >= STALLED_AFTER)
+            .then_some(Problem::RejoinStalled { id: turn.cluster.id(), after: STALLED_AFTER })
     }
 }
 
@@ -115,43 +120,44 @@ impl RejoinRequests {
         self.silence_min = silence;
     }
 
-    pub fn on_request(&mut self, cluster: &ClusterState, now: Moment, from: NodeId, instance: InstanceId) {
-        if cluster.raft().members().get(from).is_some() {
-            self.requests.insert(from, (instance, now));
+    pub fn on_request(&mut self, turn: &TurnContext, from: NodeId, instance: InstanceId) {
+        if turn.cluster.raft().members().get(from).is_some() {
+            self.requests.insert(from, (instance, turn.now));
         }
     }
 
-    pub fn on_duplicate_id(&mut self, cluster: &ClusterState, now: Moment, id: NodeId) {
-        if cluster.raft().members().get(id).is_some() {
-            self.duplicated_at.insert(id, now);
+    pub fn on_duplicate_id(&mut self, turn: &TurnContext, id: NodeId) {
+        if turn.cluster.raft().members().get(id).is_some() {
+            self.duplicated_at.insert(id, turn.now);
         }
     }
 
     /// The members after the next rejoin that is due.
-    pub fn next_step(&mut self, cluster: &ClusterState, now: Moment) -> Option<Members> {
-        self.requests.retain(|_, (_, arrived_at)| now.since(*arrived_at) < REQUEST_LIFETIME);
-        self.duplicated_at.retain(|_, at| now.since(*at) < self.silence_min);
+    pub fn next_step(&mut self, turn: &TurnContext) -> Option<Members> {
+        self.requests.retain(|_, (_, arrived_at)| turn.now.since(*arrived_at) < REQUEST_LIFETIME);
+        self.duplicated_at.retain(|_, at| turn.now.since(*at) < self.silence_min);
         let (id, (instance, _)) =
-            self.requests.iter().find(|(id, (instance, _))| self.is_due(cluster, now, **id, *instance))?;
-        Some(identified(cluster.raft().members(), *id, *instance))
+            self.requests.iter().find(|(id, (instance, _))| self.is_due(turn, **id, *instance))?;
+        Some(identified(turn.cluster.raft().members(), *id, *instance))
     }
 
-    fn is_due(&self, cluster: &ClusterState, now: Moment, id: NodeId, asking: InstanceId) -> bool {
-        let Some((answering, since)) = cluster.raft().foreign_directory_of(id) else { return false };
-        let is_old_silent = now.since(since) >= self.silence_min && !self.duplicated_at.contains_key(&id);
-        cluster.level() >= REJOIN_LEVEL
-            && (is_majority_ready_without(cluster, now, id) || !holds(Guard::RejoinNeedsMajority))
+    fn is_due(&self, turn: &TurnContext, id: NodeId, asking: InstanceId) -> bool {
+        let Some((answering, since)) = turn.cluster.raft().foreign_directory_of(id) else { return false };
+        let is_old_silent = turn.now.since(since) >= self.silence_min && !self.duplicated_at.contains_key(&id);
+        turn.cluster.level() >= REJOIN_LEVEL
+            && (is_majority_ready_without(turn, id) || !holds(Guard::RejoinNeedsMajority))
             && answering == asking
-            && cluster.raft().keeps_up(id)
+            && turn.cluster.raft().keeps_up(id)
             && (is_old_silent || !holds(Guard::RejoinAfterSilence))
     }
 }
 
 /// Whether the other voters would commit the joint entry now. An entry that they can't commit blocks every later election,
 /// even after the return of the old directory. With two voters, they never can.
-fn is_majority_ready_without(cluster: &ClusterState, now: Moment, id: NodeId) -> bool {
-    let (view, progress) = (cluster.raft().view(), cluster.raft().progress());
+fn is_majority_ready_without(turn: &TurnContext, id: NodeId) -> bool {
+    let (view, progress) = (turn.cluster.raft().view(), turn.cluster.raft().progress());
     let has_committed_entries = |voter: NodeId| progress.get(&voter).is_none_or(|peer| peer.matched >= view.commit);
-    let is_ready = |voter: &NodeId| *voter != id && cluster.is_responsive(now, *voter) && has_committed_entries(*voter);
+    let is_ready =
+        |voter: &NodeId| *voter != id && turn.cluster.is_responsive(turn.now, *voter) && has_committed_entries(*voter);
     view.members.voters.iter().map(|voter| voter.id).filter(is_ready).count() > view.members.voters.len() / 2
 }

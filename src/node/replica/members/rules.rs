@@ -7,14 +7,14 @@ use raftkv_api::MemberChange;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL};
 use raftkv_base::words::nodes;
-use raftkv_base::{Joining, Member, Members, Moment, NodeId, is_dialable, is_same_address};
+use raftkv_base::{Joining, Member, Members, NodeId, is_dialable, is_same_address};
 use raftkv_health::Problem;
 
 use crate::cluster::ClusterState;
 use crate::cluster::levels::level_in_log;
 use crate::cluster::peers::PeerLink;
+use crate::context::TurnContext;
 use crate::members::change::{identified, moved, promoted};
-use crate::state_machine::StateMachine;
 use crate::writes::budget::DataBudget;
 
 /// A member that has answered at another address for this long has moved for good.
@@ -72,17 +72,11 @@ pub fn why_no_promotion(cluster: &ClusterState, id: NodeId) -> Option<String> {
 }
 
 /// Why the cluster could write nothing after the change, or only until the next node fails.
-pub fn why_unsafe(
-    cluster: &ClusterState,
-    now: Moment,
-    members: &Members,
-    wanted: &Members,
-    change: &MemberChange,
-) -> Option<String> {
+pub fn why_unsafe(turn: &TurnContext, members: &Members, wanted: &Members, change: &MemberChange) -> Option<String> {
     if let MemberChange::Move { id, address } = change
-        && *id != cluster.id()
-        && cluster.is_responsive(now, *id)
-        && let Some(current) = cluster.peers().address_of(*id).filter(|current| !is_same_address(current, address))
+        && *id != turn.cluster.id()
+        && turn.cluster.is_responsive(turn.now, *id)
+        && let Some(current) = turn.cluster.peers().address_of(*id).filter(|current| !is_same_address(current, address))
     {
         return Some(format!(
             "node {id} answers at {current}, and a wrong address would cut it off; when it starts at {address}, it says so \
@@ -90,7 +84,7 @@ pub fn why_unsafe(
         ));
     }
     let missing: Vec<NodeId> =
-        wanted.voters.iter().map(|voter| voter.id).filter(|id| !cluster.is_responsive(now, *id)).collect();
+        wanted.voters.iter().map(|voter| voter.id).filter(|id| !turn.cluster.is_responsive(turn.now, *id)).collect();
     // The client would take the new member for a voter, although it gets no vote while another voter is missing.
     if matches!(change, MemberChange::AddByUrls { stays_learner: false, .. }) {
         return Some(format!("{} {VotersMissing}; start or remove the missing nodes first", nodes(&missing)?));
@@ -109,20 +103,21 @@ pub fn why_unsafe(
     ))
 }
 
-pub fn next_step(cluster: &ClusterState, state: &StateMachine, budget: &DataBudget, now: Moment) -> Option<Members> {
+pub fn next_step(turn: &TurnContext, budget: &DataBudget) -> Option<Members> {
+    let cluster = &turn.cluster;
     let members = cluster.raft().view().members;
     for learner in members.learners.iter().filter(|learner| learner.instance.is_none()) {
         if let Some((instance, is_new)) = cluster.peers().get(&learner.id).and_then(|peer| peer.directory())
             && (is_new || !holds(Guard::RemovedStaysOut))
-            && state.has_applied_own_entry(cluster) // an earlier leader may have raised the level
+            && turn.state.has_applied_own_entry(cluster) // an earlier leader may have raised the level
             && can_read_log(cluster, learner)
         {
             return Some(identified(&members, learner.id, instance));
         }
     }
     for joining in &members.joining {
-        let may_vote = cluster.raft().keeps_up(joining.id) && cluster.is_responsive(now, joining.id);
-        if may_vote && why_no_vote_yet(cluster, state, budget, now, &members, joining).is_none() {
+        let may_vote = cluster.raft().keeps_up(joining.id) && cluster.is_responsive(turn.now, joining.id);
+        if may_vote && why_no_vote_yet(turn, budget, &members, joining).is_none() {
             return Some(promoted(&members, joining.id));
         }
     }
@@ -131,19 +126,20 @@ pub fn next_step(cluster: &ClusterState, state: &StateMachine, budget: &DataBudg
     let reached = cluster
         .peers()
         .iter()
-        .filter(|(id, peer)| peer.has_moved() && peer.is_steady(now, MOVED_AFTER) && is_member(**id));
+        .filter(|(id, peer)| peer.has_moved() && peer.is_steady(turn.now, MOVED_AFTER) && is_member(**id));
     let own = has_moved(cluster, &members).then_some((cluster.id(), cluster.own_address()));
     let announced = reached.map(|(id, peer)| (*id, peer.address())).chain(own);
     // Only an operator changes peer URLs. The member runs at its old address until its restart.
     let mut addresses = announced.filter(|(id, _)| !members.profiles.contains_key(id));
-    addresses.find_map(|(id, address)| moved(&members, id, address, &vacated(cluster, now)).ok().flatten())
+    addresses.find_map(|(id, address)| moved(&members, id, address, &vacated(turn)).ok().flatten())
 }
 
 /// The members that don't answer at their address in the log, so that another node may have it. Otherwise two nodes could
 /// never swap their addresses, and no node could replace a dead node.
-pub fn vacated(cluster: &ClusterState, now: Moment) -> Vec<NodeId> {
+pub fn vacated(turn: &TurnContext) -> Vec<NodeId> {
+    let cluster = &turn.cluster;
     let has_left = |id: NodeId, peer: &PeerLink| {
-        peer.has_moved() || cluster.peers().is_down(id) || cluster.silence_of(id, now).is_some()
+        peer.has_moved() || cluster.peers().is_down(id) || cluster.silence_of(id, turn.now).is_some()
     };
     let peers = cluster.peers().iter().filter(|(id, peer)| has_left(**id, peer)).map(|(id, _)| *id);
     peers.chain(has_moved(cluster, &cluster.raft().view().members).then_some(cluster.id())).collect()
@@ -159,15 +155,13 @@ fn has_moved(cluster: &ClusterState, members: &Members) -> bool {
 /// Why a learner that keeps up gets no vote yet. While a voter is missing, a further voter makes the cluster weaker: more nodes
 /// must then be up.
 pub fn why_no_vote_yet(
-    cluster: &ClusterState,
-    state: &StateMachine,
+    turn: &TurnContext,
     budget: &DataBudget,
-    now: Moment,
     members: &Members,
     joining: &Joining,
 ) -> Option<Problem> {
     let id = joining.id;
-    if !budget.has_memory_for_data(state, id) {
+    if !budget.has_memory_for_data(&turn.state, id) {
         return Some(Problem::TooLittleMemoryToVote);
     }
     if joining.replaces.is_some() {
@@ -176,6 +170,7 @@ pub fn why_no_vote_yet(
     if members.voters.len() >= CLUSTER_MEMBERS_MAX {
         return Some(Problem::TooManyVoters);
     }
-    let missing = members.voters.iter().map(|voter| voter.id).find(|voter| !cluster.is_responsive(now, *voter))?;
+    let missing =
+        members.voters.iter().map(|voter| voter.id).find(|voter| !turn.cluster.is_responsive(turn.now, *voter))?;
     Some(Problem::VoteAwaitsVoter { joining: id, missing })
 }

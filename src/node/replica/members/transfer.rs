@@ -5,7 +5,7 @@ use raftkv_api::{Error, ErrorCode, Reply};
 use raftkv_base::limits::MEMBER_CHANGES_LEVEL;
 use raftkv_base::{Moment, NodeId};
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
 
 /// A client that waits until another node leads, which was to be `to`.
@@ -31,18 +31,18 @@ impl Transfers {
     }
 
     /// Answers the clients whose transfer has failed. Returns the clients whose transfer has succeeded.
-    pub fn tick(&mut self, cluster: &ClusterState, now: Moment, effects: &mut Effects) -> Vec<Recipient> {
-        match cluster.raft().term_and_leader().1 {
+    pub fn tick(&mut self, turn: &TurnContext, effects: &mut Effects) -> Vec<Recipient> {
+        match turn.cluster.raft().term_and_leader().1 {
             None => answer_unknown(
-                self.pending.extract_if(.., |pending| now >= pending.deadline),
+                self.pending.extract_if(.., |pending| turn.now >= pending.deadline),
                 "no node leads yet",
                 effects,
             ),
-            Some(leader) if leader == cluster.id() => {
+            Some(leader) if leader == turn.cluster.id() => {
                 for PendingTransfer { recipient, to, .. } in self.pending.drain(..) {
                     let message =
                         format!("node {to} did not take over in time, and node {leader} still leads; try again");
-                    effects.reply(recipient, Reply::refused(ErrorCode::Busy, message, cluster.leader()));
+                    effects.reply(recipient, Reply::refused(ErrorCode::Busy, message, turn.cluster.leader()));
                 }
             }
             Some(_) => return self.pending.drain(..).map(|pending| pending.recipient).collect(),
@@ -64,9 +64,10 @@ fn answer_unknown(transfers: impl Iterator<Item = PendingTransfer>, why: &str, e
 
 ///
 /// It has the highest `priority` among the fit voters, because the lead would otherwise move a second time.
-pub fn any_successor(cluster: &ClusterState, now: Moment, priority: impl Fn(NodeId) -> u32) -> Option<NodeId> {
-    let is_fit = |id| why_no_successor(cluster, now, id).is_none();
-    let highest = cluster
+pub fn any_successor(turn: &TurnContext, priority: impl Fn(NodeId) -> u32) -> Option<NodeId> {
+    let is_fit = |id| why_no_successor(turn, id).is_none();
+    let highest = turn
+        .cluster
         .raft()
         .view()
         .members
@@ -75,27 +76,28 @@ pub fn any_successor(cluster: &ClusterState, now: Moment, priority: impl Fn(Node
         .filter(|voter| is_fit(voter.id))
         .map(|voter| priority(voter.id))
         .max()?;
-    cluster.raft().successor(now, |id| is_fit(id) && priority(id) == highest)
+    turn.cluster.raft().successor(turn.now, |id| is_fit(id) && priority(id) == highest)
 }
 
-fn why_no_successor(cluster: &ClusterState, now: Moment, id: NodeId) -> Option<&'static str> {
+fn why_no_successor(turn: &TurnContext, id: NodeId) -> Option<&'static str> {
+    let cluster = &turn.cluster;
     let members = cluster.raft().view().members;
     let is_older = || !cluster.levels().below(MEMBER_CHANGES_LEVEL, cluster.id(), members.get(id)).is_empty();
-    cluster.raft().why_unfit(now, id).or_else(|| is_older().then_some("its version of raftkv is too old for that"))
+    cluster.raft().why_unfit(turn.now, id).or_else(|| is_older().then_some("its version of raftkv is too old for that"))
 }
 
 /// The successor for a client that asks this leader to hand over to `to`, or to any node.
-pub fn choose_successor(cluster: &ClusterState, now: Moment, to: Option<NodeId>) -> Result<NodeId, Error> {
-    let (me, members) = (cluster.id(), cluster.raft().view().members);
+pub fn choose_successor(turn: &TurnContext, to: Option<NodeId>) -> Result<NodeId, Error> {
+    let (me, members) = (turn.cluster.id(), turn.cluster.raft().view().members);
     let asked: Vec<NodeId> = match to {
         Some(id) => vec![id],
         None => members.voters.iter().map(|voter| voter.id).filter(|id| *id != me).collect(),
     };
-    let is_fit = |id| asked.contains(&id) && why_no_successor(cluster, now, id).is_none();
-    if let Some(successor) = cluster.raft().successor(now, is_fit) {
+    let is_fit = |id| asked.contains(&id) && why_no_successor(turn, id).is_none();
+    if let Some(successor) = turn.cluster.raft().successor(turn.now, is_fit) {
         return Ok(successor);
     }
-    let why = |id: &NodeId| Some(format!("node {id}: {}", why_no_successor(cluster, now, *id)?));
+    let why = |id: &NodeId| Some(format!("node {id}: {}", why_no_successor(turn, *id)?));
     let why: Vec<String> = asked.iter().filter_map(why).collect();
     let message = match to {
         Some(_) => format!("the lead stays with node {me}; {}", why.join("; ")),

@@ -7,12 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_api::{CommandKind, Instruction, Routine};
 use raftkv_base::limits::{ETCD_LEVEL, KEY_BYTES_MAX};
-use raftkv_base::{Moment, NodeId, Term};
+use raftkv_base::{NodeId, Term};
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
-use crate::state_machine::StateMachine;
-use crate::time::ClusterTime;
 
 #[derive(Debug, Default)]
 pub struct MemberUrls {
@@ -30,20 +28,13 @@ impl MemberUrls {
         }
     }
 
-    pub fn tick(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &mut ClusterTime,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        if self.announced.is_empty() || cluster.level() < ETCD_LEVEL || !time.may_timestamp(cluster, state) {
+    pub fn tick(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
+        if self.announced.is_empty() || turn.cluster.level() < ETCD_LEVEL || !turn.may_timestamp() {
             return;
         }
-        let (term, _) = cluster.raft().term_and_leader();
-        let members = cluster.raft().view().members;
-        let store = state.store();
+        let (term, _) = turn.cluster.raft().term_and_leader();
+        let members = turn.cluster.raft().view().members;
+        let store = turn.state.store();
         let is_news = |(node, url): &(&NodeId, &Bytes)| {
             let is_in_profile = members.profiles.get(*node).is_some_and(|profile| profile.lists_client_urls());
             let is_proposed = self.proposed.get(*node).is_some_and(|(at, proposed)| *at == term && proposed == *url);
@@ -57,7 +48,7 @@ impl MemberUrls {
         let notes: Vec<_> =
             news.iter().map(|&(node, url)| Instruction::NoteUrl { node: *node, url: url.clone() }).collect();
         let routine = Arc::new(Routine::new(Instruction::all(notes)));
-        if time.propose_with_timestamp(cluster, state, now, CommandKind::Routine(routine), effects).is_ok() {
+        if turn.propose_with_timestamp(CommandKind::Routine(routine), effects).is_ok() {
             self.proposed.extend(news.into_iter().map(|(node, url)| (*node, (term, url.clone()))));
         }
     }

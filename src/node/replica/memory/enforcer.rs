@@ -14,11 +14,11 @@
 //! The log can add hundreds of MiB between two samples of the memory. So each tick predicts the resident memory from the estimated
 //! size of the state.
 
+use raftkv_base::Revision;
 use raftkv_base::limits::LEAN_STORAGE_LEVEL;
-use raftkv_base::{Moment, Revision};
 use raftkv_kv::History;
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::limits::MEMORY_FULL_PERCENT;
 use crate::memory::AMPLE_HEADROOM_BYTES;
@@ -66,12 +66,12 @@ struct Estimate {
 }
 
 impl Estimate {
-    fn of(cluster: &ClusterState, state: &StateMachine) -> Estimate {
-        let all_bytes = state.data_and_history_bytes();
-        let store = state.store();
-        let evictable = store.view().history().filter(|_| cluster.level() >= LEAN_STORAGE_LEVEL);
+    fn of(turn: &TurnContext) -> Estimate {
+        let all_bytes = turn.state.data_and_history_bytes();
+        let store = turn.state.store();
+        let evictable = store.view().history().filter(|_| turn.cluster.level() >= LEAN_STORAGE_LEVEL);
         let evictable_bytes = evictable.map_or(0, |history| history.evictable_bytes());
-        let log_bytes = cluster.raft().log_bytes().0 as u64;
+        let log_bytes = turn.cluster.raft().log_bytes().0 as u64;
         Estimate { data_bytes: all_bytes - evictable_bytes, evictable_bytes, log_bytes }
     }
 
@@ -96,21 +96,21 @@ impl MemoryEnforcer {
         has_risen
     }
 
-    pub fn on_resident(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, resident_bytes: u64) {
+    pub fn on_resident(&mut self, turn: &TurnContext, resident_bytes: u64) {
         // A state that is still being loaded would count as overhead.
-        if let Some(limits) = self.limits.filter(|_| !cluster.raft().lacks_state()) {
-            let present_bytes = Estimate::of(cluster, state).total_bytes();
-            self.allowances.on_sample(state, limits, resident_bytes, present_bytes);
-            let estimated_bytes = self.peak.update(now, present_bytes);
+        if let Some(limits) = self.limits.filter(|_| !turn.cluster.raft().lacks_state()) {
+            let present_bytes = Estimate::of(turn).total_bytes();
+            self.allowances.on_sample(&turn.state, limits, resident_bytes, present_bytes);
+            let estimated_bytes = self.peak.update(turn.now, present_bytes);
             self.sample =
                 Some(Sample { estimated_bytes, overhead_bytes: resident_bytes.saturating_sub(estimated_bytes) });
         }
     }
 
     /// Returns whether this tick, or a delete since the last one, has evicted versions.
-    pub fn tick(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) -> bool {
-        let has_evicted = self.enforce(cluster, state, now, effects);
-        self.notice_eviction_by_delete(state) || has_evicted
+    pub fn tick(&mut self, turn: &TurnContext, effects: &mut Effects) -> bool {
+        let has_evicted = self.enforce(turn, effects);
+        self.notice_eviction_by_delete(&turn.state) || has_evicted
     }
 
     fn notice_eviction_by_delete(&mut self, state: &StateMachine) -> bool {
@@ -123,33 +123,33 @@ impl MemoryEnforcer {
     }
 
     /// Returns whether it has evicted versions.
-    fn enforce(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) -> bool {
+    fn enforce(&mut self, turn: &TurnContext, effects: &mut Effects) -> bool {
         let Some((limits, sample)) = self.limits.zip(self.sample) else { return false };
-        if cluster.raft().lacks_state() || !state.is_settled() {
+        if turn.cluster.raft().lacks_state() || !turn.state.is_settled() {
             return false;
         }
         let sampled_bytes = sample.estimated_bytes + sample.overhead_bytes;
-        if !state.is_replaying() && sampled_bytes + AMPLE_HEADROOM_BYTES < limits.usable_bytes {
+        if !turn.state.is_replaying() && sampled_bytes + AMPLE_HEADROOM_BYTES < limits.usable_bytes {
             return false;
         }
-        let estimate = Estimate::of(cluster, state);
-        self.allowances.on_estimate(state, limits, estimate.total_bytes());
-        self.peak.update(now, estimate.total_bytes());
+        let estimate = Estimate::of(turn);
+        self.allowances.on_estimate(&turn.state, limits, estimate.total_bytes());
+        self.peak.update(turn.now, estimate.total_bytes());
         let has_grown = self.data_bytes.replace(estimate.data_bytes).is_some_and(|before| before < estimate.data_bytes);
         let resident_bytes = sample.predict_resident(estimate.total_bytes());
         // A long replay stays below the share at which the node reports a shortage. That report would cost all members their history.
-        let percent_max = if state.is_replaying() { MEMORY_TARGET_PERCENT } else { MEMORY_FULL_PERCENT };
+        let percent_max = if turn.state.is_replaying() { MEMORY_TARGET_PERCENT } else { MEMORY_FULL_PERCENT };
         if resident_bytes < limits.usable_bytes / 100 * percent_max {
             return false;
         }
         let without_history = sample.predict_resident(estimate.total_bytes() - estimate.evictable_bytes);
-        let may_stop = state.is_replaying() || !cluster.raft().members().is_voter(cluster.id());
+        let may_stop = turn.state.is_replaying() || !turn.cluster.raft().members().is_voter(turn.cluster.id());
         if may_stop && has_grown && limits.is_exhausted_by(estimate.data_bytes, without_history) {
-            let why = limits.describe_exhaustion(estimate.data_bytes, state.shared().option_names);
+            let why = limits.describe_exhaustion(estimate.data_bytes, turn.state.shared().option_names);
             effects.out_of_memory = Some(format!("{why}; {UNKNOWN_REST}"));
             return false;
         }
-        evict(state, estimate, limits, without_history)
+        evict(&turn.state, estimate, limits, without_history)
     }
 }
 

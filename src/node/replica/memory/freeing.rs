@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftkv_base::Moment;
 
-use crate::state_machine::StateMachine;
+use crate::context::TurnContext;
 
 /// The time from one step to the next. The steps free about four million versions a second.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
@@ -22,15 +22,15 @@ impl HistoryFreer {
         self.step_at
     }
 
-    pub fn tick(&mut self, state: &StateMachine, now: Moment) {
-        if self.step_at.is_some_and(|at| now < at) {
+    pub fn tick(&mut self, turn: &TurnContext) {
+        if self.step_at.is_some_and(|at| turn.now < at) {
             return;
         }
         // A long entry gets the whole turn.
-        let has_work = state.is_settled() && state.store().has_unfreed_history();
-        self.step_at = has_work.then(|| now + STEP_INTERVAL);
+        let has_work = turn.state.is_settled() && turn.state.store().has_unfreed_history();
+        self.step_at = has_work.then(|| turn.now + STEP_INTERVAL);
         if has_work {
-            state.shared().served.write().store.free_trimmed();
+            turn.state.shared().served.write().store.free_trimmed();
         }
     }
 }

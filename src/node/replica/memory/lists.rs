@@ -9,8 +9,8 @@ use std::time::Duration;
 use raftkv_base::Moment;
 use raftkv_interthread::open_lists::StoreTotals;
 
+use crate::context::TurnContext;
 use crate::limits::MEMORY_SHORT_PERCENT;
-use crate::state_machine::StateMachine;
 use crate::writes::budget::MemoryUse;
 use crate::writes::budget::history::capacity::RecentPeak;
 
@@ -41,10 +41,10 @@ impl ListLimiter {
     }
 
     /// Takes a sample of the memory. Returns how much of it the lists may explain, including the lists that have just ended.
-    pub fn on_resident(&mut self, state: &StateMachine, now: Moment, memory: MemoryUse) -> u64 {
+    pub fn on_resident(&mut self, turn: &TurnContext, memory: MemoryUse) -> u64 {
         self.memory = Some(memory);
-        state.shared().open_lists.set_memory_limit(memory.limit);
-        self.kept_peak.update(now, self.kept_bytes)
+        turn.state.shared().open_lists.set_memory_limit(memory.limit);
+        self.kept_peak.update(turn.now, self.kept_bytes)
     }
 
     pub fn on_moved(&mut self, bytes: u64) {
@@ -62,21 +62,21 @@ impl ListLimiter {
     }
 
     #[inline]
-    pub fn tick(&mut self, state: &StateMachine, now: Moment) {
-        if !state.shared().open_lists.is_in_use() {
+    pub fn tick(&mut self, turn: &TurnContext) {
+        if !turn.state.shared().open_lists.is_in_use() {
             self.kept_bytes = 0;
-        } else if now >= self.review_at {
-            self.review(state, now);
+        } else if turn.now >= self.review_at {
+            self.review(turn);
         }
     }
 
-    fn review(&mut self, state: &StateMachine, now: Moment) {
-        let lists = &state.shared().open_lists;
-        let allocated_bytes = state.store().written_bytes() + self.moved_bytes;
-        let totals = StoreTotals { allocated_bytes, stored_bytes: state.data_and_history_bytes() };
-        self.kept_bytes = lists.review(now, totals, self.allowed_bytes());
-        self.kept_peak.update(now, self.kept_bytes);
+    fn review(&mut self, turn: &TurnContext) {
+        let lists = &turn.state.shared().open_lists;
+        let allocated_bytes = turn.state.store().written_bytes() + self.moved_bytes;
+        let totals = StoreTotals { allocated_bytes, stored_bytes: turn.state.data_and_history_bytes() };
+        self.kept_bytes = lists.review(turn.now, totals, self.allowed_bytes());
+        self.kept_peak.update(turn.now, self.kept_bytes);
         self.has_unfreed = !lists.free_ended(FREED_REFERENCES_MAX);
-        self.review_at = now + REVIEW_INTERVAL;
+        self.review_at = turn.now + REVIEW_INTERVAL;
     }
 }

@@ -31,8 +31,8 @@ use raftkv_interthread::events::ToNet;
 use self::policy::{Candidate, Policy, Priorities, Reason};
 use self::reports::ReceivedReports;
 use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
-use crate::state_machine::StateMachine;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 /// A peer's measurements count for this long, and for an election timeout more.
@@ -70,11 +70,11 @@ impl LeaderPlacement {
     }
 
     #[inline(never)]
-    pub fn on_fitness_report(&mut self, cluster: &ClusterState, now: Moment, from: NodeId, report: &FitnessReport) {
-        if report.suspended_term == cluster.raft().term_and_leader().0 {
+    pub fn on_fitness_report(&mut self, turn: &TurnContext, from: NodeId, report: &FitnessReport) {
+        if report.suspended_term == turn.cluster.raft().term_and_leader().0 {
             self.suspended_term = report.suspended_term;
         }
-        self.reports.insert(now, from, report);
+        self.reports.insert(turn.now, from, report);
     }
 
     /// An operator has chosen the leader of this term. The others learn that at once, because this node may be stopped next.
@@ -84,37 +84,32 @@ impl LeaderPlacement {
     }
 
     /// Returns the member to which this leader must hand over now.
-    pub fn tick(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        now: Moment,
-        effects: &mut Effects,
-    ) -> Option<NodeId> {
-        let priority = self.priority.filter(|_| now >= self.next_round && !cluster.peers().is_empty())?;
-        self.next_round = now + ROUND_INTERVAL;
-        self.reports.expire(now, REPORT_TTL + cluster.raft().election_timeout_max());
+    pub fn tick(&mut self, turn: &TurnContext, effects: &mut Effects) -> Option<NodeId> {
+        let cluster = &turn.cluster;
+        let priority = self.priority.filter(|_| turn.now >= self.next_round && !cluster.peers().is_empty())?;
+        self.next_round = turn.now + ROUND_INTERVAL;
+        self.reports.expire(turn.now, REPORT_TTL + cluster.raft().election_timeout_max());
         let view = cluster.raft().view();
         let voters: Vec<NodeId> = view.members.voters.iter().map(|voter| voter.id).collect();
-        self.policy.observe_resignation(now, cluster.raft().resigned_term());
+        self.policy.observe_resignation(turn.now, cluster.raft().resigned_term());
         let fitness = Fitness {
             priority,
-            is_ready: self.is_ready(cluster, state, now),
+            is_ready: self.is_ready(turn),
             quorum_round_trip: self.reports.quorum_round_trip(&voters),
-            load: state.shared().status.process_load(),
+            load: turn.state.shared().status.process_load(),
         };
         log::trace!("{fitness:?}");
-        let has_light_writers = state.shared().light_writers.has_own(state.shared().status.cluster_second());
+        let has_light_writers = turn.state.shared().light_writers.has_own(turn.state.shared().status.cluster_second());
         for (peer, _) in cluster.peers().iter() {
-            let echo = self.reports.echo(now, *peer);
+            let echo = self.reports.echo(turn.now, *peer);
             let report =
-                FitnessReport { sent: now, echo, fitness, suspended_term: self.suspended_term, has_light_writers };
+                FitnessReport { sent: turn.now, echo, fitness, suspended_term: self.suspended_term, has_light_writers };
             effects.net.push(ToNet::Tell { to: Some(*peer), note: PeerNote::FitnessReport(Box::new(report)) });
         }
-        self.policy.observe_leader(now, view.term, view.leader);
+        self.policy.observe_leader(turn.now, view.term, view.leader);
         // A successor would have to apply the long entries first, and could answer no keep-alive until then.
         let successor =
-            if state.has_long_entries(now) { None } else { self.choose_successor(cluster, now, &fitness, &voters) };
+            if turn.state.has_long_entries(turn.now) { None } else { self.choose_successor(turn, &fitness, &voters) };
         self.earlier_commit = view.commit;
         successor
     }
@@ -124,36 +119,31 @@ impl LeaderPlacement {
         self.reports.fitness(peer).filter(|fitness| fitness.is_ready).map_or(0, |fitness| fitness.priority)
     }
 
-    fn is_ready(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> bool {
-        cluster.raft().may_campaign(now)
+    fn is_ready(&self, turn: &TurnContext) -> bool {
+        let cluster = &turn.cluster;
+        cluster.raft().may_campaign(turn.now)
             && !cluster.raft().is_suspect()
             && !cluster.awaits_data()
             && !cluster.is_draining()
-            && state.applied() >= self.earlier_commit
-            && self.policy.back_off(now, cluster.id()).is_zero()
+            && turn.state.applied() >= self.earlier_commit
+            && self.policy.back_off(turn.now, cluster.id()).is_zero()
     }
 
-    fn choose_successor(
-        &mut self,
-        cluster: &ClusterState,
-        now: Moment,
-        own: &Fitness,
-        voters: &[NodeId],
-    ) -> Option<NodeId> {
-        let raft = cluster.raft();
-        if raft.term_and_leader().1 != Some(cluster.id()) || raft.is_changing() || cluster.is_draining() {
+    fn choose_successor(&mut self, turn: &TurnContext, own: &Fitness, voters: &[NodeId]) -> Option<NodeId> {
+        let raft = turn.cluster.raft();
+        if raft.term_and_leader().1 != Some(turn.cluster.id()) || raft.is_changing() || turn.cluster.is_draining() {
             return None;
         }
         let progress = raft.progress();
         let candidate = |&id: &NodeId| {
-            let keeps_up = progress.get(&id)?.matched >= self.earlier_commit && raft.why_unfit(now, id).is_none();
+            let keeps_up = progress.get(&id)?.matched >= self.earlier_commit && raft.why_unfit(turn.now, id).is_none();
             Some(Candidate { id, fitness: self.reports.fitness(id)?, keeps_up })
         };
         let candidates: Vec<Candidate> = voters.iter().filter_map(candidate).collect();
-        let (to, reason) = self.policy.decide(now, own, &candidates, self.priorities(cluster))?;
+        let (to, reason) = self.policy.decide(turn.now, own, &candidates, self.priorities(&turn.cluster))?;
         let level = if matches!(reason, Reason::Slow(_)) { Level::Warn } else { Level::Info };
         log::log!(level, "this leader gives way to node {to}, because {reason}");
-        self.last_hand_over = Some((now, to, reason));
+        self.last_hand_over = Some((turn.now, to, reason));
         Some(to)
     }
 
@@ -162,13 +152,13 @@ impl LeaderPlacement {
         if term == self.suspended_term && term > Term::ZERO { Priorities::Suspended } else { Priorities::InForce }
     }
 
-    pub fn status(&self, cluster: &ClusterState, now: Moment) -> Option<PlacementStatus> {
+    pub fn status(&self, turn: &TurnContext) -> Option<PlacementStatus> {
         let mut status = PlacementStatus::default();
         status.priority = self.priority?;
-        status.are_priorities_suspended = self.priorities(cluster) == Priorities::Suspended;
-        status.back_off = self.policy.back_off(now, cluster.id());
+        status.are_priorities_suspended = self.priorities(&turn.cluster) == Priorities::Suspended;
+        status.back_off = self.policy.back_off(turn.now, turn.cluster.id());
         status.last_hand_over =
-            self.last_hand_over.map(|(at, to, reason)| HandOver::new(to, now.since(at), reason.to_string()));
+            self.last_hand_over.map(|(at, to, reason)| HandOver::new(to, turn.now.since(at), reason.to_string()));
         Some(status)
     }
 }

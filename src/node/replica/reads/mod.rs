@@ -23,16 +23,16 @@ use raftkv_base::{LeaseId, LogIndex, Moment, Term};
 use raftkv_interthread::reads::Permit;
 use raftkv_raft::{Outputs, ReadId};
 
-pub use self::answering::ReadClock;
+use self::answering::ReadClock;
 pub use self::queue::ConfirmedBy;
 use self::queue::{Batch, ConfirmationQueue};
-use crate::cluster::ClusterState;
 use crate::cluster::availability::why_term_uncommitted;
+use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::Forwarder;
 use crate::reply;
 use crate::route::{ClusterRoute, Route};
-use crate::state_machine::StateMachine;
+use crate::time::keep_alives::KeepAlives;
 
 /// All reads that wait in this replica.
 #[derive(Debug)]
@@ -66,28 +66,28 @@ impl PendingReads {
     }
 
     /// Sends a ReadIndex request without reads, so that this follower learns the commit index early.
-    pub fn request_commit_index(&mut self, cluster: &mut ClusterState, now: Moment, out: &mut Outputs) {
-        self.queue.add(cluster, now, Vec::new(), ConfirmedBy::Leader, out);
+    pub fn request_commit_index(&mut self, turn: &mut TurnContext, out: &mut Outputs) {
+        self.queue.add(turn, Vec::new(), ConfirmedBy::Leader, out);
     }
 
     /// Asks for the confirmation of the reads that this turn has admitted.
     #[inline]
-    pub fn confirm_admitted(&mut self, cluster: &mut ClusterState, now: Moment, effects: &mut Effects) {
+    pub fn confirm_admitted(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
         if !self.leader_reads.is_empty() {
             let reads = std::mem::take(&mut self.leader_reads);
-            if let Some(problem) = why_term_uncommitted(cluster, now) {
+            if let Some(problem) = why_term_uncommitted(turn) {
                 let why = problem.to_string();
                 for (recipient, _) in reads {
-                    effects.reply(recipient, reply::read_without_space(&why, cluster.leader()));
+                    effects.reply(recipient, reply::read_without_space(&why, turn.cluster.leader()));
                 }
             } else {
-                self.queue.add(cluster, now, reads, ConfirmedBy::Majority, &mut effects.raft);
+                self.queue.add(turn, reads, ConfirmedBy::Majority, &mut effects.raft);
             }
         }
         // This node may have become the leader since it admitted these reads. Raft confirms them in that case too.
         if !self.follower_reads.is_empty() {
             let reads = std::mem::take(&mut self.follower_reads);
-            self.queue.add(cluster, now, reads, ConfirmedBy::Leader, &mut effects.raft);
+            self.queue.add(turn, reads, ConfirmedBy::Leader, &mut effects.raft);
         }
     }
 
@@ -98,23 +98,16 @@ impl PendingReads {
 
     /// Handles the reads whose confirmation has failed. Usually the leader has changed, and they wait for the next leader.
     /// But if this follower still knows a leader, that leader has not answered. The clients then get an error at once.
-    pub fn on_failed(
-        &mut self,
-        cluster: &ClusterState,
-        forwarder: &mut Forwarder,
-        now: Moment,
-        id: ReadId,
-        effects: &mut Effects,
-    ) {
+    pub fn on_failed(&mut self, turn: &TurnContext, forwarder: &mut Forwarder, id: ReadId, effects: &mut Effects) {
         let Some(Batch { items, confirmed_by, deadline }) = self.queue.take_unconfirmed(id) else { return };
-        let is_leader_silent = confirmed_by == ConfirmedBy::Leader && cluster.has_leader();
+        let is_leader_silent = confirmed_by == ConfirmedBy::Leader && turn.cluster.has_leader();
         for (recipient, request) in items {
-            if recipient.waits_for_leader() && !is_leader_silent && !cluster.is_draining() {
+            if recipient.waits_for_leader() && !is_leader_silent && !turn.cluster.is_draining() {
                 // The next leader may be known already, so the read need not wait for a change.
-                forwarder.hold(cluster, now, recipient, request, deadline, effects);
+                forwarder.hold(turn, recipient, request, deadline, effects);
                 forwarder.release_held();
             } else {
-                effects.reply(recipient, reply::read_failed(cluster.id(), confirmed_by, cluster.leader()));
+                effects.reply(recipient, reply::read_failed(turn.cluster.id(), confirmed_by, turn.cluster.leader()));
             }
         }
     }
@@ -124,27 +117,27 @@ impl PendingReads {
     }
 
     /// Answers the confirmed reads whose index is applied, after the check of their rights. Returns the permitted
-    /// logins, backups and keep-alives, which other components must answer.
+    /// logins, backups and keep-alives, which other components must answer. A read of a TTL advances the cluster time.
     pub fn answer_confirmed(
         &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        mut clock: ReadClock<'_>,
+        turn: &mut TurnContext,
+        keep_alives: &KeepAlives,
         effects: &mut Effects,
     ) -> Vec<(Recipient, Request)> {
-        let readable = self.queue.take_readable(cluster, state);
+        let readable = self.queue.take_readable(turn);
         let mut unanswered = Vec::new();
         if readable.is_empty() {
             return unanswered;
         }
-        let leader = cluster.leader();
-        let has_diverged = cluster.raft().diverged().is_some();
-        let store = state.store();
+        let leader = turn.cluster.leader();
+        let has_diverged = turn.cluster.raft().diverged().is_some();
+        let mut clock = ReadClock { now: turn.now, time: &mut turn.time, keep_alives };
+        let store = turn.state.store();
         for (recipient, request) in readable.into_iter().flat_map(|batch| batch.items) {
             let reply = match Permit::new(store.view(), recipient.caller(), &request) {
-                _ if has_diverged => Some(reply::read_of_wrong_state(cluster.id(), leader.clone())),
+                _ if has_diverged => Some(reply::read_of_wrong_state(turn.cluster.id(), leader.clone())),
                 Err(refusal) => Some(Reply { result: Err(refusal), leader: leader.clone() }),
-                Ok(permit) => answering::read(cluster, state, &mut clock, &permit, leader.clone()),
+                Ok(permit) => answering::read(&turn.cluster, &turn.state, &mut clock, &permit, leader.clone()),
             };
             match reply {
                 Some(reply) => effects.reply(recipient, reply),
@@ -201,10 +194,10 @@ impl PendingReads {
     }
 
     /// Refuses the reads whose deadline is `cutoff` or earlier.
-    pub fn expire(&mut self, cluster: &ClusterState, now: Moment, cutoff: Moment, effects: &mut Effects) {
+    pub fn expire(&mut self, turn: &TurnContext, cutoff: Moment, effects: &mut Effects) {
         for recipient in self.queue.take_expired(cutoff) {
-            let why = why_term_uncommitted(cluster, now).map(|problem| problem.to_string());
-            effects.reply(recipient, reply::read_expired(why.as_deref(), cluster.leader()));
+            let why = why_term_uncommitted(turn).map(|problem| problem.to_string());
+            effects.reply(recipient, reply::read_expired(why.as_deref(), turn.cluster.leader()));
         }
     }
 }

@@ -7,9 +7,8 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{LogIndex, Moment};
 use raftkv_raft::{Outputs, ReadId};
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Recipient;
-use crate::state_machine::StateMachine;
 
 /// The source of the proof that a read is linearizable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,14 +52,13 @@ impl<T> ConfirmationQueue<T> {
     /// Asks Raft for the read index of `items`.
     pub fn add(
         &mut self,
-        cluster: &mut ClusterState,
-        now: Moment,
+        turn: &mut TurnContext,
         items: Vec<(Recipient, T)>,
         confirmed_by: ConfirmedBy,
         out: &mut Outputs,
     ) {
-        let id = cluster.request_read_index(now, confirmed_by, out);
-        self.unconfirmed.insert(id, Batch { items, confirmed_by, deadline: now + self.request_timeout });
+        let id = turn.cluster.request_read_index(turn.now, confirmed_by, out);
+        self.unconfirmed.insert(id, Batch { items, confirmed_by, deadline: turn.now + self.request_timeout });
     }
 
     /// The batch `id` is linearizable once `index` is applied.
@@ -76,8 +74,9 @@ impl<T> ConfirmationQueue<T> {
     }
 
     /// Removes the confirmed batches whose index is applied.
-    pub fn take_readable(&mut self, cluster: &ClusterState, state: &StateMachine) -> Vec<Batch<T>> {
-        let readable_to = if holds(Guard::ReadAfterApplied) { state.applied() } else { cluster.raft().view().commit };
+    pub fn take_readable(&mut self, turn: &TurnContext) -> Vec<Batch<T>> {
+        let readable_to =
+            if holds(Guard::ReadAfterApplied) { turn.state.applied() } else { turn.cluster.raft().view().commit };
         let mut readable = Vec::new();
         while let Some(entry) = self.confirmed.first_entry().filter(|entry| *entry.key() <= readable_to) {
             readable.extend(entry.remove());
@@ -124,17 +123,17 @@ mod tests {
     #[test]
     fn a_batch_waits_for_its_confirmation_and_then_for_its_index() {
         let mut rig = Rig::start(0);
-        let (_, cluster, state) = rig.replica.budget();
+        let (_, turn) = rig.replica.budget();
         let mut queue = ConfirmationQueue::new(Duration::ZERO);
         for id in [1, 2].map(ReadId) {
             let batch =
                 Batch { items: vec![(client(id.0), ())], confirmed_by: ConfirmedBy::Majority, deadline: Moment(9) };
             queue.unconfirmed.insert(id, batch);
         }
-        assert!(queue.take_readable(cluster, state).is_empty());
-        queue.confirm(ReadId(1), state.applied());
-        queue.confirm(ReadId(2), state.applied().next());
-        assert_eq!(queue.take_readable(cluster, state).len(), 1);
+        assert!(queue.take_readable(turn).is_empty());
+        queue.confirm(ReadId(1), turn.state.applied());
+        queue.confirm(ReadId(2), turn.state.applied().next());
+        assert_eq!(queue.take_readable(turn).len(), 1);
         assert_eq!(queue.take_expired(Moment(9)), [client(2)]);
         assert!(queue.is_empty());
     }

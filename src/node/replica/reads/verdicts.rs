@@ -11,10 +11,10 @@ use raftkv_base::{LogIndex, Moment};
 use raftkv_raft::{Outputs, ReadId};
 
 use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
 use crate::reads::queue::{ConfirmationQueue, ConfirmedBy};
 use crate::reply;
-use crate::state_machine::StateMachine;
 
 #[derive(Debug)]
 pub struct PendingVerdicts {
@@ -40,19 +40,18 @@ impl PendingVerdicts {
     /// Sends `refusal` after this node has applied the leader's read index.
     pub fn refuse_when_current(
         &mut self,
-        cluster: &mut ClusterState,
-        now: Moment,
+        turn: &mut TurnContext,
         recipient: Recipient,
         refusal: Error,
         out: &mut Outputs,
     ) {
-        self.queue.add(cluster, now, vec![(recipient, Err(refusal))], ConfirmedBy::Leader, out);
+        self.queue.add(turn, vec![(recipient, Err(refusal))], ConfirmedBy::Leader, out);
     }
 
     #[inline]
-    pub fn confirm_admitted(&mut self, cluster: &mut ClusterState, now: Moment, effects: &mut Effects) {
+    pub fn confirm_admitted(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
         if !self.admitted.is_empty() {
-            self.queue.add(cluster, now, std::mem::take(&mut self.admitted), ConfirmedBy::Majority, &mut effects.raft);
+            self.queue.add(turn, std::mem::take(&mut self.admitted), ConfirmedBy::Majority, &mut effects.raft);
         }
     }
 
@@ -71,9 +70,9 @@ impl PendingVerdicts {
         self.queue.has_confirmed()
     }
 
-    pub fn send_confirmed(&mut self, cluster: &ClusterState, state: &StateMachine, effects: &mut Effects) {
-        for (recipient, answer) in self.queue.take_readable(cluster, state).into_iter().flat_map(|batch| batch.items) {
-            effects.reply(recipient, cluster.reply(answer));
+    pub fn send_confirmed(&mut self, turn: &TurnContext, effects: &mut Effects) {
+        for (recipient, answer) in self.queue.take_readable(turn).into_iter().flat_map(|batch| batch.items) {
+            effects.reply(recipient, turn.cluster.reply(answer));
         }
     }
 

@@ -33,11 +33,11 @@ use raftkv_interthread::client_shares::{SCRIPT_ACTIVITY, SeenActivity};
 
 use self::queue::{OpenScript, ScriptQueue};
 use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::Forwarder;
-use crate::reads::ReadClock;
 use crate::reply;
-use crate::state_machine::StateMachine;
+use crate::time::keep_alives::KeepAlives;
 use crate::writes::proposal::Proposal;
 use raftkv_interthread::script_jobs::{JobScript, ScriptJob, ScriptOutcome, ScriptResult};
 
@@ -118,15 +118,14 @@ impl Scripts {
     /// This node leads in `term`.
     pub fn add(
         &mut self,
-        cluster: &ClusterState,
-        now: Moment,
+        turn: &TurnContext,
         term: Term,
         recipient: Recipient,
         call: Arc<ScriptCall>,
         effects: &mut Effects,
     ) {
         if !self.are_on {
-            return refuse_script(cluster, recipient, effects);
+            return refuse_script(&turn.cluster, recipient, effects);
         }
         self.is_busy = true;
         self.arrivals += 1;
@@ -135,8 +134,8 @@ impl Scripts {
             recipient,
             term,
             call,
-            commit: cluster.raft().view().commit,
-            deadline: now + self.request_timeout,
+            commit: turn.cluster.raft().view().commit,
+            deadline: turn.now + self.request_timeout,
             failures: 0,
         });
     }
@@ -144,31 +143,30 @@ impl Scripts {
     /// The worker has run the first scripts of its job. Returns their effects, and the answers that need a confirmed lead.
     pub fn on_results(
         &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
+        turn: &TurnContext,
         forwarder: &mut Forwarder,
-        now: Moment,
         results: Vec<ScriptResult>,
         effects: &mut Effects,
     ) -> (Vec<Proposal>, Vec<(Recipient, Answer)>) {
         let mut running = std::mem::take(&mut self.running);
-        self.queue.put_back(running.drain(results.len().min(running.len())..).map(|(_, unrun)| unrun), state.shared());
-        self.count_costs(&running, &results, state.shared(), now);
+        self.queue
+            .put_back(running.drain(results.len().min(running.len())..).map(|(_, unrun)| unrun), turn.state.shared());
+        self.count_costs(&running, &results, turn.state.shared(), turn.now);
         let mut proposals = Vec::new();
         let mut unconfirmed = Vec::new();
         for ((number, script), result) in running.into_iter().zip(results) {
             let effects_bytes = result.effects_bytes();
             match result.outcome {
-                _ if !cluster.leads_in(script.term) => {
+                _ if !turn.cluster.leads_in(script.term) => {
                     self.has_void_effects = true;
-                    return_script(cluster, forwarder, now, script, effects);
+                    return_script(turn, forwarder, script, effects);
                 }
-                ScriptOutcome::Failed(error) => answer_script(cluster, &script, Err(error), effects),
+                ScriptOutcome::Failed(error) => answer_script(&turn.cluster, &script, Err(error), effects),
                 ScriptOutcome::Outdated => self.retry(script),
                 ScriptOutcome::Read(answer)
-                    if now < state.shared().served.until() || !holds(Guard::ScriptReadConfirmed) =>
+                    if turn.now < turn.state.shared().served.until() || !holds(Guard::ScriptReadConfirmed) =>
                 {
-                    answer_script(cluster, &script, Ok(Outcome::Script(answer)), effects)
+                    answer_script(&turn.cluster, &script, Ok(Outcome::Script(answer)), effects)
                 }
                 ScriptOutcome::Read(answer) => unconfirmed.push((script.recipient, Ok(Outcome::Script(answer)))),
                 ScriptOutcome::Effects(routine, answer) => {
@@ -200,7 +198,7 @@ impl Scripts {
     }
 
     /// Takes the results of proposed scripts out of `effects`.
-    fn take_outcomes(&mut self, cluster: &ClusterState, forwarder: &mut Forwarder, now: Moment, effects: &mut Effects) {
+    fn take_outcomes(&mut self, turn: &TurnContext, forwarder: &mut Forwarder, effects: &mut Effects) {
         for (number, outcome) in std::mem::take(&mut effects.script_outcomes) {
             let Some(ProposedScript { script, answer, effects_bytes }) = self.proposed.remove(&number) else {
                 continue;
@@ -209,16 +207,14 @@ impl Scripts {
             let has_held = matches!(&outcome, Ok(Outcome::Routine(result)) if result.returned.has_held());
             self.has_void_effects |= !has_held;
             match outcome {
-                Ok(_) if has_held => answer_script(cluster, &script, Ok(Outcome::Script(answer)), effects),
+                Ok(_) if has_held => answer_script(&turn.cluster, &script, Ok(Outcome::Script(answer)), effects),
                 Ok(_) => self.retry(script),
-                Err(error) if error.code == ErrorCode::NoLeader => {
-                    return_script(cluster, forwarder, now, script, effects)
-                }
+                Err(error) if error.code == ErrorCode::NoLeader => return_script(turn, forwarder, script, effects),
                 #[cfg(feature = "mutants")]
                 Err(error) if error.code == ErrorCode::OutcomeUnknown && !holds(Guard::ScriptRunsOnce) => {
-                    self.queue.push_retry(OpenScript { deadline: now + self.request_timeout, ..script })
+                    self.queue.push_retry(OpenScript { deadline: turn.now + self.request_timeout, ..script })
                 }
-                Err(error) => answer_script(cluster, &script, Err(error), effects),
+                Err(error) => answer_script(&turn.cluster, &script, Err(error), effects),
             }
         }
     }
@@ -226,29 +222,28 @@ impl Scripts {
     /// The last step of each turn with scripts.
     pub fn end_turn(
         &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        clock: ReadClock<'_>,
+        turn: &mut TurnContext,
+        keep_alives: &KeepAlives,
         forwarder: &mut Forwarder,
         effects: &mut Effects,
     ) {
-        let now = clock.now;
-        self.take_outcomes(cluster, forwarder, now, effects);
-        let has_failed = |script: &OpenScript| script.deadline <= now || script.failures >= FAILURES_MAX;
-        while let Some(script) = self.queue.pop_if(&|script| has_failed(script) || !cluster.leads_in(script.term)) {
+        self.take_outcomes(turn, forwarder, effects);
+        let has_failed = |script: &OpenScript| script.deadline <= turn.now || script.failures >= FAILURES_MAX;
+        while let Some(script) = self.queue.pop_if(&|script| has_failed(script) || !turn.cluster.leads_in(script.term))
+        {
             if has_failed(&script) {
-                state.shared().refusals.count(CapacityLimit::Queues);
+                turn.state.shared().refusals.count(CapacityLimit::Queues);
                 let why = "earlier scripts, or writes to the same keys, have kept this script from running; nothing was changed";
-                effects.reply(script.recipient, reply::busy(why, cluster.leader()));
+                effects.reply(script.recipient, reply::busy(why, turn.cluster.leader()));
             } else {
-                return_script(cluster, forwarder, now, script, effects);
+                return_script(turn, forwarder, script, effects);
             }
         }
         if self.running.is_empty() {
             if self.proposed.is_empty() {
                 self.has_void_effects = false;
             }
-            self.maybe_begin_job(cluster, state, clock, effects);
+            self.maybe_begin_job(turn, keep_alives, effects);
         }
         self.is_busy = !(self.queue.is_empty() && self.running.is_empty() && self.proposed.is_empty());
         if !self.is_busy {
@@ -256,21 +251,14 @@ impl Scripts {
         }
     }
 
-    fn maybe_begin_job(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        clock: ReadClock<'_>,
-        effects: &mut Effects,
-    ) {
-        let ReadClock { now, time, keep_alives } = clock;
+    fn maybe_begin_job(&mut self, turn: &mut TurnContext, keep_alives: &KeepAlives, effects: &mut Effects) {
         let has_state =
-            state.has_applied_own_entry(cluster) && time.may_timestamp(cluster, state) && state.is_settled();
+            turn.state.has_applied_own_entry(&turn.cluster) && turn.may_timestamp() && turn.state.is_settled();
         let has_capacity = self.proposed.len() < PROPOSED_MAX && self.proposed_bytes < PROPOSED_BYTES_MAX;
         if self.has_void_effects || !has_capacity || !has_state {
             return;
         }
-        self.running = (self.last_number + 1..).zip(self.take_ready(cluster, state, now)).collect();
+        self.running = (self.last_number + 1..).zip(self.take_ready(turn)).collect();
         if self.running.is_empty() {
             return;
         }
@@ -282,26 +270,26 @@ impl Scripts {
             call: Arc::clone(&script.call),
         };
         let scripts = self.running.iter().map(of_job).collect();
-        let now_ms = time.timestamp_ms(cluster, state, now);
+        let now_ms = turn.timestamp_ms();
         effects.script_job =
             Some(ScriptJob { scripts, now_ms, lease_ends: keep_alives.ends_at(now_ms), settled_before });
     }
 
     /// Takes the queued scripts for the next job. It may begin a write pause.
-    fn take_ready(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> Vec<OpenScript> {
+    fn take_ready(&mut self, turn: &TurnContext) -> Vec<OpenScript> {
         if self.queue.failures_max() < FAILURES_BEFORE_WRITE_PAUSE || !holds(Guard::ScriptWritePause) {
-            return self.queue.take_job(state.applied(), now + self.request_timeout / 2, state.shared());
+            return self.queue.take_job(turn.state.applied(), turn.now + self.request_timeout / 2, turn.state.shared());
         }
         if !self.proposed.is_empty() {
             return Vec::new();
         }
         let write_pause = self
             .write_pause
-            .get_or_insert(WritePause { last: cluster.raft().view().last, until: now + WRITE_PAUSE_FOR_LOG });
-        if state.applied() < write_pause.last && now < write_pause.until {
+            .get_or_insert(WritePause { last: turn.cluster.raft().view().last, until: turn.now + WRITE_PAUSE_FOR_LOG });
+        if turn.state.applied() < write_pause.last && turn.now < write_pause.until {
             return Vec::new();
         }
-        write_pause.until = now + WRITE_PAUSE_FOR_RUN;
+        write_pause.until = turn.now + WRITE_PAUSE_FOR_RUN;
         self.queue.take_retries()
     }
 
@@ -329,14 +317,8 @@ pub fn refuse_script(cluster: &ClusterState, recipient: Recipient, effects: &mut
 }
 
 /// Nothing of the script has taken effect, so the next leader may run it.
-fn return_script(
-    cluster: &ClusterState,
-    forwarder: &mut Forwarder,
-    now: Moment,
-    script: OpenScript,
-    effects: &mut Effects,
-) {
-    forwarder.hold_or_return(cluster, now, script.recipient, Request::Script(script.call), effects);
+fn return_script(turn: &TurnContext, forwarder: &mut Forwarder, script: OpenScript, effects: &mut Effects) {
+    forwarder.hold_or_return(turn, script.recipient, Request::Script(script.call), effects);
 }
 
 fn answer_script(cluster: &ClusterState, script: &OpenScript, result: Answer, effects: &mut Effects) {

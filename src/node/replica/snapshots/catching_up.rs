@@ -18,8 +18,7 @@ use std::time::Duration;
 
 use raftkv_base::{LogIndex, Moment};
 
-use crate::cluster::ClusterState;
-use crate::state_machine::StateMachine;
+use crate::context::TurnContext;
 
 /// A node that applies its backlog within this time has caught up.
 const ROUND_MAX: Duration = Duration::from_millis(200);
@@ -46,8 +45,8 @@ pub struct PostponedSnapshot {
 }
 
 impl PostponedSnapshot {
-    pub fn new(cluster: &ClusterState, state: &StateMachine, now: Moment, growth: LogGrowth) -> PostponedSnapshot {
-        PostponedSnapshot { growth, since: now, round_since: now, round_last: end_of_backlog(cluster, state) }
+    pub fn new(turn: &TurnContext, growth: LogGrowth) -> PostponedSnapshot {
+        PostponedSnapshot { growth, since: turn.now, round_since: turn.now, round_last: end_of_backlog(turn) }
     }
 
     pub fn set_growth(&mut self, growth: LogGrowth) {
@@ -55,18 +54,18 @@ impl PostponedSnapshot {
     }
 
     /// Returns the growth of the log once the snapshot may go on.
-    pub fn tick(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> Option<LogGrowth> {
-        let end_of_backlog = end_of_backlog(cluster, state);
-        let has_applied = |last: Option<LogIndex>| last.is_some_and(|last| state.applied() >= last);
+    pub fn tick(&mut self, turn: &TurnContext) -> Option<LogGrowth> {
+        let end_of_backlog = end_of_backlog(turn);
+        let has_applied = |last: Option<LogIndex>| last.is_some_and(|last| turn.state.applied() >= last);
         let has_round_ended = has_applied(self.round_last);
-        let is_round_short = now.since(self.round_since) <= ROUND_MAX;
+        let is_round_short = turn.now.since(self.round_since) <= ROUND_MAX;
         // With rare ticks, every round looks long.
         let has_caught_up = (has_round_ended && is_round_short) || has_applied(end_of_backlog);
-        if has_caught_up || cluster.shortage().is_some() || now.since(self.since) >= WAIT_MAX {
+        if has_caught_up || turn.cluster.shortage().is_some() || turn.now.since(self.since) >= WAIT_MAX {
             return Some(self.growth);
         }
         if has_round_ended || self.round_last.is_none() {
-            self.round_since = now;
+            self.round_since = turn.now;
             self.round_last = end_of_backlog;
         }
         None
@@ -75,8 +74,8 @@ impl PostponedSnapshot {
 
 /// Uncommitted entries are no backlog: under full load, each round would wait for their disks. `None`: the node has just
 /// started, and no leader has named its commit yet.
-fn end_of_backlog(cluster: &ClusterState, state: &StateMachine) -> Option<LogIndex> {
-    let leader_commit = cluster.raft().leader_commit();
-    let knows_commit = leader_commit > LogIndex::ZERO || state.has_applied_own_entry(cluster);
-    knows_commit.then(|| cluster.raft().view().commit.max(leader_commit))
+fn end_of_backlog(turn: &TurnContext) -> Option<LogIndex> {
+    let leader_commit = turn.cluster.raft().leader_commit();
+    let knows_commit = leader_commit > LogIndex::ZERO || turn.state.has_applied_own_entry(&turn.cluster);
+    knows_commit.then(|| turn.cluster.raft().view().commit.max(leader_commit))
 }

@@ -8,46 +8,52 @@ use raftkv_raft::EntryId;
 
 use crate::cluster::ClusterState;
 use crate::cluster::levels::why_no_level;
+use crate::context::TurnContext;
 use crate::jobs::{FrozenState, StateCopy};
-use crate::state_machine::StateMachine;
 
 /// A copy of the applied state. `None`: not all members can read a log that begins with a snapshot, or this node's
 /// state is known to be wrong.
-pub fn freeze_for_snapshot(cluster: &ClusterState, state: &StateMachine) -> Option<FrozenState> {
+pub fn freeze_for_snapshot(turn: &TurnContext) -> Option<FrozenState> {
     let freeze = if holds(Guard::AuxiliaryStateInSnapshot) { Store::freeze } else { Store::freeze_for_backup };
-    freeze_with(cluster, state, freeze).map(StateCopy::describe)
+    freeze_with(turn, freeze).map(StateCopy::describe)
 }
 
 /// The state for a client's image. An image has no sessions, so older versions can restore it unless a value is too large,
 /// the cluster has too many leases, or it has had users.
-pub fn freeze_for_image(cluster: &ClusterState, state: &StateMachine) -> Option<StateCopy> {
-    let mut frozen = freeze_with(cluster, state, Store::freeze_for_backup)?;
-    if !state.has_had_users() && state.store().view().lease_count() <= LEASES_MAX {
-        let needed = if state.store().may_exceed_old_limit() { ETCD_LEVEL } else { ROUTINES_LEVEL };
+pub fn freeze_for_image(turn: &TurnContext) -> Option<StateCopy> {
+    let mut frozen = freeze_with(turn, Store::freeze_for_backup)?;
+    if !turn.state.has_had_users() && turn.state.store().view().lease_count() <= LEASES_MAX {
+        let needed = if turn.state.store().may_exceed_old_limit() { ETCD_LEVEL } else { ROUTINES_LEVEL };
         frozen.level = frozen.level.min(needed);
     }
     Some(frozen)
 }
 
 /// The state to which a continuous backup applies later entries.
-pub fn freeze_for_log(cluster: &ClusterState, state: &StateMachine) -> Option<StateCopy> {
-    freeze_with(cluster, state, Store::freeze_for_log)
+pub fn freeze_for_log(turn: &TurnContext) -> Option<StateCopy> {
+    freeze_with(turn, Store::freeze_for_log)
 }
 
 /// The last applied entry. `None`: the state is incomplete or wrong.
-pub fn last_of_intact_state(cluster: &ClusterState, state: &StateMachine) -> Option<EntryId> {
-    if cluster.raft().diverged().is_some() || cluster.raft().lacks_state() || !state.is_settled() {
+pub fn last_of_intact_state(turn: &TurnContext) -> Option<EntryId> {
+    if turn.cluster.raft().diverged().is_some() || turn.cluster.raft().lacks_state() || !turn.state.is_settled() {
         return None;
     }
-    let index = state.applied();
-    Some(EntryId { index, term: cluster.raft().term_at(index)? })
+    let index = turn.state.applied();
+    Some(EntryId { index, term: turn.cluster.raft().term_at(index)? })
 }
 
-fn freeze_with(cluster: &ClusterState, state: &StateMachine, freeze: fn(&Store) -> Frozen) -> Option<StateCopy> {
-    let last = last_of_intact_state(cluster, state).filter(|_| cluster.level() >= SNAPSHOTS_LEVEL)?;
-    let records = freeze(&state.store());
-    let members = cluster.raft().members_at(last.index)?;
-    Some(StateCopy { records, last, level: cluster.level(), cluster_time_ms: state.applied_time_ms(), members })
+fn freeze_with(turn: &TurnContext, freeze: fn(&Store) -> Frozen) -> Option<StateCopy> {
+    let last = last_of_intact_state(turn).filter(|_| turn.cluster.level() >= SNAPSHOTS_LEVEL)?;
+    let records = freeze(&turn.state.store());
+    let members = turn.cluster.raft().members_at(last.index)?;
+    Some(StateCopy {
+        records,
+        last,
+        level: turn.cluster.level(),
+        cluster_time_ms: turn.state.applied_time_ms(),
+        members,
+    })
 }
 
 /// Why this node can take no snapshot until somebody changes something.

@@ -21,6 +21,7 @@ use raftkv_health::{DataSource, Problem};
 
 use crate::cluster::ClusterState;
 use crate::cluster::availability::why_no_leader;
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::forwarding::Forwarder;
 use crate::snapshots::catching_up::{LogGrowth, PostponedSnapshot};
@@ -28,7 +29,6 @@ use crate::snapshots::freeze::{freeze_for_snapshot, why_no_snapshot};
 use crate::snapshots::reclaiming::SpaceReclaimer;
 use crate::snapshots::requests::SnapshotRequests;
 use crate::snapshots::staggering::Staggering;
-use crate::state_machine::StateMachine;
 use crate::writes::budget::DataBudget;
 
 /// Users' log filters rely on this name.
@@ -55,78 +55,57 @@ impl SnapshotScheduler {
         &mut self.reclaimer
     }
 
-    pub fn on_log_grown(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        budget: &DataBudget,
-        now: Moment,
-        growth: LogGrowth,
-        effects: &mut Effects,
-    ) {
+    pub fn on_log_grown(&mut self, turn: &TurnContext, budget: &DataBudget, growth: LogGrowth, effects: &mut Effects) {
         if let Some(postponed) = &mut self.postponed {
             postponed.set_growth(growth);
-        } else if budget.has_memory_for_a_copy(state) {
-            self.schedule(cluster, state, now, growth, effects);
+        } else if budget.has_memory_for_a_copy(&turn.state) {
+            self.schedule(turn, growth, effects);
         } else {
-            self.postponed = Some(PostponedSnapshot::new(cluster, state, now, growth));
+            self.postponed = Some(PostponedSnapshot::new(turn, growth));
         }
     }
 
-    fn schedule(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        now: Moment,
-        growth: LogGrowth,
-        effects: &mut Effects,
-    ) {
-        let members = cluster.raft().view().members;
-        let is_staggered = members.is_voter(cluster.id()) && members.voting().any(|member| member.id != cluster.id());
+    fn schedule(&mut self, turn: &TurnContext, growth: LogGrowth, effects: &mut Effects) {
+        let members = turn.cluster.raft().view().members;
+        let is_staggered =
+            members.is_voter(turn.cluster.id()) && members.voting().any(|member| member.id != turn.cluster.id());
         match growth {
-            LogGrowth::Due { newest } if is_staggered => self.staggering.begin_waiting(now, newest, effects),
-            LogGrowth::Due { .. } | LogGrowth::Overdue => self.on_due(cluster, state, effects),
+            LogGrowth::Due { newest } if is_staggered => self.staggering.begin_waiting(turn.now, newest, effects),
+            LogGrowth::Due { .. } | LogGrowth::Overdue => self.on_due(turn, effects),
         }
     }
 
-    pub fn tick(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        forwarder: &mut Forwarder,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        self.reclaimer.tick(cluster, state, forwarder, now, effects);
-        if let Some(growth) = self.postponed.as_mut().and_then(|postponed| postponed.tick(cluster, state, now)) {
+    pub fn tick(&mut self, turn: &mut TurnContext, forwarder: &mut Forwarder, effects: &mut Effects) {
+        self.reclaimer.tick(turn, forwarder, effects);
+        if let Some(growth) = self.postponed.as_mut().and_then(|postponed| postponed.tick(turn)) {
             self.postponed = None;
-            self.schedule(cluster, state, now, growth, effects);
+            self.schedule(turn, growth, effects);
         }
-        if self.staggering.tick(cluster, now, effects) {
-            self.on_due(cluster, state, effects);
+        if self.staggering.tick(turn, effects) {
+            self.on_due(turn, effects);
         }
     }
 
     /// Freezes the state for the background thread. If that is impossible, no request gets a snapshot.
-    pub fn on_due(&mut self, cluster: &ClusterState, state: &StateMachine, effects: &mut Effects) {
-        if !state.is_settled() {
+    pub fn on_due(&mut self, turn: &TurnContext, effects: &mut Effects) {
+        if !turn.state.is_settled() {
             self.owes_snapshot = true;
             return;
         }
-        effects.frozen = freeze_for_snapshot(cluster, state);
+        effects.frozen = freeze_for_snapshot(turn);
         if effects.frozen.is_none()
-            && let Some(why) = why_no_snapshot(cluster)
+            && let Some(why) = why_no_snapshot(&turn.cluster)
         {
-            self.requests.refuse_all(cluster, ErrorCode::NoSnapshot, &why, effects);
+            self.requests.refuse_all(&turn.cluster, ErrorCode::NoSnapshot, &why, effects);
         }
     }
 
     /// Freezes the state if Raft wants a snapshot, or if a snapshot has waited for the store to settle.
     #[inline]
-    pub fn freeze_if_owed(&mut self, cluster: &ClusterState, state: &StateMachine, effects: &mut Effects) {
+    pub fn freeze_if_owed(&mut self, turn: &TurnContext, effects: &mut Effects) {
         self.owes_snapshot |= std::mem::take(&mut effects.raft.snapshot_is_due);
-        if state.is_settled() && std::mem::take(&mut self.owes_snapshot) {
-            effects.frozen = freeze_for_snapshot(cluster, state);
+        if turn.state.is_settled() && std::mem::take(&mut self.owes_snapshot) {
+            effects.frozen = freeze_for_snapshot(turn);
         }
     }
 
@@ -138,15 +117,8 @@ impl SnapshotScheduler {
         self.staggering.on_writing(now, is_writing, effects);
     }
 
-    pub fn on_peer_phase(
-        &mut self,
-        cluster: &ClusterState,
-        now: Moment,
-        peer: NodeId,
-        phase: SnapshotPhase,
-        effects: &mut Effects,
-    ) {
-        self.staggering.on_peer_phase(cluster, now, peer, phase, effects);
+    pub fn on_peer_phase(&mut self, turn: &TurnContext, peer: NodeId, phase: SnapshotPhase, effects: &mut Effects) {
+        self.staggering.on_peer_phase(turn, peer, phase, effects);
     }
 
     /// Another node's snapshot replaces the state.

@@ -15,10 +15,10 @@ use raftkv_base::{LogIndex, Moment};
 
 use crate::cluster::ClusterState;
 use crate::cluster::availability::describe_missing_peers;
+use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
 use crate::jobs::EndedSnapshot;
 use crate::snapshots::freeze::why_no_snapshot;
-use crate::state_machine::StateMachine;
 
 /// The net thread limits the number of requests.
 #[derive(Debug, Default)]
@@ -37,26 +37,25 @@ struct PendingSnapshot {
 impl SnapshotRequests {
     pub fn add(
         &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
+        turn: &TurnContext,
         recipient: Recipient,
         at_least: LogIndex,
         deadline: Moment,
         effects: &mut Effects,
     ) {
-        if let Some(why) = why_no_snapshot(cluster) {
-            return effects.reply(recipient, Reply::refused(ErrorCode::NoSnapshot, why, cluster.leader()));
+        if let Some(why) = why_no_snapshot(&turn.cluster) {
+            return effects.reply(recipient, Reply::refused(ErrorCode::NoSnapshot, why, turn.cluster.leader()));
         }
-        let at_least = if at_least == LogIndex::ZERO { state.applied() } else { at_least };
+        let at_least = if at_least == LogIndex::ZERO { turn.state.applied() } else { at_least };
         self.0.push(PendingSnapshot { recipient, at_least, deadline, is_passed_on: false });
     }
 
     /// Passes on the requests whose entry is applied.
-    pub fn pass_on(&mut self, cluster: &ClusterState, state: &StateMachine, effects: &mut Effects) {
-        if self.0.is_empty() || cluster.level() < SNAPSHOTS_LEVEL {
+    pub fn pass_on(&mut self, turn: &TurnContext, effects: &mut Effects) {
+        if self.0.is_empty() || turn.cluster.level() < SNAPSHOTS_LEVEL {
             return;
         }
-        let applied = state.applied();
+        let applied = turn.state.applied();
         let is_ready = |request: &&mut PendingSnapshot| !request.is_passed_on && request.at_least <= applied;
         for request in self.0.iter_mut().filter(is_ready) {
             request.is_passed_on = true;
@@ -84,24 +83,19 @@ impl SnapshotRequests {
         }
     }
 
-    pub fn expire(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
-        let expired = self.0.extract_if(.., |request| request.deadline <= now);
+    pub fn expire(&mut self, turn: &TurnContext, effects: &mut Effects) {
+        let expired = self.0.extract_if(.., |request| request.deadline <= turn.now);
         let expired: Vec<PendingSnapshot> = expired.collect();
         for request in expired {
-            let (code, why) = why_late(cluster, state, now, &request);
-            effects.reply(request.recipient, Reply::refused(code, why, cluster.leader()));
+            let (code, why) = why_late(turn, &request);
+            effects.reply(request.recipient, Reply::refused(code, why, turn.cluster.leader()));
         }
     }
 }
 
-fn why_late(
-    cluster: &ClusterState,
-    state: &StateMachine,
-    now: Moment,
-    request: &PendingSnapshot,
-) -> (ErrorCode, String) {
-    let id = cluster.id();
-    if let Some(shortage) = cluster.shortage() {
+fn why_late(turn: &TurnContext, request: &PendingSnapshot) -> (ErrorCode, String) {
+    let id = turn.cluster.id();
+    if let Some(shortage) = turn.cluster.shortage() {
         // The log must be durable up to the end of the snapshot.
         let way_out = if shortage.is_full { "make room" } else { "fix that" };
         let why = format!("the snapshot of node {id} waits for its disk: {}; {way_out}", shortage.what);
@@ -111,15 +105,15 @@ fn why_late(
         let why = format!("node {id} is still writing or checking its snapshot; ask again to wait for it");
         return (ErrorCode::Timeout, why);
     }
-    let why = if cluster.level() < SNAPSHOTS_LEVEL {
+    let why = if turn.cluster.level() < SNAPSHOTS_LEVEL {
         format!(
             "the cluster has not agreed on the format of snapshots yet, which needs a leader: {}",
-            describe_missing_peers(cluster, now)
+            describe_missing_peers(turn)
         )
     } else {
         format!(
             "node {id} has applied the log up to entry {}, and the snapshot is to include entry {}; ask again",
-            state.applied(),
+            turn.state.applied(),
             request.at_least
         )
     };

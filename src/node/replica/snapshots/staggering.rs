@@ -18,7 +18,7 @@ use raftkv_api::incident::{PeerNote, SnapshotPhase};
 use raftkv_base::{LogIndex, Moment, NodeId};
 use raftkv_interthread::events::ToNet;
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
 
 /// The logs of all nodes grow together. A node first waits this long for the notes of others that are due, too.
@@ -53,47 +53,40 @@ impl Staggering {
         }
     }
 
-    pub fn on_peer_phase(
-        &mut self,
-        cluster: &ClusterState,
-        now: Moment,
-        peer: NodeId,
-        phase: SnapshotPhase,
-        effects: &mut Effects,
-    ) {
-        let members = cluster.raft().view().members;
-        self.phases.insert(peer, (phase, now));
+    pub fn on_peer_phase(&mut self, turn: &TurnContext, peer: NodeId, phase: SnapshotPhase, effects: &mut Effects) {
+        let members = turn.cluster.raft().view().members;
+        self.phases.insert(peer, (phase, turn.now));
         self.phases.retain(|id, _| members.is_voter(*id));
-        self.maybe_hurry(now, effects);
+        self.maybe_hurry(turn.now, effects);
     }
 
     /// Returns whether this node's snapshot may begin now.
-    pub fn tick(&mut self, cluster: &ClusterState, now: Moment, effects: &mut Effects) -> bool {
+    pub fn tick(&mut self, turn: &TurnContext, effects: &mut Effects) -> bool {
         if self.own == SnapshotPhase::Idle {
             return false;
         }
         if let SnapshotPhase::Waiting { newest } = self.own
-            && now.since(self.since) >= NOTE_DELAY
-            && self.may_begin(cluster, now, newest)
+            && turn.now.since(self.since) >= NOTE_DELAY
+            && self.may_begin(turn, newest)
         {
             // The others need no note: they count this node as ahead until it tells them that it writes.
             self.own = SnapshotPhase::Idle;
             return true;
         }
-        if now.since(self.told_at) >= REPEAT_INTERVAL {
-            self.announce_phase(now, effects);
+        if turn.now.since(self.told_at) >= REPEAT_INTERVAL {
+            self.announce_phase(turn.now, effects);
         }
         false
     }
 
-    fn may_begin(&self, cluster: &ClusterState, now: Moment, own_newest: LogIndex) -> bool {
+    fn may_begin(&self, turn: &TurnContext, own_newest: LogIndex) -> bool {
         let is_ahead = |(id, phase): &(NodeId, SnapshotPhase)| match *phase {
             SnapshotPhase::Idle => false,
-            SnapshotPhase::Waiting { newest } => (newest, *id) < (own_newest, cluster.id()),
+            SnapshotPhase::Waiting { newest } => (newest, *id) < (own_newest, turn.cluster.id()),
             SnapshotPhase::Writing => true,
         };
-        let spared = cluster.raft().view().members.voters.len().saturating_sub(1) / 2;
-        self.peer_phases(now).filter(is_ahead).count() < spared.max(1)
+        let spared = turn.cluster.raft().view().members.voters.len().saturating_sub(1) / 2;
+        self.peer_phases(turn.now).filter(is_ahead).count() < spared.max(1)
     }
 
     fn peer_phases(&self, now: Moment) -> impl Iterator<Item = (NodeId, SnapshotPhase)> {

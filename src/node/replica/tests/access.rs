@@ -57,7 +57,7 @@ fn a_node_shows_no_key_while_it_replays_the_time_before_authentication() {
     let later = entries.split_off(1);
     assert_eq!(codes(&rig.append(2, 2, (1, 1), entries, 4)), []);
     assert_eq!((rig.replica.applied(), rig.shared.served.intact_revision()), (LogIndex(2), None));
-    assert_ne!(rig.replica.plan_ticks(rig.now).extra_tick_at, Some(rig.now));
+    assert_ne!(rig.replica.plan_ticks().extra_tick_at, Some(rig.now));
     assert_eq!(codes(&rig.append(2, 2, (2, 2), later, 4)), [Some(ErrorCode::LoginRequired)]);
     assert_eq!(rig.shared.served.intact_revision(), Some(Revision(1)));
 }

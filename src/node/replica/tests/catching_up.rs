@@ -20,7 +20,7 @@ fn behind(data_bytes_max: u64) -> Rig {
 }
 
 fn freezes_for_overdue_log(rig: &mut Rig) -> bool {
-    rig.turn(|replica, now, effects| replica.on_log_grown(now, LogGrowth::Overdue, effects)).frozen.is_some()
+    rig.turn(|replica, effects| replica.on_log_grown(LogGrowth::Overdue, effects)).frozen.is_some()
 }
 
 fn freezes_after(rig: &mut Rig, ms: u64) -> bool {
@@ -67,7 +67,7 @@ fn the_wait_ends_after_five_minutes_or_when_the_disk_is_short_of_space() {
 fn another_snapshot_replaces_the_postponed_snapshot() {
     let mut rig = behind(2000);
     assert!(!freezes_for_overdue_log(&mut rig));
-    rig.turn(|replica, now, effects| replica.on_writing(now, true, effects));
+    rig.turn(|replica, effects| replica.on_writing(true, effects));
     assert!(!freezes_after(&mut rig, 300_000));
 }
 
@@ -84,7 +84,7 @@ fn a_due_snapshot_then_waits_for_its_turn_unless_it_has_become_overdue() {
     for is_overdue in [false, true] {
         let mut rig = behind(2000);
         let due = LogGrowth::Due { newest: LogIndex::ZERO };
-        rig.turn(|replica, now, effects| replica.on_log_grown(now, due, effects));
+        rig.turn(|replica, effects| replica.on_log_grown(due, effects));
         if is_overdue {
             assert!(!freezes_for_overdue_log(&mut rig));
         }

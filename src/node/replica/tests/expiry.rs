@@ -43,7 +43,7 @@ fn an_idle_leader_plans_to_wake_for_an_expiry_before_its_next_heartbeat() {
     let put_at = rig.now;
     rig.now = put_at + Duration::from_millis(80);
     assert!(envelopes(rig.tick()).is_empty());
-    rig.now = rig.replica.plan_ticks(rig.now).idle_until.expect("nothing waits");
+    rig.now = rig.replica.plan_ticks().idle_until.expect("nothing waits");
     assert_eq!(rig.now.since(put_at), Duration::from_millis(101));
     assert_eq!(envelopes(rig.tick())[0].commands, [CommandKind::Expire.into()]);
 }
@@ -68,7 +68,8 @@ fn a_peer_that_connects_gets_a_timestamp_at_once() {
         instance: instance(2),
         is_new: false,
     };
-    rig.replica.on_net(rig.now, link_up, &mut Effects::default());
+    rig.replica.begin_turn(rig.now);
+    rig.replica.on_net(link_up, &mut Effects::default());
     assert_eq!(await_proposal(&mut rig), 10);
 }
 

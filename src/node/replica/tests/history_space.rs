@@ -136,7 +136,7 @@ fn limits_apply_after(rig: &mut Rig, seconds: u64) -> bool {
         rig.tick();
     }
     let is_trimmed = rig.replica.store().view().history().unwrap().bytes() <= SHARE;
-    assert_eq!(rig.replica.data_in_memory(rig.now).history_retention.unwrap().age_max.is_some(), is_trimmed);
+    assert_eq!(rig.replica.data_in_memory().history_retention.unwrap().age_max.is_some(), is_trimmed);
     assert_eq!(rig.problems().concat().contains("--history-seconds"), !is_trimmed, "{:?}", rig.problems());
     is_trimmed
 }
@@ -267,9 +267,7 @@ fn the_history_gives_way_before_the_disk_is_full() {
 fn short_memory_costs_a_long_history_before_it_costs_a_put() {
     let mut rig = full_leader();
     let see = |rig: &mut Rig, resident| {
-        rig.turn(|replica, now, effects| {
-            replica.on_resident(now, MemoryUse { resident, limit: 10_000_000_000 }, effects)
-        })
+        rig.turn(|replica, effects| replica.on_resident(MemoryUse { resident, limit: 10_000_000_000 }, effects))
     };
     see(&mut rig, 8_500_014_000);
     assert_trims_to(&mut rig, BUDGET - 14_000);
@@ -289,7 +287,7 @@ fn the_reported_limit_is_the_one_at_which_the_leader_trims() {
         let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
         rig.replica = rig.replica.keeping_history(HistoryBudget { bytes_max, ..HistoryBudget::default() });
         assert_trims_to(&mut rig, limit_bytes);
-        let retention = rig.replica.data_in_memory(rig.now).history_retention.unwrap();
+        let retention = rig.replica.data_in_memory().history_retention.unwrap();
         assert!((limit_bytes * 99 / 100..=limit_bytes).contains(&retention.plain_bytes_max.unwrap()), "{retention:?}");
         assert_eq!(retention.limited_by, limited_by);
         assert_eq!(retention.oldest_revision, rig.replica.store().view().oldest_revision());

@@ -50,12 +50,12 @@ fn an_image_of_a_follower_includes_all_writes_that_the_leader_has_acknowledged()
             chunk
         })))
     };
-    let answered = rig.turn(|replica, _, effects| replica.on_answered(number, answer(), effects));
+    let answered = rig.turn(|replica, effects| replica.on_answered(number, answer(), effects));
     assert_eq!(
         replies(&answered).iter().map(|(sequence, reply)| (*sequence, code(reply))).collect::<Vec<_>>(),
         [(1, None)]
     );
-    let again = rig.turn(|replica, _, effects| replica.on_answered(number, answer(), effects));
+    let again = rig.turn(|replica, effects| replica.on_answered(number, answer(), effects));
     assert!(replies(&again).is_empty());
 }
 
@@ -112,7 +112,7 @@ fn a_request_that_the_background_thread_does_not_answer_expires() {
         rig.now = rig.now + Duration::from_secs(5);
         assert_eq!(refusal(&rig.tick()).0, ErrorCode::Timeout);
         let late = Ok(Outcome::Report(Box::default()));
-        assert!(replies(&rig.turn(|replica, _, effects| replica.on_answered(number, late, effects))).is_empty());
+        assert!(replies(&rig.turn(|replica, effects| replica.on_answered(number, late, effects))).is_empty());
     }
 }
 

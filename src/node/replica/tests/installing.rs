@@ -24,7 +24,7 @@ fn a_node_with_incomplete_data_names_the_sender_and_the_progress() {
     assert_eq!(status(&mut rig).problems, [waits]);
     assert_eq!(rig.receive(2, 2, first_half()).raft.snapshot_parts.len(), 1);
     assert_eq!(status(&mut rig).problems, ["it gets its data from node 2: 0 %"]);
-    rig.turn(|replica, _, _| replica.on_state_progress(40));
+    rig.turn(|replica, _| replica.on_state_progress(40));
     assert_eq!(status(&mut rig).problems, ["it gets its data from node 2: 40 %"]);
 }
 

@@ -140,7 +140,7 @@ fn an_idle_leader_plans_to_wake_for_the_end_of_a_lease_before_its_next_heartbeat
     let mut rig = leader_with_holder();
     let end = rig.now + Duration::from_millis(TTL_MS + 1);
     pass(&mut rig, TTL_MS);
-    assert_eq!(rig.replica.plan_ticks(rig.now).idle_until, Some(end));
+    assert_eq!(rig.replica.plan_ticks().idle_until, Some(end));
 }
 
 #[test]
@@ -258,14 +258,14 @@ fn begin_long_delete(rig: &mut Rig) {
     fill_for_long_delete(rig);
     rig.ask(long_delete());
     commit_all(rig);
-    assert!(rig.replica.runs_long_command(rig.now));
+    assert!(rig.replica.runs_long_command());
 }
 
 /// Returns the answers of the turn that completes the delete.
 fn finish_long_delete(rig: &mut Rig) -> Vec<Option<ErrorCode>> {
     loop {
         let answers = codes(&rig.tick());
-        if !rig.replica.runs_long_command(rig.now) {
+        if !rig.replica.runs_long_command() {
             return answers;
         }
     }
@@ -281,7 +281,7 @@ fn a_holder_keeps_its_lease_beside_an_entry_that_outlasts_the_ttl() {
         let asked = rig.ask(KEEP);
         assert_eq!(codes(&asked), NO_ANSWER, "a majority must confirm the lead");
         assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), OK);
-        assert!(rig.replica.runs_long_command(rig.now));
+        assert!(rig.replica.runs_long_command());
     }
     assert_eq!(rig.replica.view().last, last);
     finish_long_delete(&mut rig);
@@ -297,7 +297,7 @@ fn a_keep_alive_beside_a_long_entry_overtakes_neither_a_revocation_nor_a_change_
         commit_all(&mut rig);
         let asked = rig.ask(KEEP);
         assert_eq!(codes(&answer_heartbeats(&mut rig, &asked)), NO_ANSWER);
-        assert!(rig.replica.runs_long_command(rig.now));
+        assert!(rig.replica.runs_long_command());
         finish_long_delete(&mut rig);
         rig.tick();
         assert_eq!(codes(&commit_all(&mut rig)), expected);
@@ -325,7 +325,7 @@ fn a_long_entry_revives_no_lease_whose_end_is_in_the_log() {
     pass_stalled(&mut rig, TTL_MS + 2 * STEP_MS);
     assert!(rig.replica.view().last > delete, "the leader has proposed the end");
     from_majority(&mut rig, Body::AppendAccepted { matched: delete, round: 0 });
-    assert!(rig.replica.runs_long_command(rig.now));
+    assert!(rig.replica.runs_long_command());
     finish_long_delete(&mut rig);
     pass_stalled(&mut rig, STEP_MS);
     assert_eq!(codes(&rig.ask(KEEP)), NO_ANSWER);
@@ -341,7 +341,7 @@ fn a_first_keep_alive_that_waits_for_a_long_entry_counts_from_its_answer() {
     assert_eq!(rig.ask(KEEP).raft.persists.len(), 1);
     commit_all(&mut rig);
     pass_stalled(&mut rig, ttl_ms + STEP_MS);
-    assert!(rig.replica.runs_long_command(rig.now));
+    assert!(rig.replica.runs_long_command());
     finish_long_delete(&mut rig);
     rig.tick();
     assert_eq!(rig.replica.applied(), rig.replica.view().commit);
@@ -491,7 +491,7 @@ fn a_write_that_reads_the_time_of_a_lease_behind_a_long_entry_does_not_lengthen_
     let left = RoutineCondition::Ttl { key: "held".into(), how: Comparison::Greater, ms: Some(0) };
     let timed_write = Instruction::when(vec![left], vec![Instruction::Delete("other".into())]);
     assert_eq!(envelopes(rig.ask(timed_write.into())).len(), 2, "the renewal precedes the write");
-    assert!(rig.replica.runs_long_command(rig.now));
+    assert!(rig.replica.runs_long_command());
     pass_stalled(&mut rig, 500);
     assert_eq!(remaining_ms(&mut rig), TTL_MS - 500);
 }

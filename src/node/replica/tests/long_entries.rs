@@ -36,12 +36,12 @@ pub(super) fn commit_comparisons(rig: &mut Rig, count: usize) {
     }
     rig.ask(put());
     commit(rig);
-    assert!(rig.replica.runs_long_command(rig.now));
+    assert!(rig.replica.runs_long_command());
 }
 
 /// Runs turns of this length until the state can be read. Returns the number of entries that still wait.
 pub(super) fn run_until_readable(rig: &mut Rig, turn: Duration) -> u64 {
-    while rig.replica.runs_long_command(rig.now) {
+    while rig.replica.runs_long_command() {
         rig.now = rig.now + turn;
         rig.tick();
     }
@@ -53,7 +53,7 @@ fn a_series_of_long_entries_leaves_a_gap_for_readers_and_then_goes_on() {
     let mut rig = leader_with_comparisons(4);
     assert_eq!(run_until_readable(&mut rig, READ_GAP_INTERVAL), 3);
     let gap_end = rig.now + READ_GAP;
-    assert_eq!(rig.replica.plan_ticks(rig.now).extra_tick_at, Some(gap_end), "the thread sleeps in the gap");
+    assert_eq!(rig.replica.plan_ticks().extra_tick_at, Some(gap_end), "the thread sleeps in the gap");
     rig.now = rig.now + READ_GAP / 2;
     rig.tick();
     assert!(rig.replica.store().is_settled());

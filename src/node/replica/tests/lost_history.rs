@@ -23,7 +23,8 @@ fn leader_without_history() -> Rig {
     frozen.auxiliary_items(&mut AuxiliaryCursor::default(), |item| builder.push_item(item).is_ok());
     let last = noop(rig.replica.applied().0, 2).id();
     let about = SnapshotAbout::of(&frozen, last, LEAN_STORAGE_LEVEL, 0, (LogIndex(1), members().into()));
-    rig.replica.restore(rig.now, LoadedState { about, store: builder.finish() });
+    rig.replica.begin_turn(rig.now);
+    rig.replica.restore(LoadedState { about, store: builder.finish() });
     assert_eq!(rig.replica.store().view().oldest_revision(), LOST_UNTIL);
     rig
 }
@@ -73,7 +74,7 @@ fn short_memory_costs_the_lost_revisions() {
     let mut rig = leader_without_history();
     let memory = MemoryUse { resident: 9_900_000_000, limit: 10_000_000_000 };
     let _copy = rig.replica.store().freeze();
-    rig.turn(|replica, now, effects| replica.on_resident(now, memory, effects));
+    rig.turn(|replica, effects| replica.on_resident(memory, effects));
     assert_eq!(trimmed_after_tick(&mut rig), LOST_UNTIL);
 }
 

@@ -65,7 +65,7 @@ fn a_sample_of_the_memory_publishes_the_spare_memory_and_a_history_that_drops_re
     rig.replica.on_memory_limits(limits_of(1000 * MB));
     let sample = |rig: &mut Rig| {
         let memory = MemoryUse { resident: 300 * MB, limit: 1000 * MB };
-        rig.turn(|replica, now, effects| replica.on_resident(now, memory, effects));
+        rig.turn(|replica, effects| replica.on_resident(memory, effects));
         rig.shared.memory.has_short_history()
     };
     assert!(!sample(&mut rig));
@@ -94,7 +94,7 @@ fn a_defragmentation_ends_an_open_list_only_if_its_copies_do_not_fit() {
         let mut list = rig.shared.open_lists.open();
         list.park(Box::new(ListOfAllKeys), 0);
         for resident in [0, limit / 100 * 89] {
-            rig.turn(|replica, now, effects| replica.on_resident(now, MemoryUse { resident, limit }, effects));
+            rig.turn(|replica, effects| replica.on_resident(MemoryUse { resident, limit }, effects));
         }
         for _ in 0..5 {
             rig.now = rig.now + Duration::from_millis(10);
@@ -123,7 +123,7 @@ fn small_follower(commit: u64, limits: MemoryLimits) -> Rig {
     rig.follow();
     rig.replica.on_memory_limits(limits);
     let memory = MemoryUse { resident: 2 * MB, limit: limits.memory_bytes };
-    rig.turn(|replica, now, effects| replica.on_resident(now, memory, effects));
+    rig.turn(|replica, effects| replica.on_resident(memory, effects));
     rig.append(
         2,
         2,
@@ -170,9 +170,7 @@ fn a_replay_evicts_the_history_that_does_not_fit_and_only_more_memory_begins_a_r
         let status = format!("{:?}", replies(&rig.ask(Request::Status)));
         assert!(status.contains("it has no memory for the history before revision"), "{status}");
         rig.replica.on_memory_limits(limits_of(1000 * MB));
-        rig.turn(|replica, now, effects| {
-            replica.on_resident(now, MemoryUse { resident: 30 * MB, limit: 1000 * MB }, effects)
-        });
+        rig.turn(|replica, effects| replica.on_resident(MemoryUse { resident: 30 * MB, limit: 1000 * MB }, effects));
         assert!(asks_for_history(rig.tick()));
     }
 }

@@ -156,9 +156,10 @@ fn a_list_shares_an_entry_with_other_writes_and_gets_one_answer() {
     for (sequence, request) in (1..).zip([put(), list(), put()]) {
         let (origin, if_not_leading) = (Origin::single(CLIENT, sequence), IfNotLeading::Forward);
         let request = FromNet::Request { origin, request, if_not_leading, handed_on: Moment::ZERO };
-        rig.replica.on_net(rig.now, request, &mut effects);
+        rig.replica.begin_turn(rig.now);
+        rig.replica.on_net(request, &mut effects);
     }
-    rig.replica.end_turn(rig.now, &mut effects);
+    rig.replica.end_turn(&mut effects);
     assert_eq!(effects.raft.persists.iter().map(|persist| persist.entries.len()).sum::<usize>(), 1);
     rig.persisted(effects.raft.persists[0].seq, &mut effects);
     let committed = rig.receive(2, 2, Body::AppendAccepted { matched: LogIndex(3), round: 0 });
@@ -389,13 +390,15 @@ fn the_directory_learns_its_cluster_only_once_the_entry_that_names_it_is_durable
     };
     let message = Message { from: node(2), to: node(1), instance: instance(2), term: Term(1), body: append };
     let mut effects = Effects::default();
-    rig.replica.on_net(rig.now, FromNet::Raft { message }, &mut effects);
-    rig.replica.end_turn(rig.now, &mut effects);
+    rig.replica.begin_turn(rig.now);
+    rig.replica.on_net(FromNet::Raft { message }, &mut effects);
+    rig.replica.end_turn(&mut effects);
     assert!(effects.members.is_some(), "it is applied");
     assert_eq!(effects.record_cluster, None);
     let seq = effects.raft.persists.last().expect("it is persisted").seq;
-    rig.replica.on_disk(rig.now, DiskEvent::Persisted { seq }, &mut effects);
-    rig.replica.end_turn(rig.now, &mut effects);
+    rig.replica.begin_turn(rig.now);
+    rig.replica.on_disk(DiskEvent::Persisted { seq }, &mut effects);
+    rig.replica.end_turn(&mut effects);
     assert_eq!(effects.record_cluster, Some(ClusterId(1)));
 }
 
@@ -418,9 +421,9 @@ fn writes_that_the_old_leader_gives_back_keep_their_order() {
     let (prev_index, prev_term, commit) = (LogIndex(2), Term(2), LogIndex(2));
     let body = Body::Append { prev_index, prev_term, entries: vec![], commit, round: 0 };
     let message = Message { from: node(3), to: node(1), instance: instance(3), term: Term(3), body };
-    let effects = rig.turn(|replica, now, effects| {
+    let effects = rig.turn(|replica, effects| {
         for event in [first, FromNet::Raft { message }, second] {
-            replica.on_net(now, event, effects);
+            replica.on_net(event, effects);
         }
     });
     let again: Vec<Request> = sent(&effects).into_iter().map(|(_, request)| request).collect();
@@ -437,12 +440,14 @@ fn requests_of_a_turn_in_which_the_lead_is_lost_go_to_the_next_leader() {
         let origin = Origin::single(CLIENT, sequence);
         let request =
             FromNet::Request { origin, request, if_not_leading: IfNotLeading::Forward, handed_on: Moment::ZERO };
-        rig.replica.on_net(rig.now, request, &mut effects);
+        rig.replica.begin_turn(rig.now);
+        rig.replica.on_net(request, &mut effects);
     }
     let body = Body::Heartbeat { commit: LogIndex::ZERO, round: 0, check: Check::default(), promise_ms: 0 };
     let message = Message { from: node(3), to: node(1), instance: instance(3), term: Term(5), body };
-    rig.replica.on_net(rig.now, FromNet::Raft { message }, &mut effects);
-    rig.replica.end_turn(rig.now, &mut effects);
+    rig.replica.begin_turn(rig.now);
+    rig.replica.on_net(FromNet::Raft { message }, &mut effects);
+    rig.replica.end_turn(&mut effects);
     let forwarded = effects.net.iter().filter_map(|event| match event {
         ToNet::Forward { to, term, request, .. } => Some((*to, *term, request)),
         _ => None,
@@ -484,7 +489,7 @@ fn a_leader_publishes_its_lease_and_withdraws_it_in_the_turn_in_which_it_steps_d
 #[test]
 fn a_node_that_is_about_to_stop_has_no_lease() {
     let mut rig = leader_with_lease();
-    rig.turn(|replica, now, effects| replica.stop(now, effects));
+    rig.turn(|replica, effects| replica.stop(effects));
     assert_eq!(rig.shared.served.until(), Moment::ZERO);
 }
 

@@ -97,7 +97,7 @@ impl Scripting {
     }
 
     fn report(&mut self, results: Vec<ScriptResult>) {
-        self.step(|rig| rig.turn(|replica, now, effects| replica.on_script_results(now, results, effects)));
+        self.step(|rig| rig.turn(|replica, effects| replica.on_script_results(results, effects)));
     }
 
     fn run_job(&mut self) {
@@ -335,7 +335,7 @@ fn at_a_stop_only_a_proposed_script_has_an_unknown_outcome() {
     node.run_job();
     node.ask("INCR running");
     node.ask("INCR queued");
-    node.step(|rig| rig.turn(|replica, now, effects| replica.give_up(now, effects)));
+    node.step(|rig| rig.turn(|replica, effects| replica.give_up(effects)));
     let last = node.rig.replica.view().last;
     node.run_job();
     assert_eq!(node.answers(), [ErrorCode::OutcomeUnknown, ErrorCode::ShuttingDown, ErrorCode::ShuttingDown].map(Err));

@@ -31,7 +31,7 @@ fn ended(rig: &mut Rig, index: u64, result: Result<(), Error>) -> Vec<(u64, Opti
     let index = LogIndex(index);
     let result = result.map(|()| Outcome::Snapshot { revision: Revision(0), index, bytes: 8192, keys: 0 });
     let ended = EndedSnapshot { index, result };
-    let effects = rig.turn(|replica, _, effects| replica.on_snapshot_ended(&ended, effects));
+    let effects = rig.turn(|replica, effects| replica.on_snapshot_ended(&ended, effects));
     replies(&effects).into_iter().map(|(sequence, reply)| (sequence, code(reply))).collect()
 }
 
@@ -81,7 +81,7 @@ fn a_node_with_a_wrong_state_takes_no_snapshot() {
     let mut rig = following();
     ask(&mut rig, 0);
     rig.on_disk(DiskEvent::StateDamaged { index: LogIndex(4) });
-    let due = rig.turn(|replica, _, effects| replica.on_snapshot_due(effects));
+    let due = rig.turn(|replica, effects| replica.on_snapshot_due(effects));
     assert!(due.frozen.is_none());
     for effects in [due, ask(&mut rig, 0)] {
         let [(_, reply)] = &replies(&effects)[..] else { panic!("{effects:?}") };

@@ -264,7 +264,7 @@ fn a_read_waits_while_a_snapshot_replaces_the_state() {
     adopt(&mut rig);
     let told = rig.receive(2, 2, Body::ReadIndexReply { token, index: LogIndex(4) });
     assert!(replies(&told).is_empty(), "the state is not there yet: {told:?}");
-    let loaded = rig.turn(|replica, now, effects| replica.on_state_loaded(now, state(), effects));
+    let loaded = rig.turn(|replica, effects| replica.on_state_loaded(state(), effects));
     let [(1, Reply { result: Ok(Outcome::Value { found: Some(found), .. }), .. })] = &replies(&loaded)[..] else {
         panic!("{loaded:?}")
     };
@@ -283,7 +283,7 @@ fn a_later_read_takes_the_waiting_reads_along_to_the_leader() {
     assert_eq!((read_index_token(&later), forwards(&later)), (None, 2));
     assert_eq!(forwards(&read_here(&mut rig, 3)), 1);
     adopt(&mut rig);
-    let loaded = rig.turn(|replica, now, effects| replica.on_state_loaded(now, state(), effects));
+    let loaded = rig.turn(|replica, effects| replica.on_state_loaded(state(), effects));
     assert!(replies(&loaded).is_empty(), "the leader answers them: {loaded:?}");
 }
 
@@ -316,7 +316,7 @@ fn a_node_without_a_state_votes_but_does_not_stand_for_election() {
     let votes = |event: &ToNet| matches!(event, ToNet::Send { message } if matches!(message.body, Body::PreVoteReply { granted: true, .. }));
     assert!(rig.receive(3, 2, wanted).net.iter().any(votes));
     adopt(&mut rig);
-    rig.turn(|replica, now, effects| replica.on_state_loaded(now, state(), effects));
+    rig.turn(|replica, effects| replica.on_state_loaded(state(), effects));
     assert_eq!(rig.replica.applied(), LogIndex(9));
     assert_eq!(role_after(&mut rig), Role::PreCandidate);
 }
@@ -396,9 +396,9 @@ fn a_node_that_gets_the_log_after_all_asks_for_no_more_snapshots() {
 fn a_node_says_when_it_only_loads_the_data_that_it_has_got() {
     let mut rig = lagging();
     rig.receive(2, 2, part(id(9, 2), 0));
-    rig.turn(|replica, _, _| replica.on_state_progress(33));
+    rig.turn(|replica, _| replica.on_state_progress(33));
     adopt(&mut rig);
-    rig.turn(|replica, _, _| replica.on_state_progress(79));
+    rig.turn(|replica, _| replica.on_state_progress(79));
     let problems = super::problems::status(&mut rig).problems;
     assert_eq!(problems, ["it gets its data from node 2: 79 %; they are on its disk, and it loads them"]);
 }
@@ -474,8 +474,9 @@ fn a_snapshot_is_acknowledged_once_it_is_installed_and_leaves_the_end_of_a_damag
     let last = id(9, 2);
     let checked = DiskEvent::SnapshotChecked { transfer: 1, last, members: Some((LogIndex(1), members)) };
     let mut effects = Effects::default();
-    rig.replica.on_disk(rig.now, checked, &mut effects);
-    rig.replica.end_turn(rig.now, &mut effects);
+    rig.replica.begin_turn(rig.now);
+    rig.replica.on_disk(checked, &mut effects);
+    rig.replica.end_turn(&mut effects);
     let accepted = |message: &Message| matches!(message.body, Body::AppendAccepted { matched: LogIndex(9), .. });
     let is_sent = |event: &ToNet| matches!(event, ToNet::Send { message } if accepted(message));
     assert!(!effects.net.iter().any(is_sent), "it is not on the disk");
@@ -542,7 +543,7 @@ fn with_a_lost_entry(members: Members) -> Rig {
     let mut rig = Rig::recovered(Recovered { hard_state, log, members: history, applied, damage }, 0);
     let LoadedState { about, store } = state();
     let loaded = LoadedState { about: SnapshotAbout { last: id(6, 1), members, ..about }, store };
-    rig.turn(|replica, now, effects| replica.on_state_loaded(now, loaded, effects));
+    rig.turn(|replica, effects| replica.on_state_loaded(loaded, effects));
     rig
 }
 
@@ -665,8 +666,9 @@ fn entries_after_a_lost_entry_are_acknowledged_only_once_the_snapshot_is_install
     rig.on_disk(DiskEvent::PartStored { transfer: 1, stored: 8192, is_complete: true });
     let mut effects = Effects::default();
     let checked = DiskEvent::SnapshotChecked { transfer: 1, last: id(6, 1), members: Some(members) };
-    rig.replica.on_disk(rig.now, checked, &mut effects);
-    rig.replica.end_turn(rig.now, &mut effects);
+    rig.replica.begin_turn(rig.now);
+    rig.replica.on_disk(checked, &mut effects);
+    rig.replica.end_turn(&mut effects);
     let install = effects.raft.persists.last().expect("the snapshot is to be installed").seq;
     assert!(!effects.raft.cleared, "the loss is still on the disk");
     assert!(acknowledged(&mut rig).is_none_or(|matched| matched <= LogIndex(3)));

@@ -35,9 +35,8 @@ fn tick_after(rig: &mut Rig, ms: u64) -> Effects {
 
 fn due() -> Rig {
     let mut rig = following();
-    let effects = rig.turn(|replica, now, effects| {
-        replica.on_log_grown(now, LogGrowth::Due { newest: LogIndex(OWN_NEWEST) }, effects)
-    });
+    let effects =
+        rig.turn(|replica, effects| replica.on_log_grown(LogGrowth::Due { newest: LogIndex(OWN_NEWEST) }, effects));
     assert_eq!(told(&effects), [waiting(OWN_NEWEST)]);
     assert!(
         effects.frozen.is_none() && tick_after(&mut rig, 10).frozen.is_none(),
@@ -80,7 +79,7 @@ fn a_waiting_node_repeats_its_note_and_forgets_a_silent_writer() {
 #[test]
 fn a_writing_node_hurries_for_a_waiting_node_and_reports_when_it_has_finished() {
     let mut rig = following();
-    let writing = |rig: &mut Rig, is_so| rig.turn(|replica, now, effects| replica.on_writing(now, is_so, effects));
+    let writing = |rig: &mut Rig, is_so| rig.turn(|replica, effects| replica.on_writing(is_so, effects));
     let begun = writing(&mut rig, true);
     assert_eq!((told(&begun), begun.is_snapshot_awaited), (vec![SnapshotPhase::Writing], false));
     assert!(hear(&mut rig, 2, waiting(1)).is_snapshot_awaited);

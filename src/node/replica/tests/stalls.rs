@@ -54,8 +54,9 @@ fn append_unsynced(rig: &mut Rig) -> PersistSeq {
     let body = Body::Append { prev_index, prev_term: Term(2), entries: vec![noop(commit.0, 2)], commit, round: 0 };
     let message = Message { from: node(2), to: node(1), instance: instance(2), term: Term(2), body };
     let mut effects = Effects::default();
-    rig.replica.on_net(rig.now, FromNet::Raft { message }, &mut effects);
-    rig.replica.end_turn(rig.now, &mut effects);
+    rig.replica.begin_turn(rig.now);
+    rig.replica.on_net(FromNet::Raft { message }, &mut effects);
+    rig.replica.end_turn(&mut effects);
     effects.raft.persists[0].seq
 }
 
@@ -147,6 +148,6 @@ fn a_long_entry_is_no_stall() {
     for _ in 0..7 {
         rig.now = rig.now + Duration::from_secs(1);
         rig.tick();
-        assert!(rig.replica.runs_long_command(rig.now) && !fails_probes(&rig));
+        assert!(rig.replica.runs_long_command() && !fails_probes(&rig));
     }
 }

@@ -80,7 +80,7 @@ fn many_committed_ranges_are_applied_in_several_turns() {
         rig.ask(Action::DeleteRange(KeyRange::prefix(prefix.to_string())).into_request(Vec::new()));
     }
     assert_eq!(are_committed(&commit(&mut rig)), [true; 2]);
-    assert_eq!(rig.replica.plan_ticks(rig.now).extra_tick_at, Some(rig.now));
+    assert_eq!(rig.replica.plan_ticks().extra_tick_at, Some(rig.now));
     assert_eq!([(); 3].map(|()| are_committed(&rig.tick()).len()), [2, 1, 0]);
     assert!(rig.replica.store().view().is_empty());
 }
@@ -157,7 +157,7 @@ fn a_new_leader_logs_no_range_delete_before_it_has_applied_its_log() {
     assert!(replies(&rig.ask(delete_all())).is_empty());
     assert_eq!(rig.replica.view().last, last);
     rig.now = rig.now + crate::limits::LEADER_AWAITED_MAX;
-    assert_eq!(code(replies(&rig.turn(|_, _, _| {}))[0].1), Some(ErrorCode::Busy));
+    assert_eq!(code(replies(&rig.turn(|_, _| {}))[0].1), Some(ErrorCode::Busy));
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn a_leader_that_does_not_learn_the_level_ends_the_wait() {
     rig.win([(2, false), (3, false)]);
     rig.ask(create());
     rig.now = rig.now + crate::limits::LEADER_AWAITED_MAX;
-    assert_eq!(code(replies(&rig.turn(|_, _, _| {}))[0].1), Some(ErrorCode::Busy));
+    assert_eq!(code(replies(&rig.turn(|_, _| {}))[0].1), Some(ErrorCode::Busy));
     rig.on_disk(DiskEvent::Space(Space::Exhausted));
     assert_eq!(code(replies(&rig.ask(create()))[0].1), Some(ErrorCode::NoSpace));
 }

@@ -12,10 +12,8 @@ use raftkv_base::limits::ETCD_LEVEL;
 use raftkv_base::lowered_limits::{LoweredLimit, lowered};
 use raftkv_base::{Moment, Revision};
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
-use crate::state_machine::StateMachine;
-use crate::time::ClusterTime;
 
 /// The longest time between two periodic compactions, and the time between two compactions by revision. Both are etcd's.
 const PERIODIC_INTERVAL_MAX: Duration = Duration::from_secs(3600);
@@ -69,25 +67,18 @@ impl AutoCompactor {
     }
 
     /// Runs with every tick, in every role. The leader proposes only the mark of the compaction. The trims follow that mark.
-    pub fn tick(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &mut ClusterTime,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        let Some(due) = self.due_revision(now, state.revision()) else { return };
-        if !state.has_applied_own_entry(cluster) || cluster.level() < ETCD_LEVEL {
+    pub fn tick(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
+        let Some(due) = self.due_revision(turn.now, turn.state.revision()) else { return };
+        if !turn.state.has_applied_own_entry(&turn.cluster) || turn.cluster.level() < ETCD_LEVEL {
             return;
         }
-        if due <= state.store().view().compacted().unwrap_or_default() {
+        if due <= turn.state.store().view().compacted().unwrap_or_default() {
             return;
         }
         let routine = Arc::new(Routine::new(Instruction::Compact(due)));
-        if time.propose_with_timestamp(cluster, state, now, CommandKind::Routine(routine), effects).is_ok() {
+        if turn.propose_with_timestamp(CommandKind::Routine(routine), effects).is_ok() {
             log::info!("automatic compaction: the history before revision {due} is dropped");
-            self.waits_since = Some(now);
+            self.waits_since = Some(turn.now);
         }
     }
 

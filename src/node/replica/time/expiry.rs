@@ -9,11 +9,10 @@
 use raftkv_api::CommandKind;
 use raftkv_base::{LogIndex, Moment, Term, whole_ms};
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::limits::{TIMESTAMP_INTERVAL_MAX, TIMESTAMP_INTERVAL_MIN};
 use crate::state_machine::StateMachine;
-use crate::time::ClusterTime;
 
 #[derive(Debug, Default)]
 pub struct ExpiryScheduler {
@@ -35,80 +34,56 @@ enum LastExpiry {
 }
 
 impl ExpiryScheduler {
-    pub fn on_link_up(&mut self, cluster: &ClusterState, state: &StateMachine, time: &ClusterTime) {
-        self.owes_timestamp = time.may_timestamp(cluster, state) && state.store().view().next_deadline_ms().is_some();
+    pub fn on_link_up(&mut self, turn: &TurnContext) {
+        self.owes_timestamp = turn.may_timestamp() && turn.state.store().view().next_deadline_ms().is_some();
     }
 
     /// Proposes a refused entry again as soon as the log has capacity, before the clients' writes. A backlog waits for
     /// no tick.
-    pub fn retry(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &mut ClusterTime,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
+    pub fn retry(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
         let is_due = match self.last {
             LastExpiry::Refused => true,
-            LastExpiry::Proposed if self.proposed.1 <= state.applied() => {
-                state.store().view().next_deadline_ms().is_some_and(|due_ms| due_ms <= state.applied_time_ms())
-            }
+            LastExpiry::Proposed if self.proposed.1 <= turn.state.applied() => turn
+                .state
+                .store()
+                .view()
+                .next_deadline_ms()
+                .is_some_and(|due_ms| due_ms <= turn.state.applied_time_ms()),
             LastExpiry::Proposed | LastExpiry::Settled => return,
         };
         self.last = LastExpiry::Settled;
         if is_due {
-            self.maybe_propose(cluster, state, time, now, effects);
+            self.maybe_propose(turn, effects);
         }
     }
 
     /// When this leader must propose the next entry, on its own clock.
     #[inline]
-    pub fn due_at(
-        &self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        time: &ClusterTime,
-        now: Moment,
-    ) -> Option<Moment> {
-        if !time.may_timestamp(cluster, state) {
+    pub fn due_at(&self, turn: &TurnContext) -> Option<Moment> {
+        if !turn.may_timestamp() {
             return None;
         }
-        let deadline_ms = state.store().view().next_deadline_ms()?;
-        Some(time.local_time_of(next_timestamp_ms(state, deadline_ms)).unwrap_or(now))
+        let deadline_ms = turn.state.store().view().next_deadline_ms()?;
+        Some(turn.time.local_time_of(next_timestamp_ms(&turn.state, deadline_ms)).unwrap_or(turn.now))
     }
 
-    pub fn maybe_propose(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &mut ClusterTime,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        let Some(deadline_ms) = state.store().view().next_deadline_ms() else { return };
+    pub fn maybe_propose(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
+        let Some(deadline_ms) = turn.state.store().view().next_deadline_ms() else { return };
         #[cfg(feature = "mutants")]
-        if crate::mutants::expire_by_own_clock(state, time.now_ms()) {
+        if crate::mutants::expire_by_own_clock(&turn.state, turn.time.now_ms()) {
             return;
         }
-        let has_proposed = self.proposed > (cluster.raft().term_and_leader().0, state.applied());
-        let is_due = self.owes_timestamp || time.now_ms() >= next_timestamp_ms(state, deadline_ms);
-        if has_proposed || !time.may_timestamp(cluster, state) || !is_due {
+        let has_proposed = self.proposed > (turn.cluster.raft().term_and_leader().0, turn.state.applied());
+        let is_due = self.owes_timestamp || turn.time.now_ms() >= next_timestamp_ms(&turn.state, deadline_ms);
+        if has_proposed || !turn.may_timestamp() || !is_due {
             return;
         }
-        self.propose(cluster, state, time, now, effects);
+        self.propose(turn, effects);
     }
 
     /// Proposes an expiry, even if the applied state has nothing that is due. The leader must be allowed to write timestamps.
-    pub fn propose(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &mut ClusterTime,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        match time.propose_with_timestamp(cluster, state, now, CommandKind::Expire, effects) {
+    pub fn propose(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
+        match turn.propose_with_timestamp(CommandKind::Expire, effects) {
             Ok(proposed) => {
                 *self = ExpiryScheduler {
                     proposed: (proposed.term, proposed.index),

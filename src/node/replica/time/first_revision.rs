@@ -4,13 +4,11 @@ use std::sync::Arc;
 
 use raftkv_api::{CommandKind, Instruction, Routine};
 use raftkv_base::limits::ETCD_LEVEL;
-use raftkv_base::{Moment, Revision, Term};
+use raftkv_base::{Revision, Term};
 
-use crate::cluster::ClusterState;
 use crate::cluster::levels::level_in_log;
+use crate::context::TurnContext;
 use crate::effects::Effects;
-use crate::state_machine::StateMachine;
-use crate::time::ClusterTime;
 
 #[derive(Debug, Default)]
 pub struct FirstRevision {
@@ -19,23 +17,16 @@ pub struct FirstRevision {
 
 impl FirstRevision {
     /// Runs with every tick. The entry does not wait for the commit of the feature level, so it comes before the node is ready.
-    pub fn maybe_propose(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &mut ClusterTime,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        let (term, _) = cluster.raft().term_and_leader();
-        if state.revision() > Revision::ZERO || self.proposed_in == term {
+    pub fn maybe_propose(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
+        let (term, _) = turn.cluster.raft().term_and_leader();
+        if turn.state.revision() > Revision::ZERO || self.proposed_in == term {
             return;
         }
-        if !state.has_applied_own_entry(cluster) || level_in_log(cluster) < ETCD_LEVEL {
+        if !turn.state.has_applied_own_entry(&turn.cluster) || level_in_log(&turn.cluster) < ETCD_LEVEL {
             return;
         }
         let routine = Arc::new(Routine::new(Instruction::BeginRevisions));
-        if time.propose_with_timestamp(cluster, state, now, CommandKind::Routine(routine), effects).is_ok() {
+        if turn.propose_with_timestamp(CommandKind::Routine(routine), effects).is_ok() {
             self.proposed_in = term;
         }
     }

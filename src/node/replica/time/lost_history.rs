@@ -13,7 +13,7 @@ use raftkv_health::{HistoryLoss, Problem};
 use raftkv_kv::{History, View};
 
 use crate::cluster::ClusterState;
-use crate::state_machine::StateMachine;
+use crate::context::TurnContext;
 
 /// Only an append tells the leader's commit index. If no entry follows the snapshot within this time, the cluster is idle.
 const APPEND_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -40,13 +40,13 @@ enum Phase {
 
 impl HistoryGap {
     /// `None`: the state has the whole history.
-    pub fn of(state: &StateMachine, now: Moment) -> Option<HistoryGap> {
-        let store = state.store();
+    pub fn of(turn: &TurnContext) -> Option<HistoryGap> {
+        let store = turn.state.store();
         let is_evicted = store.view().history().is_some_and(History::has_evicted);
         let gap = HistoryGap {
             oldest: store.view().oldest_revision(),
-            time_ms: state.applied_time_ms(),
-            phase: Phase::Loaded { last: state.applied(), at: now },
+            time_ms: turn.state.applied_time_ms(),
+            phase: Phase::Loaded { last: turn.state.applied(), at: turn.now },
             awaits_memory: is_evicted,
             is_evicted,
             is_alone: false,
@@ -73,13 +73,13 @@ impl HistoryGap {
     }
 
     /// Returns true once, when the gap turns out to be a loss.
-    pub fn try_confirm(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> bool {
-        self.is_alone = is_alone(cluster);
-        let (raft, applied) = (cluster.raft(), state.applied());
-        if state.is_replaying() || raft.term_at(applied) != Some(raft.term_and_leader().0) {
+    pub fn try_confirm(&mut self, turn: &TurnContext) -> bool {
+        self.is_alone = is_alone(&turn.cluster);
+        let (raft, applied) = (turn.cluster.raft(), turn.state.applied());
+        if turn.state.is_replaying() || raft.term_at(applied) != Some(raft.term_and_leader().0) {
             return false;
         }
-        if matches!(self.phase, Phase::Loaded { last, at } if applied > last || now.since(at) >= APPEND_WAIT_MAX) {
+        if matches!(self.phase, Phase::Loaded { last, at } if applied > last || turn.now.since(at) >= APPEND_WAIT_MAX) {
             self.phase = Phase::CatchingUp { until: raft.leader_commit() };
         }
         let has_caught_up = matches!(self.phase, Phase::CatchingUp { until } if applied >= until);

@@ -34,8 +34,8 @@ use raftkv_base::{Moment, Role, Term};
 use raftkv_raft::{ProposeRefused, Proposed};
 
 use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
-use crate::state_machine::StateMachine;
 use crate::time::calendar::Calendar;
 use crate::time::cluster_clock::ClusterClock;
 use crate::time::outage::Outage;
@@ -80,50 +80,43 @@ impl ClusterTime {
     pub fn restore(&mut self, now: Moment, timestamp_ms: u64) {
         self.clock.learn(timestamp_ms, now);
     }
+}
 
+/// These steps of the cluster time depend on the node's role and on its applied entries.
+impl TurnContext {
     /// Whether this node leads, and may give entries a timestamp.
-    pub fn may_timestamp(&self, cluster: &ClusterState, state: &StateMachine) -> bool {
-        (state.has_applied_own_entry(cluster) && !self.outage.is_open())
-            || (!holds(Guard::TimestampAfterOwnEntry) && cluster.raft().role() == Role::Leader)
+    pub fn may_timestamp(&self) -> bool {
+        (self.state.has_applied_own_entry(&self.cluster) && !self.time.outage.is_open())
+            || (!holds(Guard::TimestampAfterOwnEntry) && self.cluster.raft().role() == Role::Leader)
     }
 
     /// The timestamp for an entry that this leader proposes now.
-    pub fn timestamp_ms(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> u64 {
-        self.clock.advance(now);
-        if self.may_timestamp(cluster, state) { self.clock.now_ms().max(1) } else { 0 }
+    pub fn timestamp_ms(&mut self) -> u64 {
+        self.time.clock.advance(self.now);
+        if self.may_timestamp() { self.time.clock.now_ms().max(1) } else { 0 }
     }
 
     /// This node has applied an entry of `term` with this timestamp. A leader's own entries never set its clock, not even
     /// while it hands over. The clock could then jump forward, and shorten the leases that the leader has renewed without a write.
-    pub fn on_timestamp(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        now: Moment,
-        term: Term,
-        timestamp_ms: u64,
-    ) {
-        let is_own = cluster.raft().role() == Role::Leader && cluster.raft().term_and_leader().0 == term;
+    pub fn on_timestamp(&mut self, term: Term, timestamp_ms: u64) {
+        let is_own = self.cluster.raft().role() == Role::Leader && self.cluster.raft().term_and_leader().0 == term;
         if timestamp_ms > 0 && !is_own {
-            self.clock.learn(state.applied_time_ms(), now);
+            self.time.clock.learn(self.state.applied_time_ms(), self.now);
             // Otherwise a hand-over to a node that has just started would use up the grace periods.
-            if self.outage.is_open() && is_term_of_known_leader(cluster, term) {
-                self.outage.close();
+            if self.time.outage.is_open() && is_term_of_known_leader(&self.cluster, term) {
+                self.time.outage.close();
             }
         }
     }
 
     /// The times of an entry that this leader proposes now.
-    pub fn entry_times(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> EntryTimes {
-        EntryTimes { cluster_time_ms: self.timestamp_ms(cluster, state, now), date_ms: self.calendar.date_ms(now) }
+    pub fn entry_times(&mut self) -> EntryTimes {
+        EntryTimes { cluster_time_ms: self.timestamp_ms(), date_ms: self.time.calendar.date_ms(self.now) }
     }
 
     /// Proposes a command that no client waits for.
     pub fn propose_with_timestamp(
         &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        now: Moment,
         kind: CommandKind,
         effects: &mut Effects,
     ) -> Result<Proposed, ProposeRefused> {
@@ -131,43 +124,40 @@ impl ClusterTime {
         // Entries that are not applied yet may turn authentication on. The leader relies on the success of its entries about marks.
         let is_about_marks =
             matches!(command.version(), MARKED_LEASES_ENVELOPE_VERSION | LOGGED_RENEWALS_ENVELOPE_VERSION);
-        let needs_caller = is_about_marks || (state.has_had_users() && matches!(command.kind, CommandKind::Routine(_)));
+        let needs_caller =
+            is_about_marks || (self.state.has_had_users() && matches!(command.kind, CommandKind::Routine(_)));
         let caller = needs_caller.then(|| CommandKind::Caller(Caller::NODE).into());
         let commands: Vec<Command> = caller.into_iter().chain([command]).collect();
         let version = commands.iter().map(Command::version).max().expect("it has a command");
-        let EntryTimes { cluster_time_ms, date_ms } = self.entry_times(cluster, state, now);
+        let EntryTimes { cluster_time_ms, date_ms } = self.entry_times();
         let envelope = Envelope { version, cluster_time_ms, commands, date_ms };
-        cluster.propose(now, raftkv_api::protobuf::encode_envelope(&envelope), &mut effects.raft)
+        self.cluster.propose(self.now, raftkv_api::protobuf::encode_envelope(&envelope), &mut effects.raft)
     }
 
-    pub fn track_outage(&mut self, cluster: &ClusterState, now: Moment) {
+    pub fn track_outage(&mut self) {
         // A node notices the loss of its leader only after an election timeout.
-        let leaderless_for =
-            cluster.leaderless_since().map(|since| now.since(since) + cluster.raft().election_timeout_max());
-        self.outage.on_tick(
-            now,
+        let leaderless_for = self
+            .cluster
+            .leaderless_since()
+            .map(|since| self.now.since(since) + self.cluster.raft().election_timeout_max());
+        self.time.outage.on_tick(
+            self.now,
             leaderless_for,
-            cluster.raft().term_and_leader().1.is_some_and(|id| id != cluster.id()),
+            self.cluster.raft().term_and_leader().1.is_some_and(|id| id != self.cluster.id()),
         );
     }
 
-    pub fn maybe_extend_leases(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        if !self.outage.is_open() || !state.has_applied_own_entry(cluster) {
+    pub fn maybe_extend_leases(&mut self, effects: &mut Effects) {
+        if !self.time.outage.is_open() || !self.state.has_applied_own_entry(&self.cluster) {
             return;
         }
-        if cluster.level() >= ETCD_LEVEL && state.store().view().has_leases() {
-            self.clock.advance(now);
-            let extend = Routine::new(Instruction::ExtendLeases { now_ms: self.clock.now_ms() });
+        if self.cluster.level() >= ETCD_LEVEL && self.state.store().view().has_leases() {
+            self.time.clock.advance(self.now);
+            let extend = Routine::new(Instruction::ExtendLeases { now_ms: self.time.clock.now_ms() });
             // Without space in the log, the leases get no extension. A wait could block the deletes that free space.
-            let _ = self.propose_with_timestamp(cluster, state, now, CommandKind::Routine(Arc::new(extend)), effects);
+            let _ = self.propose_with_timestamp(CommandKind::Routine(Arc::new(extend)), effects);
         }
-        self.outage.close();
+        self.time.outage.close();
     }
 }
 

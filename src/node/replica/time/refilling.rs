@@ -9,10 +9,9 @@ use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::events::ToNet;
 use raftkv_kv::{BlockRefusal, HistoryRefill, RefillProgress};
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::snapshots::freeze::last_of_intact_state;
-use crate::state_machine::StateMachine;
 use crate::tick_plan::TickPlan;
 use crate::writes::budget::DataBudget;
 
@@ -50,9 +49,9 @@ impl HistoryRefiller {
     }
 
     /// Runs with every tick while the node has a confirmed loss.
-    pub fn maybe_begin(&mut self, state: &StateMachine, now: Moment) {
-        if self.refill.is_none() && now >= self.paused_until {
-            self.refill = Some(Box::new(HistoryRefill::new(state.store().view())));
+    pub fn maybe_begin(&mut self, turn: &TurnContext) {
+        if self.refill.is_none() && turn.now >= self.paused_until {
+            self.refill = Some(Box::new(HistoryRefill::new(turn.state.store().view())));
         }
     }
 
@@ -73,27 +72,20 @@ impl HistoryRefiller {
     }
 
     /// Runs with every tick, and after each answer.
-    pub fn step(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        budget: &DataBudget,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        let Some(refill) = self.refill.as_ref().filter(|_| state.is_settled()) else { return };
-        if !budget.has_space_for_history(cluster, state, refill.added_bytes()) {
+    pub fn step(&mut self, turn: &TurnContext, budget: &DataBudget, effects: &mut Effects) {
+        let Some(refill) = self.refill.as_ref().filter(|_| turn.state.is_settled()) else { return };
+        if !budget.has_space_for_history(turn, refill.added_bytes()) {
             let pause = if refill.added_bytes() == 0 { SPACE_PAUSE } else { RESTART_PAUSE };
-            self.cancel(now + pause);
+            self.cancel(turn.now + pause);
         }
-        self.maybe_end_request(state, now);
+        self.maybe_end_request(turn);
         let Some(refill) = self.refill.as_mut().filter(|_| self.request.is_none()) else { return };
-        let progress = refill.step(state.store().view(), STEP_ITEMS);
+        let progress = refill.step(turn.state.store().view(), STEP_ITEMS);
         match progress {
-            RefillProgress::NeedsBlock(cursor) if now >= self.paused_until => self.ask(cluster, cursor, now, effects),
+            RefillProgress::NeedsBlock(cursor) if turn.now >= self.paused_until => self.ask(turn, cursor, effects),
             RefillProgress::NeedsBlock(_) | RefillProgress::Working => {}
             RefillProgress::Ready => {
-                state.shared().served.write().store.take_refilled(refill);
+                turn.state.shared().served.write().store.take_refilled(refill);
                 log::info!("has fetched the lost history from the other members");
                 effects.is_history_refilled = true;
             }
@@ -101,11 +93,11 @@ impl HistoryRefiller {
         }
     }
 
-    fn maybe_end_request(&mut self, state: &StateMachine, now: Moment) {
-        let ended = self.request.take_if(|request| request.answer.is_some() || now >= request.deadline);
+    fn maybe_end_request(&mut self, turn: &TurnContext) {
+        let ended = self.request.take_if(|request| request.answer.is_some() || turn.now >= request.deadline);
         let Some((request, refill)) = ended.zip(self.refill.as_mut()) else { return };
         let block = request.answer.ok_or(BlockRefusal::Unusable);
-        let result = block.and_then(|block| refill.add_block(state.store().view(), &block));
+        let result = block.and_then(|block| refill.add_block(turn.state.store().view(), &block));
         self.pause = match result {
             Ok(()) => Duration::ZERO,
             Err(BlockRefusal::Unusable) => (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX),
@@ -115,14 +107,14 @@ impl HistoryRefiller {
             }
         };
         self.failures += usize::from(result.is_err());
-        self.paused_until = now + self.pause;
+        self.paused_until = turn.now + self.pause;
     }
 
-    fn ask(&mut self, cluster: &ClusterState, cursor: HistoryCursor, now: Moment, effects: &mut Effects) {
-        let mut peers = cluster.peers().iter();
+    fn ask(&mut self, turn: &TurnContext, cursor: HistoryCursor, effects: &mut Effects) {
+        let mut peers = turn.cluster.peers().iter();
         let Some((&peer, _)) = self.failures.checked_rem(peers.len()).and_then(|at| peers.nth(at)) else { return };
-        self.request = Some(BlockRequest { peer, cursor, deadline: now + ANSWER_TIMEOUT, answer: None });
-        effects.net.push(ToNet::Tell { to: Some(peer), note: PeerNote::HistoryWanted { sent: now, cursor } });
+        self.request = Some(BlockRequest { peer, cursor, deadline: turn.now + ANSWER_TIMEOUT, answer: None });
+        effects.net.push(ToNet::Tell { to: Some(peer), note: PeerNote::HistoryWanted { sent: turn.now, cursor } });
     }
 
     fn cancel(&mut self, paused_until: Moment) {
@@ -136,12 +128,7 @@ impl HistoryRefiller {
 }
 
 /// The answer to [`PeerNote::HistoryWanted`].
-pub fn history_block_note(
-    cluster: &ClusterState,
-    state: &StateMachine,
-    now: Moment,
-    cursor: HistoryCursor,
-) -> PeerNote {
-    let block = last_of_intact_state(cluster, state).and_then(|_| state.store().view().history_block(cursor));
-    PeerNote::HistoryBlock { sent: now, cursor, block: block.unwrap_or_default() }
+pub fn history_block_note(turn: &TurnContext, cursor: HistoryCursor) -> PeerNote {
+    let block = last_of_intact_state(turn).and_then(|_| turn.state.store().view().history_block(cursor));
+    PeerNote::HistoryBlock { sent: turn.now, cursor, block: block.unwrap_or_default() }
 }

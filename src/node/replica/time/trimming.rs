@@ -27,6 +27,7 @@ use raftkv_kv::limits::TRIM_VERSIONS_MAX;
 use raftkv_kv::{History, HistoryLimits, View};
 
 use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::limits::{DATA_WARNING_PERCENT, TICK_TRIMS_MAX};
 use crate::state_machine::StateMachine;
@@ -100,8 +101,8 @@ impl HistoryTrimmer {
     }
 
     /// Follows the load of a state, and each eviction.
-    pub fn find_gap(&mut self, state: &StateMachine, now: Moment) {
-        self.gap = HistoryGap::of(state, now);
+    pub fn find_gap(&mut self, turn: &TurnContext) {
+        self.gap = HistoryGap::of(turn);
     }
 
     pub fn on_more_memory(&mut self) {
@@ -111,11 +112,11 @@ impl HistoryTrimmer {
     }
 
     /// Runs with every tick, in every role.
-    pub fn check_for_loss(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) {
-        let Some(gap) = self.gap.as_mut().filter(|_| state.is_settled()) else { return };
-        if cluster.raft().lacks_state() || gap.is_closed(state.store().view()) {
+    pub fn check_for_loss(&mut self, turn: &TurnContext) {
+        let Some(gap) = self.gap.as_mut().filter(|_| turn.state.is_settled()) else { return };
+        if turn.cluster.raft().lacks_state() || gap.is_closed(turn.state.store().view()) {
             self.gap = None;
-        } else if gap.try_confirm(cluster, state, now)
+        } else if gap.try_confirm(turn)
             && let Some(problem) = gap.problem()
         {
             log::warn!(target: LOG_TARGET, "{problem}");
@@ -132,53 +133,37 @@ impl HistoryTrimmer {
 
     /// Proposes a refused trim again as soon as the log has capacity. Otherwise clients could use up that capacity
     /// between two ticks, for ever.
-    pub fn retry(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &mut ClusterTime,
-        budget: &DataBudget,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
+    pub fn retry(&mut self, turn: &mut TurnContext, budget: &DataBudget, effects: &mut Effects) {
         if std::mem::take(&mut self.was_refused) {
-            self.maybe_propose(cluster, state, time, budget, now, effects);
+            self.maybe_propose(turn, budget, effects);
         }
     }
 
-    pub fn maybe_propose(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &mut ClusterTime,
-        budget: &DataBudget,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        if !state.has_applied_own_entry(cluster) && holds(Guard::TrimByEntry) {
+    pub fn maybe_propose(&mut self, turn: &mut TurnContext, budget: &DataBudget, effects: &mut Effects) {
+        if !turn.state.has_applied_own_entry(&turn.cluster) && holds(Guard::TrimByEntry) {
             self.compaction_wait = None;
             return;
         }
-        if !state.is_settled() {
+        if !turn.state.is_settled() {
             return;
         }
-        let (term, _) = cluster.raft().term_and_leader();
+        let (term, _) = turn.cluster.raft().term_and_leader();
         if self.limits.resumes_after_compaction {
-            self.update_compaction_wait(term, state.store().view(), now);
+            self.update_compaction_wait(term, turn.state.store().view(), turn.now);
         }
-        self.maybe_warn(cluster, state, budget, now);
+        self.maybe_warn(turn, budget);
         for _ in 0..TICK_TRIMS_MAX {
-            let Some(oldest) = self.next_trim(cluster, state, time, budget) else { return };
+            let Some(oldest) = self.next_trim(turn, budget) else { return };
             #[cfg(feature = "mutants")]
-            if crate::mutants::trim_without_entry(state, oldest) {
+            if crate::mutants::trim_without_entry(&turn.state, oldest) {
                 return;
             }
-            if time.propose_with_timestamp(cluster, state, now, CommandKind::Trim { oldest }, effects).is_err() {
+            if turn.propose_with_timestamp(CommandKind::Trim { oldest }, effects).is_err() {
                 self.was_refused = true;
                 return;
             }
             self.proposed = (term, oldest);
-            if budget.has_quota() && oldest > state.store().view().first_uncompacted() {
+            if budget.has_quota() && oldest > turn.state.store().view().first_uncompacted() {
                 self.forced = Some(oldest);
             }
         }
@@ -216,22 +201,16 @@ impl HistoryTrimmer {
         budget.history_share_bytes().unwrap_or(self.limits.bytes_max.max(RETAINED_BYTES_WITHOUT_LIMIT))
     }
 
-    fn next_trim(
-        &self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        time: &ClusterTime,
-        budget: &DataBudget,
-    ) -> Option<Revision> {
-        let store = state.store();
+    fn next_trim(&self, turn: &TurnContext, budget: &DataBudget) -> Option<Revision> {
+        let store = turn.state.store();
         let view = store.view();
         let (proposed_in, proposed) = self.proposed;
-        let proposed = if proposed_in == cluster.raft().term_and_leader().0 { proposed } else { Revision::ZERO };
+        let proposed = if proposed_in == turn.cluster.raft().term_and_leader().0 { proposed } else { Revision::ZERO };
         let trimmed = proposed.max(view.trimmed_revision());
         let due = if budget.has_quota() {
-            due_trim_with_quota(cluster, view, time, budget, trimmed)?
+            due_trim_with_quota(turn, view, budget, trimmed)?
         } else {
-            self.due_trim(cluster, view, time, budget, trimmed)?
+            self.due_trim(turn, view, budget, trimmed)?
         };
         if view.oldest_revision() > trimmed {
             // This node can't count the versions that the others must drop, so it counts revisions.
@@ -241,23 +220,17 @@ impl HistoryTrimmer {
     }
 
     /// Applied and proposed trims go up to `trimmed`.
-    fn due_trim(
-        &self,
-        cluster: &ClusterState,
-        view: View<'_>,
-        time: &ClusterTime,
-        budget: &DataBudget,
-        trimmed: Revision,
-    ) -> Option<Revision> {
+    fn due_trim(&self, turn: &TurnContext, view: View<'_>, budget: &DataBudget, trimmed: Revision) -> Option<Revision> {
         let history = view.history()?;
-        let expired_ms = time.now_ms().saturating_sub(self.limits.age_max.as_millis().try_into().unwrap_or(u64::MAX));
+        let expired_ms =
+            turn.time.now_ms().saturating_sub(self.limits.age_max.as_millis().try_into().unwrap_or(u64::MAX));
         let oldest = trimmed.max(history.oldest());
         let mut for_options = history.trim_for(HistoryLimits::plain(self.wanted_bytes(budget)), expired_ms, oldest);
         let mut for_space = budget.history().next_trim(history, self.share_bytes(budget), oldest);
         if oldest > trimmed {
             let has_expired = self.gap.is_some_and(|gap| gap.is_before(expired_ms));
             for_options = for_options.or(has_expired.then_some(oldest));
-            let wanted = if must_close_gap(cluster, view, budget) || !budget.has_memory() {
+            let wanted = if must_close_gap(&turn.cluster, view, budget) || !budget.has_memory() {
                 Some(oldest)
             } else {
                 budget.history().wanted_after(trimmed)
@@ -265,7 +238,7 @@ impl HistoryTrimmer {
             for_space = for_space.or(wanted.map(|wanted| wanted.min(oldest)));
         }
         let usual = for_options.max(for_space)?;
-        let held = view.held_from(time.now_ms());
+        let held = view.held_from(turn.time.now_ms());
         let for_compaction = view.kept_for_compaction().filter(|_| self.is_suspended(view));
         let Some(kept) = for_compaction.into_iter().chain(held).min() else { return Some(usual) };
         let if_new = |oldest: Revision| (oldest > trimmed).then_some(oldest);
@@ -324,23 +297,23 @@ impl HistoryTrimmer {
     }
 
     /// Warns while the leader must soon drop revisions that a client has not compacted yet.
-    pub fn problem(&self, cluster: &ClusterState, state: &StateMachine, budget: &DataBudget) -> Option<Problem> {
+    pub fn problem(&self, turn: &TurnContext, budget: &DataBudget) -> Option<Problem> {
         if budget.has_quota() {
-            let before = self.forced.filter(|forced| Some(*forced) > state.store().view().compacted())?;
+            let before = self.forced.filter(|forced| Some(*forced) > turn.state.store().view().compacted())?;
             return Some(Problem::HistoryDropped { before });
         }
-        if !self.is_suspended(state.store().view()) {
+        if !self.is_suspended(turn.state.store().view()) {
             return None;
         }
-        let compacted = state.store().view().compacted()?;
-        let HistorySize { stored_bytes, stored_bytes_max, .. } = self.history_size(state, budget)?;
+        let compacted = turn.state.store().view().compacted()?;
+        let HistorySize { stored_bytes, stored_bytes_max, .. } = self.history_size(&turn.state, budget)?;
         // The options may keep older revisions, too. No client needs those.
-        let stored_bytes = match state.store().view().history() {
+        let stored_bytes = match turn.state.store().view().history() {
             Some(history) if compacted > history.oldest() => history.stored_bytes_after(compacted),
             _ => stored_bytes,
         };
-        let is_near =
-            state.has_applied_own_entry(cluster) && stored_bytes >= stored_bytes_max / 100 * DATA_WARNING_PERCENT;
+        let is_near = turn.state.has_applied_own_entry(&turn.cluster)
+            && stored_bytes >= stored_bytes_max / 100 * DATA_WARNING_PERCENT;
         is_near.then(|| Problem::HistoryNearLimit {
             compacted,
             bytes: stored_bytes,
@@ -349,12 +322,12 @@ impl HistoryTrimmer {
         })
     }
 
-    fn maybe_warn(&mut self, cluster: &ClusterState, state: &StateMachine, budget: &DataBudget, now: Moment) {
-        if self.warned_at.is_none_or(|at| now.since(at) >= DATA_REPORT_INTERVAL)
-            && let Some(problem) = self.problem(cluster, state, budget)
+    fn maybe_warn(&mut self, turn: &TurnContext, budget: &DataBudget) {
+        if self.warned_at.is_none_or(|at| turn.now.since(at) >= DATA_REPORT_INTERVAL)
+            && let Some(problem) = self.problem(turn, budget)
         {
             log::warn!(target: LOG_TARGET, "{problem}");
-            self.warned_at = Some(now);
+            self.warned_at = Some(turn.now);
         }
     }
 }
@@ -370,19 +343,13 @@ fn has_lost_for_good(cluster: &ClusterState, view: View<'_>) -> bool {
 }
 
 /// Like [`HistoryTrimmer::due_trim`], for a history that stays until a compaction.
-fn due_trim_with_quota(
-    cluster: &ClusterState,
-    view: View<'_>,
-    time: &ClusterTime,
-    budget: &DataBudget,
-    trimmed: Revision,
-) -> Option<Revision> {
+fn due_trim_with_quota(turn: &TurnContext, view: View<'_>, budget: &DataBudget, trimmed: Revision) -> Option<Revision> {
     let history = view.history()?;
     let oldest = trimmed.max(history.oldest());
-    let unneeded = unneeded_until(view, time, budget).filter(|unneeded| *unneeded > trimmed);
+    let unneeded = unneeded_until(view, &turn.time, budget).filter(|unneeded| *unneeded > trimmed);
     let next_step = || history.trim_for(HistoryLimits::plain(0), 0, oldest);
     let for_compaction = unneeded.map(|unneeded| next_step().map_or(unneeded, |step| step.min(unneeded)));
-    let for_loss = (oldest > trimmed && must_close_gap(cluster, view, budget)).then_some(oldest);
+    let for_loss = (oldest > trimmed && must_close_gap(&turn.cluster, view, budget)).then_some(oldest);
     let for_memory = || {
         let limit = Some(budget.data_bytes_max()).filter(|limit| *limit > 0 && !budget.has_memory())?;
         let stored_bytes = limit.saturating_sub(view.bytes()).max(retained_bytes_min());

@@ -13,7 +13,7 @@ use raftkv_base::limits::REDIS_ENVELOPE_VERSION;
 use raftkv_base::{Entry, EntryKind, LogIndex, Moment, Revision, Role};
 use raftkv_kv::View;
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::reads::PendingReads;
 use crate::state_machine::StateMachine;
@@ -44,10 +44,10 @@ fn may_publish(entry: &Entry) -> bool {
 impl WatchedEntries {
     /// Reports the changes after the revision `before` to the index. The caller holds the write lock of the state.
     #[inline]
-    pub fn on_applied(&mut self, state: &StateMachine, now: Moment, before: Revision, view: View<'_>) {
-        let index = &state.shared().watch_index;
+    pub fn on_applied(&mut self, turn: &TurnContext, before: Revision, view: View<'_>) {
+        let index = &turn.state.shared().watch_index;
         if index.has_sets() && index.lock().on_applied(before, view) {
-            self.all_watched_until = now + NEXT_POLL_WITHIN;
+            self.all_watched_until = turn.now + NEXT_POLL_WITHIN;
         }
     }
 
@@ -56,28 +56,22 @@ impl WatchedEntries {
         self.last > state.applied()
     }
 
-    pub fn ask_for_watched_commit(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        reads: &mut PendingReads,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        let has_subscribers = state.shared().subscribers.has_subscribers();
-        let are_all = now < self.all_watched_until || (has_subscribers && state.shared().subscribers.wants_keys());
-        let are_messages = has_subscribers && state.shared().subscribers.wants_messages();
+    pub fn ask_for_watched_commit(&mut self, turn: &mut TurnContext, reads: &mut PendingReads, effects: &mut Effects) {
+        let has_subscribers = turn.state.shared().subscribers.has_subscribers();
+        let are_all =
+            turn.now < self.all_watched_until || (has_subscribers && turn.state.shared().subscribers.wants_keys());
+        let are_messages = has_subscribers && turn.state.shared().subscribers.wants_messages();
         let mut appended = effects.raft.persists.iter().flat_map(|persist| &persist.entries);
-        let has_watches = state.shared().watch_index.has_sets();
+        let has_watches = turn.state.shared().watch_index.has_sets();
         if !has_watches
             && !are_all
             && !are_messages
-            && !self.has_watched_entry(state)
+            && !self.has_watched_entry(&turn.state)
             && !appended.clone().any(changes_access)
         {
             return;
         }
-        let view = cluster.raft().view();
+        let view = turn.cluster.raft().view();
         if view.role != Role::Follower || view.leader.is_none() {
             return;
         }
@@ -85,16 +79,20 @@ impl WatchedEntries {
             are_all
                 || changes_access(entry)
                 || (are_messages && may_publish(entry))
-                || (has_watches && Self::is_watched(state, entry))
+                || (has_watches && Self::is_watched(&turn.state, entry))
         };
         if let Some(entry) = appended.rfind(is_watched) {
             self.last = entry.index;
             self.requests_left = READ_INDEX_REQUESTS_MAX;
         }
         let WatchedEntries { last, requests_left, .. } = *self;
-        if view.commit < last && last <= view.durable && requests_left > 0 && !cluster.raft().has_read_index_request() {
+        if view.commit < last
+            && last <= view.durable
+            && requests_left > 0
+            && !turn.cluster.raft().has_read_index_request()
+        {
             self.requests_left -= 1;
-            reads.request_commit_index(cluster, now, &mut effects.raft);
+            reads.request_commit_index(turn, &mut effects.raft);
         }
     }
 

@@ -15,9 +15,9 @@ use raftkv_base::limits::{EXPIRY_OVERHEAD_BYTES, LEASES_MAX, MANY_LEASES_LEVEL};
 
 use crate::cluster::ClusterState;
 use crate::cluster::levels::{level_in_log, why_below_level};
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::limits::LEASES_RESERVE_PERCENT;
-use crate::state_machine::StateMachine;
 use crate::writes::budget::FreeSpace;
 use crate::writes::budget::growth::Reserved;
 use crate::writes::proposer::Proposer;
@@ -34,31 +34,30 @@ impl LeaseBudget {
     /// Refuses the grants of this turn that don't fit. Returns the memory of the others. `why_full` explains a lack of space.
     pub fn refuse_grants(
         &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
+        turn: &TurnContext,
         space: FreeSpace,
         proposer: &mut Proposer,
         effects: &mut Effects,
         why_full: &dyn Fn() -> String,
     ) -> u64 {
-        self.unapplied.release(state.applied());
+        self.unapplied.release(turn.state.applied());
         let unapplied = self.unapplied.bytes / LEASE_BYTES;
-        let existing = state.store().view().lease_count() as u64 + unapplied;
+        let existing = turn.state.store().view().lease_count() as u64 + unapplied;
         let free = fitting_leases(space, existing);
-        let has_fixed_limit = level_in_log(cluster) < MANY_LEASES_LEVEL;
+        let has_fixed_limit = level_in_log(&turn.cluster) < MANY_LEASES_LEVEL;
         let mut admitted = 0;
-        proposer.judge_grants(&cluster.leader(), effects, |caller, grants| {
+        proposer.judge_grants(&turn.cluster.leader(), effects, |caller, grants| {
             // The request fits if its last grant fits. These grants of the turn come before that one.
             let earlier = admitted + grants - 1;
             if has_fixed_limit {
-                check_fixed_limit(cluster, existing + earlier)?;
+                check_fixed_limit(&turn.cluster, existing + earlier)?;
             } else if earlier >= free {
                 let (count, why) = (existing + admitted, why_full());
                 let message =
                     format!("there is no room for more than {count} leases: {why}; ending leases makes room too");
                 return Err(Error::new(ErrorCode::NoSpace, message));
             } else {
-                let store = state.store();
+                let store = turn.state.store();
                 if let Some(user) = store.view().authorizer(caller).listed_owner() {
                     // The owners of the unapplied grants are not known here, so all of them count.
                     check_share(store.view().owned_lease_count(user) as u64 + unapplied + earlier, free - earlier)?;

@@ -17,6 +17,7 @@ use raftkv_kv::CommandResult;
 
 use crate::cluster::ClusterState;
 use crate::cluster::levels::{level_in_log, why_held_below};
+use crate::context::TurnContext;
 use crate::reply;
 use crate::state_machine::StateMachine;
 
@@ -26,8 +27,8 @@ pub const LARGE_RANGE_DELETES_LEVEL: u32 = MARKED_LEASES_LEVEL;
 
 /// Whether the applied state shows the form of each earlier copy of a write. Unapplied entries of an earlier leader may
 /// hold a copy in either form, or raise the level. And a transaction may precede this leader's unapplied entry for the level.
-pub fn can_choose_form(cluster: &ClusterState, state: &StateMachine) -> bool {
-    state.has_applied_own_entry(cluster) && level_in_log(cluster) == cluster.level()
+pub fn can_choose_form(turn: &TurnContext) -> bool {
+    turn.state.has_applied_own_entry(&turn.cluster) && level_in_log(&turn.cluster) == turn.cluster.level()
 }
 
 /// Gives a lone range delete the form without a limit. Returns whether it has changed `command`.

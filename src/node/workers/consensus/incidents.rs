@@ -111,7 +111,7 @@ impl IncidentDetector {
         let states = [
             (IncidentKind::Backlog, has_backlog),
             (IncidentKind::InstallingSnapshot, replica.awaits_data()),
-            (IncidentKind::LongCommand, replica.runs_long_command(now)),
+            (IncidentKind::LongCommand, replica.runs_long_command()),
         ];
         for (kind, _) in states.into_iter().filter(|(_, holds)| *holds) {
             recorder.note(Incident::new(kind, last_tick, now));

@@ -174,6 +174,7 @@ impl Consensus {
         let had_waiting_requests = !self.requests.is_empty();
         self.take_events(events);
         let now = clock();
+        self.replica.begin_turn(now);
         let kind = self.kind_of_turn(now);
         if kind.has_tick {
             self.check_tick_delay(now, had_waiting_requests);
@@ -191,7 +192,7 @@ impl Consensus {
             return AfterTurn::End(end);
         }
         if self.is_ready_to_stop(now) {
-            self.replica.give_up(now, &mut self.effects);
+            self.replica.give_up(&mut self.effects);
             self.pass_on(exits);
             return AfterTurn::End(End::Stopped);
         }
@@ -233,20 +234,20 @@ impl Consensus {
     #[inline(always)]
     fn run_replica(&mut self, now: Moment, kind: TurnKind) -> ControlFlow<()> {
         if !kind.only_replicates {
-            self.replica.apply_deferred(now, &mut self.effects);
+            self.replica.apply_deferred(&mut self.effects);
         }
         let mut taken = std::mem::take(&mut self.taken);
         taken.drain(..).try_for_each(|event| self.on_event(now, event))?;
         self.taken = taken;
         if kind.has_tick {
-            self.replica.tick(now, &mut self.effects);
+            self.replica.tick(&mut self.effects);
             self.timer.on_tick(now);
         }
         self.take_requests(now);
         if kind.only_replicates && !self.is_volatile && self.replica.may_apply_later(&self.effects) {
             self.end_turn_deferring(now);
         } else {
-            self.end_turn(now);
+            self.end_turn();
         }
         ControlFlow::Continue(())
     }
@@ -312,7 +313,7 @@ impl Consensus {
         if !self.effects.raft.role_changes.is_empty() {
             self.timer.on_role_change(now);
         }
-        let plan = self.replica.plan_ticks(now);
+        let plan = self.replica.plan_ticks();
         self.timer.plan_sleep(now, plan.idle_until);
         if let Some(at) = plan.extra_tick_at {
             self.timer.tick_by(at);
@@ -320,10 +321,10 @@ impl Consensus {
     }
 
     /// A volatile node acknowledges its own persists here, so its writes commit within the same turn.
-    fn end_turn(&mut self, now: Moment) {
-        self.replica.end_turn(now, &mut self.effects);
-        while self.is_volatile && self.acknowledge_persists(now) {
-            self.replica.end_turn(now, &mut self.effects);
+    fn end_turn(&mut self) {
+        self.replica.end_turn(&mut self.effects);
+        while self.is_volatile && self.acknowledge_persists() {
+            self.replica.end_turn(&mut self.effects);
         }
         if self.is_volatile && self.effects.snapshot_wanted.take().is_some() {
             let why = "this node keeps its data only in memory, so it takes no snapshots";
@@ -336,7 +337,7 @@ impl Consensus {
     fn end_turn_deferring(&mut self, now: Moment) {
         // The replica applies all that it finds in `committed`. A follower commits nothing more at the end of a turn.
         let deferred = std::mem::take(&mut self.effects.raft.committed);
-        self.replica.end_turn(now, &mut self.effects);
+        self.replica.end_turn(&mut self.effects);
         debug_assert!(self.effects.raft.committed.is_empty());
         if deferred.iter().map(Entry::cost_bytes).sum::<usize>() >= APPLY_DEFERRED_BYTES_MAX {
             self.timer.tick_by(now);
@@ -359,7 +360,7 @@ impl Consensus {
                     tracer.on_request(now, origin.in_flight, handed_on);
                 }
             }
-            self.replica.on_net(now, request, &mut self.effects);
+            self.replica.on_net(request, &mut self.effects);
         }
     }
 
@@ -385,12 +386,12 @@ impl Consensus {
     }
 
     /// Acknowledges all persists at once and sends their messages. Returns false if there were none.
-    fn acknowledge_persists(&mut self, now: Moment) -> bool {
+    fn acknowledge_persists(&mut self) -> bool {
         let persists = std::mem::take(&mut self.effects.raft.persists);
         let Some(seq) = persists.last().map(|persist| persist.seq) else { return false };
         let messages = persists.into_iter().flat_map(|persist| persist.messages);
         self.effects.net.extend(messages.map(|message| ToNet::Send { message }));
-        self.replica.on_disk(now, DiskEvent::Persisted { seq }, &mut self.effects);
+        self.replica.on_disk(DiskEvent::Persisted { seq }, &mut self.effects);
         true
     }
 }

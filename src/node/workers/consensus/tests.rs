@@ -156,8 +156,9 @@ fn only_a_leader_whose_disk_completes_the_majority_waits_for_its_disk() {
     // Unlike `Rig::ask`, this leaves the persist incomplete.
     let (origin, mut effects) = (Origin::single(CLIENT, 0), Effects::default());
     let write = FromNet::Request { origin, request: put(), if_not_leading: IfNotLeading::Forward, handed_on: rig.now };
-    rig.replica.on_net(rig.now, write, &mut effects);
-    rig.replica.end_turn(rig.now, &mut effects);
+    rig.replica.begin_turn(rig.now);
+    rig.replica.on_net(write, &mut effects);
+    rig.replica.end_turn(&mut effects);
     let view = rig.replica.view();
     let awaits = [2, 3, 4].map(|peer| {
         rig.receive(peer, view.term.0, Body::AppendAccepted { matched: view.last, round: 0 });

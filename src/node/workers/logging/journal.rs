@@ -125,7 +125,7 @@ impl OperatorLog {
         }
         leaderless.reported = now;
         let seconds = now.since(leaderless.since).as_secs();
-        let (why, missing) = (replica.why_no_leader(), replica.describe_missing_peers(now));
+        let (why, missing) = (replica.why_no_leader(), replica.describe_missing_peers());
         let way_out =
             if waits_for_founders(replica) { WITHOUT_A_FOUNDER.worded(replica.option_names()) } else { String::new() };
         Some(format!("no leader for {seconds} s; {why}; {missing}{way_out}"))
@@ -186,6 +186,7 @@ mod tests {
         (2..=5).for_each(|peer| hear(&mut rig, link_up_to_founder(peer)));
         let report = operator_log.missing(at_ms(11_000), &rig.replica).expect("it is time again");
         assert!(report.starts_with("no leader for 10 s; ") && report.contains("; all peers are connected"), "{report}");
+        rig.replica.begin_turn(at_ms(16_000));
         let report = operator_log.missing(at_ms(16_000), &rig.replica).expect("it is time again");
         assert!(report.contains("; node 2 at h:2: connected, but silent for 5 s; node 3"), "{report}");
 

@@ -13,11 +13,10 @@ use raftkv_base::{EntryKind, LogIndex, Moment};
 use raftkv_interthread::events::ToNet;
 use raftkv_raft::Input;
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::forwarding::Forwarder;
 use crate::snapshots::freeze::why_no_snapshot;
-use crate::state_machine::StateMachine;
 
 /// The pause after a failed attempt. A quota does not show in the free space, so each attempt may write a large file in vain.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
@@ -43,24 +42,25 @@ impl OwedSnapshot {
     }
 
     /// The entry that the snapshot must follow. `None`: the node owes none, or can't take it now.
-    pub fn due_after(&self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> Option<LogIndex> {
-        let after = self.after.filter(|_| now >= self.paused_until && !state.is_replaying())?;
-        let gets_entry = state.applied() > after || (cluster.has_leader() && cluster.level() >= TRANSACTIONS_LEVEL);
-        (gets_entry && why_no_snapshot(cluster).is_none()).then_some(after)
+    pub fn due_after(&self, turn: &TurnContext) -> Option<LogIndex> {
+        let after = self.after.filter(|_| turn.now >= self.paused_until && !turn.state.is_replaying())?;
+        let gets_entry =
+            turn.state.applied() > after || (turn.cluster.has_leader() && turn.cluster.level() >= TRANSACTIONS_LEVEL);
+        (gets_entry && why_no_snapshot(&turn.cluster).is_none()).then_some(after)
     }
 }
 
 /// Causes an entry that changes nothing. The caller needs a deadline, because the proposal may be refused or lost.
-pub fn request_empty_entry(cluster: &mut ClusterState, forwarder: &mut Forwarder, now: Moment, effects: &mut Effects) {
-    match cluster.raft().term_and_leader() {
-        (term, Some(to)) if to != cluster.id() => {
+pub fn request_empty_entry(turn: &mut TurnContext, forwarder: &mut Forwarder, effects: &mut Effects) {
+    match turn.cluster.raft().term_and_leader() {
+        (term, Some(to)) if to != turn.cluster.id() => {
             // No message asks for a no-op entry, but each transaction goes through the log.
             let (id, request) = (forwarder.new_forward_id(), Request::Transaction(Arc::default()));
             effects.net.push(ToNet::Forward { to, id, term, caller: Caller::NODE, request });
         }
         _ => {
-            cluster.raft_mut().step(
-                now,
+            turn.cluster.raft_mut().step(
+                turn.now,
                 Input::Propose { kind: EntryKind::Noop, data: Bytes::new() },
                 &mut effects.raft,
             );

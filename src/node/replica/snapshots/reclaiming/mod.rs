@@ -55,12 +55,11 @@ use self::situation::{
     Source, describe_replacement, frees_by_itself, has_readers, has_space_for_two, is_log_stuck, is_short,
     leader_if_lagging, no_majority, no_space, own_space, snapshot_bytes, why_impossible,
 };
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::forwarding::Forwarder;
 use crate::jobs::{DiskUsage, EndedSnapshot, ReclaimEvent, ReclaimTask};
 use crate::snapshots::freeze::why_no_snapshot;
-use crate::state_machine::StateMachine;
 
 /// The pause between two rounds, and between two steps of a round.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
@@ -119,56 +118,46 @@ enum Purpose {
 }
 
 impl SpaceReclaimer {
-    pub fn tick(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        forwarder: &mut Forwarder,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        self.ticked_at = now;
+    pub fn tick(&mut self, turn: &mut TurnContext, forwarder: &mut Forwarder, effects: &mut Effects) {
+        self.ticked_at = turn.now;
         match self.phase {
-            Phase::Idle { until } => self.maybe_measure(cluster, state, now, until, effects),
-            Phase::AskingLeader { usage, deadline, .. } if now >= deadline => {
-                self.end_without_step(cluster, state, now, &usage, Err(no_majority(cluster)), effects);
+            Phase::Idle { until } => self.maybe_measure(turn, until, effects),
+            Phase::AskingLeader { usage, deadline, .. } if turn.now >= deadline => {
+                self.end_without_step(turn, &usage, Err(no_majority(&turn.cluster)), effects);
             }
             Phase::AwaitingSnapshot { deadline, .. } => {
-                let is_late = now >= deadline && !self.is_writing;
-                if let Some(why) = why_no_snapshot(cluster).or_else(|| is_late.then(|| "no snapshot has begun".into()))
+                let is_late = turn.now >= deadline && !self.is_writing;
+                if let Some(why) =
+                    why_no_snapshot(&turn.cluster).or_else(|| is_late.then(|| "no snapshot has begun".into()))
                 {
-                    self.fail(state, now, Error::new(ErrorCode::NoSnapshot, why), effects);
+                    self.fail(turn, turn.now, Error::new(ErrorCode::NoSnapshot, why), effects);
                 }
             }
             Phase::AwaitingMajority { purpose, index, since } => {
-                self.maybe_drop(cluster, state, now, purpose, (index, since), effects);
+                self.maybe_drop(turn, purpose, (index, since), effects);
             }
-            Phase::AwaitingEntry { after, .. } if state.applied() > after => {
-                self.await_snapshot(now, Purpose::Fallback { after }, state.applied(), effects);
+            Phase::AwaitingEntry { after, .. } if turn.state.applied() > after => {
+                self.await_snapshot(turn.now, Purpose::Fallback { after }, turn.state.applied(), effects);
             }
             Phase::AwaitingEntry { after, is_requested: false, deadline } => {
-                request_empty_entry(cluster, forwarder, now, effects);
+                request_empty_entry(turn, forwarder, effects);
                 self.phase = Phase::AwaitingEntry { after, is_requested: true, deadline };
             }
-            Phase::AwaitingDrop { index, .. } if cluster.raft().log_start().index >= index => {
-                self.phase = Phase::Idle { until: now + STEP_PAUSE };
+            Phase::AwaitingDrop { index, .. } if turn.cluster.raft().log_start().index >= index => {
+                self.phase = Phase::Idle { until: turn.now + STEP_PAUSE };
             }
             Phase::AwaitingEntry { deadline, .. } | Phase::AwaitingDrop { deadline, .. } => {
-                if now >= deadline {
-                    self.fail(state, now, no_majority(cluster), effects);
+                if turn.now >= deadline {
+                    self.fail(turn, turn.now, no_majority(&turn.cluster), effects);
                 }
             }
-            Phase::Fetching { attempt, .. } if !cluster.raft().needs_snapshot() => {
-                self.on_replaced(now, attempt, effects)
+            Phase::Fetching { attempt, .. } if !turn.cluster.raft().needs_snapshot() => {
+                self.on_replaced(turn.now, attempt, effects)
             }
-            Phase::Fetching { deadline, .. } if now >= deadline => {
-                cluster.raft_mut().cancel_transfer(&mut effects.raft);
-                self.fail(
-                    state,
-                    now,
-                    Error::new(ErrorCode::NoSnapshot, "the leader's snapshot has not arrived"),
-                    effects,
-                );
+            Phase::Fetching { deadline, .. } if turn.now >= deadline => {
+                turn.cluster.raft_mut().cancel_transfer(&mut effects.raft);
+                let error = Error::new(ErrorCode::NoSnapshot, "the leader's snapshot has not arrived");
+                self.fail(turn, turn.now, error, effects);
             }
             Phase::Measuring | Phase::AskingLeader { .. } | Phase::Fetching { .. } => {}
         }
@@ -177,28 +166,26 @@ impl SpaceReclaimer {
     /// The snapshot up to the entry `index` has been durable `since` that time.
     fn maybe_drop(
         &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        now: Moment,
+        turn: &mut TurnContext,
         purpose: Purpose,
         (index, since): (LogIndex, Moment),
         effects: &mut Effects,
     ) {
-        let has_readers = has_readers(cluster, state, now, index, since);
-        let is_free = now.since(since) >= READERS_WAIT_MAX || !has_readers;
+        let has_readers = has_readers(turn, index, since);
+        let is_free = turn.now.since(since) >= READERS_WAIT_MAX || !has_readers;
         // Raft drops the older files by itself after the fallback, but not while a peer needs them.
         if let Purpose::Replace(attempt) = purpose
-            && has_space_for_two(cluster, attempt)
-            && cluster.raft().is_confirmed(index)
+            && has_space_for_two(&turn.cluster, attempt)
+            && turn.cluster.raft().is_confirmed(index)
             && !has_readers
         {
             self.owed.owe_after(index);
             self.round.on_replaced(effects);
-            self.await_entry(now, index);
-        } else if is_free && cluster.raft_mut().drop_log_before_newest_snapshot(index, &mut effects.raft) {
-            self.on_dropped(now, purpose, index, effects);
-        } else if now.since(since) >= MAJORITY_WAIT_MAX {
-            self.fail(state, now, no_majority(cluster), effects);
+            self.await_entry(turn.now, index);
+        } else if is_free && turn.cluster.raft_mut().drop_log_before_newest_snapshot(index, &mut effects.raft) {
+            self.on_dropped(turn.now, purpose, index, effects);
+        } else if turn.now.since(since) >= MAJORITY_WAIT_MAX {
+            self.fail(turn, turn.now, no_majority(&turn.cluster), effects);
         }
     }
 
@@ -206,27 +193,20 @@ impl SpaceReclaimer {
         self.phase = Phase::AwaitingEntry { after, is_requested: false, deadline: now + MAJORITY_WAIT_MAX };
     }
 
-    fn maybe_measure(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        now: Moment,
-        until: Moment,
-        effects: &mut Effects,
-    ) {
-        let is_requested = self.round.take_request(state);
-        if !is_short(cluster) && !self.round.is_open() {
+    fn maybe_measure(&mut self, turn: &TurnContext, until: Moment, effects: &mut Effects) {
+        let is_requested = self.round.take_request(&turn.state);
+        if !is_short(&turn.cluster) && !self.round.is_open() {
             self.attempts = AttemptHistory::default();
             self.lacking_bytes = None;
-            self.phase = Phase::Idle { until: until.min(now + ROUND_PAUSE) };
-            if !self.is_history_unsaved && self.owed.due_after(cluster, state, now).is_none() {
+            self.phase = Phase::Idle { until: until.min(turn.now + ROUND_PAUSE) };
+            if !self.is_history_unsaved && self.owed.due_after(turn).is_none() {
                 return;
             }
         }
-        if now < until && !is_requested {
+        if turn.now < until && !is_requested {
             return;
         }
-        let store = state.store();
+        let store = turn.state.store();
         let history_bytes = store.view().history().map_or(0, |history| history.stored_bytes());
         effects.reclaim_tasks.push(ReclaimTask::Measure { oldest: store.view().oldest_revision(), history_bytes });
         self.phase = Phase::Measuring;
@@ -234,10 +214,8 @@ impl SpaceReclaimer {
 
     pub fn on_event(
         &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
+        turn: &mut TurnContext,
         forwarder: &mut Forwarder,
-        now: Moment,
         event: ReclaimEvent,
         effects: &mut Effects,
     ) {
@@ -248,23 +226,23 @@ impl SpaceReclaimer {
             }
             ReclaimEvent::SingleSnapshot(index) => return self.owed.owe_after(index),
             ReclaimEvent::Measured(Err(why)) => {
-                return self.fail(state, now, Error::new(ErrorCode::NoSnapshot, why), effects);
+                return self.fail(turn, turn.now, Error::new(ErrorCode::NoSnapshot, why), effects);
             }
             ReclaimEvent::Measured(Ok(usage)) => *usage,
         };
         if self.round.has_replaced() && usage.is_changing {
-            self.phase = Phase::Idle { until: now + STEP_PAUSE };
-        } else if self.round.has_replaced() || !(frees_by_itself(cluster, &usage) || self.round.is_open()) {
-            self.end_without_step(cluster, state, now, &usage, Ok(()), effects);
-        } else if let Some(leader) = leader_if_lagging(cluster) {
-            let (id, term) = (forwarder.new_forward_id(), cluster.raft().term_and_leader().0);
+            self.phase = Phase::Idle { until: turn.now + STEP_PAUSE };
+        } else if self.round.has_replaced() || !(frees_by_itself(&turn.cluster, &usage) || self.round.is_open()) {
+            self.end_without_step(turn, &usage, Ok(()), effects);
+        } else if let Some(leader) = leader_if_lagging(&turn.cluster) {
+            let (id, term) = (forwarder.new_forward_id(), turn.cluster.raft().term_and_leader().0);
             effects.net.push(ToNet::Forward { to: leader, id, term, caller: Caller::NODE, request: Request::Storage });
-            self.phase = Phase::AskingLeader { usage, question: (leader, id), deadline: now + ANSWER_WAIT_MAX };
+            self.phase = Phase::AskingLeader { usage, question: (leader, id), deadline: turn.now + ANSWER_WAIT_MAX };
         } else {
-            let history_bytes = state.data_and_history_bytes() - state.data_bytes();
-            let estimated_bytes = snapshot_bytes(cluster, state.data_bytes(), history_bytes);
-            let attempt = ReclaimAttempt { index: state.applied(), estimated_bytes, free_bytes: usage.free_bytes };
-            self.take_step(cluster, state, now, usage, (Source::ThisNode, attempt), effects);
+            let history_bytes = turn.state.data_and_history_bytes() - turn.state.data_bytes();
+            let estimated_bytes = snapshot_bytes(&turn.cluster, turn.state.data_bytes(), history_bytes);
+            let attempt = ReclaimAttempt { index: turn.state.applied(), estimated_bytes, free_bytes: usage.free_bytes };
+            self.take_step(turn, usage, (Source::ThisNode, attempt), effects);
         }
     }
 
@@ -273,59 +251,49 @@ impl SpaceReclaimer {
         matches!(self.phase, Phase::AskingLeader { question, .. } if question == (from, id))
     }
 
-    pub fn on_leader_answer(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        now: Moment,
-        answer: Answer,
-        effects: &mut Effects,
-    ) {
+    pub fn on_leader_answer(&mut self, turn: &mut TurnContext, answer: Answer, effects: &mut Effects) {
         let (Phase::AskingLeader { usage, .. }, Ok(Outcome::Storage(stored))) = (self.phase, answer) else { return };
         let history_bytes = stored.history.map_or(0, |history| history.stored_bytes);
-        let estimated_bytes = snapshot_bytes(cluster, stored.data_bytes, history_bytes);
+        let estimated_bytes = snapshot_bytes(&turn.cluster, stored.data_bytes, history_bytes);
         let attempt =
-            ReclaimAttempt { index: cluster.raft().agreed_index(), estimated_bytes, free_bytes: usage.free_bytes };
-        self.take_step(cluster, state, now, usage, (Source::Leader, attempt), effects);
+            ReclaimAttempt { index: turn.cluster.raft().agreed_index(), estimated_bytes, free_bytes: usage.free_bytes };
+        self.take_step(turn, usage, (Source::Leader, attempt), effects);
     }
 
     fn take_step(
         &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        now: Moment,
+        turn: &mut TurnContext,
         usage: DiskUsage,
         (source, attempt): (Source, ReclaimAttempt),
         effects: &mut Effects,
     ) {
-        let is_log_stuck = is_log_stuck(cluster, &usage, source, attempt.index);
+        let is_log_stuck = is_log_stuck(&turn.cluster, &usage, source, attempt.index);
         let was_log_stuck = std::mem::replace(&mut self.was_log_stuck, is_log_stuck);
         if usage.is_changing && !is_log_stuck {
-            self.phase = Phase::Idle { until: now + if self.round.is_open() { STEP_PAUSE } else { ROUND_PAUSE } };
+            self.phase = Phase::Idle { until: turn.now + if self.round.is_open() { STEP_PAUSE } else { ROUND_PAUSE } };
             return;
         }
-        let replacement = describe_replacement(cluster, &usage, source, attempt);
-        let corrected = self.attempts.correct(now, usage, attempt);
+        let replacement = describe_replacement(&turn.cluster, &usage, source, attempt);
+        let corrected = self.attempts.correct(turn.now, usage, attempt);
         let step = next_step(&corrected, replacement).filter(|_| !self.attempts.has_replaced(attempt.index));
         self.lacking_bytes = step.and_then(ReclaimStep::lacking_bytes);
-        let Some(step) = step else { return self.end_without_step(cluster, state, now, &usage, Ok(()), effects) };
-        if let Some(error) = why_impossible(cluster, state, source, step).or_else(|| self.round.why_endless()) {
-            self.end_without_step(cluster, state, now, &usage, Err(error), effects);
+        let Some(step) = step else { return self.end_without_step(turn, &usage, Ok(()), effects) };
+        if let Some(error) = why_impossible(turn, source, step).or_else(|| self.round.why_endless()) {
+            self.end_without_step(turn, &usage, Err(error), effects);
         } else if !is_log_stuck {
-            self.begin_step(cluster, now, &usage, step, (source, attempt), effects);
+            self.begin_step(turn, &usage, step, (source, attempt), effects);
         } else if was_log_stuck && replacement.may_drop_older && usage.older_bytes > 0 {
             // The next segment gets the space.
             self.round.begin_step(0, effects);
-            self.await_snapshot(now, Purpose::FreeSpace, usage.newest.unwrap_or_default(), effects);
+            self.await_snapshot(turn.now, Purpose::FreeSpace, usage.newest.unwrap_or_default(), effects);
         } else {
-            self.end_without_step(cluster, state, now, &usage, Err(no_space(cluster, "its log")), effects);
+            self.end_without_step(turn, &usage, Err(no_space(&turn.cluster, "its log")), effects);
         }
     }
 
     fn begin_step(
         &mut self,
-        cluster: &mut ClusterState,
-        now: Moment,
+        turn: &mut TurnContext,
         usage: &DiskUsage,
         step: ReclaimStep,
         (source, attempt): (Source, ReclaimAttempt),
@@ -333,18 +301,18 @@ impl SpaceReclaimer {
     ) {
         // A new segment must not take the space of the snapshot.
         self.round.begin_step(attempt.estimated_bytes + usage.segment_bytes + usage.low_water_bytes, effects);
-        self.phase = Phase::Idle { until: now + STEP_PAUSE };
+        self.phase = Phase::Idle { until: turn.now + STEP_PAUSE };
         match (step, source) {
             (ReclaimStep::Replace, Source::ThisNode) => {
-                self.await_snapshot(now, Purpose::Replace(attempt), attempt.index, effects);
+                self.await_snapshot(turn.now, Purpose::Replace(attempt), attempt.index, effects);
             }
             (ReclaimStep::Replace, Source::Leader) => {
                 log::info!("the leader's data fit on this node's disk, so the node fetches them in place of its files");
-                cluster.raft_mut().request_transfer(attempt.index);
-                self.phase = Phase::Fetching { attempt, deadline: now + PROGRESS_WAIT_MAX };
+                turn.cluster.raft_mut().request_transfer(attempt.index);
+                self.phase = Phase::Fetching { attempt, deadline: turn.now + PROGRESS_WAIT_MAX };
             }
             (ReclaimStep::DropOlder, _) => {
-                self.await_snapshot(now, Purpose::FreeSpace, usage.newest.unwrap_or_default(), effects);
+                self.await_snapshot(turn.now, Purpose::FreeSpace, usage.newest.unwrap_or_default(), effects);
             }
             (ReclaimStep::RemoveSegment, _) => effects.reclaim_tasks.push(ReclaimTask::RemoveSegment),
             (ReclaimStep::RemoveHistory, _) => effects.reclaim_tasks.push(ReclaimTask::RemoveHistory),
@@ -359,7 +327,7 @@ impl SpaceReclaimer {
         self.phase = Phase::AwaitingSnapshot { purpose, at_least, deadline: now + CHECK_WAIT_MAX };
     }
 
-    pub fn on_snapshot_ended(&mut self, state: &StateMachine, ended: &EndedSnapshot, effects: &mut Effects) {
+    pub fn on_snapshot_ended(&mut self, turn: &TurnContext, ended: &EndedSnapshot, effects: &mut Effects) {
         let now = self.ticked_at;
         let Phase::AwaitingSnapshot { purpose, at_least, .. } = self.phase else { return };
         let Err(error) = &ended.result else {
@@ -387,7 +355,7 @@ impl SpaceReclaimer {
             Purpose::Fallback { after } if error.code == ErrorCode::NoSpace && self.round.has_replaced() => {
                 self.phase = Phase::AwaitingMajority { purpose: Purpose::FreeSpace, index: after, since: now };
             }
-            _ => self.fail(state, now, error.clone(), effects),
+            _ => self.fail(turn, now, error.clone(), effects),
         }
     }
 
@@ -409,35 +377,31 @@ impl SpaceReclaimer {
     /// No further snapshot can free space now. The round ends, unless the fallback is due first.
     fn end_without_step(
         &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        now: Moment,
+        turn: &TurnContext,
         usage: &DiskUsage,
         result: Result<(), Error>,
         effects: &mut Effects,
     ) {
         // Without space in the log, not even a compaction could free the history files.
-        if own_space(cluster) == Space::Exhausted
-            && frees_by_itself(cluster, usage)
+        if own_space(&turn.cluster) == Space::Exhausted
+            && frees_by_itself(&turn.cluster, usage)
             && !usage.is_changing
             && history_blocks_log(usage)
         {
             effects.reclaim_tasks.push(ReclaimTask::RemoveHistory);
         }
-        let fits = snapshot_bytes(cluster, state.data_bytes(), 0) <= usage.free_bytes;
-        if let Some(after) =
-            self.owed.due_after(cluster, state, now).filter(|_| result.is_ok() && fits && !is_short(cluster))
-        {
-            return self.await_entry(now, after);
+        let fits = snapshot_bytes(&turn.cluster, turn.state.data_bytes(), 0) <= usage.free_bytes;
+        if let Some(after) = self.owed.due_after(turn).filter(|_| result.is_ok() && fits && !is_short(&turn.cluster)) {
+            return self.await_entry(turn.now, after);
         }
-        self.round.end(state, result, effects);
-        self.phase = Phase::Idle { until: now + ROUND_PAUSE };
+        self.round.end(&turn.state, result, effects);
+        self.phase = Phase::Idle { until: turn.now + ROUND_PAUSE };
     }
 
-    fn fail(&mut self, state: &StateMachine, now: Moment, error: Error, effects: &mut Effects) {
+    fn fail(&mut self, turn: &TurnContext, failed_at: Moment, error: Error, effects: &mut Effects) {
         log::warn!("the node has not freed space on its disk: {}", error.message);
-        self.round.end(state, Err(error), effects);
-        self.phase = Phase::Idle { until: self.attempts.on_failure(now) };
+        self.round.end(&turn.state, Err(error), effects);
+        self.phase = Phase::Idle { until: self.attempts.on_failure(failed_at) };
     }
 
     pub fn on_writing(&mut self, is_writing: bool) {

@@ -7,9 +7,9 @@ use raftkv_base::{LogIndex, Moment, NodeId, Space};
 use super::attempts::ReclaimAttempt;
 use super::plan::{ReclaimStep, Replacement};
 use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::jobs::DiskUsage;
 use crate::snapshots::freeze::why_no_snapshot;
-use crate::state_machine::StateMachine;
 
 /// The size of a snapshot without keys.
 const EMPTY_SNAPSHOT_BYTES: u64 = 24 * 1024;
@@ -56,18 +56,14 @@ pub fn leader_if_lagging(cluster: &ClusterState) -> Option<NodeId> {
 }
 
 /// Whether a follower or a continuous backup has not read the log up to `index` yet. That entry was applied before `since`.
-pub fn has_readers(cluster: &ClusterState, state: &StateMachine, now: Moment, index: LogIndex, since: Moment) -> bool {
-    let backup = state.shared().status.continuous_backup(now);
-    cluster.raft().is_log_needed_by_peer(now, index)
-        || backup.is_some_and(|backup| backup.is_running() && backup.lag >= now.since(since))
+pub fn has_readers(turn: &TurnContext, index: LogIndex, since: Moment) -> bool {
+    let backup = turn.state.shared().status.continuous_backup(turn.now);
+    turn.cluster.raft().is_log_needed_by_peer(turn.now, index)
+        || backup.is_some_and(|backup| backup.is_running() && backup.lag >= turn.now.since(since))
 }
 
-pub fn why_impossible(
-    cluster: &ClusterState,
-    state: &StateMachine,
-    source: Source,
-    step: ReclaimStep,
-) -> Option<Error> {
+pub fn why_impossible(turn: &TurnContext, source: Source, step: ReclaimStep) -> Option<Error> {
+    let cluster = &turn.cluster;
     if let ReclaimStep::Blocked { .. } = step {
         return Some(no_space(cluster, "a snapshot"));
     }
@@ -77,8 +73,8 @@ pub fn why_impossible(
     if let Some(why) = why_no_snapshot(cluster) {
         return Some(Error::new(ErrorCode::NoSnapshot, why));
     }
-    let is_confirmable = cluster.has_leader() || cluster.raft().is_confirmed(state.applied());
-    (state.is_replaying() || !is_confirmable || cluster.level() < SNAPSHOTS_LEVEL).then(|| no_majority(cluster))
+    let is_confirmable = cluster.has_leader() || cluster.raft().is_confirmed(turn.state.applied());
+    (turn.state.is_replaying() || !is_confirmable || cluster.level() < SNAPSHOTS_LEVEL).then(|| no_majority(cluster))
 }
 
 pub fn no_space(cluster: &ClusterState, what: &str) -> Error {

@@ -79,7 +79,7 @@ impl Follower {
     }
 
     fn report(&mut self, event: ReclaimEvent) -> Effects {
-        self.rig.turn(|replica, now, effects| replica.on_reclaim(now, event, effects))
+        self.rig.turn(|replica, effects| replica.on_reclaim(event, effects))
     }
 
     fn end_snapshot(&mut self, index: u64, result: Result<(), ErrorCode>) {
@@ -89,7 +89,7 @@ impl Follower {
         let index = LogIndex(index);
         let taken = Outcome::Snapshot { revision: Revision(0), index, bytes: 0, keys: 0 };
         let ended = EndedSnapshot { index, result: result.map(|()| taken).map_err(|code| Error::new(code, "refused")) };
-        self.rig.turn(|replica, _, effects| replica.on_snapshot_ended(&ended, effects));
+        self.rig.turn(|replica, effects| replica.on_snapshot_ended(&ended, effects));
     }
 
     /// A whole round, up to the drop of the log.

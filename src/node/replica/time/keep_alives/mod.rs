@@ -42,6 +42,7 @@ use raftkv_raft::ProposeRefused;
 use self::delayed::DelayedKeepAlives;
 use self::ends::{EndTable, is_marked};
 use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::state_machine::StateMachine;
 use crate::time::ClusterTime;
@@ -110,40 +111,33 @@ impl KeepAlives {
     /// The entry must have a timestamp. After an idle time, the nodes' clocks may lag by different amounts. Only a timestamp
     /// binds the next leader's clock to the moment from which the TTLs count.
     #[cold]
-    fn maybe_remove_earlier_marks(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &mut ClusterTime,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        if !state.has_applied_own_entry(cluster) || !time.may_timestamp(cluster, state) || !state.is_settled() {
+    fn maybe_remove_earlier_marks(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
+        if !turn.state.has_applied_own_entry(&turn.cluster) || !turn.may_timestamp() || !turn.state.is_settled() {
             return;
         }
-        if state.store().view().marked_lease_count() == 0 || !holds(Guard::InheritedMarksRemoved) {
+        if turn.state.store().view().marked_lease_count() == 0 || !holds(Guard::InheritedMarksRemoved) {
             self.phase = RenewalPhase::Renewing { from: LogIndex::ZERO, inherited_ms: 0 };
             return;
         }
         let removal = as_command(Instruction::RemoveAllMarks);
-        if let Ok(proposed) = time.propose_with_timestamp(cluster, state, now, removal, effects) {
-            self.phase = RenewalPhase::Renewing { from: proposed.index, inherited_ms: time.now_ms() };
+        if let Ok(proposed) = turn.propose_with_timestamp(removal, effects) {
+            self.phase = RenewalPhase::Renewing { from: proposed.index, inherited_ms: turn.time.now_ms() };
         }
     }
 
     /// Whether this node leads, and all marks in its state come from its own term.
-    pub fn is_renewing(&self, cluster: &ClusterState, state: &StateMachine) -> bool {
+    pub fn is_renewing(&self, turn: &TurnContext) -> bool {
         let RenewalPhase::Renewing { from, .. } = self.phase else { return false };
-        let has_inherited = state.applied() >= from || !holds(Guard::RenewalAfterInheritedMarks);
-        has_inherited && led_term(cluster) == self.term && cluster.level() >= MARKED_LEASES_LEVEL
+        let has_inherited = turn.state.applied() >= from || !holds(Guard::RenewalAfterInheritedMarks);
+        has_inherited && led_term(&turn.cluster) == self.term && turn.cluster.level() >= MARKED_LEASES_LEVEL
     }
 
     /// A verdict other than `Propose` holds only after the lead is confirmed.
-    pub fn judge(&self, cluster: &ClusterState, state: &StateMachine, id: LeaseId, now_ms: u64) -> KeepAliveVerdict {
-        if !self.is_renewing(cluster, state) {
+    pub fn judge(&self, turn: &TurnContext, id: LeaseId, now_ms: u64) -> KeepAliveVerdict {
+        if !self.is_renewing(turn) {
             return KeepAliveVerdict::Propose;
         }
-        let lease = match state.store().view().live_lease(id) {
+        let lease = match turn.state.store().view().live_lease(id) {
             Ok(lease) => lease,
             Err(refusal) => return KeepAliveVerdict::Refuse(refusal),
         };
@@ -177,19 +171,16 @@ impl KeepAlives {
     /// Proposes the renewals that the log lacks for the leases of `keys`.
     pub fn log_renewals(
         &mut self,
+        turn: &mut TurnContext,
         keys: &[&Bytes],
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &mut ClusterTime,
-        now: Moment,
         effects: &mut Effects,
     ) -> Result<(), ProposeRefused> {
-        if cluster.level() < LOGGED_RENEWALS_LEVEL || !self.is_renewing(cluster, state) {
+        if turn.cluster.level() < LOGGED_RENEWALS_LEVEL || !self.is_renewing(turn) {
             return Ok(());
         }
-        for renewals in self.unlogged_renewals(keys, state).chunks(EXPIRED_KEYS_MAX) {
+        for renewals in self.unlogged_renewals(keys, &turn.state).chunks(EXPIRED_KEYS_MAX) {
             let note = as_command(Instruction::NoteRenewals(renewals.to_vec()));
-            let proposed = time.propose_with_timestamp(cluster, state, now, note, effects)?;
+            let proposed = turn.propose_with_timestamp(note, effects)?;
             self.delayed.on_renewals_proposed(proposed.index, renewals);
         }
         Ok(())
@@ -209,31 +200,24 @@ impl KeepAlives {
 
     /// Proposes the removal of the earlier terms' marks, or of the marks whose leases have ended. Runs with each tick. Returns
     /// whether it has proposed the end of a lease.
-    pub fn maybe_remove_marks(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &mut ClusterTime,
-        now: Moment,
-        effects: &mut Effects,
-    ) -> bool {
-        self.follow_role(cluster);
+    pub fn maybe_remove_marks(&mut self, turn: &mut TurnContext, effects: &mut Effects) -> bool {
+        self.follow_role(&turn.cluster);
         if self.phase == RenewalPhase::Inheriting {
-            self.maybe_remove_earlier_marks(cluster, state, time, now, effects);
+            self.maybe_remove_earlier_marks(turn, effects);
             self.owes_removal = self.phase == RenewalPhase::Inheriting;
             return false;
         }
-        let may_propose = self.is_renewing(cluster, state) && time.may_timestamp(cluster, state);
-        if !state.is_settled() {
-            self.delayed.on_unfinished_entry(cluster.raft().view().last);
+        let may_propose = self.is_renewing(turn) && turn.may_timestamp();
+        if !turn.state.is_settled() {
+            self.delayed.on_unfinished_entry(turn.cluster.raft().view().last);
         }
-        self.owes_removal = may_propose && !state.is_settled();
-        if !may_propose || !state.is_settled() {
+        self.owes_removal = may_propose && !turn.state.is_settled();
+        if !may_propose || !turn.state.is_settled() {
             return false;
         }
-        self.note_logged_keep_alives(state, time.now_ms());
-        self.ends.prune(state.store().view());
-        holds(Guard::SilentLeaseUnmarked) && self.propose_removals(cluster, state, time, now, effects)
+        self.note_logged_keep_alives(&turn.state, turn.time.now_ms());
+        self.ends.prune(turn.state.store().view());
+        holds(Guard::SilentLeaseUnmarked) && self.propose_removals(turn, effects)
     }
 
     /// Enters the keep-alives that were applied since the last call into the table. Later entries have no earlier timestamps.
@@ -256,15 +240,8 @@ impl KeepAlives {
         self.delayed.forget_until(self.noted);
     }
 
-    fn propose_removals(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &mut ClusterTime,
-        now: Moment,
-        effects: &mut Effects,
-    ) -> bool {
-        let now_ms = time.advance(now);
+    fn propose_removals(&mut self, turn: &mut TurnContext, effects: &mut Effects) -> bool {
+        let now_ms = turn.advance_time();
         // An unapplied keep-alive has a timestamp of at least `noted_ms`. It may still renew a lease that ends later.
         let ended_by_ms = if self.delayed.may_follow(self.noted) { self.noted_ms.min(now_ms) } else { now_ms };
         let mut has_proposed = false;
@@ -273,10 +250,10 @@ impl KeepAlives {
             if ended.is_empty() {
                 break;
             }
-            let marked = only_marked(state.store().view(), &ended);
+            let marked = only_marked(turn.state.store().view(), &ended);
             if !marked.is_empty() {
                 let removal = as_command(Instruction::RemoveMarks(marked.clone()));
-                let Ok(proposed) = time.propose_with_timestamp(cluster, state, now, removal, effects) else {
+                let Ok(proposed) = turn.propose_with_timestamp(removal, effects) else {
                     self.owes_removal = true;
                     break;
                 };

@@ -21,9 +21,8 @@ use raftkv_interthread::events::ToNet;
 use raftkv_interthread::status::NodeCondition;
 use raftkv_kv::record_bytes;
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
-use crate::state_machine::StateMachine;
 use crate::writes::budget::{DataBudget, GrowthCheck};
 
 /// The leader repeats a raised alarm this often, because a note can be lost.
@@ -57,64 +56,65 @@ impl SpaceAlarm {
 
 impl DataBudget {
     /// This leader has refused a write that adds `bytes`.
-    pub fn raise_alarm(&mut self, state: &StateMachine, now: Moment, bytes: u64) {
-        self.alarm.refused = Some((bytes, now));
-        state.shared().status.conditions.publish(NodeCondition::Full, true);
+    pub fn raise_alarm(&mut self, turn: &TurnContext, bytes: u64) {
+        self.alarm.refused = Some((bytes, turn.now));
+        turn.state.shared().status.conditions.publish(NodeCondition::Full, true);
     }
 
     /// See [`PeerNote::SpaceAlarm`].
-    pub fn on_alarm_note(&mut self, cluster: &ClusterState, now: Moment, wanted_bytes: u64) {
-        if cluster.raft().role() != Role::Leader {
-            let noted_at = (wanted_bytes > 0).then_some(now);
+    pub fn on_alarm_note(&mut self, turn: &TurnContext, wanted_bytes: u64) {
+        if turn.cluster.raft().role() != Role::Leader {
+            let noted_at = (wanted_bytes > 0).then_some(turn.now);
             self.alarm = SpaceAlarm { refused: noted_at.map(|at| (wanted_bytes, at)), noted_at };
         } else if wanted_bytes == 0 && self.has_quota() {
             self.alarm.refused = None;
         }
     }
 
-    fn disarm(&mut self, cluster: &ClusterState, now: Moment, effects: &mut Effects) {
-        if cluster.raft().role() == Role::Leader {
+    fn disarm(&mut self, turn: &TurnContext, effects: &mut Effects) {
+        if turn.cluster.raft().role() == Role::Leader {
             self.alarm.refused = None;
-        } else if let (_, to @ Some(_)) = cluster.raft().term_and_leader() {
-            effects.net.push(ToNet::Tell { to, note: PeerNote::SpaceAlarm { sent: now, wanted_bytes: 0 } });
+        } else if let (_, to @ Some(_)) = turn.cluster.raft().term_and_leader() {
+            effects.net.push(ToNet::Tell { to, note: PeerNote::SpaceAlarm { sent: turn.now, wanted_bytes: 0 } });
         }
     }
 
     /// Runs with every tick, after [`DataBudget::update`].
-    pub fn update_alarms(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
-        if self.has_quota() && state.shared().status.quota.take_disarm_request() {
-            self.disarm(cluster, now, effects);
+    pub fn update_alarms(&mut self, turn: &TurnContext, effects: &mut Effects) {
+        if self.has_quota() && turn.state.shared().status.quota.take_disarm_request() {
+            self.disarm(turn, effects);
         }
-        let is_full = if cluster.raft().role() == Role::Leader {
-            let wanted_bytes = self.wanted_bytes(cluster, state, now);
-            self.announce_alarm(now, wanted_bytes, effects);
+        let is_full = if turn.cluster.raft().role() == Role::Leader {
+            let wanted_bytes = self.wanted_bytes(turn);
+            self.announce_alarm(turn.now, wanted_bytes, effects);
             wanted_bytes.is_some()
         } else {
-            self.follow_alarm(cluster, state, now)
+            self.follow_alarm(turn)
         };
-        state.shared().status.conditions.publish(NodeCondition::Full, is_full);
+        turn.state.shared().status.conditions.publish(NodeCondition::Full, is_full);
     }
 
     /// The size of a write that this leader would refuse. `None`: there is no reason for an alarm.
-    fn wanted_bytes(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> Option<u64> {
-        self.reserved.release(state.applied());
+    fn wanted_bytes(&mut self, turn: &TurnContext) -> Option<u64> {
+        self.reserved.release(turn.state.applied());
         let smallest_bytes = record_bytes(1, 0);
         if self.has_quota() {
-            let refuses_all = !self.has_memory() || cluster.raft().usable_space(now) > Space::Plenty;
+            let refuses_all = !self.has_memory() || turn.cluster.raft().usable_space(turn.now) > Space::Plenty;
             return self.alarm.refused.map(|(bytes, _)| bytes).or(refuses_all.then_some(smallest_bytes));
         }
         let available_bytes = match self.check {
-            GrowthCheck::DataLimit(limit) => limit.saturating_sub(state.data_bytes()),
+            GrowthCheck::DataLimit(limit) => limit.saturating_sub(turn.state.data_bytes()),
             GrowthCheck::Off | GrowthCheck::Quota => u64::MAX,
         };
         let free_bytes = available_bytes.saturating_sub(self.reserved.bytes);
         let is_far_from_limit = self.has_memory() && !self.is_nearly_full();
         let refuses_all = available_bytes < smallest_bytes
             || self.refuses_all_puts()
-            || cluster.raft().usable_space(now) > Space::Plenty;
+            || turn.cluster.raft().usable_space(turn.now) > Space::Plenty;
         let refused = &mut self.alarm.refused;
-        refused
-            .take_if(|(bytes, at)| *bytes <= free_bytes || (is_far_from_limit && now.since(*at) >= EVIDENCE_LIFETIME));
+        refused.take_if(|(bytes, at)| {
+            *bytes <= free_bytes || (is_far_from_limit && turn.now.since(*at) >= EVIDENCE_LIFETIME)
+        });
         refused.map(|(bytes, _)| bytes).or(refuses_all.then_some(smallest_bytes))
     }
 
@@ -129,13 +129,13 @@ impl DataBudget {
     }
 
     /// An older leader sends no notes, and full disks can prevent an election. So the node's own figures count too.
-    fn follow_alarm(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment) -> bool {
-        if self.alarm.noted_at.is_some_and(|at| now.since(at) >= EVIDENCE_LIFETIME) {
+    fn follow_alarm(&mut self, turn: &TurnContext) -> bool {
+        if self.alarm.noted_at.is_some_and(|at| turn.now.since(at) >= EVIDENCE_LIFETIME) {
             self.alarm = SpaceAlarm::default();
         }
         self.alarm.noted_at.is_some()
-            || (self.is_nearly_full() && !self.has_quota() && state.data_bytes() >= self.data_bytes_max())
-            || (!cluster.has_leader() && cluster.raft().usable_space(now) > Space::Plenty)
+            || (self.is_nearly_full() && !self.has_quota() && turn.state.data_bytes() >= self.data_bytes_max())
+            || (!turn.cluster.has_leader() && turn.cluster.raft().usable_space(turn.now) > Space::Plenty)
     }
 }
 
@@ -149,8 +149,9 @@ mod tests {
     use crate::writes::budget::tests::{commit, delete, is_taken, leader, put, report};
 
     fn wanted_later(rig: &mut Rig) -> Option<u64> {
-        let (budget, cluster, state) = rig.replica.budget();
-        budget.wanted_bytes(cluster, state, rig.now + EVIDENCE_LIFETIME)
+        rig.replica.begin_turn(rig.now + EVIDENCE_LIFETIME);
+        let (budget, turn) = rig.replica.budget();
+        budget.wanted_bytes(turn)
     }
 
     fn is_raised(rig: &mut Rig) -> bool {
@@ -200,7 +201,8 @@ mod tests {
         let mut rig = Rig::start(0);
         rig.on_net(FromNet::Told { from: node(2), note: PeerNote::SpaceAlarm { sent: rig.now, wanted_bytes: 100 } });
         assert!(is_raised(&mut rig));
-        let (budget, cluster, state) = rig.replica.budget();
-        assert!(!budget.follow_alarm(cluster, state, rig.now + EVIDENCE_LIFETIME));
+        rig.replica.begin_turn(rig.now + EVIDENCE_LIFETIME);
+        let (budget, turn) = rig.replica.budget();
+        assert!(!budget.follow_alarm(turn));
     }
 }

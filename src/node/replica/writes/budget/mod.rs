@@ -37,11 +37,11 @@ use std::collections::BTreeMap;
 use raftkv_api::{Command, ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::WATCH_SETS_BYTES_MIN;
-use raftkv_base::{LogIndex, Members, Moment, NodeId, Space};
+use raftkv_base::{LogIndex, Members, NodeId, Space};
 use raftkv_health::DataLimit;
 use raftkv_interthread::status::NodeCondition;
 
-use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::defragmenter::Defragmenter;
 use crate::effects::Effects;
 use crate::limits::{
@@ -249,27 +249,21 @@ impl DataBudget {
 
     /// Chooses the limit from the announcements and the memory of the members. It runs with every tick, so that a write
     /// needs no check of its own while the data are far from the limit.
-    pub fn update(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        defragmenter: &Defragmenter,
-        now: Moment,
-    ) {
-        self.smallest = self.find_smallest(cluster.id(), &cluster.raft().view().members);
+    pub fn update(&mut self, turn: &mut TurnContext, defragmenter: &Defragmenter) {
+        self.smallest = self.find_smallest(turn.cluster.id(), &turn.cluster.raft().view().members);
         let (bytes, has_copies) = {
-            let store = state.store();
+            let store = turn.state.store();
             (store.view().bytes(), store.has_copies())
         };
-        cluster.raft_mut().note_memory(self.free_memory(defragmenter, has_copies));
-        let worst = cluster.raft().short_of_memory(now).map(|(_, memory)| memory).max();
+        turn.cluster.raft_mut().note_memory(self.free_memory(defragmenter, has_copies));
+        let worst = turn.cluster.raft().short_of_memory(turn.now).map(|(_, memory)| memory).max();
         let data_bytes = self.shortage.map_or(bytes, |shortage| shortage.data_bytes);
         self.shortage = worst.map(|worst| MemoryShortage { data_bytes, refuses_all_puts: worst == Space::Exhausted });
-        if let Some(balance) = self.quota_balance(state) {
+        if let Some(balance) = self.quota_balance(&turn.state) {
             self.is_nearly_full = balance.is_nearly_full();
             let is_near = balance.available_bytes() < DATA_NEAR_BYTES || worst.is_some() || self.alarm.has_refusal();
             self.check = if is_near { GrowthCheck::Quota } else { GrowthCheck::Off };
-            state.shared().status.quota.publish(balance.usage());
+            turn.state.shared().status.quota.publish(balance.usage());
             return;
         }
         let limits = [self.smallest.map(|smallest| smallest.bytes), self.shortage.map(|shortage| shortage.data_bytes)];
@@ -299,28 +293,21 @@ impl DataBudget {
 
     /// Answers `no_space` to the puts of this turn that don't fit. Returns the most by which the other puts may enlarge
     /// the data.
-    pub fn refuse_growth(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        proposer: &mut Proposer,
-        now: Moment,
-        effects: &mut Effects,
-    ) -> u64 {
+    pub fn refuse_growth(&mut self, turn: &TurnContext, proposer: &mut Proposer, effects: &mut Effects) -> u64 {
         let limit = match self.check {
-            GrowthCheck::Quota => return self.refuse_beyond_quota(cluster, state, proposer, now, effects),
+            GrowthCheck::Quota => return self.refuse_beyond_quota(turn, proposer, effects),
             GrowthCheck::DataLimit(limit) if holds(Guard::DataBounded) => limit,
             GrowthCheck::DataLimit(_) | GrowthCheck::Off => return 0,
         };
-        self.reserved.release(state.applied());
-        let store = state.store();
+        self.reserved.release(turn.state.applied());
+        let store = turn.state.store();
         let bytes_max = growth::bytes_max(proposer.decode_commands(), store.view());
         let mut headroom = Headroom { limit, data: store.view().bytes(), reserved: self.reserved.bytes };
         if headroom.has(bytes_max) && !self.refuses_all_puts() {
             return bytes_max;
         }
-        let refusal = Reply::refused(ErrorCode::NoSpace, self.why_no_memory(cluster, state, now), cluster.leader());
-        self.lock_keys.release(store.view(), state.applied());
+        let refusal = Reply::refused(ErrorCode::NoSpace, self.why_no_memory(turn), turn.cluster.leader());
+        self.lock_keys.release(store.view(), turn.state.applied());
         let refuses_all_puts = self.refuses_all_puts();
         let locks_bytes_max = (!refuses_all_puts).then(|| reserve_bytes(limit));
         let mut refused_bytes = None;
@@ -340,29 +327,22 @@ impl DataBudget {
         });
         drop(store);
         if let Some(bytes) = refused_bytes.filter(|_| !refuses_all_puts) {
-            self.raise_alarm(state, now, bytes);
+            self.raise_alarm(turn, bytes);
         }
         headroom.reserved - self.reserved.bytes
     }
 
     /// Like [`DataBudget::refuse_growth`], for the data and the history together.
-    fn refuse_beyond_quota(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        proposer: &mut Proposer,
-        now: Moment,
-        effects: &mut Effects,
-    ) -> u64 {
-        let refusal = |why| Reply::refused(ErrorCode::NoSpace, why, cluster.leader());
+    fn refuse_beyond_quota(&mut self, turn: &TurnContext, proposer: &mut Proposer, effects: &mut Effects) -> u64 {
+        let refusal = |why| Reply::refused(ErrorCode::NoSpace, why, turn.cluster.leader());
         if !self.has_memory() {
-            proposer.refuse_growing(&refusal(self.why_no_memory(cluster, state, now)), effects);
+            proposer.refuse_growing(&refusal(self.why_no_memory(turn)), effects);
             return 0;
         }
-        let balance = self.quota_balance(state).expect("only a quota can be near");
-        self.reserved.release(state.applied());
+        let balance = self.quota_balance(&turn.state).expect("only a quota can be near");
+        self.reserved.release(turn.state.applied());
         let free_bytes = balance.available_bytes().saturating_sub(self.reserved.bytes);
-        let store = state.store();
+        let store = turn.state.store();
         let growth_of = |commands: &[Command]| growth::bytes_with_history(commands, store.view());
         let bytes_max = proposer.decode_commands().map(|command| growth_of(std::slice::from_ref(command))).sum();
         if bytes_max <= free_bytes && !self.alarm.has_refusal() {
@@ -379,7 +359,7 @@ impl DataBudget {
                     && lock_keys(commands, store.view()).is_some()
             };
             let is_admitted = bytes == 0
-                || self.alarm.admits(now, bytes, free_bytes.saturating_sub(taken_bytes))
+                || self.alarm.admits(turn.now, bytes, free_bytes.saturating_sub(taken_bytes))
                 || (is_own_lock() && balance.has_reserve_for(self.reserved.bytes + taken_bytes + bytes));
             if is_admitted {
                 taken_bytes += bytes;
@@ -387,7 +367,7 @@ impl DataBudget {
             !is_admitted
         });
         if self.alarm.has_refusal() {
-            state.shared().status.conditions.publish(NodeCondition::Full, true);
+            turn.state.shared().status.conditions.publish(NodeCondition::Full, true);
         }
         taken_bytes
     }

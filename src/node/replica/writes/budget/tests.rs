@@ -77,7 +77,7 @@ fn above_the_budget_writes_that_add_data_are_refused_and_others_pass() {
 fn holes_in_the_memory_refuse_no_write_before_a_defragmentation_has_failed_to_close_them() {
     let mut rig = leader(1000);
     let see = |rig: &mut Rig, resident: u64| {
-        rig.turn(|replica, now, effects| replica.on_resident(now, MemoryUse { resident, limit: 1_000_000 }, effects));
+        rig.turn(|replica, effects| replica.on_resident(MemoryUse { resident, limit: 1_000_000 }, effects));
         (0..3).for_each(|_| {
             rig.now = rig.now + std::time::Duration::from_millis(1);
             rig.tick();
@@ -88,7 +88,8 @@ fn holes_in_the_memory_refuse_no_write_before_a_defragmentation_has_failed_to_cl
     assert!(is_taken(&mut rig, put("a", 128)));
     commit(&mut rig);
     let later = rig.now + std::time::Duration::from_secs(5);
-    rig.replica.on_resident(later, MemoryUse { resident: 910_000, limit: 1_000_000 }, &mut Default::default());
+    rig.replica.begin_turn(later);
+    rig.replica.on_resident(MemoryUse { resident: 910_000, limit: 1_000_000 }, &mut Default::default());
     see(&mut rig, 910_000);
     assert!(!is_taken(&mut rig, put("b", 128)));
 }

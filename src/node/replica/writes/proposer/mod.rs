@@ -10,11 +10,10 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{LogIndex, Moment, Term};
 use raftkv_raft::ProposeRefused;
 
-use crate::cluster::ClusterState;
 use crate::cluster::availability::no_space_reply;
+use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
 use crate::reply;
-use crate::state_machine::StateMachine;
 use crate::tick_plan::TickPlan;
 use crate::writes::copies::UnappliedCopies;
 use crate::writes::pending::PendingWrites;
@@ -129,13 +128,8 @@ impl Proposer {
     }
 
     /// The number of queued writes that the limit on copies lets this turn propose.
-    pub fn count_within_copies(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        history_bytes_max: u64,
-    ) -> usize {
-        self.copies.release(cluster.raft().term_and_leader().0, state.applied());
+    pub fn count_within_copies(&mut self, turn: &TurnContext, history_bytes_max: u64) -> usize {
+        self.copies.release(turn.cluster.raft().term_and_leader().0, turn.state.applied());
         self.copies.count_fitting(&self.queue, history_bytes_max)
     }
 
@@ -150,19 +144,17 @@ impl Proposer {
 
     /// Writes may wait for the limit on copied values in `copies`. If this turn has freed a part of it, they go on at once.
     #[inline]
-    pub fn plan_ticks(&self, state: &StateMachine, now: Moment, plan: &mut TickPlan) {
+    pub fn plan_ticks(&self, turn: &TurnContext, plan: &mut TickPlan) {
         let has_more =
-            !self.queue.is_empty() && self.waiting_since.is_none() && self.copies.has_applied(state.applied());
-        plan.tick_at(has_more.then_some(now));
+            !self.queue.is_empty() && self.waiting_since.is_none() && self.copies.has_applied(turn.state.applied());
+        plan.tick_at(has_more.then_some(turn.now));
     }
 
     /// Encodes the queued writes, once, and appends them to the log. Returns the last new entry.
     pub fn propose_all(
         &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
+        turn: &mut TurnContext,
         writes: &mut PendingWrites,
-        now: Moment,
         times: EntryTimes,
         effects: &mut Effects,
     ) -> Option<LogIndex> {
@@ -171,15 +163,15 @@ impl Proposer {
         while rest.len() > 0 {
             let count = fitting_into_entry(rest.as_slice());
             let in_entry = &rest.as_slice()[..count];
-            match cluster.propose(now, encode_entry(times, in_entry), &mut effects.raft) {
+            match turn.cluster.propose(turn.now, encode_entry(times, in_entry), &mut effects.raft) {
                 Ok(proposed) => {
                     self.copies.reserve(proposed.index, in_entry);
                     last = Some(proposed.index);
-                    writes.add_entry(now, proposed, rest.by_ref().take(count));
+                    writes.add_entry(turn.now, proposed, rest.by_ref().take(count));
                 }
                 Err(refused) => {
                     for proposal in rest.by_ref().take(count) {
-                        effects.reply(proposal.recipient(), refused_reply(cluster, state, now, refused));
+                        effects.reply(proposal.recipient(), refused_reply(turn, refused));
                     }
                 }
             }
@@ -188,13 +180,13 @@ impl Proposer {
     }
 }
 
-pub fn refused_reply(cluster: &ClusterState, state: &StateMachine, now: Moment, refused: ProposeRefused) -> Reply {
+pub fn refused_reply(turn: &TurnContext, refused: ProposeRefused) -> Reply {
     match refused {
-        ProposeRefused::NotLeader => reply::write_replaced(cluster.id(), cluster.leader()),
-        ProposeRefused::NoSpace => no_space_reply(cluster, now),
+        ProposeRefused::NotLeader => reply::write_replaced(turn.cluster.id(), turn.cluster.leader()),
+        ProposeRefused::NoSpace => no_space_reply(turn),
         ProposeRefused::Busy => {
-            state.shared().refusals.count(CapacityLimit::Queues);
-            reply::busy("too many bytes wait to be committed", cluster.leader())
+            turn.state.shared().refusals.count(CapacityLimit::Queues);
+            reply::busy("too many bytes wait to be committed", turn.cluster.leader())
         }
     }
 }

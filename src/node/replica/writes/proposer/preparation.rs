@@ -23,16 +23,15 @@ use raftkv_base::limits::{
     ACCESS_LEVEL, COMPARISONS_LEVEL, ETCD_LEVEL, EXPIRY_LEVEL, KEY_LISTS_LEVEL, REDIS_LEVEL, ROUTINES_LEVEL,
     SESSION_BASE_MAX, TRANSACTIONS_LEVEL,
 };
-use raftkv_base::{Moment, SessionId, Space};
+use raftkv_base::{SessionId, Space};
 
 use crate::cluster::ClusterState;
 use crate::cluster::availability::no_space_reply;
 use crate::cluster::levels::{all_know_level, level_in_log, maybe_raise_level, why_below_level};
+use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::limits::LEADER_AWAITED_MAX;
 use crate::reply;
-use crate::state_machine::StateMachine;
-use crate::time::ClusterTime;
 use crate::writes::proposal::Proposal;
 use crate::writes::proposer::Proposer;
 use crate::writes::range_deletes::{self, LARGE_RANGE_DELETES_LEVEL};
@@ -42,32 +41,25 @@ const LOG_NOT_APPLIED: &str = "the new leader has not applied its log yet";
 impl Proposer {
     /// Checks that all members can apply the queued commands, as the table above says, and gives them their ids.
     /// Returns `Break` if a command must wait. All other writes then wait too, so that they keep their order.
-    pub fn prepare(
-        &mut self,
-        cluster: &mut ClusterState,
-        state: &StateMachine,
-        time: &ClusterTime,
-        now: Moment,
-        effects: &mut Effects,
-    ) -> ControlFlow<()> {
-        let waiting_since = self.waiting_since.take().unwrap_or(now);
-        let needed = self.needed_level(cluster);
+    pub fn prepare(&mut self, turn: &mut TurnContext, effects: &mut Effects) -> ControlFlow<()> {
+        let waiting_since = self.waiting_since.take().unwrap_or(turn.now);
+        let needed = self.needed_level(&turn.cluster);
         if needed == 0 {
             // These are plain puts and deletes. Sessions, leases and range deletes all need a level.
             return ControlFlow::Continue(());
         }
-        if cluster.level() < needed {
-            maybe_raise_level(cluster, state, now, effects);
+        if turn.cluster.level() < needed {
+            maybe_raise_level(turn, effects);
         }
-        self.set_id_bases(cluster);
+        self.set_id_bases(&turn.cluster);
         #[cfg(feature = "mutants")]
-        crate::mutants::decide_conditions_early(state, &mut self.queue);
+        crate::mutants::decide_conditions_early(&turn.state, &mut self.queue);
 
-        let may_wait = now.since(waiting_since) < LEADER_AWAITED_MAX;
-        let levels = Levels { usable: usable_level(cluster, state, time), needed };
-        let mut outcome = self.prepare_range_deletes(cluster, state, may_wait, effects);
+        let may_wait = turn.now.since(waiting_since) < LEADER_AWAITED_MAX;
+        let levels = Levels { usable: usable_level(turn), needed };
+        let mut outcome = self.prepare_range_deletes(turn, may_wait, effects);
         if outcome.is_continue() {
-            outcome = self.refuse_above_level(cluster, state, levels, may_wait, now, effects);
+            outcome = self.refuse_above_level(turn, levels, may_wait, effects);
         }
         self.waiting_since = outcome.is_break().then_some(waiting_since);
         outcome
@@ -77,20 +69,18 @@ impl Proposer {
     #[inline]
     fn refuse_above_level(
         &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
+        turn: &TurnContext,
         levels: Levels,
         may_wait: bool,
-        now: Moment,
         effects: &mut Effects,
     ) -> ControlFlow<()> {
         if levels.usable >= levels.needed || !holds(Guard::CommandsAfterLevel) {
             return ControlFlow::Continue(());
         }
-        let refusal = match lasting_refusal(cluster, state, levels, now) {
+        let refusal = match lasting_refusal(turn, levels) {
             Some(refusal) => refusal,
             None if may_wait => return ControlFlow::Break(()),
-            None => reply::busy(LOG_NOT_APPLIED, cluster.leader()),
+            None => reply::busy(LOG_NOT_APPLIED, turn.cluster.leader()),
         };
         self.refuse_if(&refusal, effects, |commands| commands.iter().any(|command| command.level() > levels.usable));
         ControlFlow::Continue(())
@@ -107,26 +97,20 @@ impl Proposer {
 
     /// Chooses the form of the lone range deletes. Returns `Break` if they must wait for that choice.
     #[inline]
-    fn prepare_range_deletes(
-        &mut self,
-        cluster: &ClusterState,
-        state: &StateMachine,
-        may_wait: bool,
-        effects: &mut Effects,
-    ) -> ControlFlow<()> {
+    fn prepare_range_deletes(&mut self, turn: &TurnContext, may_wait: bool, effects: &mut Effects) -> ControlFlow<()> {
         if !self.queue.iter().any(Proposal::has_limited_range) {
             return ControlFlow::Continue(());
         }
-        if range_deletes::can_choose_form(cluster, state) {
-            if cluster.level() >= LARGE_RANGE_DELETES_LEVEL {
-                self.queue.iter_mut().for_each(|proposal| proposal.lift_limit_of_range_delete(state));
+        if range_deletes::can_choose_form(turn) {
+            if turn.cluster.level() >= LARGE_RANGE_DELETES_LEVEL {
+                self.queue.iter_mut().for_each(|proposal| proposal.lift_limit_of_range_delete(&turn.state));
             } else {
                 self.queue.iter_mut().for_each(Proposal::keep_limit_of_range_delete);
             }
         } else if may_wait {
             return ControlFlow::Break(());
         } else {
-            let Reply { result, leader } = reply::busy(LOG_NOT_APPLIED, cluster.leader());
+            let Reply { result, leader } = reply::busy(LOG_NOT_APPLIED, turn.cluster.leader());
             let error = result.expect_err("a refusal has an error");
             self.remove_refused(&leader, effects, |proposal| proposal.has_limited_range().then(|| error.clone()));
         }
@@ -181,18 +165,19 @@ impl Levels {
 /// The level at which this leader's next entry is applied. Until the leader knows the cluster time, it can't use the levels whose
 /// commands need that time.
 #[inline]
-fn usable_level(cluster: &ClusterState, state: &StateMachine, time: &ClusterTime) -> u32 {
-    let level = level_in_log(cluster);
-    if time.may_timestamp(cluster, state) { level } else { level.min(EXPIRY_LEVEL - 1) }
+fn usable_level(turn: &TurnContext) -> u32 {
+    let level = level_in_log(&turn.cluster);
+    if turn.may_timestamp() { level } else { level.min(EXPIRY_LEVEL - 1) }
 }
 
 /// The answer to a command that needs a higher level than the usable one. `None`: the level may still rise.
 #[cold]
-fn lasting_refusal(cluster: &ClusterState, state: &StateMachine, levels: Levels, now: Moment) -> Option<Reply> {
-    if cluster.raft().usable_space(now) == Space::Exhausted {
-        return Some(no_space_reply(cluster, now));
+fn lasting_refusal(turn: &TurnContext, levels: Levels) -> Option<Reply> {
+    if turn.cluster.raft().usable_space(turn.now) == Space::Exhausted {
+        return Some(no_space_reply(turn));
     }
-    let why = why_below_level(cluster, levels.needed).filter(|_| state.has_applied_own_entry(cluster))?;
+    let why =
+        why_below_level(&turn.cluster, levels.needed).filter(|_| turn.state.has_applied_own_entry(&turn.cluster))?;
     let message = format!("{} need this version on all members: {why}", levels.missing_features());
-    Some(Reply::refused(ErrorCode::UpgradeNeeded, message, cluster.leader()))
+    Some(Reply::refused(ErrorCode::UpgradeNeeded, message, turn.cluster.leader()))
 }

@@ -24,8 +24,8 @@ use raftkv_kv::{History, HistoryLimits};
 
 use self::capacity::{MeasuredCapacity, shared_budget_bytes};
 use crate::cluster::ClusterState;
+use crate::context::TurnContext;
 use crate::effects::Effects;
-use crate::state_machine::StateMachine;
 use crate::writes::budget::{DataBudget, MemoryUse};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -66,10 +66,10 @@ struct MemberSpace {
 }
 
 impl HistorySpace {
-    pub fn on_resident(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, memory: MemoryUse) {
+    pub fn on_resident(&mut self, turn: &TurnContext, memory: MemoryUse) {
         // A state that is still being loaded would count as overhead.
-        if !cluster.raft().lacks_state() {
-            self.measured.on_resident(now, memory, state.data_and_history_bytes());
+        if !turn.cluster.raft().lacks_state() {
+            self.measured.on_resident(turn.now, memory, turn.state.data_and_history_bytes());
         }
     }
 
@@ -77,16 +77,18 @@ impl HistorySpace {
         self.measured.on_disk_free(free_bytes);
     }
 
-    pub fn on_report(&mut self, state: &StateMachine, now: Moment, peer: NodeId, report: &HistoryReport) {
-        let compared = state.store().view().history().and_then(|own| cost_percent(own, report));
+    pub fn on_report(&mut self, turn: &TurnContext, peer: NodeId, report: &HistoryReport) {
+        let compared = turn.state.store().view().history().and_then(|own| cost_percent(own, report));
         let known = self.peers.get(&peer);
         let cost_percent = compared.or(known.map(|known| known.cost_percent)).unwrap_or(100);
         let HistoryReport { capacity, wanted_oldest, .. } = *report;
         let memory_bytes = (!capacity.is_limited_by_disk).then_some(capacity.bytes);
         let memory_bytes_max = memory_bytes.max(known.and_then(|known| known.memory_bytes_max));
         let capacity = Some(capacity);
-        self.peers
-            .insert(peer, PeerHistory { received_at: now, capacity, memory_bytes_max, wanted_oldest, cost_percent });
+        self.peers.insert(
+            peer,
+            PeerHistory { received_at: turn.now, capacity, memory_bytes_max, wanted_oldest, cost_percent },
+        );
     }
 
     fn expire_reports(&mut self, now: Moment) {
@@ -151,13 +153,14 @@ impl DataBudget {
     }
 
     /// Runs with every tick, after [`DataBudget::update`].
-    pub fn update_history(&mut self, cluster: &ClusterState, state: &StateMachine, now: Moment, effects: &mut Effects) {
+    pub fn update_history(&mut self, turn: &TurnContext, effects: &mut Effects) {
+        let cluster = &turn.cluster;
         self.history.least = None;
         self.history.surplus_bytes = 0;
         if cluster.level() < LEAN_STORAGE_LEVEL || cluster.raft().lacks_state() || self.has_quota() {
             return;
         }
-        let store = state.store();
+        let store = turn.state.store();
         let view = store.view();
         let Some((history, share_bytes)) = view.history().zip(self.history_share_bytes()) else { return };
         let (plain_bytes, stored_bytes) = (history.bytes(), versions_bytes(history));
@@ -165,7 +168,7 @@ impl DataBudget {
 
         let members = cluster.raft().view().members;
         self.history.peers.retain(|id, _| members.get(*id).is_some());
-        self.history.expire_reports(now);
+        self.history.expire_reports(turn.now);
         if self.has_memory() {
             let spaces = members.all().filter_map(|member| self.space_of(cluster, member.id, view.bytes()));
             self.history.least = spaces.min_by_key(|space| space.bytes);
@@ -175,26 +178,32 @@ impl DataBudget {
         let available_bytes = capacity.bytes.saturating_sub(view.bytes() + history.lost_index_bytes());
         let needs_trim = plain_bytes > share_bytes && stored_bytes > available_bytes;
         let interval = if needs_trim { URGENT_REPORT_INTERVAL } else { REPORT_INTERVAL };
-        if cluster.peers().is_empty() || self.history.reported_at.is_some_and(|at| now.since(at) < interval) {
+        if cluster.peers().is_empty() || self.history.reported_at.is_some_and(|at| turn.now.since(at) < interval) {
             return;
         }
-        self.history.reported_at = Some(now);
+        self.history.reported_at = Some(turn.now);
         let wanted_oldest = if needs_trim {
             oldest_within(history, view.revision(), available_bytes)
-        } else if state.is_settled() && self.has_costly_gap(history) {
+        } else if turn.state.is_settled() && self.has_costly_gap(history) {
             history.oldest()
         } else {
             Revision::ZERO
         };
-        let report =
-            HistoryReport { sent: now, capacity, oldest: history.oldest(), plain_bytes, stored_bytes, wanted_oldest };
+        let report = HistoryReport {
+            sent: turn.now,
+            capacity,
+            oldest: history.oldest(),
+            plain_bytes,
+            stored_bytes,
+            wanted_oldest,
+        };
         // Each member may be the next leader.
         effects.net.push(ToNet::Tell { to: None, note: PeerNote::HistoryReport(Box::new(report)) });
     }
 
     /// Whether this node can hold `added_bytes` beside its data and its history.
-    pub fn has_space_for_history(&self, cluster: &ClusterState, state: &StateMachine, added_bytes: u64) -> bool {
-        self.has_memory() && state.data_and_history_bytes() + added_bytes <= self.own_capacity(cluster).bytes
+    pub fn has_space_for_history(&self, turn: &TurnContext, added_bytes: u64) -> bool {
+        self.has_memory() && turn.state.data_and_history_bytes() + added_bytes <= self.own_capacity(&turn.cluster).bytes
     }
 
     fn own_capacity(&self, cluster: &ClusterState) -> StorageCapacity {

@@ -1,0 +1,42 @@
+//! The context that the components share during a turn. Consensus thread; pure.
+
+use raftkv_base::Moment;
+use raftkv_raft::Input;
+
+use crate::cluster::ClusterState;
+use crate::effects::Effects;
+use crate::state_machine::StateMachine;
+use crate::time::ClusterTime;
+
+/// The time of the present turn, and the state that nearly all components need. The replica keeps it from turn to turn.
+///
+/// The arguments of a function show what the function may do:
+///
+/// | argument | the function may |
+/// |---|---|
+/// | `&TurnContext` | only read the context |
+/// | `&mut TurnContext` | also step Raft, propose entries, and advance the cluster time |
+/// | `&mut Effects` | send replies, messages and jobs |
+///
+/// The effects are no part of the context, so that a component can answer its clients without write access to Raft.
+/// A function that needs a single field takes only that field.
+pub struct TurnContext {
+    /// The monotonic time. It stands still from one [`crate::Replica::begin_turn`] to the next.
+    pub now: Moment,
+    pub cluster: ClusterState,
+    /// Only `coordination` applies entries to this state.
+    pub state: StateMachine,
+    pub time: ClusterTime,
+}
+
+impl TurnContext {
+    #[inline]
+    pub fn step_raft(&mut self, input: Input, effects: &mut Effects) {
+        self.cluster.raft_mut().step(self.now, input, &mut effects.raft);
+    }
+
+    /// Advances the cluster time to this turn, and returns it in milliseconds.
+    pub fn advance_time(&mut self) -> u64 {
+        self.time.advance(self.now)
+    }
+}
