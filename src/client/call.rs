@@ -113,7 +113,13 @@ impl Client {
             Ok((_, reply)) => {
                 self.node = Some(node);
                 self.addresses.on_leader(reply.leader.as_ref());
-                reply.result.map_err(|error| self.on_error_answer(request, error))
+                match reply.result {
+                    // The client retries a temporary refusal itself. The caller gets the reason only for a final refusal.
+                    Ok(Outcome::ChangeRefused(refused)) if refused.error.code.worth_a_retry() => {
+                        Err(self.on_error_answer(request, refused.error))
+                    }
+                    result => result.map_err(|error| self.on_error_answer(request, error)),
+                }
             }
             Err(error) => Err(self.on_broken_connection(&node.address, applied, &error, answer_deadline)),
         }

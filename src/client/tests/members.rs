@@ -210,3 +210,17 @@ fn a_reader_of_the_log_learns_the_members_from_its_source() {
     reader.poll(None, api::LogPoll::default()).unwrap();
     assert_eq!(reader.client().addresses(), [source.address, new.address]);
 }
+
+#[test]
+fn a_change_is_repeated_while_the_leader_is_busy_and_its_final_refusal_keeps_the_reason() {
+    let refusal = |code| {
+        let (error, reason) = (api::Error::new(code, "no phrase"), Some(api::ChangeRefusal::OtherDirectory));
+        Outcome::ChangeRefused(Box::new(api::RefusedChange { error, reason }))
+    };
+    let leader =
+        Server::start(1, move |at, _| Act::Answer(Ok(refusal([ErrorCode::Busy, ErrorCode::BadArguments][at]))));
+    form(&[&leader], 1);
+    let mut client = Client::new(vec![leader.address.clone()], ClientSettings::default());
+    let request = Request::ChangeMembersWithReason { change: api::MemberChange::Remove { id: id(2) }, force: false };
+    assert_eq!(client.call(&request), Ok(refusal(ErrorCode::BadArguments)));
+}

@@ -62,7 +62,9 @@ impl Request {
             | Request::Members
             | Request::MembersBeforeStop { .. }
             | Request::Transfer { .. } => Ok(()),
-            Request::ChangeMembers { change, .. } => check_change(change),
+            Request::ChangeMembers { change, .. } | Request::ChangeMembersWithReason { change, .. } => {
+                check_change(change)
+            }
         }
     }
 }

@@ -139,10 +139,14 @@ impl Request {
                 overhead_bytes: REQUEST_OVERHEAD_BYTES + SECRET_BYTES_MAX,
                 ..row(AboutNode, Subject::NoKey, 0)
             },
-            Request::ChangeMembers { change, .. } if change.peer_urls().is_some() => {
+            Request::ChangeMembers { change, .. } | Request::ChangeMembersWithReason { change, .. }
+                if change.peer_urls().is_some() =>
+            {
                 row(ChangeMembers, Subject::NoKey, PROFILES_LEVEL)
             }
-            Request::ChangeMembers { .. } | Request::Transfer { .. } => row(ChangeMembers, Subject::NoKey, 0),
+            Request::ChangeMembers { .. } | Request::ChangeMembersWithReason { .. } | Request::Transfer { .. } => {
+                row(ChangeMembers, Subject::NoKey, 0)
+            }
             Request::Members | Request::MembersBeforeStop { .. } => row(ListMembers, Subject::NoKey, 0),
             Request::Status
             | Request::Scrub

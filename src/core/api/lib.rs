@@ -13,6 +13,7 @@
 // | `lease_list` | the pages of the list of leases |
 // | `watch`, `watch_cursor`, `page_encodings`, `past` | watches, their pages, and queries of the history |
 // | `access`, `members`, `fitness` | users and rights; the cluster's members, and their fitness to lead |
+// | `change_refusal` | the reasons for which a leader refuses a change of the members |
 // | `image`, `log`, `restored_revision` | backups and restores |
 // | `reports`, `capacity`, `survey`, `close_reason` | reports about a node, its data and its connections |
 // | `health`, `sentences` | the problems of a node; the facts in released fields that hold only a sentence |
@@ -29,6 +30,7 @@
 #[doc(hidden)]
 pub mod access;
 mod capacity;
+mod change_refusal;
 mod check;
 #[doc(hidden)]
 pub mod close_reason;
@@ -138,8 +140,6 @@ pub use request::MemberRequest as MemberQuestion;
 #[doc(hidden)]
 pub use request::{Answer, MemberRequest};
 pub use request::{IfNotLeading, Leader, Outcome, PeerStatus, ReadBy, Reply, Request, ScrubStatus, Status, WriteId};
-#[doc(hidden)]
-pub use sentences::ChangeRefusal;
 pub use slow::{
     Cause, ClientShare, PeakShare, SLOW_KEY_BYTES_MAX, SLOW_REQUESTS_MAX, SlowCommand, SlowList, SlowRequest,
 };
@@ -151,6 +151,7 @@ pub use watch_cursor::WatchCursor;
 #[doc(hidden)]
 pub use self::{
     capacity::CapacityLimit,
+    change_refusal::{ChangeRefusal, RefusedChange},
     close_reason::CloseReason,
     command::{Command, CommandKind, EntryTimes, Envelope},
     page_encodings::{PageEncodings, PageForm},

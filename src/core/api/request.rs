@@ -133,6 +133,9 @@ pub enum Request {
     /// Like [`Request::Members`], and tells the leader that `node` waits until it can be stopped.
     #[doc(hidden)]
     MembersBeforeStop { node: NodeId },
+    /// Like [`Request::ChangeMembers`], but the leader refuses with [`Outcome::ChangeRefused`]. An older node sends an error.
+    #[doc(hidden)]
+    ChangeMembersWithReason { change: MemberChange, force: bool },
 }
 
 impl From<Instruction> for Request {
@@ -398,6 +401,9 @@ pub enum Outcome {
     Log(Box<LogPage>),
     #[doc(hidden)]
     Load(Box<NodeLoad>),
+    /// Answers only [`Request::ChangeMembersWithReason`].
+    #[doc(hidden)]
+    ChangeRefused(Box<crate::RefusedChange>),
 }
 
 impl Outcome {

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::{Error, ErrorCode, PeerStatus};
+use crate::{ChangeRefusal, PeerStatus};
 
 /// The beginning of a problem about the refusals at a [`CapacityLimit`](crate::CapacityLimit). The name of the limit follows.
 pub const REFUSALS_AT: &str = "it has refused clients at its limit on";
@@ -42,47 +42,28 @@ pub fn names_expired_certificate(failure: &str) -> bool {
     failure.contains("certificate") && failure.contains("has expired")
 }
 
-/// The refusals of a change that etcd's clients tell apart. They share their error codes, so the leader's sentence contains the
-/// phrase that the refusal displays. Older leaders write the same phrases.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ChangeRefusal {
-    Changing,
-    LeaderNotReady,
-    UnknownMember,
-    IdTaken,
-    UrlTaken,
-    TooManyLearners,
-    Unstarted,
-    Lagging,
-    OnlyVoter,
-    VotersMissing,
-    OtherDirectory,
-}
+/// Older nodes send and read no code for a [`ChangeRefusal`]. So the leader's sentence must still contain the reason's phrase.
+pub(crate) const CHANGE_PHRASES: [(ChangeRefusal, &str); 11] = [
+    (ChangeRefusal::Changing, "another change of the members is not complete yet"),
+    (ChangeRefusal::LeaderNotReady, "the leader can't change the members yet"),
+    (ChangeRefusal::UnknownMember, "is no member; the members are"),
+    (ChangeRefusal::IdTaken, "is the id of a present or former member"),
+    (ChangeRefusal::UrlTaken, "already has the address of the peer URL"),
+    (ChangeRefusal::TooManyLearners, "learners, which is the limit"),
+    (ChangeRefusal::Unstarted, "its votes could not count"),
+    (ChangeRefusal::Lagging, "does not keep up with the log yet"),
+    (ChangeRefusal::OnlyVoter, "is the only voter"),
+    (ChangeRefusal::VotersMissing, "can't be reached, or only with another data directory"),
+    (ChangeRefusal::OtherDirectory, "by another data directory than"),
+];
 
-impl ChangeRefusal {
-    const PHRASES: [(ChangeRefusal, &str); 11] = [
-        (ChangeRefusal::Changing, "another change of the members is not complete yet"),
-        (ChangeRefusal::LeaderNotReady, "the leader can't change the members yet"),
-        (ChangeRefusal::UnknownMember, "is no member; the members are"),
-        (ChangeRefusal::IdTaken, "is the id of a present or former member"),
-        (ChangeRefusal::UrlTaken, "already has the address of the peer URL"),
-        (ChangeRefusal::TooManyLearners, "learners, which is the limit"),
-        (ChangeRefusal::Unstarted, "its votes could not count"),
-        (ChangeRefusal::Lagging, "does not keep up with the log yet"),
-        (ChangeRefusal::OnlyVoter, "is the only voter"),
-        (ChangeRefusal::VotersMissing, "can't be reached, or only with another data directory"),
-        (ChangeRefusal::OtherDirectory, "by another data directory than"),
-    ];
-
-    pub fn of(error: &Error) -> Option<ChangeRefusal> {
-        let (refusal, _) = ChangeRefusal::PHRASES.into_iter().find(|(_, phrase)| error.message.contains(phrase))?;
-        matches!(error.code, ErrorCode::BadArguments | ErrorCode::Busy).then_some(refusal)
-    }
+pub(crate) fn change_refusal(message: &str) -> Option<ChangeRefusal> {
+    CHANGE_PHRASES.into_iter().find(|(_, phrase)| message.contains(phrase)).map(|(reason, _)| reason)
 }
 
 impl fmt::Display for ChangeRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let row = ChangeRefusal::PHRASES.into_iter().find(|(refusal, _)| refusal == self);
+        let row = CHANGE_PHRASES.into_iter().find(|(refusal, _)| refusal == self);
         f.write_str(row.expect("each refusal has a phrase").1)
     }
 }

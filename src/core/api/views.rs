@@ -17,9 +17,9 @@ use crate::redis::ScriptCall;
 use crate::{
     Action, ActionResult, ChangePage, Comparison, Error, Expected, Found, IfNotLeading, ImageChunk, KeyRange, Latency,
     LeaseCommand, LeaseResult, Lifetime, LogPage, LogPoll, MemberChange, MemberList, MemberRequest, NodeLoad,
-    Operation, Outcome, Report, Request, Routine, RoutineResult, Scan, ScanContent, ScanPage, SlowCommand, SlowList,
-    Status, StoredData, TimeLeft, Timeline, TraceCommand, Transaction, TransactionResult, WatchPoll, WatchSetCall,
-    WriteId, WriteRun, Written,
+    Operation, Outcome, RefusedChange, Report, Request, Routine, RoutineResult, Scan, ScanContent, ScanPage,
+    SlowCommand, SlowList, Status, StoredData, TimeLeft, Timeline, TraceCommand, Transaction, TransactionResult,
+    WatchPoll, WatchSetCall, WriteId, WriteRun, Written,
 };
 
 /// Defines a view with the listed variants, and the method `view`. The first form borrows the fields, and the second
@@ -98,6 +98,7 @@ view! {
         OfMember { node: NodeId, question: MemberRequest },
         Load { after_ms: u64 },
         MembersBeforeStop { node: NodeId },
+        ChangeMembersWithReason { change: MemberChange, force: bool },
     }
 }
 
@@ -172,6 +173,7 @@ view! {
         Script(it: Bytes),
         Log(it: Box<LogPage>),
         Load(it: Box<NodeLoad>),
+        ChangeRefused(it: Box<RefusedChange>),
     }
 }
 

@@ -104,6 +104,7 @@ impl NetCounters {
             Ok(Outcome::Run(results)) => {
                 results.iter().filter_map(|result| result.as_ref().err()).for_each(|error| count(error, 1));
             }
+            Ok(Outcome::ChangeRefused(refused)) => count(&refused.error, requests.into()),
             Ok(_) => {}
             Err(error) => count(error, requests.into()),
         }

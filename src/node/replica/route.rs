@@ -126,7 +126,7 @@ impl<'a> Route<'a> {
             RequestView::MembersBeforeStop { node } => {
                 Route::members(MembersRoute::List { waits_to_stop: Some(*node) })
             }
-            RequestView::ChangeMembers { change, force } => {
+            RequestView::ChangeMembers { change, force } | RequestView::ChangeMembersWithReason { change, force } => {
                 Route::members(MembersRoute::Change { change, force: *force })
             }
             RequestView::Transfer { to } => Route::members(MembersRoute::Transfer { to: *to }),

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftkv_api::{
-    ChangeRefusal, Error, ErrorCode, MemberChange, MemberList, MemberRole, MemberStatus, Outcome, Request,
+    ChangeRefusal, Error, ErrorCode, MemberChange, MemberList, MemberRole, MemberStatus, Outcome, RefusedChange,
+    Request,
 };
 use raftkv_base::profile::{check_peer_urls, hashed_id, parse_urls, url_texts};
 use raftkv_base::url::Url;
@@ -143,8 +144,8 @@ fn with_own_reason(error: Error) -> CallError {
 
 /// Translates the leader's refusal into etcd's message. Installers compare these messages, and repeat the call after
 /// some of them.
-fn refusal_of_change(error: Error) -> CallError {
-    let (code, sentence) = match ChangeRefusal::of(&error) {
+fn refusal_of_change(RefusedChange { error, reason }: RefusedChange) -> CallError {
+    let (code, sentence) = match reason {
         Some(ChangeRefusal::UnknownMember) => (Code::NotFound, "member not found"),
         Some(ChangeRefusal::IdTaken) => (Code::FailedPrecondition, "member ID already exist"),
         Some(ChangeRefusal::UrlTaken) => (Code::FailedPrecondition, "Peer URLs already exists"),
@@ -190,49 +191,51 @@ struct ChangeCall {
 
 impl ChangeCall {
     fn send(self) -> StepResult {
-        ask(Request::ChangeMembers { change: self.change.clone(), force: false }, |answer, cx| match answer {
+        let request = Request::ChangeMembersWithReason { change: self.change.clone(), force: false };
+        ask(request, |answer, cx| match answer {
             Ok(Outcome::Members(list)) => (self.then)(members_in_list(&list, cx), cx),
+            Ok(Outcome::ChangeRefused(refused)) => self.on_error(*refused, cx),
             Ok(_) => Err(CallError::unexpected()),
-            Err(error) => self.on_error(error, cx),
+            Err(error) => self.on_error(RefusedChange::from_plain_error(error), cx),
         })
     }
 
-    fn on_error(self, error: Error, cx: &Context<'_>) -> StepResult {
+    fn on_error(self, refused: RefusedChange, cx: &Context<'_>) -> StepResult {
         if cx.node.now() >= self.deadline {
-            return Err(refusal_of_change(error));
+            return Err(refusal_of_change(refused));
         }
-        if matches!(ChangeRefusal::of(&error), Some(ChangeRefusal::Changing | ChangeRefusal::LeaderNotReady)) {
-            return wait(WakeOn::Pause, |_| self.send_after_other_change(error));
+        if matches!(refused.reason, Some(ChangeRefusal::Changing | ChangeRefusal::LeaderNotReady)) {
+            return wait(WakeOn::Pause, |_| self.send_after_other_change(refused));
         }
         match self.change {
-            MemberChange::Remove { id } if error.code == ErrorCode::OutcomeUnknown => {
-                wait(WakeOn::Pause, move |cx| self.check_removal(id, error, cx))
+            MemberChange::Remove { id } if refused.error.code == ErrorCode::OutcomeUnknown => {
+                wait(WakeOn::Pause, move |cx| self.check_removal(id, refused, cx))
             }
-            _ => Err(refusal_of_change(error)),
+            _ => Err(refusal_of_change(refused)),
         }
     }
 
     /// Another change of the members is in progress. Reads the member list repeatedly until the other change is
     /// complete, and then sends this call's change again. Sending the change repeatedly would fill the audit log with
     /// refused attempts.
-    fn send_after_other_change(self, error: Error) -> StepResult {
-        ask_members(|list, cx| if list.is_changing { self.on_error(error, cx) } else { self.send() })
+    fn send_after_other_change(self, refused: RefusedChange) -> StepResult {
+        ask_members(|list, cx| if list.is_changing { self.on_error(refused, cx) } else { self.send() })
     }
 
     /// Finds out whether a removal with an unknown outcome has succeeded. If the call removes this node or the leader,
     /// the connection between these two nodes closes. So the leader's answer often gets lost.
-    fn check_removal(self, id: NodeId, error: Error, cx: &mut Context<'_>) -> StepResult {
+    fn check_removal(self, id: NodeId, refused: RefusedChange, cx: &mut Context<'_>) -> StepResult {
         let own = cx.node.header().member_id;
         if own != u64::from(id.get()) {
             return ask(Request::Members, move |answer, cx| match answer {
                 Ok(Outcome::Members(list)) if !list.is_changing && list.members.iter().all(|one| one.id != id) => {
                     (self.then)(members_in_list(&list, cx), cx)
                 }
-                _ => self.on_error(error, cx),
+                _ => self.on_error(refused, cx),
             });
         }
         if !cx.node.is_removed() {
-            return self.on_error(error, cx);
+            return self.on_error(refused, cx);
         }
         (self.then)(members_in_own_log(cx).into_iter().filter(|member| member.id != own).collect(), cx)
     }

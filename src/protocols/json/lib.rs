@@ -86,6 +86,7 @@ pub fn outcome_json(outcome: &Outcome) -> Value {
         | OutcomeView::Hashed(_)
         | OutcomeView::Routine(_)
         | OutcomeView::Run(_)
+        | OutcomeView::ChangeRefused(_)
         | OutcomeView::Members(_) => {
             json!({ "ok": true })
         }

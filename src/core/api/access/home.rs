@@ -125,6 +125,7 @@ impl Home {
             | Request::Storage
             | Request::Report
             | Request::ChangeMembers { .. }
+            | Request::ChangeMembersWithReason { .. }
             | Request::Members
             | Request::MembersBeforeStop { .. }
             | Request::Transfer { .. }
@@ -242,7 +243,7 @@ impl Home {
             | Outcome::Log(_)
             | Outcome::Storage(_)
             | Outcome::Report(_)
-            | Outcome::Members(_)
+            | Outcome::Members(_) | Outcome::ChangeRefused(_)
             | Outcome::Session { .. }
             | Outcome::Lease { .. }
             | Outcome::TimeLeft { .. }

@@ -138,7 +138,9 @@ impl Needs for Request {
             Request::Report => meet(power("read the node's log", Privilege::Root)),
             Request::Scrub => meet(power("start a scrub", Privilege::Root)),
             Request::Snapshot { .. } => meet(power("ask for a snapshot", Privilege::Root)),
-            Request::ChangeMembers { .. } => meet(power("change the members", Privilege::Root)),
+            Request::ChangeMembers { .. } | Request::ChangeMembersWithReason { .. } => {
+                meet(power("change the members", Privilege::Root))
+            }
             Request::Transfer { .. } => meet(power("change the leader", Privilege::Root)),
             Request::HashPassword(_) => meet(power("set a password", Privilege::Root)),
         }

@@ -39,6 +39,7 @@ impl Command {
             | Request::OfMember { .. }
             | Request::Log(_)
             | Request::ChangeMembers { .. }
+            | Request::ChangeMembersWithReason { .. }
             | Request::Transfer { .. }
             | Request::Members
             | Request::MembersBeforeStop { .. }

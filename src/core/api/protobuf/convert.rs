@@ -106,6 +106,9 @@ pub fn request_to_proto(id: u64, request: &Request, if_not_leading: IfNotLeading
         Request::Slow(command) => Op::Slow(proto::AskSlow { reset: *command == SlowCommand::Reset }),
         Request::Trace(command) => Op::Trace(proto::AskTrace { end: *command == TraceCommand::End }),
         Request::ChangeMembers { change, force } => Op::ChangeMembers(members::change_to_proto(change, *force)),
+        Request::ChangeMembersWithReason { change, force } => {
+            Op::ChangeMembers(proto::ChangeMembers { wants_reason: true, ..members::change_to_proto(change, *force) })
+        }
         Request::Members => Op::Members(proto::AskMembers { waits_to_stop: 0 }),
         Request::MembersBeforeStop { node } => Op::Members(proto::AskMembers { waits_to_stop: node.get() }),
         Request::Transfer { to } => Op::Transfer(proto::AskTransfer { to: to.map_or(0, NodeId::get) }),
@@ -243,9 +246,7 @@ pub fn request_from_proto(operation: proto::client_request::Operation) -> Option
         Op::Report(proto::AskReport {}) => Request::Report,
         Op::Slow(proto::AskSlow { reset }) => Request::Slow(if reset { SlowCommand::Reset } else { SlowCommand::List }),
         Op::Trace(proto::AskTrace { end }) => Request::Trace(if end { TraceCommand::End } else { TraceCommand::Begin }),
-        Op::ChangeMembers(asked) => {
-            Request::ChangeMembers { force: asked.force, change: members::change_from_proto(asked)? }
-        }
+        Op::ChangeMembers(asked) => members::request_from_proto(asked)?,
         Op::Members(proto::AskMembers { waits_to_stop }) => {
             NodeId::new(waits_to_stop).map_or(Request::Members, |node| Request::MembersBeforeStop { node })
         }
@@ -279,6 +280,7 @@ pub fn reply_to_proto(id: u64, reply: &Reply) -> Option<proto::ClientResponse> {
 pub(super) fn result_to_response(result: &Result<Outcome, Error>) -> proto::ClientResponse {
     let mut response = proto::ClientResponse::default();
     match result {
+        Ok(Outcome::ChangeRefused(refused)) => return members::refusal_to_proto(refused),
         Ok(outcome) => {
             response.success = true;
             response.revision = revision_of(outcome).0;
@@ -321,6 +323,7 @@ fn revision_of(outcome: &Outcome) -> Revision {
         | Outcome::Storage(_)
         | Outcome::Report(_)
         | Outcome::Members(_)
+        | Outcome::ChangeRefused(_)
         | Outcome::LoggedIn(_)
         | Outcome::Script(_)
         | Outcome::Hashed(_) => Revision(0),
@@ -361,6 +364,7 @@ fn outcome_to_proto(outcome: &Outcome) -> proto::client_response::Outcome {
             Out::Trace(proto::Trace { timelines: timelines.iter().map(slow::timeline_to_proto).collect() })
         }
         Outcome::Members(list) => Out::Members(members::list_to_proto(list)),
+        Outcome::ChangeRefused(_) => unreachable!("`result_to_response` encodes a refusal as an error"),
         Outcome::LoggedIn(identity) => Out::LoggedIn(identity.user.clone()),
         Outcome::Script(answer) => Out::Script(answer.clone()),
         Outcome::Hashed(hash) => Out::Hashed(Bytes::copy_from_slice(hash.expose())),
@@ -405,7 +409,7 @@ pub fn reply_from_proto(response: proto::ClientResponse) -> Result<(u64, Reply),
             let outcome = response.outcome.ok_or_else(|| BadFrame::new("an answer with neither outcome nor error"))?;
             Ok(outcome_from_proto(Revision(response.revision), outcome)?)
         }
-        number => Err(error_from_proto(number, &response.error)?),
+        number => members::refusal_from_proto(error_from_proto(number, &response.error)?, response.change_refusal),
     };
     Ok((response.request_id, Reply { result, leader }))
 }

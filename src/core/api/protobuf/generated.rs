@@ -660,6 +660,9 @@ pub struct ChangeMembers {
     /// With ADD_BY_URLS: the node gets a vote only by PROMOTE.
     #[prost(bool, tag = "8")]
     pub stays_learner: bool,
+    /// Asks for `change_refusal` in the answer. An older node ignores this field.
+    #[prost(bool, tag = "9")]
+    pub wants_reason: bool,
 }
 /// Nested message and enum types in `ChangeMembers`.
 pub mod change_members {
@@ -765,6 +768,10 @@ pub struct ClientResponse {
     /// HOST:PORT of the leader. Empty: unknown.
     #[prost(string, tag = "19")]
     pub leader_address: ::prost::alloc::string::String,
+    /// The reason for which the leader has refused a change of the members, if the request has `wants_reason`.
+    /// The numbers are those of `ChangeRefusal` in the source, and never change. 0: another reason. An older node omits this field.
+    #[prost(uint32, optional, tag = "90")]
+    pub change_refusal: ::core::option::Option<u32>,
     #[prost(
         oneof = "client_response::Outcome",
         tags = "20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 60, 70, 71, 72, 80"

@@ -129,6 +129,7 @@ fn text(outcome: &Outcome) -> Option<Bytes> {
         | Outcome::Changes { .. }
         | Outcome::WatchSet { .. }
         | Outcome::Members(_)
+        | Outcome::ChangeRefused(_)
         | Outcome::LoggedIn(_)
         | Outcome::Script(_)
         | Outcome::Hashed(_) => NIL,

@@ -4,11 +4,34 @@ use bytes::Bytes;
 use raftkv_base::profile::{parse_urls, url_texts};
 use raftkv_base::{InstanceId, LogIndex, MemberProfile, NodeId};
 
-use super::convert::node_id;
+use super::convert::{node_id, result_to_response};
 use super::frame::BadFrame;
 use super::generated::change_members::Kind;
 use super::generated::{self as proto};
-use crate::{MemberChange, MemberList, MemberRole, MemberStatus};
+use crate::{
+    Answer, ChangeRefusal, Error, MemberChange, MemberList, MemberRole, MemberStatus, Outcome, RefusedChange, Request,
+};
+
+pub fn refusal_to_proto(RefusedChange { error, reason }: &RefusedChange) -> proto::ClientResponse {
+    let change_refusal = Some(reason.map_or(0, |reason| reason as u32));
+    proto::ClientResponse { change_refusal, ..result_to_response(&Err(error.clone())) }
+}
+
+/// Without the field `change_refusal`, the answer is the plain `error`.
+pub fn refusal_from_proto(error: Error, change_refusal: Option<u32>) -> Answer {
+    let Some(number) = change_refusal.filter(|_| ChangeRefusal::refines(error.code)) else { return Err(error) };
+    Ok(Outcome::ChangeRefused(Box::new(RefusedChange { error, reason: ChangeRefusal::from_number(number) })))
+}
+
+pub fn request_from_proto(asked: proto::ChangeMembers) -> Option<Request> {
+    let proto::ChangeMembers { force, wants_reason, .. } = asked;
+    let change = change_from_proto(asked)?;
+    Some(if wants_reason {
+        Request::ChangeMembersWithReason { change, force }
+    } else {
+        Request::ChangeMembers { change, force }
+    })
+}
 
 pub fn change_to_proto(change: &MemberChange, force: bool) -> proto::ChangeMembers {
     let asked = |kind: Kind, id: &NodeId| proto::ChangeMembers {
@@ -47,7 +70,7 @@ pub fn change_to_proto(change: &MemberChange, force: bool) -> proto::ChangeMembe
 }
 
 /// `None`: this version does not know the change.
-pub fn change_from_proto(asked: proto::ChangeMembers) -> Option<MemberChange> {
+fn change_from_proto(asked: proto::ChangeMembers) -> Option<MemberChange> {
     let (id, address) = (NodeId::new(asked.id)?, asked.address);
     Some(match Kind::try_from(asked.kind).ok()? {
         Kind::Unspecified => return None,

@@ -187,6 +187,7 @@ pub fn request(random: &mut Random) -> Request {
         }
         11 => Request::Storage,
         12 => Request::Report,
+        13 if flag(random) => Request::ChangeMembersWithReason { change: member_change(random), force: flag(random) },
         13 => Request::ChangeMembers { change: member_change(random), force: flag(random) },
         14 => maybe(random, any_node).map_or(Request::Members, |node| Request::MembersBeforeStop { node }),
         15 => Request::Transfer { to: maybe(random, any_node) },

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use raftkv_api::access::Credentials;
-use raftkv_api::{ErrorCode, MemberChange, Outcome, Reply, Request};
+use raftkv_api::{ErrorCode, MemberChange, Outcome, RefusedChange, Reply, Request};
 use raftkv_base::NodeId;
 
 use crate::backups::{BackupStep, begin_image, read_log_page, warn_of_stale_image, why_no_stale_image};
@@ -77,21 +77,22 @@ impl Replica {
         request: &Request,
         effects: &mut Effects,
     ) {
-        if let Err(refusal) = self.access.check_members_request(&self.turn, recipient, request, route) {
-            return effects.reply(recipient, self.turn.cluster.reply(Err(refusal)));
+        if let Err(error) = self.access.check_members_request(&self.turn, recipient, request, route) {
+            let refused = RefusedChange { error, reason: None };
+            return effects.reply(recipient, self.turn.cluster.reply(refused.into_answer(request)));
         }
         self.auditor.on_members_request(&self.turn.state, recipient, route);
         match route {
             MembersRoute::List { waits_to_stop } => self.list_members(recipient, waits_to_stop, effects),
             MembersRoute::Change { change, force } => {
-                if let Some(why) = self.why_foreign(change) {
-                    return effects
-                        .reply(recipient, Reply::refused(ErrorCode::BadArguments, why, self.turn.cluster.leader()));
-                }
-                match self.membership.begin_change(&mut self.turn, change, force, effects) {
+                let begun = match self.why_foreign(change) {
+                    Some(why) => Err(RefusedChange::other(why)),
+                    None => self.membership.begin_change(&mut self.turn, change, force, effects),
+                };
+                match begun {
                     Ok(Some(proposed)) => self.membership.await_change(self.turn.now, recipient, proposed),
                     Ok(None) => effects.reply(recipient, members_reply(&self.turn, &self.budget)),
-                    Err(refusal) => effects.reply(recipient, refusal),
+                    Err(refused) => effects.reply(recipient, self.turn.cluster.reply(refused.into_answer(request))),
                 }
             }
             MembersRoute::Transfer { to } if to == Some(self.turn.cluster.id()) => {

@@ -34,8 +34,8 @@ pub(crate) mod urls;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_api::ChangeRefusal::{Changing, LeaderNotReady};
-use raftkv_api::{ErrorCode, MemberChange, QuorumFacts, Reply, Status};
+use raftkv_api::ChangeRefusal::{self, Changing, Lagging, LeaderNotReady, TooManyLearners};
+use raftkv_api::{Error, ErrorCode, MemberChange, QuorumFacts, RefusedChange, Reply, Status};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{MEMBER_CHANGES_LEVEL, PROFILES_LEVEL, RETIRED_IDS_LEVEL};
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, MemberProfile, Members, Moment, NodeId, Role, Term};
@@ -195,39 +195,40 @@ impl MembershipManager {
         change: &MemberChange,
         force: bool,
         effects: &mut Effects,
-    ) -> Result<Option<Proposed>, Reply> {
-        let refused = |why: String| Reply::refused(ErrorCode::BadArguments, why, turn.cluster.leader());
+    ) -> Result<Option<Proposed>, RefusedChange> {
         if turn.cluster.raft().is_changing() {
-            return Err(reply::busy(&Changing.to_string(), turn.cluster.leader()));
+            return Err(busy(Changing, &Changing.to_string()));
         }
         if change.peer_urls().is_some() && turn.cluster.level() < PROFILES_LEVEL {
             return Err(lacks_profiles_level(&turn.cluster));
         }
         let members = turn.cluster.raft().view().members;
-        let Some(wanted) = changed(&members, change, &vacated(turn)).map_err(refused)? else { return Ok(None) };
+        let Some(wanted) = changed(&members, change, &vacated(turn))? else { return Ok(None) };
         if let MemberChange::Promote { id } = change
             && !force
             && let Some(why) = why_no_promotion(&turn.cluster, *id)
         {
-            return Err(reply::busy(&why, turn.cluster.leader()));
+            return Err(busy(Lagging, &why));
         }
         let settings = self.settings.as_ref();
         if let Some(why) = settings.and_then(|settings| too_many_learners(&members, change, settings.learners_max)) {
-            return Err(refused(why));
+            return Err(RefusedChange::new(TooManyLearners, why));
         }
         let is_unprotected = settings.is_some_and(|settings| !settings.protects_quorum)
             && matches!(change, MemberChange::AddByUrls { .. } | MemberChange::Remove { .. });
         let why_not = if force || is_unprotected {
-            older_members(&turn.cluster, &wanted, false)
+            older_members(&turn.cluster, &wanted, false).map(RefusedChange::other)
         } else {
-            older_members(&turn.cluster, &wanted, true).or_else(|| why_unsafe(turn, &members, &wanted, change))
+            older_members(&turn.cluster, &wanted, true)
+                .map(RefusedChange::other)
+                .or_else(|| why_unsafe(turn, &members, &wanted, change))
         };
         match why_not {
-            Some(why) => Err(refused(why)),
+            Some(refused) => Err(refused),
             None => self.propose_members(turn, wanted, effects).map(Some).map_err(|why| match why {
-                ProposeRefused::NotLeader => reply::write_replaced(turn.cluster.id(), turn.cluster.leader()),
-                ProposeRefused::NoSpace => no_space_reply(turn),
-                ProposeRefused::Busy => reply::busy(&LeaderNotReady.to_string(), turn.cluster.leader()),
+                ProposeRefused::NotLeader => without_reason(reply::write_replaced(turn.cluster.id(), None)),
+                ProposeRefused::NoSpace => without_reason(no_space_reply(turn)),
+                ProposeRefused::Busy => busy(LeaderNotReady, &LeaderNotReady.to_string()),
             }),
         }
     }
@@ -344,12 +345,20 @@ pub fn on_removed(turn: &mut TurnContext, at: LogIndex, replaced_by: Option<Inst
     }
 }
 
-fn lacks_profiles_level(cluster: &ClusterState) -> Reply {
+fn without_reason(refusal: Reply) -> RefusedChange {
+    RefusedChange { error: refusal.result.expect_err("a refusal has an error"), reason: None }
+}
+
+fn busy(reason: ChangeRefusal, why: &str) -> RefusedChange {
+    RefusedChange { reason: Some(reason), ..without_reason(reply::busy(why, None)) }
+}
+
+fn lacks_profiles_level(cluster: &ClusterState) -> RefusedChange {
     let Some(why) = why_below_level(cluster, PROFILES_LEVEL) else {
-        return reply::busy(&LeaderNotReady.to_string(), cluster.leader());
+        return busy(LeaderNotReady, &LeaderNotReady.to_string());
     };
     let message = format!("peer URLs need this version on all members: {why}");
-    Reply::refused(ErrorCode::UpgradeNeeded, message, cluster.leader())
+    RefusedChange { error: Error::new(ErrorCode::UpgradeNeeded, message), reason: None }
 }
 
 fn unknown_change(cluster: &ClusterState) -> Reply {

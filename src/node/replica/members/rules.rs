@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftkv_api::ChangeRefusal::{Lagging, TooManyLearners, VotersMissing};
-use raftkv_api::MemberChange;
+use raftkv_api::{MemberChange, RefusedChange};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL};
 use raftkv_base::words::nodes;
@@ -72,22 +72,28 @@ pub fn why_no_promotion(cluster: &ClusterState, id: NodeId) -> Option<String> {
 }
 
 /// Why the cluster could write nothing after the change, or only until the next node fails.
-pub fn why_unsafe(turn: &TurnContext, members: &Members, wanted: &Members, change: &MemberChange) -> Option<String> {
+pub fn why_unsafe(
+    turn: &TurnContext,
+    members: &Members,
+    wanted: &Members,
+    change: &MemberChange,
+) -> Option<RefusedChange> {
     if let MemberChange::Move { id, address } = change
         && *id != turn.cluster.id()
         && turn.cluster.is_responsive(turn.now, *id)
         && let Some(current) = turn.cluster.peers().address_of(*id).filter(|current| !is_same_address(current, address))
     {
-        return Some(format!(
+        return Some(RefusedChange::other(format!(
             "node {id} answers at {current}, and a wrong address would cut it off; when it starts at {address}, it says so \
              itself; use --force to change the address before"
-        ));
+        )));
     }
     let missing: Vec<NodeId> =
         wanted.voters.iter().map(|voter| voter.id).filter(|id| !turn.cluster.is_responsive(turn.now, *id)).collect();
     // The client would take the new member for a voter, although it gets no vote while another voter is missing.
     if matches!(change, MemberChange::AddByUrls { stays_learner: false, .. }) {
-        return Some(format!("{} {VotersMissing}; start or remove the missing nodes first", nodes(&missing)?));
+        let message = format!("{} {VotersMissing}; start or remove the missing nodes first", nodes(&missing)?);
+        return Some(RefusedChange::new(VotersMissing, message));
     }
     if members.voters.len() == wanted.voters.len() && members.voters.iter().all(|voter| wanted.voters.contains(voter)) {
         return None;
@@ -96,11 +102,12 @@ pub fn why_unsafe(turn: &TurnContext, members: &Members, wanted: &Members, chang
         return None;
     }
     let left = nodes(&wanted.voters.iter().map(|voter| voter.id).collect::<Vec<_>>())?;
-    Some(format!(
+    let message = format!(
         "the cluster could write nothing afterwards: its voters would be {left}, and {} {VotersMissing}; \
          start the missing nodes first, or use --force",
         nodes(&missing)?
-    ))
+    );
+    Some(RefusedChange::new(VotersMissing, message))
 }
 
 pub fn next_step(turn: &TurnContext, budget: &DataBudget) -> Option<Members> {

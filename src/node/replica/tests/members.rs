@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_api::{MemberChange, MemberRole, Outcome, Request};
+use raftkv_api::{ChangeRefusal, MemberChange, MemberRole, Outcome, Request};
 use raftkv_base::limits::{HEARTBEAT_INTERVAL, PEER_PROTOCOL_LEVEL};
 use raftkv_base::{EntryKind, InstanceId, Member, Space, Term};
 use raftkv_interthread::events::{FromNet, ToNet};
@@ -294,4 +294,21 @@ fn is_promoted(applies: bool) -> bool {
 #[test]
 fn a_learner_gets_its_vote_only_after_it_has_applied_the_log_also_under_load() {
     assert_eq!([false, true].map(is_promoted), [false, true]);
+}
+
+#[test]
+fn a_refusal_names_its_reason_on_request_whatever_the_address_says() {
+    let reason = |rig: &mut Rig, change: MemberChange| {
+        let plain = rig.ask(Request::ChangeMembers { change: change.clone(), force: false });
+        let coded = rig.ask(Request::ChangeMembersWithReason { change, force: false });
+        let Ok(Outcome::ChangeRefused(refused)) = &super::replies(&coded)[0].1.result else { panic!("{coded:?}") };
+        assert_eq!(super::replies(&plain)[0].1.result, Err(refused.error.clone()));
+        refused.reason
+    };
+    let (mut rig, _) = with_learner();
+    assert_eq!(reason(&mut rig, MemberChange::Remove { id: node(9) }), Some(ChangeRefusal::Changing));
+    commit_all(&mut rig);
+    assert_eq!(reason(&mut rig, MemberChange::Remove { id: node(9) }), Some(ChangeRefusal::UnknownMember));
+    let address = format!("{}:1", ChangeRefusal::OnlyVoter).into();
+    assert_eq!(reason(&mut rig, MemberChange::Add { id: node(2), address }), None);
 }

@@ -9,7 +9,7 @@
 mod overtaking;
 
 use raftkv_api::access::Caller;
-use raftkv_api::{Answer, ErrorCode, Request};
+use raftkv_api::{Answer, ErrorCode, Outcome, Request};
 use raftkv_base::Moment;
 
 pub(crate) use self::overtaking::KeepAliveBatch;
@@ -43,6 +43,15 @@ impl SentRequest {
     #[inline]
     pub fn new(request: Request) -> SentRequest {
         SentRequest { request, answer: None }
+    }
+
+    #[inline]
+    fn error_code(&self) -> Option<ErrorCode> {
+        match &self.answer {
+            Some(Ok(Outcome::ChangeRefused(refused))) => Some(refused.error.code),
+            Some(Err(error)) => Some(error.code),
+            _ => None,
+        }
     }
 }
 
@@ -87,13 +96,12 @@ impl PendingRequests {
 
     #[inline]
     pub fn has_error(&self) -> bool {
-        self.parts.iter().any(|sent| matches!(sent.answer, Some(Err(_))))
+        self.parts.iter().any(|sent| sent.error_code().is_some())
     }
 
     /// Whether the node has answered all requests, and each of them has failed for lack of a leader.
     pub fn all_lack_leader(&self) -> bool {
-        let lacks_leader = |code| matches!(code, ErrorCode::NoLeader | ErrorCode::NotLeader);
-        self.parts.iter().all(|sent| matches!(&sent.answer, Some(Err(error)) if lacks_leader(error.code)))
+        self.parts.iter().all(|sent| matches!(sent.error_code(), Some(ErrorCode::NoLeader | ErrorCode::NotLeader)))
     }
 
     pub fn has_write(&self) -> bool {
@@ -151,12 +159,12 @@ impl PendingRequests {
     /// Returns whether it has discarded an error. A poll keeps its error, because its handler decides how to continue.
     pub fn discard_errors(&mut self, must_repeat: impl Fn(ErrorCode, &Request) -> bool) -> bool {
         let mut has_discarded = false;
-        for SentRequest { request, answer } in &mut self.parts {
-            if let Some(Err(error)) = answer
-                && must_repeat(error.code, request)
-                && request.describe().wait().is_none()
+        for sent in &mut self.parts {
+            if let Some(code) = sent.error_code()
+                && must_repeat(code, &sent.request)
+                && sent.request.describe().wait().is_none()
             {
-                *answer = None;
+                sent.answer = None;
                 has_discarded = true;
             }
         }

@@ -101,6 +101,7 @@ fn write_outcome(outcome: &Outcome, out: &mut BytesMut) {
         | OutcomeView::Hashed(_)
         | OutcomeView::Routine(_)
         | OutcomeView::Run(_)
+        | OutcomeView::ChangeRefused(_)
         | OutcomeView::Members(_) => out.put_slice(b"OK\n"),
     }
 }

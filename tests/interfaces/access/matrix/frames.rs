@@ -83,6 +83,7 @@ fn requests(Known { lease, session, revision, leader }: Known) -> Rows {
         ("root", Request::Scrub),
         ("root", Request::Snapshot { at_least: LogIndex(1) }),
         ("root", Request::ChangeMembers { change: MemberChange::Remove { id: id(9) }, force: false }),
+        ("root", Request::ChangeMembersWithReason { change: MemberChange::Remove { id: id(9) }, force: false }),
         ("root", Request::Transfer { to: Some(id(leader)) }),
         ("root", Request::HashPassword(Secret::new("new"))),
         ("read:a", get("a")),

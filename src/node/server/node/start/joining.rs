@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use raftkv_api::{ChangeRefusal, ErrorCode, MemberChange, Request};
+use raftkv_api::{ChangeRefusal, ErrorCode, MemberChange, Outcome, RefusedChange, Request};
 use raftkv_base::NodeId;
 use raftkv_client::{Client, ClientSettings, Deadline, Error};
 use raftkv_interthread::SharedState;
@@ -84,7 +84,14 @@ fn await_leader(id: NodeId, address: &str, shared: &SharedState, ends: &AtomicBo
 fn ask(mut client: Client, me: Me, may_rejoin: bool, shared: &SharedState, ends: &AtomicBool) {
     let Me { id, instance, cluster_name, advertise: address, .. } = me;
     let change = MemberChange::Join { id, address: Arc::clone(&address), instance };
-    let request = Request::ChangeMembers { change, force: false };
+    let request = Request::ChangeMembersWithReason { change, force: false };
+    let explain = |refused: RefusedChange| match refused.reason {
+        Some(ChangeRefusal::OtherDirectory) if may_rejoin => format!(
+            "its id is that of a member with another data directory. The node rejoins by itself when the leader reaches \
+             it; if it had another address, run raftkv member move {id} {address}"
+        ),
+        _ => reason(&Error::Refused(refused.error)),
+    };
     let mut said = String::new();
     while !ends.load(Ordering::Relaxed) {
         let asked = match another_name(&mut client, &cluster_name) {
@@ -94,14 +101,8 @@ fn ask(mut client: Client, me: Me, may_rejoin: bool, shared: &SharedState, ends:
                 Err(error) if error.is(ErrorCode::LoginRequired) || error.is(ErrorCode::PermissionDenied) => {
                     return await_leader(id, &address, shared, ends);
                 }
-                Err(Error::Refused(refusal))
-                    if may_rejoin && ChangeRefusal::of(&refusal) == Some(ChangeRefusal::OtherDirectory) =>
-                {
-                    Err(format!(
-                        "its id is that of a member with another data directory. The node rejoins by itself when the leader reaches \
-                         it; if it had another address, run raftkv member move {id} {address}"
-                    ))
-                }
+                Ok(Outcome::ChangeRefused(refused)) => Err(explain(*refused)),
+                Err(Error::Refused(error)) => Err(explain(RefusedChange::from_plain_error(error))),
                 answer => answer.map_err(|error| reason(&error)),
             },
         };

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use raftkv_api::ChangeRefusal::{
     IdTaken, OnlyVoter, OtherDirectory, TooManyLearners, UnknownMember, Unstarted, UrlTaken,
 };
-use raftkv_api::MemberChange;
 use raftkv_api::views::MemberChangeView;
+use raftkv_api::{MemberChange, RefusedChange};
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, RETIRED_IDS_MAX};
 use raftkv_base::profile::check_peer_urls;
 use raftkv_base::url::Url;
@@ -17,7 +17,7 @@ use raftkv_base::{InstanceId, Joining, LogIndex, Member, MemberProfile, Members,
 
 /// The members after `change`, or the reason why it is impossible. `None`: the members are like that already. A node
 /// may take the address of a member in `vacated`.
-pub fn changed(members: &Members, change: &MemberChange, vacated: &[NodeId]) -> Result<Option<Members>, String> {
+pub fn changed(members: &Members, change: &MemberChange, vacated: &[NodeId]) -> Result<Option<Members>, RefusedChange> {
     match change.view() {
         MemberChangeView::Add { id, address } => add(members, *id, address, None, vacated),
         MemberChangeView::Join { id, address, instance } => add(members, *id, address, Some(*instance), vacated),
@@ -31,9 +31,9 @@ pub fn changed(members: &Members, change: &MemberChange, vacated: &[NodeId]) -> 
             if *stays_learner {
                 next.joining.retain(|joining| joining.id != *id);
             } else if future_voters(members) >= CLUSTER_MEMBERS_MAX {
-                return Err(format!(
+                return Err(RefusedChange::other(format!(
                     "the cluster has {CLUSTER_MEMBERS_MAX} voters, which is the limit; remove one first"
-                ));
+                )));
             }
             Ok(Some(next))
         }
@@ -108,7 +108,12 @@ pub fn retire_removed(before: &Members, next: &mut Members) {
 }
 
 /// `Ok(None)`: the member has this address already.
-pub fn moved(members: &Members, id: NodeId, address: &Arc<str>, vacated: &[NodeId]) -> Result<Option<Members>, String> {
+pub fn moved(
+    members: &Members,
+    id: NodeId,
+    address: &Arc<str>,
+    vacated: &[NodeId],
+) -> Result<Option<Members>, RefusedChange> {
     let known = members.get(id).ok_or_else(|| unknown_member(members, id))?;
     if known.address == *address {
         return Ok(None);
@@ -116,7 +121,7 @@ pub fn moved(members: &Members, id: NodeId, address: &Arc<str>, vacated: &[NodeI
     check_address(members, id, address, vacated)?;
     let mut next = at_address(members, id, address);
     if let (Some(url), Some(profile)) = (members.peer_urls(id).first(), next.profiles.get_mut(&id)) {
-        profile.peer_urls = vec![format!("{}://{address}", url.scheme.as_str()).parse()?];
+        profile.peer_urls = vec![format!("{}://{address}", url.scheme.as_str()).parse().map_err(RefusedChange::other)?];
     }
     Ok(Some(next))
 }
@@ -129,7 +134,7 @@ fn at_address(members: &Members, id: NodeId, address: &str) -> Members {
     next
 }
 
-fn with_peer_urls(members: &Members, id: NodeId, peer_urls: &[Url]) -> Result<Members, String> {
+fn with_peer_urls(members: &Members, id: NodeId, peer_urls: &[Url]) -> Result<Members, RefusedChange> {
     members.get(id).ok_or_else(|| unknown_member(members, id))?;
     check_urls(members, id, peer_urls)?;
     let mut next = at_address(members, id, &peer_urls[0].address);
@@ -138,10 +143,11 @@ fn with_peer_urls(members: &Members, id: NodeId, peer_urls: &[Url]) -> Result<Me
     Ok(next)
 }
 
-fn add_by_urls(members: &Members, id: NodeId, peer_urls: &[Url]) -> Result<Members, String> {
+fn add_by_urls(members: &Members, id: NodeId, peer_urls: &[Url]) -> Result<Members, RefusedChange> {
     check_urls(members, id, peer_urls)?;
     if members.get(id).is_some() || members.retired.contains(&id) {
-        return Err(format!("{id} {IdTaken}; add the member again"));
+        let message = format!("{id} {IdTaken}; add the member again");
+        return Err(RefusedChange::new(IdTaken, message));
     }
     let profile = MemberProfile::unstarted(peer_urls.to_vec());
     let mut next = with_learner(members, id, &profile.address().into(), None, &[])?;
@@ -150,11 +156,12 @@ fn add_by_urls(members: &Members, id: NodeId, peer_urls: &[Url]) -> Result<Membe
 }
 
 /// A starting member finds its id by its URLs. So even a member that is down keeps its addresses for itself.
-fn check_urls(members: &Members, id: NodeId, peer_urls: &[Url]) -> Result<(), String> {
-    check_peer_urls(peer_urls)?;
+fn check_urls(members: &Members, id: NodeId, peer_urls: &[Url]) -> Result<(), RefusedChange> {
+    check_peer_urls(peer_urls).map_err(RefusedChange::other)?;
     for url in peer_urls {
         if let Some(other) = members.all().find(|other| other.id != id && members.lists_at(other, &url.address)) {
-            return Err(format!("node {} {UrlTaken} {url}; remove that member first", other.id));
+            let message = format!("node {} {UrlTaken} {url}; remove that member first", other.id);
+            return Err(RefusedChange::new(UrlTaken, message));
         }
     }
     Ok(())
@@ -173,17 +180,18 @@ fn add(
     address: &Arc<str>,
     instance: Option<InstanceId>,
     vacated: &[NodeId],
-) -> Result<Option<Members>, String> {
+) -> Result<Option<Members>, RefusedChange> {
     match (members.get(id), instance) {
         (None, _) => {}
         (Some(known), Some(instance)) if known.instance.is_none_or(|known| known == instance) => {
             return moved(members, id, address, vacated);
         }
         (Some(_), Some(instance)) => {
-            return Err(format!(
+            let message = format!(
                 "the cluster knows node {id} {OtherDirectory} {instance}; if that one is lost for good, restart this node \
                  with --auto-rejoin. Or run raftkv member remove {id}, and this node joins by itself; with TLS, it needs a new id"
-            ));
+            );
+            return Err(RefusedChange::new(OtherDirectory, message));
         }
         (Some(known), None) if is_same_address(&known.address, address) => {
             // The operator may have meant a new voter where an earlier command said "replace".
@@ -192,17 +200,17 @@ fn add(
             return Ok((next != *members).then_some(next));
         }
         (Some(known), None) => {
-            return Err(format!(
+            return Err(RefusedChange::other(format!(
                 "node {id} is a member at {} already; if it has moved, run raftkv member move {id} {address}",
                 known.address
-            ));
+            )));
         }
     }
     if future_voters(members) >= CLUSTER_MEMBERS_MAX {
-        return Err(format!(
+        return Err(RefusedChange::other(format!(
             "the cluster has {CLUSTER_MEMBERS_MAX} voters, which is the limit; replace one, as in raftkv member replace OLD \
              {id}={address}"
-        ));
+        )));
     }
     with_learner(members, id, address, None, vacated).map(Some)
 }
@@ -213,16 +221,17 @@ fn with_learner(
     address: &Arc<str>,
     replaces: Option<NodeId>,
     vacated: &[NodeId],
-) -> Result<Members, String> {
+) -> Result<Members, RefusedChange> {
     check_address(members, id, address, vacated)?;
     if members.retired.contains(&id) {
-        return Err(format!(
+        return Err(RefusedChange::other(format!(
             "node {id} was removed, and a cluster with TLS never uses an id again; give the node a new id, and a certificate \
              from raftkv certs add"
-        ));
+        )));
     }
     if members.learners.len() >= CLUSTER_MEMBERS_MAX {
-        return Err(format!("the cluster has {CLUSTER_MEMBERS_MAX} {TooManyLearners}; remove one first"));
+        let message = format!("the cluster has {CLUSTER_MEMBERS_MAX} {TooManyLearners}; remove one first");
+        return Err(RefusedChange::new(TooManyLearners, message));
     }
     let mut next = members.clone();
     put(&mut next.learners, Member { id, instance: None, address: Arc::clone(address) });
@@ -230,7 +239,7 @@ fn with_learner(
     Ok(next)
 }
 
-fn remove(members: &Members, id: NodeId) -> Result<Members, String> {
+fn remove(members: &Members, id: NodeId) -> Result<Members, RefusedChange> {
     members.get(id).ok_or_else(|| unknown_member(members, id))?;
     check_last_voter(members, id)?;
     let mut next = members.clone();
@@ -244,27 +253,29 @@ fn replace(
     new: NodeId,
     address: Option<&Arc<str>>,
     vacated: &[NodeId],
-) -> Result<Option<Members>, String> {
+) -> Result<Option<Members>, RefusedChange> {
     if old == new {
-        return Err(format!(
+        return Err(RefusedChange::other(format!(
             "node {old} can't replace itself; to give it another data directory, start it with an empty directory and \
              --auto-rejoin"
-        ));
+        )));
     }
     if members.get(old).is_none() {
         let is_done = members.voters.iter().any(|voter| voter.id == new);
         return if is_done { Ok(None) } else { Err(unknown_member(members, old)) };
     }
     if !members.voters.iter().any(|voter| voter.id == old) {
-        return Err(format!("node {old} is a learner, which nobody has to replace; run raftkv member remove {old}"));
+        return Err(RefusedChange::other(format!(
+            "node {old} is a learner, which nobody has to replace; run raftkv member remove {old}"
+        )));
     }
     if members.voters.iter().any(|voter| voter.id == new) {
         // A new node can get its vote before the operator names the old one. Then there is one voter too many.
         if members.voters.len() % 2 == 1 {
-            return Err(format!(
+            return Err(RefusedChange::other(format!(
                 "node {new} is a voter already, so the cluster would only lose node {old}; if you want that, run raftkv \
                  member remove {old}"
-            ));
+            )));
         }
         return remove(members, old).map(Some);
     }
@@ -275,33 +286,36 @@ fn replace(
         return Ok((next != *members).then_some(next));
     }
     let address = address.ok_or_else(|| {
-        format!(
+        RefusedChange::other(format!(
             "node {new} is no member yet; start it with an empty directory and --join, or name its address, as in raftkv \
              member replace {old} {new}=HOST:PORT"
-        )
+        ))
     })?;
     with_learner(members, new, address, Some(old), vacated).map(Some)
 }
 
-fn promote(members: &Members, id: NodeId) -> Result<Option<Members>, String> {
+fn promote(members: &Members, id: NodeId) -> Result<Option<Members>, RefusedChange> {
     if members.voters.iter().any(|voter| voter.id == id) {
         return Ok(None);
     }
     let learner = members.get(id).ok_or_else(|| unknown_member(members, id))?;
     if learner.instance.is_none() {
-        return Err(format!(
+        let message = format!(
             "the cluster has not reached node {id} at {} yet, so {Unstarted}; start the node first",
             learner.address
-        ));
+        );
+        return Err(RefusedChange::new(Unstarted, message));
     }
     let next = promoted(members, id);
     if next.voters.len() > CLUSTER_MEMBERS_MAX {
-        return Err(format!("the cluster has {CLUSTER_MEMBERS_MAX} voters, which is the limit; remove one first"));
+        return Err(RefusedChange::other(format!(
+            "the cluster has {CLUSTER_MEMBERS_MAX} voters, which is the limit; remove one first"
+        )));
     }
     Ok(Some(next))
 }
 
-fn demote(members: &Members, id: NodeId) -> Result<Option<Members>, String> {
+fn demote(members: &Members, id: NodeId) -> Result<Option<Members>, RefusedChange> {
     members.get(id).ok_or_else(|| unknown_member(members, id))?;
     check_last_voter(members, id)?;
     let mut next = members.clone();
@@ -324,31 +338,33 @@ fn forget(members: &mut Members, id: NodeId) {
     }
 }
 
-fn check_last_voter(members: &Members, id: NodeId) -> Result<(), String> {
+fn check_last_voter(members: &Members, id: NodeId) -> Result<(), RefusedChange> {
     match &members.voters[..] {
-        [last] if last.id == id => Err(format!("node {id} {OnlyVoter}, and a cluster needs one")),
+        [last] if last.id == id => {
+            Err(RefusedChange::new(OnlyVoter, format!("node {id} {OnlyVoter}, and a cluster needs one")))
+        }
         _ => Ok(()),
     }
 }
 
-fn check_address(members: &Members, id: NodeId, address: &str, vacated: &[NodeId]) -> Result<(), String> {
+fn check_address(members: &Members, id: NodeId, address: &str, vacated: &[NodeId]) -> Result<(), RefusedChange> {
     let mut others = members.all().filter(|member| member.id != id && !vacated.contains(&member.id));
     match others.find(|member| is_same_address(&member.address, address)) {
-        Some(other) => Err(format!(
+        Some(other) => Err(RefusedChange::other(format!(
             "node {0} is a member at {address} and answers, so node {id} can't be there; stop node {0} first, or run raftkv \
              member remove {0}",
             other.id
-        )),
+        ))),
         None => Ok(()),
     }
 }
 
-fn unknown_member(members: &Members, id: NodeId) -> String {
+fn unknown_member(members: &Members, id: NodeId) -> RefusedChange {
     let mut ids: Vec<NodeId> = members.all().map(|member| member.id).collect();
     ids.sort_unstable();
     ids.dedup();
     let ids: Vec<String> = ids.iter().map(NodeId::to_string).collect();
-    format!("node {id} {UnknownMember} nodes {}", ids.join(", "))
+    RefusedChange::new(UnknownMember, format!("node {id} {UnknownMember} nodes {}", ids.join(", ")))
 }
 
 fn take(set: &mut Vec<Member>, id: NodeId) -> Option<Member> {
@@ -362,131 +378,4 @@ fn put(set: &mut Vec<Member>, member: Member) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::{instance, members, node};
-
-    fn done(members: &Members, change: MemberChange) -> Members {
-        changed(members, &change, &[]).unwrap().expect("something changes")
-    }
-
-    fn why(members: &Members, change: MemberChange) -> String {
-        changed(members, &change, &[]).expect_err("it is refused")
-    }
-
-    fn ids(set: &[Member]) -> Vec<u32> {
-        set.iter().map(|member| member.id.get()).collect()
-    }
-
-    fn join(id: u32, directory: u32) -> MemberChange {
-        MemberChange::Join { id: node(id), address: format!("h:{id}").into(), instance: instance(directory) }
-    }
-
-    #[test]
-    fn a_new_node_is_a_learner_until_it_keeps_up() {
-        let joined = done(&members(), join(6, 6));
-        assert_eq!((ids(&joined.voters), ids(&joined.learners)), (vec![1, 2, 3, 4, 5], vec![6]));
-        assert_eq!(changed(&joined, &join(6, 6), &[]), Ok(None), "a node asks again after a restart");
-        let voter = promoted(&joined, node(6));
-        assert_eq!((ids(&voter.voters), voter.learners.len(), voter.joining.len()), (vec![1, 2, 3, 4, 5, 6], 0, 0));
-    }
-
-    #[test]
-    fn an_id_returns_with_another_directory_only_after_its_removal() {
-        let text = why(&members(), join(3, 33));
-        assert!(
-            text.contains("run raftkv member remove 3, and this node joins by itself; with TLS, it needs a new id"),
-            "{text}"
-        );
-        let without = done(&members(), MemberChange::Remove { id: node(3) });
-        assert_eq!(ids(&without.voters), [1, 2, 4, 5]);
-        let returned = done(&without, join(3, 33));
-        assert_eq!(returned.get(node(3)).unwrap().instance, None, "the node itself must show its directory");
-        assert!(changed(&identified(&returned, node(3), instance(34)), &join(3, 33), &[]).is_err());
-    }
-
-    #[test]
-    fn a_replaced_voter_leaves_in_the_moment_in_which_the_new_one_votes() {
-        let replace = |address: Option<&str>| MemberChange::Replace {
-            old: node(2),
-            new: node(9),
-            address: address.map(|address| address.into()),
-        };
-        assert!(why(&members(), replace(None)).contains("raftkv member replace 2 9=HOST:PORT"));
-        let waiting = done(&members(), replace(Some("new:9")));
-        assert_eq!((ids(&waiting.voters), ids(&waiting.learners)), (vec![1, 2, 3, 4, 5], vec![9]));
-        let why = why(&waiting, MemberChange::Promote { id: node(9) });
-        assert!(why.contains("has not reached node 9 at new:9"), "{why}");
-        let replaced = promoted(&identified(&waiting, node(9), instance(9)), node(9));
-        assert_eq!((ids(&replaced.voters), replaced.learners.len()), (vec![1, 3, 4, 5, 9], 0));
-        assert_eq!(changed(&replaced, &replace(None), &[]), Ok(None), "it is done already");
-    }
-
-    #[test]
-    fn an_addition_replaces_no_member_even_after_an_earlier_replacement() {
-        let add = || MemberChange::Add { id: node(9), address: "h:9".into() };
-        let replace = MemberChange::Replace { old: node(2), new: node(9), address: Some("h:9".into()) };
-        let corrected = done(&done(&members(), replace), add());
-        assert_eq!(corrected.joining, [Joining { id: node(9), replaces: None }]);
-        assert_eq!(changed(&corrected, &add(), &[]), Ok(None));
-    }
-
-    #[test]
-    fn a_demoted_voter_stays_a_learner() {
-        let demoted = done(&members(), MemberChange::Demote { id: node(5) });
-        assert_eq!(
-            (ids(&demoted.voters), ids(&demoted.learners), demoted.joining.len()),
-            (vec![1, 2, 3, 4], vec![5], 0)
-        );
-        assert_eq!(done(&demoted, MemberChange::Promote { id: node(5) }), members());
-    }
-
-    #[test]
-    fn the_members_name_the_last_entry_without_the_address_of_a_moved_node() {
-        let change = |members: &Members, index: u64, change: MemberChange| {
-            let mut next = done(members, change);
-            note_moves(members, LogIndex(index), &mut next);
-            next
-        };
-        let first = change(&members(), 4, MemberChange::Move { id: node(2), address: "new:2".into() });
-        assert_eq!(first.moved, [Moved { id: node(2), from: "h:2".into(), after: LogIndex(4) }]);
-        let other = change(&first, 6, MemberChange::Demote { id: node(5) });
-        assert_eq!(other.moved, first.moved, "another change keeps it");
-        let second = change(&other, 9, MemberChange::Move { id: node(2), address: "newer:2".into() });
-        assert_eq!(second.moved, [Moved { id: node(2), from: "new:2".into(), after: LogIndex(9) }]);
-        assert!(change(&second, 12, MemberChange::Remove { id: node(2) }).moved.is_empty());
-    }
-
-    #[test]
-    fn a_node_may_take_the_address_of_a_member_that_has_left_it() {
-        let changes = [
-            MemberChange::Move { id: node(1), address: "h:2".into() },
-            MemberChange::Replace { old: node(2), new: node(9), address: Some("h:2".into()) },
-            MemberChange::Join { id: node(9), address: "h:2".into(), instance: instance(9) },
-        ];
-        for change in changes {
-            assert!(changed(&members(), &change, &[node(2)]).is_ok_and(|next| next.is_some()), "{change:?}");
-            assert!(
-                changed(&members(), &change, &[node(3)]).is_err_and(|why| why.contains("stop node 2")),
-                "{change:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn impossible_changes_name_the_way_out() {
-        let mut alone = members();
-        alone.voters.truncate(1);
-        assert!(why(&alone, MemberChange::Remove { id: node(1) }).contains("the only voter"));
-        assert!(why(&members(), MemberChange::Remove { id: node(8) }).contains("the members are nodes 1, 2, 3, 4, 5"));
-        let taken = MemberChange::Move { id: node(1), address: "h:2".into() };
-        assert!(why(&members(), taken).contains("node 2 is a member at h:2"));
-        let mut full = members();
-        for id in [6, 7] {
-            full = promoted(&done(&full, join(id, id)), node(id));
-        }
-        assert!(why(&full, join(8, 8)).contains("raftkv member replace OLD 8=h:8"));
-        let replace = MemberChange::Replace { old: node(1), new: node(8), address: Some("h:8".into()) };
-        assert_eq!(ids(&done(&full, replace).learners), [8], "a full cluster can replace nodes");
-    }
-}
+mod tests;
