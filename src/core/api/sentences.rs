@@ -33,8 +33,10 @@ pub fn has_refused_link(peer: &PeerStatus) -> bool {
 }
 
 /// If a peer has refused a link because two processes have one id: the description of both, without the advice for the operator.
-pub fn two_processes(refusal: &str) -> Option<&str> {
-    refusal.starts_with(TWO_PROCESSES).then(|| refusal.split(". ").next().unwrap_or(refusal))
+/// The peer's flag `is_duplicate_id` decides. Only an older peer omits the flag.
+pub fn two_processes(refusal: &str, is_duplicate_id: Option<bool>) -> Option<&str> {
+    let is_duplicate_id = is_duplicate_id.unwrap_or_else(|| refusal.starts_with(TWO_PROCESSES));
+    is_duplicate_id.then(|| refusal.split(". ").next().unwrap_or(refusal))
 }
 
 /// Whether a client's connection has failed because a certificate or its authority has expired, on either side.
@@ -71,6 +73,14 @@ impl fmt::Display for ChangeRefusal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_phrase_about_two_processes_decides_only_without_the_flag() {
+        let released = "two processes run as node 2. Stop one";
+        assert_eq!(two_processes(released, None), Some("two processes run as node 2"));
+        assert_eq!(two_processes(released, Some(false)), None);
+        assert_eq!(two_processes("other words. Stop one", Some(true)), Some("other words"));
+    }
 
     #[test]
     fn the_refusals_of_released_versions_are_recognized() {

@@ -91,6 +91,8 @@ pub struct HelloReply {
     pub removed_at: LogIndex,
     /// The data directory that has the refused node's id since that entry.
     pub replaced_by: Option<InstanceId>,
+    /// Whether the refusal is about two processes with the refused node's id. `None` in a welcome, and from an older node.
+    pub is_duplicate_id: Option<bool>,
 }
 
 /// Follows the welcome of a hello that asks for the members. Then the connection closes.
@@ -159,14 +161,16 @@ pub fn encode_hello_reply(reply: &HelloReply, out: &mut BytesMut) {
     let from = Some(identity_to_proto(&reply.from));
     let (refusal, removed_at) = (reply.refusal.clone(), reply.removed_at.0);
     let replaced_by = instance_to_proto(reply.replaced_by);
-    put_frame(&proto::PeerHelloReply { magic: MAGIC, from, refusal, removed_at, replaced_by }, out);
+    let is_duplicate_id = reply.is_duplicate_id;
+    put_frame(&proto::PeerHelloReply { magic: MAGIC, from, refusal, removed_at, replaced_by, is_duplicate_id }, out);
 }
 
 pub fn decode_hello_reply(frame: Bytes) -> Result<HelloReply, BadFrame> {
     check_hello(&frame)?;
     let reply = proto::PeerHelloReply::decode(frame)?;
     let (from, removed_at) = (identity_from_proto(reply.from)?, LogIndex(counter("an index", reply.removed_at)?));
-    Ok(HelloReply { from, refusal: reply.refusal, removed_at, replaced_by: instance_from_proto(&reply.replaced_by)? })
+    let replaced_by = instance_from_proto(&reply.replaced_by)?;
+    Ok(HelloReply { from, refusal: reply.refusal, removed_at, replaced_by, is_duplicate_id: reply.is_duplicate_id })
 }
 
 pub fn encode_cluster_report(report: &ClusterReport, out: &mut BytesMut) {

@@ -55,6 +55,7 @@ pub fn hello_reply(random: &mut Random) -> HelloReply {
         refusal: maybe(random, text),
         removed_at: LogIndex(number(random)),
         replaced_by: maybe(random, instance),
+        is_duplicate_id: maybe(random, flag),
     }
 }
 

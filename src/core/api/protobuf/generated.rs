@@ -1796,6 +1796,9 @@ pub struct PeerHelloReply {
     /// The data directory that the member with the refused node's id has since that entry, in 16 bytes. Empty: none.
     #[prost(bytes = "bytes", tag = "5")]
     pub replaced_by: ::prost::bytes::Bytes,
+    /// Whether the reason for the refusal is that two processes run with the refused node's id. An older node omits this field.
+    #[prost(bool, optional, tag = "6")]
+    pub is_duplicate_id: ::core::option::Option<bool>,
 }
 /// All frames after the handshake. Only the node that opened the connection sends them.
 #[derive(Clone, PartialEq, ::prost::Message)]

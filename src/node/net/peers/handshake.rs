@@ -74,11 +74,17 @@ impl Me {
     }
 
     pub fn welcome(&self) -> HelloReply {
-        HelloReply { from: self.identity(), refusal: None, removed_at: LogIndex::ZERO, replaced_by: None }
+        HelloReply {
+            from: self.identity(),
+            refusal: None,
+            removed_at: LogIndex::ZERO,
+            replaced_by: None,
+            is_duplicate_id: None,
+        }
     }
 
     pub fn refusal(&self, why: String) -> HelloReply {
-        HelloReply { refusal: Some(why), ..self.welcome() }
+        HelloReply { refusal: Some(why), is_duplicate_id: Some(false), ..self.welcome() }
     }
 
     /// A refusal for a process without the right certificate. It reveals nothing about the cluster.

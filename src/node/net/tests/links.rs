@@ -341,7 +341,13 @@ fn a_link_that_its_peer_ends_says_why_also_when_it_has_just_come_up() {
     let mut answers = BytesMut::new();
     for refusal in [None, Some("there is another one".to_string())] {
         raftkv_wire::encode_hello_reply(
-            &HelloReply { from: identity(2), refusal, removed_at: LogIndex::ZERO, replaced_by: None },
+            &HelloReply {
+                from: identity(2),
+                refusal,
+                removed_at: LogIndex::ZERO,
+                replaced_by: None,
+                is_duplicate_id: None,
+            },
             &mut answers,
         );
     }
@@ -447,7 +453,8 @@ fn welcome(node: &Node, listener: &TcpListener) -> Client {
     let mut dialed = Client(listener.accept().unwrap().0);
     dialed.frame();
     let (from, mut welcome) = (hello_at(listener).from, BytesMut::new());
-    let reply = HelloReply { from, refusal: None, removed_at: LogIndex::ZERO, replaced_by: None };
+    let reply =
+        HelloReply { from, refusal: None, removed_at: LogIndex::ZERO, replaced_by: None, is_duplicate_id: None };
     raftkv_wire::encode_hello_reply(&reply, &mut welcome);
     dialed.write(&welcome);
     node.link_up();
@@ -636,7 +643,7 @@ fn linked_to(level: u32) -> (Node, Client) {
     peer.frame();
     let (from, mut welcome) = (Identity { level, ..identity(2) }, BytesMut::new());
     raftkv_wire::encode_hello_reply(
-        &HelloReply { from, refusal: None, removed_at: LogIndex::ZERO, replaced_by: None },
+        &HelloReply { from, refusal: None, removed_at: LogIndex::ZERO, replaced_by: None, is_duplicate_id: None },
         &mut welcome,
     );
     peer.write(&welcome);

@@ -46,6 +46,7 @@ impl Stepped {
                 refusal: None,
                 removed_at: raftkv_base::LogIndex::ZERO,
                 replaced_by: None,
+                is_duplicate_id: None,
             },
             &mut welcome,
         );

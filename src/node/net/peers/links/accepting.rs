@@ -30,6 +30,13 @@ pub struct HelloSource {
     pub too_early: Option<String>,
 }
 
+/// Why a peer has two connections to this node, of which one must end.
+enum LinkConflict {
+    Reconnected,
+    /// Two processes run with the peer's id. The text describes both.
+    DuplicateId(String),
+}
+
 impl Links {
     /// Checks the hello of a process that claims to be a peer, and accepts or refuses its connection.
     pub fn on_hello(&mut self, io: &mut impl LinkIo, source: HelloSource, hello: &Hello) {
@@ -87,7 +94,7 @@ impl Links {
         let from = hello.from.id;
         let older = match self.arbitrate(io, hello, &process) {
             Ok(older) => older,
-            Err(why) => return refuse(io, id, &self.me.refusal(why)),
+            Err(why) => return refuse(io, id, &self.refusal_for(from, why)),
         };
         self.note_address(io, &hello.from);
         if older.is_some() {
@@ -103,7 +110,18 @@ impl Links {
         // End the older connection before delivering the first message of the new connection. So no older message can
         // follow a newer message. The reason matters only if the older connection belongs to another process.
         if let Some((older, why)) = older {
-            io.end_with(older, encoded(&self.me.refusal(why)), CloseReason::Superseded);
+            io.end_with(older, encoded(&self.refusal_for(from, why)), CloseReason::Superseded);
+        }
+    }
+
+    fn refusal_for(&self, peer: NodeId, conflict: LinkConflict) -> HelloReply {
+        match conflict {
+            LinkConflict::Reconnected => {
+                self.me.refusal(format!("another connection of node {peer} replaces this one"))
+            }
+            LinkConflict::DuplicateId(description) => {
+                HelloReply { is_duplicate_id: Some(true), ..self.me.refusal(description) }
+            }
         }
     }
 
@@ -155,16 +173,16 @@ impl Links {
         io: &mut impl LinkIo,
         hello: &Hello,
         process: &ProcessIdentity,
-    ) -> Result<Option<(ConnectionId, String)>, String> {
+    ) -> Result<Option<(ConnectionId, LinkConflict)>, LinkConflict> {
         let now = io.now();
         let from = hello.from.id;
         let Some(inbound) = self.inbound.get(&from) else { return Ok(None) };
         let older = inbound.connection;
-        let replaced = format!("another connection of node {from} replaces this one");
         // Both connections come from one process, so the later attempt wins.
         if let Some((held, new)) = inbound.attempt.zip(hello.attempt).filter(|(held, new)| held.process == new.process)
         {
-            return if new.number > held.number { Ok(Some((older, replaced))) } else { Err(replaced) };
+            let why = LinkConflict::Reconnected;
+            return if new.number > held.number { Ok(Some((older, why))) } else { Err(why) };
         }
         let holder = Holder { process: inbound.process.clone(), silence: now.since(inbound.heard_at) };
         let owner = self.choose_owner(io, &hello.from, &holder, process);
@@ -172,7 +190,11 @@ impl Links {
         // the new process. So two hellos with equal identities prove two live processes only if the conflict repeats.
         let has_duplicate =
             holder.process != *process || self.duplicates.get(&from).is_some_and(DuplicateDetector::has_duplicate);
-        let why = if has_duplicate { duplicates::describe(from, &holder.process, process) } else { replaced };
+        let why = if has_duplicate {
+            LinkConflict::DuplicateId(duplicates::describe(from, &holder.process, process))
+        } else {
+            LinkConflict::Reconnected
+        };
         match owner {
             LinkOwner::Newcomer => Ok(Some((older, why))),
             LinkOwner::Holder => Err(why),
