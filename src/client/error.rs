@@ -57,8 +57,8 @@ fn list(tried: &[Tried]) -> String {
 /// The system's message without the error number.
 pub(super) fn io_reason(error: &io::Error) -> String {
     let text = error.to_string();
-    match text.split_once(" (os error") {
-        Some((sentence, _)) => sentence.to_lowercase(),
+    match api::sentences::before_os_error_number(&text) {
+        Some(sentence) => sentence.to_lowercase(),
         None => text,
     }
 }

@@ -47,3 +47,15 @@ pub struct HealthReport {
     pub node: NodeId,
     pub problems: Vec<ProblemReport>,
 }
+
+/// The stage at which a node's pending log entries make no progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StalledStage {
+    Persist,
+    Commit,
+    Apply,
+}
+
+impl StalledStage {
+    pub const ALL: [StalledStage; 3] = [StalledStage::Persist, StalledStage::Commit, StalledStage::Apply];
+}

@@ -1,10 +1,19 @@
-//! Reads facts from sentences. No other code may search a sentence.
+//! Reads facts from sentences. No other code may search a sentence, and new code passes a value instead.
 //!
-//! Some released fields hold only a sentence: the message of an error, the problems in a status, and the reason why a link or a
-//! connection is down. Older nodes send nothing else. So each phrase here is frozen, and its writer takes it from this module.
+//! | sentence | why no value is at hand |
+//! |---|---|
+//! | a refused change of the members, a refused handshake | an older node sends no code |
+//! | a problem in a status | an older node sends no code, and neither does a node whose disk hangs |
+//! | why a link or a client's connection is down | the released structs have only the sentence, and can't gain a field |
+//! | a script's answer | the leader sends it in Redis's protocol |
+//! | a line of the command line | its first word is a label, which the user sees too |
+//! | an error of a library, or of a backup key's provider | the error has only its text |
+//!
+//! Older nodes and clients search the sentences of current nodes too, so the phrases in a node's answers are frozen.
 
 use std::fmt;
 
+use crate::health::StalledStage;
 use crate::{ChangeRefusal, PeerStatus};
 
 /// The beginning of a problem about the refusals at a [`CapacityLimit`](crate::CapacityLimit). The name of the limit follows.
@@ -28,6 +37,26 @@ pub fn refusal_cause(problem: &str) -> Option<RefusalCause> {
     Some(if limit.starts_with(USER_RATE) { RefusalCause::UserRate } else { RefusalCause::Load })
 }
 
+/// Keep these sentences as they are. A node whose disk hangs may send no codes, and [`stalled_stage`] then compares the sentence.
+pub fn stall(stage: StalledStage) -> &'static str {
+    match stage {
+        StalledStage::Persist => {
+            "its disk is stalled, and has completed no write of the log for several seconds: check the disk"
+        }
+        StalledStage::Commit => {
+            "its log is stalled, and no pending entry has been committed for several seconds: check the disks of all nodes, and \
+             the network"
+        }
+        StalledStage::Apply => {
+            "its log is stalled, and it has applied no committed entry for several seconds: check whether its disk can be read"
+        }
+    }
+}
+
+pub fn stalled_stage(problem: &str) -> Option<StalledStage> {
+    StalledStage::ALL.into_iter().find(|stage| stall(*stage) == problem)
+}
+
 pub fn has_refused_link(peer: &PeerStatus) -> bool {
     peer.down_because.starts_with(PEER_REFUSES)
 }
@@ -42,6 +71,45 @@ pub fn two_processes(refusal: &str, is_duplicate_id: Option<bool>) -> Option<&st
 /// Whether a client's connection has failed because a certificate or its authority has expired, on either side.
 pub fn names_expired_certificate(failure: &str) -> bool {
     failure.contains("certificate") && failure.contains("has expired")
+}
+
+/// Whether a client's connection has failed in TLS. `raftkv_tls` writes this label.
+pub fn names_tls_failure(failure: &str) -> bool {
+    failure.contains("TLS: ")
+}
+
+/// Whether a script has failed to compile. The words are those of Redis.
+pub fn is_compile_error(answer: &[u8]) -> bool {
+    answer.starts_with(b"-ERR Error compiling")
+}
+
+pub fn is_warning(line: &str) -> bool {
+    line.starts_with("warning: ")
+}
+
+/// Whether a tip of the command line consists only of a command to use.
+pub fn is_command_tip(tip: &str) -> bool {
+    tip.starts_with("use: ")
+}
+
+/// Whether the error of a backup names the file that it concerns. The error of a key's provider may name no file.
+pub fn names_file(error: &str, file: &str) -> bool {
+    error.starts_with(file)
+}
+
+/// The text of an `io::Error` before its error number. `None`: the error does not come from the operating system.
+pub fn before_os_error_number(error: &str) -> Option<&str> {
+    error.split_once(" (os error").map(|(sentence, _)| sentence)
+}
+
+/// The text of a JSON parser's error without its position.
+pub fn without_json_position(error: &str) -> &str {
+    error.split(" at line ").next().unwrap_or(error)
+}
+
+/// Whether the TOML parser has refused a value that fits none of its types.
+pub fn is_toml_type_error(error: &str) -> bool {
+    error.starts_with("invalid type")
 }
 
 /// Older nodes send and read no code for a [`ChangeRefusal`]. So the leader's sentence must still contain the reason's phrase.

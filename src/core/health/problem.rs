@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_api::CapacityLimit;
+pub use raftkv_api::health::StalledStage;
 use raftkv_api::release::Release;
 use raftkv_base::{EntryId, InstanceId, LogIndex, NodeId, Revision, Space, SpaceShortage, Term};
 
@@ -202,18 +203,6 @@ pub enum LogDamage {
     },
     EndLost,
     NothingMissing,
-}
-
-/// The stage at which a node's pending log entries make no progress.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StalledStage {
-    Persist,
-    Commit,
-    Apply,
-}
-
-impl StalledStage {
-    pub const ALL: [StalledStage; 3] = [StalledStage::Persist, StalledStage::Commit, StalledStage::Apply];
 }
 
 /// Where a node without its data will get them.

@@ -1,10 +1,10 @@
 //! The problems as clients get them.
 
 use raftkv_api::health::{ProblemReport, Severity};
-use raftkv_api::sentences::{RefusalCause, refusal_cause};
+use raftkv_api::sentences::{RefusalCause, refusal_cause, stalled_stage};
 use raftkv_api::{Status, StoredData};
 
-use crate::{KindRow, Problem, ProblemKind, StalledStage, wording};
+use crate::{KindRow, Problem, ProblemKind};
 
 impl ProblemKind {
     pub fn report(self, message: String) -> ProblemReport {
@@ -31,7 +31,7 @@ pub fn reports_of(status: &Status, stored: Option<&StoredData>) -> Vec<ProblemRe
         return health.problems.clone();
     }
     let classify = |sentence: &String| {
-        if let Some(stage) = StalledStage::ALL.into_iter().find(|stage| wording::stall(*stage) == sentence) {
+        if let Some(stage) = stalled_stage(sentence) {
             return Problem::Stalled(stage).report();
         }
         let kind = match refusal_cause(sentence) {

@@ -4,13 +4,13 @@ use std::fmt;
 
 use raftkv_api::CapacityLimit;
 use raftkv_api::release::{HOLD_VARIABLE, why_hold_has_no_effect};
-use raftkv_api::sentences::{REFUSALS_AT, USER_RATE};
+use raftkv_api::sentences::{REFUSALS_AT, USER_RATE, stall};
 use raftkv_base::limits::CLUSTER_MEMBERS_MAX;
 use raftkv_base::{
     EntryId, NodeId, NodeOption, OptionNames, Revision, Space, SpaceShortage, Worded, counted, mebibytes, words,
 };
 
-use crate::{DataLimit, DataSource, DirectoryAdvice, HistoryLoss, LogDamage, Problem, QuotaUse, StalledStage};
+use crate::{DataLimit, DataSource, DirectoryAdvice, HistoryLoss, LogDamage, Problem, QuotaUse};
 
 /// With etcd's quota, a delete alone frees nothing, because the history keeps the value.
 pub const COMPACTION_ADVICE: &str = "delete unneeded keys and compact the history (etcdctl compact)";
@@ -208,22 +208,6 @@ impl Problem {
 
 fn list(ids: &[NodeId]) -> String {
     words::nodes(ids).unwrap_or_default()
-}
-
-/// Keep these sentences as they are. A node whose disk hangs may send no codes, and [`crate::reports_of`] then compares the sentence.
-pub(crate) fn stall(stage: StalledStage) -> &'static str {
-    match stage {
-        StalledStage::Persist => {
-            "its disk is stalled, and has completed no write of the log for several seconds: check the disk"
-        }
-        StalledStage::Commit => {
-            "its log is stalled, and no pending entry has been committed for several seconds: check the disks of all nodes, and \
-             the network"
-        }
-        StalledStage::Apply => {
-            "its log is stalled, and it has applied no committed entry for several seconds: check whether its disk can be read"
-        }
-    }
 }
 
 fn log_damage(damage: LogDamage) -> String {

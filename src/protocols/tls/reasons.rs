@@ -11,6 +11,7 @@ struct TlsRefusal(Error);
 
 impl fmt::Display for TlsRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // `raftkv_api::sentences` searches for this label, and for the words "has expired".
         write!(f, "TLS: {}", reason(&self.0))
     }
 }

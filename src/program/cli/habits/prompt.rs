@@ -4,7 +4,7 @@
 //! subcommands, and those that need a command of the shell. No advice repeats a key or a value, because the errors of
 //! scripts end up in logs.
 
-use raftkv_api::{Error, ErrorCode};
+use raftkv_api::{Error, ErrorCode, sentences};
 use raftkv_wire::instead_of;
 
 use super::{habit_of, is_placeholder, own_command, tips};
@@ -119,5 +119,5 @@ fn shell_advice(words: &[String]) -> Option<String> {
         return Some(format!("in a shell, use: raftkv {}", name.join(" ")));
     }
     let tip = tips(name).into_iter().next()?;
-    Some(if tip.starts_with("use: ") { format!("in a shell, {tip}") } else { tip })
+    Some(if sentences::is_command_tip(&tip) { format!("in a shell, {tip}") } else { tip })
 }

@@ -24,7 +24,7 @@ use std::os::fd::AsFd;
 
 use bytes::{Bytes, BytesMut};
 use log::Level;
-use raftkv_api::{ErrorCode, MemberList, Outcome, Reply, ScanContent};
+use raftkv_api::{ErrorCode, MemberList, Outcome, Reply, ScanContent, sentences};
 use raftkv_client::{ClusterStatus, Error, Leading, Seen};
 use raftkv_json::{bytes_json, failure_json, outcome_json, status_json};
 use raftkv_wire::Purpose;
@@ -130,7 +130,7 @@ pub fn emit_json(value: &Value) -> Exit {
 /// Prints a message to standard error, unless that stream has the data of the command. In a service's journal, the
 /// message counts as an error unless it begins with `warning: `.
 pub fn complain(text: &str) {
-    let level = if text.starts_with("warning: ") { Level::Warn } else { Level::Error };
+    let level = if sentences::is_warning(text) { Level::Warn } else { Level::Error };
     let line = format!("raftkv: {}\n", raftkv_wire::sentence(text));
     tell(journal::stderr_reader().prioritised(level, &line).as_bytes());
 }
@@ -159,7 +159,7 @@ pub fn fail(error: &Error, said: &str, json: bool) -> Exit {
 /// The error as one sentence for a person. If no node was reached or answered in time, it names the way out.
 pub fn sentence(error: &Error) -> String {
     match error {
-        Error::Unreachable { .. } if error.message().contains("TLS: ") => {
+        Error::Unreachable { .. } if sentences::names_tls_failure(&error.message()) => {
             format!("{}; see raftkv manual tls", error.message())
         }
         Error::Unreachable { .. } => {

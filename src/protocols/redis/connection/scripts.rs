@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_api::redis::ScriptCall;
-use raftkv_api::{Outcome, Request};
+use raftkv_api::{Outcome, Request, sentences};
 use raftkv_base::Revision;
 
 use super::multi::Queued;
@@ -18,8 +18,6 @@ use crate::resp::value::{RespValue, RespVersion};
 use crate::resp::words::keyword;
 use crate::scripting::interpreter::sha1_hex;
 use crate::scripting::runner::FIXED;
-
-const COMPILE_ERROR: &[u8] = b"-ERR Error compiling";
 
 /// A call that waits for the leader. It holds the changes to this node and connection that take effect after the call.
 #[derive(Debug, Default)]
@@ -100,7 +98,7 @@ impl PendingCall {
         let Outcome::Script(answer) = outcome else { return Err(RespValue::unexpected()) };
         out.extend_from_slice(answer);
         let is_aborted_transaction = self.is_transaction && (answer == "*-1\r\n" || answer == "_\r\n");
-        if answer.starts_with(COMPILE_ERROR) || is_aborted_transaction {
+        if sentences::is_compile_error(answer) || is_aborted_transaction {
             return Ok(());
         }
         if self.forgets_scripts {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use raftkv_api::CommandKind;
 use raftkv_api::protobuf::{LoggedCommand, read_envelope};
+use raftkv_api::sentences::names_file;
 use raftkv_base::{ClusterId, Entry, EntryId, EntryKind, LogIndex, Members, Revision};
 use raftkv_disk::{ImageHead, SnapshotAbout};
 use raftkv_kv::Store;
@@ -188,7 +189,7 @@ impl<'a> ChainReplay<'a> {
         let last = self.position.last.index;
         if next.index > last {
             let missing = format!("the entries {} to {} are missing after it", last.next(), next.index);
-            let is_explained = self.damage.last().is_some_and(|error| error.to_string().starts_with(&done.name()));
+            let is_explained = self.damage.last().is_some_and(|error| names_file(&error.to_string(), &done.name()));
             if !is_explained {
                 let location = torn.map_or_else(|| done.name(), |torn| torn.to_string());
                 self.damage.push(ChangesError::Damaged { location, what: missing });

@@ -215,7 +215,7 @@ fn shown(name: &str) -> &str {
 
 /// The parser's message without the position. It would mislead, because the parser sees only a part of the text.
 pub fn why(error: &serde_json::Error) -> String {
-    error.to_string().split(" at line ").next().unwrap_or_default().to_string()
+    raftkv_api::sentences::without_json_position(&error.to_string()).to_string()
 }
 
 fn read_value(value: &RawValue) -> Result<Bytes, String> {

@@ -79,7 +79,8 @@ fn cause(text: &str, offset: usize, message: &str) -> String {
             );
         }
         // The parser has no kinds of errors, so only its message tells.
-        let general = if message.starts_with("invalid type") { "a value is out of range" } else { message };
+        let general =
+            if raftkv_api::sentences::is_toml_type_error(message) { "a value is out of range" } else { message };
         format!("{general}; {}", format::FORM)
     })
 }
