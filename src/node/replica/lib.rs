@@ -14,7 +14,7 @@
 //! |---|---|
 //! | `coordination` | the [`Replica`]: its events, the steps of its turn, and its router |
 //! | `context` | the time of the turn, and the state that the components share: `cluster`, `state_machine` and `time` |
-//! | `route` | the route of each kind of request |
+//! | `route` | the route of each kind of request, and the decision which node serves it |
 //! | `effects`, `reply` | the output of a turn, and the addresses of replies; the texts of replies |
 //! | `cluster` | the Raft state, the peers, the leader and the feature level |
 //! | `state_machine` | the key-value state, and the applied index |

@@ -83,7 +83,7 @@ impl NodeRequests {
         if let Some((code, why)) = refusal {
             return effects.reply(recipient, Reply::refused(code, why, cluster.leader()));
         }
-        let (id, term) = (forwarder.new_forward_id(), cluster.raft().term_and_leader().0);
+        let (id, term) = (forwarder.new_forward_id(), cluster.term());
         self.of_members.insert((to, id), (recipient, turn.now + ANSWER_DEADLINE));
         effects.net.push(ToNet::Forward { to, id, term, caller: recipient.caller(), request: question.request() });
     }

@@ -111,6 +111,17 @@ pub fn read_without_space(why: &str, leader: Option<Leader>) -> Reply {
     Reply::refused(ErrorCode::NoSpace, format!("{why}, and send it again"), leader)
 }
 
+pub fn not_leader(leader: Leader) -> Reply {
+    let Leader { id, address } = &leader;
+    let message = format!("the node that was asked does not lead, node {id} at {address} does; ask there");
+    Reply::refused(ErrorCode::NotLeader, message, Some(leader))
+}
+
+pub fn scripts_off(id: NodeId, leader: Option<Leader>) -> Reply {
+    let message = format!("node {id} runs no scripts: it has --scripts off, or was built without the feature scripts");
+    Reply::refused(ErrorCode::BadArguments, message, leader)
+}
+
 /// Another node forwarded the request for a term in which this node does not lead.
 pub fn forwarded_too_late(leader: Option<Leader>) -> Reply {
     let message = "the request was forwarded to a node that no longer leads; nothing was done; try again";

@@ -40,7 +40,7 @@ use crate::cluster::ClusterState;
 use crate::cluster::availability::can_confirm_login;
 use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
-use crate::route::{MembersRoute, ReadRoute, Route};
+use crate::route::{MembersRoute, Route};
 use crate::state_machine::StateMachine;
 use crate::tick_plan::TickPlan;
 use crate::writes::proposer::Proposer;
@@ -198,8 +198,7 @@ impl AccessControl {
             authorizer.decide(request)?;
         }
         // A watch polls as often as its keys change.
-        let is_counted =
-            description.wait().is_none() && !matches!(Route::of(request).as_read(), Some(ReadRoute::Login(_)));
+        let is_counted = description.wait().is_none() && !matches!(Route::of(request), Route::Login(_));
         if let Some(rights) = authorizer.rights().filter(|_| is_counted) {
             let admitted = rate_limits::admit(&mut self.rates, store.view(), rights, turn.now, origin, request);
             admitted.inspect_err(|_| turn.state.shared().refusals.count(CapacityLimit::UserRate))?;
@@ -368,7 +367,7 @@ impl AccessControl {
         self.lockout.forget_applied_changes(turn, proposer);
         self.authenticator.tick(turn.now);
         self.rates.forget_paid(turn.now);
-        let is_proposed = self.key_proposed > (turn.cluster.raft().term_and_leader().0, turn.state.applied());
+        let is_proposed = self.key_proposed > (turn.cluster.term(), turn.state.applied());
         if is_proposed
             || !turn.state.has_applied_own_entry(&turn.cluster)
             || !turn.state.shared().served.access().lacks_signing_key()

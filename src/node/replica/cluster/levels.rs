@@ -138,7 +138,7 @@ pub fn why_no_level(cluster: &ClusterState) -> Option<String> {
 
 /// The level at which the next entry of this leader will be applied, or a lower one.
 pub fn level_in_log(cluster: &ClusterState) -> u32 {
-    let appended = cluster.levels().appended.filter(|(term, _)| *term == cluster.raft().term_and_leader().0);
+    let appended = cluster.levels().appended.filter(|(term, _)| *term == cluster.term());
     appended.map_or(0, |(_, level)| level).max(cluster.level())
 }
 

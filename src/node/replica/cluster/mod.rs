@@ -215,24 +215,22 @@ impl ClusterState {
         self.last_access_change
     }
 
+    #[inline]
+    pub fn term(&self) -> Term {
+        self.raft.term_and_leader().0
+    }
+
     pub fn leader(&self) -> Option<Leader> {
-        self.leader_with(self.raft.term_and_leader().1?)
+        let id = self.raft.term_and_leader().1?;
+        if id == self.id {
+            return Some(self.me());
+        }
+        Some(Leader { id, address: self.peers.get(&id)?.address().clone() })
     }
 
     /// This node, as the leader in answers to clients.
     pub fn me(&self) -> Leader {
         Leader { id: self.id, address: self.own_address.clone() }
-    }
-
-    pub fn leader_in(&self, view: &raftkv_raft::RaftView) -> Option<Leader> {
-        self.leader_with(view.leader?)
-    }
-
-    fn leader_with(&self, id: NodeId) -> Option<Leader> {
-        if id == self.id {
-            return Some(self.me());
-        }
-        Some(Leader { id, address: self.peers.get(&id)?.address().clone() })
     }
 
     pub fn has_leader(&self) -> bool {

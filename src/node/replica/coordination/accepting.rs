@@ -1,71 +1,54 @@
-//! The leader's step of the router: it accepts a request, and checks the rights of a write.
+//! Passes a request that this node serves to its component, and checks the rights of a write.
 
 use std::sync::Arc;
 
 use raftkv_api::{Answer, Error, Request};
-use raftkv_base::{Step, Term};
+use raftkv_base::Step;
 
 use crate::coordination::Replica;
 use crate::coordination::renewing::KeepAliveStep;
-use crate::coordination::router::Destination;
 use crate::effects::{Effects, Recipient};
-use crate::route::ClusterRoute;
+use crate::route::Route;
+use crate::writes::proposal::Proposal;
 
 impl Replica {
-    /// Accepts a request as the leader of `term`, if the caller has the rights. A read's rights are checked at its answer.
+    /// This node leads, unless the route needs no leader. The rights of a read are checked later, at its answer.
     #[inline(always)]
-    pub(super) fn accept(
-        &mut self,
-        term: Term,
-        recipient: Recipient,
-        route: ClusterRoute<'_>,
-        request: &Request,
-        effects: &mut Effects,
-    ) -> Destination {
-        let destination = match route {
-            ClusterRoute::Write => self.accept_write(term, recipient, request, effects),
-            ClusterRoute::KeepAlive(id) => match self.accept_keep_alive(recipient, id, request, effects) {
-                KeepAliveStep::Answered => Destination::Done,
-                KeepAliveStep::Confirm => Destination::LeaderReads,
-                KeepAliveStep::Propose => self.accept_write(term, recipient, request, effects),
+    pub(super) fn accept(&mut self, recipient: Recipient, request: Request, effects: &mut Effects) {
+        match Route::of(&request) {
+            Route::Status(route) => return self.serve_status(recipient, route, effects),
+            Route::Node(route) => return self.serve_node(recipient, route, effects),
+            Route::Members(route) => return self.serve_members(recipient, route, &request, effects),
+            Route::Write => self.accept_write(recipient, request, effects),
+            Route::KeepAlive(id) => match self.accept_keep_alive(recipient, id, &request, effects) {
+                KeepAliveStep::Answered => {}
+                KeepAliveStep::Confirm => self.reads.add_as_leader(recipient, request),
+                KeepAliveStep::Propose => self.accept_write(recipient, request, effects),
             },
-            ClusterRoute::Script(call) => {
-                match self.check_write(recipient, request) {
-                    Ok(()) => self.scripts.add(&self.turn, term, recipient, Arc::clone(call), effects),
-                    Err(refusal) => self.refuse_write(recipient, Err(refusal), effects),
-                }
-                Destination::Done
-            }
-            ClusterRoute::Read(_) => Destination::LeaderReads,
-            ClusterRoute::Members(route) => {
-                self.serve_members(recipient, route, request, effects);
-                return Destination::Done;
-            }
-        };
+            Route::Script(call) => match self.check_write(recipient, &request) {
+                Ok(()) => self.scripts.add(&self.turn, self.turn.cluster.term(), recipient, Arc::clone(call), effects),
+                Err(refusal) => self.refuse_write(recipient, Err(refusal), effects),
+            },
+            Route::Read(_) | Route::Login(_) | Route::Backup(_) => self.reads.add_as_leader(recipient, request),
+        }
         Step::Admitted.pass(format_args!("{recipient:?}"));
-        destination
     }
 
     #[inline(always)]
-    fn accept_write(
-        &mut self,
-        term: Term,
-        recipient: Recipient,
-        write: &Request,
-        effects: &mut Effects,
-    ) -> Destination {
-        if !self.access.is_in_use() {
-            // A new leader may not have applied its users yet. Their rights and quotas must still judge a list as a whole.
-            let has_user = !recipient.caller().is_anonymous();
-            return if has_user { Destination::UndividedProposals(term) } else { Destination::Proposals(term) };
+    fn accept_write(&mut self, recipient: Recipient, write: Request, effects: &mut Effects) {
+        if self.access.is_in_use()
+            && let Err(refusal) = self.check_write(recipient, &write)
+        {
+            let refusal = self.access.refusal_of(&self.turn.state, recipient, &write, refusal);
+            return self.refuse_write(recipient, refusal, effects);
         }
-        match self.check_write(recipient, write) {
-            Ok(()) => Destination::UndividedProposals(term),
-            Err(refusal) => {
-                let refusal = self.access.refusal_of(&self.turn.state, recipient, write, refusal);
-                self.refuse_write(recipient, refusal, effects);
-                Destination::Done
-            }
+        // Rights and quotas must judge a list of writes as a whole. A new leader may not have applied its users yet, so a named
+        // caller also shows that the cluster has users.
+        let term = self.turn.cluster.term();
+        if self.access.is_in_use() || !recipient.caller().is_anonymous() {
+            self.proposer.add(Proposal::undivided(term, recipient, write));
+        } else {
+            self.proposer.add(Proposal::new(term, recipient, write));
         }
     }
 

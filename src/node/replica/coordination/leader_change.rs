@@ -7,6 +7,7 @@ use crate::coordination::Replica;
 use crate::effects::Effects;
 use crate::forwarding::queue::{HeldForward, HeldRequest};
 use crate::notifications::notify_of_leader;
+use crate::route::decision::Arrival;
 
 impl Replica {
     /// Redirects the waiting requests if the leader or the term has changed. Call it before a new request is admitted,
@@ -73,7 +74,7 @@ impl Replica {
     #[inline(never)]
     fn admit_released(&mut self, effects: &mut Effects) {
         for HeldRequest { recipient, request, deadline, .. } in self.forwarder.take_released() {
-            self.route_again(recipient, request, deadline, effects);
+            self.route(Arrival::Again, recipient, request, deadline, effects);
         }
     }
 }

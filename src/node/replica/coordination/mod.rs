@@ -8,8 +8,8 @@
 //! | `applying` | applies the committed entries |
 //! | `schedule` | when the next turn must follow |
 //! | `health` | the list of problems, and the reports for the operator |
-//! | `router` | passes each request to the component that serves it |
-//! | `accepting` | takes a request as the leader |
+//! | `router` | carries out the decision where a request goes |
+//! | `accepting` | passes a request that this node serves to its component |
 //! | `serving` | serves the requests whose answers need several components |
 //! | `renewing` | answers the keep-alives that need no write |
 //! | `leader_change` | holds requests while the leader changes, and releases them |

@@ -1,19 +1,19 @@
 //! Serves the requests whose answers need several components: the status, requests about a node or the members, logins
-//! and backups. `router` decides when they are served.
+//! and backups. `route::decision` decides when they are served.
 
 use bytes::Bytes;
 use raftkv_api::access::Credentials;
-use raftkv_api::{ErrorCode, MemberChange, Outcome, RefusedChange, Reply, Request};
+use raftkv_api::{MemberChange, Outcome, RefusedChange, Request};
 use raftkv_base::NodeId;
 
-use crate::backups::{BackupStep, begin_image, read_log_page, warn_of_stale_image, why_no_stale_image};
+use crate::backups::{BackupStep, begin_image, read_log_page, warn_of_stale_image};
 use crate::coordination::Replica;
 use crate::effects::{Effects, Recipient};
 use crate::jobs::{ImageFormat, NodeRequest};
 use crate::members::list::{member_list, members_reply};
 use crate::members::transfer::choose_successor;
 use crate::reply;
-use crate::route::{BackupRoute, ClusterRoute, MembersRoute, NodeRoute, ReadRoute, StatusRoute};
+use crate::route::{BackupRoute, MembersRoute, NodeRoute, Route, StatusRoute};
 use crate::snapshots::freeze::{freeze_for_image, freeze_for_log};
 
 impl Replica {
@@ -33,7 +33,7 @@ impl Replica {
     }
 
     pub(super) fn serve_node(&mut self, recipient: Recipient, route: NodeRoute<'_>, effects: &mut Effects) {
-        let deadline = self.turn.now + self.request_timeout;
+        let deadline = self.request_deadline();
         let for_background = match route {
             NodeRoute::Snapshot { at_least } => {
                 return self.snapshots.requests().add(&self.turn, recipient, at_least, deadline, effects);
@@ -102,7 +102,7 @@ impl Replica {
             MembersRoute::Transfer { to } => match choose_successor(&self.turn, to) {
                 Ok(to) => {
                     self.hand_over(to, effects);
-                    self.transfers.add(recipient, to, self.turn.now + self.request_timeout);
+                    self.transfers.add(recipient, to, self.request_deadline());
                 }
                 Err(refusal) => effects.reply(recipient, self.turn.cluster.reply(Err(refusal))),
             },
@@ -124,7 +124,7 @@ impl Replica {
         if let Err(refusal) = self.access.check_members_request(&self.turn, recipient, &request, route) {
             return effects.reply(recipient, self.turn.cluster.reply(Err(refusal)));
         }
-        let deadline = self.turn.now + self.request_timeout;
+        let deadline = self.request_deadline();
         match to.or(self.turn.cluster.raft().hands_over_to()) {
             Some(to) => self.transfers.add(recipient, to, deadline),
             None => self.answer_with_status(recipient, effects),
@@ -134,10 +134,10 @@ impl Replica {
     /// Serves a read that `PendingReads` can't answer from the state alone. The state includes all writes that the answer
     /// must include, and the caller has the right for the read.
     pub(super) fn serve_confirmed(&mut self, recipient: Recipient, request: &Request, effects: &mut Effects) {
-        match ClusterRoute::of_held(request) {
-            ClusterRoute::Read(ReadRoute::Login(credentials)) => self.serve_login(recipient, credentials, effects),
-            ClusterRoute::Read(ReadRoute::Backup(route)) => self.serve_backup(recipient, route, effects),
-            ClusterRoute::KeepAlive(id) => self.serve_confirmed_keep_alive(recipient, id, request, effects),
+        match Route::of(request) {
+            Route::Login(credentials) => self.serve_login(recipient, credentials, effects),
+            Route::Backup(route) => self.serve_backup(recipient, route, effects),
+            Route::KeepAlive(id) => self.serve_confirmed_keep_alive(recipient, id, request, effects),
             _ => unreachable!("the state alone answers the other reads"),
         }
     }
@@ -166,23 +166,20 @@ impl Replica {
 
     /// Serves an image of the applied state without a leader's confirmation. The rights of other reads are checked
     /// after their confirmation. So this function checks them itself, by the rules that this node has applied.
-    pub(super) fn serve_stale_image(
+    pub(super) fn serve_unconfirmed_backup(
         &mut self,
         recipient: Recipient,
         request: &Request,
         route: BackupRoute<'_>,
         effects: &mut Effects,
     ) {
-        if let Some(why) = why_no_stale_image(&self.turn) {
-            return effects.reply(recipient, Reply::refused(ErrorCode::NoSnapshot, why, self.turn.cluster.leader()));
-        }
         match self.access.enforce(&self.turn.state, recipient, request) {
             Ok(()) => self.serve_backup(recipient, route, effects),
             Err(refusal) => effects.reply(recipient, self.turn.cluster.reply(Err(refusal))),
         }
     }
 
-    pub(super) fn serve_backup(&mut self, recipient: Recipient, route: BackupRoute<'_>, effects: &mut Effects) {
+    fn serve_backup(&mut self, recipient: Recipient, route: BackupRoute<'_>, effects: &mut Effects) {
         let mut begin =
             |format, freeze| begin_image(&self.turn, &self.budget, &mut self.auditor, recipient, format, freeze);
         let step = match route {
@@ -196,10 +193,10 @@ impl Replica {
         match step {
             BackupStep::Reply(reply) => effects.reply(recipient, reply),
             BackupStep::AskBackground(request) => {
-                if matches!(route, BackupRoute::EtcdImage { may_be_stale: true, .. }) {
+                if route.may_be_stale() {
                     warn_of_stale_image(&self.turn);
                 }
-                self.node_requests.ask_background(recipient, request, self.turn.now + self.request_timeout, effects)
+                self.node_requests.ask_background(recipient, request, self.request_deadline(), effects)
             }
         }
     }

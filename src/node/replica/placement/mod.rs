@@ -71,7 +71,7 @@ impl LeaderPlacement {
 
     #[inline(never)]
     pub fn on_fitness_report(&mut self, turn: &TurnContext, from: NodeId, report: &FitnessReport) {
-        if report.suspended_term == turn.cluster.raft().term_and_leader().0 {
+        if report.suspended_term == turn.cluster.term() {
             self.suspended_term = report.suspended_term;
         }
         self.reports.insert(turn.now, from, report);
@@ -79,7 +79,7 @@ impl LeaderPlacement {
 
     /// An operator has chosen the leader of this term. The others learn that at once, because this node may be stopped next.
     pub fn suspend_priorities(&mut self, cluster: &ClusterState) {
-        self.suspended_term = cluster.raft().term_and_leader().0;
+        self.suspended_term = cluster.term();
         self.next_round = Moment::ZERO;
     }
 

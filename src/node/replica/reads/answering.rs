@@ -42,7 +42,7 @@ pub(super) fn read(
     permit: &Permit<'_, Request>,
     leader: Option<Leader>,
 ) -> Option<Reply> {
-    let route = Route::of(permit.read()).as_read()?;
+    let Route::Read(route) = Route::of(permit.read()) else { return None };
     let view = permit.view();
     let result = match route {
         ReadRoute::Keys => return Some(raftkv_interthread::reads::answer(permit, leader)),
@@ -63,7 +63,6 @@ pub(super) fn read(
             Some(refusal) => return Some(refusal),
             None => Ok(Outcome::WatchSet { revision: view.revision(), page: Box::default() }),
         },
-        ReadRoute::Login(_) | ReadRoute::Backup(_) => return None,
     };
     Some(Reply { result, leader })
 }

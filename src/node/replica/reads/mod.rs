@@ -31,7 +31,7 @@ use crate::context::TurnContext;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::Forwarder;
 use crate::reply;
-use crate::route::{ClusterRoute, Route};
+use crate::route::Route;
 use crate::time::keep_alives::KeepAlives;
 
 /// All reads that wait in this replica.
@@ -150,7 +150,7 @@ impl PendingReads {
     /// Removes the keep-alives for which a majority has confirmed the lead, whether or not their index is applied.
     pub fn take_confirmed_keep_alives(&mut self) -> Vec<(Recipient, LeaseId, Request)> {
         let lease_of = |request: &Request| match Route::of(request) {
-            Route::Cluster(ClusterRoute::KeepAlive(id)) => Some(id),
+            Route::KeepAlive(id) => Some(id),
             _ => None,
         };
         let taken = self.queue.take_confirmed(|request| lease_of(request).is_some());

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::redis::ScriptCall;
-use raftkv_api::{Answer, CapacityLimit, ErrorCode, Outcome, Reply, Request};
+use raftkv_api::{Answer, CapacityLimit, ErrorCode, Outcome, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{LogIndex, Moment, Term};
 use raftkv_interthread::SharedState;
@@ -125,7 +125,7 @@ impl Scripts {
         effects: &mut Effects,
     ) {
         if !self.are_on {
-            return refuse_script(&turn.cluster, recipient, effects);
+            return effects.reply(recipient, reply::scripts_off(turn.cluster.id(), turn.cluster.leader()));
         }
         self.is_busy = true;
         self.arrivals += 1;
@@ -306,14 +306,6 @@ impl Scripts {
             effects.reply(script.recipient, reply::write_expired(cluster.leader()));
         }
     }
-}
-
-pub fn refuse_script(cluster: &ClusterState, recipient: Recipient, effects: &mut Effects) {
-    let message = format!(
-        "node {} runs no scripts: it has --scripts off, or was built without the feature scripts",
-        cluster.id()
-    );
-    effects.reply(recipient, Reply::refused(ErrorCode::BadArguments, message, cluster.leader()));
 }
 
 /// Nothing of the script has taken effect, so the next leader may run it.

@@ -142,8 +142,7 @@ impl StateMachine {
 
     /// Whether this node leads and has applied an entry of its own term. Its state then includes all earlier terms.
     pub fn has_applied_own_entry(&self, cluster: &ClusterState) -> bool {
-        cluster.raft().role() == Role::Leader
-            && cluster.raft().term_at(self.applied) == Some(cluster.raft().term_and_leader().0)
+        cluster.raft().role() == Role::Leader && cluster.raft().term_at(self.applied) == Some(cluster.term())
     }
 
     /// Keeps the results of a partly applied entry until the store is settled.

@@ -73,7 +73,7 @@ impl ExpiryScheduler {
         if crate::mutants::expire_by_own_clock(&turn.state, turn.time.now_ms()) {
             return;
         }
-        let has_proposed = self.proposed > (turn.cluster.raft().term_and_leader().0, turn.state.applied());
+        let has_proposed = self.proposed > (turn.cluster.term(), turn.state.applied());
         let is_due = self.owes_timestamp || turn.time.now_ms() >= next_timestamp_ms(&turn.state, deadline_ms);
         if has_proposed || !turn.may_timestamp() || !is_due {
             return;

@@ -99,7 +99,7 @@ impl TurnContext {
     /// This node has applied an entry of `term` with this timestamp. A leader's own entries never set its clock, not even
     /// while it hands over. The clock could then jump forward, and shorten the leases that the leader has renewed without a write.
     pub fn on_timestamp(&mut self, term: Term, timestamp_ms: u64) {
-        let is_own = self.cluster.raft().role() == Role::Leader && self.cluster.raft().term_and_leader().0 == term;
+        let is_own = self.cluster.raft().role() == Role::Leader && self.cluster.term() == term;
         if timestamp_ms > 0 && !is_own {
             self.time.clock.learn(self.state.applied_time_ms(), self.now);
             // Otherwise a hand-over to a node that has just started would use up the grace periods.

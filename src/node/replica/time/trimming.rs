@@ -205,7 +205,7 @@ impl HistoryTrimmer {
         let store = turn.state.store();
         let view = store.view();
         let (proposed_in, proposed) = self.proposed;
-        let proposed = if proposed_in == turn.cluster.raft().term_and_leader().0 { proposed } else { Revision::ZERO };
+        let proposed = if proposed_in == turn.cluster.term() { proposed } else { Revision::ZERO };
         let trimmed = proposed.max(view.trimmed_revision());
         let due = if budget.has_quota() {
             due_trim_with_quota(turn, view, budget, trimmed)?

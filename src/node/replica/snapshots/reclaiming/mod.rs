@@ -235,7 +235,7 @@ impl SpaceReclaimer {
         } else if self.round.has_replaced() || !(frees_by_itself(&turn.cluster, &usage) || self.round.is_open()) {
             self.end_without_step(turn, &usage, Ok(()), effects);
         } else if let Some(leader) = leader_if_lagging(&turn.cluster) {
-            let (id, term) = (forwarder.new_forward_id(), turn.cluster.raft().term_and_leader().0);
+            let (id, term) = (forwarder.new_forward_id(), turn.cluster.term());
             effects.net.push(ToNet::Forward { to: leader, id, term, caller: Caller::NODE, request: Request::Storage });
             self.phase = Phase::AskingLeader { usage, question: (leader, id), deadline: turn.now + ANSWER_WAIT_MAX };
         } else {

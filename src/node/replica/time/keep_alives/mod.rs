@@ -273,7 +273,7 @@ impl KeepAlives {
 
 /// A leader that hands over still leads its term.
 fn led_term(cluster: &ClusterState) -> Option<Term> {
-    (cluster.raft().role() == Role::Leader).then_some(cluster.raft().term_and_leader().0)
+    (cluster.raft().role() == Role::Leader).then_some(cluster.term())
 }
 
 fn only_marked(view: View<'_>, leases: &[LeaseId]) -> Vec<LeaseId> {

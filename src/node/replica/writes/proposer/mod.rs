@@ -129,7 +129,7 @@ impl Proposer {
 
     /// The number of queued writes that the limit on copies lets this turn propose.
     pub fn count_within_copies(&mut self, turn: &TurnContext, history_bytes_max: u64) -> usize {
-        self.copies.release(turn.cluster.raft().term_and_leader().0, turn.state.applied());
+        self.copies.release(turn.cluster.term(), turn.state.applied());
         self.copies.count_fitting(&self.queue, history_bytes_max)
     }
 
