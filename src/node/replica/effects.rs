@@ -71,7 +71,7 @@ impl Recipient {
     }
 }
 
-/// The requests of a turn to the other threads. The caller empties it after each turn.
+/// The requests of a turn to the other threads. The caller empties it after each turn, except for deferred entries.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// The requests of consensus. [`crate::Replica::end_turn`] carries out those for the replica and the network. It leaves

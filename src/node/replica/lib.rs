@@ -78,7 +78,7 @@ mod writes;
 
 pub use access::AccessSettings;
 pub use cluster::wrong_cluster::PEERS_AWAITED;
-pub use coordination::{Replica, ReplicaConfig, RequestLocation};
+pub use coordination::{ApplyPolicy, Replica, ReplicaConfig, RequestLocation};
 pub use defragmenter::RETURN_DELAY;
 pub use effects::{Effects, Recipient};
 pub use login_demand::RootPassword;

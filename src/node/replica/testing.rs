@@ -16,7 +16,7 @@ use raftkv_interthread::watch_index::EngineId;
 use raftkv_raft::{Body, Check, DiskEvent, LogTail, Message, Recovered, StateDigest};
 use raftkv_watch::{WatchBudget, WatchEngine, WatchRoute};
 
-use super::{Effects, Recipient, Replica, ReplicaConfig};
+use super::{ApplyPolicy, Effects, Recipient, Replica, ReplicaConfig};
 
 pub const CLIENT: ConnectionId = ConnectionId { slot: 0, generation: 0 };
 
@@ -134,7 +134,7 @@ impl Rig {
         let mut effects = Effects::default();
         self.replica.begin_turn(self.now);
         event(&mut self.replica, &mut effects);
-        self.replica.end_turn(&mut effects);
+        self.replica.end_turn(ApplyPolicy::Now, &mut effects);
         if let Some(seq) = effects.raft.persists.last().map(|persist| persist.seq) {
             self.persisted(seq, &mut effects);
         }

@@ -15,6 +15,15 @@ use crate::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
 use crate::notifications::{notify_of_entry, notify_of_gap};
 use crate::state_machine::UnsettledEntry;
 
+/// When [`Replica::end_turn`] applies the committed entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ApplyPolicy {
+    Now,
+    /// A follower leaves the entries in the effects, unless something waits for its state. The caller must keep them there, and
+    /// call [`Replica::apply_deferred`] before any event other than an append or a completed fsync.
+    MayDefer,
+}
+
 impl Replica {
     /// Applies the entries that earlier turns have deferred. A long entry goes on only at the end of the turn, so that a heartbeat
     /// waits for one part of it, and not for two.

@@ -38,6 +38,7 @@ use raftkv_interthread::users::login_gate::LoginDemand;
 use raftkv_kv::{LoadedState, Store};
 use raftkv_raft::{Fetch, Health, Recovered, StateDigest};
 
+pub use self::applying::ApplyPolicy;
 use crate::access::auditing::Auditor;
 use crate::access::{AccessControl, AccessSettings};
 use crate::cluster::ClusterState;

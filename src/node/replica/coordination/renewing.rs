@@ -14,12 +14,13 @@ use raftkv_base::LeaseId;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_interthread::reads::of_refusal;
 
+use crate::context::TurnContext;
 use crate::coordination::Replica;
 use crate::effects::{Effects, Recipient};
-use crate::time::keep_alives::KeepAliveVerdict;
 use crate::time::keep_alives::timed_keys::timed_keys;
+use crate::time::keep_alives::{KeepAliveVerdict, KeepAlives};
 use crate::writes::proposal::Proposal;
-use crate::writes::proposer::refused_reply;
+use crate::writes::proposer::batch::{WriteBatch, refused_reply};
 
 /// The next step of a keep-alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,23 +100,7 @@ impl Replica {
 
     /// If this node accepts no proposals any more, the next turn passes the request on like any other write.
     fn propose_keep_alive(&mut self, recipient: Recipient, request: Request) {
-        let (term, _) = self.turn.cluster.raft().term_and_leader();
-        self.proposer.add(Proposal::new(term, recipient, request));
-    }
-
-    /// Logs the renewals on which the queued writes depend, so that they precede these writes. If the log refuses that entry, the
-    /// writes get the same refusal. They would otherwise judge by an outdated deadline.
-    #[inline(never)]
-    pub(super) fn log_renewals(&mut self, effects: &mut Effects) {
-        let keys = timed_keys(self.proposer.commands_outside_runs());
-        if keys.is_empty() {
-            return;
-        }
-        let logged = self.keep_alives.log_renewals(&mut self.turn, &keys, effects);
-        if let Err(refused) = logged {
-            let refusal = refused_reply(&self.turn, refused);
-            self.proposer.refuse_if(&refusal, effects, |commands| !timed_keys(commands).is_empty());
-        }
+        self.proposer.add(Proposal::new(self.turn.cluster.term(), recipient, request));
     }
 
     /// The lead must be confirmed.
@@ -144,5 +129,25 @@ impl Replica {
         });
         effects.reply(recipient, self.turn.cluster.reply(answer));
         KeepAliveStep::Answered
+    }
+}
+
+/// Logs the renewals on which the batch's writes depend, so that they precede these writes. If the log refuses that entry, the
+/// writes get the same refusal. They would otherwise judge by an outdated deadline.
+#[inline(never)]
+pub(super) fn log_renewals(
+    turn: &mut TurnContext,
+    keep_alives: &mut KeepAlives,
+    batch: &mut WriteBatch<'_>,
+    effects: &mut Effects,
+) {
+    let keys = timed_keys(batch.commands_outside_runs());
+    if keys.is_empty() {
+        return;
+    }
+    let logged = keep_alives.log_renewals(turn, &keys, effects);
+    if let Err(refused) = logged {
+        let refusal = refused_reply(turn, refused);
+        batch.refuse_if(&refusal, effects, |commands| !timed_keys(commands).is_empty());
     }
 }

@@ -84,10 +84,10 @@ impl Replica {
             && !self.turn.cluster.awaits_successor()
     }
 
-    /// Whether this node is a follower, and nothing waits for its state. Acknowledgements depend on the disk alone, so the caller
-    /// may then withhold committed entries from [`Replica::end_turn`].
+    /// Whether this node is a follower, and nothing waits for its state. Acknowledgements depend on the disk alone, so the node
+    /// may then leave its committed entries to a later turn.
     #[inline]
-    pub fn may_apply_later(&self, effects: &Effects) -> bool {
+    pub(super) fn may_apply_later(&self, effects: &Effects) -> bool {
         let Outputs { role_changes, snapshot_is_due, adopted, committed, .. } = &effects.raft;
         self.turn.cluster.raft().role() == Role::Follower
             && role_changes.is_empty()

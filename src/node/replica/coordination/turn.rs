@@ -9,6 +9,8 @@ use raftkv_raft::Input;
 use crate::cluster::availability::no_space_reply;
 use crate::cluster::levels::maybe_raise_level;
 use crate::coordination::Replica;
+use crate::coordination::applying::ApplyPolicy;
+use crate::coordination::renewing::log_renewals;
 use crate::effects::Effects;
 use crate::notifications::tick_subscribers;
 use crate::reply;
@@ -139,10 +141,13 @@ impl Replica {
     }
 
     /// Ends a turn, in five phases. Each needs the result of the one before.
-    pub fn end_turn(&mut self, effects: &mut Effects) {
+    pub fn end_turn(&mut self, policy: ApplyPolicy, effects: &mut Effects) {
+        let defers_applying = policy == ApplyPolicy::MayDefer && self.may_apply_later(effects);
         self.follow_raft(effects);
         self.append_and_send(effects);
-        self.apply_committed(effects);
+        if !defers_applying {
+            self.apply_committed(effects);
+        }
         self.use_applied_state(effects);
         self.publish_to_other_threads(effects);
     }
@@ -264,37 +269,28 @@ impl Replica {
     /// next batch, so a wait would only add latency. A write stays in the queue only for the feature level, for the
     /// limit of `copies`, or during a script's write pause.
     fn propose_writes(&mut self, effects: &mut Effects) {
-        if self.proposer.prepare(&mut self.turn, effects).is_break() || self.proposer.is_idle() {
+        let turn = &mut self.turn;
+        if self.proposer.prepare(turn, effects).is_break() || self.proposer.is_idle() {
             return;
         }
-        let history_bytes_max = self.trimmer.assured_bytes(&self.budget);
-        let within_limit = self.proposer.count_within_copies(&self.turn, history_bytes_max);
-        // The steps below must not see the postponed writes. None of them may return before `put_back`.
-        let postponed =
-            self.proposer.split_off(if self.scripts.holds_writes(self.turn.now) { 0 } else { within_limit });
+        let mut batch = self.proposer.next_batch(turn, &self.scripts, self.trimmer.assured_bytes(&self.budget));
         // The disk of this node, or those of a majority, are nearly full. Deletes still pass.
-        if self.turn.cluster.raft().usable_space(self.turn.now) != Space::Plenty {
-            self.proposer.refuse_growing(&no_space_reply(&self.turn), effects);
+        if turn.cluster.raft().usable_space(turn.now) != Space::Plenty {
+            batch.refuse_growing(&no_space_reply(turn), effects);
         }
-        let puts_bytes = self.budget.refuse_growth(&self.turn, &mut self.proposer, effects);
-        let leases_bytes = if self.proposer.has_grants() { self.refuse_grants(puts_bytes, effects) } else { 0 };
+        let puts_bytes = self.budget.refuse_growth(turn, &mut batch, effects);
+        let leases_bytes = if batch.has_grants() {
+            self.lease_budget.refuse_grants(turn, &mut self.budget, puts_bytes, &mut batch, effects)
+        } else {
+            0
+        };
         if self.keep_alives.has_ends() {
-            self.log_renewals(effects);
+            log_renewals(turn, &mut self.keep_alives, &mut batch, effects);
         }
-        let times = self.turn.entry_times();
-        if let Some(last) = self.proposer.propose_all(&mut self.turn, &mut self.writes, times, effects) {
+        if let Some(last) = batch.propose(turn, &mut self.writes, effects) {
             self.budget.reserve(last, puts_bytes + leases_bytes);
             self.lease_budget.reserve(last, leases_bytes);
         }
-        self.proposer.put_back(postponed);
-    }
-
-    /// Refuses the grants of leases that don't fit beside the puts of this turn. Returns the memory of the other grants.
-    #[inline(never)]
-    fn refuse_grants(&mut self, puts_bytes: u64, effects: &mut Effects) -> u64 {
-        let space = self.budget.free_space(&self.turn.state, puts_bytes);
-        let why_full = || self.budget.why_full(&self.turn);
-        self.lease_budget.refuse_grants(&self.turn, space, &mut self.proposer, effects, &why_full)
     }
 
     pub(super) fn hand_over(&mut self, to: NodeId, effects: &mut Effects) {

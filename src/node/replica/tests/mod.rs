@@ -37,8 +37,8 @@ use raftkv_base::{ClusterId, EntryKind, LogIndex, Moment, Revision, Space, Term,
 use raftkv_interthread::events::{FromNet, Origin, ToNet};
 use raftkv_raft::{Acked, Body, Check, DiskEvent, Message, Recovered, StateDigest};
 
-use super::Effects;
 use super::testing::{CLIENT, Rig, entry, get, instance, link_up, link_up_with, members, node, noop, put};
+use super::{ApplyPolicy, Effects};
 
 fn replies(effects: &Effects) -> Vec<(u64, &Reply)> {
     let reply = |event| match event {
@@ -159,7 +159,7 @@ fn a_list_shares_an_entry_with_other_writes_and_gets_one_answer() {
         rig.replica.begin_turn(rig.now);
         rig.replica.on_net(request, &mut effects);
     }
-    rig.replica.end_turn(&mut effects);
+    rig.replica.end_turn(ApplyPolicy::Now, &mut effects);
     assert_eq!(effects.raft.persists.iter().map(|persist| persist.entries.len()).sum::<usize>(), 1);
     rig.persisted(effects.raft.persists[0].seq, &mut effects);
     let committed = rig.receive(2, 2, Body::AppendAccepted { matched: LogIndex(3), round: 0 });
@@ -392,13 +392,13 @@ fn the_directory_learns_its_cluster_only_once_the_entry_that_names_it_is_durable
     let mut effects = Effects::default();
     rig.replica.begin_turn(rig.now);
     rig.replica.on_net(FromNet::Raft { message }, &mut effects);
-    rig.replica.end_turn(&mut effects);
+    rig.replica.end_turn(ApplyPolicy::Now, &mut effects);
     assert!(effects.members.is_some(), "it is applied");
     assert_eq!(effects.record_cluster, None);
     let seq = effects.raft.persists.last().expect("it is persisted").seq;
     rig.replica.begin_turn(rig.now);
     rig.replica.on_disk(DiskEvent::Persisted { seq }, &mut effects);
-    rig.replica.end_turn(&mut effects);
+    rig.replica.end_turn(ApplyPolicy::Now, &mut effects);
     assert_eq!(effects.record_cluster, Some(ClusterId(1)));
 }
 
@@ -447,7 +447,7 @@ fn requests_of_a_turn_in_which_the_lead_is_lost_go_to_the_next_leader() {
     let message = Message { from: node(3), to: node(1), instance: instance(3), term: Term(5), body };
     rig.replica.begin_turn(rig.now);
     rig.replica.on_net(FromNet::Raft { message }, &mut effects);
-    rig.replica.end_turn(&mut effects);
+    rig.replica.end_turn(ApplyPolicy::Now, &mut effects);
     let forwarded = effects.net.iter().filter_map(|event| match event {
         ToNet::Forward { to, term, request, .. } => Some((*to, *term, request)),
         _ => None,

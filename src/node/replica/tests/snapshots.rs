@@ -15,6 +15,7 @@ use raftkv_raft::{
 };
 
 use super::{read_here, read_index_token, replies};
+use crate::ApplyPolicy;
 use crate::Effects;
 use crate::testing::{Rig, entry, get, instance, members, node, noop, put};
 
@@ -476,7 +477,7 @@ fn a_snapshot_is_acknowledged_once_it_is_installed_and_leaves_the_end_of_a_damag
     let mut effects = Effects::default();
     rig.replica.begin_turn(rig.now);
     rig.replica.on_disk(checked, &mut effects);
-    rig.replica.end_turn(&mut effects);
+    rig.replica.end_turn(ApplyPolicy::Now, &mut effects);
     let accepted = |message: &Message| matches!(message.body, Body::AppendAccepted { matched: LogIndex(9), .. });
     let is_sent = |event: &ToNet| matches!(event, ToNet::Send { message } if accepted(message));
     assert!(!effects.net.iter().any(is_sent), "it is not on the disk");
@@ -668,7 +669,7 @@ fn entries_after_a_lost_entry_are_acknowledged_only_once_the_snapshot_is_install
     let checked = DiskEvent::SnapshotChecked { transfer: 1, last: id(6, 1), members: Some(members) };
     rig.replica.begin_turn(rig.now);
     rig.replica.on_disk(checked, &mut effects);
-    rig.replica.end_turn(&mut effects);
+    rig.replica.end_turn(ApplyPolicy::Now, &mut effects);
     let install = effects.raft.persists.last().expect("the snapshot is to be installed").seq;
     assert!(!effects.raft.cleared, "the loss is still on the disk");
     assert!(acknowledged(&mut rig).is_none_or(|matched| matched <= LogIndex(3)));

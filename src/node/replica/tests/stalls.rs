@@ -56,7 +56,7 @@ fn append_unsynced(rig: &mut Rig) -> PersistSeq {
     let mut effects = Effects::default();
     rig.replica.begin_turn(rig.now);
     rig.replica.on_net(FromNet::Raft { message }, &mut effects);
-    rig.replica.end_turn(&mut effects);
+    rig.replica.end_turn(ApplyPolicy::Now, &mut effects);
     effects.raft.persists[0].seq
 }
 

@@ -18,9 +18,9 @@ use crate::cluster::levels::{level_in_log, why_below_level};
 use crate::context::TurnContext;
 use crate::effects::Effects;
 use crate::limits::LEASES_RESERVE_PERCENT;
-use crate::writes::budget::FreeSpace;
 use crate::writes::budget::growth::Reserved;
-use crate::writes::proposer::Proposer;
+use crate::writes::budget::{DataBudget, FreeSpace};
+use crate::writes::proposer::batch::WriteBatch;
 
 const LEASE_BYTES: u64 = EXPIRY_OVERHEAD_BYTES as u64;
 
@@ -31,28 +31,29 @@ pub struct LeaseBudget {
 }
 
 impl LeaseBudget {
-    /// Refuses the grants of this turn that don't fit. Returns the memory of the others. `why_full` explains a lack of space.
+    /// Refuses the grants that don't fit beside the puts of the batch. Returns the memory of the other grants.
+    #[inline(never)]
     pub fn refuse_grants(
         &mut self,
         turn: &TurnContext,
-        space: FreeSpace,
-        proposer: &mut Proposer,
+        budget: &mut DataBudget,
+        puts_bytes: u64,
+        batch: &mut WriteBatch<'_>,
         effects: &mut Effects,
-        why_full: &dyn Fn() -> String,
     ) -> u64 {
         self.unapplied.release(turn.state.applied());
         let unapplied = self.unapplied.bytes / LEASE_BYTES;
         let existing = turn.state.store().view().lease_count() as u64 + unapplied;
-        let free = fitting_leases(space, existing);
+        let free = fitting_leases(budget.free_space(&turn.state, puts_bytes), existing);
         let has_fixed_limit = level_in_log(&turn.cluster) < MANY_LEASES_LEVEL;
         let mut admitted = 0;
-        proposer.judge_grants(&turn.cluster.leader(), effects, |caller, grants| {
+        batch.judge_grants(&turn.cluster.leader(), effects, |caller, grants| {
             // The request fits if its last grant fits. These grants of the turn come before that one.
             let earlier = admitted + grants - 1;
             if has_fixed_limit {
                 check_fixed_limit(&turn.cluster, existing + earlier)?;
             } else if earlier >= free {
-                let (count, why) = (existing + admitted, why_full());
+                let (count, why) = (existing + admitted, budget.why_full(turn));
                 let message =
                     format!("there is no room for more than {count} leases: {why}; ending leases makes room too");
                 return Err(Error::new(ErrorCode::NoSpace, message));

@@ -11,6 +11,7 @@
 //! | file | content |
 //! |---|---|
 //! | `events`, `handling`, `passing_on` | the events of a turn; their way to the replica; the effects' way to the other threads |
+//! | `thread` | the loop that waits for the inbox, and runs the turns |
 //! | `timer` | when a turn includes a tick, and how long the thread may sleep |
 //! | `compression` | the pace at which the thread compresses the history |
 //! | `incidents`, `tracer` | the evidence about slow requests; the steps of traced requests |
@@ -20,6 +21,7 @@ mod events;
 mod handling;
 mod incidents;
 mod passing_on;
+mod thread;
 mod timer;
 mod tracer;
 
@@ -36,17 +38,17 @@ use raftkv_interthread::events::{FromNet, PeerCredit, ToNet};
 pub use raftkv_kv::CompressionPolicy;
 use raftkv_metrics::{ConsensusMeter, Stages};
 use raftkv_raft::{Body, DiskEvent};
-use raftkv_replica::{Effects, Replica};
-use raftkv_threads::{Gone, Inbox, TimeSlice, WokenBy};
+use raftkv_replica::{ApplyPolicy, Effects, Replica};
 
 use self::compression::CompressionPacer;
 pub use self::events::ConsensusEvent;
 use self::incidents::IncidentDetector;
+pub use self::thread::ConsensusLoop;
 use self::timer::TickTimer;
 use self::tracer::Tracer;
-use super::end::{End, ShutdownHandle};
+use super::end::End;
 use super::logging::journal::OperatorLog;
-use crate::event_sink::{Channels, EventSink};
+use crate::event_sink::EventSink;
 use crate::limits::{APPLY_DEFERRED_BYTES_MAX, TURN_INBOX_EVENTS_MAX};
 
 /// A tick that is this late shows that the process was stopped.
@@ -87,14 +89,39 @@ pub enum AfterTurn {
     End(End),
 }
 
-/// What the events of a turn allow it to leave out.
-#[derive(Clone, Copy)]
-struct TurnKind {
-    has_tick: bool,
-    /// The turn holds only appends and completed fsyncs, so it may defer applying.
-    only_replicates: bool,
-    /// Requests and completed fsyncs change none of the conditions that the operator's log reports. All other events may.
-    may_change_conditions: bool,
+/// The content of a turn, which decides the steps that the turn may skip.
+///
+/// | kind | applies the committed entries | reports changed conditions in the operator's log |
+/// |---|---|---|
+/// | `Tick`, `Mixed` | now | yes |
+/// | `Requests` | now | no |
+/// | `Appends` | may defer | yes |
+/// | `Fsyncs` | may defer | no |
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TurnKind {
+    /// The periodic tick, with any events and requests.
+    Tick,
+    /// Nothing but completed fsyncs.
+    Fsyncs,
+    /// The leader's appends, and maybe completed fsyncs.
+    Appends,
+    /// Requests of clients, and maybe completed fsyncs.
+    Requests,
+    /// Any other events.
+    Mixed,
+}
+
+impl TurnKind {
+    fn apply_policy(self) -> ApplyPolicy {
+        match self {
+            TurnKind::Fsyncs | TurnKind::Appends => ApplyPolicy::MayDefer,
+            TurnKind::Tick | TurnKind::Requests | TurnKind::Mixed => ApplyPolicy::Now,
+        }
+    }
+
+    fn may_change_conditions(self) -> bool {
+        !matches!(self, TurnKind::Fsyncs | TurnKind::Requests)
+    }
 }
 
 impl Consensus {
@@ -146,18 +173,6 @@ impl Consensus {
         self.requests.is_empty().then_some(self.timer.wake_at())
     }
 
-    /// The events for which the thread must wake before [`Consensus::sleeps_until`]. A completed fsync wakes it only if
-    /// the replica waits for the disk. Otherwise the next turn takes that event along.
-    fn woken_by(&self) -> WokenBy {
-        if self.replica.awaits_disk() { WokenBy::AllEvents } else { WokenBy::UrgentEvents }
-    }
-
-    /// Whether the last turn has deferred entries. The leader's next append then arrives only after an fsync. That is
-    /// too long to spin for, so the thread sleeps at once.
-    fn has_deferred_entries(&self) -> bool {
-        !self.effects.raft.committed.is_empty()
-    }
-
     /// Runs one turn: handles a bounded number of `events`, and passes the effects on.
     ///
     /// The turn reads the clock only after it has taken the last event. A follower's promise to its leader begins at
@@ -176,7 +191,7 @@ impl Consensus {
         let now = clock();
         self.replica.begin_turn(now);
         let kind = self.kind_of_turn(now);
-        if kind.has_tick {
+        if kind == TurnKind::Tick {
             self.check_tick_delay(now, had_waiting_requests);
         }
         if self.run_replica(now, kind).is_break() {
@@ -185,7 +200,7 @@ impl Consensus {
         self.measure(now);
         self.schedule_next_turn(now);
         self.operator_log.on_turn(&self.replica, &self.effects);
-        if kind.may_change_conditions {
+        if kind.may_change_conditions() {
             self.operator_log.report_conditions(now, &self.replica);
         }
         if let Some(end) = self.take_failure() {
@@ -198,7 +213,7 @@ impl Consensus {
         }
         self.pass_on(exits);
         // No answer waits for the steps below.
-        if kind.has_tick {
+        if kind == TurnKind::Tick {
             self.report_trim(exits);
         }
         self.compress_history(now, kind);
@@ -207,14 +222,15 @@ impl Consensus {
 
     #[inline(always)]
     fn kind_of_turn(&self, now: Moment) -> TurnKind {
-        let has_tick = self.timer.is_due(now) && !self.passes_writes_before_tick(now);
         let is_fsync = |event: &ConsensusEvent| matches!(event, ConsensusEvent::Persisted { .. });
-        TurnKind {
-            has_tick,
-            only_replicates: !has_tick
-                && self.requests.is_empty()
-                && self.taken.iter().all(ConsensusEvent::only_replicates),
-            may_change_conditions: has_tick || !self.taken.iter().all(is_fsync),
+        if self.timer.is_due(now) && !self.passes_writes_before_tick(now) {
+            TurnKind::Tick
+        } else if self.taken.iter().all(is_fsync) {
+            if self.requests.is_empty() { TurnKind::Fsyncs } else { TurnKind::Requests }
+        } else if self.requests.is_empty() && self.taken.iter().all(ConsensusEvent::only_replicates) {
+            TurnKind::Appends
+        } else {
+            TurnKind::Mixed
         }
     }
 
@@ -233,21 +249,21 @@ impl Consensus {
     /// must end at once.
     #[inline(always)]
     fn run_replica(&mut self, now: Moment, kind: TurnKind) -> ControlFlow<()> {
-        if !kind.only_replicates {
+        if kind.apply_policy() == ApplyPolicy::Now {
             self.replica.apply_deferred(&mut self.effects);
         }
         let mut taken = std::mem::take(&mut self.taken);
         taken.drain(..).try_for_each(|event| self.on_event(now, event))?;
         self.taken = taken;
-        if kind.has_tick {
+        if kind == TurnKind::Tick {
             self.replica.tick(&mut self.effects);
             self.timer.on_tick(now);
         }
         self.take_requests(now);
-        if kind.only_replicates && !self.is_volatile && self.replica.may_apply_later(&self.effects) {
-            self.end_turn_deferring(now);
+        if self.is_volatile {
+            self.end_volatile_turn();
         } else {
-            self.end_turn();
+            self.end_turn(now, kind.apply_policy());
         }
         ControlFlow::Continue(())
     }
@@ -268,7 +284,7 @@ impl Consensus {
     #[inline(always)]
     fn compress_history(&mut self, now: Moment, kind: TurnKind) {
         let Some(pacer) = &mut self.compression else { return };
-        if !kind.has_tick {
+        if kind != TurnKind::Tick {
             pacer.after_turn();
         } else if let Some(step_at) = pacer.after_tick(now) {
             self.timer.tick_by(step_at);
@@ -320,29 +336,27 @@ impl Consensus {
         }
     }
 
-    /// A volatile node acknowledges its own persists here, so its writes commit within the same turn.
-    fn end_turn(&mut self) {
-        self.replica.end_turn(&mut self.effects);
-        while self.is_volatile && self.acknowledge_persists() {
-            self.replica.end_turn(&mut self.effects);
-        }
-        if self.is_volatile && self.effects.snapshot_wanted.take().is_some() {
-            let why = "this node keeps its data only in memory, so it takes no snapshots";
-            self.replica.refuse_snapshots(ErrorCode::NoSnapshot, why, &mut self.effects);
+    /// If the replica has deferred many entries, the next turn follows at once, and applies them during the wal's fsync.
+    fn end_turn(&mut self, now: Moment, policy: ApplyPolicy) {
+        self.replica.end_turn(policy, &mut self.effects);
+        if self.effects.raft.committed.iter().map(Entry::cost_bytes).sum::<usize>() >= APPLY_DEFERRED_BYTES_MAX {
+            self.timer.tick_by(now);
         }
     }
 
-    /// Ends the turn, and leaves the committed entries to a later turn. If enough entries wait, that turn follows at
-    /// once, and applies them while the wal thread waits for its fsync.
-    fn end_turn_deferring(&mut self, now: Moment) {
-        // The replica applies all that it finds in `committed`. A follower commits nothing more at the end of a turn.
-        let deferred = std::mem::take(&mut self.effects.raft.committed);
-        self.replica.end_turn(&mut self.effects);
-        debug_assert!(self.effects.raft.committed.is_empty());
-        if deferred.iter().map(Entry::cost_bytes).sum::<usize>() >= APPLY_DEFERRED_BYTES_MAX {
-            self.timer.tick_by(now);
+    /// A volatile node acknowledges its own persists and sends their messages, so its writes commit within the same turn.
+    fn end_volatile_turn(&mut self) {
+        self.replica.end_turn(ApplyPolicy::Now, &mut self.effects);
+        while let Some(seq) = self.effects.raft.persists.last().map(|persist| persist.seq) {
+            let messages = self.effects.raft.persists.drain(..).flat_map(|persist| persist.messages);
+            self.effects.net.extend(messages.map(|message| ToNet::Send { message }));
+            self.replica.on_disk(DiskEvent::Persisted { seq }, &mut self.effects);
+            self.replica.end_turn(ApplyPolicy::Now, &mut self.effects);
         }
-        self.effects.raft.committed = deferred;
+        if self.effects.snapshot_wanted.take().is_some() {
+            let why = "this node keeps its data only in memory, so it takes no snapshots";
+            self.replica.refuse_snapshots(ErrorCode::NoSnapshot, why, &mut self.effects);
+        }
     }
 
     /// Passes a bounded number of client requests to the replica.
@@ -384,16 +398,6 @@ impl Consensus {
             }
         }
     }
-
-    /// Acknowledges all persists at once and sends their messages. Returns false if there were none.
-    fn acknowledge_persists(&mut self) -> bool {
-        let persists = std::mem::take(&mut self.effects.raft.persists);
-        let Some(seq) = persists.last().map(|persist| persist.seq) else { return false };
-        let messages = persists.into_iter().flat_map(|persist| persist.messages);
-        self.effects.net.extend(messages.map(|message| ToNet::Send { message }));
-        self.replica.on_disk(DiskEvent::Persisted { seq }, &mut self.effects);
-        true
-    }
 }
 
 /// Plants a bug for a mutant: the clock stands still from this call on.
@@ -417,39 +421,6 @@ fn turn_share_of(event: &FromNet) -> usize {
     match event {
         FromNet::Request { request, .. } | FromNet::Forwarded { request, .. } => request.describe().turn_share(),
         _ => 1,
-    }
-}
-
-/// The thread's struct with its channels.
-pub struct ConsensusLoop {
-    pub consensus: Consensus,
-    pub inbox: Inbox<ConsensusEvent>,
-    pub exits: Channels,
-    pub shutdown: ShutdownHandle,
-}
-
-impl ConsensusLoop {
-    pub fn run(mut self) {
-        let mut time_slice = TimeSlice::default();
-        loop {
-            time_slice.update();
-            if self.wait().is_err() {
-                return; // all senders are gone, because the node is being dropped
-            }
-            match self.consensus.turn(raftkv_clock::now, self.inbox.drain(), &mut self.exits) {
-                AfterTurn::Another => {}
-                AfterTurn::Abandoned => return,
-                AfterTurn::End(end) => return self.shutdown.end(end),
-            }
-        }
-    }
-
-    fn wait(&mut self) -> Result<(), Gone> {
-        let Some(wake_at) = self.consensus.sleeps_until() else { return Ok(()) };
-        if self.consensus.has_deferred_entries() {
-            self.inbox.skip_spin();
-        }
-        self.inbox.wait(self.consensus.woken_by(), Some(wake_at))
     }
 }
 

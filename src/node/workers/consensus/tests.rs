@@ -150,7 +150,7 @@ fn a_follower_applies_at_once_while_a_read_waits() {
 
 #[test]
 fn only_a_leader_whose_disk_completes_the_majority_waits_for_its_disk() {
-    assert_eq!(follower().0.woken_by(), WokenBy::UrgentEvents);
+    assert!(!follower().0.replica.awaits_disk());
     let mut rig = Rig::start(1);
     rig.lead();
     // Unlike `Rig::ask`, this leaves the persist incomplete.
@@ -158,7 +158,7 @@ fn only_a_leader_whose_disk_completes_the_majority_waits_for_its_disk() {
     let write = FromNet::Request { origin, request: put(), if_not_leading: IfNotLeading::Forward, handed_on: rig.now };
     rig.replica.begin_turn(rig.now);
     rig.replica.on_net(write, &mut effects);
-    rig.replica.end_turn(&mut effects);
+    rig.replica.end_turn(ApplyPolicy::Now, &mut effects);
     let view = rig.replica.view();
     let awaits = [2, 3, 4].map(|peer| {
         rig.receive(peer, view.term.0, Body::AppendAccepted { matched: view.last, round: 0 });

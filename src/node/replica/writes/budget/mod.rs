@@ -55,7 +55,7 @@ use crate::writes::budget::growth::{DataGrowth, Headroom, Reserved};
 use crate::writes::budget::history::HistorySpace;
 use crate::writes::budget::lock_reserve::{AssuredLockKeys, lock_keys, reserve_bytes};
 use crate::writes::budget::quota::QuotaBalance;
-use crate::writes::proposer::Proposer;
+use crate::writes::proposer::batch::WriteBatch;
 
 /// The memory of this process, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -293,15 +293,15 @@ impl DataBudget {
 
     /// Answers `no_space` to the puts of this turn that don't fit. Returns the most by which the other puts may enlarge
     /// the data.
-    pub fn refuse_growth(&mut self, turn: &TurnContext, proposer: &mut Proposer, effects: &mut Effects) -> u64 {
+    pub fn refuse_growth(&mut self, turn: &TurnContext, batch: &mut WriteBatch<'_>, effects: &mut Effects) -> u64 {
         let limit = match self.check {
-            GrowthCheck::Quota => return self.refuse_beyond_quota(turn, proposer, effects),
+            GrowthCheck::Quota => return self.refuse_beyond_quota(turn, batch, effects),
             GrowthCheck::DataLimit(limit) if holds(Guard::DataBounded) => limit,
             GrowthCheck::DataLimit(_) | GrowthCheck::Off => return 0,
         };
         self.reserved.release(turn.state.applied());
         let store = turn.state.store();
-        let bytes_max = growth::bytes_max(proposer.decode_commands(), store.view());
+        let bytes_max = growth::bytes_max(batch.decode_commands(), store.view());
         let mut headroom = Headroom { limit, data: store.view().bytes(), reserved: self.reserved.bytes };
         if headroom.has(bytes_max) && !self.refuses_all_puts() {
             return bytes_max;
@@ -311,7 +311,7 @@ impl DataBudget {
         let refuses_all_puts = self.refuses_all_puts();
         let locks_bytes_max = (!refuses_all_puts).then(|| reserve_bytes(limit));
         let mut refused_bytes = None;
-        proposer.refuse_if(&refusal, effects, |commands: &[Command]| {
+        batch.refuse_if(&refusal, effects, |commands: &[Command]| {
             let growth = DataGrowth::of(commands, store.view());
             let fits = if refuses_all_puts { !commands.iter().any(Command::may_grow) } else { headroom.take(&growth) };
             let is_admitted = fits
@@ -333,10 +333,10 @@ impl DataBudget {
     }
 
     /// Like [`DataBudget::refuse_growth`], for the data and the history together.
-    fn refuse_beyond_quota(&mut self, turn: &TurnContext, proposer: &mut Proposer, effects: &mut Effects) -> u64 {
+    fn refuse_beyond_quota(&mut self, turn: &TurnContext, batch: &mut WriteBatch<'_>, effects: &mut Effects) -> u64 {
         let refusal = |why| Reply::refused(ErrorCode::NoSpace, why, turn.cluster.leader());
         if !self.has_memory() {
-            proposer.refuse_growing(&refusal(self.why_no_memory(turn)), effects);
+            batch.refuse_growing(&refusal(self.why_no_memory(turn)), effects);
             return 0;
         }
         let balance = self.quota_balance(&turn.state).expect("only a quota can be near");
@@ -344,14 +344,14 @@ impl DataBudget {
         let free_bytes = balance.available_bytes().saturating_sub(self.reserved.bytes);
         let store = turn.state.store();
         let growth_of = |commands: &[Command]| growth::bytes_with_history(commands, store.view());
-        let bytes_max = proposer.decode_commands().map(|command| growth_of(std::slice::from_ref(command))).sum();
+        let bytes_max = batch.decode_commands().map(|command| growth_of(std::slice::from_ref(command))).sum();
         if bytes_max <= free_bytes && !self.alarm.has_refusal() {
             return bytes_max;
         }
         let used = balance.nearer_use();
         let why = format!("a put has found no room: {used}; nothing was done; {}", used.way_out());
         let mut taken_bytes = 0;
-        proposer.refuse_if(&refusal(why), effects, |commands| {
+        batch.refuse_if(&refusal(why), effects, |commands| {
             let bytes = growth_of(commands);
             // etcd refuses locks at its quota, and its clients send routines. So only raftkv's own locks get the reserve.
             let is_own_lock = || {

@@ -1,23 +1,22 @@
 //! Collects the writes of a turn, so that they share log entries, and proposes them.
 //!
-//! `preparation` decides first whether the cluster's feature level allows them.
+//! `preparation` decides first whether the cluster's feature level allows them. Other components see the queue only
+//! through a `batch`, from which they refuse the writes that exceed a limit.
 
+pub(crate) mod batch;
 mod preparation;
 
-use raftkv_api::access::Caller;
-use raftkv_api::{CapacityLimit, Command, EntryTimes, Error, Leader, Reply, Request};
+use raftkv_api::Request;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{LogIndex, Moment, Term};
-use raftkv_raft::ProposeRefused;
+use raftkv_base::{Moment, Term};
 
-use crate::cluster::availability::no_space_reply;
 use crate::context::TurnContext;
-use crate::effects::{Effects, Recipient};
-use crate::reply;
+use crate::effects::Recipient;
+use crate::scripts::Scripts;
 use crate::tick_plan::TickPlan;
 use crate::writes::copies::UnappliedCopies;
-use crate::writes::pending::PendingWrites;
-use crate::writes::proposal::{Proposal, encode_entry, fitting_into_entry};
+use crate::writes::proposal::Proposal;
+use crate::writes::proposer::batch::WriteBatch;
 
 #[derive(Debug, Default)]
 pub struct Proposer {
@@ -60,86 +59,18 @@ impl Proposer {
         self.queue.extract_if(.., is_stale).map(|proposal| (proposal.recipient(), proposal.into_request())).collect()
     }
 
-    /// Like [`Proposer::refuse_if`], for the writes that make the data grow.
-    pub fn refuse_growing(&mut self, refusal: &Reply, effects: &mut Effects) {
-        self.refuse_if(refusal, effects, |commands| commands.iter().any(Command::may_grow));
-    }
-
-    /// Calls `is_refused` with the commands of each request, in order. The requests for which it is true get `refusal`.
-    pub fn refuse_if(
-        &mut self,
-        refusal: &Reply,
-        effects: &mut Effects,
-        mut is_refused: impl FnMut(&[Command]) -> bool,
-    ) {
-        let error = refusal.result.as_ref().expect_err("a refusal has an error");
-        self.remove_refused(&refusal.leader, effects, |proposal| {
-            proposal.judge(|commands| is_refused(commands).then(|| error.clone()))
-        });
-    }
-
-    #[inline]
-    pub fn has_grants(&self) -> bool {
-        self.queue.iter().any(Proposal::grants_lease)
-    }
-
-    /// Calls `admit` for each request that grants leases, with its caller and its number of grants. An error refuses
-    /// the request.
-    pub fn judge_grants(
-        &mut self,
-        leader: &Option<Leader>,
-        effects: &mut Effects,
-        mut admit: impl FnMut(Caller, u64) -> Result<(), Error>,
-    ) {
-        self.remove_refused(leader, effects, |proposal| {
-            if !proposal.grants_lease() {
-                return None;
-            }
-            let caller = proposal.recipient().caller();
-            proposal.judge(|commands| match commands.iter().map(Command::grants).sum::<usize>() {
-                0 => None,
-                grants => admit(caller, grants as u64).err(),
-            })
-        });
-    }
-
-    fn remove_refused(
-        &mut self,
-        leader: &Option<Leader>,
-        effects: &mut Effects,
-        mut refusal_of: impl FnMut(&mut Proposal) -> Option<Error>,
-    ) {
-        self.queue.retain_mut(|proposal| {
-            let Some(error) = refusal_of(proposal) else { return true };
-            effects.reply(proposal.recipient(), Reply { result: Err(error), leader: leader.clone() });
-            false
-        });
-    }
-
-    /// The commands of all writes. It decodes the runs.
-    pub fn decode_commands(&mut self) -> impl Iterator<Item = &Command> + Clone {
-        self.queue.iter_mut().for_each(Proposal::decode);
-        self.queue.iter().flat_map(Proposal::commands)
-    }
-
-    /// The commands of all writes outside the encoded runs.
-    pub fn commands_outside_runs(&self) -> impl Iterator<Item = &Command> {
-        self.queue.iter().flat_map(Proposal::commands)
-    }
-
-    /// The number of queued writes that the limit on copies lets this turn propose.
-    pub fn count_within_copies(&mut self, turn: &TurnContext, history_bytes_max: u64) -> usize {
+    /// The writes that this turn may propose. The other writes stay queued: all of them during a script's write pause, and
+    /// otherwise those beyond the limit of `copies`.
+    pub fn next_batch(&mut self, turn: &TurnContext, scripts: &Scripts, history_bytes_max: u64) -> WriteBatch<'_> {
         self.copies.release(turn.cluster.term(), turn.state.applied());
-        self.copies.count_fitting(&self.queue, history_bytes_max)
+        let len =
+            if scripts.holds_writes(turn.now) { 0 } else { self.copies.count_fitting(&self.queue, history_bytes_max) };
+        WriteBatch::new(self, len)
     }
 
-    /// Removes the writes after the first `count`, until [`Proposer::put_back`].
-    pub fn split_off(&mut self, count: usize) -> Vec<Proposal> {
-        self.queue.split_off(count)
-    }
-
-    pub fn put_back(&mut self, mut postponed: Vec<Proposal>) {
-        self.queue.append(&mut postponed);
+    fn whole_queue(&mut self) -> WriteBatch<'_> {
+        let len = self.queue.len();
+        WriteBatch::new(self, len)
     }
 
     /// Writes may wait for the limit on copied values in `copies`. If this turn has freed a part of it, they go on at once.
@@ -149,46 +80,6 @@ impl Proposer {
             !self.queue.is_empty() && self.waiting_since.is_none() && self.copies.has_applied(turn.state.applied());
         plan.tick_at(has_more.then_some(turn.now));
     }
-
-    /// Encodes the queued writes, once, and appends them to the log. Returns the last new entry.
-    pub fn propose_all(
-        &mut self,
-        turn: &mut TurnContext,
-        writes: &mut PendingWrites,
-        times: EntryTimes,
-        effects: &mut Effects,
-    ) -> Option<LogIndex> {
-        let mut last = None;
-        let mut rest = self.queue.drain(..);
-        while rest.len() > 0 {
-            let count = fitting_into_entry(rest.as_slice());
-            let in_entry = &rest.as_slice()[..count];
-            match turn.cluster.propose(turn.now, encode_entry(times, in_entry), &mut effects.raft) {
-                Ok(proposed) => {
-                    self.copies.reserve(proposed.index, in_entry);
-                    last = Some(proposed.index);
-                    writes.add_entry(turn.now, proposed, rest.by_ref().take(count));
-                }
-                Err(refused) => {
-                    for proposal in rest.by_ref().take(count) {
-                        effects.reply(proposal.recipient(), refused_reply(turn, refused));
-                    }
-                }
-            }
-        }
-        last
-    }
-}
-
-pub fn refused_reply(turn: &TurnContext, refused: ProposeRefused) -> Reply {
-    match refused {
-        ProposeRefused::NotLeader => reply::write_replaced(turn.cluster.id(), turn.cluster.leader()),
-        ProposeRefused::NoSpace => no_space_reply(turn),
-        ProposeRefused::Busy => {
-            turn.state.shared().refusals.count(CapacityLimit::Queues);
-            reply::busy("too many bytes wait to be committed", turn.cluster.leader())
-        }
-    }
 }
 
 #[cfg(test)]
@@ -196,15 +87,18 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
+    use raftkv_api::access::Caller;
     use raftkv_api::protobuf::decode_envelope;
-    use raftkv_api::{Action, ErrorCode, KeyRange, Operation, WriteId};
+    use raftkv_api::{Action, Command, EntryTimes, ErrorCode, KeyRange, Operation, Reply, WriteId};
     use raftkv_base::SessionId;
     use raftkv_base::limits::{BATCH_BYTES_MAX, ENTRY_DATA_BYTES_MAX, WRITES_MAX};
     use raftkv_interthread::events::ToNet;
 
     use super::*;
+    use crate::Effects;
     use crate::reads::PendingReads;
     use crate::testing::{client, get};
+    use crate::writes::proposal::{encode_entry, fitting_into_entry};
 
     fn put(bytes: usize) -> Request {
         Request::Write(Operation::Put { key: "k".into(), value: vec![0; bytes].into() })
@@ -305,10 +199,23 @@ mod tests {
         add(&mut proposer, Term(1), client(1), Request::Writes(vec![delete.clone(), delete.clone()]));
         add(&mut proposer, Term(1), client(2), Request::Writes(vec![delete, put]));
         let mut effects = Effects::default();
-        proposer.refuse_growing(&Reply::refused(ErrorCode::NoSpace, "full", None), &mut effects);
+        proposer.whole_queue().refuse_growing(&Reply::refused(ErrorCode::NoSpace, "full", None), &mut effects);
         let net = effects.net;
         assert!(matches!(net[..], [ToNet::Reply { origin, .. }] if origin.sequence == 2), "{net:?}");
         assert_eq!(recipients(&take_entries(&mut proposer)), [[client(1)]]);
+    }
+
+    #[test]
+    fn a_batch_neither_shows_nor_refuses_the_postponed_writes() {
+        let mut proposer = Proposer::default();
+        for sequence in 1..=3 {
+            add(&mut proposer, Term(1), client(sequence), put(1));
+        }
+        let mut batch = WriteBatch::new(&mut proposer, 2);
+        assert_eq!(batch.decode_commands().count(), 2);
+        batch.refuse_growing(&Reply::refused(ErrorCode::NoSpace, "full", None), &mut Effects::default());
+        assert_eq!(batch.decode_commands().count(), 0);
+        assert_eq!(recipients(&take_entries(&mut proposer)), [[client(3)]]);
     }
 
     #[test]

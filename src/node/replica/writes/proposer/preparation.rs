@@ -82,7 +82,8 @@ impl Proposer {
             None if may_wait => return ControlFlow::Break(()),
             None => reply::busy(LOG_NOT_APPLIED, turn.cluster.leader()),
         };
-        self.refuse_if(&refusal, effects, |commands| commands.iter().any(|command| command.level() > levels.usable));
+        self.whole_queue()
+            .refuse_if(&refusal, effects, |commands| commands.iter().any(|command| command.level() > levels.usable));
         ControlFlow::Continue(())
     }
 
@@ -112,7 +113,8 @@ impl Proposer {
         } else {
             let Reply { result, leader } = reply::busy(LOG_NOT_APPLIED, turn.cluster.leader());
             let error = result.expect_err("a refusal has an error");
-            self.remove_refused(&leader, effects, |proposal| proposal.has_limited_range().then(|| error.clone()));
+            self.whole_queue()
+                .remove_refused(&leader, effects, |proposal| proposal.has_limited_range().then(|| error.clone()));
         }
         ControlFlow::Continue(())
     }

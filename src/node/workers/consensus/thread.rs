@@ -1,0 +1,43 @@
+//! The loop of the consensus thread. It owns the channels and reads the clock; the simulator runs [`Consensus`] without it.
+
+use raftkv_threads::{Gone, Inbox, TimeSlice, WokenBy};
+
+use super::{AfterTurn, Consensus, ConsensusEvent};
+use crate::end::ShutdownHandle;
+use crate::event_sink::Channels;
+
+/// The thread's struct with its channels.
+pub struct ConsensusLoop {
+    pub consensus: Consensus,
+    pub inbox: Inbox<ConsensusEvent>,
+    pub exits: Channels,
+    pub shutdown: ShutdownHandle,
+}
+
+impl ConsensusLoop {
+    pub fn run(mut self) {
+        let mut time_slice = TimeSlice::default();
+        loop {
+            time_slice.update();
+            if self.wait().is_err() {
+                return; // all senders are gone, because the node is being dropped
+            }
+            match self.consensus.turn(raftkv_clock::now, self.inbox.drain(), &mut self.exits) {
+                AfterTurn::Another => {}
+                AfterTurn::Abandoned => return,
+                AfterTurn::End(end) => return self.shutdown.end(end),
+            }
+        }
+    }
+
+    fn wait(&mut self) -> Result<(), Gone> {
+        let Some(wake_at) = self.consensus.sleeps_until() else { return Ok(()) };
+        // After a follower has deferred entries, the leader's next append arrives only after an fsync. That is too long to spin for.
+        if !self.consensus.effects.raft.committed.is_empty() {
+            self.inbox.skip_spin();
+        }
+        // A completed fsync wakes the thread only if the replica waits for the disk. Otherwise the next turn takes that event along.
+        let woken_by = if self.consensus.replica.awaits_disk() { WokenBy::AllEvents } else { WokenBy::UrgentEvents };
+        self.inbox.wait(woken_by, Some(wake_at))
+    }
+}
