@@ -194,7 +194,7 @@ impl SpaceReclaimer {
     }
 
     fn maybe_measure(&mut self, turn: &TurnContext, until: Moment, effects: &mut Effects) {
-        let is_requested = self.round.take_request(&turn.state);
+        let is_requested = self.round.open_for_call(&turn.state);
         if !is_short(&turn.cluster) && !self.round.is_open() {
             self.attempts = AttemptHistory::default();
             self.lacking_bytes = None;
