@@ -243,7 +243,8 @@ impl Home {
             | Outcome::Log(_)
             | Outcome::Storage(_)
             | Outcome::Report(_)
-            | Outcome::Members(_) | Outcome::ChangeRefused(_)
+            | Outcome::Members(_)
+            | Outcome::ChangeRefused(_)
             | Outcome::Session { .. }
             | Outcome::Lease { .. }
             | Outcome::TimeLeft { .. }

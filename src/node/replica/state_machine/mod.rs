@@ -51,6 +51,7 @@ impl StateSummary {
     }
 }
 
+/// The replicated state machine: it applies the committed entries in the order of the log.
 pub struct StateMachine {
     shared: Arc<SharedState>,
     applied: LogIndex,
