@@ -114,8 +114,12 @@ impl Client {
                 self.node = Some(node);
                 self.addresses.on_leader(reply.leader.as_ref());
                 match reply.result {
-                    // The client retries a temporary refusal itself. The caller gets the reason only for a final refusal.
-                    Ok(Outcome::ChangeRefused(refused)) if refused.error.code.worth_a_retry() => {
+                    // The client retries a temporary refusal itself. A caller that has not asked for the reason would take
+                    // `Ok` for a success.
+                    Ok(Outcome::ChangeRefused(refused))
+                        if refused.error.code.worth_a_retry()
+                            || !matches!(request, Request::ChangeMembersWithReason { .. }) =>
+                    {
                         Err(self.on_error_answer(request, refused.error))
                     }
                     result => result.map_err(|error| self.on_error_answer(request, error)),

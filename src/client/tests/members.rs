@@ -224,3 +224,13 @@ fn a_change_is_repeated_while_the_leader_is_busy_and_its_final_refusal_keeps_the
     let request = Request::ChangeMembersWithReason { change: api::MemberChange::Remove { id: id(2) }, force: false };
     assert_eq!(client.call(&request), Ok(refusal(ErrorCode::BadArguments)));
 }
+
+#[test]
+fn a_refusal_with_an_unrequested_reason_is_an_error() {
+    let refusal = Outcome::ChangeRefused(Box::new(api::RefusedChange::other("no".into())));
+    let leader = Server::start(1, move |_, _| Act::Answer(Ok(refusal.clone())));
+    form(&[&leader], 1);
+    let mut client = Client::new(vec![leader.address.clone()], ClientSettings::default());
+    let request = Request::ChangeMembers { change: api::MemberChange::Remove { id: id(2) }, force: false };
+    assert_eq!(client.call(&request).unwrap_err().message(), "no");
+}

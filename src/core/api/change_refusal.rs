@@ -23,8 +23,22 @@ pub enum ChangeRefusal {
 }
 
 impl ChangeRefusal {
+    pub(crate) const ALL: [ChangeRefusal; 11] = [
+        Self::Changing,
+        Self::LeaderNotReady,
+        Self::UnknownMember,
+        Self::IdTaken,
+        Self::UrlTaken,
+        Self::TooManyLearners,
+        Self::Unstarted,
+        Self::Lagging,
+        Self::OnlyVoter,
+        Self::VotersMissing,
+        Self::OtherDirectory,
+    ];
+
     pub(crate) fn from_number(number: u32) -> Option<ChangeRefusal> {
-        sentences::CHANGE_PHRASES.into_iter().map(|(reason, _)| reason).find(|reason| *reason as u32 == number)
+        ChangeRefusal::ALL.into_iter().find(|reason| *reason as u32 == number)
     }
 
     /// Whether an error with this code has a reason. The other codes explain themselves.
@@ -113,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_reworded_sentence_keeps_its_reason() {
-        for (reason, _) in sentences::CHANGE_PHRASES {
+        for reason in ChangeRefusal::ALL {
             let refused = RefusedChange::new(reason, "other words".into());
             assert_eq!(received(&sent(refused.clone())), refused);
         }

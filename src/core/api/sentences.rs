@@ -1,4 +1,6 @@
-//! Reads facts from sentences. No other code may search a sentence, and new code passes a value instead.
+//! Defines the sentences that code must recognize, and reads facts from them.
+//!
+//! No other code may search a sentence, and new code passes a value instead.
 //!
 //! | sentence | why no value is at hand |
 //! |---|---|
@@ -113,28 +115,29 @@ pub fn is_toml_type_error(error: &str) -> bool {
 }
 
 /// Older nodes send and read no code for a [`ChangeRefusal`]. So the leader's sentence must still contain the reason's phrase.
-pub(crate) const CHANGE_PHRASES: [(ChangeRefusal, &str); 11] = [
-    (ChangeRefusal::Changing, "another change of the members is not complete yet"),
-    (ChangeRefusal::LeaderNotReady, "the leader can't change the members yet"),
-    (ChangeRefusal::UnknownMember, "is no member; the members are"),
-    (ChangeRefusal::IdTaken, "is the id of a present or former member"),
-    (ChangeRefusal::UrlTaken, "already has the address of the peer URL"),
-    (ChangeRefusal::TooManyLearners, "learners, which is the limit"),
-    (ChangeRefusal::Unstarted, "its votes could not count"),
-    (ChangeRefusal::Lagging, "does not keep up with the log yet"),
-    (ChangeRefusal::OnlyVoter, "is the only voter"),
-    (ChangeRefusal::VotersMissing, "can't be reached, or only with another data directory"),
-    (ChangeRefusal::OtherDirectory, "by another data directory than"),
-];
+fn phrase(reason: ChangeRefusal) -> &'static str {
+    match reason {
+        ChangeRefusal::Changing => "another change of the members is not complete yet",
+        ChangeRefusal::LeaderNotReady => "the leader can't change the members yet",
+        ChangeRefusal::UnknownMember => "is no member; the members are",
+        ChangeRefusal::IdTaken => "is the id of a present or former member",
+        ChangeRefusal::UrlTaken => "already has the address of the peer URL",
+        ChangeRefusal::TooManyLearners => "learners, which is the limit",
+        ChangeRefusal::Unstarted => "its votes could not count",
+        ChangeRefusal::Lagging => "does not keep up with the log yet",
+        ChangeRefusal::OnlyVoter => "is the only voter",
+        ChangeRefusal::VotersMissing => "can't be reached, or only with another data directory",
+        ChangeRefusal::OtherDirectory => "by another data directory than",
+    }
+}
 
 pub(crate) fn change_refusal(message: &str) -> Option<ChangeRefusal> {
-    CHANGE_PHRASES.into_iter().find(|(_, phrase)| message.contains(phrase)).map(|(reason, _)| reason)
+    ChangeRefusal::ALL.into_iter().find(|reason| message.contains(phrase(*reason)))
 }
 
 impl fmt::Display for ChangeRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let row = CHANGE_PHRASES.into_iter().find(|(refusal, _)| refusal == self);
-        f.write_str(row.expect("each refusal has a phrase").1)
+        f.write_str(phrase(*self))
     }
 }
 

@@ -73,6 +73,9 @@ pub fn outcome_json(outcome: &Outcome) -> Value {
         }
         OutcomeView::Lease { revision, result } => lease_json(*result, *revision),
         OutcomeView::TimeLeft { revision, left } => time_left_json(*left, *revision),
+        OutcomeView::ChangeRefused(refused) => {
+            failure_json(refused.error.code.as_str(), &refused.error.message, Applied::No)
+        }
         // No command of the line protocol has these outcomes.
         OutcomeView::Changes { .. }
         | OutcomeView::WatchSet { .. }
@@ -86,7 +89,6 @@ pub fn outcome_json(outcome: &Outcome) -> Value {
         | OutcomeView::Hashed(_)
         | OutcomeView::Routine(_)
         | OutcomeView::Run(_)
-        | OutcomeView::ChangeRefused(_)
         | OutcomeView::Members(_) => {
             json!({ "ok": true })
         }

@@ -101,8 +101,8 @@ fn write_outcome(outcome: &Outcome, out: &mut BytesMut) {
         | OutcomeView::Hashed(_)
         | OutcomeView::Routine(_)
         | OutcomeView::Run(_)
-        | OutcomeView::ChangeRefused(_)
         | OutcomeView::Members(_) => out.put_slice(b"OK\n"),
+        OutcomeView::ChangeRefused(refused) => write_line(out, "ERR ", &refused.error.to_string()),
     }
 }
 
