@@ -14,12 +14,14 @@ use crate::time::ClusterTime;
 ///
 /// | argument | the function may |
 /// |---|---|
-/// | `&TurnContext` | only read the context |
+/// | `&TurnContext` | read Raft, the applied state and the times |
 /// | `&mut TurnContext` | also step Raft, propose entries, and advance the cluster time |
 /// | `&mut Effects` | send replies, messages and jobs |
 ///
 /// The effects are no part of the context, so that a component can answer its clients without write access to Raft.
-/// A function that needs a single field takes only that field.
+///
+/// Both references reach the locks of [`StateMachine::shared`]. Components take those locks to publish their status and to manage
+/// the store's memory, but never to change a key.
 pub struct TurnContext {
     /// The monotonic time. It stands still from one [`crate::Replica::begin_turn`] to the next.
     pub now: Moment,

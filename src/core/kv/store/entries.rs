@@ -35,11 +35,16 @@ impl Store {
         let mut author = if LoggedCommand::is_expiry(commands) { AuthorId::EXPIRY } else { AuthorId::ANONYMOUS };
         let mut author_since = self.revisions.current();
         while let Some(first) = commands.first() {
+            // Most commands need no check of their own, so the store applies a series of them together.
             let granted =
                 if has_users { self.access.count_granted(caller, commands, &self.expiries) } else { commands.len() };
             if granted > 0 {
                 self.prefetch_and_dispatch(&commands[..granted], results.as_deref_mut());
-            } else if let Some(next_caller) = first.named_caller() {
+                commands = &commands[granted..];
+                continue;
+            }
+            if let Some(next_caller) = first.named_caller() {
+                // This command only names the caller of the following commands. The revisions so far belong to the previous caller.
                 self.revisions.note_metadata(author_since, author, &self.context);
                 caller = next_caller;
                 author = self.access.author_of(caller);
@@ -47,7 +52,7 @@ impl Store {
             } else {
                 self.dispatch(first, Authorization::Pending(caller), results.as_deref_mut());
             }
-            commands = &commands[granted.max(1)..];
+            commands = &commands[1..];
         }
         self.revisions.note_metadata(author_since, author, &self.context);
     }
@@ -62,6 +67,7 @@ impl Store {
                 Default::default()
             };
             for (command, path) in chunk.iter().zip(paths) {
+                // The fast path skips `execute`, so the previous command's backlog must end here.
                 self.settle();
                 self.records.set_next_path(path);
                 self.dispatch(command, Authorization::Granted, results.as_deref_mut());

@@ -131,6 +131,7 @@ impl OrderedPort {
         if acceptance == Acceptance::Accepted && client.pipeline.may_have_simple_gets() {
             self.answer_simple_gets(client, dispatcher, budget, now);
         }
+        // An error must wait until `submit` has emptied `pending`, because the next connection reuses that list.
         let other_side = self.run_pipeline(client, dispatcher, budget);
         if acceptance != Acceptance::Accepted {
             self.accept_or_refuse(connection, dispatcher)?;
@@ -139,6 +140,7 @@ impl OrderedPort {
         let mut remaining = RemainingWork::Nothing;
         let ConnectionRole::Ordered(client) = &mut connection.role else { return Ok(remaining) };
         if let Some(first) = self.pending.first() {
+            // Consensus may have changed the users during the decoding.
             dispatcher.refresh_user(client, || connection.transport.certificate_name());
             // Most writes come in runs, so this quick test spares them the attempt to read.
             if !matches!(first.request, Request::Run(_)) {

@@ -268,6 +268,7 @@ impl RequestPipeline {
         let incomplete_bytes = self.input.bytes.len() + transaction_bytes.unwrap_or(0);
         let lasting_bytes = self.protocol.held_bytes().saturating_sub(UNCOUNTED_BYTES);
         PendingInput {
+            // The constant number makes all commands of an open transaction count as one request.
             request_number: if transaction_bytes.is_some() { u64::MAX } else { self.decoded_requests },
             bytes: incomplete_bytes + self.requests.request_bytes() + lasting_bytes,
             incomplete_bytes,

@@ -12,7 +12,7 @@ use crate::route::Route;
 use crate::writes::proposal::Proposal;
 
 impl Replica {
-    /// This node leads, unless the route needs no leader. The rights of a read are checked later, at its answer.
+    /// The router has checked that this node may serve the request. The rights of a read are checked later, at its answer.
     #[inline(always)]
     pub(super) fn accept(&mut self, recipient: Recipient, request: Request, effects: &mut Effects) {
         match Route::of(&request) {
@@ -26,7 +26,7 @@ impl Replica {
                 KeepAliveStep::Propose => self.accept_write(recipient, request, effects),
             },
             Route::Script(call) => match self.check_write(recipient, &request) {
-                Ok(()) => self.scripts.add(&self.turn, self.turn.cluster.term(), recipient, Arc::clone(call), effects),
+                Ok(()) => self.scripts.add(&self.turn, recipient, Arc::clone(call), effects),
                 Err(refusal) => self.refuse_write(recipient, Err(refusal), effects),
             },
             Route::Read(_) | Route::Login(_) | Route::Backup(_) => self.reads.add_as_leader(recipient, request),

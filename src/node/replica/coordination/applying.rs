@@ -116,7 +116,7 @@ impl Replica {
         if self.turn.state.shared().subscribers.has_subscribers() {
             notify_of_entry(&self.turn.state, store.view(), self.turn.state.revision(), &mut applied, effects);
         }
-        self.watched_entries.on_applied(&self.turn, self.turn.state.revision(), store.view());
+        self.watched_entries.on_applied(&self.turn, store.view());
         let digest = self.turn.state.advance(id.index, applied.cluster_time_ms.unwrap_or(0), store.view());
         self.turn.cluster.raft_mut().note_applied(digest);
         if let Some(timestamp_ms) = applied.cluster_time_ms {

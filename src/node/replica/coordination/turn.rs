@@ -85,7 +85,7 @@ impl Replica {
 
     fn tick_health(&mut self) {
         self.turn.state.shared().read_samples.tick(self.turn.now);
-        self.health.observer().tick(&self.turn, self.turn.state.shared());
+        self.health.observer().tick(&self.turn);
         self.health.track_refusals(&self.turn);
         self.health.track_stalls(&mut self.turn);
         self.publish_problems();
@@ -140,7 +140,7 @@ impl Replica {
         self.forwarder.expire(&self.turn.cluster, cutoff, why, effects);
     }
 
-    /// Ends a turn, in five phases. Each needs the result of the one before.
+    /// Ends a turn, in five ordered phases. With [`ApplyPolicy::MayDefer`], an idle follower leaves the applying to a later turn.
     pub fn end_turn(&mut self, policy: ApplyPolicy, effects: &mut Effects) {
         let defers_applying = policy == ApplyPolicy::MayDefer && self.may_apply_later(effects);
         self.follow_raft(effects);
@@ -192,7 +192,7 @@ impl Replica {
         self.answer_reads(effects);
         self.access.authenticator().end_turn(&self.turn, &mut self.auditor, effects);
         self.snapshots.freeze_if_owed(&self.turn, effects);
-        // An adopted snapshot ends the present state, so its users above go first.
+        // An adopted snapshot replaces the state, so the reads, logins and snapshots above must come first.
         if effects.raft.adopted.take().is_some() {
             self.discard_state(effects);
         }
@@ -200,7 +200,7 @@ impl Replica {
         self.membership.maybe_record_cluster_id(&mut self.turn.cluster, effects);
     }
 
-    /// Lets the other threads work with the new state. They may read by the leader lease only now that this turn's entries are applied.
+    /// Publishes the new state to the other threads. The leader lease must follow the applying, or a loop could read stale values.
     #[inline(always)]
     fn publish_to_other_threads(&mut self, effects: &mut Effects) {
         self.turn.state.publish_lease(&self.turn.cluster, effects);
@@ -267,7 +267,7 @@ impl Replica {
     ///
     /// The turn does not wait for a larger batch. Under load, the requests that arrive during one turn already fill the
     /// next batch, so a wait would only add latency. A write stays in the queue only for the feature level, for the
-    /// limit of `copies`, or during a script's write pause.
+    /// limit on copied values (`writes::copies`), or during a script's write pause.
     fn propose_writes(&mut self, effects: &mut Effects) {
         let turn = &mut self.turn;
         if self.proposer.prepare(turn, effects).is_break() || self.proposer.is_idle() {

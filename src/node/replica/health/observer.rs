@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_base::{Members, Moment, NodeId, Term};
-use raftkv_interthread::SharedState;
 use raftkv_interthread::cluster_events::{ClusterEventKind, ClusterEvents};
 
 use crate::context::TurnContext;
@@ -40,7 +39,8 @@ impl ClusterObserver {
         }
     }
 
-    pub fn tick(&mut self, turn: &TurnContext, shared: &SharedState) {
+    pub fn tick(&mut self, turn: &TurnContext) {
+        let shared = turn.state.shared();
         if turn.now < self.next_check_at {
             return;
         }

@@ -16,6 +16,9 @@
 //!
 //! \* The follower refuses instead if the client looks for the leader itself.
 //!
+//! A follower also forwards a read if its own state is unfit: see `may_read_own_state`. It then refuses a read round or a set of
+//! watches, because those need its own state.
+//!
 //! All rows but the first need a leader, so these obstacles come before the last two columns:
 //!
 //! | obstacle | decision |
@@ -32,7 +35,7 @@
 //! |---|---|---|---|---|
 //! | hands over in the request's term, even as it stops | serve | join | hold | hold |
 //! | stops otherwise | serve | refuse | refuse | refuse |
-//! | leads in the request's term | serve | serve | serve\* | serve\* |
+//! | leads in the request's term, and has its state | serve | serve | serve\* | serve\* |
 //! | is in any other state | serve | refuse | refuse | serve\* |
 //!
 //! \* The node refuses instead if the route is closed to peers: see [`Route::is_open_to_peers`].
@@ -253,7 +256,9 @@ impl<'a> RoutingFacts<'_, 'a> {
         why_no_member(cluster).map(|why| Decision::Refuse(Reply::refused(ErrorCode::NoLeader, why, None)))
     }
 
-    /// Returns a decision if the request could overtake an earlier request of its connection.
+    /// Returns a decision if the request could overtake an earlier request of its connection. An earlier request can wait in
+    /// three places: at the former leader, among the held requests, or among this follower's reads. A redirect can add held
+    /// requests, so the change of the leader is checked first.
     #[inline(always)]
     fn keep_order(&self) -> Option<Decision<'a>> {
         if self.arrival == Arrival::AgainInOrder {

@@ -27,7 +27,7 @@ use bytes::Bytes;
 use raftkv_api::redis::ScriptCall;
 use raftkv_api::{Answer, CapacityLimit, ErrorCode, Outcome, Request};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{LogIndex, Moment, Term};
+use raftkv_base::{LogIndex, Moment};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::client_shares::{SCRIPT_ACTIVITY, SeenActivity};
 
@@ -116,14 +116,7 @@ impl Scripts {
     }
 
     /// This node leads in `term`.
-    pub fn add(
-        &mut self,
-        turn: &TurnContext,
-        term: Term,
-        recipient: Recipient,
-        call: Arc<ScriptCall>,
-        effects: &mut Effects,
-    ) {
+    pub fn add(&mut self, turn: &TurnContext, recipient: Recipient, call: Arc<ScriptCall>, effects: &mut Effects) {
         if !self.are_on {
             return effects.reply(recipient, reply::scripts_off(turn.cluster.id(), turn.cluster.leader()));
         }
@@ -132,7 +125,7 @@ impl Scripts {
         self.queue.push(OpenScript {
             arrival: self.arrivals,
             recipient,
-            term,
+            term: turn.cluster.term(),
             call,
             commit: turn.cluster.raft().view().commit,
             deadline: turn.now + self.request_timeout,

@@ -10,7 +10,7 @@ use raftkv_api::protobuf::{LoggedCommand, version_of_envelope};
 use raftkv_api::routine::Operand;
 use raftkv_api::{Command, CommandKind, Envelope, LeaseCommand};
 use raftkv_base::limits::REDIS_ENVELOPE_VERSION;
-use raftkv_base::{Entry, EntryKind, LogIndex, Moment, Revision, Role};
+use raftkv_base::{Entry, EntryKind, LogIndex, Moment, Role};
 use raftkv_kv::View;
 
 use crate::context::TurnContext;
@@ -42,11 +42,12 @@ fn may_publish(entry: &Entry) -> bool {
 }
 
 impl WatchedEntries {
-    /// Reports the changes after the revision `before` to the index. The caller holds the write lock of the state.
+    /// Reports the changes of an entry to the index. The caller holds the write lock of the state.
+    /// Call it while the state machine still has the revision before the entry. `view` is the state after the entry.
     #[inline]
-    pub fn on_applied(&mut self, turn: &TurnContext, before: Revision, view: View<'_>) {
+    pub fn on_applied(&mut self, turn: &TurnContext, view: View<'_>) {
         let index = &turn.state.shared().watch_index;
-        if index.has_sets() && index.lock().on_applied(before, view) {
+        if index.has_sets() && index.lock().on_applied(turn.state.revision(), view) {
             self.all_watched_until = turn.now + NEXT_POLL_WITHIN;
         }
     }

@@ -4,7 +4,7 @@
 //! requests stay in a queue of their own, so they never delay a heartbeat. The thread waits only for its inbox, at most
 //! until its timer expires. Its sends never block.
 //!
-//! If a follower's turn holds only appends and completed fsyncs, it passes the entries to the wal, and *defers*
+//! If a follower's turn holds only appends and completed fsyncs, it passes the entries to the wal, and may *defer*
 //! applying. A later turn applies the entries of many appends together, while the store is in the processor's cache.
 //! Every other kind of turn begins by applying the deferred entries, so no read, election or snapshot sees the delay.
 //!
@@ -39,6 +39,7 @@ pub use raftkv_kv::CompressionPolicy;
 use raftkv_metrics::{ConsensusMeter, Stages};
 use raftkv_raft::{Body, DiskEvent};
 use raftkv_replica::{ApplyPolicy, Effects, Replica};
+use raftkv_threads::WokenBy;
 
 use self::compression::CompressionPacer;
 pub use self::events::ConsensusEvent;
@@ -171,6 +172,12 @@ impl Consensus {
     /// The latest time for the next turn, if no event arrives. `None`: now, because requests wait.
     pub fn sleeps_until(&self) -> Option<Moment> {
         self.requests.is_empty().then_some(self.timer.wake_at())
+    }
+
+    /// The events for which the thread must wake before [`Consensus::sleeps_until`]. A completed fsync wakes it only if
+    /// the replica waits for the disk. Otherwise the next turn takes that event along.
+    fn woken_by(&self) -> WokenBy {
+        if self.replica.awaits_disk() { WokenBy::AllEvents } else { WokenBy::UrgentEvents }
     }
 
     /// Runs one turn: handles a bounded number of `events`, and passes the effects on.

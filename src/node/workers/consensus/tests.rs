@@ -150,7 +150,7 @@ fn a_follower_applies_at_once_while_a_read_waits() {
 
 #[test]
 fn only_a_leader_whose_disk_completes_the_majority_waits_for_its_disk() {
-    assert!(!follower().0.replica.awaits_disk());
+    assert_eq!(follower().0.woken_by(), WokenBy::UrgentEvents);
     let mut rig = Rig::start(1);
     rig.lead();
     // Unlike `Rig::ask`, this leaves the persist incomplete.

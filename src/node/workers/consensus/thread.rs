@@ -1,6 +1,6 @@
 //! The loop of the consensus thread. It owns the channels and reads the clock; the simulator runs [`Consensus`] without it.
 
-use raftkv_threads::{Gone, Inbox, TimeSlice, WokenBy};
+use raftkv_threads::{Gone, Inbox, TimeSlice};
 
 use super::{AfterTurn, Consensus, ConsensusEvent};
 use crate::end::ShutdownHandle;
@@ -36,8 +36,6 @@ impl ConsensusLoop {
         if !self.consensus.effects.raft.committed.is_empty() {
             self.inbox.skip_spin();
         }
-        // A completed fsync wakes the thread only if the replica waits for the disk. Otherwise the next turn takes that event along.
-        let woken_by = if self.consensus.replica.awaits_disk() { WokenBy::AllEvents } else { WokenBy::UrgentEvents };
-        self.inbox.wait(woken_by, Some(wake_at))
+        self.inbox.wait(self.consensus.woken_by(), Some(wake_at))
     }
 }

@@ -25,7 +25,7 @@ impl WriteBatch<'_> {
         WriteBatch { proposer, len }
     }
 
-    /// The commands of all writes. The runs are decoded first.
+    /// The commands of all writes. This method decodes each *run*: consecutive small writes that travel as one encoded request.
     pub fn decode_commands(&mut self) -> impl Iterator<Item = &Command> + Clone {
         self.proposer.queue[..self.len].iter_mut().for_each(Proposal::decode);
         self.commands_outside_runs()
@@ -99,7 +99,6 @@ impl WriteBatch<'_> {
         self,
         turn: &mut TurnContext,
         writes: &mut PendingWrites,
-
         effects: &mut Effects,
     ) -> Option<LogIndex> {
         let times = turn.entry_times();

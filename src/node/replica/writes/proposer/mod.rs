@@ -23,6 +23,7 @@ pub struct Proposer {
     queue: Vec<Proposal>,
     /// Since when [`Proposer::prepare`] makes the queue wait.
     waiting_since: Option<Moment>,
+    /// The bytes of values that the unapplied entries may copy, as Redis's `APPEND` does. Writes wait at a limit on these bytes.
     copies: UnappliedCopies,
 }
 
@@ -60,7 +61,7 @@ impl Proposer {
     }
 
     /// The writes that this turn may propose. The other writes stay queued: all of them during a script's write pause, and
-    /// otherwise those beyond the limit of `copies`.
+    /// otherwise those beyond the limit on copied values.
     pub fn next_batch(&mut self, turn: &TurnContext, scripts: &Scripts, history_bytes_max: u64) -> WriteBatch<'_> {
         self.copies.release(turn.cluster.term(), turn.state.applied());
         let len =

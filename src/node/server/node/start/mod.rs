@@ -161,6 +161,7 @@ pub fn start(settings: &Settings, more: &MoreSettings, on_full_disk: OnFullDisk)
 }
 
 /// Makes one attempt to start. A failure before [`start_threads`] releases the port and the data directory.
+/// A later failure does not stop the threads that already run.
 fn run_phases(settings: &Settings, more: &MoreSettings) -> Result<Node, StartFailure> {
     let (resolved, Resources { listeners, data_dir, memory_watch }) = resolve(settings.clone(), more)?;
     let opened = recover(&resolved, data_dir, memory_watch)?;
