@@ -7,6 +7,7 @@ use raftkv_base::limits::WARNING_PAUSE;
 use raftkv_base::{Moment, SpaceShortage};
 use raftkv_disk::{Pace, is_full};
 
+use super::segment_pace::SegmentPace;
 use super::{Background, FULL_RETRY};
 use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
@@ -44,6 +45,10 @@ impl Background {
             self.segment = Some((job, now + FULL_RETRY));
             return;
         }
+        let log_bytes = self.snapshotter.snapshots.log_bytes_written();
+        if !job.is_begun() {
+            self.segment_pace = SegmentPace::new(now, log_bytes);
+        }
         let begun = Instant::now();
         let prepared = match self.pace {
             Pace::AtOnce => job.run(&*self.disk).map(Some),
@@ -51,7 +56,12 @@ impl Background {
         };
         match prepared {
             Ok(None) => {
-                let interval = if job.is_hurried() { Duration::ZERO } else { self.pace.interval(begun, 1) };
+                let mut interval = self.pace.interval(begun, 1);
+                if job.is_hurried() {
+                    interval = Duration::ZERO;
+                } else if job.may_take_long(&*self.disk) && !self.is_space_reserved() {
+                    interval = interval.max(self.segment_pace.rest(now, log_bytes, job.prepared_bytes()));
+                }
                 self.segment = Some((job, now + interval));
             }
             Ok(Some(segment)) => {

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `snapshotting`, `installing` | writes snapshots of this node's state; installs the snapshots of other nodes |
 //! | `sending` | the pace of the snapshots that other nodes get |
-//! | `disk_space` | prepares segments, and reports a full disk |
+//! | `disk_space`, `segment_pace` | prepares segments, and reports a full disk; the pace of that preparation |
 //! | `reclaiming`, `space_needs`, `unsaved_history` | frees space on a full disk; the space that a snapshot needs; a history for which the disk had no space |
 //! | `scrubbing`, `repairing` | the schedule of the scrub; restores lost entries |
 //! | `failure` | the errors that end the node |
@@ -22,6 +22,7 @@ mod reclaiming;
 mod repairing;
 pub mod report;
 pub mod scrubbing;
+mod segment_pace;
 mod sending;
 pub mod slow_log;
 pub mod snapshotting;
@@ -49,6 +50,7 @@ use raftkv_threads::Inbox;
 use repairing::report_mended;
 use report::Reporter;
 use scrubbing::Scrubber;
+use segment_pace::SegmentPace;
 use sending::{SnapshotSender, WantedPart};
 use slow_log::SlowLog;
 use snapshotting::{AWAITED_PAUSE_FACTOR, Snapshotter};
@@ -167,6 +169,7 @@ pub struct Background {
     pace: Pace,
     /// The next segment, and the time of the next step.
     segment: Option<(SegmentJob, Moment)>,
+    segment_pace: SegmentPace,
     /// Why the last attempt to create a segment failed.
     segment_shortage: Option<SpaceShortage>,
     /// Why the disk refused the wal's write, and the time of the next attempt.
@@ -210,6 +213,7 @@ impl Background {
             slow_log: None,
             pace,
             segment: None,
+            segment_pace: SegmentPace::default(),
             segment_shortage: None,
             write_shortage: None,
             shortage: None,

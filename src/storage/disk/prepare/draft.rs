@@ -11,6 +11,11 @@ use crate::disk::{Disk, DiskFile};
 use crate::reuse::{CheckStep, PreviousUse, Spare, SpareCheck};
 use crate::segment::{SEGMENT_HEADER_BYTES, Segment, WAL_DIR, encode_header, segment_name, zero_pieces};
 
+/// A write of the wal may wait for one piece of zeros. Beside pieces of 256 KiB, the p99 of a single writer is twice as long.
+/// Smaller pieces would take more of a rented volume's operations.
+const PACED_PIECE_BYTES: usize = 64 * 1024;
+const UNSYNCED_BYTES_MAX: u64 = 1024 * 1024;
+
 pub(super) struct SegmentDraft {
     name: String,
     sequence: u64,
@@ -45,6 +50,16 @@ impl SegmentDraft {
         matches!(self.stage, DraftStage::Spare(_) | DraftStage::Checking(_))
     }
 
+    /// The bytes that are zeroed or checked.
+    pub fn prepared_bytes(&self) -> u64 {
+        match &self.stage {
+            DraftStage::Absent | DraftStage::Spare(_) => 0,
+            DraftStage::Zeroing { offset, .. } => *offset,
+            DraftStage::Checking(check) => check.checked_bytes(),
+            DraftStage::Durable(_) => self.bytes,
+        }
+    }
+
     pub fn is_durable(&self) -> bool {
         matches!(self.stage, DraftStage::Durable(_))
     }
@@ -64,7 +79,7 @@ impl SegmentDraft {
     /// Writes or checks the next piece.
     ///
     /// The zeros go around the page cache. In the cache, they would displace data that is read, and each later batch would have
-    /// to drop some of their pages. With rests, each piece of zeros is synced, even in a hurry. The syncs
+    /// to drop some of their pages. With rests, the zeros are synced after each [`UNSYNCED_BYTES_MAX`], even in a hurry. The syncs
     /// bound how long one fsync of the wal can wait for zeros.
     pub fn step(&mut self, disk: &dyn Disk, pace: Pace) -> io::Result<()> {
         match &mut self.stage {
@@ -75,9 +90,13 @@ impl SegmentDraft {
             }
             DraftStage::Zeroing { file, offset } => match zero_pieces(*offset, self.bytes).next() {
                 Some((at, piece)) => {
+                    let piece = match pace {
+                        Pace::WithRests => &piece[..piece.len().min(PACED_PIECE_BYTES)],
+                        Pace::AtOnce => piece,
+                    };
                     file.write_blocks(at, piece)?;
                     *offset += piece.len() as u64;
-                    if pace != Pace::AtOnce {
+                    if pace == Pace::WithRests && at / UNSYNCED_BYTES_MAX != *offset / UNSYNCED_BYTES_MAX {
                         file.sync_data()?;
                     }
                 }

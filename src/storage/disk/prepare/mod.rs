@@ -18,7 +18,7 @@ use self::draft::SegmentDraft;
 use super::disk::Disk;
 use super::reuse::{Spare, SpareSegments};
 use super::segment::{Segment, segment_name};
-use crate::limits::DISK_LOW_WATER_BYTES;
+use crate::limits::{DISK_LOW_WATER_BYTES, SLOW_FREEING_SPACE_BYTES_MIN};
 
 /// A durable segment that waits for its first batch.
 pub struct PreparedSegment {
@@ -216,6 +216,16 @@ impl SegmentJob {
         self.preparation.is_hurried()
     }
 
+    /// Whether the job may take seconds. After a failure, clients' writes wait for its segment. And on a disk with little free
+    /// space, other files would count on the space that the job has not taken yet.
+    pub fn may_take_long(&self, disk: &dyn Disk) -> bool {
+        !self.preparation.is_failing() && disk.free_bytes().is_ok_and(|bytes| bytes >= SLOW_FREEING_SPACE_BYTES_MIN)
+    }
+
+    pub fn prepared_bytes(&self) -> u64 {
+        self.draft.as_ref().map_or(0, SegmentDraft::prepared_bytes)
+    }
+
     pub fn is_begun(&self) -> bool {
         self.draft.is_some()
     }
@@ -348,6 +358,19 @@ mod tests {
         assert_eq!(content.len() as u64, BYTES);
         assert!(content[SEGMENT_HEADER_BYTES as usize..].iter().all(|byte| *byte == 0));
         assert_eq!(Segment::open(&disk, 1).unwrap().bytes, BYTES);
+    }
+
+    #[test]
+    fn a_job_may_take_long_only_with_ample_space_and_without_an_earlier_failure() {
+        let job = SegmentJob::new(1, 1 << 20, Arc::default(), no_spares());
+        let may_take_long_with = |capacity_bytes| {
+            let disk = MemoryDisk::new();
+            disk.set_capacity(capacity_bytes);
+            job.may_take_long(&*disk.attach())
+        };
+        assert!(may_take_long_with(2 << 30) && !may_take_long_with(500 << 20));
+        job.preparation.end(true);
+        assert!(!may_take_long_with(2 << 30));
     }
 
     /// After a panic of the job, the wal would wait for it, and the node could not stop.

@@ -44,6 +44,10 @@ impl SpareCheck {
         Ok(SpareCheck { file, offset: SEGMENT_HEADER_BYTES, bytes, previous_use, buffer })
     }
 
+    pub fn checked_bytes(&self) -> u64 {
+        self.offset
+    }
+
     /// Lets the file system zero the unchecked rest, if it can. The reads would take half of a disk that is too slow already.
     pub fn hurry(&mut self) -> io::Result<()> {
         if self.offset < self.bytes && self.file.zero_range(self.offset, self.bytes)? {
