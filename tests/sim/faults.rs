@@ -62,6 +62,8 @@ faults! {
     CutShort "operation cut short",
     SyncFailed "fsync failed",
     Stalled "disk stalled",
+    Throttled "all disks throttled, so that they stall in each period",
+    WritesCollected "turn in which a throttled leader lets writes wait for their batch",
     DiskHung "disk hung",
     LeaderDiskHung "disk of the leader alone hung",
     Full "disk full, noticed or write refused",

@@ -323,6 +323,12 @@ impl Raft {
         (self.hard_state.term, self.serving_leader())
     }
 
+    /// The commit index of [`Raft::view`].
+    #[inline]
+    pub fn commit_index(&self) -> LogIndex {
+        self.commit
+    }
+
     /// The durable index of [`Raft::view`].
     #[inline]
     pub fn durable_index(&self) -> LogIndex {

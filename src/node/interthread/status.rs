@@ -31,6 +31,8 @@ pub struct NodeStatus {
     backup_poll: Mutex<Option<(Moment, ContinuousBackup)>>,
     /// The monitor thread writes it.
     process_load: Mutex<ProcessLoad>,
+    /// The time for which the CPU quota has stopped this process. The monitor thread adds to it, and consensus takes it.
+    throttled_ns: AtomicU64,
     pub conditions: NodeConditions,
     pub quota: SharedQuota,
     pub defragment_calls: DefragmentCalls,
@@ -108,6 +110,14 @@ impl NodeStatus {
 
     pub fn process_load(&self) -> ProcessLoad {
         *self.process_load.lock()
+    }
+
+    pub fn add_throttled_time(&self, time: Duration) {
+        self.throttled_ns.fetch_add(time.as_nanos() as u64, Ordering::Relaxed);
+    }
+
+    pub fn take_throttled_time(&self) -> Duration {
+        Duration::from_nanos(self.throttled_ns.swap(0, Ordering::Relaxed))
     }
 
     pub fn publish_backup_poll(&self, now: Moment, poll: &LogPoll) {

@@ -192,6 +192,15 @@ impl Rig {
         self.turn(|replica, effects| replica.tick(effects))
     }
 
+    /// Reports stops by the CPU quota, until this leader paces its batches.
+    pub fn throttle(&mut self) {
+        for _ in 0..6 {
+            self.now = self.now + Duration::from_millis(1);
+            self.shared.status.add_throttled_time(Duration::from_millis(40));
+            self.tick();
+        }
+    }
+
     pub fn persisted(&mut self, seq: PersistSeq, effects: &mut Effects) {
         let later = self.on_disk(DiskEvent::Persisted { seq });
         effects.raft.persists.extend(later.raft.persists);

@@ -31,6 +31,22 @@ impl World {
         self.stall(at, until);
     }
 
+    /// Imitates rented volumes, so that the leader paces its batches. The pacing outlasts this fault, and meets the next faults.
+    pub(super) fn throttle_disks(&mut self) {
+        self.tally.count(Fault::Throttled);
+        let period = self.random.within(80 * MILLI, 300 * MILLI);
+        self.stall_for_rest_of_period(period, self.now + 12 * period);
+    }
+
+    pub(super) fn stall_for_rest_of_period(&mut self, period: Time, until: Time) {
+        for at in 0..self.plan.nodes {
+            self.stall_disk(at, self.now + period * 2 / 3);
+        }
+        if self.now + period < until {
+            self.heal_after(period, FaultEnd::Throttle { period, until });
+        }
+    }
+
     /// Hangs the disk of the leader, of node `at`, of all followers, or of all nodes. That takes much of a run, so it happens once.
     pub(super) fn hang_disks(&mut self, at: usize) {
         let Some(leader) = self.leader_slot().filter(|_| self.tally.times(Fault::DiskHung) == 0) else { return };

@@ -50,6 +50,11 @@ pub enum FaultEnd {
     DiskIsFine {
         at: usize,
     },
+    /// The throttled disks use up the allowance of their next period.
+    Throttle {
+        period: Time,
+        until: Time,
+    },
     BuffersFreed {
         at: usize,
     },
@@ -157,6 +162,7 @@ impl World {
                 let rate = self.random.skewed(20_000, 500_000) as u32;
                 self.disk_fails(at, DiskRates { sync_error: rate, ..DiskRates::default() });
             }
+            Nemesis::Stall if self.random.below(3) == 0 => self.throttle_disks(),
             Nemesis::Stall => {
                 let until = self.now + self.random.skewed(50 * MILLI, 4 * SECOND);
                 self.stall_disk(at, until);
@@ -196,6 +202,7 @@ impl World {
         }
         match end {
             FaultEnd::Unblock(pairs) => self.unblock(&pairs),
+            FaultEnd::Throttle { period, until } => self.stall_for_rest_of_period(period, until),
             FaultEnd::ReadersFreed => self.free_readers(),
             FaultEnd::Roll { next } => self.roll(next),
             FaultEnd::Unclog { from, to } => return self.unclog(from, to),

@@ -139,6 +139,8 @@ impl World {
         let taken = events.drain(..).inspect(|_| has_taken.set(true));
         let after = actors.consensus.turn(clock, taken, &mut exits);
         let audited = std::mem::take(&mut exits.channels.audit);
+        let is_collecting = actors.consensus.replica().collects_writes_until().is_some();
+        self.tally.add(Fault::WritesCollected, u64::from(is_collecting));
         self.scratch_consensus = events;
         self.trace.note(self.now, at + 1, Kind::Turn, count as u64, format_args!("of {count} events"));
         for id in kept {

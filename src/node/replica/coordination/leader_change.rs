@@ -8,6 +8,7 @@ use crate::effects::Effects;
 use crate::forwarding::queue::{HeldForward, HeldRequest};
 use crate::notifications::notify_of_leader;
 use crate::route::decision::Arrival;
+use crate::writes::pacing::BatchPacer;
 
 impl Replica {
     /// Redirects the waiting requests if the leader or the term has changed. Call it before a new request is admitted,
@@ -22,6 +23,7 @@ impl Replica {
     /// Lets the requests that have waited for the new leader go on, before all newer ones.
     #[cold]
     fn on_leader_changed(&mut self, effects: &mut Effects) {
+        self.pacer = BatchPacer::default();
         self.keep_alives.follow_role(&self.turn.cluster);
         let before = self.forwarder.replace_leader(&self.turn.cluster);
         let view = self.turn.cluster.raft().view();

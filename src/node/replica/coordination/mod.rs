@@ -77,6 +77,7 @@ use crate::time::trimming::{HistoryBudget, HistoryTrimmer};
 use crate::watches::watched_entries::WatchedEntries;
 use crate::writes::budget::DataBudget;
 use crate::writes::lease_budget::LeaseBudget;
+use crate::writes::pacing::BatchPacer;
 use crate::writes::pending::PendingWrites;
 use crate::writes::proposer::Proposer;
 
@@ -119,6 +120,7 @@ pub struct Replica {
     turn: TurnContext,
 
     proposer: Proposer,
+    pacer: BatchPacer,
     writes: PendingWrites,
     reads: PendingReads,
     verdicts: PendingVerdicts,
@@ -175,6 +177,7 @@ impl Replica {
             placement: LeaderPlacement::new(cluster.id()),
             turn: TurnContext { now, cluster, state, time: ClusterTime::at_start() },
             proposer: Proposer::default(),
+            pacer: BatchPacer::default(),
             writes: PendingWrites::new(request_timeout),
             reads: PendingReads::new(request_timeout),
             verdicts: PendingVerdicts::new(request_timeout),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_base::{EntryKind, Role};
+use raftkv_base::{EntryKind, Moment, Role};
 use raftkv_raft::Outputs;
 
 use crate::coordination::Replica;
@@ -37,6 +37,7 @@ impl Replica {
             login_demand: _,
             placement: _,
             urls: _,
+            pacer: _,
             snapshots: _,
             trimmer: _,
             compactor: _,
@@ -58,7 +59,10 @@ impl Replica {
         }
         turn.cluster.plan_ticks(turn.now, &mut plan);
         turn.state.plan_ticks(&turn.cluster, turn.now, &mut plan);
-        proposer.plan_ticks(turn, &mut plan);
+        // While the writes collect, a tick would propose nothing, and the proposer would ask for the next tick at once.
+        if self.collects_writes_until().is_none() {
+            proposer.plan_ticks(turn, &mut plan);
+        }
         forwarder.plan_ticks(turn.now, &mut plan);
         access.plan_ticks(&mut plan);
         refiller.plan_ticks(&mut plan);
@@ -68,6 +72,12 @@ impl Replica {
         plan.wake_by(|| expiry.due_at(turn));
         plan.wake_by(|| keep_alives.due_at(&turn.time));
         plan
+    }
+
+    /// The time until which the queued writes wait for further writes. A turn must follow then, but it needs no tick.
+    #[inline]
+    pub fn collects_writes_until(&self) -> Option<Moment> {
+        self.pacer.collects_until(self.turn.now).filter(|_| self.proposer.may_collect())
     }
 
     /// Whether no request waits for an answer.

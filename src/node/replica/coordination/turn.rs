@@ -2,7 +2,7 @@
 //! phases in [`Replica::end_turn`]. The numbered steps are those of a put, in `src/README.md`.
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{Moment, NodeId, Space};
+use raftkv_base::{Moment, NodeId, Role, Space};
 use raftkv_interthread::events::ToNet;
 use raftkv_raft::Input;
 
@@ -78,9 +78,18 @@ impl Replica {
         signal_watch_engines(&self.turn, &self.budget, effects);
         tick_subscribers(&self.turn, effects);
         self.tick_leadership(effects);
+        self.tick_pacer();
         self.expire_requests(self.turn.now, "it did not answer in time", effects);
         self.snapshots.requests().expire(&self.turn, effects);
         self.node_requests.expire(&self.turn, effects);
+    }
+
+    fn tick_pacer(&mut self) {
+        self.pacer.tick(self.turn.now);
+        let throttled = self.turn.state.shared().status.take_throttled_time();
+        if !throttled.is_zero() && self.role() == Role::Leader {
+            self.pacer.on_quota_stop(self.turn.now, throttled);
+        }
     }
 
     fn tick_health(&mut self) {
@@ -178,7 +187,10 @@ impl Replica {
         }
         self.trimmer.retry(&mut self.turn, &self.budget, effects);
         self.expiry.retry(&mut self.turn, effects);
-        self.propose_writes(effects);
+        self.pacer.on_turn(self.turn.now, self.turn.cluster.raft().commit_index());
+        if self.collects_writes_until().is_none() {
+            self.propose_writes(effects);
+        }
         self.reads.confirm_admitted(&mut self.turn, effects);
         self.verdicts.confirm_admitted(&mut self.turn, effects);
         self.watched_entries.ask_for_watched_commit(&mut self.turn, &mut self.reads, effects);
@@ -265,8 +277,8 @@ impl Replica {
 
     /// Step 4: encodes the writes of the turn, once, and appends them to the log.
     ///
-    /// The turn does not wait for a larger batch. Under load, the requests that arrive during one turn already fill the
-    /// next batch, so a wait would only add latency. A write stays in the queue only for the feature level, for the
+    /// Only a throttled cluster waits for a larger batch (`writes::pacing`). Otherwise, the requests that arrive during one turn
+    /// already fill the next batch, so a wait would only add latency. A write also stays in the queue for the feature level, for the
     /// limit on copied values (`writes::copies`), or during a script's write pause.
     fn propose_writes(&mut self, effects: &mut Effects) {
         let turn = &mut self.turn;
@@ -287,7 +299,9 @@ impl Replica {
         if self.keep_alives.has_ends() {
             log_renewals(turn, &mut self.keep_alives, &mut batch, effects);
         }
+        let writes = batch.write_count();
         if let Some(last) = batch.propose(turn, &mut self.writes, effects) {
+            self.pacer.on_batch(turn.now, last, writes);
             self.budget.reserve(last, puts_bytes + leases_bytes);
             self.lease_budget.reserve(last, leases_bytes);
         }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `proposal` | the commands of one request, and their encoding in an entry |
 //! | `proposer` | collects the proposals of a turn, and appends them to the log |
+//! | `pacing` | lets the writes collect into fewer batches while a limit throttles the quorum |
 //! | `budget` | how far the data and the history may grow |
 //! | `lease_budget` | how many leases the leader grants |
 //! | `copies` | how much the routines in the log may copy |
@@ -14,6 +15,7 @@
 pub(crate) mod budget;
 mod copies;
 pub(crate) mod lease_budget;
+pub(crate) mod pacing;
 pub(crate) mod pending;
 pub(crate) mod proposal;
 pub(crate) mod proposer;

@@ -138,7 +138,7 @@ impl Proposal {
         }
     }
 
-    fn cost_bytes(&self) -> usize {
+    pub fn cost_bytes(&self) -> usize {
         match self.encoded_run() {
             Some(run) => run.cost_bytes(),
             None => self.commands.iter().map(Command::cost_bytes).sum(),

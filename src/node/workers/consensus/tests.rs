@@ -403,3 +403,18 @@ fn only_writes_go_before_a_due_tick_and_never_before_a_heartbeat() {
     assert!(ticks_with(vec![put(), get()], 3 * TICK));
     assert!(ticks_with(vec![put()], HEARTBEAT_INTERVAL));
 }
+
+#[test]
+fn a_throttled_leader_wakes_for_its_batch_before_the_next_tick() {
+    let mut rig = Rig::start(1);
+    rig.lead();
+    rig.throttle();
+    rig.ask(put());
+    rig.ask(put());
+    let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), TICK, rig.now);
+    let due_at = consensus.sleeps_until().unwrap();
+    assert!(rig.now < due_at && due_at < rig.now + TICK);
+    let mut sent = Sent::default();
+    consensus.turn(|| due_at, std::iter::empty(), &mut sent);
+    assert_eq!((sent.persists, consensus.sleeps_until()), (1, Some(rig.now + TICK)));
+}

@@ -1,5 +1,5 @@
 //! The thread `monitor`: measures the scheduling delay and the load of this process, for leader placement. Its wakes
-//! also drive the [`WriteRateSampler`].
+//! also drive the [`WriteRateSampler`], and tell consensus how long the CPU quota has stopped the process.
 //!
 //! The thread sleeps, and notes how late it runs again. The other threads can't measure that, because their own work and
 //! their locks delay them too, and more so on a leader. This thread does the same on every member.
@@ -60,6 +60,7 @@ fn run(shared: &Weak<SharedState>, seed: u64, traffic_bytes: fn() -> u64) {
                 delays_ns[batch][sample] = measure_delay_ns(sleep);
                 let Some(shared) = shared.upgrade() else { return };
                 write_rate.on_sample(raftkv_clock::now(), shared.served.intact_revision());
+                shared.status.add_throttled_time(quota.read_long_stops().unwrap_or_default());
             }
             let oldest = std::mem::replace(&mut totals[batch], read_totals());
             let Some(shared) = shared.upgrade() else { return };

@@ -7,6 +7,9 @@ use std::time::Duration;
 use super::control_groups::{GroupFolders, group_folders};
 use super::kernel_files::read_text;
 
+/// A quota with a short period stops the process often, but briefly. A wait for a larger batch would cost more than such stops.
+const LONG_STOP_MIN: Duration = Duration::from_millis(5);
+
 /// The files `cpu.stat` of this process's control groups, and of the groups above them.
 #[derive(Debug, Default)]
 pub struct QuotaFiles(Vec<PathBuf>);
@@ -28,14 +31,54 @@ impl QuotaFiles {
 #[derive(Debug, Default)]
 pub struct ProcessorQuota {
     folders: GroupFolders,
+    /// The file `cpu.stat` of the group with that quota.
+    stat_file: Option<PathBuf>,
+    /// The totals in that file at the last reading.
+    throttled: Option<Throttling>,
 }
 
 impl ProcessorQuota {
     /// `None`: no group has a quota.
     pub fn read_millicores(&mut self) -> Option<u32> {
         let folders = self.folders.current("cpu", &read);
-        folders.iter().filter_map(|folder| millicores_in(|file| read(&folder.join(file)))).min()
+        let smallest =
+            folders.iter().filter_map(|folder| Some((millicores_in(|file| read(&folder.join(file)))?, folder))).min();
+        let stat_file = smallest.map(|(_, folder)| folder.join("cpu.stat"));
+        if stat_file != self.stat_file {
+            self.stat_file = stat_file;
+            self.throttled = None;
+        }
+        smallest.map(|(millicores, _)| millicores)
     }
+
+    /// The time for which the quota has stopped its group since the last call, if these stops were long. Without a quota, this
+    /// method reads no file.
+    pub fn read_long_stops(&mut self) -> Option<Duration> {
+        let totals = Throttling::parse(&read(self.stat_file.as_ref()?)?)?;
+        totals.long_stops_since(self.throttled.replace(totals)?)
+    }
+}
+
+/// The running totals of a group's stops.
+#[derive(Clone, Copy, Debug)]
+struct Throttling {
+    stops: u64,
+    time: Duration,
+}
+
+impl Throttling {
+    fn parse(text: &str) -> Option<Throttling> {
+        Some(Throttling { stops: figure_in(text, "nr_throttled ")?, time: throttled_in(text)? })
+    }
+
+    fn long_stops_since(self, earlier: Throttling) -> Option<Duration> {
+        let stops = u32::try_from(self.stops.checked_sub(earlier.stops)?).ok()?;
+        self.time.checked_sub(earlier.time).filter(|time| *time >= LONG_STOP_MIN * stops.max(1))
+    }
+}
+
+fn figure_in(text: &str, name: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
 }
 
 fn read(path: &Path) -> Option<String> {
@@ -53,7 +96,7 @@ fn millicores_in(read: impl Fn(&str) -> Option<String>) -> Option<u32> {
 
 /// Version 1 of control groups counts nanoseconds, and version 2 microseconds.
 fn throttled_in(text: &str) -> Option<Duration> {
-    let figure = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
+    let figure = |name| figure_in(text, name);
     figure("nr_periods ").filter(|periods| *periods > 0)?;
     figure("throttled_usec ").map(Duration::from_micros).or(figure("throttled_time ").map(Duration::from_nanos))
 }
@@ -71,6 +114,16 @@ mod tests {
         assert_eq!(of(&[("cpu.max", "max 100000")]), None);
         assert_eq!(of(&[("cpu.cfs_quota_us", "150000"), ("cpu.cfs_period_us", "100000")]), Some(1500));
         assert_eq!(of(&[("cpu.cfs_quota_us", "-1"), ("cpu.cfs_period_us", "100000")]), None);
+    }
+
+    #[test]
+    fn only_long_stops_are_reported() {
+        let totals = |stops: u64, ms: u64| {
+            Throttling::parse(&format!("nr_periods 99\nnr_throttled {stops}\nthrottled_usec {}\n", ms * 1000)).unwrap()
+        };
+        assert_eq!(totals(12, 560).long_stops_since(totals(10, 500)), Some(Duration::from_millis(60)));
+        assert_eq!(totals(40, 560).long_stops_since(totals(10, 500)), None);
+        assert_eq!(totals(1, 60).long_stops_since(totals(10, 500)), None, "the group is new");
     }
 
     #[test]

@@ -36,6 +36,10 @@ impl WriteBatch<'_> {
         self.proposer.queue[..self.len].iter().flat_map(Proposal::commands)
     }
 
+    pub fn write_count(&self) -> usize {
+        self.len
+    }
+
     /// Whether a write grants a lease.
     #[inline]
     pub fn has_grants(&self) -> bool {

@@ -6,8 +6,9 @@
 pub(crate) mod batch;
 mod preparation;
 
-use raftkv_api::Request;
+use raftkv_api::{Command, CommandKind, LeaseCommand, Request};
 use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::BATCH_BYTES_MAX;
 use raftkv_base::{Moment, Term};
 
 use crate::context::TurnContext;
@@ -44,6 +45,15 @@ impl Proposer {
         let is_of_script = |proposal: &Proposal| matches!(proposal.recipient(), Recipient::Script { .. });
         let at = self.queue.iter().rposition(is_of_script).map_or(0, |last| last + 1);
         self.queue.splice(at..at, proposals);
+    }
+
+    /// Whether writes are queued, and may wait for further writes. A keep-alive must not wait, and a full entry would gain nothing.
+    pub fn may_collect(&self) -> bool {
+        let is_keep_alive =
+            |command: &Command| matches!(command.kind, CommandKind::Lease { command: LeaseCommand::Keep(_), .. });
+        !self.is_idle()
+            && self.queue.iter().map(Proposal::cost_bytes).sum::<usize>() < BATCH_BYTES_MAX
+            && !self.queue.iter().flat_map(Proposal::commands).any(is_keep_alive)
     }
 
     pub fn has_write_of(&self, recipient: Recipient) -> bool {
@@ -90,9 +100,9 @@ mod tests {
     use bytes::Bytes;
     use raftkv_api::access::Caller;
     use raftkv_api::protobuf::decode_envelope;
-    use raftkv_api::{Action, Command, EntryTimes, ErrorCode, KeyRange, Operation, Reply, WriteId};
+    use raftkv_api::{Action, EntryTimes, ErrorCode, KeyRange, Operation, Reply, WriteId};
     use raftkv_base::SessionId;
-    use raftkv_base::limits::{BATCH_BYTES_MAX, ENTRY_DATA_BYTES_MAX, WRITES_MAX};
+    use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, WRITES_MAX};
     use raftkv_interthread::events::ToNet;
 
     use super::*;

@@ -1,0 +1,74 @@
+//! Which requests wait for a batch while the leader is throttled.
+
+use raftkv_api::{Instruction, LeaseCommand};
+use raftkv_base::LeaseId;
+
+use super::*;
+
+/// A throttled leader, whose queue holds one put. At its feature level, each keep-alive needs an entry.
+fn collecting_leader() -> Rig {
+    let mut rig = leader_at(limits::EXPIRY_LEVEL);
+    rig.throttle();
+    assert!(appends(&rig.ask(put())), "the first write after a pause does not wait");
+    assert!(!appends(&rig.ask(put())));
+    rig
+}
+
+fn appends(effects: &Effects) -> bool {
+    effects.raft.persists.iter().any(|persist| !persist.entries.is_empty())
+}
+
+#[test]
+fn the_writes_of_several_turns_share_one_entry() {
+    let mut rig = collecting_leader();
+    let last = rig.replica.view().last;
+    rig.ask(put());
+    rig.now = rig.replica.collects_writes_until().unwrap();
+    rig.turn(|_, _| {});
+    assert_eq!((rig.replica.view().last, rig.replica.collects_writes_until()), (last.next(), None));
+    assert_eq!(replies(&commit(&mut rig)).len(), 3);
+}
+
+#[test]
+fn a_keep_alive_and_a_full_entry_end_the_wait() {
+    let large = Request::Write(Operation::Put { key: "k".into(), value: vec![0; limits::BATCH_BYTES_MAX].into() });
+    for request in [Request::Lease(LeaseCommand::Keep(LeaseId(7))), large] {
+        let mut rig = collecting_leader();
+        assert!(appends(&rig.ask(request)));
+        assert_eq!(rig.replica.collects_writes_until(), None);
+    }
+}
+
+#[test]
+fn a_read_asks_for_its_confirmation_at_once() {
+    let effects = collecting_leader().ask(get());
+    assert!(!appends(&effects) && effects.net.iter().any(|event| matches!(event, ToNet::Send { .. })), "{effects:?}");
+}
+
+#[test]
+fn a_leader_that_hands_over_appends_its_waiting_writes_first() {
+    let mut rig = collecting_leader();
+    commit(&mut rig);
+    assert!(appends(&rig.turn(|replica, effects| replica.stop(effects))));
+}
+
+#[test]
+fn a_deposed_leader_forwards_its_waiting_writes() {
+    let mut rig = collecting_leader();
+    rig.append(3, 3, (2, 2), Vec::new(), 2);
+    assert_eq!(rig.replica.collects_writes_until(), None);
+    assert!(matches!(
+        rig.replica.locate(|at| at == crate::testing::client(2)),
+        Some(crate::RequestLocation::Forwarded { .. })
+    ));
+}
+
+#[test]
+fn an_applied_copy_asks_for_no_tick_while_writes_collect() {
+    let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
+    rig.throttle();
+    rig.ask(Instruction::Splice { key: "k".into(), offset: None, bytes: "x".into() }.into());
+    assert!(!appends(&rig.ask(put())));
+    assert_eq!(replies(&commit(&mut rig)).len(), 1);
+    assert_ne!(rig.replica.plan_ticks().extra_tick_at, Some(rig.now));
+}
