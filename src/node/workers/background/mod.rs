@@ -8,6 +8,7 @@
 //! | `snapshotting`, `installing` | writes snapshots of this node's state; installs the snapshots of other nodes |
 //! | `sending` | the pace of the snapshots that other nodes get |
 //! | `disk_space`, `segment_pace` | prepares segments, and reports a full disk; the pace of that preparation |
+//! | `log_activity` | tells the jobs for snapshots, images and segments whether the log needs the disk |
 //! | `reclaiming`, `space_needs`, `unsaved_history` | frees space on a full disk; the space that a snapshot needs; a history for which the disk had no space |
 //! | `scrubbing`, `repairing` | the schedule of the scrub; restores lost entries |
 //! | `failure` | the errors that end the node |
@@ -18,6 +19,7 @@ mod disk_space;
 pub mod failure;
 pub mod images;
 pub mod installing;
+mod log_activity;
 mod reclaiming;
 mod repairing;
 pub mod report;

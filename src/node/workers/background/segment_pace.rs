@@ -6,36 +6,32 @@ use std::time::Duration;
 
 use raftkv_base::Moment;
 
+use super::log_activity::{JobUrgency, LogObserver};
+
 /// The preparation runs this many times as fast as the log grows. It then ends before the active segment is half full, when the
 /// wal would hurry it.
 const LEAD_FACTOR: u64 = 3;
 /// The preparation notices a sudden flood of writes within this time. The limit also completes a segment of the default size
 /// within about 10 s, however slowly the log grows. That segment is the reserve for a full disk.
 const REST_MAX: Duration = Duration::from_millis(20);
-/// A log that has not grown for this time does not need the disk.
-const IDLE_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(super) struct SegmentPace {
-    /// The log's running total of written bytes, at the beginning of the preparation and at the last look.
+    /// The log's running total of written bytes at the beginning of the preparation.
     log_bytes_at_begin: u64,
-    log_bytes: u64,
     begun_at: Moment,
-    idle_at: Moment,
+    log: LogObserver,
 }
 
 impl SegmentPace {
     pub fn new(now: Moment, log_bytes: u64) -> SegmentPace {
-        SegmentPace { log_bytes_at_begin: log_bytes, log_bytes, begun_at: now, idle_at: now }
+        SegmentPace { log_bytes_at_begin: log_bytes, begun_at: now, log: LogObserver::new(now, log_bytes) }
     }
 
     /// The time for which a job with `prepared_bytes` should rest.
     pub fn rest(&mut self, now: Moment, log_bytes: u64, prepared_bytes: u64) -> Duration {
-        if std::mem::replace(&mut self.log_bytes, log_bytes) != log_bytes {
-            self.idle_at = now + IDLE_AFTER;
-        }
         let due_bytes = LEAD_FACTOR * log_bytes.saturating_sub(self.log_bytes_at_begin);
-        if now >= self.idle_at || prepared_bytes <= due_bytes {
+        if self.log.look(now, log_bytes).lets_hurry(JobUrgency::Routine) || prepared_bytes <= due_bytes {
             return Duration::ZERO;
         }
         let lead = (prepared_bytes - due_bytes) as f64 / due_bytes.max(1) as f64;

@@ -62,8 +62,6 @@ pub struct SnapshotJob {
     is_unfinished: bool,
     /// See [`LogMap::bytes_written`], at the time when the state was frozen.
     log_bytes: u64,
-    /// The growth of the log since then, at the last call of [`SnapshotJob::may_hurry`].
-    log_grown: u64,
 }
 
 enum Stage {
@@ -112,7 +110,6 @@ impl SnapshotJob {
             is_unfinished: is_repair,
             expected_bytes: snapshots.last_bytes(),
             log_bytes: snapshots.log_bytes_written(),
-            log_grown: 0,
         }
     }
 
@@ -172,9 +169,8 @@ impl SnapshotJob {
         Ok(SnapshotStep::More)
     }
 
-    /// Whether the job may use much of the disk's time: nobody writes, or the log would otherwise become larger than the
-    /// snapshot before the job is done.
-    pub fn may_hurry(&mut self) -> bool {
+    /// Whether the log grows so fast that it would become larger than the snapshot before the job is done.
+    pub fn is_behind(&self) -> bool {
         // Every byte is written and read back.
         let done = match &self.stage {
             Stage::Begin(_) | Stage::BeginRepair(_) | Stage::Over => 0,
@@ -184,8 +180,7 @@ impl SnapshotJob {
             Stage::History(snapshot, writer) => snapshot.map_or(0, |snapshot| 2 * snapshot.bytes) + writer.bytes_done(),
         };
         let grown = self.map.lock().bytes_written() - self.log_bytes;
-        let is_idle = std::mem::replace(&mut self.log_grown, grown) == grown;
-        is_idle || grown > done / 2
+        grown > done / 2
     }
 
     /// How far the job is. To write the records is the first half, and to read the file back is the second.

@@ -15,7 +15,7 @@
 //! | pacing | a stall | pacing, with a longer interval |
 //! | pacing | time passes | pacing, with a shorter interval; off at zero |
 //! | pacing | at the longest interval, the stalls take nearly as much time as before, so they have another cause | suspended |
-//! | pacing | fewer stalls have kept the longest interval for 10 s; they too may have another cause by now | off |
+//! | pacing | fewer stalls have kept the longest interval for 10 s in all; they too may have another cause by now | off |
 //! | suspended | [`SUSPENSION`] has passed | off |
 //!
 //! Only a shorter interval can show that the limit has ended. So the interval settles where a few short stalls remain.
@@ -47,6 +47,7 @@ const STOPPED_SHARE_MIN: f64 = 0.02;
 const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
 const FUTILE_RATIO: f64 = 0.75;
 /// An interval of this length counts as the longest. Pacing ends after [`SATURATED_REVIEWS_MAX`] reviews have found it.
+/// They need not follow each other, or rare long stalls with another cause could sustain the pacing for ever.
 const SATURATED_INTERVAL: Duration = Duration::from_millis(7);
 const SATURATED_REVIEWS_MAX: u32 = 5;
 const SUSPENSION: Duration = Duration::from_secs(20);

@@ -28,6 +28,7 @@ use raftkv_kv::Frozen;
 use raftkv_replica::jobs::{FrozenState, ImageStart};
 
 use self::encoder::ImageEncoder;
+use super::log_activity::{JobUrgency, LogObserver};
 use super::snapshotting::PAUSE_FACTOR;
 use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
@@ -59,8 +60,7 @@ pub struct Images {
     memory_is_scarce: bool,
     /// The earliest time for the next chunk of any image.
     due_at: Moment,
-    /// The size of the log at the last chunk.
-    log_bytes: u64,
+    log: LogObserver,
 }
 
 #[derive(Debug)]
@@ -246,8 +246,8 @@ impl Images {
         }
         image.made = Some(made);
         image.asked_at = now;
-        let is_idle = std::mem::replace(&mut self.log_bytes, log_bytes) == log_bytes;
-        self.due_at = now + pause_after(begun, pace, if is_idle { 1 } else { PAUSE_FACTOR });
+        let may_hurry = self.log.look(now, log_bytes).lets_hurry(JobUrgency::Awaited);
+        self.due_at = now + pause_after(begun, pace, if may_hurry { 1 } else { PAUSE_FACTOR });
     }
 
     /// While the memory is scarce, the node holds no copies.

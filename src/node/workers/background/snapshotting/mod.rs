@@ -20,6 +20,7 @@ use raftkv_raft::{DiskEvent, SnapshotRead};
 use raftkv_replica::LogGrowth;
 use raftkv_replica::jobs::{EndedSnapshot, FrozenState, ReclaimEvent};
 
+use super::log_activity::{JobUrgency, LogObserver};
 use super::space_needs::SpaceNeeds;
 use crate::background::failure::{Task, TaskFailure};
 use crate::consensus::ConsensusEvent;
@@ -66,6 +67,7 @@ pub struct Snapshotter {
     job: Option<SnapshotJob>,
     /// The longest pause after a step of the job, as a multiple of the time of that step.
     pause_factor: u32,
+    log: LogObserver,
     /// Another node needs the next snapshot.
     is_needed_by_peer: bool,
     /// The history was refilled after the job in progress had frozen it.
@@ -102,6 +104,7 @@ impl Snapshotter {
             pace,
             job: None,
             pause_factor: PAUSE_FACTOR,
+            log: LogObserver::default(),
             is_needed_by_peer: false,
             is_job_outdated: false,
             is_job_told: false,
@@ -350,6 +353,7 @@ impl Snapshotter {
             }
             (self.begun, self.due_at) = (now, Some(now));
             self.pause_factor = PAUSE_FACTOR;
+            self.log = LogObserver::new(now, self.snapshots.log_bytes_written());
         }
     }
 
@@ -395,7 +399,11 @@ impl Snapshotter {
         };
         match step {
             SnapshotStep::More => {
-                let pause_factor = if job.may_hurry() { self.pause_factor.min(1) } else { self.pause_factor };
+                let log = self.log.look(now, self.snapshots.log_bytes_written());
+                let is_awaited = is_urgent || self.pause_factor < PAUSE_FACTOR;
+                let urgency = if is_awaited { JobUrgency::Awaited } else { JobUrgency::Routine };
+                let may_hurry = job.is_behind() || log.lets_hurry(urgency);
+                let pause_factor = if may_hurry { self.pause_factor.min(1) } else { self.pause_factor };
                 self.due_at = Some(now + self.pace.interval(begun, pause_factor));
             }
             SnapshotStep::Waits => self.due_at = Some(now + DURABLE_RETRY),
