@@ -87,6 +87,20 @@ fn a_wildcard_stands_for_one_label_even_before_the_last_label() {
 }
 
 #[test]
+fn only_a_client_of_grpc_offers_http2() {
+    /// The extension's type and length, the length of its list, and the name with its length.
+    const ALPN_H2: &[u8] = b"\0\x10\0\x05\0\x03\x02h2";
+    let authority = TestAuthority::new();
+    let trust = Certificates::load(authority.issue("client", &[ClientAuth])).unwrap().trust();
+    let offers = [trust.dial_http2("a:1"), trust.dial_address("a:1")].map(|session| {
+        let mut hello = std::io::Cursor::new(Vec::new());
+        session.unwrap().begin_with(&mut hello, &[]).unwrap();
+        hello.get_ref().windows(ALPN_H2.len()).any(|bytes| bytes == ALPN_H2)
+    });
+    assert_eq!(offers, [true, false]);
+}
+
+#[test]
 fn a_certificate_without_server_auth_never_passes_as_a_peer() {
     let authority = TestAuthority::new();
     let client = authority.issue("b", &[ClientAuth]);

@@ -220,6 +220,13 @@ impl Trust {
         self.dial(host_of(address))
     }
 
+    /// Like [`Trust::dial_address`], but offers HTTP/2 by ALPN. Without that offer, etcd expects HTTP/1.
+    pub fn dial_http2(&self, address: &str) -> io::Result<TlsSession> {
+        let mut config = ClientConfig::clone(&self.dialing);
+        config.alpn_protocols = vec!["h2".into()];
+        self.dial_with(&Arc::new(config), host_of(address))
+    }
+
     /// Repeats the check of an accepted handshake with these files and the current date.
     pub fn check_client(&self, session: &TlsSession) -> io::Result<()> {
         let Some((first, rest)) = session.chain().split_first() else { return Ok(()) };

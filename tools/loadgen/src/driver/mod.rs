@@ -484,9 +484,12 @@ impl<'a> Driver<'a> {
 
     fn dial(&mut self, at: usize, now: Instant) {
         let address = self.slots[at].address.clone();
-        let tls = self.settings.certificates.as_ref().map(|certificates| certificates.dial(&address)).transpose();
+        let tls = self.settings.certificates.as_ref().map(|certificates| match self.settings.protocol {
+            Protocol::Grpc => certificates.reloaded_trust().dial_http2(&address),
+            _ => certificates.dial(&address),
+        });
         let link = self.resolve(&address).and_then(|resolved| {
-            Link::connect(resolved, self.source, self.settings.protocol, tls?, self.credentials.as_ref())
+            Link::connect(resolved, self.source, self.settings.protocol, tls.transpose()?, self.credentials.as_ref())
         });
         let registered = link.and_then(|mut link| {
             let interest = Interest::READABLE | Interest::WRITABLE;
