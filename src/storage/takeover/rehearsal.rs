@@ -23,7 +23,7 @@ use crate::steps::{absent_founder_advice, check_disk_space, needed_disk_bytes, r
 
 const MIB: f64 = 1024.0 * 1024.0;
 /// The parts of the pause, fitted to runs of `tools/benchmarks/takeover-pause` with one member.
-/// `bench/README.md` has the figures.
+/// `tools/benchmarks/README.md` has the figures.
 const PAUSE_BASE_S: f64 = 0.2;
 const PAUSE_PER_DATABASE_MIB_S: f64 = 0.003;
 const PAUSE_PER_IMAGE_MIB_S: f64 = 0.004;

@@ -1,4 +1,4 @@
-//! The tools' client for gRPC: unary calls on one HTTP/2 connection, with flow control. `loadgen` and `cost` use it. The
+//! The tools' client for gRPC: calls on one HTTP/2 connection, with flow control. `loadgen`, `compare` and `cost` use it. The
 //! client does no input or output. It decodes no headers, so a call counts as refused if it ends without a message.
 //!
 //! The instruction counts in `bench/instructions.md` depend on the bytes that this client sends. A test of `cost` pins them.
@@ -103,6 +103,8 @@ struct HeaderEncoder {
 struct Call {
     stream: u32,
     unsent: Bytes,
+    /// The flags of the frame with the last unsent byte.
+    last_flags: u8,
     /// The stream's window minus the initial window, which the server may change at any time.
     credit_bytes: i64,
     /// The received data. It is `None` until the first data arrives.
@@ -190,21 +192,46 @@ impl Calls {
         let request = KeyRequest { key: key.clone(), value_or_range_end };
         let mut message = message_head(request.encoded_len());
         request.encode(&mut message).expect("a vector grows");
-        self.queue_message(path, message);
+        self.queue_messages(path, message, END_STREAM);
     }
 
     /// Queues a call of the method at `path`. `request` is in protobuf.
     pub fn queue(&mut self, path: &'static str, request: &[u8]) {
         let mut message = message_head(request.len());
         message.extend_from_slice(request);
-        self.queue_message(path, message);
+        self.queue_messages(path, message, END_STREAM);
     }
 
-    fn queue_message(&mut self, path: &'static str, message: Vec<u8>) {
+    /// Queues a call whose stream stays open after these `requests`, such as a watch.
+    pub fn queue_stream(&mut self, path: &'static str, requests: &[Vec<u8>]) {
+        let mut messages = Vec::new();
+        for request in requests {
+            messages.extend(message_head(request.len()));
+            messages.extend_from_slice(request);
+        }
+        self.queue_messages(path, messages, 0);
+    }
+
+    /// Takes the whole messages that [`Calls::take_ended`] has collected for the oldest open call.
+    pub fn take_streamed(&mut self) -> Vec<Vec<u8>> {
+        let mut messages = Vec::new();
+        let Some(received) = self.open.front_mut().and_then(|call| call.response.as_mut()) else { return messages };
+        let mut rest = &received[..];
+        while let Some(([_, length @ ..], body)) = rest.split_first_chunk::<MESSAGE_HEAD_BYTES>()
+            && let Some((message, after)) = body.split_at_checked(u32::from_be_bytes(*length) as usize)
+        {
+            messages.push(message.to_vec());
+            rest = after;
+        }
+        received.drain(..received.len() - rest.len());
+        messages
+    }
+
+    fn queue_messages(&mut self, path: &'static str, messages: Vec<u8>, last_flags: u8) {
         let stream = self.next_stream;
         self.next_stream += 2;
         put_frame(&mut self.outgoing, HEADERS, END_HEADERS, stream, &self.headers.encode(path));
-        self.open.push_back(Call { stream, unsent: message.into(), credit_bytes: 0, response: None });
+        self.open.push_back(Call { stream, unsent: messages.into(), last_flags, credit_bytes: 0, response: None });
         self.send_data_from(self.open.len() - 1);
     }
 
@@ -218,7 +245,7 @@ impl Calls {
                     break;
                 }
                 let payload = call.unsent.split_to(length as usize);
-                let flags = if call.unsent.is_empty() { END_STREAM } else { 0 };
+                let flags = if call.unsent.is_empty() { call.last_flags } else { 0 };
                 put_frame(&mut self.outgoing, DATA, flags, call.stream, &payload);
                 call.credit_bytes -= length;
                 self.connection_window_bytes -= length;
@@ -360,6 +387,17 @@ mod tests {
         assert_eq!(receive(&mut calls, RST_STREAM, 0, 3, &[0; 4]), None);
         assert_eq!(receive(&mut calls, HEADERS, END_STREAM, 5, &[]), Some((1, false)));
         assert_eq!(receive(&mut calls, RST_STREAM, 0, 1, &[0; 4]), Some((0, false)));
+    }
+
+    #[test]
+    fn a_stream_stays_open_and_yields_only_whole_messages() {
+        let mut calls = Calls::new(None, Responses::Keep);
+        calls.queue_stream("/a", &[vec![7]]);
+        assert!(calls.outgoing.ends_with(&[DATA, 0, 0, 0, 0, 1, 0, 0, 0, 0, 1, 7]));
+        receive(&mut calls, DATA, 0, 1, b"\0\0\0\0\x01a\0\0\0\0\x02b");
+        assert_eq!(calls.take_streamed(), [b"a"]);
+        receive(&mut calls, DATA, 0, 1, b"c\0\0");
+        assert_eq!(calls.take_streamed(), [b"bc"]);
     }
 
     #[test]

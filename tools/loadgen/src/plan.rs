@@ -41,7 +41,7 @@ impl Plan {
         format!("the run leaves its keys, from {first} to {last}; raftkv delete {first} --before {end} deletes them")
     }
 
-    /// A key has 16 bytes, as in `compare-etcd`.
+    /// A key has 16 bytes.
     fn key(&self, rank: u64) -> Bytes {
         match &self.run {
             None => format!("load/{rank:011}").into(),
@@ -288,7 +288,8 @@ mod tests {
     #[test]
     fn a_transaction_puts_distinct_keys_and_checks_the_first() {
         for distribution in Distribution::value_variants() {
-            let mut mixer = mixer(*distribution, 0.0).writing(WriteShape::transaction(100));
+            let mut mixer =
+                mixer(*distribution, 0.0).writing(WriteShape { kind: WriteKind::Transaction, operations: 100 });
             mixer.draw();
             let drawn = transaction(&mut mixer);
             let [condition] = &drawn.conditions[..] else { panic!("{drawn:?}") };
@@ -302,7 +303,8 @@ mod tests {
 
     #[test]
     fn a_conditional_write_commits_on_absent_and_on_stored_keys() {
-        let mut mixer = mixer(Distribution::Sequential, 0.0).writing(WriteShape::CONDITIONAL);
+        let mut mixer =
+            mixer(Distribution::Sequential, 0.0).writing(WriteShape { kind: WriteKind::Conditional, operations: 1 });
         let mut store = Store::new();
         for _ in 0..200 {
             let drawn = transaction(&mut mixer);

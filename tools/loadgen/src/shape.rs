@@ -1,4 +1,4 @@
-//! The shape of a write: a plain put, or puts under a condition. `compare-etcd` sends the same shapes to etcd.
+//! The shape of a write: a plain put, or puts under a condition.
 
 use bytes::Bytes;
 use clap::ValueEnum;
@@ -30,11 +30,6 @@ pub struct WriteShape {
 
 impl WriteShape {
     pub const PUT: WriteShape = WriteShape { kind: WriteKind::Put, operations: 1 };
-    pub const CONDITIONAL: WriteShape = WriteShape { kind: WriteKind::Conditional, operations: 1 };
-
-    pub const fn transaction(operations: u64) -> WriteShape {
-        WriteShape { kind: WriteKind::Transaction, operations }
-    }
 
     /// The value of `--write`.
     pub fn name(self) -> String {

@@ -5,7 +5,7 @@ use std::{io, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::grpc::Cluster;
+use crate::cluster::Cluster;
 
 /// A starved node is stopped, and runs, for these times in turn.
 const STOPPED: Duration = Duration::from_millis(40);
@@ -39,7 +39,7 @@ pub fn repeat_during<T: Send>(
 
 /// Starves the nodes at these positions during `work`. They all stop at the same moments.
 pub fn starve<T: Send>(
-    cluster: &Cluster<'_>,
+    cluster: &Cluster,
     nodes: &[usize],
     work: impl FnOnce() -> io::Result<T> + Send,
 ) -> io::Result<T> {

@@ -14,14 +14,20 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(900);
 /// Pause between two looks at the members. The time of a replacement is as precise as this.
 const LOOK: Duration = Duration::from_millis(20);
 
+/// Runs a program to its end, and returns its standard output. A status other than 0 is an error.
+pub fn output_of(command: &mut Command) -> io::Result<String> {
+    let output = Process::output(command).map_err(|error| io::Error::other(format!("{command:?}: {error}")))?;
+    if !output.status.success() {
+        return Err(io::Error::other(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr))));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
 /// Runs `raftkv ARGUMENTS` in `directory`.
 pub fn time_ms(programs: &Programs, directory: &Path, arguments: &str) -> io::Result<f64> {
     eprintln!("raftkv {arguments}");
     let begun = Instant::now();
-    let output = Process::output(Command::new(&programs.raftkv).args(arguments.split(' ')).current_dir(directory))?;
-    if !output.status.success() {
-        return Err(io::Error::other(format!("raftkv {arguments}: {}", String::from_utf8_lossy(&output.stderr))));
-    }
+    output_of(Command::new(&programs.raftkv).args(arguments.split(' ')).current_dir(directory))?;
     Ok(begun.elapsed().as_secs_f64() * 1000.0)
 }
 

@@ -1,5 +1,7 @@
-//! Writes many keys through the JSON gateway, which raftkv and etcd both have.
+//! Calls the JSON gateway, which raftkv and etcd both have.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -9,14 +11,14 @@ use raftkv_api::KeyRange;
 use raftkv_base::LeaseId;
 use serde_json::{Value, json};
 
-use crate::foreign;
-use crate::workload::VALUE_BYTES;
+use crate::generator::VALUE_BYTES;
 
 /// etcd allows 128 by default.
 const TRANSACTION_PUTS: u64 = 100;
 const LOADERS: u64 = 8;
 /// The time between two attempts. The times of restarts and failovers are as precise as this.
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+const GATEWAY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Numbered keys below one prefix.
@@ -73,14 +75,39 @@ fn transactions(loader: u64, keys: u64) -> impl Iterator<Item = Range<u64>> {
     firsts.map(move |first| first..keys.min(first + TRANSACTION_PUTS))
 }
 
+pub fn status(gateway: &str) -> io::Result<Value> {
+    post(gateway, "maintenance/status", &json!({}))
+}
+
+pub fn grant_lease(gateway: &str, ttl: Duration) -> io::Result<LeaseId> {
+    let granted = post(gateway, "lease/grant", &json!({"TTL": ttl.as_secs()}))?;
+    let id = granted["ID"].as_str().and_then(|id| id.parse().ok());
+    id.map(LeaseId).ok_or_else(|| io::Error::other(format!("a grant gets {granted}")))
+}
+
+/// Calls a method of a JSON gateway on a new connection. Returns the last message of the answer, which may be an error.
+pub fn post(gateway: &str, method: &str, request: &Value) -> io::Result<Value> {
+    let mut stream = TcpStream::connect(gateway)?;
+    stream.set_read_timeout(Some(GATEWAY_TIMEOUT))?;
+    let body = request.to_string();
+    let head = format!("POST /v3/{method} HTTP/1.0\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n", body.len());
+    stream.write_all((head + &body).as_bytes())?;
+    Ok(io::read_to_string(stream)?.lines().last().unwrap_or_default().parse()?)
+}
+
 /// Returns `field` of the response. A response without that field is an error.
 pub fn call(gateway: &str, method: &str, request: &Value, field: &str) -> io::Result<Value> {
-    field_of(&foreign::post(gateway, method, request)?, field, gateway, method)
+    field_of(&post(gateway, method, request)?, field, gateway, method)
 }
 
 /// `gateway` and `method` name the call in the error.
 pub fn field_of(response: &Value, field: &str, gateway: &str, method: &str) -> io::Result<Value> {
     response.get(field).cloned().ok_or_else(|| io::Error::other(format!("{method} at {gateway}: {response}")))
+}
+
+/// Waits until a linearizable read finds the load's key `rank`.
+pub fn await_key(gateway: &str, rank: u64) -> io::Result<()> {
+    retry(|| call(gateway, "kv/range", &json!({ "key": KeySet::LOAD.key(rank) }), "kvs")).map(drop)
 }
 
 pub fn retry<T>(request: impl Fn() -> io::Result<T>) -> io::Result<T> {

@@ -14,26 +14,23 @@ use clap::Args;
 use raftkv_api::{ErrorCode, IfNotLeading, Operation, Request};
 use raftkv_client::{Client, ClientSettings};
 
-use crate::Environment;
-use crate::heading::facts;
-use crate::systems::Running;
-use crate::table::Spread;
+use crate::options::Comparison;
+use crate::setup::Setup;
+use crate::systems::{Running, System};
+use crate::table::{cell_of, table};
 
 const NODES: usize = 3;
-/// Answers count for this long after a change.
+/// Answers count for this long after a change, and at least until a new write is acknowledged.
 const WINDOW: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
-  compare leader --times 100 --directory /data")]
+  compare leader --rounds 100 --directory /data")]
 pub struct Arguments {
     #[command(flatten)]
-    environment: Environment,
-    /// How often the leader is killed, and how often it hands over
-    #[arg(long, value_name = "COUNT", default_value_t = 25, value_parser = clap::value_parser!(u32).range(1..=10_000))]
-    times: u32,
+    comparison: Comparison,
     /// Number of connections, spread over the nodes, with one write in progress on each
     #[arg(long, value_name = "COUNT", default_value_t = 12, value_parser = clap::value_parser!(u64).range(3..=1_000))]
     connections: u64,
@@ -59,10 +56,8 @@ struct Noticed {
 }
 
 pub fn run(arguments: &Arguments) -> io::Result<()> {
-    arguments.environment.check()?;
-    let programs = arguments.environment.programs()?;
-    let directory = arguments.environment.data_directory()?;
-    let mut cluster = Running::cluster(&programs, directory.path(), NODES, &[])?;
+    let setup = Setup::new(&arguments.comparison, &[System::Raftkv])?;
+    let mut cluster = Running::cluster(&setup.programs, setup.directory(), NODES, &[])?;
     let ends = Arc::new(AtomicBool::new(false));
     let (told, answers) = mpsc::channel();
     for connection in 0..arguments.connections as usize {
@@ -70,41 +65,44 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
         let address = cluster.addresses[node].clone();
         thread::spawn(move || write_all(node, &address, &ends, &told));
     }
-    let (mut killed, mut handed_over, mut quiet) = (Vec::new(), Vec::new(), Vec::new());
-    for time in 0..arguments.times {
-        await_healthy(&cluster)?;
-        quiet.push(notice(&answers, Instant::now(), None));
-        let mut client = client_of(&cluster);
-        let begun = Instant::now();
-        client.transfer(None).map_err(io::Error::other)?;
-        handed_over.push(notice(&answers, begun, None));
-        await_healthy(&cluster)?;
-        let leader = leader_of(&cluster)?;
-        let begun = Instant::now();
-        cluster.kill(leader);
-        killed.push(notice(&answers, begun, Some(leader)));
-        cluster.start_again(leader)?;
-        eprintln!("{} of {}", time + 1, arguments.times);
-    }
+    let mut changes = [("leader hands over", Change::HandOver), ("leader killed", Change::Kill)];
+    let rounds =
+        setup.turns.measure("leader", &mut changes, |(_, change), _| change_leader(&mut cluster, *change, &answers));
     ends.store(true, Ordering::Relaxed);
-    let settings =
-        format!("3 nodes, defaults; {} clients of all nodes, each with one write of 128 bytes", arguments.connections);
-    let mut text = facts(&[&programs.raftkv], directory.path(), &settings).join("\n");
-    text += "\n\n| in ms | until the next write is acknowledged | longest wait of a client | failed writes |\n";
-    text += "|---|---|---|---|\n";
-    for (name, noticed) in
-        [("leader killed", &killed), ("leader hands over", &handed_over), ("no change, for comparison", &quiet)]
-    {
-        text += &format!("| {name} | {} |\n", row(noticed));
-    }
-    print!("{text}");
-    arguments.environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("leader.md"), &text))
+    let rows = changes.iter().zip(rounds?).map(|((name, _), noticed)| format!("{name} | {}", cells(&noticed)));
+    let header = "raftkv under load | until the next acknowledged write, ms | longest wait, ms | failed writes";
+    setup.report(&table(header, &Vec::from_iter(rows)))
 }
 
-fn row(noticed: &[Noticed]) -> String {
-    let text = |values: Vec<f64>| Spread::of(values).map_or("-".to_string(), Spread::text);
-    let until_next = text(noticed.iter().filter_map(|one| one.until_next_ms).collect());
-    let longest = text(noticed.iter().map(|one| one.longest_ms).collect());
+#[derive(Clone, Copy)]
+enum Change {
+    HandOver,
+    Kill,
+}
+
+fn change_leader(cluster: &mut Running, change: Change, answers: &Receiver<TimedWrite>) -> io::Result<Noticed> {
+    await_healthy(cluster)?;
+    // A node that has just started may refuse to vote. This window lets it settle, and discards the earlier answers.
+    notice(answers, Instant::now(), None);
+    let leader = leader_of(cluster)?;
+    let begun = Instant::now();
+    match change {
+        Change::HandOver => {
+            client_of(cluster).transfer(None).map_err(io::Error::other)?;
+            Ok(notice(answers, begun, None))
+        }
+        Change::Kill => {
+            cluster.kill(leader);
+            let noticed = notice(answers, begun, Some(leader));
+            cluster.start_again(leader)?;
+            Ok(noticed)
+        }
+    }
+}
+
+fn cells(noticed: &[Noticed]) -> String {
+    let until_next = cell_of(noticed.iter().map(|one| one.until_next_ms.unwrap_or(f64::INFINITY)));
+    let longest = cell_of(noticed.iter().map(|one| one.longest_ms));
     let failed: u32 = noticed.iter().map(|one| one.failed).sum();
     format!("{until_next} | {longest} | {failed}")
 }
@@ -114,8 +112,8 @@ fn row(noticed: &[Noticed]) -> String {
 fn notice(answers: &Receiver<TimedWrite>, begun: Instant, killed: Option<usize>) -> Noticed {
     let mut noticed = Noticed::default();
     let changed = Instant::now();
-    let until = begun + WINDOW;
     loop {
+        let until = begun + if noticed.until_next_ms.is_some() { WINDOW } else { TIMEOUT };
         let answer = match answers.recv_timeout(until.saturating_duration_since(Instant::now())) {
             Ok(answer) => answer,
             Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => return noticed,
@@ -140,14 +138,14 @@ fn client_of(cluster: &Running) -> Client {
     Client::new(cluster.addresses.clone(), ClientSettings { timeout: TIMEOUT, ..ClientSettings::default() })
 }
 
-pub fn leader_of(cluster: &Running) -> io::Result<usize> {
+fn leader_of(cluster: &Running) -> io::Result<usize> {
     let cluster_status = client_of(cluster).cluster_status();
     let leader = cluster_status.leader().and_then(|seen| seen.id).ok_or_else(|| io::Error::other("no node leads"))?;
     Ok(leader.get() as usize - 1)
 }
 
 /// Asks until all members work and have nearly all entries, because no event reports that.
-pub fn await_healthy(cluster: &Running) -> io::Result<()> {
+fn await_healthy(cluster: &Running) -> io::Result<()> {
     let (mut client, begun) = (client_of(cluster), Instant::now());
     loop {
         let list = client.members().map_err(io::Error::other)?;

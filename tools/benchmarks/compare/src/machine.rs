@@ -1,9 +1,11 @@
 //! Describes the machine and the date, for the lines above the tables, and reads the resource usage of processes.
 
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
-use std::{fs, io};
+
+use crate::programs::first_line;
 
 /// The unit of /proc/stat on every Linux.
 const TICK_US: f64 = 10_000.0;
@@ -11,11 +13,7 @@ const TICK_US: f64 = 10_000.0;
 /// Lines of a list. Unknown facts are left out.
 pub fn describe(directory: &Path) -> Vec<String> {
     let mut lines = Vec::new();
-    let first = |text: String| text.lines().next().map(|line| line.trim().to_string()).filter(|line| !line.is_empty());
-    let output = |program: &str, arguments: &[&str]| {
-        let output = Command::new(program).args(arguments).output().ok()?;
-        first(String::from_utf8_lossy(&output.stdout).into_owned())
-    };
+    let output = |program: &str, arguments: &[&str]| first_line(Command::new(program).args(arguments));
     let mut add = |what: &str, found: Option<String>| lines.extend(found.map(|found| format!("- {what}: {found}")));
     add("date", output("date", &["-u", "+%Y-%m-%d"]));
     let cores = std::thread::available_parallelism().ok().map(|cores| format!("{cores} cores"));
@@ -46,13 +44,9 @@ pub fn anonymous_bytes(process: u32) -> Option<f64> {
     status_bytes(process, "RssAnon")
 }
 
-/// The most resident memory of a process since [`reset_resident_peak`].
+/// The most resident memory of a process since its start.
 pub fn resident_peak_bytes(process: u32) -> Option<f64> {
     status_bytes(process, "VmHWM")
-}
-
-pub fn reset_resident_peak(process: u32) -> io::Result<()> {
-    fs::write(format!("/proc/{process}/clear_refs"), "5")
 }
 
 fn status_bytes(process: u32, name: &str) -> Option<f64> {
@@ -85,7 +79,12 @@ pub fn processor_us(process: u32) -> Option<f64> {
 }
 
 /// The resource usage of all processes since the machine started.
+#[derive(Clone, Copy, Default)]
 pub struct Usage {
+    /// The time of all cores, whether busy, idle or stolen.
+    pub total_us: f64,
+    /// The time in which the host ran something else, although this machine had work.
+    pub steal_us: f64,
     pub busy_us: f64,
     /// The part of `busy_us` outside the kernel.
     pub user_us: f64,
@@ -100,9 +99,15 @@ pub fn usage() -> Option<Usage> {
         line.split_whitespace().map(|value| value.parse().ok()).collect()
     };
     let cpu = values("cpu ")?;
-    let [user, nice, system, _idle, _waiting, interrupts, soft_interrupts, ..] = cpu[..] else { return None };
+    let [user, nice, system, idle, waiting, interrupts, soft_interrupts, steal, ..] = cpu[..] else { return None };
     let busy = user + nice + system + interrupts + soft_interrupts;
-    Some(Usage { busy_us: busy * TICK_US, user_us: (user + nice) * TICK_US, switches: *values("ctxt ")?.first()? })
+    Some(Usage {
+        total_us: (busy + idle + waiting + steal) * TICK_US,
+        steal_us: steal * TICK_US,
+        busy_us: busy * TICK_US,
+        user_us: (user + nice) * TICK_US,
+        switches: *values("ctxt ")?.first()?,
+    })
 }
 
 /// The packets that all processes have sent over loopback, including TCP's bare acknowledgements.
@@ -111,10 +116,4 @@ pub fn loopback_packets() -> Option<f64> {
     let counters = text.lines().find_map(|line| line.trim_start().strip_prefix("lo:"))?;
     // The line begins with the received bytes and packets. Loopback receives each packet that it sends.
     counters.split_whitespace().nth(1)?.parse().ok()
-}
-
-/// The first line that a program prints for `--version`.
-pub fn version(program: &Path) -> Option<String> {
-    let output = Command::new(program).arg("--version").output().ok()?;
-    Some(String::from_utf8_lossy(&output.stdout).lines().next()?.trim().to_string())
 }

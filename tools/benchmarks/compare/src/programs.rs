@@ -3,7 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
+
+use crate::systems::System;
 
 /// The programs must land beside this program, so they need its profile.
 const PROFILE: &str = if cfg!(debug_assertions) { "dev" } else { "release" };
@@ -15,7 +16,6 @@ const ZOOKEEPER_ARCHIVE: &str = "/usr/share/java/zookeeper.jar";
 pub struct Programs {
     pub raftkv: PathBuf,
     pub limit: PathBuf,
-    pub compare_etcd: PathBuf,
     /// `None`: not installed.
     pub etcd: Option<PathBuf>,
     pub redis: Option<PathBuf>,
@@ -29,29 +29,13 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// Takes the programs of this repository from the directory `prebuilt`, or builds them. Looks for Redis, NATS and
-    /// ZooKeeper. `with_etcd` adds etcd.
+    /// Takes the programs of this repository from the directory `prebuilt`, or builds them. Looks for the other stores.
     pub fn find(prebuilt: Option<&Path>, raftkv_arguments: Vec<String>) -> io::Result<Programs> {
-        let programs = Programs::find_raftkv(prebuilt, raftkv_arguments)?;
-        Ok(Programs { limit: existing(&programs.limit)?, ..programs })
-    }
-
-    /// Like `find`, but `prebuilt` may lack `limit`.
-    pub fn find_raftkv(prebuilt: Option<&Path>, raftkv_arguments: Vec<String>) -> io::Result<Programs> {
-        let (directory, compare_etcd) = match prebuilt {
-            Some(directory) => (directory.to_path_buf(), directory.join("compare-etcd")),
-            None => {
-                let root = repository();
-                cargo(&root, &["build", "--profile", PROFILE, "--locked", "-p", "raftkv", "-p", "limit"])?;
-                let beside = std::env::current_exe()?.with_file_name("");
-                (beside, root.join("tools/benchmarks/compare-etcd/target/release/compare-etcd"))
-            }
-        };
+        let directory = prebuilt.map_or_else(build, std::path::absolute)?;
         Ok(Programs {
             raftkv: existing(&directory.join("raftkv"))?,
             limit: directory.join("limit"),
-            compare_etcd,
-            etcd: None,
+            etcd: installed("etcd"),
             redis: installed("redis-server"),
             nats: installed("nats-server"),
             zookeeper: installed_zookeeper(),
@@ -60,27 +44,47 @@ impl Programs {
         })
     }
 
-    /// Adds etcd if it is installed, and `compare-etcd`, which drives it.
-    pub fn with_etcd(self) -> io::Result<Programs> {
-        let Some(etcd) = installed("etcd") else { return Ok(self) };
-        self.with_etcd_at(etcd)
-    }
-
-    /// Adds this etcd, and `compare-etcd`.
-    pub fn with_etcd_at(self, etcd: PathBuf) -> io::Result<Programs> {
-        Ok(Programs { etcd: Some(etcd), ..self.with_grpc_client()? })
-    }
-
-    /// Adds `compare-etcd` alone.
-    pub fn with_grpc_client(self) -> io::Result<Programs> {
-        if !self.is_prebuilt {
-            cargo(
-                &repository().join("tools/benchmarks/compare-etcd"),
-                &["build", "--release", "--locked", "--target-dir", "target"],
-            )?;
+    pub fn has(&self, system: System) -> bool {
+        match system {
+            System::Raftkv => true,
+            System::Echo | System::Relay | System::ThreadedRelay => self.limit.is_file(),
+            System::Etcd => self.etcd.is_some(),
+            System::Redis => self.redis.is_some(),
+            System::Nats => self.nats.is_some(),
+            System::ZooKeeper => self.zookeeper.is_some(),
         }
-        Ok(Programs { compare_etcd: existing(&self.compare_etcd)?, ..self })
     }
+
+    /// The name with the version, such as `etcd 3.5.16`. raftkv adds its commit. `None`: the system is missing, or is no store.
+    pub fn version(&self, system: System) -> Option<String> {
+        let ask = |program: &PathBuf| first_line(Command::new(program).arg("--version"));
+        let line = match system {
+            System::Raftkv => return ask(&self.raftkv),
+            System::Echo | System::Relay | System::ThreadedRelay => return None,
+            System::Etcd => ask(self.etcd.as_ref()?)?,
+            System::Redis => ask(self.redis.as_ref()?)?,
+            System::Nats => ask(self.nats.as_ref()?)?,
+            System::ZooKeeper => first_line(
+                Command::new("java").arg("-cp").arg(self.zookeeper.as_ref()?).arg("org.apache.zookeeper.Version"),
+            )?,
+        };
+        let number =
+            line.split(|letter: char| !letter.is_ascii_digit() && letter != '.').find(|part| part.contains('.'))?;
+        Some(format!("{} {number}", system.name()))
+    }
+
+    /// Prefers the etcdctl beside etcd, which has the same version.
+    pub fn etcdctl(&self) -> io::Result<PathBuf> {
+        let beside = self.etcd.as_ref().and_then(|etcd| existing(&etcd.with_file_name("etcdctl")).ok());
+        let missing = || io::Error::other("etcdctl is neither beside etcd nor in the search path");
+        beside.or_else(|| installed("etcdctl")).ok_or_else(missing)
+    }
+}
+
+/// `None`: the command can't run, or prints nothing.
+pub fn first_line(command: &mut Command) -> Option<String> {
+    let output = command.output().ok()?;
+    Some(String::from_utf8_lossy(&output.stdout).lines().next()?.trim().to_string())
 }
 
 /// The absolute path of a program. The error names a missing program before any server starts.
@@ -95,19 +99,13 @@ pub fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
 }
 
-/// Runs each build once in this process. `page` changes files of the repository, and must not build between its sections.
-fn cargo(directory: &Path, arguments: &[&str]) -> io::Result<()> {
-    static DONE: Mutex<Vec<(PathBuf, String)>> = Mutex::new(Vec::new());
-    let mut done = DONE.lock().expect("a build does not panic");
-    let build = (directory.to_path_buf(), arguments.join(" "));
-    if done.contains(&build) {
-        return Ok(());
+/// Builds raftkv and limit, and returns their directory.
+fn build() -> io::Result<PathBuf> {
+    let arguments = ["build", "--profile", PROFILE, "--locked", "-p", "raftkv", "-p", "limit"];
+    if !Command::new("cargo").args(arguments).current_dir(repository()).status()?.success() {
+        return Err(io::Error::other(format!("cargo {} failed", arguments.join(" "))));
     }
-    if !Command::new("cargo").args(arguments).current_dir(directory).status()?.success() {
-        return Err(io::Error::other(format!("cargo {} failed", build.1)));
-    }
-    done.push(build);
-    Ok(())
+    Ok(std::env::current_exe()?.with_file_name(""))
 }
 
 /// Looks for a program in the search path.
@@ -116,6 +114,6 @@ pub fn installed(name: &str) -> Option<PathBuf> {
     std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.is_file())
 }
 
-pub fn installed_zookeeper() -> Option<PathBuf> {
+fn installed_zookeeper() -> Option<PathBuf> {
     installed("java").and_then(|_| existing(Path::new(ZOOKEEPER_ARCHIVE)).ok())
 }

@@ -3,7 +3,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,31 +16,20 @@ const CHUNKS_MAX: usize = 512;
 pub struct DelayingProxy {
     pub port: u16,
     is_open: Arc<AtomicBool>,
-    forwarded_bytes: Arc<AtomicU64>,
 }
 
 impl DelayingProxy {
     pub fn start(server_port: u16, round_trip: Duration) -> io::Result<DelayingProxy> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let is_open = Arc::new(AtomicBool::new(true));
-        let forwarded_bytes = Arc::<AtomicU64>::default();
-        let proxy = DelayingProxy {
-            port: listener.local_addr()?.port(),
-            is_open: Arc::clone(&is_open),
-            forwarded_bytes: Arc::clone(&forwarded_bytes),
-        };
+        let proxy = DelayingProxy { port: listener.local_addr()?.port(), is_open: Arc::clone(&is_open) };
         thread::spawn(move || {
             for client in listener.incoming().take_while(|_| is_open.load(Ordering::SeqCst)).flatten() {
                 // The server may not listen yet. The client then sees a closed connection, and dials again.
-                let _ = connect(client, server_port, round_trip / 2, &forwarded_bytes);
+                let _ = connect(client, server_port, round_trip / 2);
             }
         });
         Ok(proxy)
-    }
-
-    /// The bytes of all connections so far, in both directions. The headers of TCP and IP don't count.
-    pub fn forwarded_bytes(&self) -> u64 {
-        self.forwarded_bytes.load(Ordering::Relaxed)
     }
 }
 
@@ -52,13 +41,13 @@ impl Drop for DelayingProxy {
     }
 }
 
-fn connect(client: TcpStream, server_port: u16, delay: Duration, forwarded_bytes: &Arc<AtomicU64>) -> io::Result<()> {
+fn connect(client: TcpStream, server_port: u16, delay: Duration) -> io::Result<()> {
     let server = TcpStream::connect((Ipv4Addr::LOCALHOST, server_port))?;
-    forward(client.try_clone()?, server.try_clone()?, delay, Arc::clone(forwarded_bytes))?;
-    forward(server, client, delay, Arc::clone(forwarded_bytes))
+    forward(client.try_clone()?, server.try_clone()?, delay)?;
+    forward(server, client, delay)
 }
 
-fn forward(mut from: TcpStream, mut to: TcpStream, delay: Duration, forwarded_bytes: Arc<AtomicU64>) -> io::Result<()> {
+fn forward(mut from: TcpStream, mut to: TcpStream, delay: Duration) -> io::Result<()> {
     to.set_nodelay(true)?;
     let (sender, chunks) = mpsc::sync_channel(CHUNKS_MAX);
     thread::spawn(move || {
@@ -72,7 +61,6 @@ fn forward(mut from: TcpStream, mut to: TcpStream, delay: Duration, forwarded_by
     thread::spawn(move || {
         for (due, chunk) in chunks {
             thread::sleep(due.saturating_duration_since(Instant::now()));
-            forwarded_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
             if to.write_all(&chunk).is_err() {
                 break;
             }
@@ -96,6 +84,5 @@ mod tests {
         io::copy(&mut (&server).take(4), &mut &server).unwrap();
         drop(server);
         assert_eq!(io::read_to_string(client).unwrap(), "echo");
-        assert_eq!(proxy.forwarded_bytes(), 8);
     }
 }

@@ -1,18 +1,6 @@
 //! Turns the figures of all rounds into medians and ranges, and these into tables in Markdown.
 
-use std::collections::BTreeMap;
-use std::fmt::Write;
-
-use loadgen::shape::WriteShape;
 use serde_json::Value;
-
-use crate::cost;
-use crate::page::markdown::table;
-use crate::systems::System;
-use crate::workload::{WORKLOADS, Workload};
-
-/// The figures of each round, by the load's index in `WORKLOADS` and by system.
-pub type Rounds = BTreeMap<(usize, System), Vec<Value>>;
 
 /// The range and the median of one figure over all rounds.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -40,12 +28,6 @@ impl Spread {
         self.text_with(number)
     }
 
-    /// The text for ratios, such as `1.20 x (1.10-1.35)`.
-    pub fn ratio_text(self) -> String {
-        let Spread { low, median, high } = self;
-        if low < high { format!("{median:.2} x ({low:.2}-{high:.2})") } else { format!("{median:.2} x") }
-    }
-
     pub fn text_with(self, number: fn(f64) -> String) -> String {
         let (low, median, high) = (number(self.low), number(self.median), number(self.high));
         if low == high { median } else { format!("{median} ({low}-{high})") }
@@ -59,79 +41,43 @@ pub fn number(value: f64) -> String {
     groups.join(",")
 }
 
-/// `key` of a load's reads or writes, in all rounds.
-pub fn spread(rounds: &[Value], part: &str, key: &str) -> Option<Spread> {
-    Spread::of(rounds.iter().filter_map(|round| round[part][key].as_f64()).filter(|value| value.is_finite()).collect())
+/// The figure that the JSON `pointer` finds in each round.
+pub fn spread(rounds: &[Value], pointer: &str) -> Option<Spread> {
+    Spread::of(rounds.iter().filter_map(|round| round.pointer(pointer)?.as_f64()).collect())
 }
 
-/// The part of the report that a load's section shows: the reads, if there are any.
-pub fn part(workload: &Workload) -> &'static str {
-    if workload.read_share > 0.0 { "reads" } else { "writes" }
+/// The median and the range of a figure, or a dash if no round has the figure.
+pub fn cell(rounds: &[Value], pointer: &str) -> String {
+    spread(rounds, pointer).map_or("-".to_string(), |spread| spread.text_with(rounded))
 }
 
-/// The column headings for [`figures`].
-pub const FIGURES: &str = "rate/s | p50 us | p99 us | p99.9 us | max us";
-
-/// The cells of one row: rate and latencies.
-pub fn figures(part: &str, rounds: &[Value]) -> String {
-    let cell = |key| spread(rounds, part, key).map_or("-".to_string(), Spread::text);
-    ["per_second", "p50_us", "p99_us", "p99_9_us", "max_us"].map(cell).join(" | ")
-}
-
-/// The median of `ours` divided by the median of `theirs`.
-pub fn ratio(part: &str, key: &str, ours: &[Value], theirs: &[Value]) -> Option<f64> {
-    Some(spread(ours, part, key)?.median / spread(theirs, part, key)?.median)
-}
-
-/// Cells with the ratios of rate, p50 and p99, `ours` to `theirs`. They are empty if one side is missing.
-pub fn ratios(part: &str, ours: Option<&Vec<Value>>, theirs: Option<&Vec<Value>>) -> String {
-    let cell = |key| {
-        let ratio = ratio(part, key, ours?, theirs?)?;
-        Some(format!("{ratio:.2} x"))
-    };
-    ["per_second", "p50_us", "p99_us"].map(|key| cell(key).unwrap_or_default()).join(" | ")
-}
-
-/// Relates raftkv's rate under load `at` to its plain writes with as many clients, round by round. `None`: the load has
-/// no condition, or the plain writes did not run.
-fn relative_to_plain(rounds: &Rounds, at: usize) -> Option<String> {
-    let workload = WORKLOADS.get(at).filter(|workload| workload.shape != WriteShape::PUT)?;
-    let plain = WORKLOADS.iter().position(|plain| plain.is_plain_write() && plain.clients == workload.clients)?;
-    let pairs = rounds.get(&(at, System::Raftkv))?.iter().zip(rounds.get(&(plain, System::Raftkv))?);
-    let rate = |round: &Value| round["writes"]["per_second"].as_f64();
-    let ratios = pairs.filter_map(|(ours, plain)| Some(rate(ours)? / rate(plain)?));
-    let Spread { low, median, high } = Spread::of(ratios.filter(|ratio| ratio.is_finite()).collect())?;
-    let name = WORKLOADS[plain].name;
-    Some(format!("raftkv's rate relative to \"{name}\" in the same round: {median:.2} x ({low:.2}-{high:.2})"))
-}
-
-/// One section for each load that was run: rates, latencies, and raftkv's ratios to the other systems.
-pub fn markdown(rounds: &Rounds) -> String {
-    let mut out = String::new();
-    for (at, workload) in WORKLOADS.iter().enumerate() {
-        let of = |system: System| rounds.get(&(at, system)).map(|rounds| (part(workload), rounds));
-        if !System::ALL.iter().any(|system| of(*system).is_some()) {
-            continue;
-        }
-        let _ = writeln!(out, "\n### {}\n", workload.name);
-        let _ = writeln!(out, "| | {FIGURES} | raftkv's rate | raftkv's p50 | raftkv's p99 |");
-        out.push_str("|---|---|---|---|---|---|---|---|---|\n");
-        for system in System::ALL {
-            let Some((part, rounds)) = of(system) else { continue };
-            let raftkv = of(System::Raftkv).filter(|_| system != System::Raftkv);
-            let ratios = ratios(part, raftkv.map(|(_, raftkv)| raftkv), Some(rounds));
-            let _ = writeln!(out, "| {} | {} | {ratios} |", system.name(), figures(part, rounds));
-        }
-        if let Some(line) = relative_to_plain(rounds, at) {
-            let _ = writeln!(out, "\n{line}");
-        }
-        let row = |system: System| Some(format!("{} | {}", system.name(), cost::cells(of(system)?.1)?));
-        let costs: Vec<String> = System::ALL.into_iter().filter_map(row).collect();
-        if !costs.is_empty() {
-            let _ = write!(out, "\n{}", table(&format!("for each operation | {}", cost::FIGURES), &costs));
-        }
+/// Small numbers keep a part of their fraction.
+pub fn rounded(value: f64) -> String {
+    if value >= 100.0 || value.fract() == 0.0 {
+        number(value)
+    } else if value >= 10.0 {
+        format!("{value:.1}")
+    } else if value >= 0.1 {
+        format!("{value:.2}")
+    } else {
+        format!("{value:.3}")
     }
-    out
+}
+
+/// The median and the range of plain numbers, or a dash without any number.
+pub fn cell_of(values: impl IntoIterator<Item = f64>) -> String {
+    Spread::of(values.into_iter().collect()).map_or("-".to_string(), Spread::text)
+}
+
+/// A row for [`table`].
+pub fn row(label: &str, cells: impl IntoIterator<Item = String>) -> String {
+    format!("{label} | {}", Vec::from_iter(cells).join(" | "))
+}
+
+/// `header` and `rows` have bars only between their cells.
+pub fn table(header: &str, rows: &[String]) -> String {
+    let rows: String = rows.iter().map(|row| format!("| {row} |\n")).collect();
+    format!("| {header} |\n|{}\n{rows}", "---|".repeat(header.split('|').count()))
 }
 
 #[cfg(test)]
@@ -153,32 +99,11 @@ mod tests {
     }
 
     #[test]
-    fn a_row_has_its_ratios_to_raftkv() {
-        let at = |rate: f64| {
-            vec![
-                json!({"writes": {"per_second": rate, "p50_us": 10.0, "p99_us": 20.0, "p99_9_us": 30.0, "max_us": 40.0}}),
-            ]
-        };
-        let rounds = Rounds::from([((0, System::Relay), at(1000.0)), ((0, System::Raftkv), at(800.0))]);
-        let table = markdown(&rounds);
-        assert!(table.contains("### write, 1 client\n"), "{table}");
-        assert!(table.contains("| bare relay | 1,000 | 10 | 20 | 30 | 40 | 0.80 x | 1.00 x | 1.00 x |"), "{table}");
-        assert!(table.contains("| raftkv | 800 | 10 | 20 | 30 | 40 |  |  |  |"), "{table}");
-        assert!(!table.contains("read, 1 client"), "{table}");
-    }
-
-    #[test]
-    fn a_conditional_load_is_related_to_the_plain_writes_of_each_round() {
-        let load = |name: &str, rates: [f64; 3]| {
-            let at = WORKLOADS.iter().position(|workload| workload.name == name).unwrap();
-            ((at, System::Raftkv), rates.map(|rate| json!({"writes": {"per_second": rate}})).to_vec())
-        };
-        let table = markdown(&Rounds::from([
-            load("write, 64 clients", [100.0, 200.0, 400.0]),
-            load("conditional write, 64 clients", [90.0, 100.0, 400.0]),
-            load("conditional write, 1 client", [1.0, 2.0, 3.0]),
-        ]));
-        assert!(table.contains("\"write, 64 clients\" in the same round: 0.90 x (0.50-1.00)"), "{table}");
-        assert_eq!(table.matches("relative to").count(), 1, "{table}");
+    fn a_cell_shows_an_election_of_any_round_and_no_missing_figure() {
+        let rounds = [0, 1, 0].map(|elections| json!({"elections": elections, "ratio": 0.256, "changes_s": []}));
+        assert_eq!(
+            ["/elections", "/ratio", "/changes_s/0"].map(|pointer| cell(&rounds, pointer)),
+            ["0 (0-1)", "0.26", "-"]
+        );
     }
 }

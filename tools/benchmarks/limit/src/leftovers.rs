@@ -61,7 +61,8 @@ fn clean_up_and_exit(cause: &str, status: i32) {
     processes.iter().for_each(|process| end(process));
     let _ = writeln!(io::stderr(), "ended by {cause}: all servers that were started are stopped");
     for directory in &left.directories {
-        match std::fs::remove_dir_all(directory) {
+        // The files of a cgroup can't be removed, but vanish with their directory.
+        match std::fs::remove_dir(directory).or_else(|_| std::fs::remove_dir_all(directory)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 let _ = writeln!(io::stderr(), "{} could not be removed: {error}", directory.display());
             }

@@ -8,9 +8,9 @@ use loadgen::link::Protocol;
 use serde_json::{Value, json};
 
 use crate::beside::{repeat_during, starve};
+use crate::cluster::Cluster;
 use crate::gateway::retry;
-use crate::grpc::Cluster;
-use crate::load::Endpoint;
+use crate::generator::Endpoint;
 use crate::overload::lease;
 use crate::overload::load::polite_writes;
 
@@ -23,12 +23,11 @@ const PART: Duration = Duration::from_millis(500);
 
 /// Returns the polite client's longest wait and its failures, the duration of `request`, the elections, and the lost leases.
 pub fn observe(
-    cluster: &Cluster<'_>,
+    cluster: &Cluster,
     is_starved: bool,
     request: impl FnOnce() -> io::Result<()> + Send,
 ) -> io::Result<Value> {
-    let address = cluster.endpoints[cluster.leader()?].clone();
-    let endpoint = Endpoint { address, protocol: Protocol::Grpc, follows_leader: false };
+    let endpoint = cluster.leader_endpoint(Protocol::Grpc)?;
     let first_term = cluster.term()?;
     thread::sleep(BEFORE);
     let starved_nodes: &[usize] = if is_starved { &[0, 1, 2] } else { &[] };

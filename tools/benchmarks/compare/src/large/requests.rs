@@ -7,12 +7,12 @@ use raftkv_base::LeaseId;
 use serde_json::{Value, json};
 
 use crate::beside::repeat_during;
+use crate::cluster::Cluster;
 use crate::gateway::{KeySet, call, field_of, retry};
-use crate::grpc::Cluster;
 use crate::programs::Programs;
 use crate::systems::System;
 use crate::table::number;
-use crate::{commands, foreign};
+use crate::{commands, gateway};
 
 /// The cluster has this many keys for each key of a lease.
 const KEYS_PER_LEASED_KEY: u64 = 10;
@@ -83,18 +83,18 @@ impl<'a> Requester<'a> {
     /// The cluster must have the `keys` keys of [`KeySet::LOAD`], until the delete.
     pub fn prepare(
         request: LargeRequest,
-        cluster: &'a Cluster<'_>,
+        cluster: &'a Cluster,
         programs: &'a Programs,
         keys: u64,
     ) -> io::Result<Requester<'a>> {
         let leader = cluster.leader()?;
-        let gateway = &cluster.endpoints[leader];
+        let gateway = &cluster.http_addresses[leader];
         let ttl = match request {
             LargeRequest::Revocation => Some(REVOKED_LEASE_TTL),
             LargeRequest::Expiry => Some(LEASE_TTL),
             _ => None,
         };
-        let lease = ttl.map(|ttl| retry(|| foreign::grant_lease(gateway, ttl))).transpose()?;
+        let lease = ttl.map(|ttl| retry(|| gateway::grant_lease(gateway, ttl))).transpose()?;
         let leased = KeySet { prefix: "leased/", lease };
         if let Some(lease) = lease {
             let keep_alive = || {
@@ -155,7 +155,7 @@ impl<'a> Requester<'a> {
 
     /// A write that outlasts a timeout still takes effect, and still delays the other clients. So a timeout is no failure.
     fn write(&self, method: &str, request: &Value, field: &str) -> io::Result<()> {
-        match foreign::post(self.gateway, method, request) {
+        match gateway::post(self.gateway, method, request) {
             Ok(response) if response["message"].as_str().is_some_and(|message| message.starts_with(TIMED_OUT)) => {
                 eprintln!("{method}: {TIMED_OUT}");
             }
@@ -172,7 +172,7 @@ impl<'a> Requester<'a> {
         let request = json!({"key": keys.key(count - 1)});
         while begun.elapsed() < EXPIRY_TIMEOUT {
             // The gateway leaves out a count of 0.
-            let response = foreign::post(self.gateway, "kv/range", &request).unwrap_or_default();
+            let response = gateway::post(self.gateway, "kv/range", &request).unwrap_or_default();
             if response.get("header").is_some() && response.get("count").is_none() {
                 return Ok(());
             }

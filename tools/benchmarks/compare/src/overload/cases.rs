@@ -5,14 +5,21 @@ use std::io;
 use loadgen::link::Protocol;
 
 use super::load::Flood;
-use crate::grpc::Cluster;
-use crate::load::Endpoint;
+use crate::cluster::Cluster;
+use crate::generator::Endpoint;
 use crate::systems::System;
 
 pub struct Case {
     pub name: String,
     pub scenario: Scenario,
     pub target: Target,
+}
+
+impl Case {
+    /// The name without the target.
+    pub fn scenario_name(&self) -> &str {
+        self.name.rsplit_once('/').expect("a name ends with its target").0
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -72,16 +79,14 @@ impl Target {
     }
 
     /// A node that has this role now. Its clients stay there.
-    pub fn endpoint(self, cluster: &Cluster<'_>, role: NodeRole) -> io::Result<Endpoint> {
-        let (addresses, protocol) = match self {
-            Target::Native => (&cluster.running.addresses, Protocol::Frames),
-            Target::Grpc | Target::Etcd => (&cluster.endpoints, Protocol::Grpc),
-        };
+    pub fn endpoint(self, cluster: &Cluster, role: NodeRole) -> io::Result<Endpoint> {
+        let protocol = if self == Target::Native { Protocol::Frames } else { Protocol::Grpc };
+        let addresses = cluster.addresses(protocol);
         let at = match role {
             NodeRole::Leader => cluster.leader()?,
             NodeRole::Follower => (cluster.leader()? + 1) % addresses.len(),
         };
-        Ok(Endpoint { address: addresses[at].clone(), protocol, follows_leader: false })
+        Ok(Endpoint::new(&addresses[at], protocol))
     }
 }
 

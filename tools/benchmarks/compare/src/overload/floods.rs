@@ -16,12 +16,10 @@ use serde_json::{Value, json};
 use super::cases::{NodeRole, Target, TenantWork};
 use super::lease;
 use super::load::{self, Flood, POLITE_PER_SECOND, WARMUP};
-use super::results::ratio;
 use crate::beside::both;
-use crate::grpc::Cluster;
-use crate::load::{Endpoint, Load};
+use crate::cluster::Cluster;
+use crate::generator::{Endpoint, Load, VALUE_BYTES, fill};
 use crate::machine;
-use crate::workload::{VALUE_BYTES, each_key, failed};
 
 pub const TENANT_CONNECTIONS: usize = 1000;
 const MODEST_CONNECTIONS: usize = 16;
@@ -40,20 +38,15 @@ pub fn greedy(endpoint: &Endpoint, flood: Option<Flood>, measured: Duration) -> 
     let ((flood, polite), has_survived) =
         lease::keep_during(endpoint, || both(flood, || load::polite(endpoint, until)))?;
     Ok(json!({
-        "write_ratio": ratio(&flood["p50_ms"], &polite["write"]["p99_ms"]),
-        "read_ratio": ratio(&flood["p50_ms"], &polite["read"]["p99_ms"]),
         "leases_lost": u8::from(!has_survived),
         "polite": polite,
         "flood": flood,
     }))
 }
 
-pub fn tenants(cluster: &Cluster<'_>, target: Target, work: TenantWork, measured: Duration) -> io::Result<Value> {
+pub fn tenants(cluster: &Cluster, target: Target, work: TenantWork, measured: Duration) -> io::Result<Value> {
     let mut endpoint = target.endpoint(cluster, NodeRole::Leader)?;
-    let filled = Load::closed(each_key(LISTED_KEYS, VALUE_BYTES), 1, 16).run(&endpoint, Until::Count(LISTED_KEYS))?;
-    if failed(&filled) > 0.0 {
-        return Err(io::Error::other(format!("the first puts have failed: {filled}")));
-    }
+    fill(&endpoint, LISTED_KEYS, VALUE_BYTES)?;
     if work == TenantWork::Scripts {
         endpoint.protocol = Protocol::Resp;
     }
@@ -101,7 +94,7 @@ fn requests(work: TenantWork, tenant: &'static str) -> Mixer {
     }
 }
 
-pub fn alone(cluster: &Cluster<'_>, target: Target, measured: Duration) -> io::Result<Value> {
+pub fn alone(cluster: &Cluster, target: Target, measured: Duration) -> io::Result<Value> {
     // After a warm-up of the driver, the first second would lack the answers to earlier requests.
     let until = Until::Time { warmup: Duration::ZERO, measured: WARMUP + measured };
     let flood = Flood::SMALL_VALUES.load().run(&target.endpoint(cluster, NodeRole::Leader)?, until)?;

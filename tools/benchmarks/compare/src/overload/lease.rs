@@ -9,8 +9,8 @@ use raftkv_client::{Client, ClientSettings, Connection, Deadline};
 use serde_json::json;
 
 use crate::beside::repeat_during;
-use crate::foreign;
-use crate::load::Endpoint;
+use crate::gateway;
+use crate::generator::Endpoint;
 
 /// etcd grants no shorter lease with its default timeouts.
 const TTL: Duration = Duration::from_secs(2);
@@ -66,9 +66,9 @@ fn deadline() -> Deadline<'static> {
 }
 
 fn grant_by_gateway(address: &str) -> io::Result<KeepAlive<'_>> {
-    let request = json!({"ID": foreign::grant_lease(address, TTL)?.0.to_string()});
+    let request = json!({"ID": gateway::grant_lease(address, TTL)?.0.to_string()});
     Ok(Box::new(move || {
-        let answer = foreign::post(address, "lease/keepalive", &request)?;
+        let answer = gateway::post(address, "lease/keepalive", &request)?;
         let result = answer.get("result").ok_or_else(|| io::Error::other(format!("a keep-alive gets {answer}")))?;
         Ok(result["TTL"].as_str().is_some_and(|ttl| ttl != "0"))
     }))

@@ -9,14 +9,13 @@ use raftkv_api::{Operation, Request};
 use serde_json::{Value, json};
 
 use crate::beside::both;
-use crate::load::{Endpoint, Load};
-use crate::workload::{VALUE_BYTES, each_key, failed};
+use crate::generator::{Endpoint, Load, VALUE_BYTES, each_key, failed};
 
 /// A flood fills the queues in this time.
 pub const WARMUP: Duration = Duration::from_secs(2);
 pub const POLITE_PER_SECOND: f64 = 200.0;
-/// The polite client keeps its rate while answers are up to 5 s late, so a stall counts for its whole duration.
-const POLITE_DEPTH: usize = 1000;
+/// The polite client keeps its rate while answers are up to 50 s late, so a stall counts for its whole duration.
+const POLITE_DEPTH: usize = 10_000;
 
 /// Puts in a closed loop.
 #[derive(Clone, Copy)]

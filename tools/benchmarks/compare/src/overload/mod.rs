@@ -9,9 +9,8 @@
 //! | `lease` | keeps a short lease alive |
 //! | `slow` | the cases that starve nodes, or count the changes of the leader |
 //! | `results` | the tables |
-//! | `chart` | the plot |
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use std::{fs, io, thread};
 
@@ -19,14 +18,15 @@ use clap::Args;
 use loadgen::descriptors::allow_connections;
 use serde_json::{Value, json};
 
-use crate::grpc::Cluster;
-use crate::heading::heading;
-use crate::programs::{Programs, existing, installed};
+use crate::cluster::Cluster;
+use crate::options::{Comparison, Selection, TurnLength};
+use crate::programs::Programs;
+use crate::setup::Setup;
 use crate::systems::System;
-use crate::{Common, Without, write_file};
+use crate::turns::{Turn, Turns};
+use crate::write_file;
 
 mod cases;
-mod chart;
 mod floods;
 pub mod lease;
 pub mod load;
@@ -47,18 +47,14 @@ Names for --only, where TARGET is native (raftkv), grpc (raftkv) or etcd:
   greedy/{nothing,1KiB,1MB}/{leader,follower}/TARGET
   tenants/{puts,lists}/TARGET, tenants/{scripts,watches}/native
   lasting/TARGET, distant/TARGET, slow-leader/TARGET
-  steady/{all-starved,flood,one-starved}/native; these run once, at the same time
-
-The directory of --programs needs only raftkv.")]
+  steady/{all-starved,flood,one-starved}/native; these run once, at the same time")]
 pub struct Arguments {
     #[command(flatten)]
-    common: Common,
-    /// The etcd to compare with [default: from the search path]
-    #[arg(long, value_name = "PROGRAM")]
-    etcd: Option<PathBuf>,
-    /// Leave a system out
-    #[arg(long, value_enum, value_name = "SYSTEM", ignore_case = true)]
-    without: Vec<Without>,
+    selection: Selection,
+    #[command(flatten)]
+    length: TurnLength,
+    #[command(flatten)]
+    comparison: Comparison,
     /// Duration of the lasting flood [default: --seconds]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     lasting_seconds: Option<u64>,
@@ -68,45 +64,31 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn programs(&self) -> io::Result<Programs> {
-        let environment = &self.common.environment;
-        let etcd = self.etcd.clone().or_else(|| installed("etcd")).filter(|_| !self.without.contains(&Without::Etcd));
-        let etcd = etcd.as_deref().map(existing).transpose()?;
-        Ok(Programs { etcd, ..Programs::find_raftkv(environment.programs.as_deref(), environment.raftkv.clone())? })
-    }
-
     fn duration_of(&self, scenario: Scenario) -> Duration {
         let seconds = match scenario {
             Scenario::Lasting => self.lasting_seconds,
             Scenario::Steady(_) => self.steady_seconds,
+            Scenario::Greedy(..) => return self.length.duration_at(load::POLITE_PER_SECOND),
             _ => None,
         };
-        Duration::from_secs(seconds.unwrap_or(self.common.seconds))
+        Duration::from_secs(seconds.unwrap_or(self.length.seconds))
     }
 }
 
 pub fn run(arguments: &Arguments) -> io::Result<()> {
-    let common = &arguments.common;
     let mut cases = cases::all();
-    common.check(&cases.iter().map(|case| &*case.name).collect::<Vec<_>>())?;
-    let programs = arguments.programs()?;
-    if programs.etcd.is_none() {
-        eprintln!("compare: etcd is left out");
-        cases.retain(|case| case.target.system() == System::Raftkv);
-    }
-    cases.retain(|case| common.wants(&case.name));
+    arguments.selection.check(&cases.iter().map(|case| &*case.name).collect::<Vec<_>>())?;
     allow_connections(floods::TENANT_CONNECTIONS as u64, "--only")?;
-    let directory = common.environment.data_directory()?;
-    let (figures, failed) =
-        measure_all(&cases, common.rounds, |case| measure(case, arguments, &programs, directory.path()));
-    let versions: Vec<_> = [programs.raftkv.as_path()].into_iter().chain(programs.etcd.as_deref()).collect();
-    let settings = "3 new nodes for each measurement, defaults except etcd's quota of 8 GiB; loopback";
-    let text = heading(common, &versions, directory.path(), settings) + &results::markdown(&cases, &figures);
-    println!("{text}");
-    if let Some(out) = &common.environment.out {
-        write_file(&out.join("overload.md"), &text)?;
-        write_file(&out.join("overload.json"), &format!("{:#}\n", json!(figures)))?;
-        chart::draw(&figures, &out.join("overload.svg")).map_err(|error| io::Error::other(error.to_string()))?;
+    let setup = Setup::new(&arguments.comparison, &[System::Raftkv, System::Etcd])?;
+    cases.retain(|case| arguments.selection.wants(&case.name) && setup.systems.contains(&case.target.system()));
+    let directory = setup.directory();
+    let (figures, failed) = measure_all(&cases, &setup.turns, |case, turn| {
+        measure(case, arguments, &setup.programs, directory, turn)
+            .inspect(|round| eprintln!("  {}", results::progress(case, round)))
+    });
+    setup.report(&results::markdown(&cases, &figures))?;
+    if let Some(out) = setup.out() {
+        write_file(&out.join("results.json"), &format!("{:#}\n", json!(figures)))?;
     }
     if failed.is_empty() {
         Ok(())
@@ -115,48 +97,52 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     }
 }
 
-/// Goes on after a failure. Also returns the names of the failed cases.
+/// Goes on after a failure. Also returns the names of the failed scenarios. The steady cases run outside any turn.
 fn measure_all(
     cases: &[Case],
-    rounds: u32,
-    measure: impl Fn(&Case) -> io::Result<Value> + Sync,
+    turns: &Turns,
+    measure: impl Fn(&Case, Option<&mut Turn>) -> io::Result<Value> + Sync,
 ) -> (Figures, Vec<String>) {
     let mut figures = Figures::new();
     let mut failed = Vec::new();
-    let mut record = |case: &Case, result: io::Result<Value>| match result {
-        Ok(round) => {
-            eprintln!("{}", results::progress(case, &round));
-            figures.entry(case.name.clone()).or_default().push(round);
-        }
+    let mut record = |targets: &[&Case], result: io::Result<Vec<Vec<Value>>>| match result {
+        Ok(rounds) => figures.extend(targets.iter().map(|case| case.name.clone()).zip(rounds)),
         Err(error) => {
-            eprintln!("{}: failed: {error}", case.name);
-            failed.push(case.name.clone());
+            eprintln!("failed: {error}");
+            failed.push(targets[0].scenario_name().to_string());
         }
     };
     let (together, mut in_turns): (Vec<&Case>, Vec<&Case>) =
         cases.iter().partition(|case| matches!(case.scenario, Scenario::Steady(_)));
-    for _ in 0..rounds {
-        for case in &in_turns {
-            record(case, measure(case));
-        }
-        // The disk may still work for the last case, so no system always follows the same one.
-        in_turns.reverse();
+    for targets in in_turns.chunk_by_mut(|one, next| one.scenario_name() == next.scenario_name()) {
+        let rounds = turns.measure(targets[0].scenario_name(), targets, |case, turn| measure(case, Some(turn)));
+        record(targets, rounds);
     }
     thread::scope(|scope| {
-        let threads: Vec<_> = together.iter().map(|case| (case, scope.spawn(|| measure(case)))).collect();
+        let threads: Vec<_> = together.iter().map(|case| (case, scope.spawn(|| measure(case, None)))).collect();
         for (case, thread) in threads {
-            record(case, thread.join().expect("a measurement does not panic"));
+            record(&[case], thread.join().expect("a measurement does not panic").map(|round| vec![vec![round]]));
         }
     });
     (figures, failed)
 }
 
-fn measure(case: &Case, arguments: &Arguments, programs: &Programs, directory: &Path) -> io::Result<Value> {
+fn measure(
+    case: &Case,
+    arguments: &Arguments,
+    programs: &Programs,
+    directory: &Path,
+    turn: Option<&mut Turn>,
+) -> io::Result<Value> {
     let Case { scenario, target, .. } = *case;
     let round_trip = matches!(scenario, Scenario::Distant).then_some(DISTANT_ROUND_TRIP);
-    let cluster = Cluster::with_round_trip(target.system(), programs, directory, round_trip)?;
+    let cluster = Cluster::start(target.system(), programs, directory, round_trip)?;
     let duration = arguments.duration_of(scenario);
     let first_term = cluster.term()?;
+    cluster.running.wait_until_quiet()?;
+    if let Some(turn) = turn {
+        turn.end_preparation();
+    }
     let figures = match scenario {
         Scenario::Greedy(flood, role) => floods::greedy(&target.endpoint(&cluster, role)?, flood, duration),
         Scenario::Tenants(work) => floods::tenants(&cluster, target, work, duration),
@@ -164,7 +150,7 @@ fn measure(case: &Case, arguments: &Arguments, programs: &Programs, directory: &
         Scenario::SlowLeader => slow::slow_leader(&cluster, target, duration),
         Scenario::Steady(stress) => slow::steady(&cluster, stress, duration),
     };
-    if let Some(out) = &arguments.common.environment.out {
+    if let Some(out) = &arguments.comparison.environment.out {
         keep_logs(cluster.directory.path(), &out.join("logs").join(&case.name))?;
     }
     let mut figures = figures?;
@@ -190,11 +176,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steady_cases_run_once_and_a_failure_ends_no_other_case() {
-        let measure =
-            |case: &Case| if case.name == "lasting/etcd" { Err(io::Error::other("no leader")) } else { Ok(json!({})) };
-        let (figures, failed) = measure_all(&cases::all(), 2, measure);
-        assert_eq!(failed, ["lasting/etcd"; 2]);
+    fn steady_cases_run_once_and_a_failure_ends_no_other_scenario() {
+        let measure = |case: &Case, _: Option<&mut Turn>| {
+            if case.name == "lasting/etcd" { Err(io::Error::other("no leader")) } else { Ok(json!({})) }
+        };
+        let (figures, failed) = measure_all(&cases::all(), &Turns::new(2, 100), measure);
+        assert_eq!(failed, ["lasting"]);
         assert_eq!(figures["distant/etcd"].len(), 2);
         assert_eq!(figures["steady/flood/native"].len(), 1);
     }

@@ -6,8 +6,7 @@ use std::slice;
 use serde_json::{Value, json};
 
 use super::cases::{Case, Scenario};
-use crate::page::markdown::table;
-use crate::table::{Spread, number};
+use crate::table::{cell, table};
 
 /// The figures of each round, by the name of the case.
 pub type Figures = BTreeMap<String, Vec<Value>>;
@@ -16,17 +15,11 @@ pub type Figures = BTreeMap<String, Vec<Value>>;
 type Column = (&'static str, &'static str);
 
 const GREEDY: &[Column] = &[
-    ("write p50 ms", "/polite/write/p50_ms"),
     ("write p99 ms", "/polite/write/p99_ms"),
-    ("read p50 ms", "/polite/read/p50_ms"),
     ("read p99 ms", "/polite/read/p99_ms"),
     ("errors", "/polite/failed"),
     ("flood rate/s", "/flood/per_second"),
-    ("flood p50 ms", "/flood/p50_ms"),
-    ("flood p99 ms", "/flood/p99_ms"),
     ("flood errors", "/flood/failed"),
-    ("flood p50 / write p99", "/write_ratio"),
-    ("flood p50 / read p99", "/read_ratio"),
     ("elections", "/elections"),
     ("leases lost", "/leases_lost"),
 ];
@@ -93,10 +86,10 @@ pub fn markdown(cases: &[Case], figures: &Figures) -> String {
         let row = |case: &Case| {
             let rounds = figures.get(&case.name).map_or(&[][..], Vec::as_slice);
             let cells: Vec<String> = columns.iter().map(|(_, pointer)| cell(rounds, pointer)).collect();
-            format!("{} | {}", case.name, cells.join(" | "))
+            format!("{} | {} | {}", case.name, case.target.system().name(), cells.join(" | "))
         };
         let rows: Vec<String> = group.iter().map(row).collect();
-        text += &format!("\n### {title}\n\n{}", table(&format!("case | {}", headings.join(" | ")), &rows));
+        text += &format!("\n{}", table(&format!("{title} | system | {}", headings.join(" | ")), &rows));
     }
     text
 }
@@ -108,40 +101,7 @@ pub fn progress(case: &Case, round: &Value) -> String {
     format!("{}: {}", case.name, columns.iter().map(figure).collect::<Vec<_>>().join("; "))
 }
 
-pub fn spread(rounds: &[Value], pointer: &str) -> Option<Spread> {
-    Spread::of(rounds.iter().filter_map(|round| round.pointer(pointer)?.as_f64()).collect())
-}
-
 /// Null if a figure is missing.
 pub fn ratio(dividend: &Value, divisor: &Value) -> Value {
     json!(dividend.as_f64().zip(divisor.as_f64()).map(|(dividend, divisor)| dividend / divisor))
-}
-
-fn cell(rounds: &[Value], pointer: &str) -> String {
-    spread(rounds, pointer).map_or("-".to_string(), |spread| spread.text_with(rounded))
-}
-
-/// Small numbers keep a part of their fraction.
-pub fn rounded(value: f64) -> String {
-    if value >= 100.0 || value.fract() == 0.0 {
-        number(value)
-    } else if value >= 10.0 {
-        format!("{value:.1}")
-    } else {
-        format!("{value:.2}")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_cell_shows_an_election_of_any_round_and_no_missing_figure() {
-        let rounds = [0, 1, 0].map(|elections| json!({"elections": elections, "ratio": 0.256, "changes_s": []}));
-        assert_eq!(
-            ["/elections", "/ratio", "/changes_s/0"].map(|pointer| cell(&rounds, pointer)),
-            ["0 (0-1)", "0.26", "-"]
-        );
-    }
 }

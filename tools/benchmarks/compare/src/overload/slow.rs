@@ -10,16 +10,16 @@ use super::cases::{NodeRole, Stress, Target};
 use super::load::{self, Flood, WARMUP};
 use super::results::ratio;
 use crate::beside::{both, repeat_during, starve};
-use crate::foreign;
-use crate::grpc::Cluster;
-use crate::load::Endpoint;
+use crate::cluster::Cluster;
+use crate::gateway;
+use crate::generator::Endpoint;
 
 /// The cluster has this time to replace a slow leader before the measurement begins.
 const GRACE: Duration = Duration::from_secs(5);
 /// The time of a change of the leader is as precise as this.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub fn slow_leader(cluster: &Cluster<'_>, target: Target, measured: Duration) -> io::Result<Value> {
+pub fn slow_leader(cluster: &Cluster, target: Target, measured: Duration) -> io::Result<Value> {
     let before = load::polite(&client_endpoint(cluster, target)?, Until::Time { warmup: WARMUP, measured })?;
     let endpoint = client_endpoint(cluster, target)?;
     let leader = cluster.leader()?;
@@ -32,7 +32,7 @@ pub fn slow_leader(cluster: &Cluster<'_>, target: Target, measured: Duration) ->
     Ok(figures)
 }
 
-pub fn steady(cluster: &Cluster<'_>, stress: Stress, measured: Duration) -> io::Result<Value> {
+pub fn steady(cluster: &Cluster, stress: Stress, measured: Duration) -> io::Result<Value> {
     let endpoint = client_endpoint(cluster, Target::Native)?;
     let until = Until::Time { warmup: Duration::ZERO, measured };
     let polite = || load::polite(&endpoint, until);
@@ -51,7 +51,7 @@ pub fn steady(cluster: &Cluster<'_>, stress: Stress, measured: Duration) -> io::
 }
 
 /// Clients of gRPC don't follow the leader. They use a follower, because no hand-over helps the clients of a starved node.
-fn client_endpoint(cluster: &Cluster<'_>, target: Target) -> io::Result<Endpoint> {
+fn client_endpoint(cluster: &Cluster, target: Target) -> io::Result<Endpoint> {
     match target {
         Target::Native => Ok(Endpoint { follows_leader: true, ..target.endpoint(cluster, NodeRole::Leader)? }),
         Target::Grpc | Target::Etcd => target.endpoint(cluster, NodeRole::Follower),
@@ -59,9 +59,9 @@ fn client_endpoint(cluster: &Cluster<'_>, target: Target) -> io::Result<Endpoint
 }
 
 /// Asks a follower for its leader while the polite client runs. Returns the client's figures, and the changes.
-fn observe_leader(cluster: &Cluster<'_>, polite: impl FnOnce() -> io::Result<Value> + Send) -> io::Result<Value> {
+fn observe_leader(cluster: &Cluster, polite: impl FnOnce() -> io::Result<Value> + Send) -> io::Result<Value> {
     let follower = Target::Grpc.endpoint(cluster, NodeRole::Follower)?.address;
-    let ask = || foreign::status(&follower).ok()?["leader"].as_str().filter(|id| *id != "0").map(str::to_string);
+    let ask = || gateway::status(&follower).ok()?["leader"].as_str().filter(|id| *id != "0").map(str::to_string);
     let mut last = ask();
     let mut changes_s = Vec::new();
     let begun = Instant::now();

@@ -4,99 +4,77 @@ use std::io;
 use std::path::Path;
 use std::process::Command;
 
-use crate::machine::version;
-use crate::programs::{self, Programs, installed};
+use crate::programs::{Programs, first_line, installed, repository};
+use crate::systems::System;
 
 /// The major and the minor version. It keeps Debian 12's outdated etcd off the page.
 const ETCD_VERSION_MIN: [u32; 2] = [3, 5];
+const FETCH: &str = "run tools/benchmarks/figures, which fetches it";
+/// Each store, and the way to get it.
+const STORES: [(System, &str); 4] = [
+    (System::Etcd, FETCH),
+    (System::Nats, FETCH),
+    (System::ZooKeeper, "install the packages libzookeeper-java and default-jre-headless"),
+    (System::Redis, "install the package redis-server"),
+];
 
 pub struct Origin {
-    machine: String,
-    /// The name with the version, such as `etcd 3.5.16`.
-    pub etcd: String,
-    pub redis: String,
+    /// The lines that must hold for every section of a page.
+    machine_and_stores: String,
+    date_and_commit: String,
 }
 
 impl Origin {
-    /// Fails unless the search path has Redis and a recent etcd.
-    pub fn find(directory: &Path) -> io::Result<Origin> {
-        let version_of = |program| installed(program).and_then(|path| version(&path)).unwrap_or_default();
-        let etcd = name_of_etcd(None)?;
-        let redis = version_of("redis-server");
-        let redis = redis.split(' ').find_map(|word| word.strip_prefix("v="));
-        let (Some(redis), Some(_)) = (redis, installed("redis-benchmark")) else {
-            return Err(io::Error::other("Redis is missing; install the packages redis-server and redis-tools"));
-        };
-        Ok(Origin { machine: machine(directory), etcd, redis: format!("Redis {redis}") })
+    /// Fails unless all programs of the page are installed.
+    pub fn find(programs: &Programs, directory: &Path) -> io::Result<Origin> {
+        let missing = |name, way_out| io::Error::other(format!("{name} is missing; {way_out}"));
+        let versions =
+            STORES.map(|(system, way_out)| programs.version(system).ok_or_else(|| missing(system.name(), way_out)));
+        let versions = versions.into_iter().collect::<io::Result<Vec<_>>>()?;
+        check_etcd(&versions[0])?;
+        installed("redis-benchmark").ok_or_else(|| missing("redis-benchmark", "install the package redis-tools"))?;
+        let date = first_line(Command::new("date").args(["-u", "+%Y-%m-%d"])).unwrap_or_default();
+        let raftkv = programs.version(System::Raftkv).unwrap_or_default();
+        let changes = if !programs.is_prebuilt && has_uncommitted_code() { " with uncommitted changes" } else { "" };
+        Ok(Origin {
+            machine_and_stores: format!("{}\n- compared with: {}\n", machine(directory), versions.join(", ")),
+            date_and_commit: format!("{date}, {raftkv}{changes}"),
+        })
     }
 
-    /// The lines that hold for every section of a page.
     pub fn text(&self) -> String {
-        format!("{}\n- compared with: {}, {}\n", self.machine, self.etcd, self.redis)
+        format!("{}- measured: {}", self.machine_and_stores, self.date_and_commit)
     }
 
-    /// Fails if the page's `recorded` origin names another machine, etcd or Redis.
-    pub fn check(&self, recorded: &str) -> io::Result<()> {
-        check_start(recorded, &self.text())
+    /// The note below a section that joins a page with the `recorded` origin. Fails for another machine or other stores.
+    pub fn note_on(&self, recorded: &str) -> io::Result<String> {
+        let Origin { machine_and_stores, date_and_commit } = self;
+        if !recorded.starts_with(machine_and_stores) {
+            let problem = format!("--only: the page has {recorded:?}, but this is {machine_and_stores:?}");
+            return Err(io::Error::other(format!(
+                "{problem}; measure the whole page, or run the section's own command"
+            )));
+        }
+        if recorded == self.text() {
+            return Ok(String::new());
+        }
+        Ok(format!("\nThis section was measured on {date_and_commit}.\n"))
     }
 }
 
-/// Fails if the page's `recorded` origin names another machine. This suffices for a section that names its own etcd.
-pub fn check_machine(directory: &Path, recorded: &str) -> io::Result<()> {
-    check_start(recorded, &format!("{}\n", machine(directory)))
+/// The page's own results don't count.
+fn has_uncommitted_code() -> bool {
+    let arguments = "status --porcelain --untracked-files=no -- . :!*.md :!bench/plots".split(' ');
+    first_line(Command::new("git").args(arguments).current_dir(repository())).is_some()
 }
 
-fn check_start(recorded: &str, text: &str) -> io::Result<()> {
-    if recorded.starts_with(text) {
+/// `version` has the form `etcd 3.5.16`.
+fn check_etcd(version: &str) -> io::Result<()> {
+    if version.split([' ', '.']).filter_map(|part| part.parse::<u32>().ok()).ge(ETCD_VERSION_MIN) {
         return Ok(());
     }
-    Err(io::Error::other(format!("--only: the page has {recorded:?}, but this is {text:?}; measure the whole page")))
-}
-
-/// The name with the version, such as `etcd 3.5.16`. `None`: the etcd of the search path. Fails unless it is recent.
-pub fn name_of_etcd(program: Option<&Path>) -> io::Result<String> {
-    let program = program.map(programs::existing).transpose()?.or_else(|| installed("etcd"));
-    etcd_name(&program.and_then(|program| version(&program)).unwrap_or_default())
-}
-
-/// The name with the version, such as `NATS 2.10.27`.
-pub fn name_of_nats() -> io::Result<String> {
-    let line = installed("nats-server").and_then(|program| version(&program)).unwrap_or_default();
-    let missing = || io::Error::other("NATS is missing; run tools/benchmarks/figures, which fetches it");
-    line.strip_prefix("nats-server: v").map(|version| format!("NATS {version}")).ok_or_else(missing)
-}
-
-/// Finds missing programs of the section `peers` before any measurement.
-pub fn check_peers() -> io::Result<()> {
-    name_of_nats()?;
-    let missing =
-        || io::Error::other("ZooKeeper is missing; install the packages libzookeeper-java and default-jre-headless");
-    programs::installed_zookeeper().map(drop).ok_or_else(missing)
-}
-
-/// `version_line`: the first line of `etcd --version`.
-fn etcd_name(version_line: &str) -> io::Result<String> {
-    let version = version_line.strip_prefix("etcd Version: ").unwrap_or("none");
-    if version.split('.').map_while(|part| part.parse::<u32>().ok()).ge(ETCD_VERSION_MIN) {
-        return Ok(format!("etcd {version}"));
-    }
     let [major, minor] = ETCD_VERSION_MIN;
-    let problem = format!("the page needs etcd {major}.{minor} or later, but finds {version}");
-    Err(io::Error::other(format!("{problem}; run tools/benchmarks/figures, which fetches it")))
-}
-
-/// The date, and the commit of the measured raftkv.
-pub fn date_and_commit(programs: &Programs) -> String {
-    let date = output(Command::new("date").args(["-u", "+%Y-%m-%d"]));
-    if programs.is_prebuilt {
-        return format!("{date}, {}", version(&programs.raftkv).unwrap_or_default());
-    }
-    let git =
-        |arguments: &str| output(Command::new("git").args(arguments.split(' ')).current_dir(programs::repository()));
-    // The command's own results don't count as changes.
-    let changes = git("status --porcelain --untracked-files=no -- . :!*.md :!bench/plots");
-    let changes = if changes.is_empty() { "" } else { " with uncommitted changes" };
-    format!("{date}, commit {}{changes}", git("rev-parse --short HEAD"))
+    Err(io::Error::other(format!("the page needs etcd {major}.{minor} or later, but finds {version}; {FETCH}")))
 }
 
 /// One line of a list.
@@ -116,31 +94,22 @@ fn machine(directory: &Path) -> String {
     format!("- machine: {}", facts.join("; "))
 }
 
-/// Empty if the command can't run.
-fn output(command: &mut Command) -> String {
-    command.output().map(|output| String::from_utf8_lossy(&output.stdout).trim().to_string()).unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_section_is_repeated_only_with_the_machine_and_the_versions_of_the_page() {
-        let origin =
-            Origin { machine: "- machine: ext4".into(), etcd: "etcd 3.5.1".into(), redis: "Redis 7.0.1".into() };
-        let recorded = origin.text() + "- measured: 2026-01-01, commit abc";
-        assert!(origin.check(&recorded).is_ok());
-        for (ours, other) in [("ext4", "tmpfs"), ("3.5.1", "3.5.16"), ("7.0.1", "7.0.15")] {
-            assert!(origin.check(&recorded.replace(ours, other)).is_err(), "{other}");
-        }
+        let origin = Origin { machine_and_stores: "ext4\netcd 3.5.1\n".into(), date_and_commit: "commit abc".into() };
+        let note_after = |ours, other| origin.note_on(&origin.text().replace(ours, other));
+        assert_eq!(note_after("abc", "abc").unwrap(), "");
+        assert!(note_after("abc", "def").unwrap().contains("commit abc"));
+        assert!(note_after("ext4", "tmpfs").is_err() && note_after("3.5.1", "3.5.16").is_err());
     }
 
     #[test]
-    fn an_old_or_missing_etcd_is_refused() {
-        assert_eq!(etcd_name("etcd Version: 3.5.16").unwrap(), "etcd 3.5.16");
-        assert!(etcd_name("etcd Version: 3.10.0").is_ok());
-        assert!(etcd_name("etcd Version: 3.4.23").is_err());
-        assert!(etcd_name("").is_err());
+    fn an_old_etcd_is_refused() {
+        assert!(check_etcd("etcd 3.5.16").is_ok() && check_etcd("etcd 3.10.0").is_ok());
+        assert!(check_etcd("etcd 3.4.23").is_err());
     }
 }

@@ -10,8 +10,9 @@ use raftkv_base::Random;
 
 use super::{Arguments, LOOK, SETTLING, VALUE_BYTES, fill};
 use crate::programs::Programs;
+use crate::setup::Setup;
 use crate::systems::{Running, System};
-use crate::table::number;
+use crate::table::{number, row, table};
 
 /// Sizes at, below and between the size classes of both allocators.
 const VALUE_SIZES: [usize; 8] = [100, 250, 1000, 1024, 3000, 4096, 10_000, 102_400];
@@ -20,26 +21,28 @@ const DELETES_WATCHED: Duration = Duration::from_secs(60);
 const DELETES_IN_LIST: usize = 1000;
 
 fn resident_megabytes(running: &Running) -> io::Result<f64> {
-    running.resident_bytes_of(0).map(|bytes| bytes / 1e6).ok_or_else(|| io::Error::other("the server has ended"))
+    Ok(running.resident_bytes()? / 1e6)
 }
 
 /// Redis has no history, so the node keeps none.
-pub fn beside_redis(arguments: &Arguments, programs: &Programs, directory: &Path) -> io::Result<String> {
-    let mut table = "\n| values | raftkv, MB | Redis, MB | ratio |\n|---|---|---|---|\n".to_string();
+pub fn beside_redis(arguments: &Arguments, setup: &Setup<'_>) -> io::Result<String> {
+    let mut rows = Vec::new();
     for value_bytes in VALUE_SIZES {
         let keys = (arguments.data_bytes() / value_bytes as u64).min(KEYS_MAX);
-        let directory = directory_in(directory)?;
-        let weigh = |running: Running| {
+        let weigh = |system: &System| {
+            let directory = directory_in(setup.directory())?;
+            let running = match system {
+                System::Raftkv => Running::cluster(&setup.programs, directory.path(), 1, &["--history-mib=0".into()])?,
+                _ => Running::start(*system, &setup.programs, directory.path())?,
+            };
             fill(&running, keys, value_bytes)?;
             std::thread::sleep(SETTLING);
-            resident_megabytes(&running)
+            resident_megabytes(&running).map(number)
         };
-        let raftkv = weigh(Running::cluster(programs, directory.path(), 1, &["--history-mib=0".to_string()])?)?;
-        let redis = weigh(Running::start(System::Redis, programs, directory.path())?)?;
-        let [keys, bytes, ours, theirs] = [keys as f64, value_bytes as f64, raftkv, redis].map(number);
-        table += &format!("| {keys} of {bytes} bytes | {ours} | {theirs} | {:.2} x |\n", raftkv / redis);
+        let label = format!("{} values of {} bytes", number(keys as f64), number(value_bytes as f64));
+        rows.push(row(&label, setup.systems.iter().map(weigh).collect::<io::Result<Vec<_>>>()?));
     }
-    Ok(table)
+    Ok(table(&format!("memory, MB | {}", setup.system_names()), &rows))
 }
 
 /// Deletes nine of ten keys in random order, with the default history.

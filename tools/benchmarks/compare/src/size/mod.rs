@@ -1,18 +1,19 @@
-//! Measures large data: their memory beside Redis, the memory after deletes, and long operations beside writers.
+//! Measures the figures for sizing: the memory of data, connections and watches, and the duration of long operations.
 
+mod clients;
 mod memory;
 mod operations;
 
 use std::io;
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use loadgen::link::Protocol;
 
-use crate::Common;
-use crate::heading::heading;
+use crate::generator;
+use crate::options::{Comparison, Selection};
+use crate::setup::Setup;
 use crate::systems::{Running, System};
-use crate::workload::write_each_key;
 
 const MIB: u64 = 1024 * 1024;
 const VALUE_BYTES: usize = 1024;
@@ -27,13 +28,14 @@ pub const SETTLING: Duration = Duration::from_secs(3);
 #[command(after_help = "\
 Examples:
   compare size --only memory --only deletes
-  compare size --only operations --nodes 1 --data-mib 10240 --rounds 1 --seconds 5
+  compare size --only operations --nodes 1 --data-mib 10240 --rounds 1
 
-Names for --only: memory, deletes, operations. Each node needs twice --data-mib of memory, and 6 times that of disk.
---seconds is the length of the writers' run without an operation.")]
+Names for --only: memory, deletes, clients, operations. Each node needs twice --data-mib of memory, and 6 times that of disk.")]
 pub struct Arguments {
     #[command(flatten)]
-    common: Common,
+    selection: Selection,
+    #[command(flatten)]
+    comparison: Comparison,
     /// Size of all values on each node, in MiB [default: 1,000,000 values of 1 KiB]
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(16..=1024 * 1024))]
     data_mib: Option<u64>,
@@ -53,36 +55,47 @@ impl Arguments {
 }
 
 pub fn run(arguments: &Arguments) -> io::Result<()> {
-    let common = &arguments.common;
-    common.check(&["memory", "deletes", "operations"])?;
-    let (programs, directory) = (common.environment.programs()?, common.environment.data_directory()?);
-    let directory = &directory.path().canonicalize()?;
-    let mut text = heading(common, &[&programs.raftkv], directory, "loopback; keys of 16 bytes");
-    if common.wants("memory") {
-        text += &memory::beside_redis(arguments, &programs, directory)?;
+    let selection = &arguments.selection;
+    selection.check(&["memory", "deletes", "clients", "operations"])?;
+    let systems: &[System] =
+        if selection.wants("memory") { &[System::Raftkv, System::Redis] } else { &[System::Raftkv] };
+    let setup = Setup::new(&arguments.comparison, systems)?;
+    let mut text = String::new();
+    if selection.wants("memory") {
+        text += &memory::beside_redis(arguments, &setup)?;
     }
-    if common.wants("deletes") {
-        text += &memory::after_deletes(arguments, &programs, directory)?;
+    if selection.wants("deletes") {
+        text += &memory::after_deletes(arguments, &setup.programs, setup.directory())?;
     }
-    if common.wants("operations") {
-        text += &operations::measure(arguments, &programs, directory)?;
+    if selection.wants("clients") {
+        text += &clients::measure(&setup.programs, setup.directory())?;
     }
-    println!("{text}");
-    common.environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("size.md"), &text))
+    if selection.wants("operations") {
+        text += &operations::measure(arguments, &setup)?;
+    }
+    setup.report(&text)
 }
 
 /// Writes each key once, and waits until no node writes a snapshot.
 fn fill(running: &Running, keys: u64, value_bytes: usize) -> io::Result<()> {
     eprintln!("{}: writing {keys} values of {value_bytes} bytes", running.system.name());
-    let depth = (16 * 1024 / value_bytes).clamp(1, 32);
-    if running.system == System::Redis {
-        return write_each_key(running, Protocol::Resp, keys, value_bytes, depth);
-    }
-    write_each_key(running, Protocol::Frames, keys, value_bytes, depth)?;
-    await_quiet(running)
+    generator::fill(&running.endpoint(), keys, value_bytes)?;
+    if running.system == System::Redis { Ok(()) } else { await_snapshots(running) }
 }
 
-pub fn await_quiet(cluster: &Running) -> io::Result<()> {
+/// Kills all nodes of raftkv. Measures from their start to the answer to a linearizable read.
+pub fn restart_ms(cluster: &mut Running) -> io::Result<f64> {
+    cluster.kill_all();
+    let begun = Instant::now();
+    cluster.start_all_again()?;
+    // The client's own pauses between its attempts would grow, and prolong the time.
+    wait_until("the first answer", || {
+        TcpStream::connect(&cluster.addresses[0]).is_ok() && cluster.client().get("ready").is_ok()
+    })?;
+    Ok(begun.elapsed().as_secs_f64() * 1000.0)
+}
+
+pub fn await_snapshots(cluster: &Running) -> io::Result<()> {
     let client = cluster.client();
     let is_quiet = |node: &String| client.storage(node).is_ok_and(|stored| stored.progress.snapshot.is_none());
     wait_until("the end of all snapshots", || cluster.addresses.iter().all(is_quiet))

@@ -1,156 +1,75 @@
-//! Times the long operations of a cluster with large data, and measures how they delay 64 writers.
-//!
-//! The writers overwrite a few keys as fast as they can. Their run without an operation comes directly before each operation.
+//! Times the long operations of a cluster with large data. Each round has a new cluster.
 
-use std::collections::BTreeMap;
-use std::path::Path;
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use std::{fs, io, thread};
 
-use loadgen::driver::{Driver, Settings, Until};
+use loadgen::driver::Until;
 use loadgen::link::Protocol;
-use loadgen::plan::{Distribution, Mixer, Plan};
-use loadgen::report::Report;
+use loadgen::plan::Mixer;
 use raftkv_base::LogIndex;
-use serde_json::Value;
 
-use super::{Arguments, TIMEOUT, VALUE_BYTES, await_quiet, fill, wait_until};
+use super::{Arguments, TIMEOUT, VALUE_BYTES, await_snapshots, fill, restart_ms};
+use crate::beside::both;
 use crate::commands::{leader_address, replace_follower, time_ms};
-use crate::programs::Programs;
-use crate::systems::Running;
-use crate::table::{Spread, number};
-use crate::workload;
+use crate::generator::{Endpoint, Load, random_puts, without_failures};
+use crate::setup::Setup;
+use crate::systems::{Running, new_directory};
+use crate::table::{cell_of, number, table};
+use crate::turns::Turn;
 
 const WRITERS: usize = 64;
-/// The writers notice the end of an operation after this time at most.
-const SLICE: Duration = Duration::from_millis(500);
 
-/// The figures of one operation in all rounds.
-#[derive(Default)]
-struct Figures {
-    times_ms: Vec<f64>,
-    /// The writers' p99, divided by that without the operation.
-    p99_ratios: Vec<f64>,
+pub fn measure(arguments: &Arguments, setup: &Setup<'_>) -> io::Result<String> {
+    let rounds = setup.turns.measure_alone("operations", |turn| measure_round(arguments, setup, turn))?;
+    let row = |at: usize| format!("{} | {}", rounds[0][at].0, cell_of(rounds.iter().map(|round| round[at].1)));
+    let header = format!("{} values of 1 KiB | time, ms", number(arguments.keys() as f64));
+    Ok(format!("\n{}", table(&header, &Vec::from_iter((0..rounds[0].len()).map(row)))))
 }
 
-struct Run<'a> {
-    arguments: &'a Arguments,
-    programs: &'a Programs,
-    directory: &'a Path,
-    cluster: Running,
-    figures: BTreeMap<&'static str, Figures>,
-}
-
-pub fn measure(arguments: &Arguments, programs: &Programs, directory: &Path) -> io::Result<String> {
-    let cluster = Running::cluster(programs, &directory.join("operations"), arguments.nodes as usize, &[])?;
+/// Returns each operation with its milliseconds.
+fn measure_round(arguments: &Arguments, setup: &Setup<'_>, turn: &mut Turn) -> io::Result<Vec<(&'static str, f64)>> {
+    let directory = new_directory(setup.directory())?;
+    let raftkv = |line: &str| time_ms(&setup.programs, directory.path(), line);
+    let mut cluster = Running::cluster(&setup.programs, directory.path(), arguments.nodes as usize, &[])?;
     fill(&cluster, arguments.keys(), VALUE_BYTES)?;
-    let mut run = Run { arguments, programs, directory, cluster, figures: BTreeMap::new() };
-    let resident = run.cluster.resident_bytes().into_iter().fold(0.0, f64::max);
-    for round in 0..arguments.common.rounds {
-        run.round(round)?;
+    turn.end_preparation();
+    let back_up = |cluster: &mut Running| raftkv(&format!("backup --server {} all.backup", leader_address(cluster)?));
+    let mut times_ms = vec![
+        ("restart of all nodes", restart_ms(&mut cluster)?),
+        ("snapshot of the leader, beside writers", beside_writers(&mut cluster, snapshot_ms)?),
+        ("backup, beside writers", beside_writers(&mut cluster, back_up)?),
+        ("restore", raftkv("restore all.backup --data-dir restored")?),
+    ];
+    if arguments.nodes >= 3 {
+        let replace =
+            |cluster: &mut Running| replace_follower(cluster, &setup.programs, directory.path(), arguments.nodes + 1);
+        times_ms.push(("replacement of a follower, beside writers", beside_writers(&mut cluster, replace)?));
     }
-    let [keys, megabytes] = [arguments.keys() as f64, resident / 1e6].map(number);
-    let mut table = format!(
-        "\nNodes: {}, each with {keys} values of 1 KiB in at most {megabytes} MB.\n\n\
-         | operation | time, ms | p99 of the writers meanwhile |\n|---|---|---|\n",
-        arguments.nodes
-    );
-    for (name, Figures { times_ms, p99_ratios }) in run.figures {
-        let time = Spread::of(times_ms).map_or_else(String::new, Spread::text);
-        table +=
-            &format!("| {name} | {time} | {} |\n", Spread::of(p99_ratios).map_or_else(String::new, Spread::ratio_text));
-    }
-    Ok(table)
+    Ok(times_ms)
 }
 
-impl Run<'_> {
-    fn round(&mut self, round: u32) -> io::Result<()> {
-        let (programs, directory) = (self.programs, self.directory);
-        if round == 0 {
-            self.alone("restart after the first writes, to the first answer", restart)?;
-        }
-        self.beside_writers("snapshot of the leader", |cluster| {
-            let taken = cluster.client().snapshot(&leader_address(cluster)?, LogIndex::ZERO, TIMEOUT);
-            taken.map(drop).map_err(io::Error::other)
-        })?;
-        self.alone("restart after that snapshot, to the first answer", restart)?;
-        self.beside_writers("backup", |cluster| {
-            time_ms(programs, directory, &format!("backup --server {} all.backup", leader_address(cluster)?)).map(drop)
-        })?;
-        self.alone("restore", |_| time_ms(programs, directory, "restore all.backup --data-dir restored").map(drop))?;
-        fs::remove_file(directory.join("all.backup"))?;
-        fs::remove_dir_all(directory.join("restored"))?;
-        if self.arguments.nodes >= 3 {
-            let id = self.arguments.nodes + 1 + round;
-            self.beside_writers("replacement of a follower", |cluster| {
-                replace_follower(cluster, programs, directory, id).map(drop)
-            })?;
-        }
-        Ok(())
-    }
-
-    fn alone(&mut self, name: &'static str, operation: impl FnOnce(&mut Running) -> io::Result<()>) -> io::Result<()> {
-        let begun = Instant::now();
-        operation(&mut self.cluster)?;
-        let time_ms = begun.elapsed().as_secs_f64() * 1000.0;
-        eprintln!("{name}: {time_ms:.0} ms");
-        self.figures.entry(name).or_default().times_ms.push(time_ms);
-        Ok(())
-    }
-
-    fn beside_writers(
-        &mut self,
-        name: &'static str,
-        operation: impl FnOnce(&mut Running) -> io::Result<()>,
-    ) -> io::Result<()> {
-        await_quiet(&self.cluster)?;
-        let (leader, begun) = (leader_address(&self.cluster)?, Instant::now());
-        let without = p99_of_writers(&leader, || begun.elapsed() >= self.arguments.common.duration())?;
-        let is_over = AtomicBool::new(false);
-        let with = thread::scope(|scope| {
-            let writers = scope.spawn(|| p99_of_writers(&leader, || is_over.load(Ordering::Relaxed)));
-            let done = self.alone(name, operation);
-            is_over.store(true, Ordering::Relaxed);
-            done.and(writers.join().expect("the writers don't panic"))
-        })?;
-        eprintln!("{name}: p99 {without:.0} us without it, {with:.0} us with it");
-        self.figures.entry(name).or_default().p99_ratios.push(with / without);
-        Ok(())
-    }
+fn snapshot_ms(cluster: &mut Running) -> io::Result<f64> {
+    let leader = leader_address(cluster)?;
+    let begun = Instant::now();
+    cluster.client().snapshot(&leader, LogIndex::ZERO, TIMEOUT).map_err(io::Error::other)?;
+    Ok(begun.elapsed().as_secs_f64() * 1000.0)
 }
 
-/// Kills all nodes, starts them again, and waits for the answer to a linearizable read.
-fn restart(cluster: &mut Running) -> io::Result<()> {
-    (0..cluster.processes()).for_each(|at| cluster.kill(at));
-    (0..cluster.processes()).try_for_each(|at| cluster.start_again(at))?;
-    let mut client = cluster.client();
-    wait_until("the first answer", || client.get("ready").is_ok())
-}
-
-/// Writes until `is_over`. Returns the p99 in microseconds.
-fn p99_of_writers(leader: &str, is_over: impl Fn() -> bool) -> io::Result<f64> {
-    let (keys, value_bytes, distribution) = (10_000, workload::VALUE_BYTES, Distribution::Uniform);
-    let mut mixer = Mixer::new(Plan { keys, value_bytes, distribution, read_share: 0.0, seed: 1, run: None });
-    let (mut report, mut elapsed) = (Report::default(), Duration::ZERO);
-    while elapsed.is_zero() || !is_over() {
-        let settings = Settings {
-            addresses: vec![leader.to_string()],
-            leader: Some(leader.to_string()),
-            connections: WRITERS,
-            depth: 1,
-            rate: None,
-            protocol: Protocol::Frames,
-            timeout: Duration::from_secs(10),
-            certificates: None,
-        };
-        // The warm-up leaves out the time for new connections.
-        let until = Until::Time { warmup: SLICE / 25, measured: SLICE };
-        elapsed += Driver::new(settings, &mut mixer, &mut report, until)?.run(|_| ())?;
-    }
-    if !report.is_clean() {
-        return Err(io::Error::other(report.summary(elapsed)));
-    }
-    let p99_us = report.json(Value::Null, elapsed)["writes"]["p99_us"].as_f64();
-    p99_us.ok_or_else(|| io::Error::other("no write was answered"))
+/// The writers overwrite a few keys as fast as they can. A failed write fails the measurement.
+fn beside_writers(cluster: &mut Running, operation: impl FnOnce(&mut Running) -> io::Result<f64>) -> io::Result<f64> {
+    await_snapshots(cluster)?;
+    let endpoint = Endpoint { follows_leader: true, ..Endpoint::new(&leader_address(cluster)?, Protocol::Frames) };
+    let is_over = AtomicBool::new(false);
+    let write = || {
+        let until = Until::Time { warmup: Duration::ZERO, measured: TIMEOUT };
+        let mut load = Load::closed(Mixer::new(random_puts()), WRITERS, 1);
+        without_failures(load.run_until(&endpoint, until, |_, _| is_over.load(Ordering::Relaxed))?)
+    };
+    let (_, time_ms) = both(write, || {
+        let time_ms = operation(cluster);
+        is_over.store(true, Ordering::Relaxed);
+        time_ms
+    })?;
+    Ok(time_ms)
 }

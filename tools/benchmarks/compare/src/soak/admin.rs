@@ -51,8 +51,7 @@ impl Admin {
         self.run("user add root --role root --no-password")?;
         self.run("user add backup --role backup --no-password")?;
         self.run("user add prometheus --role monitor --no-password")?;
-        // The gRPC load reads the nodes' status, to find the leader.
-        self.run("user add load --home bench/ --role home --role monitor --no-password")?;
+        self.run("user add load --home bench/ --role home --no-password")?;
         for user in TOKEN_USERS {
             self.run(&format!("user add {user} --home {HOME} --no-password"))?;
             self.issue_token(user, 0)?;

@@ -7,7 +7,7 @@ use raftkv_base::limits::LOG_MEMORY_BYTES_MAX;
 
 use super::NODES;
 use super::schedule::Intervals;
-use crate::Environment;
+use crate::options::Environment;
 use crate::table::number;
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -1,11 +1,11 @@
 //! Uses leases, watches, the history and gRPC beside the main load of a soak, each on a thread of its own.
 
 use std::io;
-use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use limit::leftovers::Process;
+use loadgen::driver::Until;
+use loadgen::link::Protocol;
+use loadgen::plan::{Mixer, Plan};
 use raftkv_api::{Change, Lifetime, Watch};
 use raftkv_client::{Client, ClientSettings, WatchEvent, WatchSet};
 use raftkv_tls::Certificates;
@@ -14,7 +14,9 @@ use serde_json::Value;
 use super::Arguments;
 use super::clock::RunClock;
 use super::cluster::Cluster;
-use super::tunnel::Tunnel;
+use super::tls_stream::TlsStream;
+use crate::generator::{Endpoint, Load, failed, random_puts};
+use crate::grpc::open_idle_watches;
 use crate::table::number;
 
 /// Long enough for a client to find the cluster again among the silent addresses of replaced machines.
@@ -26,7 +28,8 @@ const KEYS_OF_LEASE: usize = 20;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(180);
 /// Much longer than a run and an election.
 const GRPC_OUTAGE_MAX: Duration = Duration::from_secs(120);
-const GRPC_OPTIONS: [&str; 4] = ["--clients=8", "--read-share=0.5", "--duration-s=10", "--json=-"];
+const GRPC_RUN: Duration = Duration::from_secs(10);
+const GRPC_CLIENTS: usize = 8;
 const GRPC_RATE_MAX: u32 = 1000;
 const GRPC_KEYS_MAX: u64 = 10_000;
 
@@ -77,43 +80,42 @@ fn next_changes(set: &mut WatchSet) -> Result<Vec<Change>, Box<dyn std::error::E
     }
 }
 
-/// The options of one gRPC run. A low rate of the main load also lowers the calls and the watches of gRPC.
-pub fn grpc_options(arguments: &Arguments) -> Vec<String> {
+/// Puts and gets beside idle watches. A low rate of the main load also lowers the calls and the watches of gRPC.
+fn run_grpc(arguments: &Arguments, address: &str, certificates: &Certificates) -> io::Result<Value> {
     let rate = arguments.rate.map_or(GRPC_RATE_MAX, |rate| rate.div_ceil(4).min(GRPC_RATE_MAX));
-    let mut options = GRPC_OPTIONS.map(String::from).to_vec();
-    options.push(format!("--rate={rate}"));
-    options.push(format!("--idle-watches={}", 10 * rate));
-    options.push(format!("--keys={}", arguments.keys.min(GRPC_KEYS_MAX)));
-    options
+    let _watches = open_idle_watches(10 * rate, || TlsStream::connect(address, certificates))?;
+    let mixer = Mixer::new(Plan { keys: arguments.keys.min(GRPC_KEYS_MAX), read_share: 0.5, ..random_puts() });
+    let endpoint = Endpoint { certificates: Some(certificates.clone()), ..Endpoint::new(address, Protocol::Grpc) };
+    let mut load = Load { rate: Some(rate.into()), ..Load::closed(mixer, GRPC_CLIENTS, 1) };
+    load.run(&endpoint, Until::Time { warmup: Duration::ZERO, measured: GRPC_RUN })
 }
 
-/// Runs short loads with new connections and watches. A kill fails the calls of one run, so only a failure of most runs is
-/// an error. Returns a sentence about the result.
+/// Runs short loads with new connections and watches, at one node after the other. A kill fails the calls of one run, so only
+/// a failure of most runs is an error. Returns a sentence about the result.
 pub fn repeat_grpc(
-    client: &Path,
-    options: &[String],
+    arguments: &Arguments,
     cluster: &Cluster<'_>,
     certificates: &Certificates,
     clock: &RunClock,
 ) -> io::Result<String> {
     let (mut runs, mut clean_runs, mut answered) = (0, 0, 0.0);
     let mut clean_at = Instant::now();
+    let mut position = 0;
     while clock.is_running() {
         if clean_at.elapsed() > GRPC_OUTAGE_MAX {
             return Err(io::Error::other(format!("for {} s, each run of gRPC has failed", GRPC_OUTAGE_MAX.as_secs())));
         }
-        let tunnels =
-            cluster.machines().into_iter().map(|machine| Tunnel::start(machine.http_address, certificates.clone()));
-        let tunnels = tunnels.collect::<io::Result<Vec<_>>>()?;
-        let endpoints: Vec<String> = tunnels.iter().map(|tunnel| tunnel.address.to_string()).collect();
-        let output = Process::output(Command::new(client).args(["--endpoints", &endpoints.join(",")]).args(options))?;
-        let Ok(report) = serde_json::from_slice::<Value>(&output.stdout) else {
-            // No node leads, and none reports the end of the election to this program.
+        let machines = cluster.machines();
+        position = (position + 1) % machines.len();
+        let report = run_grpc(arguments, &machines[position].http_address, certificates);
+        let Ok(report) = report.inspect_err(|error| clock.log(&format!("a run of gRPC does not begin: {error}")))
+        else {
+            // The node is down or has no leader, and reports its return to nobody.
             clock.pause(Duration::from_secs(1));
             continue;
         };
         runs += 1;
-        if output.status.success() {
+        if failed(&report) == 0.0 {
             clean_runs += 1;
             clean_at = Instant::now();
         }

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use raftkv_tls::Certificates;
 
-use super::tunnel::TlsStream;
+use super::tls_stream::TlsStream;
 
 const EXPIRY_METRIC: &str = "raftkv_certificate_expiry_timestamp_seconds ";
 /// A busy node may miss a few scrapes.
@@ -56,10 +56,10 @@ impl Monitor {
     }
 
     fn scrape(&self) -> io::Result<String> {
-        let stream = TlsStream::connect(&self.address, &self.certificates)?;
+        let mut stream = TlsStream::connect(&self.address, &self.certificates)?;
         // With HTTP/1.0, the body has no chunks, and ends with the connection.
-        (&stream).write_all(format!("GET /metrics HTTP/1.0\r\nHost: {}\r\n\r\n", self.address).as_bytes())?;
-        let response = io::read_to_string(&stream)?;
+        stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {}\r\n\r\n", self.address).as_bytes())?;
+        let response = io::read_to_string(stream)?;
         match response.split_once("\r\n\r\n") {
             Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_string()),
             _ => Err(io::Error::other(format!("GET /metrics gave {:?}", response.lines().next().unwrap_or_default()))),

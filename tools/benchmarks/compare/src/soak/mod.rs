@@ -8,7 +8,7 @@
 //! |---|---|
 //! | the setup | `arguments`, `admin`, `cluster` |
 //! | kills, replacements and renewals | `schedule`, `operations` |
-//! | the loads and their checks | `load`, `features`, `tunnel` |
+//! | the loads and their checks | `load`, `features`, `tls_stream` |
 //! | a watch, a lock, a registration and a backup | `clients` |
 //! | leaks | `resources`, `metrics`, `growth` |
 //! | the report | `minutes`, `chart` |
@@ -22,8 +22,8 @@ use std::time::Duration;
 use loadgen::ledger::Ledger;
 use serde_json::Value;
 
-use crate::heading::facts;
-use crate::programs::Programs;
+use crate::setup::facts;
+use crate::systems::System;
 use crate::write_file;
 
 mod admin;
@@ -40,7 +40,7 @@ mod minutes;
 mod operations;
 mod resources;
 mod schedule;
-mod tunnel;
+mod tls_stream;
 
 use admin::Admin;
 pub use arguments::Arguments;
@@ -68,7 +68,7 @@ enum ToReport {
 pub fn run(arguments: &Arguments) -> io::Result<()> {
     let environment = &arguments.environment;
     environment.check()?;
-    let programs = Programs::find_raftkv(environment.programs.as_deref(), Vec::new())?.with_grpc_client()?;
+    let programs = environment.programs()?;
     let directory = environment.data_directory()?;
     let log_directory = environment.out.as_deref().unwrap_or(directory.path());
     let machines = Machine::create(&[1, 2, 3], directory.path())?;
@@ -80,8 +80,9 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
         clients::start(&admin, &cluster.addresses()[PERMANENT_POSITION + 1..], log_directory, base_interval)
             .map_err(|error| io::Error::other(format!("a lasting client does not start: {error}")))?;
 
-    let mut report = Minutes::new(facts(&[&programs.raftkv], directory.path(), &arguments.describe()).join("\n"));
-    let soak = Soak { arguments, programs: &programs, admin: &admin, cluster: &cluster, clock: RunClock::start() };
+    let facts = facts(&programs, &[System::Raftkv], directory.path());
+    let mut report = Minutes::new(format!("{facts}\n- settings: {}", arguments.describe()));
+    let soak = Soak { arguments, admin: &admin, cluster: &cluster, clock: RunClock::start() };
     let findings = soak.run_threads(&mut clients, &mut report)?;
     soak.conclude(findings, report)
 }
@@ -89,7 +90,6 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
 /// The things that the threads of a run share.
 struct Soak<'a> {
     arguments: &'a Arguments,
-    programs: &'a Programs,
     admin: &'a Admin,
     cluster: &'a Cluster<'a>,
     clock: RunClock,
@@ -134,9 +134,7 @@ impl Soak<'_> {
                     result.map_err(|error| clock.failure("the load of leases", error))
                 }),
                 scope.spawn(|| {
-                    let options = features::grpc_options(arguments);
-                    let result =
-                        features::repeat_grpc(&self.programs.compare_etcd, &options, cluster, &certificates, clock);
+                    let result = features::repeat_grpc(arguments, cluster, &certificates, clock);
                     result.map_err(|error| clock.failure("the gRPC load", error))
                 }),
             ];

@@ -3,15 +3,13 @@
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use loadgen::link::Protocol;
 use raftkv_base::Revision;
 
 use super::node::MeasuredNode;
 use super::pods::{PodVersion, RecordedPods, interleave};
 use super::{Arguments, MIB, Rows};
-use crate::grow::first_answer;
 use crate::machine;
-use crate::size::{SETTLING, await_quiet};
+use crate::size::{SETTLING, await_snapshots, restart_ms};
 use crate::table::{Spread, number};
 
 const RESTARTS: usize = 3;
@@ -20,10 +18,10 @@ const CHECKED_VERSIONS_MAX: usize = 2000;
 pub fn measure(node: &mut MeasuredNode, pods: &RecordedPods, arguments: &Arguments, rows: &mut Rows) -> io::Result<()> {
     let (revisions, disk) = node.sample_disk(|node| {
         let revisions = replay(node, pods, arguments, rows)?;
-        await_quiet(&node.running)?;
+        await_snapshots(&node.running)?;
         thread::sleep(SETTLING);
         // The end of one snapshot can start the next one.
-        await_quiet(&node.running)?;
+        await_snapshots(&node.running)?;
         Ok(revisions)
     })?;
     rows.add_size("resident memory at the end", node.process_figure(machine::resident_bytes)?);
@@ -31,7 +29,7 @@ pub fn measure(node: &mut MeasuredNode, pods: &RecordedPods, arguments: &Argumen
     rows.add_size("most disk at any time", disk.high);
     rows.add_amplification(node.process_figure(machine::written_bytes)?, node.received_bytes);
 
-    let times_ms = (0..RESTARTS).map(|_| first_answer(&mut node.running, Protocol::Frames, 1));
+    let times_ms = (0..RESTARTS).map(|_| restart_ms(&mut node.running));
     let times_ms = Spread::of(times_ms.collect::<io::Result<_>>()?).expect("the node has restarted");
     rows.add("restart, to the first answer", format!("{} ms", times_ms.text()));
     let checked = check(node, pods, arguments, &revisions)?;

@@ -14,9 +14,10 @@ use std::time::Duration;
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, ValueEnum};
 
-use crate::Environment;
-use crate::heading::facts;
+use crate::options::Environment;
 use crate::programs::Programs;
+use crate::setup::{facts, report};
+use crate::systems::System;
 use crate::table::number;
 use node::MeasuredNode;
 use pods::{COPIES_MAX, RecordedPods};
@@ -78,7 +79,7 @@ impl Rows {
     fn begin(&mut self, case: Case) {
         let name = case.to_possible_value().expect("no case is hidden");
         eprintln!("measuring {}", name.get_name());
-        self.0.push(format!("\n| {} | |\n|---|---|", name.get_name()));
+        self.0.push(format!("\n| {} | raftkv |\n|---|---|", name.get_help().expect("each case has a comment")));
     }
 
     fn add(&mut self, figure: &str, value: String) {
@@ -104,14 +105,12 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
             "history and steady-pods need --pods FILE; tools/benchmarks/record-pods makes the file",
         ));
     }
-    let programs = Programs::find_raftkv(environment.programs.as_deref(), environment.raftkv.clone())?;
-    let settings = "one new node for each case; loopback; median (lowest-highest)";
-    let mut rows = Rows(facts(&[&programs.raftkv], &environment.directory, settings));
+    let programs = environment.programs()?;
+    let mut rows = Rows(Vec::new());
     // The figures before a failure may explain it, so the report appears in any case.
     let result = cases.iter().try_for_each(|case| measure(*case, arguments, &programs, pods.as_ref(), &mut rows));
-    let text = rows.0.join("\n") + "\n";
-    println!("{text}");
-    result.and(environment.out.as_ref().map_or(Ok(()), |out| crate::write_file(&out.join("storage.md"), &text)))
+    let facts = facts(&programs, &[System::Raftkv], &environment.directory);
+    result.and(report(environment, &facts, &rows.0.join("\n")))
 }
 
 fn measure(

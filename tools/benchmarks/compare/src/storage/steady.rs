@@ -4,25 +4,24 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use loadgen::link::Protocol;
+use loadgen::driver::Until;
+use loadgen::plan::Mixer;
 use raftkv_api::StoredData;
 use raftkv_base::Random;
-use serde_json::Value;
 
 use super::node::MeasuredNode;
 use super::pods::{RecordedPods, interleave};
 use super::{MIB, Rows};
+use crate::generator::{Load, random_puts, without_failures};
 use crate::machine;
-use crate::size::await_quiet;
+use crate::size::await_snapshots;
 use crate::table::number;
-use crate::workload::{self, Workload, closed};
 
 const RANDOM_VALUE_BYTES: usize = 1024;
 /// The warm-up writes this multiple of the data, and then goes on for `WARMUP_SNAPSHOTS`.
 const WARMUP_PASSES: usize = 4;
 const WARMUP_SNAPSHOTS: usize = 2;
 const MEASURED_SNAPSHOTS: usize = 3;
-const SMALL_KEYS: Workload = closed("write, 16 clients, 32 deep", 16, 32, 0.0, &[]);
 
 pub fn pods(node: &mut MeasuredNode, pods: &RecordedPods, data_bytes: usize, rows: &mut Rows) -> io::Result<()> {
     let versions = interleave(data_bytes.div_ceil(pods.mean_value_bytes()), usize::MAX);
@@ -86,7 +85,7 @@ fn write_until_snapshot(
             return Ok(());
         }
         if stored.progress.snapshot.is_some() {
-            await_quiet(&node.running)?;
+            await_snapshots(&node.running)?;
         }
         node.put_list(pairs)?;
     }
@@ -95,14 +94,12 @@ fn write_until_snapshot(
 
 /// The warm-up is as long as the measurement.
 pub fn small_keys(node: &mut MeasuredNode, duration: Duration, rows: &mut Rows) -> io::Result<()> {
-    let overwrite = |node: &mut MeasuredNode| workload::load(&SMALL_KEYS, &node.running, Protocol::Frames, duration);
+    let overwrite = |node: &mut MeasuredNode| {
+        let until = Until::Time { warmup: Duration::ZERO, measured: duration };
+        without_failures(Load::closed(Mixer::new(random_puts()), 16, 32).run(&node.running.endpoint(), until)?)
+    };
     overwrite(node)?;
-    let ((report, elapsed), disk) = node.sample_disk(overwrite)?;
-    if !report.is_clean() {
-        return Err(io::Error::other(report.summary(elapsed)));
-    }
-    let rate = report.json(Value::Null, elapsed)["writes"]["per_second"].as_f64().unwrap_or(0.0);
-    rows.add("writes in a second", number(rate));
+    let (_, disk) = node.sample_disk(overwrite)?;
     rows.add("directory", format!("{} MiB", disk.text_with(|bytes| number(bytes / MIB as f64))));
     Ok(())
 }

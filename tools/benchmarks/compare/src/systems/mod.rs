@@ -1,5 +1,6 @@
-//! The systems that are compared. All run at the same time, on loopback, with their data on the same disk.
+//! The systems that are compared. They run on loopback, with their data on the same disk.
 
+pub mod etcd;
 mod nats;
 pub mod zookeeper;
 
@@ -10,11 +11,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use clap::ValueEnum;
 use limit::leftovers::Process;
+use loadgen::link::Protocol;
 use raftkv_base::Stage;
 use raftkv_client::{Client, ClientSettings};
 use raftkv_tls::Certificates;
 
+use crate::conditions::Conditions;
+use crate::conditions::cgroup::Cgroup;
+use crate::generator::Endpoint;
 use crate::machine;
 use crate::programs::Programs;
 use crate::proxy::DelayingProxy;
@@ -22,32 +28,38 @@ use crate::proxy::DelayingProxy;
 /// Time for a system to start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-const ETCD_QUOTA_BYTES: u64 = 8 * 1024 * 1024 * 1024;
+/// A cluster has finished its start when it has written nothing for this long.
+const QUIET: Duration = Duration::from_millis(300);
 const LOG_LINES_SHOWN: usize = 5;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// The systems in the order of their columns. The values for clap are those of --without.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum System {
-    Echo,
-    Relay,
-    ThreadedRelay,
+    #[value(skip)]
     Raftkv,
     Etcd,
-    Redis,
     Nats,
+    #[value(name = "zookeeper")]
     ZooKeeper,
+    Redis,
+    ThreadedRelay,
+    #[value(name = "bare-relay")]
+    Relay,
+    Echo,
 }
 
 impl System {
-    pub const ALL: [System; 8] = [
-        System::Echo,
-        System::Relay,
-        System::ThreadedRelay,
-        System::Raftkv,
-        System::Etcd,
-        System::Redis,
-        System::Nats,
-        System::ZooKeeper,
-    ];
+    /// The system's own protocol.
+    pub fn protocol(self) -> Protocol {
+        match self {
+            System::Echo | System::Relay | System::ThreadedRelay => Protocol::Lines,
+            System::Raftkv => Protocol::Frames,
+            System::Etcd => Protocol::Grpc,
+            System::Redis => Protocol::Resp,
+            System::Nats => Protocol::Nats,
+            System::ZooKeeper => Protocol::ZooKeeper,
+        }
+    }
 
     pub fn name(self) -> &'static str {
         match self {
@@ -57,7 +69,7 @@ impl System {
             System::Raftkv => "raftkv",
             System::Etcd => "etcd",
             System::Redis => "Redis",
-            System::Nats => "NATS JetStream",
+            System::Nats => "NATS",
             System::ZooKeeper => "ZooKeeper",
         }
     }
@@ -76,6 +88,7 @@ pub struct Running {
     /// The proxies add this delay between the nodes. `None`: the nodes connect directly.
     round_trip: Option<Duration>,
     proxies: Vec<DelayingProxy>,
+    cgroups: Vec<Cgroup>,
 }
 
 struct Member {
@@ -95,6 +108,7 @@ impl Running {
             members: Vec::new(),
             round_trip,
             proxies: Vec::new(),
+            cgroups: Vec::new(),
         }
     }
 
@@ -104,11 +118,11 @@ impl Running {
         std::fs::create_dir_all(&directory)?;
         let mut running = Running::new(system, None);
         match system {
-            System::Echo => running.start_echo(programs, &directory)?,
+            System::Echo => running.start_echo(programs)?,
             System::Relay => running.start_relay("relay", programs, &directory)?,
             System::ThreadedRelay => running.start_relay("threaded-relay", programs, &directory)?,
             System::Raftkv => running.start_raftkv(programs, &directory, &vec![Vec::new(); 3])?,
-            System::Etcd => running.start_etcd(programs, &directory)?,
+            System::Etcd => etcd::start(&mut running, programs, &directory, Conditions::Plain)?,
             System::Redis => running.start_redis(programs, &directory)?,
             System::Nats => nats::start(&mut running, programs, &directory)?,
             System::ZooKeeper => zookeeper::start(&mut running, programs, &directory)?,
@@ -156,27 +170,43 @@ impl Running {
         self.addresses.remove(at);
     }
 
-    pub fn client(&self) -> Client {
-        Client::with_tls(self.addresses.clone(), ClientSettings::default(), self.certificates.clone())
+    /// The first address, in the system's own protocol. raftkv's answers name the leader, and the connections move there.
+    pub fn endpoint(&self) -> Endpoint {
+        Endpoint {
+            follows_leader: self.system == System::Raftkv,
+            ..Endpoint::new(&self.addresses[0], self.system.protocol())
+        }
     }
 
-    pub fn processes(&self) -> usize {
-        self.members.len()
+    /// Waits until the start has ended. A new node of raftkv fills its spare segments for some seconds.
+    pub fn wait_until_quiet(&self) -> io::Result<()> {
+        let written_bytes = || self.process_ids().map(machine::written_bytes).sum::<Option<f64>>();
+        let begun = Instant::now();
+        while begun.elapsed() < START_TIMEOUT {
+            let before = written_bytes();
+            std::thread::sleep(QUIET);
+            if written_bytes() == before {
+                return Ok(());
+            }
+        }
+        Err(io::Error::other(format!("the idle nodes still write {} s after their start", START_TIMEOUT.as_secs())))
+    }
+
+    pub fn client(&self) -> Client {
+        let addresses = if self.peer_addresses.is_empty() { &self.addresses } else { &self.peer_addresses };
+        Client::with_tls(addresses.clone(), ClientSettings::default(), self.certificates.clone())
     }
 
     pub fn process_ids(&self) -> impl Iterator<Item = u32> {
         self.members.iter().map(|member| member.process.id())
     }
 
-    /// The bytes that the nodes have sent to each other so far. Only a system with a round trip counts them.
-    pub fn bytes_between_nodes(&self) -> u64 {
-        self.proxies.iter().map(DelayingProxy::forwarded_bytes).sum()
-    }
-
     /// How often the leader has synced its log. `None`: the system does not say.
     pub fn syncs(&self) -> Option<f64> {
         match self.system {
             System::Relay | System::ThreadedRelay => limit::children::syncs(&self.addresses[0]).ok(),
+            // The user of a secured cluster may not ask.
+            System::Raftkv if self.certificates.is_some() => None,
             System::Raftkv => {
                 let mut client = self.client();
                 let leader = client.cluster_status().leader()?.address.clone();
@@ -202,14 +232,18 @@ impl Running {
         Ok(())
     }
 
-    /// Resident memory of each process, in bytes; empty if the system does not report it.
-    pub fn resident_bytes(&self) -> Vec<f64> {
-        (0..self.members.len()).filter_map(|at| self.resident_bytes_of(at)).collect()
+    pub fn kill_all(&mut self) {
+        (0..self.members.len()).for_each(|at| self.kill(at));
     }
 
-    /// Resident memory of process `at`, in bytes; `None`: it has ended, or the system does not report it.
-    pub fn resident_bytes_of(&self, at: usize) -> Option<f64> {
-        machine::resident_bytes(self.members[at].process.id())
+    pub fn start_all_again(&mut self) -> io::Result<()> {
+        (0..self.members.len()).try_for_each(|at| self.start_again(at))
+    }
+
+    /// The resident memory of the largest process.
+    pub fn resident_bytes(&self) -> io::Result<f64> {
+        let bytes = self.process_ids().filter_map(machine::resident_bytes).reduce(f64::max);
+        bytes.ok_or_else(|| io::Error::other("the servers have ended"))
     }
 
     /// Starts a server of `limit`, and returns the address that it prints.
@@ -222,7 +256,7 @@ impl Running {
         Ok(address.to_string())
     }
 
-    fn start_echo(&mut self, programs: &Programs, _: &Path) -> io::Result<()> {
+    fn start_echo(&mut self, programs: &Programs) -> io::Result<()> {
         self.addresses = vec![self.serve(programs, &["echo"], &[])?];
         Ok(())
     }
@@ -262,11 +296,11 @@ impl Running {
             self.spawn(command, directory.join(format!("{}.log", at + 1)))?;
         }
         self.addresses = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        self.await_leader(directory, || self.client().get("ready").map(drop).map_err(io::Error::other))
+        self.await_start(directory, || self.client().get("ready").map(drop).map_err(io::Error::other))
     }
 
     /// Repeats `ask` until it succeeds. Fails at once if a node has ended. `directory` has the nodes' logs.
-    fn await_leader<T>(&self, directory: &Path, ask: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    fn await_start<T>(&self, directory: &Path, ask: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let begun = Instant::now();
         loop {
             let error = match ask() {
@@ -275,7 +309,7 @@ impl Running {
             };
             if begun.elapsed() > START_TIMEOUT || self.members.iter().any(|member| member.process.ended().is_some()) {
                 let (name, logs) = (self.system.name(), self.logs(directory));
-                return Err(io::Error::other(format!("the nodes of {name} elect no leader: {error}; {logs}")));
+                return Err(io::Error::other(format!("{name} does not start: {error}; {logs}")));
             }
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -293,61 +327,22 @@ impl Running {
         self.members.iter().enumerate().map(log).collect::<Vec<_>>().join("\n")
     }
 
-    /// Starts the members as etcd's own documentation does. By default, etcd syncs every write. If the system is raftkv, its
-    /// members run as etcd, with the same flags.
-    pub fn start_etcd(&mut self, programs: &Programs, directory: &Path) -> io::Result<()> {
-        let (program, subcommand) = match (self.system, &programs.etcd) {
-            (System::Raftkv, _) => (&programs.raftkv, Some("etcd")),
-            (_, Some(etcd)) => (etcd, None),
-            (_, None) => return Err(io::Error::other("etcd is not installed")),
-        };
-        let ports = free_ports(6)?;
-        let (client_ports, peer_ports) = ports.split_at(3);
-        let advertised = self.advertise(peer_ports)?;
-        let members: Vec<String> =
-            advertised.iter().enumerate().map(|(at, port)| format!("m{at}=http://127.0.0.1:{port}")).collect();
-        for at in 0..3 {
-            let client = format!("http://127.0.0.1:{}", client_ports[at]);
-            let peer = format!("http://127.0.0.1:{}", peer_ports[at]);
-            let advertised_peer = format!("http://127.0.0.1:{}", advertised[at]);
-            let mut command = Command::new(program);
-            command.args(subcommand);
-            command.args(["--name", &format!("m{at}"), "--initial-cluster-state", "new"]);
-            command.args(["--initial-cluster", &members.join(","), "--data-dir"]).arg(directory.join(at.to_string()));
-            // etcd keeps every revision. The transactions of a whole run can exceed its default quota of 2 GiB.
-            command.args(["--quota-backend-bytes", &ETCD_QUOTA_BYTES.to_string()]);
-            command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-            command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &advertised_peer]);
-            self.spawn(command, directory.join(format!("{at}.log")))?;
-        }
-        self.peer_addresses = peer_ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        self.addresses = client_ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        self.wait_until_all_accept()
-    }
-
     fn start_redis(&mut self, programs: &Programs, directory: &Path) -> io::Result<()> {
         let Some(redis) = &programs.redis else { return Err(io::Error::other("redis-server is not installed")) };
         let port = free_ports(1)?[0];
         let mut command = Command::new(redis);
         command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
         command.args(["--appendonly", "yes", "--appendfsync", "always", "--dir"]).arg(directory);
-        self.spawn(command, directory.join("redis.log"))?;
+        self.spawn(command, directory.join("1.log"))?;
         self.addresses = vec![format!("127.0.0.1:{port}")];
-        self.wait_until_all_accept()
+        self.wait_until_all_accept(directory)
     }
 
     /// Dials each server until it accepts, because no event reports that another process listens.
-    fn wait_until_all_accept(&mut self) -> io::Result<()> {
-        let begun = Instant::now();
-        for address in &self.addresses {
-            while let Err(error) = TcpStream::connect(address) {
-                if begun.elapsed() > START_TIMEOUT {
-                    return Err(io::Error::new(error.kind(), format!("{} at {address}: {error}", self.system.name())));
-                }
-                std::thread::sleep(POLL_INTERVAL);
-            }
-        }
-        Ok(())
+    fn wait_until_all_accept(&self, directory: &Path) -> io::Result<()> {
+        self.await_start(directory, || {
+            self.addresses.iter().try_for_each(|address| TcpStream::connect(address).map(drop))
+        })
     }
 }
 
@@ -356,6 +351,13 @@ impl Drop for Running {
         // Stops the last process first, so that a relay's leader does not see its followers go.
         while self.members.pop().is_some() {}
     }
+}
+
+/// Creates the directory of a turn. The file system frees the last turn's files with its next commit, which can stall the disk
+/// for 0.4 s. The sync makes that happen now.
+pub fn new_directory(parent: &Path) -> io::Result<tempfile::TempDir> {
+    File::open(parent)?.sync_all()?;
+    limit::leftovers::directory_in(parent)
 }
 
 /// Ports that were free a moment ago. The servers must know their ports before they start.

@@ -36,7 +36,7 @@ pub fn start(running: &mut Running, programs: &Programs, directory: &Path) -> io
         command.arg("--config").arg(file);
         running.spawn(command, directory.join(format!("{}.log", at + 1)))?;
     }
-    let leader = running.await_leader(directory, || create_bucket(&addresses[0]))?;
+    let leader = running.await_start(directory, || create_bucket(&addresses[0]))?;
     running.addresses = vec![addresses[leader].clone()];
     Ok(())
 }

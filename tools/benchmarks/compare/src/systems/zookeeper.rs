@@ -41,7 +41,7 @@ pub fn start(running: &mut Running, programs: &Programs, directory: &Path) -> io
         running.spawn(command, directory.join(format!("{id}.log")))?;
     }
     let addresses = Vec::from_iter(client_ports.iter().map(|port| format!("127.0.0.1:{port}")));
-    running.addresses = vec![running.await_leader(directory, || find_leader(&addresses))?];
+    running.addresses = vec![running.await_start(directory, || find_leader(&addresses))?];
     Ok(())
 }
 
@@ -57,15 +57,6 @@ fn find_leader(addresses: &[String]) -> io::Result<String> {
         }
     }
     leader.ok_or_else(|| io::Error::other("all servers follow"))
-}
-
-/// The name with the version, such as `ZooKeeper 3.8.0`.
-pub fn name_of(running: &Running) -> io::Result<String> {
-    let report = report_of(&running.addresses[0])?;
-    let version = report.strip_prefix("Zookeeper version: ").and_then(|rest| rest.split(['-', ',']).next());
-    version
-        .map(|version| format!("ZooKeeper {version}"))
-        .ok_or_else(|| io::Error::other(format!("no version: {report}")))
 }
 
 fn report_of(address: &str) -> io::Result<String> {
