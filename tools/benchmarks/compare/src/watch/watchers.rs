@@ -118,7 +118,7 @@ impl Watcher {
 
 impl Polls {
     fn begin(stream: &mut TcpStream, key: &str) -> io::Result<Polls> {
-        let mut polls = Polls { pipeline: Pipeline::default(), cursor: WatchCursor::new(Watch::key(key.to_string())) };
+        let mut polls = Polls { pipeline: Pipeline::default(), cursor: WatchCursor::new(Watch::key(key)) };
         polls.send(stream, Duration::ZERO)?;
         polls.receive(stream)?;
         polls.send(stream, POLL_WAIT)?;
