@@ -2,11 +2,12 @@
 
 pub mod etcd;
 mod nats;
+mod ports;
 pub mod zookeeper;
 
 use std::fs::File;
 use std::io;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -18,6 +19,7 @@ use raftkv_base::Stage;
 use raftkv_client::{Client, ClientSettings};
 use raftkv_tls::Certificates;
 
+pub use self::ports::free_ports;
 use crate::conditions::Conditions;
 use crate::conditions::cgroup::Cgroup;
 use crate::generator::Endpoint;
@@ -358,11 +360,4 @@ impl Drop for Running {
 pub fn new_directory(parent: &Path) -> io::Result<tempfile::TempDir> {
     File::open(parent)?.sync_all()?;
     limit::leftovers::directory_in(parent)
-}
-
-/// Ports that were free a moment ago. The servers must know their ports before they start.
-pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
-    let listeners: Vec<TcpListener> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<io::Result<_>>()?;
-    listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
 }
