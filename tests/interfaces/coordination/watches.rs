@@ -104,13 +104,15 @@ fn a_watcher_that_is_closed_for_full_buffers_learns_where_to_resume() {
     // Watchers at the same revision would share the memory of their page.
     watchers.iter_mut().for_each(|(first, talk)| _ = talk.say(&format!("WATCH FROM {first}")));
     cluster.await_log(1, "connections that hold it are closed", 1);
-    let ended = watchers.into_iter().find_map(|(first, mut talk)| {
-        let mut lines = (first * 100..3100).map(|at| (at / 100, at % 100, talk.line()));
-        lines
-            .find(|(revision, key, line)| *line != format!("{revision} PUT k{key:02} {value}"))
-            .filter(|(.., line)| line.starts_with("ERR"))
-    });
-    let (revision, _, line) = ended.expect("a watcher gets an error");
+    // The node resets this watcher after 30 s. On a busy machine, reading the other watchers first can take longer.
+    let log = cluster.log(1);
+    let (first, mut talk) = watchers
+        .into_iter()
+        .find(|(_, talk)| log.contains(&format!("the first is {},", talk.0.get_ref().local_addr().unwrap())))
+        .expect("the log names a watcher");
+    let mut lines = (first * 100..3100).map(|at| (at / 100, at % 100, talk.line()));
+    let ended = lines.find(|(revision, key, line)| *line != format!("{revision} PUT k{key:02} {value}"));
+    let (revision, _, line) = ended.expect("the watcher gets an error");
     assert!(line.starts_with("ERR busy") && line.ends_with(&format!("resume from revision {revision}")), "{line}");
 }
 
