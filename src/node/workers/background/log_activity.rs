@@ -9,30 +9,15 @@ use raftkv_base::Moment;
 const IDLE_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy)]
-pub(super) enum LogActivity {
-    /// The log has grown since the last look.
-    Growing,
-    /// The log has not grown since the last look, but has grown within [`IDLE_AFTER`].
-    Pausing,
-    Idle,
-}
-
-#[derive(Clone, Copy)]
 pub(super) enum JobUrgency {
     Routine,
     /// A client, another node or a repair waits for the job. Its duration then matters too, so it uses each gap between writes.
     Awaited,
 }
 
-impl LogActivity {
-    pub fn lets_hurry(self, urgency: JobUrgency) -> bool {
-        matches!((self, urgency), (LogActivity::Idle, _) | (LogActivity::Pausing, JobUrgency::Awaited))
-    }
-}
-
 #[derive(Debug, Default)]
 pub(super) struct LogObserver {
-    /// The log's running total of written bytes at the last look.
+    /// The log's running total of written bytes after the last step.
     log_bytes: u64,
     idle_at: Moment,
 }
@@ -42,15 +27,13 @@ impl LogObserver {
         LogObserver { log_bytes, idle_at: now }
     }
 
-    pub fn look(&mut self, now: Moment, log_bytes: u64) -> LogActivity {
+    /// Whether a job may hurry after the step that has just ended. No job hurries if the log has grown since the last call.
+    pub fn lets_hurry(&mut self, now: Moment, log_bytes: u64, urgency: JobUrgency) -> bool {
         if std::mem::replace(&mut self.log_bytes, log_bytes) != log_bytes {
             self.idle_at = now + IDLE_AFTER;
-            LogActivity::Growing
-        } else if now < self.idle_at {
-            LogActivity::Pausing
-        } else {
-            LogActivity::Idle
+            return false;
         }
+        matches!(urgency, JobUrgency::Awaited) || now >= self.idle_at
     }
 }
 
@@ -60,10 +43,14 @@ mod tests {
 
     #[test]
     fn only_an_awaited_job_hurries_in_a_short_gap_between_writes() {
-        let mut observer = LogObserver::new(Moment::ZERO, 7);
-        let looks = [(1, 7), (2, 8), (3, 8), (50, 9), (149, 9), (150, 9)];
-        let seen = looks.map(|(ms, log_bytes)| observer.look(Moment::ZERO + Duration::from_millis(ms), log_bytes));
-        assert_eq!(seen.map(|log| log.lets_hurry(JobUrgency::Routine)), [true, false, false, false, false, true]);
-        assert_eq!(seen.map(|log| log.lets_hurry(JobUrgency::Awaited)), [true, false, true, false, true, true]);
+        let hurries = |urgency| {
+            let mut observer = LogObserver::new(Moment::ZERO, 7);
+            let steps = [(1, 7), (2, 8), (3, 8), (50, 9), (149, 9), (150, 9)];
+            steps.map(|(ms, log_bytes)| {
+                observer.lets_hurry(Moment::ZERO + Duration::from_millis(ms), log_bytes, urgency)
+            })
+        };
+        assert_eq!(hurries(JobUrgency::Routine), [true, false, false, false, false, true]);
+        assert_eq!(hurries(JobUrgency::Awaited), [true, false, true, false, true, true]);
     }
 }

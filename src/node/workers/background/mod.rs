@@ -6,7 +6,7 @@
 //! | file | content |
 //! |---|---|
 //! | `snapshotting`, `installing` | writes snapshots of this node's state; installs the snapshots of other nodes |
-//! | `sending` | the pace of the snapshots that other nodes get |
+//! | `snapshot_pace`, `sending` | the pace of this node's snapshots; the pace of the snapshots that other nodes get |
 //! | `disk_space`, `segment_pace` | prepares segments, and reports a full disk; the pace of that preparation |
 //! | `log_activity` | tells the jobs for snapshots, images and segments whether the log needs the disk |
 //! | `reclaiming`, `space_needs`, `unsaved_history` | frees space on a full disk; the space that a snapshot needs; a history for which the disk had no space |
@@ -27,6 +27,7 @@ pub mod scrubbing;
 mod segment_pace;
 mod sending;
 pub mod slow_log;
+mod snapshot_pace;
 pub mod snapshotting;
 mod space_needs;
 pub mod storage;
@@ -55,7 +56,8 @@ use scrubbing::Scrubber;
 use segment_pace::SegmentPace;
 use sending::{SnapshotSender, WantedPart};
 use slow_log::SlowLog;
-use snapshotting::{AWAITED_PAUSE_FACTOR, Snapshotter};
+use snapshot_pace::AWAITED_PAUSE_FACTOR;
+use snapshotting::Snapshotter;
 
 use super::consensus::ConsensusEvent;
 use super::end::ShutdownHandle;

@@ -31,7 +31,7 @@ impl SegmentPace {
     /// The time for which a job with `prepared_bytes` should rest.
     pub fn rest(&mut self, now: Moment, log_bytes: u64, prepared_bytes: u64) -> Duration {
         let due_bytes = LEAD_FACTOR * log_bytes.saturating_sub(self.log_bytes_at_begin);
-        if self.log.look(now, log_bytes).lets_hurry(JobUrgency::Routine) || prepared_bytes <= due_bytes {
+        if self.log.lets_hurry(now, log_bytes, JobUrgency::Routine) || prepared_bytes <= due_bytes {
             return Duration::ZERO;
         }
         let lead = (prepared_bytes - due_bytes) as f64 / due_bytes.max(1) as f64;

@@ -29,7 +29,7 @@ use raftkv_replica::jobs::{FrozenState, ImageStart};
 
 use self::encoder::ImageEncoder;
 use super::log_activity::{JobUrgency, LogObserver};
-use super::snapshotting::PAUSE_FACTOR;
+use super::snapshot_pace::PAUSE_FACTOR;
 use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
 use crate::limits::IMAGES_MAX;
@@ -246,7 +246,7 @@ impl Images {
         }
         image.made = Some(made);
         image.asked_at = now;
-        let may_hurry = self.log.look(now, log_bytes).lets_hurry(JobUrgency::Awaited);
+        let may_hurry = self.log.lets_hurry(now, log_bytes, JobUrgency::Awaited);
         self.due_at = now + pause_after(begun, pace, if may_hurry { 1 } else { PAUSE_FACTOR });
     }
 

@@ -20,7 +20,8 @@ use raftkv_raft::{DiskEvent, SnapshotRead};
 use raftkv_replica::LogGrowth;
 use raftkv_replica::jobs::{EndedSnapshot, FrozenState, ReclaimEvent};
 
-use super::log_activity::{JobUrgency, LogObserver};
+use super::log_activity::JobUrgency;
+use super::snapshot_pace::SnapshotPace;
 use super::space_needs::SpaceNeeds;
 use crate::background::failure::{Task, TaskFailure};
 use crate::consensus::ConsensusEvent;
@@ -33,15 +34,7 @@ const LOG_TARGET: &str = "raftkv_server::node::background::snapshotting";
 /// The pause before the next check of a log that is not durable far enough yet.
 const DURABLE_RETRY: Duration = Duration::from_millis(10);
 
-/// While clients write, the thread pauses this many times as long as a step took. A snapshot competes with the writes
-/// for the disk and the cores, so shorter pauses raise the tail latency of the writes.
-pub(crate) const PAUSE_FACTOR: u32 = 7;
-
-/// Like [`PAUSE_FACTOR`], while another node waits for the end of this snapshot. One node at this pace works as much as
-/// three nodes that write their snapshots at the same time.
-pub(super) const AWAITED_PAUSE_FACTOR: u32 = 2;
-
-/// Like [`PAUSE_FACTOR`], for the steps that free the dropped files.
+/// After a step that frees dropped files, the thread pauses this many times as long as the step took.
 const FREEING_PAUSE_FACTOR: u32 = 3;
 
 /// The pause between two attempts to replace a damaged snapshot. An attempt fails while the disk is full, or while the log
@@ -65,9 +58,7 @@ pub struct Snapshotter {
     log_bytes_min: Option<u64>,
     pace: Pace,
     job: Option<SnapshotJob>,
-    /// The longest pause after a step of the job, as a multiple of the time of that step.
-    pause_factor: u32,
-    log: LogObserver,
+    job_pace: SnapshotPace,
     /// Another node needs the next snapshot.
     is_needed_by_peer: bool,
     /// The history was refilled after the job in progress had frozen it.
@@ -103,8 +94,7 @@ impl Snapshotter {
             log_bytes_min,
             pace,
             job: None,
-            pause_factor: PAUSE_FACTOR,
-            log: LogObserver::default(),
+            job_pace: SnapshotPace::new(Moment::ZERO, 0),
             is_needed_by_peer: false,
             is_job_outdated: false,
             is_job_told: false,
@@ -176,7 +166,7 @@ impl Snapshotter {
 
     /// Hurries the snapshot in progress.
     pub fn limit_pause_factor(&mut self, pause_factor: u32) {
-        self.pause_factor = self.pause_factor.min(pause_factor);
+        self.job_pace.limit(pause_factor);
     }
 
     /// Tells consensus when a snapshot has begun or ended, for whatever reason, and what the disk lacks.
@@ -352,8 +342,7 @@ impl Snapshotter {
                 job.leave_free(self.space.history_margin_bytes());
             }
             (self.begun, self.due_at) = (now, Some(now));
-            self.pause_factor = PAUSE_FACTOR;
-            self.log = LogObserver::new(now, self.snapshots.log_bytes_written());
+            self.job_pace = SnapshotPace::new(now, self.snapshots.log_bytes_written());
         }
     }
 
@@ -385,8 +374,10 @@ impl Snapshotter {
         let Some(job) = self.job.as_mut().filter(|_| self.due_at.is_some_and(|at| at <= now)) else { return Ok(()) };
         let begun = Instant::now();
         let last = job.about().last;
-        let is_urgent =
-            self.is_needed_by_peer || self.wanted.is_some() || self.replace_at.is_some() || self.pause_factor == 0;
+        let is_urgent = self.is_needed_by_peer
+            || self.wanted.is_some()
+            || self.replace_at.is_some()
+            || self.job_pace.is_at_full_speed();
         job.allow_waiting(self.log_bytes_min.filter(|_| !is_urgent).map_or(0, waiting_bytes_max));
         let step = match job.step() {
             Ok(step) => step,
@@ -399,11 +390,9 @@ impl Snapshotter {
         };
         match step {
             SnapshotStep::More => {
-                let log = self.log.look(now, self.snapshots.log_bytes_written());
-                let is_awaited = is_urgent || self.pause_factor < PAUSE_FACTOR;
-                let urgency = if is_awaited { JobUrgency::Awaited } else { JobUrgency::Routine };
-                let may_hurry = job.is_behind() || log.lets_hurry(urgency);
-                let pause_factor = if may_hurry { self.pause_factor.min(1) } else { self.pause_factor };
+                let urgency = if is_urgent { JobUrgency::Awaited } else { JobUrgency::Routine };
+                let pause_factor = self.job_pace.pause_factor(now, self.snapshots.log_bytes_written(), urgency);
+                let pause_factor = if job.is_behind() { pause_factor.min(1) } else { pause_factor };
                 self.due_at = Some(now + self.pace.interval(begun, pause_factor));
             }
             SnapshotStep::Waits => self.due_at = Some(now + DURABLE_RETRY),
