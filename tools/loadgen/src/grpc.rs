@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
-use raftkv_api::{LeaseCommand, Operation, Request};
+use raftkv_api::{Operation, Request};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -53,7 +53,6 @@ const NEWEST_ENTRY: u8 = 0xbe;
 
 pub const PUT_PATH: &str = "/etcdserverpb.KV/Put";
 pub const RANGE_PATH: &str = "/etcdserverpb.KV/Range";
-const KEEP_ALIVE_PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// `PutRequest` and `RangeRequest` begin with fields of the same types.
 #[derive(Message)]
@@ -62,12 +61,6 @@ struct KeyRequest {
     key: Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     value_or_range_end: Bytes,
-}
-
-#[derive(Message)]
-struct KeepAliveRequest {
-    #[prost(int64, tag = "1")]
-    id: i64,
 }
 
 /// The unanswered calls of one connection, and the bytes in both directions.
@@ -175,17 +168,13 @@ impl Calls {
         }
     }
 
-    /// Queues a put, a get, or a scan of a whole range, as a call of etcd's Put or Range. A keep-alive gets a stream of its
-    /// own with one message, as with `KeepAliveOnce` of etcd's client.
+    /// Queues a put, a get, or a scan of a whole range, as a call of etcd's Put or Range.
     pub fn queue_request(&mut self, request: &Request) {
         let (path, key, value_or_range_end) = match request {
             Request::Write(Operation::Put { key, value }) => (PUT_PATH, key, value.clone()),
             Request::Get { key, .. } => (RANGE_PATH, key, Bytes::new()),
             Request::Scan { scan, .. } => {
                 (RANGE_PATH, &scan.range.start, scan.range.end.clone().unwrap_or(Bytes::from_static(b"\0")))
-            }
-            Request::Lease(LeaseCommand::Keep(lease)) => {
-                return self.queue(KEEP_ALIVE_PATH, &KeepAliveRequest { id: lease.0.cast_signed() }.encode_to_vec());
             }
             other => unreachable!("no load sends {other:?} in gRPC"),
         };

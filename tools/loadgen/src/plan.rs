@@ -1,6 +1,5 @@
 //! Generates the requests of a load. The same seed gives the same requests.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -62,8 +61,8 @@ pub struct Mixer {
     /// The last transaction and the ranks of its keys. The next transaction reuses their memory.
     transaction: Arc<Transaction>,
     ranks: Vec<u64>,
-    /// These requests replace the plan, unless the list is empty.
-    cycle: VecDeque<Request>,
+    /// This request replaces the plan.
+    repeated: Option<Request>,
 }
 
 impl Mixer {
@@ -74,29 +73,14 @@ impl Mixer {
         let letter = |_| b'a' + u8::try_from(random.below(26)).expect("26 fits");
         let value: Vec<u8> = (0..plan.value_bytes).map(letter).collect();
         let (shape, transaction, ranks) = (WriteShape::PUT, Arc::default(), Vec::new());
-        Mixer {
-            plan,
-            random,
-            zipf,
-            sequence: 0,
-            value: value.into(),
-            shape,
-            transaction,
-            ranks,
-            cycle: VecDeque::new(),
-        }
+        Mixer { plan, random, zipf, sequence: 0, value: value.into(), shape, transaction, ranks, repeated: None }
     }
 
     /// Draws only this request.
     pub fn repeating(request: Request) -> Mixer {
-        Mixer::cycling(vec![request])
-    }
-
-    /// Draws one of these requests after the other, then again from the first.
-    pub fn cycling(requests: Vec<Request>) -> Mixer {
         let plan =
             Plan { keys: 1, value_bytes: 0, distribution: Distribution::Uniform, read_share: 0.0, seed: 1, run: None };
-        Mixer { cycle: requests.into(), ..Mixer::new(plan) }
+        Mixer { repeated: Some(request), ..Mixer::new(plan) }
     }
 
     /// Sets the shape of the writes. Only frames can carry a shape other than the plain put.
@@ -107,9 +91,8 @@ impl Mixer {
     }
 
     pub fn draw(&mut self) -> Request {
-        if let Some(request) = self.cycle.front().cloned() {
-            self.cycle.rotate_left(1);
-            return request;
+        if let Some(request) = &self.repeated {
+            return request.clone();
         }
         let rank = self.draw_rank();
         if self.plan.read_share > 0.0 && fraction(&mut self.random) < self.plan.read_share {
@@ -260,12 +243,6 @@ mod tests {
         let mut mixer = mixer(Distribution::Sequential, 0.0);
         let keys: std::collections::BTreeSet<Bytes> = (0..100).map(|_| key(&mixer.draw()).clone()).collect();
         assert_eq!(keys.len(), 100);
-    }
-
-    #[test]
-    fn a_cycle_begins_again_after_its_last_request() {
-        let mut mixer = Mixer::cycling(["a", "b"].map(|key| Request::Get { key: key.into(), revision: None }).into());
-        assert_eq!([(); 3].map(|()| key(&mixer.draw()).clone()), ["a", "b", "a"]);
     }
 
     #[test]
