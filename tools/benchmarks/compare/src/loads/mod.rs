@@ -77,7 +77,11 @@ pub fn run(arguments: &LoadArguments) -> io::Result<()> {
     });
     // The earlier loads have taken minutes, so their report appears even after a failure.
     if !measured.is_empty() {
-        setup.report(&if arguments.details { results::detailed(&measured) } else { results::brief(&measured) })?;
+        let mut tables = if arguments.details { results::detailed(&measured) } else { results::brief(&measured) };
+        if let Some(version) = old.and_then(|old| old.version(System::Raftkv)) {
+            tables = format!("{}\n\nThe old program is {version}.", tables.trim_end());
+        }
+        setup.report(&tables)?;
         setup.out().map_or(Ok(()), |out| write_rounds_and_plots(&measured, out))?;
     }
     result
