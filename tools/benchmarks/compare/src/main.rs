@@ -5,6 +5,7 @@
 //! | module | job |
 //! |---|---|
 //! | `options`, `setup` | the shared options; the programs, the directory and the report of a run |
+//! | `former_names` | translates the command lines of version 0.3.3 |
 //! | `turns` | lets the systems take turns, and repeats a round that the host has disturbed |
 //! | `programs`, `systems`, `cluster` | find the programs; start a system; start three nodes that serve etcd's clients |
 //! | `conditions`, `proxy`, `beside` | imitate a rented machine; delay the links between nodes; run a second load |
@@ -22,6 +23,7 @@ mod cluster;
 mod commands;
 mod conditions;
 mod failover;
+mod former_names;
 mod gateway;
 mod generator;
 mod grpc;
@@ -83,7 +85,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    match dispatch(&Arguments::parse()) {
+    match dispatch(&Arguments::parse_from(former_names::translate(std::env::args_os().collect()))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("compare: {error}");
