@@ -7,6 +7,7 @@
 //! | `options`, `setup` | the shared options; the programs, the directory and the report of a run |
 //! | `former_names` | translates the command lines of version 0.3.3 |
 //! | `turns` | lets the systems take turns, and repeats a round that the host has disturbed |
+//! | `quiet_disk` | waits until the last turn no longer disturbs the disk |
 //! | `programs`, `systems`, `cluster` | find the programs; start a system; start three nodes that serve etcd's clients |
 //! | `conditions`, `proxy`, `beside` | imitate a rented machine; delay the links between nodes; run a second load |
 //! | `generator`, `grpc`, `gateway`, `commands` | the clients: loadgen's loop, watches in gRPC, etcd's JSON gateway, raftkv's commands |
@@ -36,6 +37,7 @@ mod overload;
 mod page;
 mod programs;
 mod proxy;
+mod quiet_disk;
 mod redis;
 mod restart;
 mod setup;

@@ -355,9 +355,8 @@ impl Drop for Running {
     }
 }
 
-/// Creates the directory of a turn. The file system frees the last turn's files with its next commit, which can stall the disk
-/// for 0.4 s. The sync makes that happen now.
+/// Creates the directory of a turn, once the end of the last turn no longer disturbs the disk.
 pub fn new_directory(parent: &Path) -> io::Result<tempfile::TempDir> {
-    File::open(parent)?.sync_all()?;
+    crate::quiet_disk::wait(parent)?;
     limit::leftovers::directory_in(parent)
 }
