@@ -242,6 +242,8 @@ pub struct World {
     pub faults_are_on: bool,
     /// When the liveness phase began.
     pub faults_ended_at: Time,
+    /// The extended deadline for the convergence after the faults.
+    pub catch_up_deadline: Option<Time>,
     /// In the liveness phase: the nodes without faults.
     pub majority: Vec<usize>,
     /// Counted at most once in each seed.
@@ -289,6 +291,7 @@ impl World {
             volumes: VolumeOperator::new(seed ^ 0x766f_6c75_6d65),
             faults_are_on: true,
             faults_ended_at: 0,
+            catch_up_deadline: None,
             majority: Vec::new(),
             majority_was_damaged: false,
             asked: 0,

@@ -29,6 +29,10 @@ const DRAINS: &str = "each request gets its turn, and returns its charge";
 const LIVENESS_TICKS: u64 = 1500;
 /// They have at least this time: a node waits for 20 s if the sender of its snapshot is gone.
 const LIVENESS_MIN: Time = 40 * SECOND;
+/// A node that then still lacks this many entries gets the time for [`CATCH_UP_READS`] further reads of the leader's disk. With
+/// small appends and a slow disk, it catches up only a little faster than the clients write.
+const CATCH_UP_ENTRIES_MIN: u64 = 50;
+const CATCH_UP_READS: u64 = 500;
 /// One of the moments at which [`World::check_converged`] runs.
 const OPTIONS_RENEWED_AFTER: Time = 10 * SECOND;
 
@@ -192,6 +196,10 @@ impl World {
                 excuse(SERVES)?;
                 return self.begin_healing();
             }
+            if self.extends_deadline() {
+                self.schedule(100 * MILLI, Event::Converged);
+                return Ok(());
+            }
         }
         ensure(DRAINS, backlog.is_none(), || backlog.unwrap_or_default())?;
         ensure(SERVES, has_converged, || {
@@ -203,6 +211,20 @@ impl World {
             return Ok(());
         }
         self.begin_healing()
+    }
+
+    /// Extends the deadline once for a node that is far behind. Returns whether that extension lasts.
+    fn extends_deadline(&mut self) -> bool {
+        let last = self.checks.commit.last();
+        let is_far_behind = |at: &usize| {
+            self.nodes[*at]
+                .running()
+                .is_some_and(|running| running.replica().view().last.0 + CATCH_UP_ENTRIES_MIN <= last.0)
+        };
+        if self.catch_up_deadline.is_none() && self.majority.iter().any(is_far_behind) {
+            self.catch_up_deadline = Some(self.now + CATCH_UP_READS * self.plan.delays.background.high);
+        }
+        self.catch_up_deadline.is_some_and(|deadline| self.now < deadline)
     }
 
     /// The agents never stop, so it is enough that each node has been drained at one of these calls.
