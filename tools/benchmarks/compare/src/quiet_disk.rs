@@ -12,10 +12,17 @@ use std::time::{Duration, Instant};
 
 /// Linux reports free pages in passes, with pauses of 2 s between them.
 const QUIET_MIN: Duration = Duration::from_secs(3);
+/// Each pass reports at least a sixteenth of the free pages.
+const ALL_PASSES: Duration = Duration::from_secs(32);
 const STALL_MIN: Duration = Duration::from_millis(20);
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 /// A disk that still stalls after this time is slow by itself, and is measured as it is.
 const WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// Gigabytes take many passes, and not each pass stalls the disk. So a quiet disk does not show that the last pass has ended.
+pub fn wait_after_large_processes() {
+    std::thread::sleep(ALL_PASSES);
+}
 
 pub fn wait(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()?;

@@ -20,7 +20,7 @@ use crate::options::{Comparison, Selection, TurnLength};
 use crate::programs::{Programs, existing};
 use crate::setup::Setup;
 use crate::systems::System;
-use crate::write_file;
+use crate::{quiet_disk, write_file};
 
 pub mod cases;
 mod cost;
@@ -109,7 +109,12 @@ fn measure(
     let systems = setup.systems.iter().filter(|system| case.runs_on(**system));
     let mut variants = Vec::from_iter(old.map(|old| (Column::OldRaftkv, old)));
     variants.extend(systems.map(|system| (Column::System(*system), &setup.programs)));
+    // Java's three heaps are far larger than the other systems. A wait at the end of ZooKeeper's own turn would hide its steal time.
+    let mut follows_java = false;
     let rounds = setup.turns.measure(case.name, &mut variants, |(column, programs), turn| {
+        if std::mem::replace(&mut follows_java, column.system() == System::ZooKeeper) {
+            quiet_disk::wait_after_large_processes();
+        }
         let measurement = Measurement {
             case: &case,
             system: column.system(),
@@ -122,6 +127,9 @@ fn measure(
         eprintln!("  {}: {}", column.name(), results::progress(&case, &figures));
         Ok(figures)
     })?;
+    if follows_java {
+        quiet_disk::wait_after_large_processes();
+    }
     Ok(MeasuredCase { case, rounds: variants.iter().map(|(column, _)| *column).zip(rounds).collect() })
 }
 

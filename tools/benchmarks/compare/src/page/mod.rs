@@ -34,7 +34,7 @@ const NOT_MEASURED: &str = "Not measured.";
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  compare page                        all sections: about 85 minutes on two cores, after the builds
+  compare page                        all sections: about 90 minutes on two cores, after the builds
   compare page --only failover        one section again, on the page's machine
   compare page --quick --out results  a smoke test that leaves the repository unchanged
 
