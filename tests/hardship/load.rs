@@ -154,15 +154,17 @@ fn ask(client: &mut Client, number: u64, operation: Operation, progress: &Progre
     progress.acknowledged.fetch_add(u64::from(acknowledged), Ordering::Relaxed);
 }
 
+/// The node's last applied entry. `None`: the node does not answer.
+pub fn applied(cluster: &Processes, node: usize) -> Option<base::LogIndex> {
+    let status = cluster.client_of(&[node], WAIT_MAX).status(&cluster.address(node));
+    status.map(|status| status.applied).ok()
+}
+
 /// Waits until the node has applied everything that the leader has applied by now.
 pub fn await_caught_up(cluster: &mut Processes, node: usize) {
     let leader = cluster.leader();
-    let applied = |node| {
-        let status = cluster.client_of(&[node], WAIT_MAX).status(&cluster.address(node));
-        status.map(|status| status.applied).ok()
-    };
-    let goal = applied(leader).expect("the leader answers");
-    eventually(&format!("node {node} catches up"), || applied(node).is_some_and(|applied| applied >= goal));
+    let goal = applied(cluster, leader).expect("the leader answers");
+    eventually(&format!("node {node} catches up"), || applied(cluster, node).is_some_and(|applied| applied >= goal));
 }
 
 /// The results of one round, or the sum of all rounds.

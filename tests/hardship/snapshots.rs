@@ -9,7 +9,7 @@ use std::time::Duration;
 use raftkv::base::Operation;
 
 use crate::common::{self, Processes, WAIT_MAX, repeat_until, require, secluded};
-use crate::load::{Load, Progress, await_caught_up, report_rounds, under_load_without_logs};
+use crate::load::{Load, Progress, applied, await_caught_up, report_rounds, under_load_without_logs};
 use crate::network::{Network, others};
 
 /// The nodes take a snapshot whenever the log after the last one is larger than that.
@@ -184,6 +184,16 @@ fn wait_max(mib: u64) -> Duration {
     WAIT_MAX + Duration::from_millis(400) * mib as u32
 }
 
+/// Like [`await_caught_up`], but the log after the snapshot may hold twice `mib` MiB.
+fn await_log_replayed(cluster: &mut Processes, progress: &Progress, node: usize, mib: u64) {
+    let leader = cluster.leader();
+    let goal = applied(cluster, leader).expect("the leader answers");
+    await_found(progress, wait_max(mib), "the follower catches up", || {
+        progress.await_acknowledged(20);
+        applied(cluster, node).filter(|applied| *applied >= goal)
+    });
+}
+
 /// Does something, and waits until the node has logged `what` about each of `peers` once more.
 fn await_each<const N: usize>(cluster: &Processes, node: usize, peers: [usize; N], what: &str, act: impl FnOnce()) {
     let lines = peers.map(|peer| format!("{what} {peer}"));
@@ -193,12 +203,12 @@ fn await_each<const N: usize>(cluster: &Processes, node: usize, peers: [usize; N
 }
 
 /// Checks how much memory the install has taken at most. `grown` is that of the leader.
-fn check_memory(cluster: &mut Processes, away: usize, mib: u64, grown: u64) {
+fn check_memory(cluster: &mut Processes, progress: &Progress, away: usize, mib: u64, grown: u64) {
     let peak = cluster.memory_bytes(away, "VmHWM");
     // After a restart, the node has the data and nothing else in memory.
     cluster.kill(away);
     cluster.spawn(away);
-    await_caught_up(cluster, away);
+    await_log_replayed(cluster, progress, away, mib);
     let extra = peak.saturating_sub(cluster.memory_bytes(away, "VmRSS"));
     common::report(&format!(
         "an install of {mib} MiB took {} MiB of memory on the leader, and {} MiB on the follower",
@@ -231,10 +241,10 @@ fn cut_off(network: &Network, cluster: &mut Processes, progress: &Progress, mib:
     await_found(progress, wait_max(mib), "the follower gets a whole snapshot", installed);
     let (_, whole) = snapshots(cluster, away, ".snap").pop().expect("it was installed");
     assert_eq!(whole.ino(), begun.ino(), "the transfer began anew");
-    await_caught_up(cluster, away);
+    await_log_replayed(cluster, progress, away, mib);
 
     let grown = cluster.memory_bytes(leader, "VmHWM").saturating_sub(before);
-    check_memory(cluster, away, mib, grown);
+    check_memory(cluster, progress, away, mib, grown);
     ballast.check(cluster);
     1
 }
