@@ -28,7 +28,7 @@ use super::drills::Course;
 use super::faults::{Fault, Tally};
 use super::features::Feature;
 use super::healing::HealingState;
-use super::liveness::Unhealed;
+use super::liveness::{CatchUp, Unhealed};
 use super::nemesis::FaultEnd;
 use super::network::{LookUp, Network, Stage, WireEvent, WireId};
 use super::node::{Actor, Node};
@@ -242,8 +242,7 @@ pub struct World {
     pub faults_are_on: bool,
     /// When the liveness phase began.
     pub faults_ended_at: Time,
-    /// The extended deadline for the convergence after the faults.
-    pub catch_up_deadline: Option<Time>,
+    pub catch_up: CatchUp,
     /// In the liveness phase: the nodes without faults.
     pub majority: Vec<usize>,
     /// Counted at most once in each seed.
@@ -291,7 +290,7 @@ impl World {
             volumes: VolumeOperator::new(seed ^ 0x766f_6c75_6d65),
             faults_are_on: true,
             faults_ended_at: 0,
-            catch_up_deadline: None,
+            catch_up: CatchUp::default(),
             majority: Vec::new(),
             majority_was_damaged: false,
             asked: 0,

@@ -3,11 +3,13 @@
 //! That majority must also complete each pending rejoin. A cluster that has lost a majority of its directories must commit nothing until
 //! they return.
 
+mod catch_up;
 mod unhealed;
 
-use raftkv_base::{Members, NodeId, Role};
+use raftkv_base::{LogIndex, Members, NodeId, Role};
 use raftkv_health::Problem;
 
+pub use self::catch_up::CatchUp;
 pub use self::unhealed::{Unhealed, UnhealedCounts};
 use super::chance::Chance;
 use super::checkers::members::is_quorum;
@@ -29,10 +31,6 @@ const DRAINS: &str = "each request gets its turn, and returns its charge";
 const LIVENESS_TICKS: u64 = 1500;
 /// They have at least this time: a node waits for 20 s if the sender of its snapshot is gone.
 const LIVENESS_MIN: Time = 40 * SECOND;
-/// A node that then still lacks this many entries gets the time for [`CATCH_UP_READS`] further reads of the leader's disk. With
-/// small appends and a slow disk, it catches up only a little faster than the clients write.
-const CATCH_UP_ENTRIES_MIN: u64 = 50;
-const CATCH_UP_READS: u64 = 500;
 /// One of the moments at which [`World::check_converged`] runs.
 const OPTIONS_RENEWED_AFTER: Time = 10 * SECOND;
 
@@ -170,6 +168,9 @@ impl World {
         if self.now == self.faults_ended_at + OPTIONS_RENEWED_AFTER {
             self.renew_options();
         }
+        if let Some(shortest_log) = self.shortest_log() {
+            self.catch_up.observe(self.now, shortest_log);
+        }
         let tick = self.plan.heartbeat.as_nanos() as Time / 5;
         let late = self.now >= self.faults_ended_at + LIVENESS_MIN.max(LIVENESS_TICKS * tick);
         let unanswered = self.clients.iter().filter(|client| !client.is_content).count()
@@ -196,7 +197,7 @@ impl World {
                 excuse(SERVES)?;
                 return self.begin_healing();
             }
-            if self.extends_deadline() {
+            if self.catch_up.extends_deadline(self.now, self.checks.commit.last(), self.plan.delays.background.high) {
                 self.schedule(100 * MILLI, Event::Converged);
                 return Ok(());
             }
@@ -213,18 +214,10 @@ impl World {
         self.begin_healing()
     }
 
-    /// Extends the deadline once for a node that is far behind. Returns whether that extension lasts.
-    fn extends_deadline(&mut self) -> bool {
-        let last = self.checks.commit.last();
-        let is_far_behind = |at: &usize| {
-            self.nodes[*at]
-                .running()
-                .is_some_and(|running| running.replica().view().last.0 + CATCH_UP_ENTRIES_MIN <= last.0)
-        };
-        if self.catch_up_deadline.is_none() && self.majority.iter().any(is_far_behind) {
-            self.catch_up_deadline = Some(self.now + CATCH_UP_READS * self.plan.delays.background.high);
-        }
-        self.catch_up_deadline.is_some_and(|deadline| self.now < deadline)
+    /// The end of the shortest log among the running nodes without faults.
+    fn shortest_log(&mut self) -> Option<LogIndex> {
+        let last = |at: &usize| self.nodes[*at].running().map(|running| running.replica().view().last);
+        self.majority.iter().filter_map(last).min()
     }
 
     /// The agents never stop, so it is enough that each node has been drained at one of these calls.
