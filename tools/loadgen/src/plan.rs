@@ -229,6 +229,13 @@ mod tests {
     }
 
     #[test]
+    fn a_repeated_request_replaces_the_plan() {
+        let request = Request::Get { key: "chosen".into(), revision: None };
+        let mut mixer = Mixer::repeating(request.clone());
+        assert!((0..3).all(|_| mixer.draw() == request));
+    }
+
+    #[test]
     fn the_read_share_is_kept() {
         let reads = |share| {
             let mut mixer = mixer(Distribution::Uniform, share);
