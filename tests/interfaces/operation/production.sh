@@ -2,9 +2,10 @@
 # Stand-ins for the commands of the manual's page `production` that would change this machine or reach another one.
 # ROOT stands for the root directory of the current machine. The folders of the other machines are beside it.
 
-# scp -rp FOLDER HOST:
+# scp -rp PATH... HOST:
 scp() {
-  cp "$1" "$2" "$ROOT/../${3%:}/root/"
+  local host=${!#}
+  cp "${@:1:$#-1}" "$ROOT/../${host%:}/root/"
 }
 
 # chown -R USER PATH...
