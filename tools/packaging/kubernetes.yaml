@@ -134,6 +134,8 @@ spec:
               value: >-
                 raftkv,raftkv.$(NAMESPACE),raftkv.$(NAMESPACE).svc,
                 raftkv.$(NAMESPACE).svc.cluster.local,
+                raftkv-peers,raftkv-peers.$(NAMESPACE),raftkv-peers.$(NAMESPACE).svc,
+                raftkv-peers.$(NAMESPACE).svc.cluster.local,
                 $(POD).raftkv-peers,$(POD).raftkv-peers.$(NAMESPACE),$(POD).raftkv-peers.$(NAMESPACE).svc,
                 $(POD).raftkv-peers.$(NAMESPACE).svc.cluster.local
           ports:

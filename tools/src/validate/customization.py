@@ -109,6 +109,12 @@ def network(servers: Servers) -> None:
     expect("its annotation", service["metadata"]["annotations"].get("internal"), "true")
     certified = namespace.kubectl("get", "certificate", "raftkv-node1", "--output=jsonpath={.spec.dnsNames}")
     expect("the certificate has the name", "a.test" in json.loads(certified), True)
+    gateway_names = [name.strip() for name in names.split(",")]
+    for suffix in ("", ".$(NAMESPACE)", ".$(NAMESPACE).svc", ".$(NAMESPACE).svc.cluster.local"):
+        headless = f"raftkv-peers{suffix}"
+        expect(f"the gateway answers as {headless}", headless in gateway_names, True)
+        expanded = headless.replace("$(NAMESPACE)", namespace.name)
+        expect(f"the certificate has {expanded}", expanded in json.loads(certified), True)
     namespace.helm("upgrade", {})
     expect("the type without the values", namespace.objects("services")["raftkv"]["spec"]["type"], "ClusterIP")
 

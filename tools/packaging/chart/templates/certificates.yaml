@@ -48,7 +48,7 @@ spec:
   dnsNames:
     # Peers know a member by this name alone.
     - {{ $node }}.raftkv.internal
-    {{- range list $name (printf "%s-%d.%s-peers" $name $ordinal $name) }}
+    {{- range list $name (print $name "-peers") (printf "%s-%d.%s-peers" $name $ordinal $name) }}
     - {{ quote . }}
     - {{ . }}.{{ $namespace }}
     - {{ . }}.{{ $namespace }}.svc

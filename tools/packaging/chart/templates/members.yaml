@@ -102,7 +102,7 @@ spec:
             {{- end }}
             - name: RAFTKV_NODE_HTTP_HOST
               value: >-
-                {{- range $position, $host := list $name (printf "$(POD).%s-peers" $name) }}{{ if $position }},{{ end }}
+                {{- range $position, $host := list $name (print $name "-peers") (printf "$(POD).%s-peers" $name) }}{{ if $position }},{{ end }}
                 {{ $host }},{{ $host }}.$(NAMESPACE),{{ $host }}.$(NAMESPACE).svc,
                 {{ $host }}.$(NAMESPACE).svc.{{ $domain }}
                 {{- end }}

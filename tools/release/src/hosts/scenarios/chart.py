@@ -65,7 +65,8 @@ def chart(lab: Lab) -> None:
         "etcdctl --endpoints raftkv:8001 endpoint health --cluster",
         prints=f"raftkv-2.raftkv-peers.{NAMESPACE}.svc:8001",
     )
-    for name in ("raftkv:2379", f"raftkv.{NAMESPACE}.svc.cluster.local:2379", "raftkv-0.raftkv-peers:8001"):
+    services = ("raftkv:2379", f"raftkv.{NAMESPACE}.svc.cluster.local:2379", f"raftkv-peers.{NAMESPACE}.svc:8001")
+    for name in (*services, "raftkv-0.raftkv-peers:8001"):
         host.run(f"curl --fail --silent -H 'Host: {name}' raftkv:8001/v3/cluster/member/list -d '{{}}'", prints="node3")
     host.run(
         r"exec 3<>/dev/tcp/raftkv/5001; printf '*2\r\n$3\r\nGET\r\n$8\r\ngreeting\r\n' >&3; head -n 2 <&3",
