@@ -1,6 +1,7 @@
 //! `raftkv demo`: starts a cluster on this machine, and opens a prompt for it.
 
-pub(crate) mod nodes;
+mod introduction;
+mod nodes;
 
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, IsTerminal};
@@ -14,9 +15,7 @@ use clap::Args;
 use nodes::{Nodes, Plan, free_ports, is_free, plan};
 use parking_lot::Mutex;
 use raftkv_api::ReadBy;
-use raftkv_base::NodeId;
 use raftkv_base::text::decode_file;
-use raftkv_base::words::shell_word;
 use raftkv_client::{Client, ClientSettings};
 use raftkv_disk::{DataDir, OwnerRights};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
@@ -26,6 +25,7 @@ use tempfile::TempDir;
 
 use super::arguments::client::AnswerArgs;
 use super::cluster::status;
+use super::node::IS_UNOPTIMISED;
 use super::node::signals::is_ignored;
 use super::output::complain;
 use super::{Exit, prompt};
@@ -36,6 +36,9 @@ const LEADER_WITHIN: Duration = Duration::from_secs(30);
 /// The file in `--data-dir` with the ports: a line `ID PORT` for each node. The log contains the addresses of the
 /// members, so the nodes must use the same ports at each start.
 const PORTS_FILE: &str = "demo.ports";
+/// An unoptimised demo often runs beside a build, which can stall the leader for longer than the default timeouts.
+/// A killed leader is still replaced soon, because its connections break.
+const UNOPTIMISED_TIMEOUTS: [&str; 4] = ["--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "1300"];
 
 /// Starts a cluster on this machine, and opens a prompt for it
 #[derive(Args, Debug)]
@@ -125,6 +128,9 @@ pub fn run(args: DemoArgs) -> Exit {
         .and_then(|()| set_up(&args, &cleanup));
     let exit = match result {
         Ok(plans) => {
+            if IS_UNOPTIMISED {
+                eprintln!("This build is unoptimised. For full speed, run: cargo run --release -- demo");
+            }
             at_prompt.store(io::stdin().is_terminal(), Ordering::Relaxed);
             let servers = plans.iter().map(|plan| plan.address.to_string()).collect();
             prompt::converse(servers, &args.answers, ReadBy::Leader, args.raw)
@@ -277,7 +283,12 @@ fn start(folder: &Path, ports: &[u16], cleanup: &Mutex<Cleanup>) -> Result<Vec<P
         .take(ports.len())
         .map(|port| format!("127.0.0.1:{port}"))
         .collect();
-    plans.iter_mut().zip(&pages).for_each(|(plan, page)| plan.options.extend(["--http".to_string(), page.clone()]));
+    for (plan, page) in plans.iter_mut().zip(&pages) {
+        plan.options.extend(["--http".to_string(), page.clone()]);
+        if IS_UNOPTIMISED {
+            plan.options.extend(UNOPTIMISED_TIMEOUTS.map(String::from));
+        }
+    }
     cleanup.lock().nodes =
         Nodes::start(&program, &plans).map_err(|error| format!("a node can't be started: {error}"))?;
     let settings = ClientSettings { timeout: Duration::from_secs(1), ..ClientSettings::default() };
@@ -296,45 +307,14 @@ fn start(folder: &Path, ports: &[u16], cleanup: &Mutex<Cleanup>) -> Result<Vec<P
         )));
     }
     if status::login_refusal(&cluster_status).is_some() {
-        let addresses: Vec<String> = plans.iter().map(|plan| plan.address.to_string()).collect();
-        eprintln!("The nodes run at {}. Authentication is on: begin with LOGIN name password.", addresses.join(", "));
+        introduction::print_before_login(&program, &plans);
         return Ok(plans);
     }
     let leader = leading.map(|leading| leading.id).ok_or_else(|| {
         format!("no leader within {} s; the logs are in {}", LEADER_WITHIN.as_secs(), folder.display())
     })?;
-    introduce(&program, &plans, leader, &cleanup.lock().nodes);
-    eprintln!("Each node has a live page: http://{}/", pages.join("/  http://"));
-    eprintln!("etcd's clients use the same ports: etcdctl --endpoints {} put greeting hello", pages.join(","));
+    introduction::print(&program, &plans, &pages, leader, &cleanup.lock().nodes);
     Ok(plans)
-}
-
-/// Shows the nodes, and commands to try. Prints to standard error, so that standard output contains only answers.
-fn introduce(program: &Path, plans: &[Plan], leader: NodeId, nodes: &Nodes) {
-    let nodes_run = match plans.len() {
-        1 => "1 node runs on this machine and ends".to_string(),
-        count => format!("{count} nodes run on this machine and end"),
-    };
-    eprintln!("{nodes_run} with this demo:");
-    for plan in plans {
-        let pid = nodes.pid(plan.id).unwrap_or_default();
-        let mark = if plan.id == leader.get() { "   leads" } else { "" };
-        eprintln!("  node {}   {}   pid {pid}   log {}{mark}", plan.id, plan.address, plan.log.display());
-    }
-    let Some(leading) = plans.iter().find(|plan| plan.id == leader.get()) else { return };
-    let other = plans.iter().find(|plan| plan.id != leader.get()).unwrap_or(leading);
-    eprintln!("Try in another terminal:");
-    eprintln!("  printf 'PUT a 1\\nGET a\\nQUIT\\n' | nc 127.0.0.1 {}", other.address.port());
-    if let Some(pid) = nodes.pid(leading.id) {
-        let then = match plans.len() {
-            1 => "the only node; nothing acknowledged is lost",
-            _ => "the leader; another takes over, nothing acknowledged is lost",
-        };
-        eprintln!("  kill -9 {pid}        # {then}");
-        let command: Vec<String> = leading.options.iter().map(|option| shell_word(option)).collect();
-        let program = shell_word(&program.to_string_lossy());
-        eprintln!("  {program} node {}    # restarts it; Ctrl-C in that terminal stops it", command.join(" "));
-    }
 }
 
 #[cfg(test)]
@@ -373,7 +353,7 @@ mod tests {
     #[test]
     fn a_directory_in_which_a_node_still_runs_is_kept() {
         let folder = tempfile::tempdir().unwrap();
-        let wanted = raftkv_disk::Wanted { node: NodeId::new(2).unwrap(), cluster_name: "raftkv".into() };
+        let wanted = raftkv_disk::Wanted { node: raftkv_base::NodeId::new(2).unwrap(), cluster_name: "raftkv".into() };
         let held = DataDir::open(&folder.path().join("node2"), &wanted).unwrap();
         std::fs::create_dir(folder.path().join("node1")).unwrap();
         assert_eq!(nodes_in(folder.path()), ["node2"]);

@@ -55,6 +55,9 @@ use super::output::journal::{self, Reader};
 use super::output::{complain, log_filter};
 use super::{Exit, VERSION};
 
+/// Whether cargo has built this program without `--release`.
+pub(crate) const IS_UNOPTIMISED: bool = cfg!(debug_assertions);
+
 /// Runs a node until it ends, and returns its exit status.
 pub fn run_node(args: NodeArgs, sources: &Sources) -> ExitCode {
     let (settings, mut more, audit_log) = match prepare(&args) {
@@ -141,6 +144,9 @@ fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result
 }
 
 pub(crate) fn start_node(settings: &Settings, more: &MoreSettings) -> Result<Node, StartFailure> {
+    if IS_UNOPTIMISED {
+        log::info!("this build is unoptimised; for full speed, build it with: cargo build --release");
+    }
     etcd_package::warn_about_purge(&settings.data_dir);
     raftkv_threads::time_slice::enable();
     #[cfg(target_os = "linux")]
