@@ -42,24 +42,25 @@ macro_rules! page_name {
     };
 }
 
-macro_rules! page {
-    ($($name:tt)*) => {
-        Page { name: page_name!($($name)*), text: include_str!(concat!(page_name!($($name)*), ".md")) }
-    };
-}
+use page_name;
 
 macro_rules! groups {
     ($($group:literal: $($module:ident $(= $name:literal)?)*;)*) => {
-        /// All pages, in the order of their groups.
-        pub const PAGES: &[Page] = &[$($(page!($module $($name)?),)*)*];
+        /// Each page once, in the order of the groups.
+        pub const CURRENT_PAGES: &[Page] = &[$($($module::PAGE,)*)*];
 
         /// All groups, in the order in which a new user needs them.
-        pub const GROUPS: &[Group] = &[$(Group { name: $group, pages: &[$(page!($module $($name)?)),*] }),*];
+        pub const GROUPS: &[Group] = &[$(Group { name: $group, pages: &[$($module::PAGE),*] }),*];
 
         $($(
             // The build script's copy, whose links lead to these modules.
             #[doc = include_str!(concat!(env!("OUT_DIR"), "/", page_name!($module $($name)?), ".md"))]
-            pub mod $module {}
+            pub mod $module {
+                pub(crate) const PAGE: crate::Page = crate::Page {
+                    name: page_name!($module $($name)?),
+                    text: include_str!(concat!(page_name!($module $($name)?), ".md")),
+                };
+            }
         )*)*
     };
 }
@@ -71,6 +72,16 @@ groups! {
     "Instead of etcd": swap kubernetes etcd;
     "Look up": commands reference limits metrics messages etcd_flags = "etcd-flags" formats changes glossary;
 }
+
+/// All pages, for a look-up by name. The current pages come first. The names of former pages follow, each with the text of the page that
+/// has its main content now.
+pub const PAGES: &[Page] = &{
+    let mut pages = [start::PAGE; CURRENT_PAGES.len() + FORMER_PAGES.len()];
+    let (current, former) = pages.split_at_mut(CURRENT_PAGES.len());
+    current.copy_from_slice(CURRENT_PAGES);
+    former.copy_from_slice(FORMER_PAGES);
+    pages
+};
 
 /// The name and the source of each example program. The pages link to them as `examples/NAME`.
 pub const EXAMPLES: &[(&str, &str)] = &[

@@ -1,9 +1,14 @@
 //! The pages of released versions that have become sections. Scripts, alerts and programs still use their names.
 
+use crate::{Page, page_name};
+
 macro_rules! moved {
-    ($($name:ident: $($page:ident $anchor:literal),+;)*) => {
+    ($($name:ident $(= $with_hyphen:literal)?: $($page:ident $anchor:literal),+;)*) => {
         /// The module of each former page, with the module and the anchor of each section that has its content.
         const MOVED: &[(&str, &[(&str, &str)])] = &[$((stringify!($name), &[$((stringify!($page), $anchor)),+])),*];
+
+        pub(crate) const FORMER_PAGES: &[Page] =
+            &[$(Page { name: page_name!($name $($with_hyphen)?), text: [$(crate::$page::PAGE),+][0].text }),*];
 
         $(
             $(#[doc = concat!("See [`", stringify!($page), "#", $anchor, "`](../", stringify!($page), "/index.html#", $anchor, ").")])+
@@ -27,7 +32,7 @@ moved! {
     installing: start "install";
     leader: members "leader-changes-and-failover";
     lines: http "the-line-protocol", messages "error-codes";
-    live_page: monitoring "the-live-page";
+    live_page = "live-page": monitoring "the-live-page";
     locks: coordination "locks-and-elections";
     overload: monitoring "overload";
     programs: clients "the-rust-client", formats "frames";

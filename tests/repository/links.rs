@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use raftkv::manual::{EXAMPLES, PAGES, moved_to};
+use raftkv::manual::{CURRENT_PAGES, EXAMPLES, moved_to};
 
 use crate::layers::files_below;
 
@@ -48,7 +48,7 @@ fn every_link_leads_somewhere() {
 
 #[test]
 fn no_page_has_two_headings_with_one_anchor() {
-    for page in PAGES {
+    for page in CURRENT_PAGES {
         let mut seen = BTreeSet::new();
         for anchor in anchors(page.text) {
             assert!(seen.insert(anchor.clone()), "{}#{anchor}", page.name);

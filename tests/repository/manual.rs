@@ -57,5 +57,12 @@ fn the_readme_lists_each_page_in_its_group() {
 fn each_file_of_the_manual_is_a_page() {
     let files = std::fs::read_dir("src/manual").expect("the folder is there").map(|file| file.unwrap().path());
     let files = files.filter(|path| path.extension().is_some_and(|ending| ending == "md")).count();
-    assert_eq!(files, raftkv::manual::PAGES.len(), "a file of src/manual is not in PAGES");
+    assert_eq!(files, raftkv::manual::CURRENT_PAGES.len(), "a file of src/manual is not in CURRENT_PAGES");
+}
+
+#[test]
+fn a_program_finds_a_page_by_its_former_name() {
+    let text_of = |name: &str| raftkv::manual::PAGES.iter().find(|page| page.name == name).expect(name).text;
+    assert_eq!(text_of("tls"), text_of("security"));
+    assert_eq!(text_of("live-page"), text_of("monitoring"));
 }

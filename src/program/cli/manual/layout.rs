@@ -190,7 +190,7 @@ fn row_as_list(head: &[String], row: &[String], width: usize) -> String {
 #[cfg(test)]
 mod tests {
     use anstream::adapter::strip_str;
-    use raftkv_manual::PAGES;
+    use raftkv_manual::CURRENT_PAGES;
 
     use super::*;
 
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn no_page_loses_a_word() {
-        for page in PAGES {
+        for page in CURRENT_PAGES {
             let output = shown(page.text, 80);
             let mut rest = output.as_str();
             // A table in the form of a list has no head.

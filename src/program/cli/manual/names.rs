@@ -1,6 +1,6 @@
 //! Resolves the names of pages, their abbreviations, and links such as `keys.md#expiry`.
 
-use raftkv_manual::{PAGES, moved_to};
+use raftkv_manual::{CURRENT_PAGES, moved_to};
 
 use super::section::Section;
 use crate::output::complain;
@@ -45,7 +45,7 @@ fn complete(start: &str) -> Result<Option<&str>, String> {
         return Ok(Some(start));
     }
     let released = RELEASED_NAMES.iter().map(|names| Vec::from_iter(names.split(' ')));
-    let present = PAGES.iter().map(|page| page.name).collect();
+    let present = CURRENT_PAGES.iter().map(|page| page.name).collect();
     let mut matches: Vec<&str> = Vec::new();
     for names in released.chain([present]) {
         matches.extend(names.into_iter().filter(|name| name.starts_with(start)));
@@ -70,12 +70,12 @@ fn sections_named(name: &str) -> Vec<Section> {
 
 /// The section with exactly this [`Section::link`].
 fn section_at(link: &str) -> Option<Section> {
-    let page = PAGES.iter().find(|page| link.split('#').next() == Some(page.name))?;
+    let page = CURRENT_PAGES.iter().find(|page| link.split('#').next() == Some(page.name))?;
     Section::all_of(page).into_iter().find(|section| section.link() == link)
 }
 
 fn with_anchor(anchor: &str) -> Vec<Section> {
-    PAGES.iter().flat_map(Section::all_of).filter(|section| section.anchor() == anchor).collect()
+    CURRENT_PAGES.iter().flat_map(Section::all_of).filter(|section| section.anchor() == anchor).collect()
 }
 
 #[cfg(test)]

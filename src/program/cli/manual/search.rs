@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use raftkv_manual::PAGES;
+use raftkv_manual::CURRENT_PAGES;
 
 use super::section::{Excerpt, Section};
 
@@ -17,7 +17,7 @@ const OPTIONS_MAX: usize = 5;
 pub fn search(wanted: &str) -> Vec<Excerpt> {
     let phrase = normalize(wanted);
     let (reference, others): (Vec<Section>, Vec<Section>) =
-        PAGES.iter().flat_map(Section::all_of).partition(|section| section.page.name == REFERENCE);
+        CURRENT_PAGES.iter().flat_map(Section::all_of).partition(|section| section.page.name == REFERENCE);
     let options = options_named(&phrase, &reference);
     let mut found = best_sections(&phrase, &others);
     if found.is_empty() && options.is_empty() {
