@@ -1,4 +1,6 @@
-//! The crates that a program builds if it needs only a part of the package. `.ci/run` checks that these parts compile.
+//! The crates of each build, and their features.
+//!
+//! A program may need only a part of the package. `.ci/run` checks that these parts compile.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -37,16 +39,31 @@ const CLIENT: &[&str] = &[
 const COMMAND_LINE: &[&str] =
     &["clap", "env_logger", "flate2", "mimalloc", "rustyline", "serde_json", "signal-hook", "tar", "tempfile"];
 
-/// The crates that a program builds if it enables only these features of raftkv.
-fn crates(features: &str) -> BTreeSet<String> {
+/// A line for each crate in the tree, with its version and features.
+fn tree(arguments: &[&str]) -> BTreeSet<String> {
     let mut tree = Command::new(env!("CARGO"));
-    tree.current_dir(env!("CARGO_MANIFEST_DIR")).args(["tree", "--offline", "--locked", "--package", "raftkv"]);
-    tree.args(["--edges", "normal,build", "--prefix", "none", "--format", "{p}"]);
-    let output = tree.args(["--no-default-features", "--features", features]).output().expect("cargo runs");
+    tree.current_dir(env!("CARGO_MANIFEST_DIR")).args(["tree", "--offline", "--locked"]);
+    let output = tree.args(["--prefix", "none", "--format", "{p} {f}"]).args(arguments).output().expect("cargo runs");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{errors}");
     let lines = String::from_utf8(output.stdout).expect("cargo prints text");
-    lines.lines().filter_map(|line| line.split(' ').next()).map(String::from).collect()
+    lines.lines().map(|line| line.trim_end_matches(" (*)").to_string()).collect()
+}
+
+/// The crates that a program builds if it enables only these features of raftkv.
+fn crates(features: &str) -> BTreeSet<String> {
+    let lines = tree(&["--package=raftkv", "--edges=normal,build", "--no-default-features", "--features", features]);
+    lines.iter().filter_map(|line| line.split(' ').next()).map(String::from).collect()
+}
+
+#[test]
+fn the_tests_reuse_each_crate_of_the_programs_build() {
+    // The quick tier has not downloaded the crates of the excluded packages.
+    let tests = tree(&["--workspace", "--exclude=benchmarks", "--exclude=compare", "--exclude=model"]);
+    let program = tree(&["--edges=normal,build"]);
+    assert!(program.iter().any(|line| line.starts_with("raftkv-cli ")), "the list was not read: {program:?}");
+    let rebuilt = Vec::from_iter(program.difference(&tests).filter(|line| !line.starts_with("benchmarks ")));
+    assert!(rebuilt.is_empty(), "the tests add features to these crates; see tools/src/unified-features: {rebuilt:#?}");
 }
 
 #[test]

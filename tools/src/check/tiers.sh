@@ -6,6 +6,8 @@
 
 QUICK_LIST=tests/quick-tier.txt
 QUICK_LINES=$(tr -d '\r' <"$QUICK_LIST")
+# The quick tier does not build these packages.
+BENCHMARK_TOOLS=(compare cost limit)
 CORES=$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 
 # Sets the arrays `names`, `folders` and `programs` to the name, the working directory and the path of each test program.
@@ -86,6 +88,8 @@ run_rest() {
   # The examples start clusters, and so need the usual priority. They come first, because cargo compiles them.
   run_logged examples "${cargo_test[@]}" --doc &
   await_jobs "$!"
+  run_logged "benchmark tools" cargo test --locked --no-fail-fast --package unified-features "${BENCHMARK_TOOLS[@]/#/--package=}" &
+  await_jobs "$!"
 
   # The simulator and the models have no deadlines, so they use only the processor time that the other tests leave.
   # Only the simulator gets guards that can be removed. All other tests run the code that users get.
@@ -125,9 +129,9 @@ print_summary() {
   printf '\n%s tests passed, and %s were skipped, after %s s.\n' "$passed" "$skipped" "$SECONDS"
   case $1 in
     quick)
-      echo "This was the quick tier: all unit tests, the scripts of consensus, the checks of the repository, and real nodes"
+      echo "This was the quick tier: the unit tests, the scripts of consensus, the checks of the repository, and real nodes"
       echo "for each protocol and guarantee ($QUICK_LIST)."
-      echo "tools/check --all also runs the other tests with real nodes, the simulator, the models and the fuzz tests."
+      echo "tools/check --all also runs the other tests with real nodes, the simulator, the models, the fuzz tests and the benchmark tools."
       ;;
     rest) echo "These were the tests that the quick tier leaves out. tools/check runs that tier." ;;
     all) echo "These were all tests. tools/release/check runs the further checks before a release." ;;
