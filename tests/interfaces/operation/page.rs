@@ -25,6 +25,8 @@ fn the_overview_shows_backups_charts_clients_and_failures() {
     see_the_backups(&browser, &site);
     see_earlier_load_in_the_charts(&browser, &site, leader, follower);
     add_up_samples(&browser);
+    explain_past_gaps_without_a_warning(&browser);
+    see_full_rows_of_facts_and_then_the_events(&browser);
     group_slow_requests(&browser);
     add_up_shares(&browser);
     browser.at_both_widths(|| see_the_other_nodes(&browser, &site, leader));
@@ -40,7 +42,7 @@ fn the_overview_shows_backups_charts_clients_and_failures() {
     browser.at_both_widths(|| {
         browser.shows("#problems", "Start it, or check the network");
         browser.shows(&format!("#nodes > :nth-child({leader})"), "Down since");
-        browser.shows("#missing", &format!("Node {leader} is missing: it is down"));
+        browser.shows("#missing .warning", &format!("Node {leader} is missing: it is down"));
         browser.shows("#events", &format!("Node {successor} is the leader in term"));
         browser.shows("#events", &format!("Node {leader} became unreachable"));
     });
@@ -106,6 +108,37 @@ fn add_up_samples(browser: &Browser) {
          })",
     );
     assert_eq!(sums, json!([104, 200, 100, 100, 9000]));
+}
+
+/// Node 2 has started late, and node 3 has run all the time. The query gives the test its own copy of the module's state.
+fn explain_past_gaps_without_a_warning(browser: &Browser) {
+    let remarks = browser.evaluate(
+        "import('./page/load.mjs?copy').then(async ({ refreshLoad }) => {
+           const sample = (duration_ms) => ({ at_ms: 100000, duration_ms, reads: 0, writes: 0, errors: 0, page_requests: 0,
+             revisions: 0, read_latency_us: [], write_latency_us: [] });
+           const report = (id, uptime_ms) => [id, { status: { uptime_ms } }];
+           const cluster = { status: { id: 1, peers: [{ id: 2 }, { id: 3 }] }, activity: { now_ms: 100000 },
+             reports: new Map([report(2, 20000), report(3, 100000)]) };
+           const realFetch = fetch;
+           fetch = async (url) => Response.json({ samples: [sample(url.includes('id=1') ? 100000 : 20000)] });
+           const refreshed = refreshLoad(cluster, new AbortController().signal);
+           fetch = realFetch;
+           await refreshed;
+           return Array.from(document.querySelectorAll('#missing :not(.warning, .warning *)'), (it) => it.textContent);
+         })",
+    );
+    let remarks: [String; 2] = serde_json::from_value(remarks).unwrap();
+    assert!(remarks[0].starts_with("The charts lack samples of node 2 before its start"), "{remarks:?}");
+    assert!(remarks[1].contains("node 3") && !remarks[1].contains("start"), "{remarks:?}");
+}
+
+fn see_full_rows_of_facts_and_then_the_events(browser: &Browser) {
+    let rows = "Map.groupBy(document.querySelector('#facts').children, (fact) => fact.offsetTop).values()";
+    for (width, facts) in [(1280, json!([8])), (1024, json!([4, 4])), (500, json!([2, 2, 2, 2]))] {
+        browser.set_width(width);
+        browser.awaits(&format!("JSON.stringify(Array.from({rows}, (row) => row.length)) === '{facts}'"));
+    }
+    browser.awaits("document.querySelector('#events').offsetTop < document.querySelector('#slow').offsetTop");
 }
 
 fn group_slow_requests(browser: &Browser) {

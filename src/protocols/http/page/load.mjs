@@ -92,15 +92,28 @@ function endOfCharts(ids, nowMs) {
 }
 
 /**
+ * @param {"warning" | "note"} tone
+ * @param {string} text
+ */
+const remark = (tone, text) => element("span", { class: tone }, `${text} `);
+
+/**
+ * Only a node that is missing now gets a warning. Each restart leaves a gap, because a node keeps its samples in memory.
  * @param {number} id
+ * @param {Cluster} cluster
  * @param {number[]} numbers of the charted slots
  * @param {Map<number, Slot>} slots
  */
-function describeGap(id, numbers, slots) {
+function describeGap(id, { activity, reports }, numbers, slots) {
   const missing = loads.get(id)?.missing;
-  if (missing) return [`Node ${id} is missing: ${MISSING[missing]}.`];
+  if (missing) return [remark("warning", `Node ${id} is missing: ${MISSING[missing]}.`)];
   const lacking = numbers.slice(START_SLOTS).filter((number) => slots.get(number)?.nodes.has(id) === false);
-  return lacking.slice(-1).map((number) => `Node ${id} is missing at times before ${moment((number + 1) * SLOT_MS)}.`);
+  if (!lacking.length) return [];
+  const endMs = (Math.max(...lacking) + 1) * SLOT_MS;
+  const uptimeMs = reports.get(id)?.status.uptime_ms;
+  const endsAtStart = uptimeMs !== undefined && Math.abs(activity.now_ms - uptimeMs - endMs) <= START_SLOTS * SLOT_MS;
+  const end = endsAtStart ? `its start at about ${moment(endMs)}` : moment(endMs);
+  return [remark("note", `The charts lack samples of node ${id} before ${end}.`)];
 }
 
 /**
@@ -149,6 +162,7 @@ function showLoad(cluster) {
   const numbers = Array.from({ length: end - start }, (_, position) => start + position);
   showChoice(members);
   drawCharts(numbers, slots);
-  const gaps = chosen.length ? chosen.flatMap((id) => describeGap(id, numbers, slots)) : [`Node ${route.node} is no member.`];
-  fill("#missing", gaps.join(" "));
+  const remarks = chosen.flatMap((id) => describeGap(id, cluster, numbers, slots));
+  if (!chosen.length) remarks.push(remark("warning", `Node ${route.node} is no member.`));
+  fill("#missing", ...remarks);
 }
