@@ -1,5 +1,8 @@
 //! The program `raftkv`. Its code is in the crate `raftkv-cli`. This file adds the allocator, the commit, and the settings of the process.
 
+#[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
+mod name_services;
+
 use std::process::ExitCode;
 
 /// Requests are allocated on one thread and freed on another. With mimalloc, writes need 0.86 to 0.9 times the
@@ -19,7 +22,7 @@ fn main() -> ExitCode {
         raftkv::cli::allow_huge_pages_in_commands();
     }
     #[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
-    use_built_in_name_services();
+    name_services::use_built_in_name_services();
     raftkv::cli::set_allocator_purge(purge_allocator);
     raftkv::cli::main(std::env::args_os(), raftkv_git_hash::commit!())
 }
@@ -32,21 +35,4 @@ fn purge_allocator() {
         safe fn mi_collect(force: bool);
     }
     mi_collect(true);
-}
-
-/// Looks up host names only in `/etc/hosts` and in DNS. For other sources in `nsswitch.conf`, a static glibc would load the
-/// machine's modules, which can crash it.
-#[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
-#[allow(unsafe_code)]
-// The profile of tools/package comes from a dynamic build. It fits only if `main` has the same branches in both builds.
-#[inline(never)]
-fn use_built_in_name_services() {
-    use std::ffi::{c_char, c_int};
-
-    unsafe extern "C" {
-        fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;
-    }
-    // SAFETY: The declaration is that of <nss.h>. Both strings are static and end with a zero, and no other thread runs yet.
-    let status = unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
-    assert_eq!(status, 0, "glibc knows this database and both services");
 }

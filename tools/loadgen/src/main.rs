@@ -2,8 +2,13 @@
 //! requests in flight. In an open loop (`--rate`), requests leave at a fixed mean rate, however late the answers are.
 //! One thread drives all connections.
 
+#[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
+#[path = "../../../src/name_services.rs"]
+mod name_services;
+
 use std::fs::File;
 use std::io::{self, Write};
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,27 +31,39 @@ use raftkv_client::{Client, ClientSettings, Error};
 use serde_json::{Value, json};
 use signal_hook::consts::SIGINT;
 
-/// Puts load on a raftkv cluster and reports rates and latencies
-#[derive(Parser, Debug)]
-#[command(
-    name = "loadgen",
-    version,
-    max_term_width = 120,
-    after_help = "\
+/// The packages install this program under a longer name than cargo does.
+fn program_name() -> &'static str {
+    const PACKAGED_NAME: &str = "raftkv-loadgen";
+    let path = std::env::args_os().next().unwrap_or_default();
+    if Path::new(&path).ends_with(PACKAGED_NAME) { PACKAGED_NAME } else { "loadgen" }
+}
+
+fn examples(name: &str) -> String {
+    format!(
+        "\
 Examples:
-  loadgen --connections 64 --duration-s 10
-  loadgen --connections 64 --rate 20000 --read-share 0.5 --preload --json report.json
-  loadgen --protocol lines --depth 16 --spread all
-  loadgen --preload --read-share 1 --read any
-  loadgen --write transaction --operations 10
-  loadgen --protocol resp --servers localhost:6379      the same load on Redis
-  loadgen --protocol grpc --servers localhost:2379 --connections 1 --depth 1000 --rate 500 --poisson
-  loadgen --connections 10 --keys 5 --read-share 0.3 --history h.txt && linearizability h.txt
+  {name} --servers localhost:5001 --connections 64 --duration-s 10
+  {name} --connections 64 --rate 20000 --read-share 0.5 --preload --json report.json
+  {name} --protocol lines --depth 16 --spread all
+  {name} --preload --read-share 1 --read any
+  {name} --write transaction --operations 10
+  {name} --protocol resp --servers localhost:6379      the same load on Redis
+  {name} --protocol grpc --servers localhost:2379 --connections 1 --depth 1000 --rate 500 --poisson
 
 Open loop (--rate): latency counts from the time at which a request was due, so that a stall of the server shows.
 The load overwrites keys below load/, and leaves them. Ctrl-C ends the run early, with its summary.
 Exit status: 0 every request succeeded, 1 errors or unknown outcomes, 2 usage, 3 no node can be reached."
-)]
+    )
+}
+
+/// Prints to standard error. A closed pipe must not change the exit status, so the function ignores errors.
+fn print_message(message: &str) {
+    let _ = writeln!(io::stderr(), "{}: {message}", program_name());
+}
+
+/// Puts load on a raftkv cluster and reports rates and latencies
+#[derive(Parser, Debug)]
+#[command(name = program_name(), version, max_term_width = 120, after_help = examples(program_name()))]
 struct Arguments {
     /// Nodes, separated by commas; one is enough, because it names the others; resp and grpc use exactly these nodes
     #[arg(long, value_name = "HOST:PORT,...", env = "RAFTKV_SERVERS", value_delimiter = ',')]
@@ -132,7 +149,7 @@ struct Arguments {
     #[arg(long, value_name = "FILE")]
     json: Option<String>,
 
-    /// Record every operation in a file, for the tool linearizability; the run then uses new keys
+    /// Record every operation in a file, for the linearizability checker in raftkv's source; the run then uses new keys
     #[arg(long, value_name = "FILE", conflicts_with = "preload")]
     history: Option<String>,
 
@@ -226,10 +243,12 @@ fn seconds(text: &str) -> Result<f64, String> {
 }
 
 fn main() -> ExitCode {
+    #[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
+    name_services::use_built_in_name_services();
     let matches = Arguments::command().get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     if let Err(why) = login::read_credentials(&matches).and_then(|()| arguments.check()) {
-        eprintln!("loadgen: {why}");
+        print_message(&why);
         return ExitCode::from(2);
     }
     let settings = match settings(&arguments) {
@@ -240,7 +259,7 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(error) => {
-            eprintln!("loadgen: {error}");
+            print_message(&error.to_string());
             ExitCode::from(1)
         }
     }
@@ -255,7 +274,7 @@ fn run_until_ctrl_c(arguments: &Arguments, settings: Settings) -> io::Result<boo
     let plan = arguments.plan();
     let is_clean = run(arguments, settings, &plan, &stop)?;
     if arguments.preload || arguments.read_share < 1.0 {
-        let _ = writeln!(io::stderr(), "loadgen: {}", plan.describe_keys());
+        print_message(&plan.describe_keys());
     }
     if stop.load(Ordering::SeqCst) {
         signal_hook::low_level::emulate_default_handler(SIGINT)?;
@@ -282,16 +301,16 @@ fn settings(arguments: &Arguments) -> Result<Settings, ExitCode> {
         cluster_status.nodes.iter().filter(|seen| seen.status.is_ok()).map(|seen| seen.address.clone()).collect();
     if reached.is_empty() {
         let errors: Vec<&Error> = cluster_status.nodes.iter().filter_map(|seen| seen.status.as_ref().err()).collect();
-        eprintln!("loadgen: {}", Vec::from_iter(errors.iter().map(ToString::to_string)).join("; "));
+        print_message(&Vec::from_iter(errors.iter().map(ToString::to_string)).join("; "));
         if errors.iter().any(|error| error.is(ErrorCode::LoginRequired)) {
-            eprintln!("loadgen: to log in, use --user NAME or --token-file FILE");
+            print_message("to log in, use --user NAME or --token-file FILE");
         }
         let is_wrong_login = errors.iter().any(|error| error.is(ErrorCode::LoginFailed));
         return Err(ExitCode::from(if is_wrong_login { 1 } else { 3 }));
     }
     let leader = cluster_status.leader().map(|seen| seen.address.clone());
     if leader.is_none() {
-        eprintln!("loadgen: the cluster has no leader now; the load starts at {}", reached[0]);
+        print_message(&format!("the cluster has no leader now; the load starts at {}", reached[0]));
     }
     let to_leader = arguments.spread == Spread::Leader && arguments.read == ReadBy::Leader;
     let leader = to_leader.then(|| leader.unwrap_or_else(|| reached[0].clone()));

@@ -1,7 +1,7 @@
 //! The program against a real node with users.
 
 use std::io::{BufRead, BufReader};
-use std::os::unix::process::ExitStatusExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -50,6 +50,20 @@ fn each_protocol_writes_only_after_its_login() {
         let output = command.env("RAFTKV_PASSWORD", "wrong").output().unwrap();
         assert_eq!(output.status.code(), Some(1), "{protocol}: {output:?}");
         assert_eq!(client.count(KeyRange::prefix(""), None), Ok(0));
+    }
+}
+
+#[test]
+fn the_help_and_the_messages_use_the_installed_name() {
+    for name in ["loadgen", "raftkv-loadgen"] {
+        let run = |option| {
+            let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen"));
+            let output = command.arg0(format!("/usr/bin/{name}")).arg(option).output().unwrap();
+            String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+        };
+        assert!(run("--help").contains(&format!("Examples:\n  {name} --")), "{name}");
+        assert!(run("--version").starts_with(name), "{name}");
+        assert!(run("--operations=2").starts_with(&format!("{name}: ")), "{name}");
     }
 }
 
