@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command};
 
 use crate::common::site::Site;
-use crate::common::{free_ports, has, has_python_with_toml, skip};
+use crate::common::{RAFTKV, free_ports, has, has_python_with_toml, skip};
 
 #[test]
 fn the_archive_the_deb_and_the_image_each_run_a_cluster() {
@@ -21,6 +21,7 @@ fn the_archive_the_deb_and_the_image_each_run_a_cluster() {
     check_archive(&site);
     check_deb(&site);
     check_image(&site);
+    check_loadgen(site);
 }
 
 fn has_notices_of_rust() -> bool {
@@ -42,6 +43,7 @@ fn check_archive(site: &Site) {
 fn check_notices(site: &Site, folder: &str) {
     site.succeed(&format!("cd {folder}; ls raftkv.txt glibc/LGPL-2.1 libgcc/copyright rust/COPYRIGHT-library.html"));
     site.succeed(&format!("cd {folder}; grep 'apt-get source glibc=2' README; grep 'Lua.org, PUC-Rio' libraries.txt"));
+    site.succeed(&format!("grep '^hdrhistogram ' {folder}/libraries.txt"));
     let bill: serde_json::Value = serde_json::from_str(&site.succeed(&format!("cat {folder}/sbom.cdx.json"))).unwrap();
     for name in ["glibc", "libgcc", "Rust's standard library", "AWS-LC", "Lua", "mimalloc", "nghttp2", "rustls"] {
         let component = bill["components"].as_array().unwrap().iter().find(|component| component["name"] == name);
@@ -77,6 +79,20 @@ fn check_image(site: &Site) {
     // A container engine provides the devices.
     site.succeed("mkdir image/rootfs/dev; mknod image/rootfs/dev/urandom c 1 9");
     run_as_etcd(site, &["chroot", "image/rootfs", config["process"]["args"][0].as_str().unwrap()]);
+}
+
+/// `tools/package` takes the `loadgen` that lies beside the program.
+fn check_loadgen(site: Site) {
+    if !Path::new(RAFTKV).with_file_name("loadgen").exists() {
+        return skip("its part for raftkv-loadgen needs `cargo build -p loadgen`");
+    }
+    site.expect("cat archive/share/raftkv/licenses/sbom.cdx.json", 0, "pkg:generic/raftkv-loadgen@");
+    let mut site = site.start(&[]);
+    site.cluster.leader();
+    let options = "--preload --keys 3 --connections 1 --warmup-s 0 --duration-s 0.1 --timeout-ms 60000";
+    for folder in ["archive/bin", "deb/usr/bin", "chroot image/rootfs /usr/local/bin"] {
+        site.expect(&format!("{folder}/raftkv-loadgen {options}"), 0, "the run leaves its keys");
+    }
 }
 
 struct KilledOnDrop(Child);

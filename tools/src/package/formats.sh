@@ -1,18 +1,20 @@
 # shellcheck shell=bash
 # The formats of tools/package. The functions run in the root of the repository, and need no root rights.
 
-# make_folder PROGRAM FOLDER
-# The content of the archive. The other formats take their files from it.
+# make_folder PROGRAM LOADGEN FOLDER
+# The content of the archive. The other formats take their files from it. LOADGEN may be empty.
 make_folder() {
-  local program=$1 folder=$2
+  local program=$1 loadgen=$2 folder=$3
   rm -rf "$folder"
   install -D -m 755 "$program" "$folder/bin/raftkv"
-  tool_for "$(machine_of "$program")" strip --strip-debug "$folder/bin/raftkv"
+  [[ -z $loadgen ]] || install -m 755 "$loadgen" "$folder/bin/raftkv-loadgen"
+  tool_for "$(machine_of "$program")" strip --strip-debug "$folder"/bin/*
   # The link lies outside of the search path, so it never hides an installed etcd.
   install -d "$folder/lib/raftkv"
   ln -s ../../bin/raftkv "$folder/lib/raftkv/etcd"
   install -D -m 644 -t "$folder" tools/packaging/{Containerfile*,*compose.yaml,kubernetes.yaml}
   install -m 644 tools/packaging/archive-readme.txt "$folder/README"
+  [[ $loadgen ]] || sed -i /raftkv-loadgen/d "$folder/README"
   # A link in the chart would lead out of the archive.
   cp --recursive --dereference --no-preserve=mode tools/packaging/chart "$folder"
   install -D -m 644 -t "$folder/lib/systemd/system" tools/packaging/raftkv*.service
@@ -20,7 +22,7 @@ make_folder() {
   install -D -m 644 -t "$folder/share/raftkv" LICENSE tools/packaging/{raftkv.toml,etcd.conf,audit.logrotate} tools/monitoring/* \
     proto/raftkv.proto
   # Small installations of Debian drop most files in share/doc, so the notices lie elsewhere.
-  install_notices "$program" "$folder/share/raftkv/licenses"
+  install_notices "$program" "$loadgen" "$folder/share/raftkv/licenses"
   run_program "$program" man-pages "$folder/share/man/man1"
   run_program "$program" completions bash | install -D -m 644 /dev/stdin "$folder/share/bash-completion/completions/raftkv"
   run_program "$program" completions zsh | install -D -m 644 /dev/stdin "$folder/share/zsh/site-functions/_raftkv"
@@ -53,10 +55,10 @@ make_deb() {
 make_image() {
   local folder=$1 version=$2 architecture=$3 scratch=$4 file=$5
   local root=$scratch/root layer=$scratch/layer.tar layout=$scratch/layout library
-  install -D -m 755 -t "$root/usr/local/bin" "$folder/bin/raftkv"
+  install -D -m 755 -t "$root/usr/local/bin" "$folder"/bin/*
   ln -s raftkv "$root/usr/local/bin/etcd"
   # Only a program from --program or RAFTKV can need shared libraries.
-  for library in $(ldd "$folder/bin/raftkv" 2>/dev/null | grep -o '/[^ ]*'); do
+  for library in $(cd "$folder" && ldd bin/* 2>/dev/null | grep -o '\s/[^ ]*'); do
     install -D -m 755 "$library" "$root$library"
   done
   install -D -m 644 -t "$root/usr/local/share/raftkv" LICENSE tools/packaging/debian/copyright

@@ -52,9 +52,24 @@ libraries_in() {
   echo "$libraries"
 }
 
-# install_notices PROGRAM FOLDER
+# rust_of PROGRAM
+rust_of() { read_section "$1" .comment | awk '$1 == "rustc" { print $3 }'; }
+
+# version_of PROGRAM
+version_of() { run_program "$1" --version | cut -d' ' -f2; }
+
+# have_same_notices PROGRAM OTHER_PROGRAM
+have_same_notices() {
+  local fact
+  # The version comes last, because it runs the programs.
+  for fact in machine_of rust_of libraries_in version_of; do
+    [[ $("$fact" "$1" 2>/dev/null) == "$("$fact" "$2" 2>/dev/null)" ]] || return 1
+  done
+}
+
+# install_notices PROGRAM LOADGEN FOLDER
 install_notices() {
-  local program=$1 folder=$2
+  local program=$1 loadgen=$2 folder=$3
   local machine linking documents libgcc version rust facts
   machine=$(machine_of "$program")
   linking=static
@@ -69,13 +84,14 @@ install_notices() {
     libgcc=$(libgcc_package "$machine")
   fi
   version=$(run_program "$program" --version)
-  rust=$(read_section "$program" .comment | awk '$1 == "rustc" { print $3 }')
+  rust=$(rust_of "$program")
   facts=$(
     echo "version $(cut -d' ' -f2 <<<"$version")"
     echo "commit $(sed -n 's/.*(commit \([^,)]*\).*/\1/p' <<<"$version")"
     echo "machine $machine"
     echo "linking $linking"
     echo "rust $rust"
+    echo "commands raftkv ${loadgen:+raftkv-loadgen}"
     libraries_in "$program"
   )
   # If conda-forge's Rust has built the program, the notices of the standard library come from there.

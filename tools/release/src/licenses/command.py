@@ -1,4 +1,4 @@
-"""Checks the licences of all libraries in the program, and writes the notices that each package carries.
+"""Checks the licences of all libraries in the programs, and writes the notices that each package carries.
 
 tools/packaging/licenses holds the accepted licences and the generated notices. Each command first refuses an unfit licence.
 The commands generate and verify fetch their tools into target/licenses; the first run takes about two minutes.
@@ -18,7 +18,9 @@ from .schema import validate
 
 EXAMPLE_GLIBC = DebianLibrary("libc6-dev", "2.36-9+deb12u1", "glibc", "2.36-9+deb12u1")
 EXAMPLE_LIBGCC = DebianLibrary("libgcc-12-dev", "12.2.0-14", "gcc-12", "12.2.0-14")
-EXAMPLE_PROGRAM = Program("1.0.0", "0123456789ab", "x86_64", "static", "1.91.0", EXAMPLE_GLIBC, EXAMPLE_LIBGCC)
+EXAMPLE_PROGRAM = Program(
+    "1.0.0", "0123456789ab", "x86_64", "static", "1.91.0", EXAMPLE_GLIBC, EXAMPLE_LIBGCC, "raftkv raftkv-loadgen"
+)
 
 
 def parse_arguments(arguments: list[str]) -> argparse.Namespace:

@@ -18,10 +18,10 @@ class Refusal(Exception):
     """The message says what is wrong, and how to repair it."""
 
 
-def output_of(*command: str | Path, input_text: str = "") -> str:
-    """Runs a program in the root of the repository."""
+def output_of(*command: str | Path, input_text: str = "", folder: Path = ROOT) -> str:
+    """Runs a program, by default in the root of the repository."""
     try:
-        result = subprocess.run(command, cwd=ROOT, input=input_text, capture_output=True, text=True, check=False)
+        result = subprocess.run(command, cwd=folder, input=input_text, capture_output=True, text=True, check=False)
     except FileNotFoundError:
         raise Refusal(f"the program {command[0]} is missing") from None
     if result.returncode != 0:

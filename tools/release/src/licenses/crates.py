@@ -1,13 +1,18 @@
-"""Finds the foreign crates in the program, and checks them. This needs only cargo, and takes about a second."""
+"""Finds the foreign crates in the packaged programs, and checks them. This needs only cargo, and takes about a second."""
 
 import json
 import tomllib
 from dataclasses import dataclass
+from functools import cache
 
 from .common import COMPONENTS, ROOT, Refusal, output_of
 from .policy import POLICY, Policy
 
 TARGETS = ["x86_64-unknown-linux-gnu", "aarch64-unknown-linux-gnu"]
+# Cargo's package of each packaged program.
+PACKAGE_FOLDERS = {"raftkv": ROOT, "loadgen": ROOT / "tools/loadgen"}
+# The first words of the names of this repository's crates.
+OWN_CRATES = {"raftkv", "loadgen", "linearizability"}
 # The property of a component that names its crate, as "NAME VERSION".
 CRATE_PROPERTY = "raftkv:crate"
 
@@ -30,8 +35,13 @@ def locked_crates() -> dict[tuple[str, str], str | None]:
 
 
 def linked_crates() -> list[Crate]:
+    return sorted({crate for package in PACKAGE_FOLDERS for crate in crates_of(package)})
+
+
+@cache
+def crates_of(program: str) -> frozenset[Crate]:
     """Macros, build scripts and the crates of the tests are not part of the program."""
-    command = ["cargo", "tree", "--locked", "--package=raftkv", "--edges=normal,no-proc-macro", "--prefix=none"]
+    command = ["cargo", "tree", "--locked", f"--package={program}", "--edges=normal,no-proc-macro", "--prefix=none"]
     tree = output_of(*command, "--color=never", "--format={p}|{l}|", *(f"--target={target}" for target in TARGETS))
     checksums = locked_crates()
     crates = set()
@@ -40,11 +50,11 @@ def linked_crates() -> list[Crate]:
         name, version = package.split()[:2]
         version = version.removeprefix("v")
         checksum = checksums[name, version]
-        if checksum is None and name.split("-")[0] == "raftkv":
+        if checksum is None and name.split("-")[0] in OWN_CRATES:
             continue
         # Old crates write a choice with a slash.
         crates.add(Crate(name, version, " OR ".join(part.strip() for part in license.split("/")), checksum))
-    return sorted(crates)
+    return frozenset(crates)
 
 
 def only_version_of(name: str) -> str:

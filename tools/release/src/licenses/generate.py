@@ -12,14 +12,14 @@ from pathlib import Path
 from urllib.parse import quote
 
 from .common import COMPONENTS, TEXTS, TOOLS, Json, Refusal, output_of
-from .crates import CRATE_PROPERTY, Crate, only_version_of
+from .crates import CRATE_PROPERTY, PACKAGE_FOLDERS, Crate, only_version_of
 from .policy import POLICY, Policy, Vendored
 
 BUNDLER = "cargo-bundle-licenses@5.0.0"
 # Apache-2.0 demands a crate's NOTICE, and the other files name further authors. The bundler takes none of them.
 FURTHER_FILES = ["NOTICE*", "COPYRIGHT*", "*THIRD-PARTY*"]
 HEADER = """\
-The licences of the libraries in raftkv. `tools/release/licenses generate` writes this file.
+The licences of the libraries in raftkv and raftkv-loadgen. `tools/release/licenses generate` writes this file.
 
 Each text follows the libraries to which it applies. Where a library offers a choice, its MIT licence appears, or else Apache-2.0.
 """
@@ -72,9 +72,12 @@ def bundled_texts() -> dict[str, list[str]]:
         print(f"building {BUNDLER} into {root}", file=sys.stderr)
         output_of("cargo", "install", "--quiet", "--debug", "--locked", "--root", root, BUNDLER)
     # cargo metadata has fetched the crates already.
-    bundle = json.loads(output_of("env", "CARGO_NET_OFFLINE=true", program, "--format=json", "--prefer=MIT,Apache-2.0"))
+    command = ["env", "CARGO_NET_OFFLINE=true", str(program), "--format=json", "--prefer=MIT,Apache-2.0"]
+    # The bundler covers only the package of its working directory.
+    bundles = [json.loads(output_of(*command, folder=folder)) for folder in PACKAGE_FOLDERS.values()]
     return {
         f"{entry['package_name']} {entry['package_version']}": [license["text"] for license in entry["licenses"]]
+        for bundle in bundles
         for entry in bundle["third_party_libraries"]
     }
 

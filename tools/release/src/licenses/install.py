@@ -8,14 +8,18 @@ from string import Template
 from urllib.parse import quote
 
 from .common import COMPONENTS, LICENSES, ROOT, TEXTS, Json, Refusal, output_of
+from .crates import CRATE_PROPERTY, Crate, crates_of
 from .generate import component
 
+LOADGEN = "raftkv-loadgen"
+# These works are in this repository's own crates that both programs link.
+SHARED_WORKS = ["Unicode Character Database"]
 UNKNOWN = "unknown"
 COMMON_LICENSES = Path("/usr/share/common-licenses")
 RUST_LICENSES = ["Apache-2.0", "BSD-2-Clause", "LLVM-exception", "MIT", "Unicode-3.0"]
 LINKING = {
-    "static": "The program is statically linked with these libraries of Debian:",
-    "dynamic": "The program loads glibc and libgcc from the system. Only the image has copies, from these packages of Debian:",
+    "static": "Each program is statically linked with these libraries of Debian:",
+    "dynamic": "Each program loads glibc and libgcc from the system. Only the image has copies, from these packages of Debian:",
 }
 
 
@@ -43,6 +47,8 @@ class Program:
     rust: str
     glibc: DebianLibrary
     libgcc: DebianLibrary
+    # The names of all programs in the package, separated by spaces.
+    commands: str = "raftkv"
 
 
 def parse_program(facts: str) -> Program:
@@ -85,17 +91,24 @@ def readme(program: Program) -> str:
 
 def bill_of_materials(program: Program) -> Json:
     """It has no time stamp and no serial number, so the same program always gets the same file."""
-    raftkv = component("raftkv", program.version, "Apache-2.0", f"pkg:generic/raftkv@{quote(program.version)}")
-    raftkv["type"] = "application"
+    raftkv = application("raftkv", program)
     raftkv["properties"] = [
         {"name": f"raftkv:{name}", "value": vars(program)[name]} for name in ("commit", "machine", "linking")
     ]
-    components = [
+    runtime = [
         debian_component("glibc", program.glibc, "LGPL-2.1-or-later"),
         debian_component("libgcc", program.libgcc, "GPL-3.0-or-later WITH GCC-exception-3.1"),
         component("Rust's standard library", program.rust, "MIT OR Apache-2.0", f"pkg:generic/rust-std@{program.rust}"),
-        *json.loads(COMPONENTS.read_text(encoding="utf-8")),
     ]
+    libraries = json.loads(COMPONENTS.read_text(encoding="utf-8"))
+    only_in_loadgen = libraries_from(crates_of("loadgen") - crates_of("raftkv"), libraries)
+    components = runtime + [entry for entry in libraries if entry not in only_in_loadgen]
+    dependencies = [dependency(raftkv, components)]
+    if LOADGEN in program.commands.split():
+        loadgen = application(LOADGEN, program)
+        components += [loadgen, *only_in_loadgen]
+        shared = [entry for entry in libraries if entry["name"] in SHARED_WORKS]
+        dependencies.append(dependency(loadgen, runtime + shared + libraries_from(crates_of("loadgen"), libraries)))
     for entry in [raftkv, *components]:
         entry["bom-ref"] = entry["purl"]
     return {
@@ -104,8 +117,22 @@ def bill_of_materials(program: Program) -> Json:
         "version": 1,
         "metadata": {"component": raftkv},
         "components": components,
-        "dependencies": [{"ref": raftkv["bom-ref"], "dependsOn": [entry["bom-ref"] for entry in components]}],
+        "dependencies": dependencies,
     }
+
+
+def application(name: str, program: Program) -> Json:
+    url = f"pkg:generic/{name}@{quote(program.version)}"
+    return component(name, program.version, "Apache-2.0", url) | {"type": "application"}
+
+
+def libraries_from(crates: frozenset[Crate], libraries: list[Json]) -> list[Json]:
+    wanted = [{"name": CRATE_PROPERTY, "value": str(crate)} for crate in crates]
+    return [entry for entry in libraries if any(each in wanted for each in entry["properties"])]
+
+
+def dependency(dependent: Json, libraries: list[Json]) -> Json:
+    return {"ref": dependent["purl"], "dependsOn": [entry["purl"] for entry in libraries]}
 
 
 def debian_component(name: str, library: DebianLibrary, license: str) -> Json:
