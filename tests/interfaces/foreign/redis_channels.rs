@@ -207,3 +207,32 @@ fn each_user_hears_of_a_new_master_by_name_and_by_pattern_and_of_no_forbidden_ch
         assert!(message.contains("$+switch-master") && message.contains(&address.replace(':', " ")), "{message}");
     }
 }
+
+#[test]
+fn the_subscriptions_of_common_libraries_hear_of_a_new_master_with_and_without_a_home() {
+    const NODE_REDIS: &str = "PSUBSCRIBE switch-master [-+]sdown +slave +sentinel [-+]odown +slave-reconf-done";
+    const RUEIDIS: &str = "SUBSCRIBE +sentinel +slave -sdown +sdown +switch-master +reboot";
+    const LETTUCE: &str = "SUBSCRIBE +elected-leader +reset-master +switch-master +slave +sdown -sdown fix-slave-config \
+                           +convert-to-slave +role-change failover-end failover-end-for-timeout +sentinel -odown";
+    let mut cluster = Guarded::start(2);
+    cluster.root.add_user(user("ann", &[]));
+    cluster.root.add_user(tenant("shop"));
+    let follower = cluster.follower();
+    let [old, new] = [cluster.leader, follower].map(|node| cluster.site.cluster.address(node));
+    let mut listeners = Vec::new();
+    for name in ["ann", "shop"] {
+        for command in [NODE_REDIS, RUEIDIS, LETTUCE] {
+            listeners.push(subscriber(&new, &format!("AUTH {name} {PASSWORD};{command}")));
+        }
+    }
+    Redis::to(&new).expect(&format!("AUTH ann {PASSWORD};PSUBSCRIBE s*"), "-NOPERM");
+    Redis::to(&new).expect(&format!("AUTH root {PASSWORD};PUBLISH switch-master secret;PUBLISH +sdown secret"), ":");
+    cluster.root.ask(&Request::Transfer { to: Some(id(follower as u32)) }).unwrap();
+    let demotion = format!("$+slave $slave {old} {} @ mymaster {}", old.replace(':', " "), new.replace(':', " "));
+    for mut listener in listeners {
+        let messages = std::iter::repeat_with(|| listener.receive().unwrap().flat());
+        for earlier in messages.take_while(|message| !message.ends_with(&demotion)) {
+            assert!(!earlier.contains("secret"), "{earlier}");
+        }
+    }
+}

@@ -3,11 +3,11 @@
 //! Each answer uses a list of the members that comes from the leader itself. So a request waits during an election, and
 //! no answer names a dead leader.
 
-use bytes::Bytes;
 use raftkv_api::{MemberRole, MemberStatus, Outcome};
 use raftkv_interthread::subscribers::LeaderChange;
 
 use super::table::{ReportInput, unknown_subcommand};
+use crate::glob::GlobMatcher;
 use crate::host::UserHost;
 use crate::resp::value::RespValue;
 use crate::resp::words::keyword;
@@ -16,10 +16,12 @@ use crate::scripting::interpreter::sha1_hex;
 /// Most examples of Sentinel use this name, and so do the defaults of many programs.
 const USUAL_NAME: &str = "mymaster";
 
-/// The channels to which Sentinel's clients subscribe. A node announces only the first event.
-const EVENTS: [&[u8]; 14] = [
+/// The channels to which Sentinel's clients subscribe. A node announces only the first two events.
+const EVENTS: [&[u8]; 16] = [
     SWITCH_MASTER,
+    NEW_REPLICA,
     b"+convert-to-slave",
+    b"+elected-leader",
     b"+failover-end",
     b"+odown",
     b"-odown",
@@ -27,16 +29,26 @@ const EVENTS: [&[u8]; 14] = [
     b"+replica",
     b"+replica-reconf-done",
     b"+reset-master",
+    b"+role-change",
     b"+sdown",
     b"-sdown",
     b"+sentinel",
-    b"+slave",
     b"+slave-reconf-done",
 ];
 pub const SWITCH_MASTER: &[u8] = b"+switch-master";
+const NEW_REPLICA: &[u8] = b"+slave";
+
+/// node-redis and Lettuce subscribe to these names without their `+`. One refused name would fail their whole command.
+const MISSPELLED_EVENTS: [&[u8]; 4] =
+    [b"switch-master", b"failover-end", b"failover-end-for-timeout", b"fix-slave-config"];
 
 pub fn is_sentinel_event(channel: &[u8]) -> bool {
-    EVENTS.contains(&channel)
+    EVENTS.contains(&channel) || MISSPELLED_EVENTS.contains(&channel)
+}
+
+/// The misspelled names don't count here, because an application's patterns such as `s*` match them.
+pub fn matches_sentinel_event(pattern: &GlobMatcher) -> bool {
+    EVENTS.iter().any(|event| pattern.matches(event))
 }
 
 fn names_of(cluster: &str) -> impl Iterator<Item = &str> {
@@ -48,12 +60,18 @@ fn host_and_port(address: &str) -> (&str, &str) {
     (host.trim_matches(['[', ']']), port)
 }
 
-/// The messages of `+switch-master`, one for each name of the cluster.
-pub fn switch_messages(change: &LeaderChange) -> Vec<Bytes> {
+/// The channels and messages that announce a new leader, for each name of the cluster.
+///
+/// Like Sentinel, a node announces the switch, and then the old master as a replica. Most libraries act on the first event.
+/// node-redis hears only the second, and then asks for the master again. `+sdown` would be untrue after a leadership transfer.
+pub fn failover_events(change: &LeaderChange) -> Vec<(&'static [u8], String)> {
     let cluster = &change.cluster_name;
     let (old_host, old_port) = host_and_port(&change.old_address);
     let (new_host, new_port) = host_and_port(&change.new_address);
-    names_of(cluster).map(|name| format!("{name} {old_host} {old_port} {new_host} {new_port}").into()).collect()
+    let switch = |name| (SWITCH_MASTER, format!("{name} {old_host} {old_port} {new_host} {new_port}"));
+    let replica = format!("slave {} {old_host} {old_port}", change.old_address);
+    let demotion = |name| (NEW_REPLICA, format!("{replica} @ {name} {new_host} {new_port}"));
+    names_of(cluster).map(switch).chain(names_of(cluster).map(demotion)).collect()
 }
 
 /// Describes a member as a master, a replica or a sentinel. Clients use only some of these fields, but fail if one is

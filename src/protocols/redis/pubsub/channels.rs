@@ -2,7 +2,8 @@
 //!
 //! A subscription gets the *key prefix* of its client, as a key does: see `commands::databases`. Two kinds of names get
 //! the node's own notifications.
-//! The names that begin with `__key` get the changes of keys. [`SWITCH_MASTER`] gets the changes of the leader, and nothing else.
+//! The names that begin with `__key` get the changes of keys. Sentinel's channels get the changes of the leader.
+//! [`SWITCH_MASTER`] gets no published message, because clients connect to the address in it.
 //!
 //! The numbers for `PUBLISH` and `PUBSUB` include the subscribers of the peers: see `counts`.
 
@@ -15,7 +16,7 @@ use raftkv_wire::subscribers::{CountReport, Topic, TopicKind};
 
 use super::counts::{ChangedTopics, CountCursor, PeerCounts, PrefixCounts, page_of};
 use crate::commands::databases::database_of;
-use crate::commands::sentinel::{SWITCH_MASTER, is_sentinel_event, switch_messages};
+use crate::commands::sentinel::{SWITCH_MASTER, failover_events, is_sentinel_event, matches_sentinel_event};
 use crate::glob::{Glob, GlobMatcher};
 use crate::resp::value::{RespVersion, write_bulk};
 
@@ -57,7 +58,7 @@ impl Delivery<'_> {
 
 /// Whether each user may subscribe to `name`, because it gets the node's own notifications. A pattern comes with its `matcher`.
 pub fn is_open_to_all(name: &[u8], matcher: Option<&GlobMatcher>) -> bool {
-    is_for_keys(name) || is_sentinel_event(name) || matcher.is_some_and(|matcher| matcher.matches(SWITCH_MASTER))
+    is_for_keys(name) || is_sentinel_event(name) || matcher.is_some_and(matches_sentinel_event)
 }
 
 fn is_for_keys(name: &[u8]) -> bool {
@@ -340,8 +341,8 @@ impl Channels {
                 }
             }
             Notification::Leader(change) => {
-                for text in switch_messages(change) {
-                    self.by_prefix.values().for_each(|own| own.deliver(SWITCH_MASTER, &text, |_| true, to));
+                for (channel, text) in failover_events(change) {
+                    self.by_prefix.values().for_each(|own| own.deliver(channel, text.as_bytes(), |_| true, to));
                 }
             }
             Notification::Gap | Notification::GapInKeys => {}
