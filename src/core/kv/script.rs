@@ -11,8 +11,8 @@ use bytes::Bytes;
 use raftkv_api::access::Caller;
 use raftkv_api::routine::Operand;
 use raftkv_api::{
-    Expiry, Instruction, InstructionResult, KeyRange, Order, Record, Routine, RoutineCondition, Scan, ScanPage,
-    check_routine,
+    Attribute, Expiry, Instruction, InstructionResult, KeyRange, Order, Record, Routine, RoutineCondition, Scan,
+    ScanPage, check_routine,
 };
 use raftkv_base::Revision;
 use raftkv_base::guard::{Guard, holds};
@@ -275,6 +275,13 @@ impl<'v> Layers<'_, 'v> {
 
     fn decide(&mut self, condition: &RoutineCondition) -> Result<bool, RoutineError> {
         let mut draft = self.draft();
+        // The runner would compare the stored value. That would miss the two upper layers, and note no read.
+        if let RoutineCondition::Each { range, how, attribute: Attribute::Value(value) } = condition
+            && let Some(key) = range.only_key()
+        {
+            self.read_operand(Operand::Key(key), &mut draft);
+            return Ok(draft.get(key).is_some_and(|record| how.accepts(record.value().cmp(&value[..]))));
+        }
         let is_about_contents =
             !matches!(condition, RoutineCondition::Unchanged { .. } | RoutineCondition::RedisPrefix(_));
         if let RoutineCondition::Counts { range, keys } = condition {

@@ -14,6 +14,7 @@ mod proxies;
 mod redis;
 mod redis_channels;
 mod redis_compared;
+mod redis_conditions;
 mod redis_databases;
 mod redis_deletes;
 mod redis_scripts;

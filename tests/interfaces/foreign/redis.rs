@@ -264,5 +264,5 @@ fn the_tools_of_redis_work_inside_tls() {
         Terminal::run(&format!("stty cols 200; REDISCLI_HISTFILE=/dev/null redis-cli {to}"), &site.path(""));
     terminal.expect("> ");
     terminal.type_in("set");
-    terminal.expect("key value [NX|XX] [GET] [EX seconds|PX ms|");
+    terminal.expect("key value [NX|XX|IFEQ value|IFNE value] [GET] [EX seconds|PX ms|");
 }

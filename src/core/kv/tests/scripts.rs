@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raftkv_api::access::{AccessChange, AccessRefusal, AccessReport, Caller, NewUser};
 use raftkv_api::redis::Resume;
 use raftkv_api::testing::{flag, maybe, one_of, several};
-use raftkv_api::{Comparison, Expiry, Instruction, InstructionResult, KeyRange, Routine, RoutineCondition};
+use raftkv_api::{Attribute, Comparison, Expiry, Instruction, InstructionResult, KeyRange, Routine, RoutineCondition};
 use raftkv_base::Random;
 use raftkv_base::limits::{ACCESS_LEVEL, REDIS_LEVEL};
 
@@ -246,6 +246,17 @@ fn survives(read: &Instruction, write: Instruction) -> bool {
     let has_held = apply_effects(&mut store, &effects);
     assert_eq!(store.view().get(b"effect").is_some(), has_held);
     has_held
+}
+
+#[test]
+fn a_write_voids_a_script_that_has_compared_the_value_of_the_key() {
+    for (key, how) in [("a1", Comparison::Equal), ("a1", Comparison::NotEqual), ("absent", Comparison::Equal)] {
+        let condition =
+            RoutineCondition::Each { range: KeyRange::key(key), how, attribute: Attribute::Value("1".into()) };
+        let comparison = Instruction::when(vec![condition], Vec::new());
+        assert!(!survives(&comparison, set(key, "2", Expiry::Kept)));
+        assert!(survives(&comparison, set("a2", "2", Expiry::Kept)));
+    }
 }
 
 #[test]

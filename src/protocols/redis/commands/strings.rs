@@ -1,9 +1,12 @@
 //! The plans of the commands for strings and counters.
 
+use std::mem::discriminant;
+
 use bytes::Bytes;
 use raftkv_api::decimal::Decimal;
-use raftkv_api::{Expiry, Instruction, RoutineCondition};
+use raftkv_api::{Comparison, Expiry, Instruction, RoutineCondition};
 
+use super::comparisons::{refusal_of_digests, value_condition};
 use super::expiry::{self, TimeForm};
 use super::plan::{AnswerShape, PlanResult};
 use crate::resp::value::RespValue;
@@ -25,11 +28,19 @@ pub fn getrange(call: RespCall) -> PlanResult {
     AnswerShape::Slice(integer(&call.word(1))?, integer(&call.word(2))?).of(Instruction::Get(call.key()))
 }
 
+/// `NX`, `XX`, `IFEQ` or `IFNE`.
+#[derive(Clone, Copy)]
+enum SetCondition<'a> {
+    Absent,
+    Exists,
+    Equal(&'a Bytes),
+    NotEqual(&'a Bytes),
+}
+
 /// The options of `SET` and `GETEX`. An option may repeat, but excludes the others of its group.
 #[derive(Default)]
 struct StringOptions<'a> {
-    /// `NX` or `XX`.
-    condition: Option<String>,
+    condition: Option<SetCondition<'a>>,
     /// The option about the TTL: one with a time, `KEEPTTL` or `PERSIST`.
     lifetime: Option<String>,
     time: Option<(TimeForm, &'a Bytes)>,
@@ -38,24 +49,38 @@ struct StringOptions<'a> {
 }
 
 impl<'a> StringOptions<'a> {
-    /// `flags` are the command's options without a value.
-    fn parse(words: &'a [Bytes], flags: &[&str]) -> Result<StringOptions<'a>, RespValue> {
+    /// `allowed` are the command's options, apart from those with a time.
+    fn parse(words: &'a [Bytes], allowed: &[&str]) -> Result<StringOptions<'a>, RespValue> {
         let mut options = StringOptions::default();
         let mut words = words.iter();
         while let Some(option) = words.next().map(|word| keyword(word)) {
+            let mut value = || words.next().ok_or_else(RespValue::syntax_error);
             match TimeForm::of_option(&option) {
-                Some(form) => options.time = Some((form, words.next().ok_or_else(RespValue::syntax_error)?)),
-                None if flags.contains(&option.as_str()) => {}
+                Some(form) => options.time = Some((form, value()?)),
+                None if allowed.contains(&option.as_str()) => {}
                 None => return Err(RespValue::syntax_error()),
             }
-            let group = if option == "nx" || option == "xx" { &mut options.condition } else { &mut options.lifetime };
-            if option == "get" {
-                options.gets = true;
-            } else if *group.get_or_insert_with(|| option.clone()) != option {
-                return Err(RespValue::syntax_error());
+            match option.as_str() {
+                "get" => options.gets = true,
+                "nx" => options.set_condition(SetCondition::Absent)?,
+                "xx" => options.set_condition(SetCondition::Exists)?,
+                "ifeq" => options.set_condition(SetCondition::Equal(value()?))?,
+                "ifne" => options.set_condition(SetCondition::NotEqual(value()?))?,
+                "ifdeq" | "ifdne" => return Err(refusal_of_digests()),
+                _ if options.lifetime.as_ref().is_some_and(|earlier| *earlier != option) => {
+                    return Err(RespValue::syntax_error());
+                }
+                _ => options.lifetime = Some(option),
             }
         }
         Ok(options)
+    }
+
+    fn set_condition(&mut self, condition: SetCondition<'a>) -> Result<(), RespValue> {
+        match self.condition.replace(condition) {
+            Some(earlier) if discriminant(&earlier) != discriminant(&condition) => Err(RespValue::syntax_error()),
+            _ => Ok(()),
+        }
     }
 
     fn ttl_ms(&self, call: RespCall) -> Result<Option<i64>, RespValue> {
@@ -73,21 +98,30 @@ fn after_get(call: RespCall, change: Instruction) -> PlanResult {
 }
 
 pub fn set(call: RespCall) -> PlanResult {
-    let options = StringOptions::parse(&call.arguments[2..], &["nx", "xx", "get", "keepttl"])?;
+    let options =
+        StringOptions::parse(&call.arguments[2..], &["nx", "xx", "get", "keepttl", "ifeq", "ifne", "ifdeq", "ifdne"])?;
     let write = match options.ttl_ms(call)? {
         // The date of expiry has passed.
         Some(..=0) => Instruction::Delete(call.key()),
         Some(ms) => put(call.arguments, Expiry::AfterMs(ms.unsigned_abs())),
         None => put(call.arguments, if options.lifetime.is_some() { Expiry::Kept } else { Expiry::Never }),
     };
-    let condition = options.condition.map(|option| {
-        if option == "nx" { RoutineCondition::Absent(call.key()) } else { RoutineCondition::Exists(call.key()) }
-    });
-    if condition.is_none() && !options.gets && matches!(write, Instruction::Put { .. }) {
-        return AnswerShape::Plain.of(write);
-    }
-    let write = Instruction::when(condition.into_iter().collect(), vec![write]);
-    if options.gets { after_get(call, write) } else { AnswerShape::either(RespValue::OK, RespValue::Nil).of(write) }
+    let conditions = match options.condition {
+        None if !options.gets && matches!(write, Instruction::Put { .. }) => return AnswerShape::Plain.of(write),
+        None => Vec::new(),
+        Some(SetCondition::Absent) => vec![RoutineCondition::Absent(call.key())],
+        Some(SetCondition::Exists) => vec![RoutineCondition::Exists(call.key())],
+        Some(SetCondition::Equal(value) | SetCondition::NotEqual(value)) => {
+            vec![value_condition(&call.key(), Comparison::Equal, value)]
+        }
+    };
+    // `IFNE` also writes an absent key, which fails each comparison. So it takes the other branch of `IFEQ`.
+    let (branch, [held, failed]) = if let Some(SetCondition::NotEqual(_)) = options.condition {
+        (Instruction::If { conditions, then: Vec::new(), otherwise: vec![write] }, [RespValue::Nil, RespValue::OK])
+    } else {
+        (Instruction::when(conditions, vec![write]), [RespValue::OK, RespValue::Nil])
+    };
+    if options.gets { after_get(call, branch) } else { AnswerShape::either(held, failed).of(branch) }
 }
 
 pub fn setex(call: RespCall, form: TimeForm) -> PlanResult {

@@ -9,7 +9,7 @@ use super::databases::{self, Scope};
 use super::expiry::TimeForm::{DateMillis, DateSeconds, Millis, Seconds};
 use super::expiry::{expire, persist, time_left};
 use super::plan::{CommandPlan, PlanResult};
-use super::{catalog, info, keys, sentinel, server, slowlog, strings};
+use super::{catalog, comparisons, info, keys, sentinel, server, slowlog, strings};
 use crate::connection::{HandlerResult, Resp, login, multi, settings, subscriptions};
 use crate::host::{PlanHost, UserHost};
 use crate::resp::value::RespValue;
@@ -94,7 +94,7 @@ const STRINGS: &[RespCommand] = &[
         "set",
         -3,
         Write(strings::set),
-        "key value [NX|XX] [GET] [EX:seconds|PX:ms|EXAT:unix-seconds|PXAT:unix-ms|KEEPTTL]",
+        "key value [NX|XX|IFEQ:value|IFNE:value] [GET] [EX:seconds|PX:ms|EXAT:unix-seconds|PXAT:unix-ms|KEEPTTL]",
         "Stores a value",
     ),
     row("append", 3, Write(strings::append), "key value", "Appends to a value"),
@@ -122,6 +122,8 @@ const STRINGS: &[RespCommand] = &[
     row("setrange", 4, Write(strings::setrange), "key offset value", "Overwrites a part of a value"),
     row("strlen", 2, Read(strings::strlen), "key", "Reads the length of a value"),
     row("substr", 4, Read(strings::getrange), "key start end", "Reads a part of a value"),
+    row("delex", -2, Write(comparisons::delex), "key [IFEQ:value|IFNE:value]", "Deletes a key, depending on its value"),
+    row("delifeq", 3, Write(comparisons::delifeq), "key value", "Deletes a key if it has this value"),
 ];
 
 const KEYS: &[RespCommand] = &[
@@ -276,6 +278,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
          shutdown slaveof sync",
     ),
     ("common subsequences", "lcs"),
+    ("digests", "digest"),
 ];
 
 /// Each command with its group in Redis's help. The most frequent commands come first.

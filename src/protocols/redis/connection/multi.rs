@@ -16,6 +16,7 @@ use raftkv_base::Revision;
 use raftkv_base::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX};
 
 use super::{HandlerResult, PendingCommand, Resp, scripts};
+use crate::commands::comparisons;
 use crate::commands::plan::AnswerShape;
 use crate::commands::table::{self, Handler, RespCommand};
 use crate::resp::value::RespValue;
@@ -178,7 +179,8 @@ pub fn exec(resp: &mut Resp, _: &[Bytes]) -> HandlerResult {
     let plans = queue.iter().map(|(command, arguments)| {
         command.plan(arguments, &resp.host, &mut scope).expect("each queued command has a plan")
     });
-    let (instructions, shapes) = plans.map(|plan| (plan.instruction, plan.shape)).unzip();
+    let (instructions, shapes): (Vec<_>, _) = plans.map(|plan| (plan.instruction, plan.shape)).unzip();
+    comparisons::check_order(&instructions)?;
     let conditions = watched.into_iter().map(|(key, since)| RoutineCondition::Unchanged { key, since }).collect();
     let request = Request::from(Instruction::when(conditions, instructions));
     if let Err(Error { code: code @ ErrorCode::TransactionTooLarge, message }) = request.check() {

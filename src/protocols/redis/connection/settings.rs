@@ -7,7 +7,7 @@ use super::{HandlerResult, Next, Resp};
 use crate::commands::table::unknown_subcommand;
 use crate::limits::RESP_NAME_BYTES_MAX;
 use crate::resp::value::RespValue;
-use crate::resp::words::keyword;
+use crate::resp::words::{keyword, shown};
 
 pub fn client(resp: &mut Resp, arguments: &[Bytes]) -> Result<RespValue, RespValue> {
     let subcommand = keyword(&arguments[0]);
@@ -23,6 +23,11 @@ pub fn client(resp: &mut Resp, arguments: &[Bytes]) -> Result<RespValue, RespVal
         ("id" | "getname" | "setname" | "setinfo" | "no-evict" | "no-touch", _) => {
             Err(RespValue::wrong_arity(&format!("client|{subcommand}")))
         }
+        // A client that got `OK` would wait for invalidations, and serve stale values from its cache.
+        ("tracking" | "trackinginfo" | "caching" | "getredir", _) => Err(RespValue::error(format_args!(
+            "unknown subcommand '{}': client-side caching is not supported; turn it off in your client",
+            shown(&arguments[0])
+        ))),
         _ => Err(unknown_subcommand(&arguments[0])),
     }
 }
