@@ -63,6 +63,44 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
+//! # Use several threads
+//!
+//! Give each thread a clone of one client:
+//!
+//! ```
+//! use std::sync::{Mutex, mpsc};
+//! use std::time::Duration;
+//!
+//! use raftkv::client::{Client, ClientSettings, Error};
+//!
+//! /// Stores the orders on a pool of four threads.
+//! fn store_orders(client: &Client, orders: mpsc::Receiver<u32>) -> Result<(), Error> {
+//!     let orders = Mutex::new(orders);
+//!     let next_order = || orders.lock().unwrap().recv().ok();
+//!     std::thread::scope(|scope| {
+//!         let workers = [(); 4].map(|()| {
+//!             let mut client = client.clone();
+//!             scope.spawn(move || {
+//!                 while let Some(order) = next_order() {
+//!                     client.put(format!("orders/{order}"), "new")?;
+//!                 }
+//!                 Ok(())
+//!             })
+//!         });
+//!         workers.into_iter().try_for_each(|worker| worker.join().unwrap())
+//!     })
+//! }
+//!
+//! // A test, on an embedded cluster:
+//! let cluster = raftkv::node::EmbeddedCluster::start(Default::default()).unwrap();
+//! let mut client = cluster.connect(ClientSettings { timeout: Duration::from_secs(60), ..Default::default() });
+//! let (sender, orders) = mpsc::channel();
+//! (0..100).for_each(|order| sender.send(order).unwrap());
+//! drop(sender);
+//! store_orders(&client, orders).unwrap();
+//! assert_eq!(client.list("orders/", None, 1000).unwrap().keys.len(), 100);
+//! ```
+//!
 //! # Modules
 //!
 //! | module | content | feature of the package |

@@ -11,6 +11,7 @@ kubeadm            kubeadm's manifests and certificates, the swap of the program
 programs           CoreDNS, Traefik, Vault and the Python library etcd3
 large              the largest deletes, ranges and requests; thousands of waiters and watches
 manual             the manual's example programs
+failover           the manual's table of client libraries, with a killed and a frozen leader
 """
 
 import os
