@@ -43,7 +43,12 @@ const MISSPELLED_EVENTS: [&[u8]; 4] =
     [b"switch-master", b"failover-end", b"failover-end-for-timeout", b"fix-slave-config"];
 
 pub fn is_sentinel_event(channel: &[u8]) -> bool {
-    EVENTS.contains(&channel) || MISSPELLED_EVENTS.contains(&channel)
+    EVENTS.contains(&channel)
+}
+
+/// Such a name needs no right. Otherwise it is an ordinary channel, because an application may use it too.
+pub fn is_misspelled_event(channel: &[u8]) -> bool {
+    MISSPELLED_EVENTS.contains(&channel)
 }
 
 /// The misspelled names don't count here, because an application's patterns such as `s*` match them.

@@ -16,7 +16,9 @@ use raftkv_wire::subscribers::{CountReport, Topic, TopicKind};
 
 use super::counts::{ChangedTopics, CountCursor, PeerCounts, PrefixCounts, page_of};
 use crate::commands::databases::database_of;
-use crate::commands::sentinel::{SWITCH_MASTER, failover_events, is_sentinel_event, matches_sentinel_event};
+use crate::commands::sentinel::{
+    SWITCH_MASTER, failover_events, is_misspelled_event, is_sentinel_event, matches_sentinel_event,
+};
 use crate::glob::{Glob, GlobMatcher};
 use crate::resp::value::{RespVersion, write_bulk};
 
@@ -58,7 +60,10 @@ impl Delivery<'_> {
 
 /// Whether each user may subscribe to `name`, because it gets the node's own notifications. A pattern comes with its `matcher`.
 pub fn is_open_to_all(name: &[u8], matcher: Option<&GlobMatcher>) -> bool {
-    is_for_keys(name) || is_sentinel_event(name) || matcher.is_some_and(matches_sentinel_event)
+    is_for_keys(name)
+        || is_sentinel_event(name)
+        || is_misspelled_event(name)
+        || matcher.is_some_and(matches_sentinel_event)
 }
 
 fn is_for_keys(name: &[u8]) -> bool {
@@ -360,5 +365,20 @@ impl Channels {
         self.by_prefix
             .iter()
             .filter_map(move |(key_prefix, subscriptions)| Some((subscriptions, name.strip_prefix(&key_prefix[..])?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_spares_only_the_subscribers_of_sentinels_real_channels() {
+        let mut channels = Channels::default();
+        let subscriptions = channels.by_prefix.entry(Bytes::new()).or_default();
+        for (connection, name) in [(1, "+failover-end"), (2, "failover-end"), (3, "news")] {
+            subscriptions.channels.insert(name.into(), [connection].into());
+        }
+        assert_eq!(channels.lost_by(&Notification::Gap), [2, 3]);
     }
 }
