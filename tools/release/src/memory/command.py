@@ -49,7 +49,9 @@ def parse(arguments: list[str]) -> argparse.Namespace:
 
 def build() -> Path:
     subprocess.run(
-        ["cargo", "build", "--locked", "--release", "--bin=raftkv", "--target-dir=target"], cwd=REPOSITORY, check=True
+        ["cargo", "build", "--locked", "--release", "--package=raftkv", "--target-dir=target"],
+        cwd=REPOSITORY,
+        check=True,
     )
     return REPOSITORY / "target/release/raftkv"
 
