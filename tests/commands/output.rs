@@ -284,13 +284,13 @@ fn the_demo_prints_a_line_that_points_the_commands_at_it() {
     let export = introduction.lines().find(|line| line.starts_with("  export RAFTKV_SERVERS=")).expect(&introduction);
     let script = format!("{export}\nraftkv get greeting --timeout-ms 60000");
     expect(&Command::new("sh").args(["-c", &script]).output().unwrap(), 0, "hello\n");
+    drop(demo.stdin.take());
+    assert_eq!(demo.wait().unwrap().code(), Some(0));
 
     for text in [introduction, fs::read_to_string(directory.path().join("node1.log")).unwrap()] {
         let notes = text.lines().filter(|line| line.contains("unoptimised") && line.contains("--release"));
         assert_eq!(notes.count(), usize::from(cfg!(debug_assertions)), "{text}");
     }
-    drop(demo.stdin.take());
-    assert_eq!(demo.wait().unwrap().code(), Some(0));
 }
 
 /// The demo's nodes inherit the ignored signal.

@@ -144,14 +144,15 @@ fn start(args: &NodeArgs, mut settings: Settings, more: &MoreSettings) -> Result
 }
 
 pub(crate) fn start_node(settings: &Settings, more: &MoreSettings) -> Result<Node, StartFailure> {
-    if IS_UNOPTIMISED {
-        log::info!("this build is unoptimised; for full speed, build it with: cargo build --release");
-    }
     etcd_package::warn_about_purge(&settings.data_dir);
     raftkv_threads::time_slice::enable();
     #[cfg(target_os = "linux")]
     let _huge_pages = huge_pages::HugePages::allow_for(&settings.data_dir, more);
-    start::start(settings, more, OnFullDisk::Wait)
+    let node = start::start(settings, more, OnFullDisk::Wait)?;
+    if IS_UNOPTIMISED {
+        log::info!("this build is unoptimised; for full speed, build it with: cargo build --release");
+    }
+    Ok(node)
 }
 
 /// Reports why the node ends, even if the log level hides errors.
