@@ -33,8 +33,11 @@ fn listed(member: &Member) -> Vec<String> {
 }
 
 fn assert_unchanged(member: &Member) {
-    assert_eq!(names(&member.data_dir()), ["member"]);
-    assert!(names(&member.data_dir().join("member")).iter().all(|name| name == "snap" || name == "wal"));
+    // A member that is still starting has its trial folders there for a moment.
+    eventually("the directory has only etcd's folders", || {
+        names(&member.data_dir()) == ["member"]
+            && names(&member.data_dir().join("member")).iter().all(|name| name == "snap" || name == "wal")
+    });
     assert!(member.data_dir().join("member/snap/db").is_file());
 }
 
