@@ -58,8 +58,9 @@ fn crates(features: &str) -> BTreeSet<String> {
 
 #[test]
 fn the_tests_reuse_each_crate_of_the_programs_build() {
-    // The quick tier has not downloaded the crates of the excluded packages.
-    let tests = tree(&["--workspace", "--exclude=benchmarks", "--exclude=compare", "--exclude=model"]);
+    // The quick tier does not build these packages, and has not downloaded their crates.
+    let excluded = ["benchmarks", "compare", "cost", "limit", "model"].map(|package| ["--exclude", package]);
+    let tests = tree(&[&["--workspace"], excluded.as_flattened()].concat());
     let program = tree(&["--edges=normal,build"]);
     assert!(program.iter().any(|line| line.starts_with("raftkv-cli ")), "the list was not read: {program:?}");
     let rebuilt = Vec::from_iter(program.difference(&tests).filter(|line| !line.starts_with("benchmarks ")));

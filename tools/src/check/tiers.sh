@@ -10,14 +10,26 @@ QUICK_LINES=$(tr -d '\r' <"$QUICK_LIST")
 BENCHMARK_TOOLS=(compare cost limit)
 CORES=$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 
+# Prints the options of cargo that choose the programs of the list. Only these have tests outside the quick tier.
+listed_programs() {
+  awk '/^[^#]/ { print "--test=" $1 }' <<<"$QUICK_LINES" | sort -u
+}
+
+# compile_tests TIER
 # Sets the arrays `names`, `folders` and `programs` to the name, the working directory and the path of each test program.
 compile_tests() {
   local TIMEFORMAT="== compiling took %0R s, and %0U + %0S s of processor time" folder program name
-  { time "${cargo_test[@]}" --no-run </dev/null; } &
+  local build=("${cargo_test[@]}") targets=(--tests)
+  case $1 in
+    # The quick tier reuses the build of `cargo run`. The other tests need the optimised crates of the profile `test`.
+    quick) build+=(--profile dev) ;;
+    rest) mapfile -t targets < <(listed_programs) ;;
+  esac
+  { time "${build[@]}" "${targets[@]}" --no-run </dev/null; } &
   wait "$!" || stop_jobs "$?"
   # shellcheck disable=SC2016 # The runner's shell expands the variables.
   local runner='["bash", "-c", "printf \"%s\\0\" \"$PWD\" \"$0\""]'
-  "${cargo_test[@]}" --tests --quiet --config "target.'cfg(all())'.runner = $runner" >"$logs/programs"
+  "${build[@]}" "${targets[@]}" --quiet --config "target.'cfg(all())'.runner = $runner" >"$logs/programs"
   names=()
   folders=()
   programs=()

@@ -12,7 +12,7 @@ cargo_for_tests() {
   while read -r crate; do
     level=0
     [[ " ${OPTIMISED_CRATES[*]} " != *" $crate "* ]] || level=1
-    levels+=(--config "profile.dev.package.raftkv-$crate.opt-level=$level")
+    levels+=(--config "profile.test.package.raftkv-$crate.opt-level=$level")
   done < <(sed -n 's/^raftkv-\([a-z0-9-]*\) = { path.*/\1/p' Cargo.toml)
   CARGO_ENCODED_RUSTFLAGS=-Ctarget-feature=+crt-static \
     cargo "$1" --locked --target "$ARM64_TARGET" --target-dir "$ARM64_TOOLS/tests" "${levels[@]}" "${@:2}"
