@@ -14,6 +14,7 @@ mod slow;
 mod status;
 mod support;
 mod tips;
+mod tour;
 mod transcripts;
 mod typed_input;
 mod usage;

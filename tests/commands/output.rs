@@ -266,33 +266,6 @@ fn the_demo_answers_piped_input_and_takes_its_nodes_with_it() {
     }
 }
 
-#[test]
-fn the_demo_prints_a_line_that_points_the_commands_at_it() {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let introduction = directory.path().join("introduction");
-    let mut demo = Command::new(RAFTKV)
-        .args(["demo", "--timeout-ms", "60000", "--data-dir", &directory.path().display().to_string()])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(fs::File::create(&introduction).unwrap())
-        .spawn()
-        .unwrap();
-    demo.stdin.as_mut().unwrap().write_all(b"PUT greeting hello\n").unwrap();
-    demo.stdout.as_mut().unwrap().read_exact(&mut [0; 3]).expect("the demo answers");
-
-    let introduction = fs::read_to_string(introduction).unwrap();
-    let export = introduction.lines().find(|line| line.starts_with("  export RAFTKV_SERVERS=")).expect(&introduction);
-    let script = format!("{export}\nraftkv get greeting --timeout-ms 60000");
-    expect(&Command::new("sh").args(["-c", &script]).output().unwrap(), 0, "hello\n");
-    drop(demo.stdin.take());
-    assert_eq!(demo.wait().unwrap().code(), Some(0));
-
-    for text in [introduction, fs::read_to_string(directory.path().join("node1.log")).unwrap()] {
-        let notes = text.lines().filter(|line| line.contains("unoptimised") && line.contains("--release"));
-        assert_eq!(notes.count(), usize::from(cfg!(debug_assertions)), "{text}");
-    }
-}
-
 /// The demo's nodes inherit the ignored signal.
 #[test]
 fn a_demo_that_was_started_under_nohup_outlives_its_terminal() {
