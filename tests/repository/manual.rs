@@ -8,7 +8,7 @@ const MESSAGES: &str = include_str!("../../src/manual/messages.md");
 const FORMATS: &str = include_str!("../../src/manual/formats.md");
 
 /// The cells of the first table under `heading`, without the table's head.
-fn rows(page: &'static str, heading: &str) -> Vec<Vec<&'static str>> {
+pub fn rows(page: &'static str, heading: &str) -> Vec<Vec<&'static str>> {
     let (_, section) = page.split_once(&format!("# {heading}\n")).expect("the page has the heading");
     let section = section.split("\n## ").next().unwrap_or_default();
     let lines = section.lines().filter(|line| line.starts_with('|')).skip(2);

@@ -3,7 +3,10 @@
 use std::fs;
 use std::path::Path;
 
+use raftkv::guard;
+
 use crate::common::timeouts::WITH_DEFAULT_TIMEOUTS;
+use crate::manual::rows;
 
 /// The files below a folder of `tests` as `module::`, and their tests as `module::name`. It leaves out ignored tests.
 fn names_in(folder: &Path, module: &str) -> Vec<String> {
@@ -33,6 +36,24 @@ fn each_line_of_the_quick_tier_names_a_test() {
     for line in list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let (program, part) = line.split_once(' ').unwrap_or_else(|| panic!("{line}: a program or a test is missing"));
         assert!(tests_of(program).iter().any(|name| name.contains(part)), "{line}: there is no such test");
+    }
+}
+
+/// A sceptic who repeats such a command would see it pass without any test.
+#[test]
+fn each_command_of_the_manuals_evidence_names_a_test_or_a_guard() {
+    let rows = rows(include_str!("../../src/manual/how-it-works.md"), "How raftkv is tested");
+    let commands =
+        Vec::from_iter(rows.iter().take_while(|row| row[0] != "subject").map(|row| row[2].trim_matches('`')));
+    assert!(commands.len() >= 10, "the table was not read: {commands:?}");
+    for command in commands {
+        let exists = match command.split(' ').collect::<Vec<_>>()[..] {
+            ["tools/check", "--test", program, part] => tests_of(program).iter().any(|name| name.contains(part)),
+            ["tools/sim", "--mutants", "--guard", name] => guard::ALL.iter().any(|guard| format!("{guard:?}") == name),
+            ["cargo", "test", "-p", "model"] => true,
+            _ => panic!("{command}: this test does not know such a command"),
+        };
+        assert!(exists, "{command}: there is no such test or guard");
     }
 }
 
