@@ -20,14 +20,6 @@
 //! | `build.rs`, `string_hash.h` | builds Lua with a hash that covers every byte of a string |
 //! | `prelude/*.lua` | the libraries and the globals that a script sees; the reports of the collector |
 //!
-//! # Small differences from Redis
-//!
-//! - `pairs` can't list the entries of `_G` or of a library.
-//! - The handler of `xpcall` runs after the stack has been unwound.
-//! - `math.random` returns another sequence of numbers.
-//! - If a script returns a `big_number`, the client gets a string.
-//! - In an error or a status reply, bytes that are not valid UTF-8 are lost.
-//!
 //! # Published flaws of Lua 5.1 and of its libraries in Redis
 //!
 //! | flaw | how it is closed |

@@ -23,7 +23,7 @@ func withGoRedis(addresses []string) writeFunc {
 	client := redis.NewFailoverClient(&redis.FailoverOptions{
 		MasterName: "mymaster",
 		// The client listens to the sentinel that answers first, and learns the others from it.
-		// A single address makes that choice repeatable.
+		// A single address makes that choice repeatable in this test. Give your own client all addresses.
 		SentinelAddrs: addresses[:1],
 		ReadTimeout:   timeout,
 		// By default, the client retries a frozen sentinel before it asks the others.
