@@ -208,6 +208,23 @@ fn each_user_hears_of_a_new_master_by_name_and_by_pattern_and_of_no_forbidden_ch
     }
 }
 
+/// valkey-go would connect to the address in `+reboot`, and log in there.
+#[test]
+fn no_client_can_forge_an_event_of_sentinel() {
+    let cluster = Processes::start(1);
+    let address = cluster.address(1);
+    let listeners = ["SUBSCRIBE +reboot;SUBSCRIBE +slave;SUBSCRIBE news", "PSUBSCRIBE *"]
+        .map(|commands| subscriber(&address, commands));
+    let mut publisher = Redis::to(&address);
+    publisher.expect("PUBLISH +reboot forged", ":0");
+    publisher.expect("PUBLISH +slave forged", ":0");
+    publisher.expect("PUBLISH news real", ":2");
+    for mut listener in listeners {
+        let first = listener.receive().unwrap().flat();
+        assert!(first.ends_with("$news $real"), "{first}");
+    }
+}
+
 #[test]
 fn the_subscriptions_of_common_libraries_hear_of_a_new_master_with_and_without_a_home() {
     const NODE_REDIS: &str = "PSUBSCRIBE switch-master [-+]sdown +slave +sentinel [-+]odown +slave-reconf-done";

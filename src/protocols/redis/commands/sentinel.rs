@@ -35,7 +35,7 @@ const EVENTS: [&[u8]; 16] = [
     b"+sentinel",
     b"+slave-reconf-done",
 ];
-pub const SWITCH_MASTER: &[u8] = b"+switch-master";
+const SWITCH_MASTER: &[u8] = b"+switch-master";
 const NEW_REPLICA: &[u8] = b"+slave";
 
 /// node-redis and Lettuce subscribe to these names without their `+`. One refused name would fail their whole command.

@@ -3,7 +3,7 @@
 //! A subscription gets the *key prefix* of its client, as a key does: see `commands::databases`. Two kinds of names get
 //! the node's own notifications.
 //! The names that begin with `__key` get the changes of keys. Sentinel's channels get the changes of the leader.
-//! [`SWITCH_MASTER`] gets no published message, because clients connect to the address in it.
+//! They get no published message: a client connects to the address in such an event, and sends its password there.
 //!
 //! The numbers for `PUBLISH` and `PUBSUB` include the subscribers of the peers: see `counts`.
 
@@ -16,9 +16,7 @@ use raftkv_wire::subscribers::{CountReport, Topic, TopicKind};
 
 use super::counts::{ChangedTopics, CountCursor, PeerCounts, PrefixCounts, page_of};
 use crate::commands::databases::database_of;
-use crate::commands::sentinel::{
-    SWITCH_MASTER, failover_events, is_misspelled_event, is_sentinel_event, matches_sentinel_event,
-};
+use crate::commands::sentinel::{failover_events, is_misspelled_event, is_sentinel_event, matches_sentinel_event};
 use crate::glob::{Glob, GlobMatcher};
 use crate::resp::value::{RespVersion, write_bulk};
 
@@ -209,7 +207,11 @@ impl Channels {
     }
 
     fn counter_of(&mut self, name: &[u8]) -> Option<&mut usize> {
-        (name != SWITCH_MASTER).then_some(if is_for_keys(name) { &mut self.for_keys } else { &mut self.for_messages })
+        (!is_sentinel_event(name)).then_some(if is_for_keys(name) {
+            &mut self.for_keys
+        } else {
+            &mut self.for_messages
+        })
     }
 
     /// The connection does not have this subscription yet. A pattern has been checked.
@@ -320,7 +322,7 @@ impl Channels {
     }
 
     pub fn receivers(&self, channel: &[u8]) -> usize {
-        let of_peers = self.peers.above(channel).filter(|(_, name)| *name != SWITCH_MASTER);
+        let of_peers = self.peers.above(channel).filter(|(_, name)| !is_sentinel_event(name));
         let mut count = of_peers.map(|(counts, name)| counts.by_name(name) + counts.by_patterns(name)).sum();
         self.deliver_message(channel, &[], &mut |_, _| count += 1);
         count
@@ -355,7 +357,7 @@ impl Channels {
     }
 
     fn deliver_message(&self, channel: &[u8], message: &[u8], to: &mut impl FnMut(u64, &Delivery<'_>)) {
-        for (subscriptions, channel) in self.above(channel).filter(|(_, channel)| *channel != SWITCH_MASTER) {
+        for (subscriptions, channel) in self.above(channel).filter(|(_, channel)| !is_sentinel_event(channel)) {
             subscriptions.deliver(channel, message, |_| true, to);
         }
     }
