@@ -87,7 +87,12 @@ fn a_server_that_is_not_there_is_exit_status_3_and_wrong_usage_is_2() {
     assert_eq!(output.status.code(), Some(3), "{output:?}");
     let message = String::from_utf8_lossy(&output.stderr);
     assert!(message.contains(&nobody) && message.contains("start a node there"), "{message}");
-    assert_eq!(run(&["status", "--server", &nobody, "--timeout-ms", "300"]).status.code(), Some(3));
+    let status = run(&["status", "--server", &nobody, "--timeout-ms", "300"]);
+    assert_eq!(status.status.code(), Some(3));
+    // The variable may still name the ports of a demo that has ended.
+    for output in [output, status] {
+        assert!(String::from_utf8_lossy(&output.stderr).contains("RAFTKV_SERVERS"), "{output:?}");
+    }
     assert_eq!(run(&["get"]).status.code(), Some(2));
     assert_eq!(run(&["nonsense"]).status.code(), Some(2));
     assert_eq!(run(&["--help"]).status.code(), Some(0));

@@ -129,7 +129,9 @@ pub fn run(args: DemoArgs) -> Exit {
     let exit = match result {
         Ok(plans) => {
             if IS_UNOPTIMISED {
-                eprintln!("This build is unoptimised. For full speed, run: cargo run --release -- demo");
+                eprintln!(
+                    "This build is unoptimised, and has slower elections. For full speed: cargo run --release -- demo"
+                );
             }
             at_prompt.store(io::stdin().is_terminal(), Ordering::Relaxed);
             let servers = plans.iter().map(|plan| plan.address.to_string()).collect();

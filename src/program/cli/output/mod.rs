@@ -163,7 +163,7 @@ pub fn sentence(error: &Error) -> String {
             format!("{}; see raftkv manual tls", error.message())
         }
         Error::Unreachable { .. } => {
-            format!("{}; start a node there, or name another one with --server", error.message())
+            format!("{}; start a node there, or name another one with --server or RAFTKV_SERVERS", error.message())
         }
         Error::Timeout { .. } => {
             format!("{}; raftkv status shows whether the cluster has a leader", error.message())

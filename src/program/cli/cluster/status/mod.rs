@@ -296,7 +296,7 @@ fn why_none_is_reached(cluster_status: &ClusterStatus) -> &'static str {
     } else if errors().any(|error| names_expired_certificate(&error.why())) {
         "no node can be reached, and a certificate has expired; next step: renew the certificates; see raftkv manual on-call"
     } else {
-        "no node can be reached; is one running, and does --server name it?"
+        "no node can be reached; is one running, and does --server or RAFTKV_SERVERS name it?"
     }
 }
 
