@@ -103,3 +103,22 @@ fn only_the_stop_hook_pauses_for_a_load_balancer() {
     site.expect(&format!("pause=1 limit=60; {check} --while-needed"), 1, "a load balancer gets 1 ms");
     site.expect(&format!("pause=3600000 limit=3; {check} --while-needed"), 124, "");
 }
+
+#[test]
+fn a_member_on_an_old_copy_is_logged_and_counts_again_once_it_has_caught_up() {
+    let mut site = Site::prepare(3).start(&[]);
+    site.transfer_to(1);
+    site.cluster.converge();
+    site.cluster.kill(3);
+    site.succeed("cp -a node3 old");
+    site.cluster.spawn(3);
+    site.succeed("raftkv put k v --timeout-ms 60000; raftkv status --safe-to-stop 2 --wait --timeout-ms 60000");
+    site.cluster.kill(3);
+    site.succeed("rm -r node3; mv old node3");
+    site.cluster.spawn(3);
+    site.cluster.await_log(1, "node 3 had lost log entries that it had acknowledged", 1);
+    site.succeed(
+        "raftkv status --safe-to-stop 2 --wait --timeout-ms 60000; raftkv status --check --wait --timeout-ms 60000",
+    );
+    site.transfer_to(3);
+}

@@ -99,10 +99,10 @@ kinds! {
         "Keep the other nodes running, and check the disk.";
     WritesMayBeLost: "writes_may_be_lost", Warning, [], OnChange,
         "The leader was elected although no majority had an intact log.",
-        "Check your last writes.";
+        "Check your last writes. Then end this report with raftkv transfer, or restart the leader.";
     OldDirectory: "old_directory", Warning, [BlocksStop], OnChange,
-        "A member was started on an older copy of its data directory.",
-        "Keep only the member's latest directory.";
+        "A member was started on an older copy of its data directory, and still lacks entries that it had acknowledged.",
+        "Wait until the member has caught up, and keep only its latest directory.";
     StateDiffers: "state_differs", Warning, [CorruptAlarm], OnChange,
         "The node's data differ from the majority's. It fetches them again.",
         "Run one version on all nodes, and test the machine's memory.";

@@ -49,7 +49,7 @@ impl Worded for Problem {
                 list(damaged)
             ),
             Problem::OldDirectory(member) => format!(
-                "node {member} had lost log entries that it had acknowledged, and got them again from this node: it was \
+                "node {member} had lost log entries that it had acknowledged, and gets them again from this node: it was \
                  probably started on an older copy of its data directory, which can cost acknowledged writes; keep only \
                  its latest directory"
             ),

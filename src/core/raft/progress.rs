@@ -69,8 +69,9 @@ pub(super) struct Progress {
     pub appended_at: Moment,
     /// The index in the last commit index update for the peer.
     pub noticed_commit: LogIndex,
-    /// The peer has lost entries that it had acknowledged in this term, although it knows no damage.
-    pub went_back: bool,
+    /// The peer had acknowledged the log up to here in this term, but has lost entries although it knows no damage. `None` once it
+    /// has acknowledged all of them again.
+    pub went_back_from: Option<LogIndex>,
     /// The snapshot that the peer is getting from this leader. The log after it stays.
     pub snapshot: Option<LogIndex>,
     /// The free space on the peer's disk, from its last answer.
@@ -110,7 +111,7 @@ impl Progress {
             promised_until: None,
             appended_at: now,
             noticed_commit: LogIndex::ZERO,
-            went_back: false,
+            went_back_from: None,
             snapshot: None,
             space: Space::Plenty,
             memory: Space::Plenty,
@@ -191,6 +192,7 @@ impl Progress {
     pub fn on_accepted(&mut self, now: Moment, matched: LogIndex, round: u64, mut acked: impl FnMut(Moment)) {
         self.matched = self.matched.max(matched);
         self.snapshot = self.snapshot.filter(|snapshot| *snapshot > self.matched);
+        self.went_back_from.take_if(|acknowledged| *acknowledged <= self.matched);
         while self.in_flight.front().is_some_and(|message| message.last <= self.matched) {
             let message = self.in_flight.pop_front().expect("there is a first message");
             self.in_flight_bytes -= message.bytes;

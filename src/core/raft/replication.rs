@@ -392,9 +392,9 @@ impl Raft {
         peers.into_iter().flatten()
     }
 
-    /// The peers that have lost entries which they had acknowledged to this leader, although they know no damage.
+    /// The peers that still lack entries which they had acknowledged to this leader, although they know no damage.
     pub fn went_back(&self) -> impl Iterator<Item = NodeId> {
-        self.followers().filter(|(_, progress)| progress.went_back).map(|(id, _)| *id)
+        self.followers().filter(|(_, progress)| progress.went_back_from.is_some()).map(|(id, _)| *id)
     }
 
     /// Sends an empty append now and then to a peer that has everything. The peer may have restarted unnoticed. Then it
@@ -466,8 +466,10 @@ impl Raft {
         // costs only a probe. A peer that is not suspect runs on an older copy of its data directory.
         let has_lost = agreed.0 < progress.matched && (suspect || progress.is_current(round));
         if has_lost {
+            if !suspect {
+                progress.went_back_from = progress.went_back_from.max(Some(progress.matched));
+            }
             progress.matched = agreed.0;
-            progress.went_back |= !suspect;
         }
         // The peer's log differs from this one even where this one begins.
         let start = self.log.start().index;

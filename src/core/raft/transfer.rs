@@ -78,7 +78,7 @@ impl Raft {
             }
             () if self.membership.current().is_rejoining(id) => Some("its rejoin is not complete yet"),
             () if !is_heard => Some("it does not answer"),
-            () if progress.went_back => Some("it runs on an old copy of its data directory"),
+            () if progress.went_back_from.is_some() => Some("it runs on an old copy of its data directory"),
             () if progress.mode != Mode::Replicate && holds(Guard::SuccessorCurrent) => {
                 Some("it does not have all the data yet")
             }

@@ -21,8 +21,6 @@ pub struct Contacts {
     links: BTreeMap<NodeId, Time>,
     /// The term that the node leads, and the first sample in that term.
     lead: Option<(Term, Time)>,
-    /// The arrival of the last frame that was late or repeated.
-    disordered_at: Option<Time>,
 }
 
 impl Contacts {
@@ -33,15 +31,6 @@ impl Contacts {
     pub fn on_handshake(&mut self, now: Time, peer: NodeId) {
         self.handshakes.insert(peer, now);
         self.links.insert(peer, now);
-    }
-
-    pub fn on_disordered_frame(&mut self, due: Time) {
-        self.disordered_at = self.disordered_at.max(Some(due));
-    }
-
-    /// Whether the node leads, and has got a frame out of order in its term.
-    pub fn has_led_in_disorder(&self) -> bool {
-        self.lead.zip(self.disordered_at).is_some_and(|((_, since), at)| at + NOTICE_DELAY >= since)
     }
 }
 

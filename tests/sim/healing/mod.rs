@@ -124,10 +124,6 @@ impl World {
             Some(ProblemKind::Unreachable) => fault.node.is_some_and(|id| Some(slot_of(id)) == self.plan.unstarted),
             // A leader reports this until its term ends.
             Some(ProblemKind::WritesMayBeLost) => fault.node == findings.leader && self.availability.was_quorum_damaged,
-            // Unlike TCP, the simulated network may deliver a follower's refusal after its later acknowledgement.
-            Some(ProblemKind::OldDirectory) => {
-                self.leader_slot().is_some_and(|leader| self.availability.contacts[leader].has_led_in_disorder())
-            }
             _ => false,
         };
         findings.faults.iter().filter(|fault| !is_expected(fault)).collect()

@@ -173,17 +173,14 @@ impl World {
         if self.random.happens(rates.repeat) {
             self.tally.count(Fault::Repeated);
             let again = due + self.random.within(1, 20 * rates.delay.high);
-            self.availability.contacts[to].on_disordered_frame(again);
             self.queue.push(again, Event::Frame { wire: id, frame: frame.clone() });
         }
         if self.random.happens(rates.delay_long) {
             self.tally.count(Fault::Delayed);
             due += self.random.within(rates.delay.high, 2 * self.plan.election_time());
-            self.availability.contacts[to].on_disordered_frame(due);
         } else if self.random.happens(rates.overtake) {
             self.tally.count(Fault::Reordered);
             due += self.random.within(rates.delay.high, 10 * rates.delay.high);
-            self.availability.contacts[to].on_disordered_frame(due);
         } else {
             due = due.max(last_due + 1);
             self.network.wires[id as usize].last_due = due;

@@ -11,7 +11,7 @@ use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_interthread::script_jobs::ScriptResult;
 use raftkv_kv::{LoadedState, SnapshotAbout};
-use raftkv_raft::{DiskEvent, Input, StateDigest};
+use raftkv_raft::{Body, DiskEvent, Input, StateDigest};
 
 use crate::cluster::wrong_cluster::{on_other_cluster, on_protected_cluster};
 use crate::coordination::Replica;
@@ -39,6 +39,8 @@ impl Replica {
             FromNet::Certified(requester) => self.auditor.on_certificate(&self.turn.state, requester),
             FromNet::Raft { message } => {
                 self.turn.cluster.peers_mut().on_heard(self.turn.now, message.from);
+                // A rejection may reveal an old directory, and that member may catch up before the next tick.
+                self.known_problems.is_outdated |= matches!(message.body, Body::AppendRejected { .. });
                 self.turn.step_raft(Input::Message(message), effects);
             }
             FromNet::Forwarded { from, id, term, caller, request } => {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use raftkv_api::{ErrorCode, IfNotLeading, Operation, Outcome, Reply, Request};
 use raftkv_base::{ClusterId, EntryKind, HardState, LogIndex, Space, SpaceShortage, Term};
+use raftkv_health::Problem;
 use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_raft::{Absence, Body, DiskEvent, EntryId, LogDamage, LogTail, Message, MissingEntry, Recovered};
 
@@ -338,4 +339,19 @@ fn a_node_that_counts_in_no_quorum_says_so_among_its_problems() {
     assert!(no_leader(&mut rig).ends_with("; ask another node"));
     rig.follow();
     assert!(status(&mut rig).problems.iter().any(says));
+}
+
+#[test]
+fn an_old_directory_is_a_problem_until_the_member_has_all_acknowledged_entries_again() {
+    let mut rig = Rig::start(0);
+    rig.lead();
+    let is_known = |rig: &Rig| rig.replica.known_problems().contains(&Problem::OldDirectory(node(3)));
+    let (prev_index, hint_index, hint_term) = (LogIndex(2), LogIndex::ZERO, Term::ZERO);
+    rig.receive(3, 2, Body::AppendRejected { prev_index, hint_index, hint_term, round: 0, suspect: false });
+    assert!(is_known(&rig), "the log would miss a problem that ends before the next tick");
+    for (matched, remains) in [(1, true), (2, false)] {
+        rig.receive(3, 2, Body::AppendAccepted { matched: LogIndex(matched), round: 0 });
+        rig.tick();
+        assert_eq!(is_known(&rig), remains, "entry {matched}");
+    }
 }
