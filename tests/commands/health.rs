@@ -122,3 +122,18 @@ fn a_member_on_an_old_copy_is_logged_and_counts_again_once_it_has_caught_up() {
     );
     site.transfer_to(3);
 }
+
+#[test]
+fn a_crashed_leader_has_an_unknown_lag_in_the_list_and_in_the_metrics() {
+    require!("curl");
+    let mut site = Site::prepare(3).start(&[]);
+    site.transfer_to(3);
+    site.cluster.converge();
+    site.cluster.kill(3);
+    site.transfer_to(1);
+    site.succeed("raftkv put k v --timeout-ms 60000");
+    let list: Value = serde_json::from_str(&site.succeed("raftkv member list --json")).unwrap();
+    assert!(list["members"][1]["lag"].is_u64() && list["members"][2]["lag"].is_null(), "{list}");
+    let metrics = site.expect("curl $HTTP/metrics", 0, r#"raftkv_peer_lag_entries{peer="2"}"#);
+    assert!(!metrics.contains(r#"raftkv_peer_lag_entries{peer="3"}"#), "{metrics}");
+}

@@ -46,6 +46,9 @@ pub fn assess(list: &MemberList, id: NodeId, goal: LogIndex) -> StopSafety {
         return StopSafety::Safe(format!("node {id} can be stopped: nodes {} go on with all data", ids.join(" and ")));
     }
     let lacks = |member: &&MemberStatus| {
+        if member.matched == LogIndex::ZERO {
+            return format!("node {} has acknowledged no log entry to this leader yet", member.id);
+        }
         let entries = counted(goal.0 - member.matched.0, "log entry", "log entries");
         format!("node {} still lacks {entries}", member.id)
     };
@@ -126,6 +129,8 @@ mod tests {
         assert_eq!(judged(&list(&[9, 4, 9]), 2), StopSafety::Safe(safe.to_string()));
         let late = "keep node 2 running: node 3 still lacks 5 log entries";
         assert_eq!(judged(&list(&[9, 9, 4]), 2), StopSafety::NotYet(late.to_string()));
+        let unheard = "keep node 2 running: node 3 has acknowledged no log entry to this leader yet";
+        assert_eq!(judged(&list(&[9, 9, 0]), 2), StopSafety::NotYet(unheard.to_string()));
         let mut one_is_down = list(&[9, 9, 9]);
         one_is_down.members[2].problem = "connection refused".to_string();
         let down = "keep node 2 running: node 3: connection refused";

@@ -151,8 +151,15 @@ fn consensus(out: &mut Exposition, status: &Status) {
         "1 if this node has a connection to the peer.",
         peers().map(|(id, peer)| (id, peer.down_because.is_empty().into())),
     );
-    let lags = peers().filter_map(|(id, peer)| Some((id, status.commit.0.saturating_sub(peer.matched?.0))));
-    out.family("peer_lag_entries", "The committed entries that the peer lacks. Only the leader reports them.", lags);
+    // A leader knows nothing about the log of a peer that has been down since the election.
+    let known =
+        peers().filter(|(_, peer)| peer.down_because.is_empty() || peer.matched.is_some_and(|index| index.0 > 0));
+    let lags = known.filter_map(|(id, peer)| Some((id, status.commit.0.saturating_sub(peer.matched?.0))));
+    out.family(
+        "peer_lag_entries",
+        "The committed entries that the peer lacks. Only the leader reports them, if it knows them.",
+        lags,
+    );
     out.one("scrub_passes_total", "The completed checks of this node's files.", status.scrub.passes);
     out.one("damage_found_total", "The damaged places that this node has found on its disk.", status.scrub.damaged);
 }

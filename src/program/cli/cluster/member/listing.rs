@@ -1,8 +1,8 @@
 //! The members of the cluster as the leader sees them, with the version that each node reports itself.
 
 use raftkv_api::{Leader, MemberList, MemberRole, MemberStatus, Status};
-use raftkv_base::NodeId;
 use raftkv_base::profile::url_texts;
+use raftkv_base::{LogIndex, NodeId};
 use raftkv_client::{Client, Error};
 use serde_json::{Value, json};
 
@@ -52,9 +52,12 @@ impl Listing {
         self.leader.as_ref().is_some_and(|leader| leader.id == member.id)
     }
 
-    /// The entries that are committed, but not on the member's disk, as far as the leader knows.
-    fn lag(&self, member: &MemberStatus) -> u64 {
-        self.list.commit.0.saturating_sub(member.matched.0)
+    /// The entries that are committed, but not on the member's disk. `None`: neither the leader nor the member tells.
+    fn lag(&self, member: &MemberStatus, status: &Result<Status, String>) -> Option<u64> {
+        // A leader starts each member at zero. Only a joining member is known to have begun with an empty log.
+        let is_known_to_leader = member.matched > LogIndex::ZERO || member.role == MemberRole::Joining;
+        let last = if is_known_to_leader { member.matched } else { status.as_ref().ok()?.last };
+        Some(self.list.commit.0.saturating_sub(last.0))
     }
 
     fn role(&self, member: &MemberStatus) -> String {
@@ -75,7 +78,7 @@ impl Listing {
                 or_dash(member.profile.as_ref().map(|profile| &profile.name).filter(|name| !name.is_empty())),
                 member.address.to_string(),
                 self.role(member),
-                self.lag(member).to_string(),
+                or_dash(self.lag(member, status)),
                 or_dash(status.as_ref().ok().map(|status| &status.version)),
                 problem(member, status).unwrap_or_default(),
             ]
@@ -97,7 +100,7 @@ impl Listing {
                 "role": member.role.as_str(),
                 "leads": self.leads(member),
                 "replaces": member.replaces.map(NodeId::get),
-                "lag": self.lag(member),
+                "lag": self.lag(member, status),
                 "version": status.as_ref().ok().map(|status| &status.version),
                 "problem": problem(member, status),
             });
@@ -138,8 +141,6 @@ pub fn special_role(list: &MemberList, id: NodeId) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_base::LogIndex;
-
     use super::*;
     use crate::cluster::status::tests::status;
 
@@ -188,6 +189,17 @@ ID  ADDRESS  ROLE                  LAG  VERSION  PROBLEM
 a change of the members is not complete yet
 "
         );
+    }
+
+    #[test]
+    fn the_lag_of_a_member_that_has_not_answered_the_leader_comes_from_its_status_or_is_unknown() {
+        for role in [MemberRole::Voter, MemberRole::Learner, MemberRole::Leaving] {
+            let mut listing = listing();
+            listing.list.members[1] = member(2, role, 0);
+            assert_eq!(listing.json()["members"][1]["lag"], Value::Null);
+            listing.statuses[1] = Ok(Status { last: LogIndex(98), ..status(2) });
+            assert_eq!(listing.json()["members"][1]["lag"], 2);
+        }
     }
 
     #[test]
