@@ -11,6 +11,7 @@
 //! writes a hardware address into this table that nobody owns. All packets then disappear without an error, as in a
 //! broken switch. The test needs no firewall for this.
 
+use crate::common::commands::{run, text};
 use crate::common::secluded::{self, shell, try_shell};
 use crate::common::{self, Processes, eventually, require};
 use crate::load::{Load, Progress, report_rounds, under_load};
@@ -172,6 +173,30 @@ fn a_cut_network_loses_and_doubles_nothing() {
         report_rounds("network", "cuts and heals", || {
             under_load(Load::default(), network.cluster(&[]), |cluster, progress| cuts(&network, cluster, progress))
         });
+    });
+}
+
+#[test]
+fn the_node_that_connects_the_others_is_not_safe_to_stop() {
+    let _alone = crate::alone();
+    require!("ip");
+    secluded::run(secluded::NETWORK, || {
+        let network = Network::lay();
+        let mut cluster = network.cluster(&["--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "2000"]);
+        cluster.make_leader(1);
+        let await_verdict = |node: &str, status: i32, part: &str| {
+            eventually(&format!("the verdict on node {node} says {part:?}"), || {
+                let output = run(&cluster, &["status", "--safe-to-stop", node, "--json"], "");
+                (output.status.code() == Some(status) && text(&output.stdout).contains(part))
+                    .then_some(())
+                    .ok_or(output)
+            })
+        };
+        network.cut(2, 3);
+        await_verdict("1", 1, "between nodes 2 and 3");
+        await_verdict("2", 0, "can be stopped");
+        network.heal();
+        await_verdict("1", 0, "can be stopped");
     });
 }
 

@@ -1,7 +1,7 @@
 //! Whether the cluster goes on without a node, for `raftkv status --safe-to-stop`.
 
 use raftkv_api::{MemberList, MemberRole, MemberStatus, Status};
-use raftkv_base::{LogIndex, NodeId, counted};
+use raftkv_base::{LogIndex, NodeId, counted, words};
 
 use crate::{Consequence, ProblemKind, reports_of};
 
@@ -10,15 +10,16 @@ use crate::{Consequence, ProblemKind, reports_of};
 pub enum StopSafety {
     Safe(String),
     Unsafe(String),
-    /// Members work, but lack entries that they may get soon.
+    /// Members work, but lack entries or links that they may get soon.
     NotYet(String),
     NoMember(String),
     /// Stopping is unsafe, and no wait will change that.
     NeverSafe(String),
 }
 
-/// Whether a majority of the voters is intact without node `id`, and has the log up to `goal`.
-pub fn assess(list: &MemberList, id: NodeId, goal: LogIndex) -> StopSafety {
+/// Whether a majority of the voters is intact and connected without node `id`, and has the log up to `goal`.
+/// The `statuses` of the members show their links. An unknown link counts as working.
+pub fn assess(list: &MemberList, statuses: &[Status], id: NodeId, goal: LogIndex) -> StopSafety {
     let Some(member) = list.members.iter().find(|member| member.id == id) else {
         let ids: Vec<String> = list.members.iter().map(|member| member.id.to_string()).collect();
         return StopSafety::NoMember(format!("node {id} is no member; the members are nodes {}", ids.join(", ")));
@@ -42,8 +43,7 @@ pub fn assess(list: &MemberList, id: NodeId, goal: LogIndex) -> StopSafety {
     let (intact, broken): (Vec<_>, Vec<_>) = others.partition(|member| member.problem.is_empty());
     let (ready, late): (Vec<_>, Vec<_>) = intact.into_iter().partition(|member| member.matched >= goal);
     if ready.len() >= needed {
-        let ids: Vec<String> = ready.iter().map(|member| member.id.to_string()).collect();
-        return StopSafety::Safe(format!("node {id} can be stopped: nodes {} go on with all data", ids.join(" and ")));
+        return assess_links(&Vec::from_iter(ready.iter().map(|member| member.id)), needed, statuses, id);
     }
     let lacks = |member: &&MemberStatus| {
         if member.matched == LogIndex::ZERO {
@@ -61,6 +61,56 @@ pub fn assess(list: &MemberList, id: NodeId, goal: LogIndex) -> StopSafety {
         StopSafety::NeverSafe(format!("{why}; all voters that run wait to stop, so the wait can't save the quorum"))
     } else {
         StopSafety::Unsafe(why)
+    }
+}
+
+/// The next leader needs links in both directions to a quorum of the `remaining` voters. Its followers need none to each other.
+fn assess_links(remaining: &[NodeId], needed: usize, statuses: &[Status], id: NodeId) -> StopSafety {
+    let link = |one, other| reported_link(statuses, one, other).min(reported_link(statuses, other, one));
+    let has_quorum = |least: LinkReport| {
+        let reached = |candidate| remaining.iter().filter(|voter| link(candidate, **voter) >= least).count();
+        remaining.iter().any(|candidate| reached(*candidate) >= needed)
+    };
+    if !has_quorum(LinkReport::Unknown) {
+        let pairs = remaining.iter().flat_map(|one| remaining.iter().map(move |other| (*one, *other)));
+        let broken = pairs.filter(|(one, other)| one < other && link(*one, *other) == LinkReport::Down);
+        let broken = Vec::from_iter(broken.map(|(one, other)| format!("{one} and {other}"))).join(", ");
+        // A node that has just restarted may reach the leader a moment before it reaches the others.
+        return StopSafety::NotYet(format!(
+            "keep node {id} running: without it, no voter reaches a quorum; check the network between nodes {broken}, which \
+             have no connection"
+        ));
+    }
+    let ids = Vec::from_iter(remaining.iter().map(NodeId::to_string)).join(" and ");
+    let why = format!("node {id} can be stopped: nodes {ids} go on with all data");
+    if has_quorum(LinkReport::Up) {
+        return StopSafety::Safe(why);
+    }
+    let has_unknown_link =
+        |from: &NodeId| remaining.iter().any(|to| reported_link(statuses, *from, *to) == LinkReport::Unknown);
+    let unknown = words::nodes(&Vec::from_iter(remaining.iter().copied().filter(has_unknown_link))).unwrap_or_default();
+    StopSafety::Safe(format!(
+        "{why}; the links of {unknown} are unknown, so check that the remaining voters reach each other"
+    ))
+}
+
+/// The state of a link, from the worst to the best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum LinkReport {
+    Down,
+    Unknown,
+    Up,
+}
+
+fn reported_link(statuses: &[Status], from: NodeId, to: NodeId) -> LinkReport {
+    if from == to {
+        return LinkReport::Up;
+    }
+    let mut peers = statuses.iter().filter(|status| status.id == from).flat_map(|status| &status.peers);
+    match peers.find(|peer| peer.id == to) {
+        Some(peer) if peer.down_because.is_empty() => LinkReport::Up,
+        Some(_) => LinkReport::Down,
+        None => LinkReport::Unknown,
     }
 }
 
@@ -120,12 +170,13 @@ mod tests {
     }
 
     fn judged(list: &MemberList, id: u32) -> StopSafety {
-        assess(list, node(id), LogIndex(9))
+        assess(list, &[], node(id), LogIndex(9))
     }
 
     #[test]
     fn a_node_can_be_stopped_if_the_others_are_an_intact_majority() {
-        let safe = "node 2 can be stopped: nodes 1 and 3 go on with all data";
+        let safe = "node 2 can be stopped: nodes 1 and 3 go on with all data; the links of nodes 1 and 3 are unknown, \
+                    so check that the remaining voters reach each other";
         assert_eq!(judged(&list(&[9, 4, 9]), 2), StopSafety::Safe(safe.to_string()));
         let late = "keep node 2 running: node 3 still lacks 5 log entries";
         assert_eq!(judged(&list(&[9, 9, 4]), 2), StopSafety::NotYet(late.to_string()));

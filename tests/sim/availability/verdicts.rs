@@ -75,7 +75,7 @@ impl World {
     }
 
     fn must_report_stall(&self, at: usize, start: &RoundStart, findings: &Findings) -> bool {
-        findings.answered.contains(&self.nodes[at].id)
+        findings.statuses.iter().any(|status| status.id == self.nodes[at].id)
             && self.availability.conditions[at].has_noticed_stall(start.time, STALL_REPORTED_AFTER)
     }
 
@@ -89,7 +89,7 @@ fn check_stops(findings: &Findings, members: &Members, is_ready: impl Fn(&Member
     let Some(list) = &findings.members else { return Ok(()) };
     let is_needed = |voter: &&Member| !is_quorum(members, |other| other.id != voter.id && is_ready(other));
     members.voting().filter(is_needed).try_for_each(|voter| {
-        let verdict = assess(list, voter.id, list.commit);
+        let verdict = assess(list, &findings.statuses, voter.id, list.commit);
         ensure(STOP_IS_SAFE, !matches!(verdict, StopSafety::Safe(_)), || {
             let ready = Vec::from_iter(members.voting().filter(|voter| is_ready(voter)).map(|voter| voter.id));
             format!("{verdict:?}, but only {ready:?} are ready")

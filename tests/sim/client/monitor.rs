@@ -60,8 +60,7 @@ pub struct Findings {
     /// Each node should have applied the log up to here.
     pub goal: LogIndex,
     pub leader: Option<NodeId>,
-    /// The nodes that have sent their status.
-    pub answered: Vec<NodeId>,
+    pub statuses: Vec<Status>,
     /// According to the leader, with the stalls that the members report themselves.
     pub members: Option<Box<MemberList>>,
 }
@@ -107,8 +106,8 @@ fn findings_of(nodes: &[NodeAnswers], goal: LogIndex) -> Findings {
     if let Some(list) = &mut members {
         statuses.for_each(|status| add_stall(list, status));
     }
-    let answered = nodes.iter().filter(|node| node.status.is_some()).map(|node| node.id).collect();
-    Findings { faults, goal, leader: leader.map(|leader| leader.id), answered, members }
+    let statuses = nodes.iter().filter_map(|node| node.status.as_deref().cloned()).collect();
+    Findings { faults, goal, leader: leader.map(|leader| leader.id), statuses, members }
 }
 
 impl World {

@@ -74,7 +74,8 @@ impl World {
         }
         let Some(list) = &findings.members else { return SafeStop::Wanted };
         let voters = list.members.iter().filter(|member| member.role == MemberRole::Voter);
-        let safe = voters.filter(|voter| matches!(assess(list, voter.id, list.commit), StopSafety::Safe(_)));
+        let safe = voters
+            .filter(|voter| matches!(assess(list, &findings.statuses, voter.id, list.commit), StopSafety::Safe(_)));
         let slots = Vec::from_iter(safe.map(|voter| slot_of(voter.id)).filter(|at| self.nodes[*at].is_up()));
         if slots.is_empty() {
             return SafeStop::Wanted;

@@ -93,12 +93,14 @@ fn ask(server: &ServerArgs, id: NodeId, wait: Wait) -> Result<StopSafety, Error>
     loop {
         let mut list = if wait == Wait::WhileNeeded { client.members_before_stop(id)? } else { client.members()? };
         let goal = *goal.get_or_insert(list.commit);
-        if matches!(assess(&list, id, goal), StopSafety::Safe(_)) {
+        let mut statuses = Vec::new();
+        if matches!(assess(&list, &[], id, goal), StopSafety::Safe(_)) {
             for status in ask_other_voters(server, &list, id) {
                 add_stall(&mut list, &status);
+                statuses.push(status);
             }
         }
-        let safety = assess(&list, id, goal);
+        let safety = assess(&list, &statuses, id, goal);
         let asks_again = match safety {
             StopSafety::Safe(_) => false,
             StopSafety::NotYet(_) => true,
@@ -128,24 +130,72 @@ fn ask_other_voters(server: &ServerArgs, list: &MemberList, id: NodeId) -> Vec<S
 
 #[cfg(test)]
 mod tests {
-    use raftkv_api::MemberStatus;
+    use raftkv_api::{MemberStatus, PeerStatus};
     use raftkv_base::{LogIndex, Role};
     use raftkv_health::{Problem, StalledStage};
 
     use super::*;
-    use crate::cluster::status::tests::{id, node};
+    use crate::cluster::status::tests::{id, node, status};
+
+    fn voters(count: u32) -> MemberList {
+        let mut list = MemberList::default();
+        list.members =
+            (1..=count).map(|number| MemberStatus::new(id(number), "h:1".into(), MemberRole::Voter)).collect();
+        list
+    }
+
+    /// The verdict on node 1. Only the first node of each pair in `down` reports that link.
+    fn with_links(list: &MemberList, answering: &[u32], down: &[(u32, u32)]) -> StopSafety {
+        let status_of = |&from: &u32| {
+            let link = |to| {
+                let down_because = if down.contains(&(from, to)) { "refused".into() } else { String::new() };
+                PeerStatus { id: id(to), address: "h:1".into(), down_because, matched: None, counted: true }
+            };
+            let peers = list.members.iter().map(|member| member.id.get()).filter(|to| *to != from);
+            Status { peers: peers.map(link).collect(), ..status(from) }
+        };
+        assess(list, &Vec::from_iter(answering.iter().map(status_of)), id(1), LogIndex::ZERO)
+    }
+
+    #[test]
+    fn a_remaining_voter_must_reach_a_quorum_in_both_directions() {
+        let is_safe = |list: &MemberList, down: &[(u32, u32)]| {
+            matches!(with_links(list, &[2, 3, 4, 5], down), StopSafety::Safe(_))
+        };
+        assert!(is_safe(&voters(3), &[(2, 1), (3, 1)]));
+        assert!(!is_safe(&voters(3), &[(2, 3)]) && !is_safe(&voters(3), &[(3, 2)]));
+        assert!(!is_safe(&voters(5), &[(2, 4), (5, 2), (3, 4), (5, 3)]), "two pairs remain");
+        let star_around_2 = [(3, 4), (3, 5), (4, 5)];
+        let mut list = voters(5);
+        assert!(is_safe(&list, &star_around_2));
+        list.members[1].problem = "its disk is full".into();
+        assert!(!is_safe(&list, &star_around_2));
+        let mut list = voters(5);
+        list.members[1].role = MemberRole::Learner;
+        assert!(!is_safe(&list, &star_around_2));
+    }
+
+    #[test]
+    fn unknown_links_allow_a_stop_and_are_named_if_the_quorum_needs_them() {
+        let verdict = with_links(&voters(3), &[2], &[]);
+        assert!(
+            matches!(&verdict, StopSafety::Safe(why) if why.contains("links of node 3 are unknown")),
+            "{verdict:?}"
+        );
+        let verdict = with_links(&voters(5), &[2, 3, 4], &[]);
+        assert!(matches!(&verdict, StopSafety::Safe(why) if why.ends_with("go on with all data")), "{verdict:?}");
+        assert!(matches!(with_links(&voters(3), &[2], &[(2, 3)]), StopSafety::NotYet(_)));
+    }
 
     #[test]
     fn a_stall_that_only_the_member_itself_reports_forbids_the_stop_of_another_voter() {
         let stalls = StalledStage::ALL.map(|stage| (Problem::Stalled(stage), false));
         for (problem, is_safe) in stalls.into_iter().chain([(Problem::MemberStalled(id(3)), true)]) {
-            let mut list = MemberList::default();
-            list.members =
-                (1..=3).map(|number| MemberStatus::new(id(number), "h:1".into(), MemberRole::Voter)).collect();
+            let mut list = voters(3);
             let mut status = node(2, Role::Follower, 4).status.unwrap();
             status.problems.push(problem.to_string());
             add_stall(&mut list, &status);
-            assert_eq!(matches!(assess(&list, id(3), LogIndex::ZERO), StopSafety::Safe(_)), is_safe, "{problem}");
+            assert_eq!(matches!(assess(&list, &[], id(3), LogIndex::ZERO), StopSafety::Safe(_)), is_safe, "{problem}");
         }
     }
 }
