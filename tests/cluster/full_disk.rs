@@ -11,8 +11,9 @@ use raftkv::api::ErrorCode;
 use raftkv::base::limits::SEGMENTS_READY;
 use raftkv::client::Error;
 
+use crate::common::site::Site;
 use crate::common::small_file_system::{SmallFileSystem, mount, run};
-use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, free_ports, repeat_until, skip};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, free_ports, repeat_until, require, skip};
 
 /// FreeSpace for a log, and the space that stays free for small files.
 const SMALL: &str = "size=48m,mode=700";
@@ -80,6 +81,45 @@ fn a_node_on_a_full_file_system_refuses_growth_restarts_and_goes_on_once_there_i
     let said = cluster.log(1).matches("a log segment can't be prepared").count();
     assert!(said <= 3, "each of three starts says it once, not {said} times together");
     assert_eq!(cluster.stop(1), Some(0));
+}
+
+#[test]
+fn disks_without_a_free_byte_fail_the_checks_but_no_probe_while_the_log_has_prepared_space() {
+    require!("curl");
+    let site = Site::prepare(3);
+    let mounted = [2, 3].into_iter().map(|node| SmallFileSystem::mount(SMALL, &site.cluster.data_dir(node)));
+    let file_systems: Vec<SmallFileSystem> = match mounted.collect() {
+        Ok(file_systems) => file_systems,
+        Err(why) => return skip(&format!("no file system can be mounted (root can): {why}")),
+    };
+    let site = site.start(&[]);
+    site.transfer_to(1);
+    let await_well =
+        "raftkv status --check --wait --timeout-ms 60000; raftkv status --safe-to-stop 1 --wait --timeout-ms 60000";
+    site.succeed(await_well);
+    for node in [2, 3] {
+        site.cluster.await_log(node, "feature level", 1);
+        let reserve = site.cluster.data_dir(node).join(format!("wal/{:016}.seg", 1 + SEGMENTS_READY));
+        eventually("the segments are prepared", || reserve.exists());
+    }
+
+    let fillers = Vec::from_iter(file_systems.iter().map(SmallFileSystem::fill));
+    site.expect("raftkv status --check --json", 1, r#""code":"disk_nearly_full""#);
+    for node in 1..=3 {
+        eventually("the full disk of another voter forbids the stop", || {
+            let (status, said) = site.shell(&format!("raftkv status --safe-to-stop {node}"));
+            (status == 1 && said.contains("less than 16 MiB free")).then_some(()).ok_or(said)
+        });
+    }
+    site.cluster.await_log(2, "less than 16 MiB free", 1);
+    site.expect(&format!("curl {}/metrics", site.http(2)), 0, r#"{code="disk_nearly_full",severity="warning"} 1"#);
+    for probe in ["ready", "ready?write", "readyz", "livez", "health"] {
+        site.succeed(&format!("curl -f '{}/{probe}'", site.http(2)));
+    }
+    site.succeed("raftkv put k v --timeout-ms 60000");
+
+    fillers.iter().for_each(|filler| fs::remove_dir_all(filler).unwrap());
+    site.succeed(await_well);
 }
 
 /// The data directory is a file system of its own, as in many containers.

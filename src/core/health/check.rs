@@ -6,6 +6,7 @@ use raftkv_api::health::ProblemReport;
 use raftkv_api::{MemberList, Status, StoredData};
 use raftkv_base::{LogIndex, NodeId, Role};
 
+use crate::reports::disk_free_report;
 use crate::{Consequence, Problem, ProblemKind, reports_of};
 
 /// The answers to one round of questions.
@@ -121,7 +122,7 @@ impl Answers<'_> {
         let listed = self.listed_problem(status.id);
         if problems.iter().all(is_awaited) {
             // These signs mostly repeat a lasting problem that the node has named itself.
-            let sign = listed.or_else(|| further_sign(status, &problems, goal));
+            let sign = listed.or_else(|| disk_free_report(stored)).or_else(|| further_sign(status, &problems, goal));
             problems.extend(sign);
         } else {
             // Only the leader knows why it sends a new member no data.

@@ -12,6 +12,9 @@ use raftkv_base::{EntryId, InstanceId, LogIndex, NodeId, Revision, Space, SpaceS
 
 use crate::ProblemKind;
 
+/// A node leaves this much space free beside its log and its history. With less, neither of them can grow.
+pub(crate) const DISK_FREE_BYTES_MIN: u64 = 16 * 1024 * 1024;
+
 /// A problem or a notice, as one node or one command sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Problem {
@@ -54,6 +57,8 @@ pub enum Problem {
         space: Space,
         shortage: Option<SpaceShortage>,
     },
+    /// The file system is nearly full, but the log still has prepared space. So the node refuses nothing yet.
+    LittleDiskFree,
     /// For a member that is down, `space` is its last report.
     MemberDiskShort {
         member: NodeId,
@@ -258,6 +263,11 @@ pub enum QuotaUse {
 }
 
 impl Problem {
+    /// The problem of a node whose file system has `free_bytes`.
+    pub fn of_disk_free(free_bytes: u64) -> Option<Problem> {
+        (free_bytes < DISK_FREE_BYTES_MIN).then_some(Problem::LittleDiskFree)
+    }
+
     pub fn kind(&self) -> ProblemKind {
         use ProblemKind as Kind;
         match self {
@@ -277,9 +287,9 @@ impl Problem {
             Problem::Stalled(StalledStage::Commit | StalledStage::Apply) => Kind::LogStalled,
             Problem::MemberStalled(_) => Kind::MemberStalled,
             Problem::NoSpace { .. } => Kind::NoSpace,
-            Problem::OwnDiskShort { space: Space::Low, .. } | Problem::MemberDiskShort { space: Space::Low, .. } => {
-                Kind::DiskNearlyFull
-            }
+            Problem::LittleDiskFree
+            | Problem::OwnDiskShort { space: Space::Low, .. }
+            | Problem::MemberDiskShort { space: Space::Low, .. } => Kind::DiskNearlyFull,
             Problem::OwnDiskShort { .. } | Problem::MemberDiskShort { .. } => Kind::DiskFull,
             Problem::TermAwaitsSpace { .. } => Kind::TermAwaitsSpace,
             Problem::SnapshotLacksSpace { .. } => Kind::SnapshotLacksSpace,

@@ -1,8 +1,9 @@
 //! Whether the cluster goes on without a node, for `raftkv status --safe-to-stop`.
 
-use raftkv_api::{MemberList, MemberRole, MemberStatus, Status};
+use raftkv_api::{MemberList, MemberRole, MemberStatus, Status, StoredData};
 use raftkv_base::{LogIndex, NodeId, counted, words};
 
+use crate::reports::disk_free_report;
 use crate::{Consequence, ProblemKind, reports_of};
 
 /// The answer, and its reason.
@@ -114,15 +115,16 @@ fn reported_link(statuses: &[Status], from: NodeId, to: NodeId) -> LinkReport {
     }
 }
 
-/// Adds a stall from a member's own `status` to the leader's list. A leader can't see that a follower applies nothing, and a leader
-/// of an older version lists no stall at all.
-pub fn add_stall(list: &mut MemberList, status: &Status) {
+/// Adds a stall or a full disk from a member's own answers to the leader's list. A leader can't see that a follower applies nothing,
+/// and an older leader lists no stall at all. It learns of a full disk only when the follower's log has used up its prepared space.
+pub fn add_own_problem(list: &mut MemberList, status: &Status, stored: Option<&StoredData>) {
     let is_stall = |code: &str| ProblemKind::of_code(code).is_some_and(|kind| kind.has(Consequence::NoProgress));
-    if let Some(stall) = reports_of(status, None).into_iter().find(|report| is_stall(&report.code))
+    let stall = reports_of(status, None).into_iter().find(|report| is_stall(&report.code));
+    if let Some(problem) = stall.or_else(|| disk_free_report(stored))
         && let Some(member) = list.members.iter_mut().find(|member| member.id == status.id)
     {
-        member.problem = stall.message;
-        member.problem_code = stall.code;
+        member.problem = problem.message;
+        member.problem_code = problem.code;
     }
 }
 

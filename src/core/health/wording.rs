@@ -10,6 +10,7 @@ use raftkv_base::{
     EntryId, NodeId, NodeOption, OptionNames, Revision, Space, SpaceShortage, Worded, counted, mebibytes, words,
 };
 
+use crate::problem::DISK_FREE_BYTES_MIN;
 use crate::{DataLimit, DataSource, DirectoryAdvice, HistoryLoss, LogDamage, Problem, QuotaUse};
 
 /// With etcd's quota, a delete alone frees nothing, because the history keeps the value.
@@ -75,6 +76,10 @@ impl Worded for Problem {
                 "the alarm NOSPACE is raised, and {quota}; once its cause is gone, etcdctl alarm disarm ends it"
             ),
             Problem::OwnDiskShort { space, shortage } => own_disk(*space, shortage.as_ref()),
+            Problem::LittleDiskFree => format!(
+                "its disk has less than {} free, so its log is full when the prepared space is used up: make room on that disk",
+                mebibytes(DISK_FREE_BYTES_MIN)
+            ),
             Problem::MemberDiskShort { member, space, is_down: true } => {
                 format!("the disk of node {member} was {} at its last report", fullness(*space))
             }

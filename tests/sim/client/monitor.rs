@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use raftkv_api::{IfNotLeading, MemberList, Outcome, Request, Status, StoredData};
 use raftkv_base::{LogIndex, NodeId, Role};
 use raftkv_health::check::{Answers, AskedNode, CheckFault, StorageAnswer};
-use raftkv_health::stop_safety::add_stall;
+use raftkv_health::stop_safety::add_own_problem;
 
 use super::Parcel;
 use crate::agents::FIRST_AGENT;
@@ -61,7 +61,7 @@ pub struct Findings {
     pub goal: LogIndex,
     pub leader: Option<NodeId>,
     pub statuses: Vec<Status>,
-    /// According to the leader, with the stalls that the members report themselves.
+    /// According to the leader, with the stalls and the full disks that the members report themselves.
     pub members: Option<Box<MemberList>>,
 }
 
@@ -102,9 +102,10 @@ fn findings_of(nodes: &[NodeAnswers], goal: LogIndex) -> Findings {
         members: members.as_deref(),
     };
     let faults = answers.faults(goal);
-    let statuses = nodes.iter().filter_map(|node| node.status.as_deref());
-    if let Some(list) = &mut members {
-        statuses.for_each(|status| add_stall(list, status));
+    for node in nodes {
+        if let (Some(list), Some(status)) = (&mut members, &node.status) {
+            add_own_problem(list, status, node.storage.as_ref());
+        }
     }
     let statuses = nodes.iter().filter_map(|node| node.status.as_deref().cloned()).collect();
     Findings { faults, goal, leader: leader.map(|leader| leader.id), statuses, members }

@@ -124,6 +124,7 @@ impl Replica {
 
     /// Takes a sample of the free space on the disk.
     pub fn on_disk_free(&mut self, free_bytes: u64) {
+        self.health.on_disk_free(self.turn.now, free_bytes);
         self.budget.history_mut().on_disk_free(free_bytes)
     }
 

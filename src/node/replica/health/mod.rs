@@ -17,6 +17,7 @@ mod refusal_report;
 mod stalls;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use raftkv_api::{PeerStatus, ScrubStatus, Status};
 use raftkv_base::limits::RIVAL_MEMORY;
@@ -32,6 +33,9 @@ use crate::health::refusal_report::RefusalReport;
 use crate::health::stalls::StallDetector;
 use crate::state_machine::StateSummary;
 
+/// A node without a memory limit samples its disk only with each new segment. An old sample must not keep a problem alive.
+const DISK_SAMPLE_LIFETIME: Duration = Duration::from_secs(5);
+
 /// Keeps the problems that other threads have reported.
 #[derive(Debug)]
 pub struct NodeHealth {
@@ -42,6 +46,8 @@ pub struct NodeHealth {
     snapshot_is_damaged: bool,
     /// Why the disk has refused the last snapshot.
     snapshot_refused: Option<String>,
+    /// The time of the last sample of the disk, and its free bytes.
+    disk_sample: Option<(Moment, u64)>,
     /// The node ids under which two processes run, each with the time and text of the last report. The net thread
     /// repeats a report while both processes are alive.
     duplicate_ids: BTreeMap<NodeId, (Moment, String)>,
@@ -59,6 +65,7 @@ impl NodeHealth {
             beyond_repair: None,
             snapshot_is_damaged: false,
             snapshot_refused: None,
+            disk_sample: None,
             duplicate_ids: BTreeMap::new(),
             refusal_report: RefusalReport::default(),
             observer: ClusterObserver::default(),
@@ -78,6 +85,10 @@ impl NodeHealth {
 
     pub fn on_snapshot_refused(&mut self, why: Option<String>) {
         self.snapshot_refused = why;
+    }
+
+    pub fn on_disk_free(&mut self, now: Moment, free_bytes: u64) {
+        self.disk_sample = Some((now, free_bytes));
     }
 
     pub fn on_duplicate_id(&mut self, now: Moment, node: NodeId, text: String) {
@@ -111,6 +122,12 @@ impl NodeHealth {
         problems.extend(self.snapshot_refused.clone().map(Problem::SnapshotFailed));
         if self.snapshot_is_damaged {
             problems.push(Problem::SnapshotDamaged);
+        }
+        if let Some((sampled_at, free_bytes)) = self.disk_sample
+            && turn.now.since(sampled_at) < DISK_SAMPLE_LIFETIME
+            && !problems.iter().any(|problem| matches!(problem, Problem::OwnDiskShort { .. }))
+        {
+            problems.extend(Problem::of_disk_free(free_bytes));
         }
         for (&member, (reported_at, processes)) in &self.duplicate_ids {
             if turn.now.since(*reported_at) < RIVAL_MEMORY {

@@ -355,3 +355,15 @@ fn an_old_directory_is_a_problem_until_the_member_has_all_acknowledged_entries_a
         assert_eq!(is_known(&rig), remains, "entry {matched}");
     }
 }
+
+#[test]
+fn little_free_space_is_a_problem_only_while_a_recent_sample_shows_it() {
+    let mut rig = Rig::start(0);
+    let is_reported = |rig: &mut Rig| status(rig).problems.contains(&Problem::LittleDiskFree.to_string());
+    for (free_bytes, is_little) in [(0, true), (16 << 20, false), (4096, true)] {
+        rig.replica.on_disk_free(free_bytes);
+        assert_eq!(is_reported(&mut rig), is_little, "{free_bytes}");
+    }
+    rig.now = rig.now + Duration::from_secs(60);
+    assert!(!is_reported(&mut rig));
+}

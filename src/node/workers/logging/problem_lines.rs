@@ -48,8 +48,13 @@ impl ProblemLines {
         let problems =
             || replica.known_problems().iter().filter(|problem| problem.kind().row().logging == Logging::OnChange);
         let count = problems().count();
-        let is_due =
-            count == 0 || count > self.changing.len() || now.since(self.changing_logged_at) >= PROBLEMS_REPORT_INTERVAL;
+        // The problem that replaces this early warning says that the node now refuses writes.
+        let has_warning_ended = self.changing.contains(&Problem::LittleDiskFree)
+            && problems().all(|problem| *problem != Problem::LittleDiskFree);
+        let is_due = count == 0
+            || count > self.changing.len()
+            || has_warning_ended
+            || now.since(self.changing_logged_at) >= PROBLEMS_REPORT_INTERVAL;
         if !is_due || problems().eq(&self.changing) {
             return;
         }

@@ -174,6 +174,9 @@ mod tests {
         assert_only_fault(|round| round.members.as_mut().unwrap().members[1].problem = "old".into(), Some(2), "old");
         assert_only_fault(|round| round.members.as_mut().unwrap().members.truncate(2), Some(3), "no member");
         assert_only_fault(|round| round.leading = None, None, "no leader");
+        let mut stored = StoredData::default();
+        stored.disk_free = Some(4096);
+        assert_only_fault(|round| round.storage[1] = Some(Ok(stored)), Some(2), "less than 16 MiB free");
     }
 
     #[test]

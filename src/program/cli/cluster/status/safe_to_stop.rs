@@ -3,10 +3,10 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use raftkv_api::{MemberList, MemberRole, Status};
+use raftkv_api::{MemberList, MemberRole, Status, StoredData};
 use raftkv_base::NodeId;
 use raftkv_client::{ClientSettings, Deadline, Error};
-use raftkv_health::stop_safety::{StopSafety, add_stall, assess};
+use raftkv_health::stop_safety::{StopSafety, add_own_problem, assess};
 use serde_json::json;
 
 use super::{CATCH_UP, LOOK_AGAIN};
@@ -95,8 +95,8 @@ fn ask(server: &ServerArgs, id: NodeId, wait: Wait) -> Result<StopSafety, Error>
         let goal = *goal.get_or_insert(list.commit);
         let mut statuses = Vec::new();
         if matches!(assess(&list, &[], id, goal), StopSafety::Safe(_)) {
-            for status in ask_other_voters(server, &list, id) {
-                add_stall(&mut list, &status);
+            for (status, stored) in ask_other_voters(server, &list, id) {
+                add_own_problem(&mut list, &status, stored.as_ref());
                 statuses.push(status);
             }
         }
@@ -113,18 +113,16 @@ fn ask(server: &ServerArgs, id: NodeId, wait: Wait) -> Result<StopSafety, Error>
     }
 }
 
-/// The statuses of the voters on which a stop of node `id` would rely.
-fn ask_other_voters(server: &ServerArgs, list: &MemberList, id: NodeId) -> Vec<Status> {
+/// The statuses and the storage reports of the voters on which a stop of node `id` would rely.
+fn ask_other_voters(server: &ServerArgs, list: &MemberList, id: NodeId) -> Vec<(Status, Option<StoredData>)> {
     let settings = server.answers.settings();
     let client = server.list.client(ClientSettings { timeout: STATUS_TIMEOUT.min(settings.timeout / 2), ..settings });
     let voters = list.members.iter().filter(|member| member.role == MemberRole::Voter);
     let others = voters.filter(|voter| voter.id != id && voter.problem.is_empty());
+    let ask_voter = |address: &str| Some((client.status(address).ok()?, client.storage(address).ok()));
     thread::scope(|scope| {
-        let threads = Vec::from_iter(others.map(|voter| scope.spawn(|| client.status(&voter.address))));
-        threads
-            .into_iter()
-            .filter_map(|thread| thread.join().expect("asking for a status does not panic").ok())
-            .collect()
+        let threads = Vec::from_iter(others.map(|voter| scope.spawn(|| ask_voter(&voter.address))));
+        threads.into_iter().filter_map(|thread| thread.join().expect("asking for a status does not panic")).collect()
     })
 }
 
@@ -194,7 +192,7 @@ mod tests {
             let mut list = voters(3);
             let mut status = node(2, Role::Follower, 4).status.unwrap();
             status.problems.push(problem.to_string());
-            add_stall(&mut list, &status);
+            add_own_problem(&mut list, &status, None);
             assert_eq!(matches!(assess(&list, &[], id(3), LogIndex::ZERO), StopSafety::Safe(_)), is_safe, "{problem}");
         }
     }
