@@ -49,6 +49,59 @@ fn status_names_the_missing_nodes_and_then_the_restarted_survivor() {
     assert!(status["nodes"][2]["storage"]["last_term"].as_u64() > Some(0));
 }
 
+/// The setup and the login are those of the manual's pages `production` and `on-call`.
+#[test]
+fn a_personal_certificate_leads_through_the_recovery_from_two_lost_disks() {
+    let mut site = Site::prepare(3).secured();
+    site.succeed(
+        "raftkv certs add-user certs root; raftkv certs add-user certs ada; umask 077; echo secret-of-root >password",
+    );
+    site.cluster.certificates = Some(site.certificates("certs/root"));
+    let password = site.path("password");
+    let mut site =
+        site.start(&["--auto-rejoin", "--snapshot-log-mib", "64", "--root-password-file", password.to_str().unwrap()]);
+    let await_output = |site: &Site, user: &str, command: &str, part: &str| {
+        eventually(&format!("{command} tells {user}: {part}"), || {
+            let (_, said) = site.shell(&format!("raftkv {command} --certs certs/{user}"));
+            if said.contains(part) { Ok(said) } else { Err(said) }
+        })
+    };
+    // A restarted node knows only the users in its snapshot.
+    eventually("node 1 has a snapshot without the user", || {
+        site.cluster.client().storage(&site.cluster.address(1)).is_ok_and(|stored| stored.snapshot.is_some())
+    });
+    site.succeed("raftkv user add ada --role root --no-password --certs certs/root --timeout-ms 60000");
+    site.succeed("raftkv put k kept --certs certs/ada --timeout-ms 60000");
+    site.cluster.converge();
+
+    [2, 3].into_iter().for_each(|node| lose_volume(&mut site, node));
+    await_output(&site, "ada", "status", "next step: start nodes 2 and 3");
+    site.cluster.spawn(2);
+    await_output(&site, "ada", "status", "The original data directory is missing at node 2.");
+    site.cluster.spawn(3);
+    let said = await_output(&site, "ada", "status", "raftkv recover --new-cluster");
+    assert!(
+        said.contains("go to node 1") && said.contains("3 of 3 known nodes") && !said.contains("unreachable"),
+        "{said}"
+    );
+
+    site.cluster.kill(1);
+    site.cluster.spawn(1);
+    await_output(&site, "root", "status", "raftkv recover --new-cluster");
+    await_output(&site, "ada", "status", "--certs certs/root");
+
+    (1..=3).for_each(|node| site.cluster.kill(node));
+    site.succeed("raftkv recover --new-cluster --yes --data-dir node1; rm -r node2 node3");
+    site.cluster.spawn(1);
+    for node in [2, 3] {
+        site.cluster.spawn(node);
+        let address = site.cluster.address(node);
+        site.succeed(&format!("raftkv member add {node}={address} --certs certs/ada --timeout-ms 60000"));
+    }
+    await_output(&site, "ada", "status --check", "3 nodes are well");
+    await_output(&site, "ada", "get k", "kept");
+}
+
 #[test]
 fn the_only_copy_at_an_uncounted_node_is_recovered() {
     require!("curl");

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use member_states::{MemberState, MemberStates};
 use raftkv_api::{QuorumFacts, Status};
 use raftkv_base::{InstanceId, LogIndex, NodeId};
-pub use wording::LAST_RESORT;
+pub use wording::{LAST_RESORT, ROOT_LOGIN_ADVICE};
 
 /// The result of asking one node for its status. A node that can't be reached has none.
 #[derive(Clone, Debug)]

@@ -8,6 +8,9 @@ use raftkv_base::{InstanceId, NodeId, words};
 use super::{NextStep, Survivor};
 
 pub const LAST_RESORT: &str = "Only if too many data directories are lost for good, see raftkv manual recovery";
+/// An empty or restarted node may lack users until there is a leader.
+pub const ROOT_LOGIN_ADVICE: &str =
+    "with TLS, run raftkv status with root's certificate (--certs certs/root), which a node can check without a leader";
 
 impl NextStep {
     /// A word for the step, which is a promise to programs, and the nodes that the step concerns.
@@ -49,7 +52,7 @@ impl fmt::Display for NextStep {
             NextStep::CheckNodes { nodes, lost } => write!(
                 f,
                 "read the log of {}, and keep all data directories: a node that runs but sends no status may hang, be cut off, \
-                 or demand a login, and it may have the newest data. {}{LAST_RESORT}",
+                 or demand a login, and it may have the newest data. If it can't check your login {ROOT_LOGIN_ADVICE}. {}{LAST_RESORT}",
                 list(nodes),
                 about_lost(lost)
             ),

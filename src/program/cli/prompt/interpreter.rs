@@ -373,8 +373,10 @@ impl PromptInterpreter {
         let members = status::members(&self.client, leading.as_ref());
         self.printer.worst = self.printer.worst.max(status::verdict(&cluster_status, leading.as_ref()));
         let mut object = output::cluster_status_json(&cluster_status, leading.as_ref(), members.as_ref());
-        let next_step =
-            leading.is_none().then(|| quorum::next_step(&storage::ask(&self.client, &cluster_status))).flatten();
+        let next_step = leading
+            .is_none()
+            .then(|| quorum::next_step(&self.client, &storage::ask(&self.client, &cluster_status)))
+            .flatten();
         quorum::add_to(&mut object, next_step.as_ref());
         quorum::tell(next_step.as_ref());
         // A node sends the digest 0 to a user without the role monitor.

@@ -163,7 +163,7 @@ pub fn run(args: StatusArgs) -> Exit {
     let (cluster_status, leading) = await_leader(&mut client, until, || args.wait);
     let members = members(&client, leading.as_ref());
     let stored = storage::ask(&client, &cluster_status);
-    let next_step = leading.is_none().then(|| quorum::next_step(&stored)).flatten();
+    let next_step = leading.is_none().then(|| quorum::next_step(&client, &stored)).flatten();
     let mut out = BytesMut::new();
     match args.server.answers.json {
         true => {
@@ -259,8 +259,7 @@ pub fn verdict(cluster_status: &ClusterStatus, leading: Option<&Leading>) -> Exi
         complain(&format!("{}: {}", error.code(), output::sentence(error)));
         return Exit::Refused;
     }
-    let reached = cluster_status.nodes.iter().filter(|seen| seen.status.is_ok()).count();
-    if reached == 0 {
+    if cluster_status.nodes.iter().all(|seen| seen.status.is_err()) {
         if cluster_status
             .nodes
             .iter()
@@ -285,8 +284,15 @@ pub fn verdict(cluster_status: &ClusterStatus, leading: Option<&Leading>) -> Exi
         complain(why_none_is_reached(cluster_status));
         return Exit::Unreachable;
     }
+    let reached =
+        cluster_status.nodes.iter().filter(|seen| seen.status.as_ref().err().is_none_or(concerns_login)).count();
     complain(&format!("no leader; {reached} of {} known nodes can be reached from here", cluster_status.nodes.len()));
     Exit::Refused
+}
+
+/// Whether the node runs, but has refused the login or can't check it.
+fn concerns_login(error: &Error) -> bool {
+    error.is_login_refusal() || error.is(ErrorCode::NoLeader)
 }
 
 fn why_none_is_reached(cluster_status: &ClusterStatus) -> &'static str {
@@ -328,7 +334,7 @@ fn row(seen: &Seen, cluster_status: &ClusterStatus, members: Option<&MemberList>
         ],
         Err(error) => {
             let none = || "-".to_string();
-            let role = if error.is_login_refusal() { "?" } else { "unreachable" };
+            let role = if concerns_login(error) { "?" } else { "unreachable" };
             [id, address, role.to_string(), none(), none(), none(), none(), none(), none(), error.why()]
         }
     }

@@ -67,7 +67,7 @@ impl Stored<'_> {
         }
     }
 
-    fn known(&self) -> impl Iterator<Item = (&Seen, &StoredData)> {
+    pub fn known(&self) -> impl Iterator<Item = (&Seen, &StoredData)> {
         self.nodes.iter().filter_map(|(seen, storage)| Some((*seen, storage.as_ref()?)))
     }
 

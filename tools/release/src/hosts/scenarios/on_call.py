@@ -216,11 +216,15 @@ def on_call_disaster(lab: Lab) -> None:
     """a recovery after the loss of two nodes, and a restore onto three machines after the loss of all data"""
     (one, two, three), admin = deploy(lab)
     admin.eventually("raftkv get shop/canary --read any --server 10.0.0.3", prints="alive")
-    # One machine is gone, and another one runs on an empty disk.
-    one.run("systemctl stop raftkv; rm -r /var/lib/raftkv")
+    # Two nodes run on empty disks, so only the survivor knows the user of the person on call.
+    for node in (one, two):
+        node.run("systemctl stop raftkv; rm -r /var/lib/raftkv")
+    three.eventually("! raftkv status --server 10.0.0.3 --certs /etc/raftkv/certs", prints="no leader")
+    for node in (one, two):
+        node.run("systemctl start raftkv")
+    admin.eventually("! raftkv status", prints="raftkv recover --new-cluster")
     lab.destroy(two)
-    one.run("systemctl start raftkv")
-    admin.eventually("! raftkv status", prints="next step")
+    admin.eventually("! raftkv status", prints="The original data directory is missing at node 1.")
     three.eventually("! raftkv status --server 10.0.0.3 --certs /etc/raftkv/certs", prints="node 3 has the newest data")
 
     for node in (one, three):
