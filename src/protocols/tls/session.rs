@@ -30,8 +30,8 @@ pub struct TlsSession {
     input: BytesMut,
     /// Bytes of the caller's output that are encrypted, but not counted yet.
     uncounted_bytes: usize,
-    /// The last read of the socket has filled the buffer.
-    socket_has_more: bool,
+    /// The last read has not emptied the socket: it has filled the buffer, or has returned held input instead.
+    socket_may_have_input: bool,
     has_ended: bool,
     received_bytes: usize,
 }
@@ -47,7 +47,7 @@ impl TlsSession {
             unchecked: Some((verifier, server)),
             input: BytesMut::new(),
             uncounted_bytes: 0,
-            socket_has_more: false,
+            socket_may_have_input: false,
             has_ended: false,
             received_bytes: 0,
         }
@@ -55,6 +55,11 @@ impl TlsSession {
 
     pub fn is_handshaking(&self) -> bool {
         self.unchecked.is_some()
+    }
+
+    /// Whether a full socket has interrupted the handshake. The caller must then read as soon as the socket is writable.
+    pub fn has_unsent_handshake(&self) -> bool {
+        self.is_handshaking() && self.connection.wants_write()
     }
 
     pub fn is_resumed(&self) -> bool {
@@ -105,7 +110,7 @@ impl TlsSession {
 
     /// Whether the caller must read again before it waits for an edge-triggered event.
     pub fn may_have_input(&self) -> bool {
-        self.holds_input() || self.socket_has_more
+        self.holds_input() || self.socket_may_have_input
     }
 
     pub fn held_bytes(&self) -> usize {
@@ -136,10 +141,12 @@ impl TlsSession {
 
     /// The first half of [`TlsSession::read`]: the decrypted input stays in the session. `into` is only scratch space.
     pub fn receive(&mut self, socket: &mut (impl Read + Write), into: &mut [u8]) -> io::Result<()> {
+        // New bytes may have arrived behind the held input, and their edge-triggered event does not come again.
+        self.socket_may_have_input = self.holds_input();
         if !self.holds_input() {
-            self.socket_has_more = false;
             let received = socket.read(into).and_then(|length| {
-                (self.socket_has_more, self.has_ended) = (length == into.len(), length == 0);
+                self.socket_may_have_input = length == into.len();
+                self.has_ended = length == 0;
                 self.received_bytes = self.received_bytes.saturating_add(length);
                 self.decrypt(&into[..length])
             });

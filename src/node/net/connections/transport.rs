@@ -192,6 +192,11 @@ impl Transport {
         self.session().is_some_and(TlsSession::may_have_input) && holds(Guard::HeldInputRemembered)
     }
 
+    /// See [`TlsSession::has_unsent_handshake`].
+    pub fn has_unsent_handshake(&self) -> bool {
+        self.session().is_some_and(TlsSession::has_unsent_handshake)
+    }
+
     pub fn held_bytes(&self) -> usize {
         self.session().map_or(0, TlsSession::held_bytes)
     }

@@ -42,7 +42,8 @@ impl Net {
         }
         let has_ended = event.is_read_closed() || event.is_error();
         connection.input_ended |= has_ended;
-        connection.readable |= event.is_readable() || has_ended;
+        // Reads drive a TLS handshake, also its output.
+        connection.readable |= event.is_readable() || has_ended || connection.transport.has_unsent_handshake();
         connection.writable |= event.is_writable() || event.is_write_closed() || event.is_error();
         self.table.make_ready(id);
     }

@@ -9,6 +9,7 @@ mod links;
 mod pipeline;
 mod simple_requests;
 mod stages;
+mod tls;
 mod turns;
 mod watchers;
 
