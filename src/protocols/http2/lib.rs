@@ -23,6 +23,8 @@
 mod allocator;
 mod callbacks;
 mod long_fields;
+#[cfg(test)]
+mod tests;
 mod trailers;
 
 use std::cell::RefCell;
@@ -46,6 +48,9 @@ pub const CONTINUATIONS_MAX: usize = 1024;
 
 /// Every client of HTTP/2 begins its connection with these bytes.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// The initial window of each stream until the client has got the first SETTINGS.
+const DEFAULT_WINDOW_BYTES: u32 = 65_535;
 
 pub type StreamId = i32;
 
@@ -178,13 +183,14 @@ impl Connection {
                 "the settings are valid"
             );
         }
+        let narrows_default_window = settings.stream_window_bytes < DEFAULT_WINDOW_BYTES;
         let mut connection = Connection {
             session: NonNull::new(session).expect("the constructor has succeeded"),
             long_fields: LongFieldFilter::after(PREFACE.len()),
             trailer_policy: TrailerPolicy::default(),
             last_accepted: None,
             initial_window_bytes: settings.stream_window_bytes,
-            former_window_bytes: 0,
+            former_window_bytes: if narrows_default_window { DEFAULT_WINDOW_BYTES } else { 0 },
             is_broken: false,
         };
         connection.set_window(0, settings.connection_window_bytes);
