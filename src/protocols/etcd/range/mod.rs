@@ -182,7 +182,8 @@ fn read_chunk(read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> StepRe
     read.run(needed, cx, move |read, cx| send_chunk(read?, needed, cx))
 }
 
-/// Sends the pairs that the read has collected. Only the last message has the header and the count.
+/// Sends the pairs that the read has collected. Only the last message has the header and the count. That message
+/// must also have the last pair, because kube-apiserver stops reading as soon as its page is full.
 fn send_chunk(mut read: RangeRead, needed: Revision, cx: &mut Context<'_>) -> StepResult {
     if read.is_complete() && !read.has_sorted_chunk() {
         let header = cx.header_at(read.store_revision());

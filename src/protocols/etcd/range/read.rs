@@ -63,6 +63,8 @@ pub(crate) struct RangeRead {
     /// The number of those keys that have passed the filters.
     matched: usize,
     has_stopped_at_limit: bool,
+    /// The pairs fill a chunk, and the walk has stopped before a further pair of the response.
+    has_stopped_after_chunk: bool,
     /// The memory of the versions that the read had to copy. For all other versions, the read only refers to the
     /// store's records.
     copied_bytes: usize,
@@ -105,14 +107,15 @@ impl RangeRead {
             count: 0,
             matched: 0,
             has_stopped_at_limit: false,
+            has_stopped_after_chunk: false,
             copied_bytes: 0,
             largest_copy_bytes: 0,
             query,
         }
     }
 
-    /// Makes [`SlicedRead::run`] return whenever the pairs have reached `chunk_bytes`. Take them with
-    /// [`RangeRead::take_chunk`], and run the read again until it [is complete](RangeRead::is_complete).
+    /// Makes [`SlicedRead::run`] return whenever the pairs have reached `chunk_bytes`, and a further pair follows.
+    /// Take them with [`RangeRead::take_chunk`], and run the read again until it [is complete](RangeRead::is_complete).
     pub fn in_chunks_of(mut self, chunk_bytes: usize) -> Result<RangeRead, CallError> {
         if self.query.has_filters() {
             return Err(CallError::new(Code::Unimplemented, "RangeStream does not support revision filters"));
@@ -162,16 +165,17 @@ impl RangeRead {
 
     /// Whether a sorted read holds more pairs than one chunk. Such a read has no pair before it has visited all keys.
     pub fn has_sorted_chunk(&self) -> bool {
-        self.ranking.is_some() && self.pairs.encoded_bytes() > self.query.chunk_bytes
+        self.ranking.is_some() && self.pairs.len() > 1 && self.pairs.encoded_bytes() > self.query.chunk_bytes
     }
 
-    /// Takes the pairs for the next message of a stream.
+    /// Takes the pairs for the next message of a stream. The last pair stays for [`RangeRead::into_answer`].
     pub fn take_chunk(&mut self) -> Pairs {
         if self.ranking.is_none() {
             return self.take_pairs();
         }
         let mut chunk = Pairs::new(self.pairs.content, self.query.home_bytes);
         while chunk.encoded_bytes() < self.query.chunk_bytes
+            && self.pairs.len() > 1
             && let Some(pair) = self.pairs.pop_front()
         {
             chunk.push_back(pair);
@@ -212,7 +216,12 @@ impl RangeRead {
         visits: &mut usize,
     ) -> Result<bool, RevisionError> {
         self.has_stopped_at_limit = self.query.stops_at_limit && self.matched > self.query.limit;
-        if self.has_stopped_at_limit || self.pairs.encoded_bytes() >= self.query.chunk_bytes {
+        if self.has_stopped_at_limit {
+            return Ok(false);
+        }
+        // A read in chunks has no filters, so each key below the limit becomes a pair.
+        if self.pairs.encoded_bytes() >= self.query.chunk_bytes && self.matched < self.query.limit {
+            self.has_stopped_after_chunk = true;
             return Ok(false);
         }
         self.count += 1;
@@ -358,9 +367,7 @@ impl SlicedRead for RangeRead {
             self.count = count;
             self.stage = RangeStage::Complete;
         }
-        let has_chunk =
-            matches!(self.stage, RangeStage::Walking(_)) && self.pairs.encoded_bytes() >= self.query.chunk_bytes;
-        Ok(self.is_complete() || has_chunk)
+        Ok(self.is_complete() || std::mem::take(&mut self.has_stopped_after_chunk))
     }
 
     fn gathered_bytes(&self) -> usize {

@@ -1,6 +1,8 @@
-//! The sort options of RangeStream.
+//! The chunks and the sort options of RangeStream.
 
 use bytes::BytesMut;
+use raftkv_api::{Operation, Request};
+use raftkv_base::limits::SCAN_VISITS_MAX;
 
 use super::node::Follower;
 use super::node_with_lease;
@@ -58,5 +60,46 @@ fn a_stream_refuses_each_explicit_order_but_that_of_the_keys() {
         (SortTarget::Create, SortOrder::Ascend, Err(Code::Unimplemented)),
     ] {
         assert_eq!(node.begin(RANGE_STREAM, &sorted(target, order)).end.unwrap().map_err(|status| status.code), end);
+    }
+}
+
+/// Returns the revision of the last put. Two of these pairs fill a chunk.
+fn put_large(node: &mut Follower, keys: &[&'static str]) -> i64 {
+    for &key in keys {
+        node.write(Request::Write(Operation::Put { key: key.into(), value: vec![1; 300_000].into() }));
+    }
+    node.leader.view().revision().0.cast_signed()
+}
+
+/// kube-apiserver stops reading at the last pair of its page, and takes the revision from that message.
+#[track_caller]
+fn assert_header_comes_with_last_pair(node: &mut Follower, request: &RangeRequest) {
+    let whole: RangeResponse = messages(node, "/etcdserverpb.KV/Range", request).remove(0);
+    let last = messages::<RangeStreamResponse>(node, RANGE_STREAM, request).pop().unwrap().range_response.unwrap();
+    assert!(last.kvs.last() == whole.kvs.last(), "{request:?}");
+    assert_eq!((last.header, last.more, last.count), (whole.header, whole.more, whole.count), "{request:?}");
+}
+
+#[test]
+fn the_header_comes_with_the_last_pair_even_if_that_pair_fills_a_chunk() {
+    let mut node = node_with_lease();
+    put_large(&mut node, &["d", "c", "b", "a"]);
+    for target in [SortTarget::Key, SortTarget::Mod] {
+        for limit in 0..=5 {
+            assert_header_comes_with_last_pair(&mut node, &RangeRequest { limit, ..sorted(target, SortOrder::None) });
+        }
+    }
+}
+
+#[test]
+fn the_header_comes_with_the_last_pair_even_if_the_walk_needs_further_slices() {
+    let mut node = node_with_lease();
+    let revision = put_large(&mut node, &["a", "b"]);
+    for number in 0..SCAN_VISITS_MAX {
+        node.write(Request::Write(Operation::Put { key: format!("later/{number}").into(), value: "".into() }));
+    }
+    for limit in [0, 2, 3] {
+        let request = RangeRequest { limit, revision, ..sorted(SortTarget::Key, SortOrder::None) };
+        assert_header_comes_with_last_pair(&mut node, &request);
     }
 }
