@@ -47,11 +47,20 @@ pub(crate) fn redirect_status() -> CallError {
     CallError { code: Code::Canceled, ..CallError::of(ErrorCode::NoLeader, format!("nothing was done, and {CUT_OFF}")) }
 }
 
-/// The status for a stream of keep-alives or watches. Unless the client has asked for `no leader`, the message must be
-/// none of etcd's. Go's client ends its watches after `no leader`, and a single keep-alive after any message of etcd.
+/// The status that sends a stream of keep-alives or watches to another member.
 pub(crate) fn stream_status(options: CallOptions) -> CallError {
-    let no_leader = CallError::of(ErrorCode::NoLeader, CUT_OFF);
-    if options.requires_leader { no_leader } else { CallError { message: format!("raftkv: {CUT_OFF}"), ..no_leader } }
+    make_resumable(CallError::of(ErrorCode::NoLeader, CUT_OFF), options)
+}
+
+/// Rewords a stream's error `no leader`, unless the client has asked for that error. jetcd and Go's client close their
+/// watches for good after `no leader`. Go's client also ends a single keep-alive after any other message of etcd.
+pub(crate) fn make_resumable(status: CallError, options: CallOptions) -> CallError {
+    let lacks_leader = matches!(status.cause_code, Some(ErrorCode::NoLeader | ErrorCode::NotLeader));
+    if lacks_leader && !options.requires_leader {
+        CallError { message: format!("raftkv: {CUT_OFF}"), ..status }
+    } else {
+        status
+    }
 }
 
 /// The least lifetime of a stream with this many watches. The client reopens the stream at once, perhaps at the same

@@ -39,7 +39,7 @@ use crate::access::explain_refusal;
 use crate::host::CallHost;
 use crate::inbox::MessageQueue;
 use crate::list_memory::ListMemory;
-use crate::methods::{self, Method};
+use crate::methods::{self, CallShape, Method};
 use crate::pending::{KeepAliveBatch, PendingRequests, Resumption, SentRequest};
 use crate::redirection::{self, should_redirect};
 use crate::returning_calls::Fingerprint;
@@ -411,6 +411,9 @@ impl Call {
     #[cold]
     fn status_for_client(&self, status: CallError, node: &dyn CallHost) -> CallError {
         let status = self.method.adapt_code(explain_refusal(status, &self.io, node));
+        if self.method.shape() == CallShape::Watch {
+            return redirection::make_resumable(status, self.io.options);
+        }
         if self.works_without_leader() && status.lacks_leader() { snapshot::refusal(&status.cause) } else { status }
     }
 

@@ -9,7 +9,7 @@ use super::node::{Caller, Follower, GRPC};
 use super::{LEASE, LOCK, WATCH, create_request, lock_request, node_with_lease, put};
 use crate::messages::etcdserverpb::*;
 use crate::messages::v3lockpb::LockRequest;
-use crate::{CallError, CallOptions, ClientLibrary, Code};
+use crate::{CallError, CallOptions, ClientLibrary, Code, Dialect};
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -258,6 +258,21 @@ fn a_moving_watch_learns_its_progress_unless_its_last_event_shows_it() {
             assert!(stream.end.is_some());
             let last = stream.receive::<WatchResponse>();
             assert_eq!(last.map(|answer| answer.header.unwrap().revision), progress, "{keys:?}, {is_readable}");
+        }
+    }
+}
+
+#[test]
+fn a_watch_at_a_restarted_member_gets_no_leader_only_if_it_requires_a_leader() {
+    for options in [GRPC, GO, CallOptions { dialect: Dialect::Gateway, ..GRPC }] {
+        for requires_leader in [false, true] {
+            let mut node = Follower::new();
+            node.is_readable = false;
+            node.leaderless_since = Some(node.now);
+            let stream = node.begin_with(CallOptions { requires_leader, ..options }, WATCH, &create_request());
+            let (error, _) = await_error(&mut node, stream);
+            assert_eq!(error.code, Code::Unavailable);
+            assert_eq!(error.message == NO_LEADER, requires_leader, "{options:?}: {error:?}");
         }
     }
 }
