@@ -23,7 +23,7 @@ use smallvec::SmallVec;
 
 use crate::range_index::{COMPARED_RANGES_MAX, RangeIndex};
 
-/// The most ranges that one poll puts back into the index. While a set has further taken ranges, each change of any key
+/// The most ranges that one poll puts back into the index. While a set has further taken ranges, each revision
 /// signals it.
 const RESTORED_RANGES_MAX: usize = 64;
 /// A change that matches more ranges takes them out of the index.
@@ -90,8 +90,9 @@ struct SharedIndex {
 pub struct SetIndex {
     ranges: RangeIndex<SetId>,
     sets: BTreeMap<SetId, SetState>,
-    /// The sets that wait for a change although some of their ranges are still taken. Each change signals them.
-    partly_indexed: BTreeSet<SetId>,
+    /// The next revision signals these sets, whichever keys it changes. Such a set still has taken ranges, or has
+    /// called [`RegisteredSet::await_any_revision`].
+    awaiting_revision: BTreeSet<SetId>,
     last_id: u64,
     engines: Engines,
     status: WatchStatus,
@@ -167,6 +168,14 @@ impl RegisteredSet {
         sets.get_mut(&self.id).expect("only the drop removes it").quiet_after = None;
     }
 
+    /// Lets the next revision end the set's wait, even if that revision changes no key.
+    pub fn await_any_revision(&mut self) {
+        let mut index = self.index.lock();
+        index.awaiting_revision.insert(self.id);
+        // Consensus may have applied that revision since the caller has read the state.
+        index.sets.get_mut(&self.id).expect("only the drop removes it").quiet_after = None;
+    }
+
     pub fn remove(&mut self, range: &KeyRange) {
         let SetIndex { ranges, sets, .. } = &mut *self.index.lock();
         let taken = &mut sets.get_mut(&self.id).expect("only the drop removes it").taken;
@@ -184,7 +193,7 @@ impl Drop for RegisteredSet {
     fn drop(&mut self) {
         let mut index = self.index.lock();
         index.sets.remove(&self.id);
-        index.partly_indexed.remove(&self.id);
+        index.awaiting_revision.remove(&self.id);
         self.index.0.has_sets.store(!index.sets.is_empty(), Ordering::Relaxed);
     }
 }
@@ -192,7 +201,7 @@ impl Drop for RegisteredSet {
 /// The side of consensus.
 impl SetIndex {
     pub fn is_watched(&self, key: &[u8]) -> bool {
-        !self.partly_indexed.is_empty() || self.ranges.has_matching(key)
+        !self.awaiting_revision.is_empty() || self.ranges.has_matching(key)
     }
 
     /// Signals the changes after the revision `before`. Consensus must call it after each applied entry, because the
@@ -203,6 +212,11 @@ impl SetIndex {
     pub fn on_applied(&mut self, before: Revision, view: View<'_>) -> bool {
         if view.revision() == before {
             return false;
+        }
+        while let Some(id) = self.awaiting_revision.pop_first() {
+            let set = self.sets.get_mut(&id).expect("its drop removes it from both");
+            set.quiet_after = None;
+            self.engines.signal(id, set, before.next());
         }
         if view.history().is_none_or(|history| history.oldest() > before) {
             self.on_gap(before);
@@ -228,11 +242,6 @@ impl SetIndex {
 
     /// Signals the sets that watch `key`. Returns whether it has taken a range out of the index.
     fn on_change(&mut self, key: &[u8], revision: Revision) -> bool {
-        while let Some(id) = self.partly_indexed.pop_first() {
-            let set = self.sets.get_mut(&id).expect("its drop removes it from both");
-            set.quiet_after = None;
-            self.engines.signal(id, set, revision);
-        }
         let mut matches = SmallVec::<[SetId; KEPT_MATCHES_MAX]>::new();
         let compared = self.ranges.for_each_matching(key, |id| matches.push(id));
         if matches.len() > KEPT_MATCHES_MAX || compared > COMPARED_RANGES_MAX {
@@ -321,7 +330,7 @@ impl SetIndex {
             self.ranges.add_times(&range, id, times);
         }
         if !set.taken.is_empty() {
-            self.partly_indexed.insert(id);
+            self.awaiting_revision.insert(id);
         }
         set.waiting = Some(engine);
         Some(*set.quiet_after.get_or_insert(present))
@@ -348,7 +357,7 @@ impl SetIndex {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_api::{CommandKind, Instruction, Operation, Routine};
+    use raftkv_api::{Action, Command, CommandKind, Instruction, Operation, Request, Routine, Transaction};
     use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
     use raftkv_kv::Store;
 
@@ -361,6 +370,16 @@ mod tests {
         index.take_signals(ENGINE);
         index.on_change(key.as_bytes(), Revision(revision));
         index.take_signals(ENGINE).changed.into_iter().map(|(id, _)| id).collect()
+    }
+
+    fn signaled_by_first_write(index: &WatchIndex, write: Request) -> Vec<(SetId, Revision)> {
+        let mut store = Store::new();
+        store.on_level(PEER_PROTOCOL_LEVEL);
+        store.apply(&Command::of_write(write));
+        let mut index = index.lock();
+        index.take_signals(ENGINE);
+        index.on_applied(Revision::ZERO, store.view());
+        index.take_signals(ENGINE).changed
     }
 
     fn follow(set: &RegisteredSet, present: u64) -> u64 {
@@ -433,9 +452,22 @@ mod tests {
             set.add(&KeyRange::key(&key));
             index.lock().take_ranges(key.as_bytes(), Revision(1));
         }
-        assert_eq!(follow(&set, 8), 8);
+        assert_eq!(follow(&set, 0), 0);
         assert!(index.lock().is_watched(b"191"));
-        assert_eq!(signaled_by(&index, "191", 9), [set.id()]);
+        let put = Operation::Put { key: "191".into(), value: "v".into() };
+        assert_eq!(signaled_by_first_write(&index, Request::Write(put)), [(set.id(), Revision(1))]);
+    }
+
+    #[test]
+    fn a_revision_without_a_change_ends_only_the_waits_for_any_revision() {
+        let index = WatchIndex::default();
+        let [mut early, mut late] = [index.register(), index.register()];
+        early.await_any_revision();
+        assert_eq!([follow(&early, 0), follow(&late, 0)], [0, 0]);
+        let no_change = Transaction::new().then(Action::put("a", "")).then(Action::delete("a"));
+        assert_eq!(signaled_by_first_write(&index, no_change.into()), [(early.id(), Revision(1))]);
+        late.await_any_revision();
+        assert_eq!(follow(&late, 1), 1, "the poll must not wait for a revision that has just passed");
     }
 
     #[test]

@@ -54,6 +54,11 @@ impl<W: SetMember> WatchSet<W> {
         self.registered.id()
     }
 
+    /// See [`RegisteredSet::await_any_revision`].
+    pub fn await_any_revision(&mut self) {
+        self.registered.await_any_revision();
+    }
+
     pub fn watches(&self) -> &Watches<W> {
         &self.watches
     }

@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use node::Follower;
-use raftkv_api::ErrorCode;
+use raftkv_api::{Action, ErrorCode, Transaction};
 
 use crate::messages::etcdserverpb::watch_request::RequestUnion;
 use crate::messages::etcdserverpb::*;
@@ -100,6 +100,21 @@ fn a_node_without_a_leader_sends_no_progress() {
     node.leaderless_since = None;
     node.send(&mut caller, &progress);
     assert_eq!(caller.receive::<WatchResponse>().unwrap().watch_id, -1);
+}
+
+#[test]
+fn a_progress_request_is_answered_at_a_revision_that_changes_no_key() {
+    let mut node = node_with_lease();
+    let mut caller = node.begin(WATCH, &create_request());
+    assert!(caller.receive::<WatchResponse>().unwrap().created);
+    node.lags = true;
+    node.write(Transaction::new().then(Action::put("b", "")).then(Action::delete("b")).into());
+    node.send(&mut caller, &watch_request(RequestUnion::ProgressRequest(WatchProgressRequest {})));
+    assert_eq!(caller.receive::<WatchResponse>(), None);
+    node.meanwhile(|node| node.lags = false);
+    node.run(&mut caller);
+    let progress: WatchResponse = caller.receive().expect("the node has reached the confirmed revision");
+    assert_eq!((progress.watch_id, progress.header.unwrap().revision), (-1, 2));
 }
 
 #[test]

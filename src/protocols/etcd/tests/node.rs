@@ -15,7 +15,7 @@ use raftkv_interthread::counters::WatchCounters;
 use raftkv_interthread::defragment_calls::DefragmentCalls;
 use raftkv_interthread::open_lists::OpenLists;
 use raftkv_interthread::quota::SharedQuota;
-use raftkv_interthread::watch_index::WatchIndex;
+use raftkv_interthread::watch_index::{EngineId, WatchIndex};
 use raftkv_kv::{CommandResult, Store, View};
 
 use crate::messages::etcdserverpb::ResponseHeader;
@@ -218,19 +218,23 @@ impl Follower {
             return;
         }
         for command in self.unapplied.drain(..) {
+            let before = self.own.view().revision();
             self.own.apply(&command);
+            self.watch_index.lock().on_applied(before, self.own.view());
         }
     }
 
     fn answer_poll(&mut self) -> Option<Answer> {
         let Some(Request::Changes(poll)) = &self.poll else { return None };
         let revision = self.own.view().revision();
+        let quiet_after = poll.set.and_then(|set| self.watch_index.lock().follow(set, revision, EngineId(0)));
+        let may_wait = !poll.wait.is_zero() && poll.watch.from > quiet_after;
         let answer = match self.own.view().changes(poll, &mut 0) {
             _ if self.has_lost_leader => Err(Error::new(ErrorCode::NoLeader, "there is no leader")),
             _ if poll.watch.from.is_some_and(|from| from < self.lost_before) => {
                 Err(Error::new(ErrorCode::RevisionCompacted, "lost"))
             }
-            Ok(page) if page.next > revision && !poll.wait.is_zero() => return None,
+            Ok(page) if page.next > revision && may_wait => return None,
             Ok(page) => Ok(Outcome::Changes { revision, page: Box::new(page) }),
             Err(error) => Err(Error::new(ErrorCode::RevisionCompacted, error.to_string())),
         };

@@ -500,15 +500,16 @@ impl WatchStream {
         }
     }
 
-    fn await_events(self: Box<Self>, now: Moment) -> StepResult {
-        // An unanswered progress request waits until the node reaches a certain revision. A change of any key advances
-        // the node's revision. So while such a request exists, the stream wakes for all keys. Otherwise the stream
-        // wakes only for the ranges of its watches.
-        let set = (self.progress_requests.count == 0).then(|| self.set.id());
-        let range = if set.is_some() { self.set.hull() } else { KeyRange::default() };
+    fn await_events(mut self: Box<Self>, now: Moment) -> StepResult {
+        // An unanswered progress request waits until the node reaches a certain revision, which may change no key.
+        if self.progress_requests.count > 0 {
+            self.set.await_any_revision();
+        }
         let from = self.set.complete_revision().next();
         let until = self.progress_at.min(now + IDLE_MAX);
-        await_set_change(range, set, from, until.since(now), move |signal, cx| self.on_signal(signal, from, until, cx))
+        await_set_change(self.set.hull(), Some(self.set.id()), from, until.since(now), move |signal, cx| {
+            self.on_signal(signal, from, until, cx)
+        })
     }
 
     /// Continues after the wait for a change. `signal` is the result of the wait, `from` was its first revision, and
