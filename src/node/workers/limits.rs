@@ -33,7 +33,7 @@ pub const SCRUB_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// If a full disk has no space to mark new damage, the next scrub begins after this time at the earliest.
 pub const SCRUB_ROOM_RETRY: Duration = Duration::from_secs(5);
 /// When a part of the log can't be read, a scrub begins at once. If the part still can't be read, the next scrub waits
-/// for this many times the duration of the last one.
+/// for this many times the duration of the last one, but at most for [`SCRUB_PAUSE_MAX`].
 pub const SUSPICION_REST_FACTOR: u32 = 9;
 /// How often the log reports the progress of the repair of a damaged disk.
 pub const PROBLEMS_REPORT_INTERVAL: Duration = Duration::from_secs(5);

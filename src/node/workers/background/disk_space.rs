@@ -27,6 +27,7 @@ impl Background {
             log::warn!(target: LOG_TARGET, "the log can't be written before there is room: {}; make room", shortage.what);
             self.silent_on_space_until = now + WARNING_PAUSE;
         }
+        self.snapshotter.end_rests(now);
         self.no_segments_until = now + SEGMENT_AFTER_FULL;
         self.write_shortage = Some((shortage, now + FULL_RETRY));
         self.report_shortage(exits);
@@ -45,6 +46,10 @@ impl Background {
             self.segment = Some((job, now + FULL_RETRY));
             return;
         }
+        if job.is_begun() && !job.is_hurried() && now < self.segment_pace.rests_until {
+            self.segment = Some((job, self.segment_pace.next_check(now)));
+            return;
+        }
         let log_bytes = self.snapshotter.snapshots.log_bytes_written();
         if !job.is_begun() {
             self.segment_pace = SegmentPace::new(now, log_bytes);
@@ -56,13 +61,14 @@ impl Background {
         };
         match prepared {
             Ok(None) => {
-                let mut interval = self.pace.interval(begun, 1);
+                let mut interval = self.pace.interval(begun.elapsed(), 1);
                 if job.is_hurried() {
                     interval = Duration::ZERO;
                 } else if job.may_take_long(&*self.disk) && !self.is_space_reserved() {
                     interval = interval.max(self.segment_pace.rest(now, log_bytes, job.prepared_bytes()));
                 }
-                self.segment = Some((job, now + interval));
+                self.segment_pace.rests_until = now + interval;
+                self.segment = Some((job, self.segment_pace.next_check(now)));
             }
             Ok(Some(segment)) => {
                 self.segment_shortage = None;
@@ -79,6 +85,7 @@ impl Background {
                         "a log segment can't be prepared, and the existing ones will be full: {what}; {way_out}"
                     );
                 }
+                self.snapshotter.end_rests(now);
                 self.segment_shortage = Some(shortage);
                 self.report_shortage(exits);
                 self.segment = Some((job, now + FULL_RETRY));

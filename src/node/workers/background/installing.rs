@@ -187,7 +187,7 @@ impl SnapshotInstaller {
             self.due_at = Some(now + MEMORY_RETRY);
             return Ok(());
         }
-        self.due_at = self.advance(exits)?.then(|| now + pace.interval(begun, 1));
+        self.due_at = self.advance(exits)?.then(|| now + pace.interval(begun.elapsed(), 1));
         Ok(())
     }
 

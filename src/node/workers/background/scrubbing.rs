@@ -120,7 +120,7 @@ impl Scrubber {
 
     /// Ends an urgent pass that began at `begun`.
     fn pause(&mut self, begun: Moment, now: Moment) {
-        self.paused_until = now + now.since(begun) * SUSPICION_REST_FACTOR;
+        self.paused_until = now + pause_after(now.since(begun));
     }
 
     pub fn step(
@@ -214,9 +214,14 @@ impl Scrubber {
     }
 }
 
+/// The pause after an urgent pass. It has a limit, because the pass may have included a hang of the disk.
+fn pause_after(took: Duration) -> Duration {
+    (took * SUSPICION_REST_FACTOR).min(SCRUB_PAUSE_MAX)
+}
+
 /// The time until the next pass, if the last urgent one took `took`. A disk that stays full is not kept busy by passes.
 fn pause_without_space(took: Duration) -> Duration {
-    (took * SUSPICION_REST_FACTOR).max(SCRUB_ROOM_RETRY)
+    pause_after(took).max(SCRUB_ROOM_RETRY)
 }
 
 /// Damage beyond repair counts as one location in each pass that finds it.
@@ -270,7 +275,8 @@ mod tests {
     fn damage_without_space_for_its_mark_is_checked_again_after_a_rest() {
         let seconds = Duration::from_secs;
         assert_eq!(pause_without_space(seconds(0)), SCRUB_ROOM_RETRY);
-        assert_eq!(pause_without_space(seconds(10)), seconds(90));
+        assert_eq!(pause_without_space(seconds(2)), seconds(18));
+        assert_eq!(pause_without_space(seconds(600)), SCRUB_PAUSE_MAX);
         let mut scrubber = Scrubber::new(Some(seconds(3600)), Moment::ZERO);
         scrubber.postpone(Moment::ZERO, "the disk is full");
         assert!(scrubber.is_urgent, "what is known to be damaged is not looked for at leisure");

@@ -21,11 +21,23 @@ pub(super) struct SegmentPace {
     log_bytes_at_begin: u64,
     begun_at: Moment,
     log: LogObserver,
+    /// The time of the next step, unless the wal hurries the job.
+    pub rests_until: Moment,
 }
 
 impl SegmentPace {
     pub fn new(now: Moment, log_bytes: u64) -> SegmentPace {
-        SegmentPace { log_bytes_at_begin: log_bytes, begun_at: now, log: LogObserver::new(now, log_bytes) }
+        SegmentPace {
+            log_bytes_at_begin: log_bytes,
+            begun_at: now,
+            log: LogObserver::new(now, log_bytes),
+            rests_until: now,
+        }
+    }
+
+    /// When a resting job must check whether the log needs it. The wal only sets a flag, and sends no event while it waits.
+    pub fn next_check(&self, now: Moment) -> Moment {
+        self.rests_until.min(now + REST_MAX)
     }
 
     /// The time for which a job with `prepared_bytes` should rest.

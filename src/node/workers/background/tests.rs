@@ -1,14 +1,14 @@
-//! The background thread on a disk in memory: full disks, and scarce memory.
+//! The background thread on a disk in memory: full disks, scarce memory, and the rests of jobs.
 
 use raftkv_api::ErrorCode;
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
-use raftkv_base::{HardState, InstanceId, NodeId, PersistSeq, Random, Term};
-use raftkv_disk::{DiskOperation, DiskRates, MemoryDisk, Wal, WalSettings, Wanted};
+use raftkv_base::{EntryKind, HardState, InstanceId, NodeId, PersistSeq, Random, Term};
+use raftkv_disk::{DiskOperation, DiskRates, MemoryDisk, SnapshotAbout, Wal, WalSettings, Wanted};
 use raftkv_interthread::events::ToNet;
 use raftkv_kv::Store;
 use raftkv_raft::Persist;
 use raftkv_replica::jobs::{ImageFormat, ImageStart, StateCopy};
-use raftkv_replica::testing::{members, noop};
+use raftkv_replica::testing::{entry, members, noop};
 
 use super::*;
 use crate::end::End;
@@ -155,4 +155,40 @@ fn a_failed_segment_means_a_full_disk_only_if_the_disk_is_full() {
         assert_eq!(shortage.is_full, is_full, "{shortage:?}");
         assert_eq!(shortage.what.contains("only if 16 MiB are free"), is_full, "{shortage:?}");
     }
+}
+
+#[test]
+fn the_rest_of_a_segments_preparation_ends_when_the_log_needs_the_segment() {
+    let (mut background, mut wal) = background(&MemoryDisk::new());
+    background.pace = Pace::WithRests;
+    let job = wal.wants_segment().expect("none is ready");
+    background.on_event(Moment::ZERO, BackgroundEvent::PrepareSegment(job), &mut Told::default()).unwrap();
+    let rests_until = Moment::ZERO + Duration::from_secs(60);
+    background.segment_pace.rests_until = rests_until;
+    let mut is_prepared_during_rest = || {
+        for _ in 0..100 {
+            let Some(now) = background.sleeps_until().filter(|at| *at < rests_until) else { break };
+            background.on_time(now, &mut Told::default()).unwrap();
+        }
+        background.segment.is_none()
+    };
+    assert!(!is_prepared_during_rest());
+
+    let entries = (1..=6).map(|index| entry(index, 1, EntryKind::Commands, vec![7; 3000].into())).collect();
+    let hard_state = Some(HardState { term: Term(1), vote: None });
+    wal.persist(&[Persist { seq: PersistSeq(1), hard_state, entries, ..Persist::default() }]).unwrap();
+    assert!(wal.wants_segment().is_none(), "the wal hurries the job that is under way");
+    assert!(is_prepared_during_rest());
+}
+
+#[test]
+fn the_rest_of_a_snapshot_ends_when_the_log_lacks_space() {
+    let (mut background, _) = background(&MemoryDisk::new());
+    let records = Store::new().freeze();
+    let last = EntryId { index: LogIndex(1), term: Term(1) };
+    let about = SnapshotAbout::of(&records, last, SNAPSHOTS_LEVEL, 0, (LogIndex(1), members().into()));
+    background.snapshotter.begin(Moment::ZERO + Duration::from_secs(1), FrozenState { about, records });
+    let refused = BackgroundEvent::WriteInterrupted { error: io::ErrorKind::StorageFull.into() };
+    background.on_event(Moment::ZERO, refused, &mut Told::default()).unwrap();
+    assert_eq!(background.snapshotter.due_at(), Some(Moment::ZERO));
 }

@@ -9,7 +9,7 @@ mod draft;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use raftkv_base::mebibytes;
@@ -36,12 +36,16 @@ pub enum Pace {
 }
 
 impl Pace {
+    /// A step seems long if the disk has hung, or the process was stopped. Without this limit, the job would then stand
+    /// still for a multiple of that time.
+    const REST_MAX: Duration = Duration::from_secs(1);
+
     /// The time from the beginning of a step to the beginning of the next one. The job rests `rests` times as long as the
-    /// step took.
-    pub fn interval(self, begun: Instant, rests: u32) -> Duration {
+    /// step `took`, but at most for `REST_MAX`.
+    pub fn interval(self, took: Duration, rests: u32) -> Duration {
         match self {
             Pace::AtOnce => Duration::ZERO,
-            Pace::WithRests => (1 + rests) * begun.elapsed(),
+            Pace::WithRests => took + (rests * took).min(Pace::REST_MAX),
         }
     }
 }
@@ -322,6 +326,12 @@ mod tests {
     fn no_spares() -> Arc<SpareSegments> {
         let map = Arc::new(Mutex::new(LogMap::new(LogOrigin::default())));
         Arc::new(SpareSegments::new(MemoryDisk::new().attach(), map, 0))
+    }
+
+    #[test]
+    fn a_rest_follows_the_time_of_its_step_but_not_a_hang_of_the_disk() {
+        let interval_ms = |took_ms| Pace::WithRests.interval(Duration::from_millis(took_ms), 7).as_millis();
+        assert_eq!([1, 100, 40_000].map(interval_ms), [8, 800, 41_000]);
     }
 
     #[test]

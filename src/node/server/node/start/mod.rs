@@ -152,8 +152,9 @@ pub fn start(settings: &Settings, more: &MoreSettings, on_full_disk: OnFullDisk)
                     );
                     has_warned = true;
                 }
-                // The pause is at least as long as the attempt, so that repeated reads of a long log don't keep the disk busy.
-                std::thread::sleep(begun.elapsed().max(FULL_RETRY));
+                // The pause is as long as the attempt, so that repeated reads of a long log don't keep the disk busy.
+                // It has a limit, because the attempt may have included a hang of the disk.
+                std::thread::sleep(begun.elapsed().clamp(FULL_RETRY, 10 * FULL_RETRY));
             }
             started => return started,
         }

@@ -34,8 +34,6 @@ use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
 use crate::limits::IMAGES_MAX;
 
-/// Longest pause between two chunks.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// An incomplete image gives way only after this time without a request. Otherwise one reader too many would end an
 /// image between two chunks, and the readers would displace each other in turn.
 const IDLE_MIN: Duration = Duration::from_secs(1);
@@ -84,12 +82,6 @@ struct HeldImage {
 /// in a chunk, and the allocator has rounded up its size.
 fn estimate(data_bytes: u64, records: u64) -> u64 {
     data_bytes.saturating_sub(32 * records) / 100 * 95
-}
-
-/// The pause after a chunk that was begun at this time. If the process was stopped meanwhile, for example with its virtual
-/// machine, the chunk seems to have taken long, and the node would give no image for minutes.
-fn pause_after(begun: Instant, pace: Pace, pause_factor: u32) -> Duration {
-    pace.interval(begun, pause_factor).min(PAUSE_MAX)
 }
 
 fn answer(request: u64, result: Result<ImageChunk, Error>, exits: &mut impl EventSink) {
@@ -247,7 +239,7 @@ impl Images {
         image.made = Some(made);
         image.asked_at = now;
         let may_hurry = self.log.lets_hurry(now, log_bytes, JobUrgency::Awaited);
-        self.due_at = now + pause_after(begun, pace, if may_hurry { 1 } else { PAUSE_FACTOR });
+        self.due_at = now + pace.interval(begun.elapsed(), if may_hurry { 1 } else { PAUSE_FACTOR });
     }
 
     /// While the memory is scarce, the node holds no copies.

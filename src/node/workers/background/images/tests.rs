@@ -154,12 +154,6 @@ fn a_released_image_is_freed_at_once_and_is_no_backup() {
     }
 }
 
-#[test]
-fn a_node_gives_the_next_chunk_soon_after_it_was_stopped() {
-    let begun = Instant::now().checked_sub(Duration::from_secs(10)).expect("the machine runs for longer");
-    assert_eq!(pause_after(begun, Pace::WithRests, PAUSE_FACTOR), PAUSE_MAX);
-}
-
 /// A backup service reads its file back from the disk before it confirms the image.
 #[test]
 fn a_complete_image_can_be_confirmed_late() {

@@ -169,6 +169,12 @@ impl Snapshotter {
         self.job_pace.limit(pause_factor);
     }
 
+    /// The log lacks space, so it needs the snapshot in progress and the freeing of dropped files.
+    pub(super) fn end_rests(&mut self, now: Moment) {
+        self.due_at = self.due_at.min(Some(now));
+        self.free_at = self.free_at.min(Some(now));
+    }
+
     /// Tells consensus when a snapshot has begun or ended, for whatever reason, and what the disk lacks.
     pub fn report_writing(&mut self, exits: &mut impl EventSink) {
         self.space.unsaved_history.report(exits);
@@ -274,7 +280,7 @@ impl Snapshotter {
             self.replace_damaged(now, exits)?;
         }
         if !step.is_finished {
-            self.check = Some(SnapshotCheck { due_at: now + self.pace.interval(begun, 1), ..check });
+            self.check = Some(SnapshotCheck { due_at: now + self.pace.interval(begun.elapsed(), 1), ..check });
             return Ok(());
         }
         let is_long = now.since(check.begun) >= LONG_CHECK;
@@ -393,7 +399,7 @@ impl Snapshotter {
                 let urgency = if is_urgent { JobUrgency::Awaited } else { JobUrgency::Routine };
                 let pause_factor = self.job_pace.pause_factor(now, self.snapshots.log_bytes_written(), urgency);
                 let pause_factor = if job.is_behind() { pause_factor.min(1) } else { pause_factor };
-                self.due_at = Some(now + self.pace.interval(begun, pause_factor));
+                self.due_at = Some(now + self.pace.interval(begun.elapsed(), pause_factor));
             }
             SnapshotStep::Waits => self.due_at = Some(now + DURABLE_RETRY),
             SnapshotStep::Done(snapshot) => {
@@ -493,7 +499,7 @@ impl Snapshotter {
         let (obsolete, begun) = (&mut self.snapshots.obsolete, Instant::now());
         obsolete.step().map_err(unremoved)?;
         let pause_factor = if obsolete.is_overdue() { 0 } else { FREEING_PAUSE_FACTOR };
-        self.free_at = (!obsolete.is_empty()).then(|| now + self.pace.interval(begun, pause_factor));
+        self.free_at = (!obsolete.is_empty()).then(|| now + self.pace.interval(begun.elapsed(), pause_factor));
         Ok(())
     }
 }
