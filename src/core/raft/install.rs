@@ -34,7 +34,7 @@ use raftkv_base::{EntryId, InstanceId, LogIndex, Members, Moment, NodeId, Persis
 use super::progress::Progress;
 use super::{Body, COUNTER_MAX, Install, Outputs, Raft, RoleState, SnapshotPart, SnapshotRead};
 
-/// How long this node waits for a part of a snapshot before it asks again. Slow links need most of this time.
+/// How long this node waits for a part of a snapshot before it asks again, unless a large message is arriving.
 const PART_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this many requests without an answer, the node asks another node, and the transfer begins anew.
 const UNANSWERED_MAX: u32 = 5;
@@ -73,8 +73,8 @@ struct Needed {
     at_least: LogIndex,
     /// The node that sends the snapshot, and the part of it that is on the disk here.
     source: Option<Source>,
-    /// When to ask again.
-    ask_at: Moment,
+    /// When the last request should have its answer. `None`: the node asks at once.
+    answer_due: Option<Moment>,
     /// ReadIndexRequests since the last answer.
     unanswered: u32,
     /// The last snapshot was unusable. Its sender would send the same bytes again.
@@ -107,7 +107,7 @@ impl StateNeed {
 
 impl Needed {
     fn new(at_least: LogIndex) -> Needed {
-        Needed { at_least, source: None, ask_at: Moment::ZERO, unanswered: 0, asks_another: false, is_complete: false }
+        Needed { at_least, source: None, answer_due: None, unanswered: 0, asks_another: false, is_complete: false }
     }
 }
 
@@ -258,7 +258,9 @@ impl Raft {
 
     /// Asks for the next part of a snapshot.
     pub(super) fn maybe_ask_for_snapshot(&mut self, now: Moment, out: &mut Outputs) {
-        let is_due = |needed: &Needed| !needed.is_complete && now >= needed.ask_at;
+        let is_due = |needed: &Needed| {
+            !needed.is_complete && needed.answer_due.is_none_or(|due| self.is_answer_overdue(now, due))
+        };
         if !self.install.needed.as_ref().is_some_and(is_due) {
             return;
         }
@@ -280,7 +282,7 @@ impl Raft {
         let header = self.header();
         let (delivered, is_wrong) = (self.delivery.delivered, self.agreement.diverged().is_some());
         let Some(needed) = &mut self.install.needed else { return };
-        needed.ask_at = now + PART_TIMEOUT;
+        needed.answer_due = Some(now + PART_TIMEOUT);
         needed.unanswered = needed.unanswered.saturating_add(1);
         if is_wrong && needed.source.is_none() {
             needed.at_least = needed.at_least.max(delivered);
@@ -298,7 +300,7 @@ impl Raft {
         let Some(needed) = self.install.needed.as_mut().filter(|needed| !needed.is_complete) else { return };
         // A request names only the source's id. With a new directory, that node would answer each one with a part that can't be used.
         if needed.source.take_if(|source| source.from.0 == from.0 && source.from.1 != from.1).is_some() {
-            needed.ask_at = Moment::ZERO;
+            needed.answer_due = None;
         }
         let is_of = |source: &&Source| source.from == from && source.last == part.last;
         let begun = needed.source.as_ref().filter(is_of).map(|source| source.stored);
@@ -329,7 +331,7 @@ impl Raft {
         source.stored = stored;
         (needed.unanswered, needed.asks_another) = (0, false);
         needed.is_complete = is_complete;
-        needed.ask_at = now;
+        needed.answer_due = None;
         self.maybe_ask_for_snapshot(now, out);
     }
 

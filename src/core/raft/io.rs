@@ -189,6 +189,10 @@ pub enum Input {
     Unheard {
         peer: NodeId,
     },
+    /// A large message of `peer` makes progress, but is not complete yet. See `arriving.rs`.
+    Arriving {
+        peer: NodeId,
+    },
     /// Hands over the lead to `to`, if this node leads and `Raft::why_unfit` has no objection. See `transfer.rs`.
     Transfer {
         to: NodeId,

@@ -53,6 +53,7 @@
 //! | `space.rs` | a node whose disk is full |
 //! | `transfer.rs` | how a leader hands over to its successor |
 //! | `delays.rs` | how long a silent node may still be at work |
+//! | `arriving.rs` | a large message on a narrow link is a sign of life |
 //! | `agreement.rs` | whether all nodes have the same state |
 //! | `applied.rs` | whether a learner has loaded its state and applied the log |
 //! | `round_trip.rs` | how far away a learner is |
@@ -87,6 +88,7 @@
 
 mod agreement;
 mod applied;
+mod arriving;
 mod changes;
 mod commit;
 mod compaction;
@@ -166,6 +168,8 @@ pub struct Raft {
     /// The connection on which the leader sends broke, and the leader was not heard since.
     leader_is_gone: bool,
     delays: Delays,
+    /// Until then, a large message of a peer counts as still arriving.
+    arriving_until: Moment,
     /// See [`Raft::resigned_term`].
     resigned_term: Option<Term>,
     /// The leader of this term has told this node to take over when its log has this entry.
@@ -268,6 +272,7 @@ impl Raft {
             leader_heard_at: now,
             leader_is_gone: false,
             delays: Delays::default(),
+            arriving_until: Moment::ZERO,
             resigned_term: None,
             told_to_lead: None,
             verified: applied,

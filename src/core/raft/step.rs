@@ -26,6 +26,7 @@ impl Raft {
             Input::ReadHere { id } => self.on_read_here(id),
             Input::LinkDown { peer } => self.on_link_down(peer),
             Input::Unheard { peer } => self.on_unheard(now, peer),
+            Input::Arriving { peer } => self.on_arriving(now, peer, out),
             Input::Transfer { to } => self.on_transfer(now, to, None, out),
             Input::Disk(event) => self.on_disk(now, event, out),
         }
@@ -101,7 +102,8 @@ impl Raft {
                 self.on_pre_vote_reply(now, from, proposed, reply, wait_ms, out)
             }
             Body::Append { .. } | Body::Heartbeat { .. } if term < self.hard_state.term => {
-                self.answer_old_leader(from, out)
+                // The later term in the reply makes the sender step down. Otherwise this node could never follow a leader.
+                self.send_bare_heartbeat_reply(from, out)
             }
             // `on_read_index_reply` checks the term itself.
             Body::ReadIndexReply { token, index } => self.on_read_index_reply((from, term), (token, index), out),
@@ -135,11 +137,11 @@ impl Raft {
         }
     }
 
-    /// The later term in the reply makes the sender step down. Otherwise this node could never follow a leader.
-    fn answer_old_leader(&self, from: NodeId, out: &mut Outputs) {
+    /// Shows this node's term to a leader. The reply confirms no round, and gives no promise.
+    pub(super) fn send_bare_heartbeat_reply(&self, to: NodeId, out: &mut Outputs) {
         let (space, memory) = (self.space, self.memory);
         let body = Body::HeartbeatReply { round: 0, digest: None, space, promise_ms: 0, memory };
-        out.send.push(self.header().message(from, body));
+        out.send.push(self.header().message(to, body));
     }
 
     fn on_disk(&mut self, now: Moment, event: DiskEvent, out: &mut Outputs) {

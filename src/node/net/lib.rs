@@ -110,7 +110,7 @@ pub use peers::dial::Backoff;
 pub use peers::handshake::Me;
 pub use peers::link_queue::{LinkQueue, QueueFull, Urgency};
 #[doc(hidden)]
-pub use peers::links::{ForwardedRequest, HelloSource, Link, LinkIo, LinkSettings, Links};
+pub use peers::links::{ForwardedRequest, HelloSource, InputEnd, Link, LinkIo, LinkSettings, Links};
 pub use peers::query::{MemberQuery, QueryAnswer, QueryError};
 use pipeline::protocol::ConnectionProtocol;
 #[doc(hidden)]

@@ -310,6 +310,15 @@ impl Script {
                 let (node, peer) = link(args.next_pos().ok_or("which link?")?)?;
                 cluster.step(node, Input::Unheard { peer });
             }
+            // arriving A-B ... ms=N: like `run`, while each node A receives a large message of node B
+            "arriving" => {
+                let time_ms: u64 = number(args, "ms", 0);
+                let links = std::iter::from_fn(|| args.next_pos().map(link)).collect::<Answer<Vec<_>>>()?;
+                for _ in 0..time_ms / 25 {
+                    links.iter().for_each(|&(node, peer)| cluster.step(node, Input::Arriving { peer }));
+                    cluster.run(Duration::from_millis(25), &self.hung);
+                }
+            }
             // transfer A-B: node A hands over the lead to node B, if it can
             "transfer" => {
                 let (node, to) = link(args.next_pos().ok_or("to which node?")?)?;

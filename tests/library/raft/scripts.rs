@@ -79,6 +79,7 @@ scripts! {
     link_broken_alone
     link_broken_log
     link_broken_promise
+    link_narrow
     members_alone
     members_demote
     members_joint

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use bytes::{Bytes, BytesMut};
 use raftkv_base::{LogIndex, Term};
 use raftkv_interthread::events::ToNet;
-use raftkv_net::ForwardedRequest;
+use raftkv_net::{ForwardedRequest, InputEnd};
 use raftkv_raft::Body;
 
 use super::shown::Shown;
@@ -208,7 +208,8 @@ impl World {
         })?;
         let now = self.nodes[to].clock.now(self.now);
         let event = self.with_links(to, |links, io| {
-            links.on_input(now, from_id, length);
+            links.count_input(from_id, length);
+            links.on_read(now, from_id, length, InputEnd::BetweenFrames);
             links.on_frame(io, from_id, frame)
         });
         let Some((event, net)) = event.flatten().zip(self.net(to)) else { return Ok(()) };

@@ -83,7 +83,8 @@ pub(super) struct Repair {
     missing: BTreeMap<LogIndex, Missing>,
     /// The log has replaced missing entries from here on. The disk is intact only after the replacements are durable.
     replaced_from: Option<LogIndex>,
-    ask_at: Moment,
+    /// When the last request should have its answer. `None`: the node asks at once.
+    answer_due: Option<Moment>,
     /// When a snapshot is to replace the first missing entry.
     replace_at: Option<Moment>,
     asked_last: Option<NodeId>,
@@ -292,7 +293,7 @@ impl Raft {
                 self.membership.on_refilled(&entry);
             }
         }
-        self.repair.ask_at = Moment::ZERO;
+        self.repair.answer_due = None;
         self.maybe_advance_commit(out);
         if let Some(leader) = self.other_leader() {
             let matched = self.verified.min(self.held_index());
@@ -341,13 +342,14 @@ impl Raft {
 
     /// Asks the next peer for missing entries. If none are missing, asks the leader for the end of its log.
     pub(super) fn maybe_ask_for_repair(&mut self, now: Moment, out: &mut Outputs) {
-        if !self.repair.suspect || now < self.repair.ask_at || !holds(Guard::MissingAskedFor) {
+        let is_awaited = |due| !self.is_answer_overdue(now, due);
+        if !self.repair.suspect || self.repair.answer_due.is_some_and(is_awaited) || !holds(Guard::MissingAskedFor) {
             return;
         }
         let wanted = self.repair.wanted();
         let asked = if !wanted.is_empty() { self.next_to_ask() } else { self.leader_to_ask() };
         let Some(peer) = asked else { return };
-        self.repair.ask_at = now + self.config.heartbeat;
+        self.repair.answer_due = Some(now + self.config.heartbeat);
         out.send.push(self.header().message(peer, Body::Refill { wanted, nonce: self.repair.nonce }));
     }
 
@@ -393,7 +395,7 @@ impl Raft {
             self.replace_lost_log(index, out);
         }
         if out.refilled.len() > took {
-            self.repair.ask_at = now; // more entries may be missing: the next peer is asked at once
+            self.repair.answer_due = None; // more entries may be missing: the next peer is asked at once
         }
     }
 

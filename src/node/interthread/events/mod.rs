@@ -226,6 +226,10 @@ pub enum FromNet {
     InboundUp {
         peer: NodeId,
     },
+    /// A frame of `peer` is still arriving, and its other messages wait behind that frame. The event repeats while the link makes progress.
+    Arriving {
+        peer: NodeId,
+    },
     /// Two processes run as `node`, which may be this node itself. `text` describes both. Each attempt of the refused
     /// process to connect causes this event.
     DuplicateId {

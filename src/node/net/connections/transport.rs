@@ -201,6 +201,12 @@ impl Transport {
         self.session().map_or(0, TlsSession::held_bytes)
     }
 
+    /// All bytes that TLS has read from the socket. 0 without TLS.
+    #[inline]
+    pub fn encrypted_input_bytes(&self) -> usize {
+        self.session().map_or(0, TlsSession::received_bytes)
+    }
+
     /// The output that TLS has encrypted, and that the socket has not taken completely.
     pub fn unsent_bytes(&self) -> usize {
         self.session().map_or(0, TlsSession::unsent_bytes)

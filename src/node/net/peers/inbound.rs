@@ -12,7 +12,7 @@ use raftkv_wire::Hello;
 use crate::connections::ConnectionTable;
 use crate::connections::connection::ConnectionRole;
 use crate::peers::Peers;
-use crate::peers::links::{HelloSource, LOG_TARGET};
+use crate::peers::links::{HelloSource, InputEnd, LOG_TARGET};
 
 impl Peers {
     /// Checks the certificate of a process that claims to be a peer, and passes its hello on.
@@ -59,16 +59,23 @@ impl Peers {
                 self.tls.report(connection.remote, &std::io::Error::other(why));
                 return self.close(table, consensus, id, CloseReason::Unauthenticated);
             }
-            match connection.read(&mut self.chunk) {
-                Ok(None) => return,
+            let encrypted_before = connection.transport.encrypted_input_bytes();
+            let read = connection.read(&mut self.chunk);
+            let encrypted_bytes = connection.transport.encrypted_input_bytes() - encrypted_before;
+            let ConnectionRole::Peer(peer) = &mut connection.role else { return };
+            let from = peer.from;
+            match read {
+                Ok(None) if encrypted_bytes == 0 => return,
+                Ok(None) => return self.links.on_read(now, from, encrypted_bytes, InputEnd::WithinFrame),
                 Ok(Some(0)) => return self.close(table, consensus, id, CloseReason::Finished),
                 Ok(Some(length)) => {
                     read_bytes += length;
-                    let ConnectionRole::Peer(peer) = &mut connection.role else { return };
-                    self.links.on_input(now, peer.from, length);
+                    self.links.count_input(from, length);
                     let announced = raftkv_wire::input::announced_bytes(&peer.input, FRAME_BYTES_MAX);
                     raftkv_wire::input::append(&mut peer.input, &self.chunk[..length], announced);
-                    self.take_peer_frames(table, consensus, id);
+                    let socket_bytes = if connection.transport.is_encrypted() { encrypted_bytes } else { length };
+                    let Some(end) = self.take_peer_frames(table, consensus, id) else { return };
+                    self.links.on_read(now, from, socket_bytes, end);
                 }
                 Err(error) => {
                     log::debug!(target: LOG_TARGET, "net: a peer at {} can't be read: {error}", connection.remote);
@@ -78,12 +85,19 @@ impl Peers {
         }
     }
 
-    /// Delivers all complete frames in the input of this connection.
-    fn take_peer_frames(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
-        while let Some(connection) = table.get_mut(id) {
-            let ConnectionRole::Peer(peer) = &mut connection.role else { return };
+    /// Delivers all complete frames in the input of this connection. Returns `None` if the connection is no link any more.
+    fn take_peer_frames(
+        &mut self,
+        table: &mut ConnectionTable,
+        consensus: &mut dyn Deliver,
+        id: ConnectionId,
+    ) -> Option<InputEnd> {
+        let end = loop {
+            let connection = table.get_mut(id)?;
+            let ConnectionRole::Peer(peer) = &mut connection.role else { return None };
             let frame = match raftkv_wire::input::take_frame(&mut peer.input, FRAME_BYTES_MAX) {
-                Ok(None) => break,
+                Ok(None) if peer.input.is_empty() => break InputEnd::BetweenFrames,
+                Ok(None) => break InputEnd::WithinFrame,
                 Ok(Some(frame)) => raftkv_wire::decode_peer(frame, peer.from, self.links.me().id, peer.instance),
                 Err(error) => Err(error),
             };
@@ -98,11 +112,13 @@ impl Peers {
                 }
                 Err(why) => {
                     log::warn!(target: LOG_TARGET, "net: the link from node {from} at {} is closed: {why}", connection.remote);
-                    return self.close(table, consensus, id, CloseReason::BadFrame);
+                    self.close(table, consensus, id, CloseReason::BadFrame);
+                    return None;
                 }
             }
-        }
+        };
         table.recount_memory(id);
+        Some(end)
     }
 
     /// Writes the answer to a peer's hello, and schedules another read if input is left.

@@ -3,6 +3,8 @@
 //!
 //! Control messages (votes, heartbeats, acknowledgements) overtake data (entries, forwarded requests). The queue
 //! gathers data in *chunks* of about 64 KiB. A heartbeat waits for at most two chunks, never for all queued entries.
+//! But a chunk holds whole frames, so one large entry can delay it for seconds: see `links/arrival.rs`.
+//!
 //! Raft permits this reordering, since any message may be lost or late. Control messages keep their order among
 //! themselves, and so do data messages.
 

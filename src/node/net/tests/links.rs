@@ -50,7 +50,10 @@ fn get() -> Request {
 }
 
 fn is_about_links(event: &FromNet) -> bool {
-    matches!(event, FromNet::LinkDown { .. } | FromNet::InboundUp { .. } | FromNet::InboundDown { .. })
+    matches!(
+        event,
+        FromNet::LinkDown { .. } | FromNet::InboundUp { .. } | FromNet::InboundDown { .. } | FromNet::Arriving { .. }
+    )
 }
 
 impl Node {
@@ -738,4 +741,28 @@ fn a_program_that_answers_a_hello_with_other_bytes_is_no_peer() {
     let (socket, _) = other.accept().unwrap();
     drop(socket);
     node.link_down("");
+}
+
+#[test]
+fn a_frame_that_is_still_arriving_is_reported_to_consensus() {
+    let node = alone_with_peers(quick());
+    let (mut peer, _) = node.greet(&node.hello_from(2));
+    let mut bytes = BytesMut::new();
+    raftkv_wire::encode_peer(&PeerFrame::Raft(append(2, 1, 300_000)), &mut bytes);
+    peer.write(&bytes[..100_000]);
+    let sender =
+        node.expect("a report", |event| if let FromNet::Arriving { peer } = event { Some(peer) } else { None });
+    assert_eq!(sender, node_id(2));
+    peer.write(&bytes[100_000..]);
+    assert_eq!(node.message(), append(2, 1, 300_000));
+}
+
+#[test]
+fn a_leader_whose_consensus_hangs_stops_sending_its_backlog() {
+    let patient = NetLimits { link_write_deadline: Duration::from_secs(600), ..quick() };
+    let [one, _two] = pair([patient, NetLimits { peer_credit_bytes_max: 1, ..quick() }], |_| {});
+    one.link_up();
+    one.send(ToNet::Send { message: heartbeat(1, 2, 1) });
+    (0..16).for_each(|_| one.send(ToNet::Send { message: append(1, 2, 1 << 20) }));
+    one.link_down("stopped sending heartbeats");
 }

@@ -43,6 +43,10 @@ impl Replica {
                 self.known_problems.is_outdated |= matches!(message.body, Body::AppendRejected { .. });
                 self.turn.step_raft(Input::Message(message), effects);
             }
+            FromNet::Arriving { peer } => {
+                self.turn.cluster.peers_mut().on_heard(self.turn.now, peer);
+                self.turn.step_raft(Input::Arriving { peer }, effects);
+            }
             FromNet::Forwarded { from, id, term, caller, request } => {
                 self.on_forwarded(Recipient::Peer { from, id, caller }, term, request, effects);
             }

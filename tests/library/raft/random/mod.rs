@@ -110,7 +110,11 @@ impl Run {
             93..95 => self.read_anywhere(),
             95..97 => {
                 let (node, peer) = (self.node(), self.node());
-                let input = if self.chance(50) { Input::LinkDown { peer } } else { Input::Unheard { peer } };
+                let input = match self.random.below(3) {
+                    0 => Input::LinkDown { peer },
+                    1 => Input::Unheard { peer },
+                    _ => Input::Arriving { peer },
+                };
                 self.cluster.step(node, input);
             }
             97 => self.partition(),

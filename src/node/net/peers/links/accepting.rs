@@ -14,7 +14,7 @@ use raftkv_interthread::events::{ConnectionId, FromNet};
 use raftkv_wire::{Hello, HelloReply, Identity};
 
 use super::link::Link;
-use super::{InboundLink, LOG_TARGET, LinkIo, Links};
+use super::{Arrival, InboundLink, LOG_TARGET, LinkIo, Links};
 use crate::peers::duplicates::{self, DuplicateDetector, Holder, LinkOwner, ProcessIdentity};
 
 /// The maximum number of different refusals that the log reports. Without this limit, any program could fill the log.
@@ -102,8 +102,10 @@ impl Links {
         }
         io.accept(id, &hello.from, encoded(&self.me.welcome()));
         let cluster = hello.from.cluster;
-        self.inbound
-            .insert(from, InboundLink { connection: id, cluster, process, attempt: hello.attempt, heard_at: io.now() });
+        self.inbound.insert(
+            from,
+            InboundLink { connection: id, cluster, process, attempt: hello.attempt, arrival: Arrival::new(io.now()) },
+        );
         self.note_process(io, hello);
         self.redis.change_channels(&self.shared.subscribers, |channels| channels.peers_mut().forget(from));
         io.deliver(FromNet::InboundUp { peer: from });
@@ -184,7 +186,7 @@ impl Links {
             let why = LinkConflict::Reconnected;
             return if new.number > held.number { Ok(Some((older, why))) } else { Err(why) };
         }
-        let holder = Holder { process: inbound.process.clone(), silence: now.since(inbound.heard_at) };
+        let holder = Holder { process: inbound.process.clone(), silence: now.since(inbound.arrival.read_at()) };
         let owner = self.choose_owner(io, &hello.from, &holder, process);
         // After a peer restarts, a hello of its old process may still arrive. That hello can have the same identity as
         // the new process. So two hellos with equal identities prove two live processes only if the conflict repeats.

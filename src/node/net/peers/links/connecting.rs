@@ -103,6 +103,12 @@ impl Links {
     #[inline(never)]
     fn handle_links_with_deadlines(&mut self, io: &mut impl LinkIo) {
         let now = io.now();
+        if self.arrivals_due.is_some_and(|due| due <= now) {
+            self.report_arrivals(io);
+        }
+        if self.backlog_deadline().is_some_and(|due| due <= now) {
+            self.close_backlogs_without_heartbeats(io);
+        }
         let due = |(id, link): (&NodeId, &Link)| (link.deadline(&self.limits)? <= now).then_some(*id);
         let due: Vec<NodeId> = self.links.iter().filter_map(due).collect();
         for peer in due {

@@ -13,11 +13,13 @@
 //! | `link` | the state of one link on which this node sends |
 //! | `connecting`, `sending` | opens these links; queues their messages |
 //! | `accepting`, `receiving` | accepts the links of peers; takes their messages |
+//! | `arrival` | whether a frame that is still arriving is a sign of life |
 //! | `report` | answers a query for the members |
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod accepting;
+mod arrival;
 mod connecting;
 mod link;
 mod receiving;
@@ -33,13 +35,15 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use raftkv_api::CloseReason;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{ClusterId, Member, Moment, NodeId, Random};
+use raftkv_base::{ClusterId, Member, Moment, NodeId, Random, Term};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, FromNet, KnownMembers};
 use raftkv_redis::SharedRedis;
 use raftkv_wire::{HelloId, Identity};
 
 pub use self::accepting::HelloSource;
+use self::arrival::Arrival;
+pub use self::arrival::InputEnd;
 pub(super) use self::connecting::UNEXPECTED;
 pub use self::link::Link;
 pub use self::sending::ForwardedRequest;
@@ -105,6 +109,10 @@ pub struct Links {
     attempt: HelloId,
     /// The newest accepted connection of each peer.
     inbound: BTreeMap<NodeId, InboundLink>,
+    /// When consensus next learns of the frames that are still arriving. `None`: there are none.
+    arrivals_due: Option<Moment>,
+    /// The term and the time of this node's last heartbeat: see [`Links::close_backlogs_without_heartbeats`].
+    last_heartbeat: Option<(Term, Moment)>,
     /// The process id in the last accepted hello of each peer. A different id means that the peer has restarted.
     processes: BTreeMap<NodeId, NonZeroU64>,
     /// The reasons for refused handshakes that have been logged already.
@@ -125,8 +133,7 @@ struct InboundLink {
     process: ProcessIdentity,
     /// Identifies the hello, so that a delayed older hello of the same process can't replace this connection.
     attempt: Option<HelloId>,
-    /// The time of the last input.
-    heard_at: Moment,
+    arrival: Arrival,
 }
 
 impl Links {
@@ -146,6 +153,8 @@ impl Links {
             roster,
             attempt: HelloId { process, number: 0 },
             inbound: BTreeMap::new(),
+            arrivals_due: None,
+            last_heartbeat: None,
             processes: BTreeMap::new(),
             refusals: BTreeSet::new(),
             duplicates: BTreeMap::new(),
@@ -203,7 +212,11 @@ impl Links {
     /// The next time at which the caller must call [`Links::handle_due`].
     #[inline]
     pub fn deadline(&self) -> Option<Moment> {
-        self.links.values().filter_map(|link| link.deadline(&self.limits)).min()
+        let Some(of_links) = self.links.values().filter_map(|link| link.deadline(&self.limits)).min() else {
+            return self.arrivals_due;
+        };
+        // A link with a backlog has a deadline of its own, so the usual turn needs no further look at the links.
+        [Some(of_links), self.arrivals_due, self.backlog_deadline()].into_iter().flatten().min()
     }
 
     // ---- changes of the peers and of the cluster id --------------------------------------------------------

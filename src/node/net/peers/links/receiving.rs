@@ -8,16 +8,34 @@ use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::events::{ConnectionId, FromNet};
 use raftkv_wire::PeerFrame;
 
+use super::arrival::{InputEnd, REPORT_INTERVAL};
 use super::{LinkIo, Links};
 use crate::peers::duplicates::DuplicateDetector;
 
 impl Links {
-    /// The inbound link of `from` has brought so many `bytes`.
+    /// The socket of the inbound link of `from` has brought so many bytes. With TLS, they count before their decryption, because
+    /// one record can take longer than an election timeout.
     #[inline]
-    pub fn on_input(&mut self, now: Moment, from: NodeId, bytes: usize) {
-        if let Some(inbound) = self.inbound.get_mut(&from) {
-            inbound.heard_at = now;
+    pub fn on_read(&mut self, now: Moment, from: NodeId, socket_bytes: usize, end: InputEnd) {
+        let Some(inbound) = self.inbound.get_mut(&from) else { return };
+        inbound.arrival.on_read(now, socket_bytes, end);
+        if inbound.arrival.is_progressing(now) {
+            self.arrivals_due.get_or_insert(now + REPORT_INTERVAL);
         }
+    }
+
+    pub(super) fn report_arrivals(&mut self, io: &mut impl LinkIo) {
+        let now = io.now();
+        self.arrivals_due = None;
+        for (&peer, _) in self.inbound.iter().filter(|(_, inbound)| inbound.arrival.is_progressing(now)) {
+            io.deliver(FromNet::Arriving { peer });
+            self.arrivals_due = Some(now + REPORT_INTERVAL);
+        }
+    }
+
+    /// Counts the bytes of frames from `from`, for the metrics.
+    #[inline]
+    pub fn count_input(&self, from: NodeId, bytes: usize) {
         if let Some(link) = self.links.get(&from) {
             link.counters.count_received(bytes);
         }

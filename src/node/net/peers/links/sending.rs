@@ -9,9 +9,10 @@ use raftkv_api::{CapacityLimit, CloseReason, ErrorCode, LeaseResult, Outcome, Re
 use raftkv_base::limits::{
     CHANGE_METADATA_LEVEL, COUNTED_AT_ONCE_BYTES, MEMBER_CHANGES_LEVEL, SUBSCRIBER_COUNTS_LEVEL, WRITE_LISTS_LEVEL,
 };
-use raftkv_base::{NodeId, Term};
+use raftkv_base::{Moment, NodeId, Term};
 use raftkv_interthread::events::{FromNet, no_link_to_leader, reply_cost_bytes};
-use raftkv_raft::Message;
+use raftkv_raft::limits::ADAPTIVE_TIMEOUT_MAX;
+use raftkv_raft::{Body, Message};
 use raftkv_redis::CountCursor;
 use raftkv_wire::{PeerFrame, REACHED_PEERS_MAX};
 
@@ -33,7 +34,33 @@ impl Links {
         if !self.links.get(&to).is_some_and(|link| link.knows(&message)) {
             return;
         }
+        if matches!(message.body, Body::Heartbeat { .. }) {
+            self.last_heartbeat = Some((message.term, io.now()));
+        }
         self.queue_for(io, to, urgency, &PeerFrame::Raft(message));
+    }
+
+    /// When [`Links::close_backlogs_without_heartbeats`] is due. `None`: no socket is full, or this node has not led in its term.
+    #[inline(never)]
+    pub(super) fn backlog_deadline(&self) -> Option<Moment> {
+        let (_, sent_at) = self.last_heartbeat.filter(|(term, _)| *term >= self.shared.status.term())?;
+        let silence_max = ADAPTIVE_TIMEOUT_MAX.max(2 * self.shared.status.election_timeout());
+        self.links.values().any(|link| link.stalled_since.is_some()).then(|| sent_at + silence_max)
+    }
+
+    /// Consensus hangs, or has given up the lead. But the followers take the arriving frames for heartbeats (see `arrival`), and
+    /// would elect no other leader until the queues are empty.
+    pub(super) fn close_backlogs_without_heartbeats(&mut self, io: &mut impl LinkIo) {
+        self.last_heartbeat = None;
+        let backlogged = self.links.iter().filter(|(_, link)| link.stalled_since.is_some());
+        for peer in Vec::from_iter(backlogged.map(|(peer, _)| *peer)) {
+            self.lose_link(
+                io,
+                peer,
+                CloseReason::Unread,
+                "data wait for it, but this node has stopped sending heartbeats",
+            );
+        }
     }
 
     /// Forwards a client's request to the leader. If the request can't be sent, refuses it at once. No other node has

@@ -1,0 +1,46 @@
+//! A large message on a narrow link, which holds up all later messages of its sender.
+//!
+//! The driver reports the progress of such a message with [`Input::Arriving`](crate::Input::Arriving).
+//!
+//! | the sender is | this node |
+//! |---|---|
+//! | its leader | does not campaign, and tells the leader that it still follows |
+//! | its follower | counts that follower for CheckQuorum |
+//! | any peer | does not ask again for a snapshot's part or a lost entry, because each copy would lengthen the queue |
+//!
+//! SAFETY: the bytes may be old, and have no known term. So they give no promise, extend no lease, and confirm no read.
+
+use std::time::Duration;
+
+use raftkv_base::{Moment, NodeId};
+
+use super::{Outputs, Raft, RoleState};
+
+/// The longest further wait for an answer. The arriving messages may be other ones, and the request may be lost.
+const ANSWER_DELAY_MAX: Duration = Duration::from_secs(60);
+
+impl Raft {
+    pub(super) fn on_arriving(&mut self, now: Moment, peer: NodeId, out: &mut Outputs) {
+        // On a fast and busy link, some message is always incomplete, but the others arrive in time.
+        let interval = self.config.heartbeat;
+        let is_late = |heard_at: Moment| now.since(heard_at) >= interval;
+        if let RoleState::Leader(leading) = &mut self.state {
+            let heard_at = leading.peers.get_mut(&peer).and_then(|progress| progress.heard_at.as_mut());
+            let Some(heard_at) = heard_at.filter(|heard_at| is_late(**heard_at)) else { return };
+            *heard_at = now;
+        } else if self.leader == Some(peer) && !self.leader_is_gone {
+            if !is_late(self.leader_heard_at) {
+                return;
+            }
+            self.leader_heard_at = now;
+            self.reset_election_deadline(now);
+            self.send_bare_heartbeat_reply(peer, out);
+        }
+        self.arriving_until = now + self.config.election_timeout_max;
+    }
+
+    /// Whether to give up on a peer's answer that was `due`. A large answer may still be arriving.
+    pub fn is_answer_overdue(&self, now: Moment, due: Moment) -> bool {
+        now >= self.arriving_until.clamp(due, due + ANSWER_DELAY_MAX)
+    }
+}

@@ -1,0 +1,118 @@
+//! Decides whether a frame that is still arriving shows that its sender is alive. Pure.
+//!
+//! No message overtakes a frame, and the largest entry takes 13 s at 1 Mbit/s. So the links report such a frame to consensus, in
+//! place of the heartbeats and answers that wait behind it.
+//!
+//! Each received byte pays for the time that it takes at [`RATE_MIN_BYTES_PER_S`]. The frame counts while its time is paid for. So a
+//! link may deliver in bursts, or wait for a retransmission, but a trickle never counts.
+
+use std::time::Duration;
+
+use raftkv_base::Moment;
+
+/// The pause between two reports. It is half of the default heartbeat interval. A frame that arrives faster causes no report.
+pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(25);
+/// Four followers that share 1 Mbit/s each get a little more.
+const RATE_MIN_BYTES_PER_S: u64 = 24_000;
+/// The most time that a link can save up, or owe. A failure in the middle of a frame delays the election by up to this time.
+const BALANCE_MAX: Duration = Duration::from_secs(1);
+
+/// Where the input of a link ends after a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InputEnd {
+    BetweenFrames,
+    WithinFrame,
+}
+
+/// The progress of the input on one inbound link.
+#[derive(Debug)]
+pub(super) struct Arrival {
+    read_at: Moment,
+    end: InputEnd,
+    /// The input counts as a sign of life until then.
+    paid_until: Moment,
+}
+
+impl Arrival {
+    pub fn new(now: Moment) -> Arrival {
+        Arrival { read_at: now, end: InputEnd::BetweenFrames, paid_until: now }
+    }
+
+    /// The time of the last input.
+    pub fn read_at(&self) -> Moment {
+        self.read_at
+    }
+
+    #[inline]
+    pub fn on_read(&mut self, now: Moment, bytes: usize, end: InputEnd) {
+        let continues_frame = self.end == InputEnd::WithinFrame;
+        // A link that pauses between its bursts also pauses after the last burst of a frame.
+        let follows_pause = continues_frame && now.since(self.read_at) >= REPORT_INTERVAL;
+        self.paid_until = if end == InputEnd::WithinFrame || follows_pause {
+            let earliest = if continues_frame { now - BALANCE_MAX } else { now };
+            let paid = Duration::from_micros(bytes as u64 * 1_000_000 / RATE_MIN_BYTES_PER_S);
+            (self.paid_until.max(earliest) + paid).min(now + BALANCE_MAX)
+        } else {
+            now
+        };
+        self.read_at = now;
+        self.end = end;
+    }
+
+    #[inline]
+    pub fn is_progressing(&self, now: Moment) -> bool {
+        now < self.paid_until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::InputEnd::{BetweenFrames, WithinFrame};
+    use super::*;
+
+    fn at(ms: u64) -> Moment {
+        Moment::ZERO + Duration::from_millis(ms)
+    }
+
+    /// A frame gets `bytes` every `pause_ms` during `period_ms`. Returns the milliseconds in which it counts.
+    fn counted_ms(arrival: &mut Arrival, period_ms: std::ops::Range<u64>, bytes: usize, pause_ms: u64) -> usize {
+        let counts = |ms: &u64| {
+            if ms.is_multiple_of(pause_ms) {
+                arrival.on_read(at(*ms), bytes, WithinFrame);
+            }
+            arrival.is_progressing(at(*ms))
+        };
+        period_ms.filter(counts).count()
+    }
+
+    #[test]
+    fn a_frame_counts_without_a_gap_at_one_megabit_in_packets_or_bursts_and_at_a_quarter_of_that() {
+        for (bytes, pause_ms) in [(1448, 12), (32_768, 263), (65_536, 525), (1448, 49)] {
+            assert_eq!(counted_ms(&mut Arrival::new(at(0)), 0..10_000, bytes, pause_ms), 10_000, "{bytes}");
+        }
+    }
+
+    #[test]
+    fn a_trickle_does_not_count_even_after_a_quick_beginning_but_a_recovered_link_does() {
+        for (bytes, pause_ms) in [(1, 1), (100, 10), (1448, 120), (8192, 1000)] {
+            let mut arrival = Arrival::new(at(0));
+            arrival.on_read(at(0), 1 << 20, WithinFrame);
+            counted_ms(&mut arrival, 0..3000, bytes, pause_ms);
+            assert_eq!(counted_ms(&mut arrival, 3000..60_000, bytes, pause_ms), 0, "{bytes}");
+            counted_ms(&mut arrival, 60_000..60_300, 1448, 12);
+            assert!(arrival.is_progressing(at(60_300)), "{bytes}");
+        }
+    }
+
+    #[test]
+    fn a_complete_frame_excuses_a_silence_only_on_a_link_that_has_paused_within_it() {
+        for (last_read_ms, is_excused) in [(1, false), (263, true)] {
+            let mut arrival = Arrival::new(at(0));
+            arrival.on_read(at(0), 32_768, WithinFrame);
+            arrival.on_read(at(last_read_ms), 30_000, BetweenFrames);
+            assert_eq!(arrival.is_progressing(at(last_read_ms + 240)), is_excused);
+            arrival.on_read(at(600), 40, BetweenFrames);
+            assert!(!arrival.is_progressing(at(600)));
+        }
+    }
+}
