@@ -54,10 +54,17 @@ impl Client {
         self.node.as_ref()?.cluster.as_deref()
     }
 
-    /// Closes the connection, and makes the next attempt prefer the other nodes.
+    /// Like [`Client::disconnect`], but the client also avoids the node for a while if it leads.
     pub(super) fn leave_node(&mut self) {
-        if let Some(node) = self.node.take() {
+        if let Some(node) = &self.node {
             self.addresses.avoid(&node.address, Instant::now());
+        }
+        self.disconnect();
+    }
+
+    /// Closes the connection, and makes the next attempt prefer the other nodes.
+    pub(super) fn disconnect(&mut self) {
+        if let Some(node) = self.node.take() {
             self.addresses.on_failure(&node.address);
         }
     }

@@ -117,6 +117,10 @@ impl Client {
             };
             pending.numbered = Some(write.clone().numbered(Some(id)));
         }
+        if pending.unknown_outcome.is_some() && is_large(write) {
+            // The greeting names the leader, so the attempt can move there before it sends the write.
+            self.ensure_connected(deadline)?;
+        }
         let outcome = match self.attempt(pending.numbered.as_ref().unwrap_or(write), deadline) {
             Ok(outcome) => outcome,
             Err(failure) => return Err(self.on_failed_write(write, pending, failure)),
@@ -136,7 +140,11 @@ impl Client {
         match failure {
             // The write has a number in the session, or is a keep-alive. So a second attempt is safe.
             Failure::Final(error @ Error::OutcomeUnknown { .. }) => {
-                self.leave_node();
+                if is_large(write) {
+                    self.disconnect();
+                } else {
+                    self.leave_node();
+                }
                 pending.unknown_outcome.get_or_insert_with(|| error.clone());
                 Failure::Retry(error)
             }
@@ -185,6 +193,12 @@ impl Client {
             Err(failure) => Err(failure),
         }
     }
+}
+
+/// The retry of a large write returns to the same leader, if another node still names it. Through a follower, the write would cross the
+/// links between the nodes again, and their bandwidth may be the reason for the retry.
+fn is_large(write: &Request) -> bool {
+    write.describe().memory_bytes() >= api::protobuf::LARGE_WRITE_BYTES_MIN
 }
 
 /// Whether the client gives `write` a number in its session.

@@ -11,6 +11,8 @@
 //! writes a hardware address into this table that nobody owns. All packets then disappear without an error, as in a
 //! broken switch. The test needs no firewall for this.
 
+use std::time::Duration;
+
 use crate::common::commands::{run, text};
 use crate::common::secluded::{self, shell, try_shell};
 use crate::common::{self, Processes, eventually, require};
@@ -236,4 +238,25 @@ fn links_that_delay_and_lose_packets_lose_no_write() {
 #[test]
 fn narrow_links_lose_no_write() {
     slow("narrow links", "tbf rate 4mbit burst 4kb latency 50ms");
+}
+
+/// Both followers share the leader's link, so the value takes longer than the timeout of a request.
+#[test]
+fn a_large_value_commits_on_a_link_of_one_megabit_without_an_election() {
+    let _alone = crate::alone();
+    require!("ip", "tc");
+    secluded::run(secluded::NETWORK, || {
+        let network = Network::lay();
+        let mut cluster = network.cluster(&[]);
+        let mut client = cluster.client_of(&[1, 2, 3], Duration::from_secs(60));
+        client.put("small", "v").expect("the cluster works");
+        cluster.converge();
+        if let Err(why) = network.shape("tbf rate 1mbit burst 4kb latency 50ms") {
+            return common::skip(&format!("this kernel has no such queue: {why}"));
+        }
+        let elections = || (1..=NODES).map(|node| cluster.log(node).matches("it was elected").count()).sum::<usize>();
+        let before = elections();
+        client.put("large", vec![7; 600_000]).expect("the value commits");
+        assert!(before > 0 && elections() <= before + 1, "a busy machine explains only one election");
+    });
 }

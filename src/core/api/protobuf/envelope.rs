@@ -91,6 +91,17 @@ pub fn encode_envelope_with(
     if is_tight { data.into() } else { Bytes::copy_from_slice(&data) }
 }
 
+/// From this size on, the client and the leader keep the retry of a write off the links between the nodes. A second copy of a smaller
+/// write delays nobody for long.
+pub const LARGE_WRITE_BYTES_MIN: usize = 32 * 1024;
+
+/// The bytes of the commands in `data`, which [`encode_envelope_with`] has made with these `times`.
+pub fn encoded_commands(times: EntryTimes, data: &Bytes) -> Bytes {
+    let mut head_bytes = 0;
+    let empty = encode_envelope_with(version_of_envelope(data), times, 0, |head| head_bytes = head.len());
+    data.slice(head_bytes..data.len() - (empty.len() - head_bytes))
+}
+
 /// The most bytes that [`append_command`] adds.
 pub fn encoded_bytes_max(command: &Command) -> usize {
     const TAG_AND_LENGTH_BYTES_MAX: usize = 5;

@@ -80,8 +80,9 @@ mod watches;
 
 pub use client::{ClientRequest, Style, encode_reply, encode_request, take_reply, take_request};
 pub use envelope::{
-    LoggedCommand, LoggedEnvelope, append_command, decode_envelope, encode_envelope, encode_envelope_with,
-    encoded_bytes_max, read_commands, read_envelope, trim_of_envelope, try_each_command, version_of_envelope,
+    LARGE_WRITE_BYTES_MIN, LoggedCommand, LoggedEnvelope, append_command, decode_envelope, encode_envelope,
+    encode_envelope_with, encoded_bytes_max, encoded_commands, read_commands, read_envelope, trim_of_envelope,
+    try_each_command, version_of_envelope,
 };
 pub use fast::compound::{CompoundRequest, CompoundWrite, NumberedOperation, compound_request};
 pub use fast::simple::{BorrowedWrite, append_simple, encode_simple_read, simple_get, simple_request};

@@ -14,6 +14,7 @@ mod long_entries;
 mod lost_history;
 mod members;
 mod memory;
+mod narrow_links;
 mod pacing;
 mod placement;
 mod problems;

@@ -10,6 +10,7 @@
 //! | `copies` | how much the routines in the log may copy |
 //! | `range_deletes` | lets a range delete that stands alone remove any number of keys |
 //! | `pending` | answers the writes in the log when their entries are applied |
+//! | `retries` | lets the retry of a large write wait for the entry of its first attempt |
 //! | `revocations` | holds the answer to the revocation of a lease until its keys are gone |
 
 pub(crate) mod budget;
@@ -20,4 +21,5 @@ pub(crate) mod pending;
 pub(crate) mod proposal;
 pub(crate) mod proposer;
 pub(crate) mod range_deletes;
+mod retries;
 mod revocations;

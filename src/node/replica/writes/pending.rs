@@ -18,6 +18,7 @@ use crate::effects::{Effects, Recipient};
 use crate::reply;
 use crate::writes::proposal::{Proposal, WriteKind};
 use crate::writes::range_deletes;
+use crate::writes::retries::RepeatableWrite;
 use crate::writes::revocations::PendingRevocations;
 
 /// The writes of one request in a log entry.
@@ -37,7 +38,9 @@ pub struct PendingWrite {
     pub revoked_leases: Vec<(usize, LeaseId)>,
     /// `None` after the answer `outcome_unknown`. The entry may still be applied.
     pub recipient: Option<Recipient>,
+    /// The deadline of the first attempt. These deadlines ascend in the order of the log.
     pub deadline: Moment,
+    pub repeatable: Option<Box<RepeatableWrite>>,
 }
 
 impl PendingWrite {
@@ -98,6 +101,26 @@ impl PendingWrites {
             position += write.length;
             self.add_write(write);
         }
+    }
+
+    /// Lets a retry find the write that [`PendingWrites::add_entry`] has just added.
+    pub fn mark_last_as_repeatable(&mut self, repeatable: Box<RepeatableWrite>) {
+        self.writes.back_mut().expect("the caller has added a write").repeatable = Some(repeatable);
+    }
+
+    /// The position of an earlier attempt of the same write, for [`PendingWrites::replace_attempt`].
+    pub fn find_attempt(&self, retry: &RepeatableWrite) -> Option<usize> {
+        self.writes.iter().position(|write| write.repeatable.as_ref().is_some_and(|own| own.commands == retry.commands))
+    }
+
+    /// Lets `retry` wait for the entry of the earlier attempt. Returns the recipient of that attempt, if it has no answer yet.
+    pub fn replace_attempt(&mut self, now: Moment, attempt: usize, retry: Proposal) -> Option<Recipient> {
+        let write = &mut self.writes[attempt];
+        let mut repeatable = write.repeatable.take().expect("`find_attempt` has compared it");
+        repeatable.retry_deadline = now + self.request_timeout;
+        let retry =
+            retry.into_pending(Proposed { index: write.index, term: write.term }, write.position, write.deadline);
+        std::mem::replace(write, PendingWrite { repeatable: Some(repeatable), ..retry }).recipient
     }
 
     fn add_write(&mut self, write: PendingWrite) {
@@ -213,7 +236,9 @@ impl PendingWrites {
     pub fn take_expired(&mut self, now: Moment) -> Vec<Recipient> {
         let mut expired = Vec::new();
         for write in self.writes.iter_mut().take_while(|write| write.deadline <= now) {
-            expired.extend(write.recipient.take());
+            if write.repeatable.as_ref().is_none_or(|repeatable| repeatable.retry_deadline <= now) {
+                expired.extend(write.recipient.take());
+            }
         }
         let replaced = self.replaced.extract_if(.., |_, write| write.deadline <= now);
         expired.extend(replaced.filter_map(|(_, write)| write.recipient));

@@ -138,6 +138,14 @@ impl Proposal {
         }
     }
 
+    /// Whether each write has a number in a session, and so takes effect once however often it is sent.
+    pub fn is_numbered(&self) -> bool {
+        match self.encoded_run() {
+            Some(run) => run.is_numbered(),
+            None => self.commands.iter().all(|command| command.session != 0),
+        }
+    }
+
     pub fn cost_bytes(&self) -> usize {
         match self.encoded_run() {
             Some(run) => run.cost_bytes(),
@@ -220,6 +228,7 @@ impl Proposal {
             revoked_leases,
             recipient: Some(self.recipient),
             deadline,
+            repeatable: None,
         }
     }
 

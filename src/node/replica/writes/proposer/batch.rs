@@ -12,6 +12,7 @@ use crate::reply;
 use crate::writes::pending::PendingWrites;
 use crate::writes::proposal::{Proposal, encode_entry, fitting_into_entry};
 use crate::writes::proposer::Proposer;
+use crate::writes::retries::RepeatableWrite;
 
 /// The first `len` writes in the proposer's queue. A write leaves the queue only with a refusal or into the log, so a dropped
 /// batch loses no write.
@@ -111,11 +112,23 @@ impl WriteBatch<'_> {
         while rest.len() > 0 {
             let count = fitting_into_entry(rest.as_slice());
             let in_entry = &rest.as_slice()[..count];
-            match turn.cluster.propose(turn.now, encode_entry(times, in_entry), &mut effects.raft) {
+            let data = encode_entry(times, in_entry);
+            let repeatable = RepeatableWrite::of(times, in_entry, &data);
+            if let Some(attempt) = repeatable.as_ref().and_then(|retry| writes.find_attempt(retry)) {
+                let retry = rest.next().expect("the entry has one write");
+                if let Some(earlier) = writes.replace_attempt(turn.now, attempt, retry) {
+                    effects.reply(earlier, reply::write_expired(turn.cluster.leader()));
+                }
+                continue;
+            }
+            match turn.cluster.propose(turn.now, data, &mut effects.raft) {
                 Ok(proposed) => {
                     self.proposer.copies.reserve(proposed.index, in_entry);
                     last = Some(proposed.index);
                     writes.add_entry(turn.now, proposed, rest.by_ref().take(count));
+                    if let Some(repeatable) = repeatable {
+                        writes.mark_last_as_repeatable(repeatable);
+                    }
                 }
                 Err(refused) => {
                     for proposal in rest.by_ref().take(count) {

@@ -1,0 +1,74 @@
+//! Messages that take longer than the timeouts of their requests.
+
+use raftkv_api::WriteId;
+use raftkv_base::SessionId;
+
+use super::*;
+
+fn large_put(byte: u8) -> Request {
+    Request::Write(Operation::Put { key: "k".into(), value: vec![byte; 100_000].into() })
+}
+
+fn numbered(write: Request, session: SessionId, number: u64) -> Request {
+    write.numbered(Some(WriteId { session, number, confirmed: 0 }))
+}
+
+fn leader_with_session() -> (Rig, SessionId) {
+    let mut rig = leader_at(limits::PEER_PROTOCOL_LEVEL);
+    rig.ask(Request::OpenSession);
+    let effects = commit(&mut rig);
+    let Ok(Outcome::Session { id, .. }) = replies(&effects)[0].1.result else { panic!("{effects:?}") };
+    (rig, id)
+}
+
+/// Lets time pass while large messages of nodes 2 and 3 arrive.
+fn receive_slowly(rig: &mut Rig, seconds: u64) -> Effects {
+    let mut all = Effects::default();
+    for _ in 0..seconds * 40 {
+        rig.now = rig.now + Duration::from_millis(25);
+        for peer in [2, 3] {
+            rig.on_net(FromNet::Arriving { peer: node(peer) });
+        }
+        all.net.extend(rig.tick().net);
+    }
+    all
+}
+
+fn codes(effects: &Effects) -> Vec<(u64, Option<ErrorCode>)> {
+    replies(effects).into_iter().map(|(sequence, reply)| (sequence, code(reply))).collect()
+}
+
+#[test]
+fn each_retry_of_a_large_write_waits_for_the_first_entry_within_its_own_timeout() {
+    const UNKNOWN: Option<ErrorCode> = Some(ErrorCode::OutcomeUnknown);
+    let (mut rig, session) = leader_with_session();
+    let write = numbered(large_put(1), session, 1);
+    rig.ask(write.clone());
+    receive_slowly(&mut rig, 3);
+    let retried = rig.ask(write.clone());
+    assert!(retried.raft.persists.is_empty());
+    assert_eq!(codes(&retried), [(2, UNKNOWN)]);
+    assert_eq!(codes(&receive_slowly(&mut rig, 4)), []);
+    assert_eq!(codes(&receive_slowly(&mut rig, 2)), [(3, UNKNOWN)]);
+    assert!(rig.ask(write).raft.persists.is_empty());
+    assert_eq!(codes(&commit(&mut rig)), [(4, None)]);
+}
+
+#[test]
+fn a_write_with_another_number_or_value_or_without_a_session_is_no_retry() {
+    let (mut rig, session) = leader_with_session();
+    let of_session = [(1, 1), (1, 2), (2, 1)].map(|(byte, number)| numbered(large_put(byte), session, number));
+    for write in of_session.into_iter().chain([large_put(1), large_put(1)]) {
+        assert_eq!(rig.ask(write).raft.persists.len(), 1);
+    }
+}
+
+#[test]
+fn a_node_asks_for_a_part_of_a_snapshot_again_only_after_a_minute_while_a_large_message_arrives() {
+    let mut rig = Rig::following_to_entry_4();
+    rig.receive(2, 2, Body::LogDropped { start: LogIndex(9) });
+    let is_request =
+        |event: &&ToNet| matches!(event, ToNet::Send { message: Message { body: Body::SnapshotWanted { .. }, .. } });
+    assert_eq!(receive_slowly(&mut rig, 60).net.iter().filter(is_request).count(), 1);
+    assert_eq!(receive_slowly(&mut rig, 5).net.iter().filter(is_request).count(), 1);
+}
