@@ -252,7 +252,8 @@ fn awaited_data(source: DataSource) -> String {
 pub fn without_snapshot(disk: &str) -> String {
     format!(
         "no snapshot on {disk} is sound: the node serves no client before another one has sent it the data; start all \
-         nodes, and if none has a sound snapshot, fill a new cluster from a backup (raftkv manual on-call#data-corruption)"
+         nodes, and name them as peers in this node's options. Only if none has a sound snapshot or its whole log, fill a new cluster \
+         from a backup (raftkv manual on-call#data-corruption)"
     )
 }
 

@@ -24,12 +24,15 @@
 //! win an election against it. If nobody has sent a state for long, the node does stand for election. It then *lends its log*:
 //! it leads only until the others have the whole log. Meanwhile it serves no client, and counts as a candidate outside this
 //! layer. Then another node can win, and send its state.
+//!
+//! A node that has lost the members with its snapshots can't even do that. But it knows that the entry before its log is committed, and
+//! names it in its requests. A peer with that entry can then apply its log up to there, and take the snapshot, without any leader.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{EntryId, InstanceId, LogIndex, Members, Moment, NodeId, PersistSeq};
+use raftkv_base::{EntryId, InstanceId, LogIndex, Members, Moment, NodeId, PersistSeq, Term};
 
 use super::progress::Progress;
 use super::{Body, COUNTER_MAX, Install, Outputs, Raft, RoleState, SnapshotPart, SnapshotRead};
@@ -233,6 +236,23 @@ impl Raft {
         self.install.needed.as_ref()?.source.as_ref().map(|source| source.from.0)
     }
 
+    /// A peer in `term` has named the last entry of a snapshot, which is always committed. A log with that entry has the same entries
+    /// before it (Log Matching). This node must know that term, or it could still follow a leader from before the commit.
+    pub(super) fn learn_commit_from_snapshot(&mut self, now: Moment, term: Term, last: EntryId, out: &mut Outputs) {
+        if self.leader.is_none() && term <= self.hard_state.term && self.log.matches(last.index, last.term) {
+            self.commit = self.commit.max(last.index);
+            if !self.membership.may_lead(self.commit) {
+                self.become_follower(
+                    now,
+                    self.hard_state.term,
+                    None,
+                    "a committed change has taken its vote".to_string(),
+                    out,
+                );
+            }
+        }
+    }
+
     /// A peer asks for a part of a snapshot. If this node's state is wrong, so may be its snapshots.
     pub(super) fn on_snapshot_wanted(&self, wanted: SnapshotRead, out: &mut Outputs) {
         if self.agreement.diverged().is_none() || !holds(Guard::WrongStateKept) {
@@ -281,6 +301,7 @@ impl Raft {
         let Some(peer) = asked.or_else(|| self.next_to_ask()).or(leader) else { return };
         let header = self.header();
         let (delivered, is_wrong) = (self.delivery.delivered, self.agreement.diverged().is_some());
+        let lost_snapshot = (self.lacks_state() && self.is_snapshot_overdue()).then(|| self.log.start());
         let Some(needed) = &mut self.install.needed else { return };
         needed.answer_due = Some(now + PART_TIMEOUT);
         needed.unanswered = needed.unanswered.saturating_add(1);
@@ -289,7 +310,7 @@ impl Raft {
         }
         let (last, offset) = match &needed.source {
             Some(source) if source.from.0 == peer => (source.last, source.stored),
-            _ => (EntryId::default(), 0),
+            _ => (lost_snapshot.filter(|lost| lost.index >= needed.at_least).unwrap_or_default(), 0),
         };
         let at_least = needed.at_least;
         out.send.push(header.message(peer, Body::SnapshotWanted { at_least, last, offset }));

@@ -65,7 +65,7 @@ pub enum Body {
     /// The leader's log begins after `start`, and the receiver needs an earlier entry. It must get a snapshot.
     LogDropped { start: LogIndex },
     /// Asks for the part at `offset` of the snapshot that ends with `last`. The receiver may answer with the first part
-    /// of another snapshot, if that one includes the entry at `at_least`. Has no effect on the receiver's state.
+    /// of another snapshot, if that one includes the entry at `at_least`. The receiver learns that `last` is committed.
     SnapshotWanted { at_least: LogIndex, last: EntryId, offset: u64 },
     /// The paper's InstallSnapshot. Unlike in the paper, the receiver asks for each part, with `SnapshotWanted`.
     SnapshotPart(SnapshotPart),

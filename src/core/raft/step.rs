@@ -86,6 +86,7 @@ impl Raft {
                 return self.on_refilled(now, (from, instance, term), refilled, out);
             }
             Body::SnapshotWanted { at_least, last, offset } => {
+                self.learn_commit_from_snapshot(now, term, last, out);
                 let confirmed = self.confirmed_until();
                 return self.on_snapshot_wanted(SnapshotRead { to: from, at_least, confirmed, last, offset }, out);
             }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use raftkv::api::Status;
 use raftkv::base::{ClusterId, EntryId, HardState, InstanceId, LogIndex, Member, Members, Moment, NodeId, Term};
+use raftkv::client::ClientSettings;
 use raftkv::node::settings::Tuning;
 use raftkv::raft::{Body, Config, Input, LogTail, Outputs, Raft, Recovered};
 
@@ -28,6 +29,16 @@ fn fill(nodes: &Embedded, id: NodeId) -> usize {
     panic!("the log never ends: {:?}", nodes.disks[&id].files());
 }
 
+fn ruin_snapshots(nodes: &Embedded, id: NodeId) {
+    let disk = &nodes.disks[&id];
+    let names: Vec<String> = disk.files().into_iter().filter(|name| name.ends_with(".snap")).collect();
+    assert!(!names.is_empty());
+    for name in names {
+        let length = disk.contents(&name).expect("it is there").len();
+        disk.alter(&name, 0, &vec![0x55; length]);
+    }
+}
+
 /// Nothing is left of the snapshots but their names. The node keeps its log and its vote.
 #[test]
 fn a_node_with_ruined_snapshots_gets_the_data_from_another_node() {
@@ -36,17 +47,35 @@ fn a_node_with_ruined_snapshots_gets_the_data_from_another_node() {
     let (_, follower) = nodes.leader_and_follower();
     let keys = fill(&nodes, follower);
     nodes.cluster.kill(follower);
-    let disk = &nodes.disks[&follower];
-    let names: Vec<String> = disk.files().into_iter().filter(|name| name.ends_with(".snap")).collect();
-    assert!(!names.is_empty());
-    for name in names {
-        let length = disk.contents(&name).expect("it is there").len();
-        disk.alter(&name, 0, &vec![0x55; length]);
-    }
+    ruin_snapshots(&nodes, follower);
     nodes.cluster.restart(follower).expect("the node starts");
     let has_all = |status: &Status| status.keys == keys as u64 && status.problems.is_empty();
     nodes.await_status(follower, "all data", has_all);
     nodes.assert_all_run();
+}
+
+/// The node with the longer log can't campaign without the members, and refuses its vote. The other node has all committed entries,
+/// but has forgotten that they are committed.
+#[test]
+fn two_voters_elect_a_leader_although_the_longer_log_has_lost_its_snapshots_and_the_members() {
+    let tuning = Tuning { segment_bytes: 4 * 1024 * 1024, scrub_interval: None, ..Tuning::default() };
+    let mut nodes = Embedded::start(tuning, 7);
+    let (ruined, intact) = nodes.leader_and_follower();
+    let keys = fill(&nodes, ruined) as u64;
+    nodes.await_status(intact, "all data", |status| status.keys == keys);
+    nodes.cluster.kill(intact);
+    let settings = ClientSettings { timeout: WAIT_MAX, ..ClientSettings::default() };
+    nodes.cluster.connect(settings).put("last", "v").expect("a majority runs");
+    for id in (1..=3).map(id).filter(|id| *id != intact) {
+        nodes.cluster.kill(id);
+    }
+    ruin_snapshots(&nodes, ruined);
+    for id in [ruined, intact] {
+        nodes.cluster.restart(id).expect("the node starts");
+    }
+    for id in [ruined, intact] {
+        nodes.await_status(id, "a leader, and all data", |status| status.leader.is_some() && status.keys == keys + 1);
+    }
 }
 
 /// Nobody answers a node that waits for a state. Then it stands for election, because only its log may help the others. But
