@@ -55,7 +55,7 @@ impl Drop for Copy {
     }
 }
 
-fn copy_directory(from: &Path, to: &Path) {
+pub fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir(to).expect("a new directory");
     for entry in fs::read_dir(from).expect("the directory is there") {
         let entry = entry.expect("it can be read");

@@ -25,5 +25,6 @@ mod templates;
 #[cfg(target_os = "linux")]
 mod time_slices;
 mod traced_put;
+mod two_histories;
 mod volumes;
 mod wrong_cluster;

@@ -87,6 +87,8 @@ pub struct QuorumFacts {
     pub directory: Option<InstanceId>,
     /// The data directory of each member, according to the node's log. A rejoining voter has its new directory here.
     pub member_directories: BTreeMap<NodeId, InstanceId>,
+    /// The node keeps a history that another node contradicts.
+    pub has_history_conflict: bool,
 }
 
 /// The size of the past versions on one node.

@@ -94,6 +94,9 @@ kinds! {
     LogBeyondRepair: "log_beyond_repair", Critical, [], OnChange,
         "No peer can repair the node's log, so the node may not start again.",
         "Keep the node running, and run raftkv backup.";
+    TwoHistories: "two_histories", Critical, [Unready, NoVote], OnChange,
+        "The log of another node contradicts this node's committed entries. The node keeps its data, and neither votes nor serves.",
+        "Keep all data directories, and choose a history; see raftkv manual on-call#two-histories.";
     LogDamaged: "log_damaged", Warning, [], OnChange,
         "The node repairs its log from its peers.",
         "Keep the other nodes running, and check the disk.";

@@ -21,6 +21,11 @@ pub enum Problem {
     // ---- the stored data
     EntryLost(EntryId),
     AllLogsIncomplete,
+    TwoHistories {
+        id: NodeId,
+        /// The first and the last committed entry that the other history is known to lack. `None`: the mark has lost them.
+        own_entries: Option<(LogIndex, LogIndex)>,
+    },
     LogBeyondRepair(String),
     LogDamaged(LogDamage),
     /// The node leads `term` by the votes of all. Only the `damaged` nodes may have held some acknowledged writes.
@@ -297,6 +302,7 @@ impl Problem {
             Problem::MemoryNearlyFull { .. } => Kind::MemoryNearlyFull,
             Problem::DataNearLimit { .. } | Problem::QuotaNearlyFull(_) => Kind::DataNearLimit,
             Problem::HistoryNearLimit { .. } | Problem::HistoryDropped { .. } => Kind::HistoryNearLimit,
+            Problem::TwoHistories { .. } => Kind::TwoHistories,
             Problem::WrongCluster(_) => Kind::WrongCluster,
             Problem::Removed(_)
             | Problem::DirectoryReplaced { .. }

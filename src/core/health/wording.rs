@@ -7,7 +7,8 @@ use raftkv_api::release::{HOLD_VARIABLE, why_hold_has_no_effect};
 use raftkv_api::sentences::{REFUSALS_AT, USER_RATE, stall};
 use raftkv_base::limits::CLUSTER_MEMBERS_MAX;
 use raftkv_base::{
-    EntryId, NodeId, NodeOption, OptionNames, Revision, Space, SpaceShortage, Worded, counted, mebibytes, words,
+    EntryId, LogIndex, NodeId, NodeOption, OptionNames, Revision, Space, SpaceShortage, Worded, counted, mebibytes,
+    words,
 };
 
 use crate::problem::DISK_FREE_BYTES_MIN;
@@ -39,6 +40,7 @@ impl Worded for Problem {
             ),
             Problem::AllLogsIncomplete => "every voter has lost the end of its log, and the last acknowledged writes may be lost: \
                  the cluster can't continue without a node whose disk is sound".into(),
+            Problem::TwoHistories { id, own_entries } => two_histories(*id, *own_entries),
             Problem::LogBeyondRepair(what) => format!(
                 "its log is damaged beyond repair, {what}: it works until it stops, but may not start again, so keep it \
                  running, and save the data with raftkv backup"
@@ -254,6 +256,17 @@ pub fn without_snapshot(disk: &str) -> String {
         "no snapshot on {disk} is sound: the node serves no client before another one has sent it the data; start all \
          nodes, and name them as peers in this node's options. Only if none has a sound snapshot or its whole log, fill a new cluster \
          from a backup (raftkv manual on-call#data-corruption)"
+    )
+}
+
+fn two_histories(id: NodeId, own_entries: Option<(LogIndex, LogIndex)>) -> String {
+    let entries =
+        own_entries.map_or(String::new(), |(first, last)| format!(", at least log entries {first} to {last}"));
+    format!(
+        "two histories exist, probably because nodes were started on old copies of their data: node {id} keeps its own, and neither \
+         votes nor serves data. Either recover the cluster from this copy (raftkv recover), which loses the writes that only the other \
+         history has. Or give this copy up (an empty data directory), which loses the acknowledged writes that only this history \
+         has{entries}; see raftkv manual on-call#two-histories"
     )
 }
 

@@ -1,7 +1,7 @@
 //! The follower's side of the log: how appends and heartbeats from a leader change it.
 //!
 //! Appends may arrive late, repeatedly and in any order. A follower ignores entries that it already has. It truncates
-//! its log only if an entry conflicts with the leader's, and never truncates a committed entry.
+//! its log only if an entry conflicts with the leader's, and never truncates a committed entry (see `conflict`).
 //!
 //! Each append verifies a prefix of the log: up to its last entry, the follower's log equals the leader's.
 //! Acknowledgements and the commit index cover only this prefix. After it, the log may still have entries from another
@@ -39,6 +39,12 @@ impl Append {
             (index, last_term) = (entry.index, entry.term);
         }
         index.0 <= COUNTER_MAX && last_term <= term && (self.entries.is_empty() || last_term > Term::ZERO)
+    }
+
+    /// The entries of the leader's log that this append names, ascending.
+    fn entry_ids(&self) -> impl Iterator<Item = EntryId> {
+        std::iter::once(EntryId { index: self.prev_index, term: self.prev_term })
+            .chain(self.entries.iter().map(Entry::id))
     }
 
     /// Drops the part before `start`, where this node's log begins. That part is committed, so this leader has it, too.
@@ -99,6 +105,9 @@ impl Raft {
         if !append.is_intact(self.hard_state.term) || !self.follow_leader(now, from, out) {
             return;
         }
+        if let Some(entry) = append.entry_ids().find(|entry| self.contradicts_committed(*entry)) {
+            return self.on_conflict(now, entry.index, out);
+        }
         let Append { prev_index, prev_term, entries, commit, round } = append.after(self.log.start());
         self.leader_commit = commit;
         let header = self.header();
@@ -157,8 +166,7 @@ impl Raft {
     pub(super) fn truncate(&mut self, from: LogIndex, out: &mut Outputs) {
         assert!(
             from > self.commit || !holds(Guard::CommittedKept) || !asserting(),
-            "the leader of term {} replaces entry {from}, but entries up to {} are committed: two histories exist",
-            self.hard_state.term,
+            "entry {from} is replaced, but entries up to {} are committed",
             self.commit
         );
         self.log.truncate(from);

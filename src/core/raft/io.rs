@@ -14,6 +14,7 @@
 //!     for f in out.fetches   { background.read(f) }        // in any order; DiskEvent::Fetched has the entries
 //!     for e in out.refilled  { background.repair(e) }      // DiskEvent::Repaired follows once the entry is durable
 //!     if out.cleared         { background.clear_mark() }   // the log is complete again
+//!     if out.conflict        { background.mark_conflict() }        // two histories exist
 //!     if out.snapshot_is_due { background.write(kv.freeze()) }     // DiskEvent::SnapshotTaken
 //!     if out.log_begins_after { background.drop_log() }            // old segments and snapshots
 //!     if out.right_until     { background.remove_snapshots() }     // those of a wrong state
@@ -62,7 +63,7 @@ use raftkv_base::{
     Entry, EntryId, EntryKind, HardState, InstanceId, LogIndex, Members, NodeId, PersistSeq, Role, Space, Term,
 };
 
-use super::{LeaderLeaseConfig, Message};
+use super::{HistoryConflict, LeaderLeaseConfig, Message};
 
 /// The settings of a node. Durations and bounds may differ between nodes.
 #[derive(Clone, Debug)]
@@ -105,6 +106,8 @@ pub struct Recovered {
     /// one counts again. Entries with lost content are not included.
     pub members: Vec<(LogIndex, Arc<Members>)>,
     pub damage: LogDamage,
+    /// The [`Outputs::conflict`] of an earlier process.
+    pub conflict: Option<HistoryConflict>,
 }
 
 impl Recovered {
@@ -246,6 +249,8 @@ pub struct Outputs {
     pub refilled: Vec<Entry>,
     /// No entry is missing, and the end of the log is certain. The driver can remove the mark.
     pub cleared: bool,
+    /// Two histories exist. The driver must record that durably, for [`Recovered::conflict`].
+    pub conflict: Option<HistoryConflict>,
     /// Nobody needs the log up to here any more, nor the snapshots that end before this entry.
     pub log_begins_after: Option<EntryId>,
     /// This node needs a snapshot of its own state at once, to replace a lost entry. The driver also takes snapshots by itself.

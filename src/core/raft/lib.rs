@@ -31,7 +31,7 @@
 //! | Leader | Follower | its disk hangs or is short of space, a majority's disks are fine, and no successor has taken over (`transfer.rs`) |
 //! | Leader | Follower | it has no intact state, and a majority has its whole log |
 //! | Leader | Follower | a committed change of the members has taken its vote, and no successor has taken over |
-//! | Follower | Uncounted | the log assigns this node's id to another data directory, or a member says that it was removed |
+//! | Follower | Uncounted | the log assigns this node's id to another data directory, a member says that it was removed, or two histories exist |
 //!
 //! An *uncounted* node follows the leader and keeps the log, but does not campaign. It votes only for a later log, which may
 //! contain its rejoin. It becomes a follower when the log names its directory.
@@ -48,6 +48,7 @@
 //! | `commit.rs` | which entries are committed, and how they reach the state machine |
 //! | `reads.rs`, `read_index.rs`, `leader_lease.rs` | linearizable reads: on the leader, elsewhere, and by lease |
 //! | `repair/` | a node whose disk has lost part of the log |
+//! | `conflict.rs` | a node whose committed entries a leader contradicts |
 //! | `install.rs` | a node that gets its state from another node |
 //! | `compaction.rs` | when snapshots replace the beginning of the log |
 //! | `space.rs` | a node whose disk is full |
@@ -92,6 +93,7 @@ mod arriving;
 mod changes;
 mod commit;
 mod compaction;
+mod conflict;
 mod delays;
 mod durability;
 mod election;
@@ -127,6 +129,7 @@ use agreement::Agreement;
 pub use agreement::{Check, StateDigest};
 use commit::Delivery;
 use compaction::Compaction;
+pub use conflict::HistoryConflict;
 use delays::Delays;
 use durability::Durability;
 use election::Ballot;
@@ -194,6 +197,7 @@ pub struct Raft {
     delivery: Delivery,
     read_index_requests: ReadIndexRequests,
     repair: Repair,
+    conflict: Option<HistoryConflict>,
     agreement: Agreement,
     compaction: Compaction,
     install: install::StateNeed,
@@ -244,7 +248,10 @@ impl Raft {
         if hard_state.term < log.last_term() {
             hard_state = HardState { term: log.last_term(), vote: None };
         }
-        let membership = Membership::new(&config, recovered.members);
+        let mut membership = Membership::new(&config, recovered.members);
+        if recovered.conflict.is_some() {
+            membership.withdraw();
+        }
         let role = if membership.is_uncounted() { Role::Uncounted } else { Role::Follower };
         let random = Random::new(config.seed ^ (u64::from(config.id.get()) << 32));
         // Draws from a copy, so that these numbers don't change the sequence of election timeouts.
@@ -287,6 +294,7 @@ impl Raft {
             delivery: Delivery::new(applied),
             read_index_requests,
             repair,
+            conflict: recovered.conflict,
             agreement: Agreement::default(),
             compaction: Compaction::new(newest),
             install,
@@ -297,6 +305,7 @@ impl Raft {
         };
         #[cfg(feature = "mutants")]
         raft.mutant_commit_recovered_log();
+        raft.restore_commit_of_conflict();
         raft.remember_promise(now);
         if !raft.membership.is_alone() {
             raft.reset_election_deadline(now);

@@ -22,7 +22,7 @@ pub(super) struct Membership {
     history: Vec<(LogIndex, Arc<Members>)>,
     /// The committed entry since which this node is no member, according to another member.
     removed_at: Option<LogIndex>,
-    /// See [`Input::Withdraw`](crate::Input::Withdraw).
+    /// See [`Input::Withdraw`](crate::Input::Withdraw), and `conflict.rs`.
     has_withdrawn: bool,
 }
 

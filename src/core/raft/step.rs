@@ -54,6 +54,9 @@ impl Raft {
         self.delays.learn(now, pause.saturating_sub(self.config.heartbeat));
         self.ticked_at = now;
         self.delivery.retry_failed();
+        if self.conflict.is_some() {
+            return;
+        }
         self.maybe_ask_for_repair(now, out);
         self.maybe_replace_lost(now, out);
         self.maybe_ask_again(now, out);
@@ -66,7 +69,7 @@ impl Raft {
 
     fn on_message(&mut self, now: Moment, message: Message, out: &mut Outputs) {
         let Message { from, to, instance, term, body } = message;
-        if to != self.config.id || from == self.config.id || term.0 > COUNTER_MAX {
+        if to != self.config.id || from == self.config.id || term.0 > COUNTER_MAX || self.conflict.is_some() {
             return;
         }
         let sender = (from, instance);
@@ -79,7 +82,7 @@ impl Raft {
                 let request = election::VoteRequest { from, instance, term, last_index, last_term, transfer };
                 return self.on_vote(now, request, out);
             }
-            // Lost entries and snapshots are requested and sent in any term.
+            // Lost entries are requested and sent in any term, and snapshots are requested so.
             Body::Refill { wanted, nonce } => return self.on_refill(from, wanted, nonce, out),
             Body::Refilled { entries, absent, catch_up_target } => {
                 let refilled = repair::Refilled { entries, absent, catch_up_target };
@@ -90,7 +93,6 @@ impl Raft {
                 let confirmed = self.confirmed_until();
                 return self.on_snapshot_wanted(SnapshotRead { to: from, at_least, confirmed, last, offset }, out);
             }
-            Body::SnapshotPart(part) => return self.on_snapshot_part(sender, part, out),
             _ => {}
         }
         if term > self.hard_state.term {
@@ -106,6 +108,11 @@ impl Raft {
                 // The later term in the reply makes the sender step down. Otherwise this node could never follow a leader.
                 self.send_bare_heartbeat_reply(from, out)
             }
+            // A part counts in any term, but a later term must end this node's. An earlier leader may lack the snapshot's entries.
+            Body::SnapshotPart(part) if self.contradicts_committed(part.last) => {
+                self.on_conflict(now, part.last.index, out)
+            }
+            Body::SnapshotPart(part) => self.on_snapshot_part(sender, part, out),
             // `on_read_index_reply` checks the term itself.
             Body::ReadIndexReply { token, index } => self.on_read_index_reply((from, term), (token, index), out),
             _ if term < self.hard_state.term => {}
@@ -134,7 +141,7 @@ impl Raft {
             Body::LogDropped { start } => self.on_log_dropped(now, from, start, out),
             Body::TakeOver { last } => self.on_take_over(now, from, last, out),
             Body::PreVote { .. } | Body::Vote { .. } | Body::Refill { .. } | Body::Refilled { .. } => {}
-            Body::SnapshotWanted { .. } | Body::SnapshotPart(_) => {}
+            Body::SnapshotWanted { .. } => {}
         }
     }
 

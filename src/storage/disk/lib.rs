@@ -43,6 +43,7 @@
 //! | `repair` | remakes damaged batches from entries that peers still have |
 //! | `scrub` | reads all durable data again while the node runs |
 //! | `load_budget` | the memory that the load of a snapshot may take |
+//! | `conflict_mark` | keeps a node out of a cluster that has another history |
 //! | `usage`, `last_backup` | the size of the log, and the last backup, for `raftkv status` |
 //! | `reader` | reads entries that memory no longer holds, on another thread |
 //! | `owner` | the id of a node whose options name none |
@@ -63,6 +64,7 @@
 //! last segment, can be replaced by its earlier content.
 
 mod allocator;
+mod conflict_mark;
 mod data_dir;
 #[allow(clippy::module_inception)]
 mod disk;

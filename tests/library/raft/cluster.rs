@@ -422,6 +422,7 @@ impl Cluster {
         let Some(raft) = self.nodes.get_mut(&node).and_then(|state| state.raft.as_mut()) else { return };
         let mut out = Outputs::default();
         raft.step(now, input, &mut out);
+        assert_eq!(out.conflict, None, "two histories exist at node {node}");
         self.take(node, out);
     }
 

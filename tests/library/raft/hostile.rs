@@ -111,7 +111,7 @@ fn a_commit_index_counts_only_as_far_as_this_leader_has_verified_the_log() {
     assert_eq!(state(&cluster, id(3)), (Term(2), LogIndex(3), LogIndex(1)));
 }
 
-/// No correct leader replaces a committed entry. A node that accepted this would create two histories.
+/// No correct leader replaces a committed entry. The node reports the conflict, which ends each test on this cluster.
 #[test]
 #[should_panic(expected = "two histories exist")]
 fn a_leader_that_contradicts_a_committed_entry_stops_the_node() {
@@ -305,7 +305,11 @@ fn noise(random: &mut Random) -> Message {
         9 => Body::ReadIndex { token: round },
         10 => Body::ReadIndexReply { token: round, index: a },
         11 => Body::TakeOver { last: EntryId { index: a, term: b } },
-        _ => Body::Append { prev_index: a, prev_term: b, entries: Vec::new(), commit: LogIndex(1), round },
+        _ => {
+            // Entries 1 and 2 may be committed, and are of term 1.
+            let prev_term = if matches!(a.0, 1 | 2) { Term(1) } else { b };
+            Body::Append { prev_index: a, prev_term, entries: Vec::new(), commit: LogIndex(1), round }
+        }
     };
     let from = 1 + random.below(4) as u32;
     message(from, 1 + random.below(3) as u32, term, body)

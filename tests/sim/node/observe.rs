@@ -9,7 +9,7 @@ use raftkv_workers::wal::WalEvent;
 use super::super::checkers::lease::Lease;
 use super::super::checkers::retention::{Decision, decisions_in};
 use super::super::checkers::transactions::CommitPosition;
-use super::super::checkers::{Verdict, completeness, levels, members, memory, state};
+use super::super::checkers::{Verdict, completeness, ensure, levels, members, memory, state};
 use super::super::faults::Fault;
 use super::super::features::Feature;
 use super::super::operator::slot_of;
@@ -70,6 +70,9 @@ impl World {
         let replica = running.actors.consensus.replica();
         let view = replica.view();
         let (id, seen) = (replica.id(), running.seen);
+        ensure("no leader contradicts a committed entry", !replica.has_history_conflict(), || {
+            format!("node {id} has met a second history")
+        })?;
         // Nobody may see the state in the middle of a long command. A node that ends finishes that command, and does not count its entry.
         let is_settled = replica.store().is_settled() && !has_ended;
         let (applied, start) = (if is_settled { replica.applied() } else { seen.applied }, replica.log_start().index);

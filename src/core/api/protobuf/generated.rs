@@ -1147,6 +1147,9 @@ pub struct QuorumFacts {
     /// According to the node's log.
     #[prost(message, repeated, tag = "7")]
     pub member_directories: ::prost::alloc::vec::Vec<MemberDirectory>,
+    /// The node keeps a history that another node contradicts.
+    #[prost(bool, tag = "8")]
+    pub has_history_conflict: bool,
 }
 /// The data directory by which the cluster knows a member.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

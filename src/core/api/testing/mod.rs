@@ -375,6 +375,7 @@ fn storage(random: &mut Random) -> StoredData {
         last_term: raftkv_base::Term(number(random)),
         voters: vec![any_node(random), any_node(random)],
         outgoing_voters: Vec::from_iter(maybe(random, any_node)),
+        has_history_conflict: random.below(2) == 0,
         rejoining_voters: Vec::from_iter(maybe(random, any_node)),
         runs_as_etcd: flag(random),
         directory: maybe(random, |random| InstanceId(random.next().into())),

@@ -106,6 +106,11 @@ impl<'a> MemberStates<'a> {
         self.with_data.iter().filter_map(|node| node.cluster()).collect::<BTreeSet<_>>().len() > 1
     }
 
+    pub fn with_history_conflict(&self) -> Vec<NodeId> {
+        let conflicting = self.nodes.values().filter(|node| node.facts.is_some_and(|facts| facts.has_history_conflict));
+        conflicting.map(|node| node.status.id).collect()
+    }
+
     /// Otherwise, all members count as voters.
     pub fn knows_voters(&self) -> bool {
         self.with_data.first().is_some_and(|newest| newest.facts.is_some())

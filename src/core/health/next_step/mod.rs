@@ -55,6 +55,8 @@ pub enum NextStep {
     Recover { lost: Vec<NodeId>, survivor: Survivor },
     /// The nodes have the data of different clusters.
     SeparateClusters,
+    /// These nodes keep a history that another node contradicts.
+    ChooseHistory { nodes: Vec<NodeId> },
     /// All nodes are empty and connected.
     AwaitFormation,
     /// A quorum runs and is connected.
@@ -78,6 +80,10 @@ impl NextStep {
         let members = MemberStates::of(answers)?;
         if members.has_several_clusters() {
             return Some(NextStep::SeparateClusters);
+        }
+        let nodes = members.with_history_conflict();
+        if !nodes.is_empty() {
+            return Some(NextStep::ChooseHistory { nodes });
         }
         let lost = members.voters_in(MemberState::Lost);
         let (missing, unknown) = (members.voters_in(MemberState::Missing), members.voters_in(MemberState::Unknown));

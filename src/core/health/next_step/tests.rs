@@ -228,3 +228,13 @@ fn a_directory_that_was_never_a_member_s_has_no_successor() {
     cluster.0[2].1.as_mut().unwrap().directory = Some(InstanceId(33));
     assert_eq!(cluster.action_and_nodes(), json!(["recover", [1]]));
 }
+
+#[test]
+fn the_operator_chooses_between_two_histories_whichever_log_is_newer() {
+    let mut cluster = Cluster::new(3, &[Some((5, 40)), Some((2, 9)), Some((2, 9))]);
+    for (status, facts) in &mut cluster.0[1..] {
+        status.role = Role::Uncounted;
+        facts.as_mut().unwrap().has_history_conflict = true;
+    }
+    assert_eq!(cluster.step().action(), ("choose_history", ids(&[2, 3])));
+}

@@ -28,6 +28,7 @@ impl NextStep {
                 ("recover", [&[survivor.id], &survivor.other_candidates[..]].concat())
             }
             NextStep::SeparateClusters => ("separate_clusters", Vec::new()),
+            NextStep::ChooseHistory { nodes } => ("choose_history", nodes.clone()),
             NextStep::AwaitFormation | NextStep::AwaitElection => ("wait", Vec::new()),
         };
         nodes.sort();
@@ -74,6 +75,12 @@ impl fmt::Display for NextStep {
             NextStep::SeparateClusters => f.write_str(
                 "the nodes have the data of different clusters, so keep all data directories, and find the right cluster with \
                  raftkv manual on-call#the-wrong-cluster",
+            ),
+            NextStep::ChooseHistory { nodes } => write!(
+                f,
+                "another history contradicts that of {}, and each may have acknowledged writes. Keep all data directories, and choose \
+                 one history with raftkv manual on-call#two-histories",
+                list(nodes)
             ),
             NextStep::AwaitFormation => f.write_str(
                 "all nodes are empty, so wait until a new cluster has formed; if none does, their logs say why. If the cluster had \

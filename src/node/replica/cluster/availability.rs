@@ -19,7 +19,7 @@ use crate::reply;
 /// Whether the cluster can't continue without a missing disk, or must not continue. Waiting does not help then.
 pub fn is_stuck(cluster: &ClusterState) -> bool {
     let Health { lost, nobody_is_intact, .. } = cluster.raft().health();
-    lost.is_some() || nobody_is_intact || cluster.wrong_cluster().is_some()
+    lost.is_some() || nobody_is_intact || cluster.has_withdrawn()
 }
 
 /// Whether a leader will soon be known, as far as this node can tell. Longer waits have other causes than an election,
@@ -55,8 +55,8 @@ pub fn can_confirm_login(cluster: &ClusterState) -> bool {
 
 /// Why this node serves no client, if it is no member of the cluster.
 pub fn why_no_member(cluster: &ClusterState) -> Option<String> {
-    if let Some(wrong) = cluster.wrong_cluster() {
-        return Some(wrong.worded(OptionNames::OF_NODE));
+    if cluster.has_withdrawn() {
+        return Some(why_no_leader(cluster));
     }
     if cluster.raft().role() == Role::Leader
         || cluster.raft().is_changing()
@@ -116,8 +116,8 @@ pub fn why_no_leader(cluster: &ClusterState) -> String {
 
 /// Why there may be no leader, as a part of a sentence.
 pub fn explain_no_leader(cluster: &ClusterState, names: OptionNames) -> String {
-    if let Some(wrong) = cluster.wrong_cluster() {
-        return wrong.worded(names);
+    if let Some(problem) = cluster.withdrawal(names) {
+        return problem.worded(names);
     }
     let view = cluster.raft().view();
     let Health { lost, nobody_is_intact, missing, end_uncertain, suspect, .. } = cluster.raft().health();

@@ -22,10 +22,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_api::protobuf::version_of_envelope;
 use raftkv_api::{Answer, Envelope, Leader, Reply};
-use raftkv_base::{EntryKind, LogIndex, Moment, NodeId, OptionNames, Role, SpaceShortage, Term};
+use raftkv_base::{EntryKind, LogIndex, Moment, NodeId, OptionNames, Role, SpaceShortage, Term, Worded};
 use raftkv_health::Problem;
 use raftkv_raft::ReadId;
-use raftkv_raft::{Input, Outputs, ProposeRefused, Proposed, Raft, Recovered};
+use raftkv_raft::{HistoryConflict, Input, Outputs, ProposeRefused, Proposed, Raft, Recovered};
 
 use crate::cluster::directory::OwnDirectory;
 use crate::cluster::levels::Levels;
@@ -325,8 +325,19 @@ impl ClusterState {
         self.raft.lacks_state() && !self.raft.needs_snapshot()
     }
 
-    pub fn wrong_cluster(&self) -> Option<&WrongCluster> {
-        self.wrong_cluster.as_deref()
+    /// Whether this node serves no data until its operator acts: it is the wrong cluster, or two histories exist.
+    #[inline]
+    pub fn has_withdrawn(&self) -> bool {
+        self.wrong_cluster.is_some() || self.raft.history_conflict().is_some()
+    }
+
+    /// The reason for [`ClusterState::has_withdrawn`].
+    pub fn withdrawal(&self, names: OptionNames) -> Option<Problem> {
+        if let Some(HistoryConflict { index, committed, .. }) = self.raft.history_conflict() {
+            let own_entries = (index > LogIndex::ZERO).then_some((index, committed.index));
+            return Some(Problem::TwoHistories { id: self.id, own_entries });
+        }
+        self.wrong_cluster.as_ref().map(|wrong| Problem::WrongCluster(wrong.worded(names)))
     }
 
     /// Stops serving until the process ends.

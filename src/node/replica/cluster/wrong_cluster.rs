@@ -55,7 +55,7 @@ impl Worded for WrongCluster {
 }
 
 pub fn on_other_cluster(turn: &mut TurnContext, other: &OtherCluster, effects: &mut Effects) {
-    if turn.cluster.wrong_cluster().is_some() || !turn.cluster.peers().is_empty() || turn.cluster.awaits_a_cluster() {
+    if turn.cluster.has_withdrawn() || !turn.cluster.peers().is_empty() || turn.cluster.awaits_a_cluster() {
         return;
     }
     let is_wrong = match other.sign {
@@ -78,8 +78,7 @@ pub fn on_other_cluster(turn: &mut TurnContext, other: &OtherCluster, effects: &
 
 /// The node at `address` demands a login. If this cluster has users, that node may be this one under another name.
 pub fn on_protected_cluster(turn: &mut TurnContext, address: &str, effects: &mut Effects) {
-    let is_alone =
-        turn.cluster.wrong_cluster().is_none() && turn.cluster.peers().is_empty() && !turn.cluster.awaits_a_cluster();
+    let is_alone = !turn.cluster.has_withdrawn() && turn.cluster.peers().is_empty() && !turn.cluster.awaits_a_cluster();
     if is_alone && has_formed_alone(turn) && !turn.state.has_had_users() {
         let evidence = Evidence::ProtectedCluster(address.to_string());
         turn.cluster.withdraw(turn.now, WrongCluster { id: turn.cluster.id(), evidence }, effects);

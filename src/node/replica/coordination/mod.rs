@@ -388,6 +388,10 @@ impl Replica {
         self.turn.cluster.raft().health()
     }
 
+    pub fn has_history_conflict(&self) -> bool {
+        self.turn.cluster.raft().history_conflict().is_some()
+    }
+
     /// See [`raftkv_raft::Raft::short_of_space`]. For a node that is down, this is its last report.
     pub fn short_of_space(&self) -> impl Iterator<Item = (NodeId, Space)> {
         self.turn.cluster.raft().short_of_space()

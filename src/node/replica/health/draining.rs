@@ -23,7 +23,7 @@ pub fn update_drain_cause(turn: &TurnContext) -> Option<(DrainCause, Duration)> 
     let is_leader_lost = has_lost_leader(turn);
     let is_isolated = is_leader_lost && turn.cluster.leaderless_time(turn.now) >= LEADERLESS_MAX;
     // After a snapshot, the log no longer shows that the node has been a member.
-    let is_unlisted = is_isolated && turn.cluster.wrong_cluster().is_none() && why_no_member(&turn.cluster).is_some();
+    let is_unlisted = is_isolated && !turn.cluster.has_withdrawn() && why_no_member(&turn.cluster).is_some();
     let is_removed = turn.cluster.is_removed() || is_unlisted;
     let conditions = &turn.state.shared().status.conditions;
     let was_removed = conditions.has(NodeCondition::Removed);

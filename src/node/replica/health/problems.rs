@@ -1,6 +1,6 @@
 //! Finds the problems that the Raft state shows: damaged logs, full disks, silent peers and a missing vote.
 
-use raftkv_base::{EntryId, LogIndex, Member, OptionNames, Worded};
+use raftkv_base::{EntryId, LogIndex, Member, OptionNames};
 use raftkv_health::{LogDamage, Problem};
 use raftkv_raft::Health;
 
@@ -20,7 +20,7 @@ pub fn add_own_problems(turn: &TurnContext, names: OptionNames, problems: &mut V
     if raft.is_suspect() {
         add_log_problems(raft.health(), problems);
     }
-    problems.extend(turn.cluster.wrong_cluster().map(|wrong| Problem::WrongCluster(wrong.worded(names))));
+    problems.extend(turn.cluster.withdrawal(names));
     // A leader reports this until its term ends, because the operator may have missed the log line about the election.
     if !raft.elected_past().is_empty() {
         problems.push(Problem::WritesMayBeLost { term: raft.view().term, damaged: raft.elected_past().to_vec() });

@@ -142,6 +142,7 @@ impl MembershipManager {
         facts.voters = ids(&view.members.voters);
         facts.outgoing_voters = ids(&view.members.outgoing);
         facts.rejoining_voters = facts.voters.iter().copied().filter(|id| view.members.is_rejoining(*id)).collect();
+        facts.has_history_conflict = cluster.raft().history_conflict().is_some();
         facts.runs_as_etcd = self.settings.is_some();
         facts.directory = Some(cluster.directory().instance);
         let newest_directory = |member: &Member| Some((member.id, view.members.get(member.id)?.instance?));

@@ -263,7 +263,10 @@ impl StateMachine {
 
     pub fn publish_integrity(&self, cluster: &ClusterState) {
         self.shared.served.publish_integrity(
-            cluster.raft().diverged().is_none() && !cluster.raft().lacks_state() && !self.is_replaying(),
+            cluster.raft().diverged().is_none()
+                && !cluster.raft().lacks_state()
+                && !self.is_replaying()
+                && cluster.raft().history_conflict().is_none(),
         );
     }
 

@@ -28,6 +28,7 @@ mod snapshots;
 mod staggering;
 mod stalls;
 mod transactions;
+mod two_histories;
 mod urls;
 mod watches;
 

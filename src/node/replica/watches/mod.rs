@@ -18,7 +18,9 @@ use crate::writes::budget::DataBudget;
 pub fn signal_watch_engines(turn: &TurnContext, budget: &DataBudget, effects: &mut Effects) {
     let expects_changes =
         !turn.state.shared().status.is_stopping() && why_no_member(&turn.cluster).is_none() && !has_lost_leader(turn);
-    let mode = if turn.cluster.raft().diverged().is_some() || (turn.state.is_replaying() && !expects_changes) {
+    let raft = turn.cluster.raft();
+    let is_disputed = raft.diverged().is_some() || raft.history_conflict().is_some();
+    let mode = if is_disputed || (turn.state.is_replaying() && !expects_changes) {
         WatchMode::Unreadable
     } else if turn.state.is_replaying() {
         WatchMode::CatchingUp

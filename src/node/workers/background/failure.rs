@@ -9,6 +9,7 @@ use crate::end::End;
 pub enum Task {
     NoteBackup,
     RecordCluster,
+    MarkConflict,
     WriteSnapshot,
     ReadSnapshot,
     CheckSnapshot,
@@ -41,6 +42,7 @@ impl fmt::Display for TaskFailure {
         let what = match self.task {
             Task::NoteBackup => "the time of a backup can't be noted",
             Task::RecordCluster => "the cluster's id can't be recorded",
+            Task::MarkConflict => "the directory can't record that two histories exist",
             Task::WriteSnapshot => "a snapshot can't be written",
             Task::ReadSnapshot => "a snapshot can't be read",
             Task::CheckSnapshot => "a snapshot can't be checked",

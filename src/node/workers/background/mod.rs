@@ -11,6 +11,7 @@
 //! | `log_activity` | tells the jobs for snapshots, images and segments whether the log needs the disk |
 //! | `reclaiming`, `space_needs`, `unsaved_history` | frees space on a full disk; the space that a snapshot needs; a history for which the disk had no space |
 //! | `scrubbing`, `repairing` | the schedule of the scrub; restores lost entries |
+//! | `recording` | records the cluster id, and that two histories exist |
 //! | `failure` | the errors that end the node |
 //! | `slow_log` | the slow requests of this node, and their causes |
 //! | `storage`, `report` | which data this node stores; facts for a support archive |
@@ -21,6 +22,7 @@ pub mod images;
 pub mod installing;
 mod log_activity;
 mod reclaiming;
+mod recording;
 mod repairing;
 pub mod report;
 pub mod scrubbing;
@@ -39,15 +41,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use failure::{Task, TaskFailure};
+use failure::TaskFailure;
 use images::Images;
 use installing::SnapshotInstaller;
 use raftkv_api::{Outcome, SlowList};
 use raftkv_base::limits::FETCH_BYTES_MAX;
 use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, NodeId, Revision, Space, SpaceShortage};
-use raftkv_disk::{DataDir, Disk, LogReader, OpenError, Pace, Repairer, SegmentJob, Snapshot, is_full};
+use raftkv_disk::{DataDir, Disk, LogReader, Pace, Repairer, SegmentJob, Snapshot};
 use raftkv_kv::Frozen;
-use raftkv_raft::{DiskEvent, Fetch, SnapshotPart, SnapshotRead};
+use raftkv_raft::{DiskEvent, Fetch, HistoryConflict, SnapshotPart, SnapshotRead};
 use raftkv_replica::jobs::{FrozenState, NodeRequest, ReclaimTask};
 use raftkv_threads::Inbox;
 use repairing::report_mended;
@@ -83,6 +85,8 @@ pub enum BackgroundEvent {
     RecordCluster {
         cluster: ClusterId,
     },
+    /// Record that two histories exist.
+    MarkConflict(HistoryConflict),
     /// Write lost entries back to their old offsets.
     Repair {
         entries: Vec<Entry>,
@@ -190,6 +194,8 @@ pub struct Background {
     no_segments_until: Moment,
     /// A cluster id that the full disk could not record, and the time of the next attempt.
     unrecorded: Option<(ClusterId, Moment)>,
+    /// The same for a conflict.
+    unmarked: Option<(HistoryConflict, Moment)>,
 }
 
 impl Background {
@@ -226,6 +232,7 @@ impl Background {
             silent_on_space_until: Moment::ZERO,
             no_segments_until: Moment::ZERO,
             unrecorded: None,
+            unmarked: None,
         }
     }
 
@@ -266,6 +273,7 @@ impl Background {
             BackgroundEvent::Fetch(fetch) => self.fetch(now, fetch, FETCH_BYTES_MAX, exits),
             BackgroundEvent::FetchForLearners(fetch) => self.send(now, WantedPart::Log(fetch), exits),
             BackgroundEvent::RecordCluster { cluster } => self.record_cluster(now, cluster)?,
+            BackgroundEvent::MarkConflict(conflict) => self.mark_conflict(now, conflict)?,
             BackgroundEvent::Repair { entries } => self.repair(&entries, exits)?,
             BackgroundEvent::MendGivenUp => {
                 report_mended(self.repairer.repair_given_up(), exits)?;
@@ -368,6 +376,7 @@ impl Background {
         let others = [
             segment,
             unrecorded,
+            self.unmarked.map(|(_, at)| at),
             write,
             self.repairs_at,
             self.sender.due_at(),
@@ -381,6 +390,9 @@ impl Background {
     pub fn on_time(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         self.snapshotter.snapshots.obsolete.check_space_for_spares();
         self.prepare(now, exits);
+        if let Some((conflict, _)) = self.unmarked.take_if(|(_, at)| *at <= now) {
+            self.mark_conflict(now, conflict)?;
+        }
         if let Some((cluster, _)) = self.unrecorded.take_if(|(_, at)| *at <= now) {
             self.record_cluster(now, cluster)?;
         }
@@ -426,16 +438,6 @@ impl Background {
         self.free_images(now);
         self.plan_repair(now);
         self.snapshotter.report_writing(exits);
-        Ok(())
-    }
-
-    /// While the disk is full, the directory needs no cluster id, because the log has it too.
-    fn record_cluster(&mut self, now: Moment, cluster: ClusterId) -> Result<(), TaskFailure> {
-        match self.data_dir.record_cluster_id(cluster) {
-            Ok(()) => {}
-            Err(OpenError::Io(error)) if is_full(&error) => self.unrecorded = Some((cluster, now + FULL_RETRY)),
-            Err(error) => return Err(Task::RecordCluster.failed(error)),
-        }
         Ok(())
     }
 

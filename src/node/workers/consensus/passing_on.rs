@@ -59,6 +59,9 @@ impl Consensus {
 
 #[inline]
 fn pass_to_background(replica: &Replica, effects: &mut Effects, exits: &mut impl EventSink) {
+    if let Some(conflict) = effects.raft.conflict.take() {
+        exits.to_background(BackgroundEvent::MarkConflict(conflict));
+    }
     take_each(&mut effects.raft.fetches, |fetch| {
         let event = if replica.is_only_for_learners(fetch) {
             BackgroundEvent::FetchForLearners

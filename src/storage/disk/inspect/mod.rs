@@ -169,6 +169,12 @@ impl Inspection {
             let what = "it fails its checksum or can't be read, so a node treats its whole log as damaged";
             self.damage.push(Damage::new(SUSPECT_FILE, what));
         }
+        if crate::conflict_mark::exists(disk)? {
+            self.notes.push(
+                "two histories exist, so a node serves nothing from this copy; see raftkv manual on-call#two-histories"
+                    .into(),
+            );
+        }
         self.backup = read_last_backup(disk)?;
         if self.backup.is_none() && disk.list("")?.iter().any(|name| name == BACKUP_FILE) {
             let what = "it fails its checksum or can't be read, so raftkv status does not show the last backup";

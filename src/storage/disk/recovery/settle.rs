@@ -119,7 +119,7 @@ impl ScannedLog {
             }
             None => (LogIndex::ZERO, with_earlier(snapshots.members.clone(), members)),
         };
-        let recovered = Recovered { hard_state: slots.state(), log, applied, members, damage };
+        let recovered = Recovered { hard_state: slots.state(), log, applied, members, damage, conflict: None };
         let tag = SectorTag { incarnation, batch: self.walk.batch };
         let previous = self.walk.previous;
         let active = self.active;

@@ -1,0 +1,57 @@
+//! A leader contradicts the committed entries of this node.
+
+use std::sync::Arc;
+
+use raftkv_base::{EntryId, HardState, Role};
+use raftkv_raft::{HistoryConflict, LogTail};
+
+use super::*;
+
+fn assert_keeps_out(rig: &mut Rig) {
+    let before = rig.replica.view();
+    assert_eq!((before.role, before.leader), (Role::Uncounted, None));
+    let vote = Body::Vote { last_index: LogIndex(99), last_term: Term(8), transfer: true };
+    rig.now = rig.now + Duration::from_secs(1);
+    for effects in [rig.receive(3, 9, vote), rig.append(3, 9, (4, 2), vec![noop(5, 9)], 5), rig.tick()] {
+        assert!(
+            effects.raft.persists.is_empty() && !effects.net.iter().any(|event| matches!(event, ToNet::Send { .. }))
+        );
+    }
+    assert_eq!((rig.replica.view().last, rig.replica.view().term), (LogIndex(4), before.term));
+    for request in [get(), put()] {
+        assert_eq!(code(replies(&rig.ask_with(request, IfNotLeading::Read))[0].1), Some(ErrorCode::NoLeader));
+    }
+    assert!(rig.problems()[0].starts_with("two histories exist"), "{:?}", rig.problems());
+}
+
+/// A node whose log begins after entry 4 of term 2.
+fn compacted(conflict: Option<HistoryConflict>) -> Rig {
+    let start = EntryId { index: LogIndex(4), term: Term(2) };
+    let recovered = Recovered {
+        hard_state: HardState { term: Term(2), vote: None },
+        log: LogTail { start, last_index: start.index, ..LogTail::default() },
+        members: vec![(LogIndex(1), Arc::new(members()))],
+        conflict,
+        ..Recovered::default()
+    };
+    Rig::recovered(recovered, 0)
+}
+
+#[test]
+fn a_contradicted_node_keeps_its_log_and_neither_votes_nor_serves() {
+    for (previous, entries) in [((2, 2), vec![noop(3, 3)]), ((3, 3), Vec::new())] {
+        for mut rig in [Rig::following_to_entry_4(), compacted(None)] {
+            let conflict =
+                rig.append(3, 3, previous, entries.clone(), 0).raft.conflict.expect("the disk must record it");
+            assert_eq!((conflict.index, conflict.committed.index), (LogIndex(3), LogIndex(4)));
+            assert_keeps_out(&mut rig);
+            assert_keeps_out(&mut compacted(Some(conflict)));
+        }
+    }
+}
+
+#[test]
+fn an_outdated_leader_and_entries_before_the_log_are_no_conflict() {
+    assert_eq!(Rig::following_to_entry_4().append(3, 1, (1, 1), vec![noop(2, 1)], 0).raft.conflict, None);
+    assert_eq!(compacted(None).append(3, 3, (1, 1), vec![noop(2, 1), noop(3, 2)], 0).raft.conflict, None);
+}
