@@ -147,6 +147,22 @@ fn a_signal_that_raftkv_inherits_as_ignored_reaches_a_server_that_handles_it() {
 }
 
 #[test]
+fn a_command_under_nohup_gets_no_sighup() {
+    let cluster = Processes::start(1);
+    let job = "env --default-signal=HUP sh -c 'trap \"echo runs\" USR1; echo runs; while :; do sleep 0.05; done'";
+    for words in ["lock a", "lease register a b"] {
+        let mut running = Running::start_line(&cluster, &format!("nohup raftkv {words} -- {job}"));
+        running.talk.hear("runs");
+        // The first answer shows that raftkv has all its handlers. The last one would follow a forwarded SIGHUP.
+        for _ in 0..3 {
+            signal(&running.process, Signal::HUP);
+            signal(&running.process, Signal::USR1);
+            running.talk.hear("runs");
+        }
+    }
+}
+
+#[test]
 fn sigquit_takes_a_waiting_lock_out_of_the_queue() {
     let cluster = Processes::start(1);
     let mut client = cluster.client();

@@ -46,10 +46,12 @@ pub fn before_command() {
     }
 }
 
-/// A script ignores SIGQUIT in its background jobs, and `nohup` ignores SIGHUP, but a server installs its handlers anyway. So this
-/// process forwards these signals too. Call this after the command's start, so that the command inherits the ignored state.
+/// A script ignores SIGQUIT in its background jobs, but a server installs its handlers anyway. So this process forwards ignored
+/// signals too. Call this after the command's start, so that the command inherits the ignored state.
+///
+/// SIGHUP stays ignored, because a command under `nohup` must outlive its terminal. Node.js and rsync would end at that signal.
 pub fn catch_ignored() {
-    let signals = USER_SIGNALS.into_iter().chain([Signal::HUP, Signal::QUIT]);
+    let signals = USER_SIGNALS.into_iter().chain([Signal::QUIT]);
     CAUGHT_THOUGH_IGNORED.get_or_init(|| catch(signals.filter(|signal| is_ignored(signal.as_raw()))));
 }
 
