@@ -21,6 +21,10 @@ fn stop(mut service: Running) {
     assert_eq!(service.end().0, Some(42));
 }
 
+fn end_report(signal: &str) -> String {
+    format!("raftkv: the registration has ended because of {signal}; --unregister-on names the signals that end it")
+}
+
 fn value(cluster: &Processes) -> String {
     Running::start(cluster, "get web", "").talk.line()
 }
@@ -46,14 +50,34 @@ fn a_lost_key_or_lease_comes_back_even_after_a_signal() {
 fn the_key_goes_at_the_first_signal_to_stop_even_if_another_signal_follows() {
     let cluster = Processes::start(1);
     let script = "trap : HUP; trap 'echo draining' TERM INT QUIT; echo up; while :; do sleep 0.05; done 2>&-";
-    for sent in [Signal::TERM, Signal::INT, Signal::QUIT] {
+    for (sent, name) in [(Signal::TERM, "SIGTERM"), (Signal::INT, "SIGINT"), (Signal::QUIT, "SIGQUIT")] {
         let mut service = Running::start(&cluster, "lease register web one", script);
         service.talk.hear("up");
         signal(&service.process, sent);
         signal(&service.process, Signal::HUP);
+        service.talk.hear(&end_report(name));
         service.talk.hear("draining");
         eventually("the key is gone", || value(&cluster) == "(nil)");
     }
+}
+
+#[test]
+fn only_the_named_signals_end_the_registration() {
+    let cluster = Processes::start(1);
+    let script = format!("trap 'echo got it' QUIT WINCH; {SERVICE}");
+    let mut service = Running::start(&cluster, "lease register web one --unregister-on term,SIGWINCH", &script);
+    service.talk.hear("up");
+    signal(&service.process, Signal::QUIT);
+    service.talk.hear("got it");
+    assert!(cluster.client().delete("web").unwrap());
+    service.talk.hear(AGAIN);
+
+    signal(&service.process, Signal::WINCH);
+    service.talk.hear(&end_report("SIGWINCH"));
+    service.talk.hear("got it");
+    eventually("the key is gone", || value(&cluster) == "(nil)");
+    signal(&service.process, Signal::TERM);
+    assert_eq!(service.end(), (Some(42), String::new()));
 }
 
 #[test]
@@ -66,7 +90,7 @@ fn ctrl_c_at_the_commands_terminal_ends_the_registration() {
     let mut terminal = Terminal::run(&format!("cd '{}'; {register}", folder.display()), folder);
     terminal.expect("up");
     terminal.type_in("\x03");
-    terminal.expect("draining");
+    terminal.expect("has ended because of SIGINT");
     eventually("the key is gone", || value(&cluster) == "(nil)");
     std::fs::write(folder.join("drained"), "").unwrap();
     terminal.end();
@@ -93,6 +117,7 @@ fn a_failed_start_leaves_no_key_and_no_lease() {
         ("lease register web one -- /nowhere", 127, "can't start"),
         ("lease register  one -- true", 1, "the command has not run"),
         ("lease register web one true", 2, "-- true"),
+        ("lease register web one --unregister-on KILL -- true", 2, "use one of TERM, INT"),
     ] {
         let (code, said) = Running::start(&cluster, words, "").end();
         assert!(code == Some(status) && said.contains(cause), "{words}: {code:?} {said}");

@@ -119,7 +119,7 @@ fn the_signals_of_servers_reach_the_command_alone() {
         env --default-signal sh -c 'trap \"echo worker resized\" WINCH; trap \"echo worker stopped; exit\" TERM; echo runs
             while :; do sleep 1 & wait; done' &
         while kill -0 $! 2>&-; do wait $!; done; echo worker ended";
-    for words in ["lock a", "lease register a b"] {
+    for words in ["lock a", "lease register a b --unregister-on INT"] {
         let mut running = Running::start(&cluster, words, script);
         running.talk.hear("runs");
         let signals = [Signal::HUP, Signal::USR1, Signal::USR2, Signal::WINCH, Signal::QUIT];

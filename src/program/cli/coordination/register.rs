@@ -8,7 +8,7 @@
 //!
 //! No error ends the command. The thread reports the error, and checks again.
 //!
-//! The thread revokes its lease when the command ends, or gets a signal to stop. That spares a successor's key,
+//! The thread revokes its lease when the command ends, or gets a signal of `--unregister-on`. That spares a successor's key,
 //! because each put detaches a key from its old lease.
 
 use std::ffi::OsString;
@@ -23,8 +23,10 @@ use raftkv_api::{Action, Comparison, Condition, ErrorCode, Expected, Lifetime, T
 use raftkv_base::Revision;
 use raftkv_base::limits::TTL_MAX;
 use raftkv_client::{Client, ClientSettings, Error, ErrorPolicy, HeldLease};
+use rustix::process::Signal;
+use signal_hook::low_level::signal_name;
 
-use super::supervision::{Job, Supervisor};
+use super::supervision::{Job, JobEvent, Supervisor, signals};
 use super::{HELD_TTL_MIN, user_command};
 use crate::Exit;
 use crate::arguments::client::{TransferArgs, time_within};
@@ -44,7 +46,7 @@ Example:
 
 The command keeps running during an outage. If the lease is lost or the key is deleted, the key is written again.
 A later registration of the same key replaces this one. Signals go on to the command. The key is deleted at the first \
-SIGTERM, SIGINT or SIGQUIT, or when the command ends, unless another client has written it.
+signal that --unregister-on names, or when the command ends, unless another client has written it.
 Exit status: the command's own status, or 1 refused, 3 unreachable, 126 command not executable, 127 command not found.")]
 pub struct RegisterArgs {
     #[command(flatten)]
@@ -53,6 +55,11 @@ pub struct RegisterArgs {
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time_within(HELD_TTL_MIN..=TTL_MAX))]
     #[arg(allow_hyphen_values = true)]
     ttl: Duration,
+    /// The signals that end the registration: any of TERM, INT, QUIT, HUP, USR1, USR2 and WINCH. For a Java server, use TERM,INT,
+    /// because SIGQUIT only makes it print its threads
+    #[arg(long, value_name = "SIGNAL,...", default_value = "TERM,INT,QUIT")]
+    #[arg(value_delimiter = ',', value_parser = signals::parse)]
+    unregister_on: Vec<Signal>,
     /// The key: any bytes, at most 4 KiB
     key: OsString,
     /// Its value, such as the address of the service
@@ -103,12 +110,24 @@ fn register_and_run(args: &RegisterArgs) -> Result<ExitStatus, Exit> {
                 let _ = unregistered.recv_timeout(UNREGISTER_WITHIN);
             }
         };
-        let ended = supervisor.run(&mut command, &Job::Registered(&unregister));
-        unregister();
-        Ok::<_, Exit>(ended)
+        let on_event = |event| match event {
+            JobEvent::CommandEnded => unregister(),
+            JobEvent::Signal(signal) if args.unregister_on.contains(&signal) && !has_ended.load(Ordering::SeqCst) => {
+                unregister();
+                report_end(signal);
+            }
+            JobEvent::Signal(_) => {}
+        };
+        Ok::<_, Exit>(supervisor.run(&mut command, &Job::Registered(&on_event)))
     })?;
     ended.pass_on_ctrl_c();
     ended.status
+}
+
+/// The server may survive the signal, and would then run on without clients.
+fn report_end(signal: Signal) {
+    let name = signal_name(signal.as_raw()).expect("each forwarded signal has a name");
+    complain(&format!("the registration has ended because of {name}; --unregister-on names the signals that end it"));
 }
 
 /// The result of one check.

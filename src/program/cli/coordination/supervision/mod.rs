@@ -15,7 +15,7 @@
 
 pub(crate) mod process_groups;
 pub(crate) mod series;
-mod signals;
+pub(crate) mod signals;
 pub(crate) mod watchdog;
 
 use std::io::{self, Write};
@@ -51,10 +51,17 @@ pub enum Job<'a> {
     /// No process may outlive the lock. The function returns the current deadlines.
     Locked(&'a dyn Fn() -> Deadlines),
     /// The command is a service with a registered key. It has no deadlines, and may take any time to stop. The function
-    /// ends the registration.
-    Registered(&'a dyn Fn()),
+    /// decides whether an event ends the registration.
+    Registered(&'a dyn Fn(JobEvent)),
     /// The command handles a change, and reads these bytes. It may leave a server running.
     Change(Bytes),
+}
+
+#[derive(Clone, Copy)]
+pub enum JobEvent {
+    /// The command is about to get this signal, or has got it from its terminal.
+    Signal(Signal),
+    CommandEnded,
 }
 
 /// The supervision of one command.
@@ -98,7 +105,7 @@ impl<'a> Supervisor<'a> {
         // A command with a lease may have got SIGHUP for a reload.
         let is_stopped = if job.has_lease() { self.has_asked_to_stop } else { self.interrupt.is_set() };
         // The key must not stay while the helpers finish.
-        job.on_stop();
+        job.notify(JobEvent::CommandEnded);
         let is_interrupted = status.is_ok_and(|status| status.signal() == Some(SIGINT));
         let helpers = if job.has_lease() || is_stopped || is_interrupted { Helpers::Kill } else { Helpers::Leave };
         if status.is_ok() && helpers == Helpers::Kill {
@@ -156,14 +163,12 @@ impl<'a> Supervisor<'a> {
 
     fn pass_on(&mut self, job: &Job<'_>, state: CommandState) {
         self.watchdog.renew(job.deadlines());
-        if self.watchdog.has_seen_stop_key() {
-            job.on_stop();
+        for signal in self.watchdog.terminal_signals() {
+            job.notify(JobEvent::Signal(signal));
         }
         for signal in signals::take(self.interrupt) {
-            if signals::asks_to_stop(signal) {
-                self.has_asked_to_stop = true;
-                job.on_stop();
-            }
+            self.has_asked_to_stop |= signals::asks_to_stop(signal);
+            job.notify(JobEvent::Signal(signal));
             if signals::is_for_whole_group(signal, job) {
                 self.watchdog.signal_group(signal);
             } else if state == CommandState::Running {
@@ -226,10 +231,10 @@ impl Job<'_> {
         matches!(self, Job::Locked(_) | Job::Registered(_))
     }
 
-    /// The command has ended, or is about to stop. A lock stays held until the end.
-    fn on_stop(&self) {
-        if let Job::Registered(unregister) = self {
-            unregister();
+    /// Only a registration can end early. A lock stays held until the end.
+    fn notify(&self, event: JobEvent) {
+        if let Job::Registered(on_event) = self {
+            on_event(event);
         }
     }
 

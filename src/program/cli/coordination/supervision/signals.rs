@@ -24,6 +24,17 @@ type Flags = Vec<(Signal, Arc<AtomicBool>)>;
 
 const USER_SIGNALS: [Signal; 3] = [Signal::USR1, Signal::USR2, Signal::WINCH];
 
+/// The signals that `lock` and `lease register` forward, with their names.
+const FORWARDED: [(Signal, &str); 7] = [
+    (Signal::TERM, "TERM"),
+    (Signal::INT, "INT"),
+    (Signal::QUIT, "QUIT"),
+    (Signal::HUP, "HUP"),
+    (Signal::USR1, "USR1"),
+    (Signal::USR2, "USR2"),
+    (Signal::WINCH, "WINCH"),
+];
+
 /// The signals that [`Interrupt`] does not catch.
 static CAUGHT: OnceLock<Flags> = OnceLock::new();
 static CAUGHT_THOUGH_IGNORED: OnceLock<Flags> = OnceLock::new();
@@ -60,6 +71,14 @@ pub fn take(interrupt: &Interrupt) -> Vec<Signal> {
     let flags = [&CAUGHT, &CAUGHT_THOUGH_IGNORED].into_iter().filter_map(OnceLock::get).flatten();
     let further = flags.filter(|(_, has_come)| has_come.swap(false, Ordering::SeqCst)).map(|(signal, _)| *signal);
     interrupt.take_signals().filter_map(Signal::from_named_raw).chain(further).collect()
+}
+
+/// Reads the name of a forwarded signal, such as `TERM` or `SIGTERM`.
+pub fn parse(text: &str) -> Result<Signal, String> {
+    let text = text.to_ascii_uppercase();
+    let wanted = text.strip_prefix("SIG").unwrap_or(&text);
+    let signal = FORWARDED.into_iter().find_map(|(signal, name)| (name == wanted).then_some(signal));
+    signal.ok_or_else(|| format!("use one of {}", FORWARDED.map(|(_, name)| name).join(", ")))
 }
 
 pub fn asks_to_stop(signal: Signal) -> bool {

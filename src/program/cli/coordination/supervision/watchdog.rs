@@ -221,15 +221,16 @@ impl Watchdog {
         !self.is_overdue && !self.is_gone
     }
 
-    /// Whether the terminal has sent Ctrl-C or Ctrl-\ to the command's group. This process gets neither.
-    pub fn has_seen_stop_key(&mut self) -> bool {
+    /// The signals that Ctrl-C and Ctrl-\ have sent to the command's group so far. This process gets neither.
+    pub fn terminal_signals(&mut self) -> impl Iterator<Item = Signal> {
         let output = self.process.stdout.as_mut().expect("it is piped");
         if self.has_terminal
             && let Ok(waiting_bytes @ 1..) = rustix::io::ioctl_fionread(&*output)
         {
             let _ = output.take(waiting_bytes).read_to_end(&mut self.said);
         }
-        self.said.contains(&SAID_SIGINT) || self.said.contains(&SAID_SIGQUIT)
+        let reports = [(SAID_SIGINT, Signal::INT), (SAID_SIGQUIT, Signal::QUIT)];
+        reports.into_iter().filter_map(|(report, signal)| self.said.contains(&report).then_some(signal))
     }
 
     /// A stopped command is continued, so that it can handle the signal. A new size of the terminal is no reason for that.
