@@ -50,6 +50,10 @@ impl Addresses {
         self.leader.as_ref()
     }
 
+    pub(super) fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
     /// Whether the caller has named `address`, and its member has left the cluster. The machine may be gone, or belong to
     /// another cluster.
     pub fn is_retired(&self, address: &str) -> bool {
@@ -64,11 +68,14 @@ impl Addresses {
     /// Takes the members from the `status` of the node at `address`. The client has checked that the node belongs to its cluster.
     pub fn on_member_status(&mut self, address: &str, status: &Status) {
         self.failed.retain(|failed| failed != address);
-        // A node without a leader may be cut off or removed, so its members replace nothing.
-        if status.leader.is_some() && status.cluster_name_and_id().1.is_some() {
+        // A node without a leader may be cut off or removed, so its members count only if the client knows no others.
+        let is_first_status = self.membership.cluster.as_ref() != Some(&status.cluster);
+        if (status.leader.is_some() || is_first_status) && status.cluster_name_and_id().1.is_some() {
             let named = self.membership.updated(address, status, self.given());
             if !self.membership.is_newer_than(&named) {
-                self.shared.publish(&named);
+                if status.leader.is_some() {
+                    self.shared.publish(&named);
+                }
                 self.replace_members(named);
             }
         }

@@ -40,7 +40,8 @@
 //! of the client also has its own connection, so give one to each thread.
 //!
 //! The client replaces the learned addresses whenever the members change, and keeps the caller's addresses. It moves to another
-//! cluster only at one of the caller's addresses, and only if no known member of its old cluster answers, as after a restore.
+//! cluster only if no known member of its old cluster answers. The new cluster must answer at one of the caller's addresses. If it
+//! comes from a later restore or recovery, the address of any current member is enough.
 
 #![warn(missing_debug_implementations)]
 

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raftkv_api::Status;
-use raftkv_base::{LogIndex, NodeId, is_same_address};
+use raftkv_base::{LogIndex, NodeId, Revision, is_same_address};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Membership {
@@ -14,6 +14,8 @@ pub(super) struct Membership {
     pub(super) cluster: Option<String>,
     /// The progress of the node that has named the members. A lagging node still names former members.
     applied: LogIndex,
+    /// The revision of that node. A restore of the cluster begins above it.
+    pub(super) revision: Revision,
     /// A member may have several addresses: its own, and those under which the caller reaches it.
     members: Vec<(NodeId, String)>,
     /// The caller's addresses whose members have left the cluster.
@@ -29,7 +31,7 @@ impl Membership {
         self.retired.iter().any(|retired| retired == address)
     }
 
-    fn has_address(&self, wanted: &str) -> bool {
+    pub(super) fn has_address(&self, wanted: &str) -> bool {
         self.addresses().any(|address| is_same_address(address, wanted))
     }
 
@@ -50,8 +52,13 @@ impl Membership {
                 members.push(earlier.clone());
             }
         }
-        let mut updated =
-            Membership { cluster: Some(status.cluster.clone()), applied: status.applied, members, retired: Vec::new() };
+        let mut updated = Membership {
+            cluster: Some(status.cluster.clone()),
+            applied: status.applied,
+            revision: status.revision,
+            members,
+            retired: Vec::new(),
+        };
         let has_left = |address: &&String| {
             (self.has_address(address) || self.is_retired(address)) && !updated.has_address(address)
         };

@@ -5,9 +5,15 @@
 //! peers. The client compares the caller's addresses with the addresses of this node and its peers. Each address
 //! without a match is an *outsider*. The client asks only the outsiders for their status.
 //!
-//! The address of a former member may later pass to another cluster. So the client changes its cluster only at an address that
-//! the caller has named, and only if no known member of the old cluster answers. It then repeats the check. So a client keeps
-//! working after a restore, which starts a new cluster at the old addresses.
+//! The address of a former member may later pass to another cluster. But a restore or a recovery also starts a new cluster at the
+//! old addresses, and the client must keep working. So the client changes its cluster only if no known member of the old cluster
+//! answers. It then repeats the check.
+//!
+//! | address | the client accepts |
+//! |---|---|
+//! | named by the caller | any cluster |
+//! | learned, of a current member | a cluster that [looks like a restore](may_be_restore_of) of the old one |
+//! | any other | no other cluster |
 //!
 //! Sometimes an address leads to a node that the caller certainly does not mean, such as a new node without data. Such
 //! a node is a *stray node*. A stray node must not block all clients, so the check ignores stray nodes: see
@@ -19,7 +25,7 @@ use raftkv_api as api;
 use raftkv_api::sentences::has_refused_link;
 use raftkv_api::{ErrorCode, Outcome, Request, Status};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{Role, is_same_address};
+use raftkv_base::{Revision, Role, is_same_address};
 
 use super::connecting::formed_cluster;
 use super::retry::Failure;
@@ -75,7 +81,10 @@ impl Client {
     fn check_old_cluster_is_gone(&self, address: &str, status: &Status, deadline: Deadline<'_>) -> Result<(), Error> {
         let Some(old_cluster) = &self.checked_cluster else { return Ok(()) };
         let refusal = || Err(in_other_cluster(address, status, old_cluster));
-        if !self.addresses.given().iter().any(|given| is_same_address(given, address)) {
+        let is_given = self.addresses.given().iter().any(|given| is_same_address(given, address));
+        let old = self.addresses.membership();
+        let is_restored_member = old.has_address(address) && may_be_restore_of(status, old.revision);
+        if !is_given && !is_restored_member {
             return refusal();
         }
         let deadline = deadline.half();
@@ -167,5 +176,11 @@ fn is_stray(node: &Status, other: &Status) -> bool {
     // A restore or a recovery may have replaced the cluster of `node` with the cluster of `other`. `node` is then a
     // leftover member: it has no leader, and its revision is lower.
     let is_leaderless_member = node.leader.is_none() && !node.peers.is_empty();
-    is_leaderless_member && other.revision.follows_restore() && other.revision > node.revision
+    is_leaderless_member && may_be_restore_of(other, node.revision)
+}
+
+/// Whether the cluster of `node` may come from a restore or a recovery of a cluster that has reached `old_revision`. A status does
+/// not name the source of a restore, so a later restore of an unrelated cluster passes too.
+fn may_be_restore_of(node: &Status, old_revision: Revision) -> bool {
+    node.revision.follows_restore() && node.revision > old_revision
 }

@@ -29,6 +29,11 @@ impl Server {
         self.hang_up();
     }
 
+    fn pass_to_restored_cluster(&self) {
+        self.state.lock().unwrap().restores += 1;
+        self.pass_to_other_cluster();
+    }
+
     fn go_down(&self) {
         self.state.lock().unwrap().is_down = true;
         self.hang_up();
@@ -108,6 +113,55 @@ fn no_request_goes_to_another_cluster_at_a_learned_address() {
     given.go_down();
     let Err(Failure::Retry(error)) = connect_once(&mut client) else { panic!("the client must try again") };
     assert!(error.message().contains("belongs to another cluster"), "{error}");
+}
+
+#[test]
+fn a_restored_cluster_at_a_learned_address_serves_only_when_no_old_member_answers() {
+    let [given, learned] = pair();
+    let mut client = client(&[&given.address], 60_000);
+    client.connect().unwrap();
+    learned.pass_to_restored_cluster();
+    client.put("k", "v").unwrap();
+    assert_eq!([given.asked(), learned.asked()], [1, 0]);
+    given.go_down();
+    assert!(connect_once(&mut client).is_ok());
+    assert_eq!(client.cluster(), Some("other"));
+}
+
+#[test]
+fn a_client_that_has_started_after_the_loss_of_the_quorum_follows_the_recovery() {
+    let [given, learned] = pair();
+    given.state.lock().unwrap().leader = None;
+    let mut client = client(&[&given.address], 60_000);
+    client.connect().unwrap();
+    given.go_down();
+    learned.pass_to_restored_cluster();
+    assert!(connect_once(&mut client).is_ok());
+}
+
+#[test]
+fn a_cluster_from_an_earlier_restore_does_not_serve_at_a_learned_address() {
+    let [given, learned] = pair();
+    given.state.lock().unwrap().restores = 2;
+    let mut client = client(&[&given.address], 60_000);
+    client.connect().unwrap();
+    given.go_down();
+    learned.pass_to_restored_cluster();
+    assert!(connect_once(&mut client).is_err());
+}
+
+#[test]
+fn a_restored_cluster_does_not_serve_at_the_address_of_a_removed_member() {
+    let [given, removed] = pair();
+    let lagging_status = given.status();
+    form(&[&given], 2);
+    let mut client = client(&[&given.address], 60_000);
+    client.connect().unwrap();
+    client.addresses.on_member_status(&given.address, &lagging_status);
+    assert!(client.addresses().contains(&removed.address));
+    given.go_down();
+    removed.pass_to_restored_cluster();
+    assert!(connect_once(&mut client).is_err());
 }
 
 #[test]

@@ -70,6 +70,8 @@ struct State {
     /// The name of the cluster, if it is not `test`.
     cluster: Option<&'static str>,
     applied: u64,
+    /// Each restore makes the revision jump.
+    restores: u64,
     /// The server closes each connection without an answer.
     is_down: bool,
     leader: Option<Leader>,
@@ -153,7 +155,7 @@ impl Server {
             commit: LogIndex(1),
             applied: LogIndex(state.applied),
             last: LogIndex(1),
-            revision: Revision(1),
+            revision: Revision(1 + state.restores * raftkv_base::limits::RESTORE_REVISION_GAP),
             keys: 0,
             digest: 0,
             peers: state.peers.clone(),

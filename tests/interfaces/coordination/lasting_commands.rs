@@ -150,3 +150,33 @@ fn the_command_of_a_watch_gets_the_present_members_after_the_named_one_has_left(
     });
     assert!(line.contains(&addresses[0]) && line.contains(&addresses[1]), "{line}");
 }
+
+#[test]
+fn at_a_learned_address_the_services_refuse_an_unrelated_cluster_and_follow_the_recovered_one() {
+    let mut site = Site::prepare(2).start(&[]);
+    let (given, learned) = (site.cluster.address(1), site.cluster.address(2));
+    site.succeed("mkdir changes; raftkv put tick before --timeout-ms 60000");
+    let is_stored = |site: &Site, value| site.shell("raftkv history tick --from-backup changes").1.contains(value);
+    let start = |words: &str| Running::start_line(&site.cluster, &format!("env RAFTKV_SERVERS={given} raftkv {words}"));
+    let _backup = start("backup --follow changes");
+    let mut registration = start(&format!("lease register service a --ttl 3s {SERVICE}"));
+    registration.talk.hear("up");
+    eventually("the backup has begun", || is_stored(&site, "before"));
+
+    // The registration reports only the first error of an outage, so it must not see the empty address.
+    signal(&registration.process, Signal::STOP);
+    (1..=2).for_each(|node| site.cluster.kill(node));
+    let unrelated = format!("raftkv node --id 1 --listen {learned} --data-dir unrelated --segment-mib 4");
+    let unrelated = Running::start_line(&site.cluster, &unrelated);
+    site.succeed("raftkv put tick unrelated --timeout-ms 60000");
+    signal(&registration.process, Signal::CONT);
+    registration.talk.hear_line_with("belongs to another cluster");
+    assert_eq!(site.succeed("raftkv get service"), "(nil)\n");
+    drop(unrelated);
+
+    site.succeed(&format!("raftkv recover --new-cluster --yes --data-dir '{}'", site.cluster.data_dir(2).display()));
+    site.cluster.spawn(2);
+    site.succeed("raftkv put tick recovered --timeout-ms 60000");
+    registration.talk.hear_line_with("registered again");
+    eventually("the backup follows", || is_stored(&site, "recovered"));
+}
