@@ -9,7 +9,7 @@ use raftkv_api::{ErrorCode, IfNotLeading, Outcome, ReadBy, Reply, Request, Statu
 use raftkv_base::NodeId;
 
 use super::channel::ask;
-use super::login::Login;
+use super::login::{LOGIN_TIME_FACTOR, Login};
 use super::retry::Failure;
 use super::{Channel, Client, Deadline, Error};
 
@@ -94,16 +94,33 @@ impl Client {
         let candidates = self.addresses.candidates(self.settings.read_by, Instant::now());
         let mut failures: Vec<(String, Error)> = Vec::new();
         let mut login_refusal = None;
+        let mut is_login_delayed = false;
         for (position, address) in candidates.iter().enumerate() {
             let is_last = position + 1 == candidates.len();
             let address_deadline = if is_last { deadline } else { deadline.half() };
+            let login_deadline = address_deadline.at_most(self.settings.dial_timeout * LOGIN_TIME_FACTOR);
             match self.connect_to(address, &candidates[..position], address_deadline) {
                 Ok(()) => return Ok(()),
-                Err(Failure::TryOtherNode(error)) => failures.push((address.clone(), error)),
+                Err(Failure::TryOtherNode(mut error)) => {
+                    let is_late = login_deadline.has_passed() && matches!(error, Error::Unreachable { .. });
+                    if let Some(login) = self.login.as_ref().filter(|login| login.may_be_throttled())
+                        && (is_late || error.is(ErrorCode::Busy))
+                    {
+                        is_login_delayed = true;
+                        login.on_delay();
+                        if is_late {
+                            error = self.explain_late_login(address, deadline).unwrap_or(error);
+                        }
+                    }
+                    failures.push((address.clone(), error));
+                }
                 Err(Failure::Final(error)) if error.is_login_refusal() => {
                     // The address of a member may have passed to another cluster, which does not know the user. So a client
-                    // that has been accepted before asks a second node.
-                    if login_refusal.is_some() || self.checked_cluster.is_none() {
+                    // that has been accepted before asks a second node. Under a throttle, that answer may never come.
+                    let is_throttled = self.login.as_ref().is_some_and(Login::is_delayed);
+                    let is_confirmed =
+                        login_refusal.is_some() || (is_throttled && self.earlier_login_refusal().is_some());
+                    if is_confirmed || self.checked_cluster.is_none() {
                         return Err(self.on_login_refusal(error));
                     }
                     login_refusal = Some((address.clone(), error));
@@ -121,7 +138,18 @@ impl Client {
             // During an outage, the only answer from a learned address is no reason to give up.
             failures.push((address.clone(), Error::unusable_node(&address, refusal.why())));
         }
+        if is_login_delayed && let Some(refusal) = self.earlier_login_refusal() {
+            return Err(self.on_login_refusal(refusal));
+        }
         Err(self.failure_of_all_addresses(failures))
+    }
+
+    /// The cluster's last verdict on the present credentials. Like a new refusal, it needs one of the caller's addresses, or two nodes.
+    fn earlier_login_refusal(&self) -> Option<Error> {
+        let login = self.login.as_ref()?;
+        let mut refusals = self.addresses.current().filter_map(|address| Some((address, login.refusal_at(address)?)));
+        let (address, refusal) = refusals.next()?;
+        (self.addresses.given().contains(address) || refusals.next().is_some()).then_some(refusal)
     }
 
     fn on_login_refusal(&mut self, refusal: Error) -> Failure {

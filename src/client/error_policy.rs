@@ -21,7 +21,7 @@ use raftkv_api::ErrorCode;
 
 use super::Error;
 
-const LOGIN_GRACE: Duration = Duration::from_secs(5);
+pub(super) const LOGIN_GRACE: Duration = Duration::from_secs(5);
 /// With a very short timeout, the client itself makes no pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Each refused login is a line in the node's audit log.

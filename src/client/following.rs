@@ -206,7 +206,7 @@ impl SourceSearch<'_> {
         match first_unusable {
             // The unusable page tells the caller about the gap.
             Some(unusable) if have_all_answered || self.has_waited_for_failed_nodes(client) => Ok(unusable),
-            _ => Err(round.into_failure()),
+            _ => Err(round.into_failure(client)),
         }
     }
 

@@ -104,7 +104,7 @@ impl Client {
                 break;
             }
         }
-        Err(round.into_failure())
+        Err(round.into_failure(self))
     }
 
     fn begin_image_at(&self, address: &str, request: &Request, deadline: Deadline<'_>) -> Result<Image, Error> {

@@ -7,12 +7,16 @@
 //! | `login_failed` or `busy`, while the secret's file has changed | logs in with the new secret |
 //! | `login_failed` | ends the call; a client that has been accepted before first asks one other node |
 //! | `bad_frame`: the node is too old to have users | goes to each other node once |
-//! | any other refusal | goes to another node, and tries again later |
+//! | any other refusal, or no answer | goes to another node, and tries again later |
+//!
+//! After many wrong passwords, a node *throttles* logins: it answers late, or with `busy`. Many clients with a revoked password keep
+//! that state up, and each of them rarely hears a refusal. So the client remembers each node's refusal until a login succeeds.
 //!
 //! The client sends no request for keys before the login has succeeded. A user may have a *home*: a prefix that the
 //! node adds to each of the user's keys. Without the login, the node would not add the prefix, and a request would read
 //! or write the wrong keys.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,15 +26,19 @@ use raftkv_api as api;
 use raftkv_api::{Credentials, ErrorCode, IfNotLeading, Outcome, Reply, Request, Status};
 
 use super::channel::ask;
+use super::error_policy::LOGIN_GRACE;
 use super::session::SessionState;
 use super::{Channel, Client, Deadline, Error};
 
 /// A node confirms a login with its leader, and may hash the password. So the time limit for a login is the dial
 /// timeout multiplied by this factor.
-const LOGIN_TIME_FACTOR: u32 = 3;
+pub(super) const LOGIN_TIME_FACTOR: u32 = 3;
 /// After a failed login, calls fail for this long without asking a node. The nodes limit the failed logins of each user,
 /// and a program that calls in a loop would quickly reach that limit.
 const FAILURE_CACHE_TIME: Duration = Duration::from_secs(1);
+/// The same time while the nodes throttle logins, unless the secret changes. Each repeated attempt would take the turn of a client that
+/// has no answer yet. A lasting command ends within this time.
+const THROTTLED_FAILURE_CACHE_TIME: Duration = LOGIN_GRACE.saturating_add(FAILURE_CACHE_TIME);
 
 /// The place from which a client reads its credentials again after a refused login.
 pub trait CredentialsSource: Debug + Send + Sync {
@@ -41,25 +49,70 @@ pub trait CredentialsSource: Debug + Send + Sync {
 /// The client's credentials.
 #[derive(Clone, Debug)]
 pub(super) struct Login {
-    /// Each new connection sends these. The client's clones, watchers and leases share them, and so all get a new secret together.
-    credentials: Arc<Mutex<Credentials>>,
+    /// The client's clones, watchers and leases share the state, and so all get a new secret together.
+    state: Arc<Mutex<LoginState>>,
     source: Option<Arc<dyn CredentialsSource>>,
     /// The time and the error of the last failed login.
     failure: Option<(Instant, Error)>,
 }
 
+/// Each successful login begins a new state.
+#[derive(Debug)]
+struct LoginState {
+    /// Each new connection sends these.
+    credentials: Credentials,
+    /// The last `login_failed` of each address, with the refused credentials.
+    refusals: BTreeMap<String, (Credentials, api::Error)>,
+    /// A node has left the password unchecked.
+    is_delayed: bool,
+}
+
+impl LoginState {
+    fn new(credentials: Credentials) -> LoginState {
+        LoginState { credentials, refusals: BTreeMap::new(), is_delayed: false }
+    }
+}
+
 impl Login {
     fn new(credentials: Credentials, source: Option<Arc<dyn CredentialsSource>>) -> Login {
-        Login { credentials: Arc::new(Mutex::new(credentials)), source, failure: None }
+        Login { state: Arc::new(Mutex::new(LoginState::new(credentials))), source, failure: None }
     }
 
-    /// The value is only ever replaced as a whole, so a panic leaves it valid.
-    fn credentials(&self) -> MutexGuard<'_, Credentials> {
-        self.credentials.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Each change of the state is a single step, so a panic leaves it valid.
+    fn state(&self) -> MutexGuard<'_, LoginState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The credentials of the source, if they are readable and differ from `used`.
+    fn replacement(&self, used: &Credentials) -> Option<Credentials> {
+        self.source.as_ref()?.replace(used).ok()?
+    }
+
+    /// A token needs no user, and no node throttles it.
+    pub(super) fn may_be_throttled(&self) -> bool {
+        !self.state().credentials.user.is_empty()
+    }
+
+    pub(super) fn is_delayed(&self) -> bool {
+        self.state().is_delayed
+    }
+
+    pub(super) fn on_delay(&self) {
+        self.state().is_delayed = true;
+    }
+
+    /// The earlier refusal of the node at `address`, unless the source has another secret by now.
+    pub(super) fn refusal_at(&self, address: &str) -> Option<Error> {
+        let (refused, error) = self.state().refusals.get(address).cloned()?;
+        self.replacement(&refused).is_none().then_some(Error::Refused(error))
     }
 
     pub(super) fn recent_failure(&self) -> Option<Error> {
-        self.failure.as_ref().filter(|(at, _)| at.elapsed() < FAILURE_CACHE_TIME).map(|(_, error)| error.clone())
+        let (at, error) = self.failure.as_ref()?;
+        let used = self.state().credentials.clone();
+        let is_recent = at.elapsed() < FAILURE_CACHE_TIME
+            || (at.elapsed() < THROTTLED_FAILURE_CACHE_TIME && self.is_delayed() && self.replacement(&used).is_none());
+        is_recent.then(|| error.clone())
     }
 
     pub(super) fn on_failure(&mut self, error: &Error) {
@@ -154,8 +207,17 @@ impl Client {
 
     /// Connects to `address`, and logs in. After a refusal, it tries the present credentials of the login's source.
     fn log_in(&self, address: &str, login: &Login, deadline: Deadline<'_>) -> Result<Box<dyn Channel>, Error> {
-        let used = login.credentials().clone();
-        match (self.log_in_with(address, &used, deadline), &login.source) {
+        let used = login.state().credentials.clone();
+        // The refusal of an outdated password may never come in time. The new password may not be valid yet.
+        if login.is_delayed()
+            && let Some(renewed) = login.replacement(&used)
+        {
+            match self.log_in_with(address, login, &renewed, deadline) {
+                Err(error) if error.is(ErrorCode::LoginFailed) => login.state().is_delayed = false,
+                result => return result,
+            }
+        }
+        match (self.log_in_with(address, login, &used, deadline), &login.source) {
             // After many wrong secrets, a node answers `busy`, and no longer says that this one is wrong.
             (Err(Error::Refused(refusal)), Some(source))
                 if matches!(refusal.code, ErrorCode::LoginFailed | ErrorCode::Busy) =>
@@ -165,9 +227,7 @@ impl Client {
                 let Some(renewed) = source.replace(&used).map_err(with_reason)? else {
                     return Err(Error::Refused(refusal));
                 };
-                let channel = self.log_in_with(address, &renewed, deadline)?;
-                *login.credentials() = renewed;
-                Ok(channel)
+                self.log_in_with(address, login, &renewed, deadline)
             }
             (result, _) => result,
         }
@@ -176,6 +236,7 @@ impl Client {
     fn log_in_with(
         &self,
         address: &str,
+        login: &Login,
         credentials: &Credentials,
         deadline: Deadline<'_>,
     ) -> Result<Box<dyn Channel>, Error> {
@@ -184,11 +245,32 @@ impl Client {
         let step_timeout = self.settings.dial_timeout * LOGIN_TIME_FACTOR;
         let (channel, answer) = self.dial_and_ask(address, &request, step_timeout, deadline)?;
         match answer.result {
-            Ok(Outcome::LoggedIn(_)) => Ok(channel),
+            Ok(Outcome::LoggedIn(_)) => {
+                *login.state() = LoginState::new(credentials.clone());
+                Ok(channel)
+            }
             Ok(other) => Err(Error::mismatched_answer(address, &other)),
             Err(refusal) if refusal.code == ErrorCode::BadFrame => Err(too_old_for_logins(address)),
-            Err(refusal) => Err(Error::Refused(refusal)),
+            Err(refusal) => {
+                if refusal.code == ErrorCode::LoginFailed {
+                    login.state().refusals.insert(address.to_string(), (credentials.clone(), refusal.clone()));
+                }
+                Err(Error::Refused(refusal))
+            }
         }
+    }
+
+    /// The login at `address` has timed out. Returns a better error if the node answers another request, and so the network works.
+    pub(super) fn explain_late_login(&self, address: &str, deadline: Deadline<'_>) -> Option<Error> {
+        // The node may be frozen, and the other nodes need the time.
+        let deadline = deadline.at_most(deadline.time_left() / 8);
+        self.dial_and_ask(address, &Request::Status, self.settings.dial_timeout, deadline).ok()?;
+        let why = "the node answers, but has not checked the password in time; it throttles logins after many wrong passwords";
+        if self.checked_cluster.is_none() {
+            // Scripts rely on the exit status of a command that never gets a connection.
+            return Some(Error::unusable_node(address, why.to_string()));
+        }
+        Some(Error::Refused(api::Error::new(ErrorCode::Busy, why)))
     }
 
     /// Sends a request about the node itself, such as [`Request::Status`], on a new connection. The request must name no

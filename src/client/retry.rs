@@ -4,6 +4,7 @@
 
 use std::time::{Duration, Instant};
 
+use raftkv_api::ErrorCode;
 use raftkv_base::Random;
 
 use super::{Deadline, Error};
@@ -68,8 +69,8 @@ pub(super) fn retry<T>(
     mut attempt: impl FnMut() -> Result<T, Failure>,
 ) -> Result<T, Error> {
     let mut backoff = BACKOFF_MIN;
-    // The error of the previous attempt, if that error was `Unreachable`.
-    let mut previous_unreachable = None;
+    // The error of the previous attempt, if that error was `Unreachable` or `busy`.
+    let mut previous_cause = None;
     loop {
         let error = match attempt() {
             Ok(done) => return Ok(done),
@@ -85,10 +86,10 @@ pub(super) fn retry<T>(
             // If the deadline has cut the last attempt short, its error only says that the time ran out. The previous
             // error names the real cause, such as a revoked certificate.
             let is_cut_short = is_unreachable && deadline.has_passed();
-            return Err(previous_unreachable.filter(|_| is_cut_short).unwrap_or(error));
+            return Err(previous_cause.filter(|_| is_cut_short).unwrap_or(error));
         };
         let backs_off = matches!(pacing, RetryPacing::Backoff(_));
-        previous_unreachable = (is_unreachable && backs_off).then_some(error);
+        previous_cause = ((is_unreachable || error.is(ErrorCode::Busy)) && backs_off).then_some(error);
         deadline.pause(pause);
         backoff = (backoff * 2).min(BACKOFF_MAX);
     }

@@ -49,7 +49,11 @@ impl<'a> SourceRound<'a> {
     }
 
     /// Ends a round that has found no source. Another round follows if any node has failed for a temporary reason.
-    pub(super) fn into_failure(mut self) -> Failure {
+    pub(super) fn into_failure(mut self, client: &mut Client) -> Failure {
+        // The client's idle connection would hide a revoked login. A new connection tells that cause from an outage.
+        if client.login.is_some() {
+            client.node = None;
+        }
         // The first refusal gives the whole error its code.
         self.failures.sort_by_key(|(_, error)| error.is_login_refusal());
         let is_worth_a_retry = self.failures.iter().any(|(_, error)| error.is_temporary());

@@ -19,6 +19,7 @@ use super::*;
 
 mod held_leases;
 mod images;
+mod logins;
 mod members;
 mod race;
 mod script_writer;
