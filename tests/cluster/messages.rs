@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGHUP, SIGQUIT};
 
 use crate::common;
-use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, temporary_directory};
 
 #[test]
 fn the_first_line_names_the_node_and_its_address_and_warnings_follow_it() {
@@ -135,7 +135,7 @@ impl Limited {
         for signal in [SIGHUP, SIGQUIT] {
             signal_hook::flag::register(signal, Arc::default()).expect("a handler can be set");
         }
-        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let directory = temporary_directory();
         let address = format!("127.0.0.1:{}", common::free_ports(1)[0]);
         let data = directory.path().join("data").display().to_string();
         let node = ["node", "--id", "1", "--segment-mib", "4", "--listen", &address, "--data-dir", &data];

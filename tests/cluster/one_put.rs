@@ -10,7 +10,7 @@ use raftkv::base::{NodeId, Role, Step};
 use raftkv::client::{Client, ClientSettings};
 use raftkv::node::{Node, Settings};
 
-use crate::common::{self, eventually};
+use crate::common::{self, eventually, temporary_directory};
 
 /// Collects the reports of the hooks in their order: the thread and the step.
 struct Collector(Mutex<Vec<(String, String)>>);
@@ -61,7 +61,7 @@ fn first_passed(seen: &[(String, String)], leader: NodeId, client: SocketAddr) -
 #[test]
 fn one_put_passes_all_nine_steps_in_order() {
     let collector = collector();
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = temporary_directory();
     let ports = common::free_ports(3);
     let address = |node: u32| format!("127.0.0.1:{}", ports[node as usize - 1]);
     let nodes: Vec<Node> = (1..=3)

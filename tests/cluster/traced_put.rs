@@ -12,7 +12,9 @@ use std::process::{Child, Command, Stdio};
 
 use raftkv::client::{Client, ClientSettings};
 
-use crate::common::{Processes, RAFTKV, WAIT_MAX, attached, eventually, free_ports, require, skip};
+use crate::common::{
+    Processes, RAFTKV, WAIT_MAX, attached, eventually, free_ports, require, skip, temporary_directory,
+};
 
 const MARK: &str = "a-key-that-is-easily-found";
 
@@ -192,7 +194,7 @@ fn a_name_is_durable_before_anything_counts_on_it() {
     if !trial.is_ok_and(|status| status.success()) {
         return skip("strace may not trace a process here (ptrace is not permitted)");
     }
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = temporary_directory();
     let root = directory.path().canonicalize().unwrap();
     let calls = trace_start(&root.join("made/for/node1"), &root.join("trace"));
     let is_write = |call: &&Call| call.name == "pwrite64";

@@ -17,7 +17,6 @@ fn set_mode(path: &Path, mode: u32) {
 fn run(mode: u32, before: &[&str]) -> String {
     let mut cluster = Processes::prepare(1);
     fs::create_dir(cluster.data_dir(1)).unwrap();
-    set_mode(cluster.directory.path(), 0o755);
     // Only root can do this. A node of another user then reaches the directory only through its group.
     let _ = chown(cluster.data_dir(1), None, Some(GROUP));
     set_mode(&cluster.data_dir(1), mode);

@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 use raftkv::base::limits::VALUE_BYTES_MAX;
 
 use crate::common;
-use crate::common::{Processes, RAFTKV, eventually, require};
+use crate::common::{Processes, RAFTKV, eventually, require, temporary_directory};
 
 fn run(arguments: &[&str]) -> Output {
     run_with_input(arguments, b"")
@@ -222,7 +222,7 @@ fn netcat_gets_all_its_answers() {
 
 #[test]
 fn a_second_demo_on_a_directory_is_refused() {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = temporary_directory();
     let folder = directory.path().display().to_string();
     let mut first = Command::new(RAFTKV)
         .args(["demo", "--nodes", "1", "--data-dir", &folder])
@@ -242,7 +242,7 @@ fn a_second_demo_on_a_directory_is_refused() {
 
 #[test]
 fn the_short_form_starts_a_node_in_data_node_1() {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = temporary_directory();
     let port = common::free_ports(1)[0];
     let mut child = Command::new(RAFTKV)
         .args(["1", &port.to_string()])
@@ -295,7 +295,7 @@ fn a_demo_that_was_started_under_nohup_outlives_its_terminal() {
 
 #[test]
 fn a_demo_that_is_killed_takes_its_nodes_with_it() {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = temporary_directory();
     let mut demo = Command::new(RAFTKV)
         .args(["demo", "--data-dir", &directory.path().display().to_string()])
         .stdin(Stdio::piped())

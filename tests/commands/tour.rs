@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::common::RAFTKV;
+use crate::common::{RAFTKV, temporary_directory};
 
 const START: &str = include_str!("../../src/manual/start.md");
 /// Other tests load the machine, so each command gets more than its default time.
@@ -48,7 +48,7 @@ fn take_the_tour(export: &str, folder: &Path) {
 
 #[test]
 fn the_tour_runs_at_the_demo_after_its_line_export() {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = temporary_directory();
     let introduction = directory.path().join("introduction");
     let mut demo = Command::new(RAFTKV)
         .args(["demo", "--timeout-ms", "60000", "--data-dir", &directory.path().display().to_string()])

@@ -4,7 +4,7 @@ use rustix::process::Signal;
 
 use crate::common::commands::succeed;
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, RAFTKV, has, skip};
+use crate::common::{Processes, RAFTKV, has, skip, temporary_directory};
 
 const REFUSAL: &str = "the terminal truncates a line after 4095 bytes";
 
@@ -18,7 +18,7 @@ fn a_line_that_the_terminal_has_truncated_is_refused() {
         return skip("script (util-linux) is not installed");
     }
     let cluster = Processes::start(1);
-    let state = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let state = temporary_directory();
     let start = |before: &str, command: &str| {
         let line = format!("stty -echo; echo ready; {before} {RAFTKV} {command} --server {}", cluster.address(1));
         let mut terminal = Terminal::run(&line, state.path());

@@ -17,6 +17,7 @@ pub mod timeouts;
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::ops::Range;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -35,6 +36,18 @@ pub const RAFTKV: &str = env!("CARGO_BIN_EXE_raftkv");
 
 pub fn id(number: u32) -> NodeId {
     NodeId::new(number).expect("test ids start at 1")
+}
+
+/// A new directory on a real disk, with mode 755 and without ACLs. A checkout may inherit a default ACL, as on a hosted runner.
+/// New files would then ignore the umask, and `chmod` would change the ACL's mask instead of the group's rights.
+pub fn temporary_directory() -> TempDir {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
+    for acl in ["system.posix_acl_default", "system.posix_acl_access"] {
+        // The directory may have no ACL, and its file system may support none.
+        let _ = rustix::fs::removexattr(directory.path(), acl);
+    }
+    fs::set_permissions(&directory, fs::Permissions::from_mode(0o755)).expect("the directory belongs to the test");
+    directory
 }
 
 /// A cluster of processes. Dropping it kills them.
@@ -90,7 +103,7 @@ impl Processes {
     /// A cluster whose nodes don't run yet, so that a test can first change the settings of single nodes.
     pub fn prepare(nodes: usize) -> Processes {
         Processes {
-            directory: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory"),
+            directory: temporary_directory(),
             ports: free_ports(nodes),
             certificates: None,
             credentials: None,

@@ -6,7 +6,7 @@ use std::{fs, thread};
 
 use rustix::process::Pid;
 
-use crate::common::{self, Processes, RAFTKV};
+use crate::common::{self, Processes, RAFTKV, temporary_directory};
 use crate::snapshots::{Ballast, EXTRA_MEMORY_BYTES_MAX, MIB, data_mib, forget_peak};
 
 /// Runs a command of raftkv until its end. Returns the most memory that it had.
@@ -30,7 +30,7 @@ fn a_backup_and_a_restore_of_much_data_need_little_memory() {
     let mib = data_mib();
     let mut cluster = Processes::start(1);
     let ballast = Ballast::put(&cluster, mib);
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
+    let folder = temporary_directory();
     let file = folder.path().join("backup").display().to_string();
 
     let before = cluster.memory_bytes(1, "VmRSS");

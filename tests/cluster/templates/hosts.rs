@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::common::secluded::shell;
-use crate::common::{RAFTKV, eventually, signal};
+use crate::common::{RAFTKV, eventually, signal, temporary_directory};
 
 const PATH: &str = "/run/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -40,7 +40,7 @@ pub struct Hosts {
 
 impl Hosts {
     pub fn prepare(containers: &[Container]) -> Hosts {
-        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let directory = temporary_directory();
         shell("mount -t tmpfs tmpfs /run");
         shell(&format!("mkdir /run/bin {FILES}"));
         File::create("/run/bin/raftkv").unwrap();

@@ -22,7 +22,7 @@ use tempfile::TempDir;
 
 use crate::common::small_file_system::{SmallFileSystem, mount};
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, free_ports, signal, skip};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, free_ports, signal, skip, temporary_directory};
 
 /// The key `k`, the value `v` and a few more, which make a backup of several MiB.
 const LARGE_VALUES: usize = 24;
@@ -47,10 +47,6 @@ fn said(output: &Output) -> (Option<i32>, String) {
 
 fn json(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {}", said(output).1))
-}
-
-fn folder() -> TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory")
 }
 
 fn path(folder: &TempDir, name: &str) -> String {
@@ -150,7 +146,7 @@ impl Drop for End<'_> {
 #[test]
 fn a_backup_under_load_is_one_moment_after_all_acknowledged_writes() {
     let cluster = Processes::start(3);
-    let (history, ended, folder) = (History::default(), AtomicBool::new(false), folder());
+    let (history, ended, folder) = (History::default(), AtomicBool::new(false), temporary_directory());
     let backups: Vec<(String, u64, Value)> = std::thread::scope(|scope| {
         let _end = End(&ended);
         for writer in 0..3 {
@@ -196,7 +192,7 @@ fn a_pipe_gets_the_backup_and_nothing_else() {
     assert!(raftkv(&cluster.addresses(), &["backup", "/dev/null"]).status.success());
     let address = cluster.address(1);
     assert_eq!(cluster.client().storage(&address).unwrap().backup, None);
-    let folder = folder();
+    let folder = temporary_directory();
     assert!(raftkv(&cluster.addresses(), &["backup", &path(&folder, "a")]).status.success());
     let noted = cluster.client().storage(&address).unwrap().backup.expect("the backup is noted");
     assert_eq!(noted.revision, revision);
@@ -215,7 +211,7 @@ fn a_pipe_gets_the_backup_and_nothing_else() {
 fn an_older_file_is_replaced_only_with_force() {
     let cluster = Processes::start(1);
     cluster.client().put("k", "v").unwrap();
-    let (servers, folder) = (cluster.addresses(), folder());
+    let (servers, folder) = (cluster.addresses(), temporary_directory());
     let file = path(&folder, "a.backup");
     fs::write(&file, "old").unwrap();
     let (status, text) = said(&raftkv(&servers, &["backup", &file]));
@@ -235,7 +231,7 @@ fn an_older_file_is_replaced_only_with_force() {
 fn a_disk_that_takes_no_backup_is_named_and_left_as_it_was() {
     let cluster = Processes::start(1);
     fill(&cluster);
-    let (servers, folder) = (cluster.addresses(), folder());
+    let (servers, folder) = (cluster.addresses(), temporary_directory());
     let refused = |file: &str, why: &str| {
         let (status, text) = said(&raftkv(&servers, &["backup", file]));
         assert!(status == Some(1) && text.contains(why) && text.contains(file), "{status:?} {text}");
@@ -258,7 +254,7 @@ fn a_disk_that_takes_no_backup_is_named_and_left_as_it_was() {
 fn the_owner_can_use_all_files_whatever_the_umask() {
     let cluster = Processes::start(1);
     cluster.client().put("k", "v").unwrap();
-    let folder = folder();
+    let folder = temporary_directory();
     let (backup, data_dir) = (path(&folder, "a.backup"), path(&folder, "new"));
     for (umask, arguments) in
         [("0777", &["backup", &backup][..]), ("0177", &["restore", &backup, "--data-dir", &data_dir])]
@@ -332,7 +328,7 @@ fn a_backup_begins_again_when_its_node_is_killed() {
     let mut cluster = Processes::start(3);
     fill(&cluster);
     let follower = cluster.leader() % 3 + 1;
-    let (gate, folder) = (Gate::before(cluster.address(follower)), folder());
+    let (gate, folder) = (Gate::before(cluster.address(follower)), temporary_directory());
     let file = path(&folder, "a.backup");
     let closed = gate.close();
     let mut backup = command(std::slice::from_ref(&gate.address), &["backup", "--json", "--timeout-ms", "3000", &file]);
@@ -353,7 +349,7 @@ fn a_signal_in_the_middle_of_a_backup_leaves_nothing_behind() {
     let cluster = Processes::start(1);
     fill(&cluster);
     for (number, name) in [(Signal::INT, "a"), (Signal::TERM, "b")] {
-        let (gate, folder) = (Gate::before(cluster.address(1)), folder());
+        let (gate, folder) = (Gate::before(cluster.address(1)), temporary_directory());
         let closed = gate.close();
         // A shell ignores SIGINT for the commands that it runs in the background, and their children inherit that.
         let mut backup = Command::new("env");
@@ -379,7 +375,7 @@ fn a_signal_in_the_middle_of_a_backup_leaves_nothing_behind() {
 fn a_backup_can_be_read_only_with_its_key() {
     let cluster = Processes::start(1);
     cluster.client().put("k", "a value that nobody else may see").unwrap();
-    let (servers, folder) = (cluster.addresses(), folder());
+    let (servers, folder) = (cluster.addresses(), temporary_directory());
     let write = |name: &str, content: &str| {
         fs::write(folder.path().join(name), content).unwrap();
         path(&folder, name)
@@ -414,7 +410,7 @@ fn a_backup_can_be_read_only_with_its_key() {
 
 #[test]
 fn a_passphrase_is_typed_twice_and_never_shown() {
-    let (cluster, folder) = (Processes::start(1), folder());
+    let (cluster, folder) = (Processes::start(1), temporary_directory());
     cluster.client().put("k", "v").unwrap();
     let file = path(&folder, "a.backup");
     let backup = format!("{RAFTKV} backup --server {} --passphrase {file}", cluster.address(1));
@@ -461,7 +457,7 @@ impl Drop for Running {
 fn the_service_keeps_the_newest_backups_and_survives_a_restart_of_the_cluster() {
     let mut cluster = Processes::start(1);
     cluster.client().put("k", "v").unwrap();
-    let (servers, folder) = (cluster.addresses(), folder());
+    let (servers, folder) = (cluster.addresses(), temporary_directory());
     let directory = folder.path().display().to_string();
     let other = "raftkv-00000000-20200101T000000Z-r1.backup";
     fs::write(folder.path().join(other), "of another cluster").unwrap();
@@ -529,7 +525,7 @@ fn run_drill(ports: &[u16], user: &Path, servers: &[String]) -> Output {
 
 #[test]
 fn the_restore_drill_of_the_manual_brings_the_data_back_and_touches_nothing_else() {
-    let (cluster, folder) = (Processes::start(1), folder());
+    let (cluster, folder) = (Processes::start(1), temporary_directory());
     cluster.client().put("greeting", "of the user").unwrap();
     for name in ["drill", "old", "new"] {
         fs::create_dir(folder.path().join(name)).unwrap();

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::common;
-use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, free_ports, signal};
+use crate::common::{Processes, RAFTKV, WAIT_MAX, eventually, free_ports, signal, temporary_directory};
 
 const KEYS: usize = 50;
 
@@ -50,14 +50,10 @@ fn assert_has_all(client: &mut Client) {
 
 /// A directory with a backup of a cluster, and the cluster.
 fn backed_up(nodes: usize) -> (TempDir, Processes) {
-    let (folder, cluster) = (folder(), Processes::start(nodes));
+    let (folder, cluster) = (temporary_directory(), Processes::start(nodes));
     write_all(&mut cluster.client());
     printed(raftkv(&["backup", "--server", &cluster.address(1), text(&folder.path().join("backup"))]));
     (folder, cluster)
-}
-
-fn folder() -> TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory")
 }
 
 fn text(path: &Path) -> &str {

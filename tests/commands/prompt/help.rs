@@ -4,7 +4,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, lacks};
+use crate::common::{Processes, lacks, temporary_directory};
 
 /// Starts a cluster of one node, and a prompt for it.
 fn prompt() -> Option<(Processes, TempDir, Terminal)> {
@@ -12,7 +12,7 @@ fn prompt() -> Option<(Processes, TempDir, Terminal)> {
         return None;
     }
     let cluster = Processes::start(1);
-    let state = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let state = temporary_directory();
     let terminal = Terminal::open(&cluster, state.path());
     Some((cluster, state, terminal))
 }

@@ -4,13 +4,13 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use crate::common::terminal::Terminal;
-use crate::common::{Processes, require};
+use crate::common::{Processes, require, temporary_directory};
 
 #[test]
 fn the_prompt_edits_remembers_completes_and_follows_the_leader() {
     require!("script");
     let mut cluster = Processes::start(3);
-    let state = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let state = temporary_directory();
 
     let mut terminal = Terminal::open(&cluster, state.path());
     terminal.type_in("PUT fruit ripe apple\r");

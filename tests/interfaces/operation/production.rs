@@ -12,7 +12,7 @@ use std::process::{Child, Command, Output, Stdio};
 use tempfile::TempDir;
 
 use crate::common::commands::text;
-use crate::common::{RAFTKV, eventually, free_ports, require, skip};
+use crate::common::{RAFTKV, eventually, free_ports, require, skip, temporary_directory};
 
 const PAGE: &str = include_str!("../../../src/manual/production.md");
 const UNIT: &str = include_str!("../../../tools/packaging/raftkv.service");
@@ -34,7 +34,7 @@ struct Machines {
 
 impl Machines {
     fn new() -> Machines {
-        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let directory = temporary_directory();
         fs::create_dir(directory.path().join("logs")).unwrap();
         let mut shell = Command::new("bash");
         shell.args(["-c", "read; kill -KILL -- -$$"]).stdin(Stdio::piped()).process_group(0);

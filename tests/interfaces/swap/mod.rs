@@ -27,7 +27,7 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::common::{RAFTKV, diagnosis, eventually, free_ports};
+use crate::common::{RAFTKV, diagnosis, eventually, free_ports, temporary_directory};
 
 pub const READY: &str = "ready to serve client requests";
 
@@ -56,7 +56,7 @@ fn address_in(url: &str) -> String {
 impl Member {
     /// The member does not run yet.
     pub fn new(name: &str) -> Member {
-        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let directory = temporary_directory();
         let program = directory.path().join("etcd");
         std::os::unix::fs::symlink(RAFTKV, &program).unwrap();
         Member {

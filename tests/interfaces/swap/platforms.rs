@@ -138,7 +138,7 @@ fn the_root_of_a_rootless_container_becomes_only_an_owner_who_has_an_id_there() 
     // The container sees each of these owners as 65534, and only the last one has that id.
     for (owner, mode, user) in [("6001:0", "2770", 0), ("6001:6001", "777", 0), ("165533:165533", "700", 165_533)] {
         let mut member = Member::new("one");
-        shell(&member, &format!("chmod 755 .; mkdir data; chown {owner} data; chmod {mode} data"));
+        shell(&member, &format!("mkdir data; chown {owner} data; chmod {mode} data"));
         start_rootless(&mut member);
         assert_eq!(member.data_dir().join("member/raftkv/identity").metadata().unwrap().uid(), user, "{owner}");
     }

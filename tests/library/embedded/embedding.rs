@@ -10,7 +10,7 @@ use raftkv::node::embedded::Storage;
 use raftkv::node::settings::{Leases, MoreSettings, Tuning};
 use raftkv::node::{EmbeddedCluster, EmbeddedSettings, Node, Settings};
 
-use crate::common::{WAIT_MAX, eventually, id};
+use crate::common::{WAIT_MAX, eventually, id, temporary_directory};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -48,7 +48,7 @@ fn tuning_that_can_not_work_starts_no_embedded_cluster() {
 
 #[test]
 fn tuning_that_can_not_work_starts_no_node_and_leaves_no_directory() {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
+    let directory = temporary_directory();
     let data_dir = directory.path().join("node1");
     let impossible = impossible().into_iter().map(|(tuning, _)| tuning);
     let small = Tuning { segment_bytes: 4096, ..Tuning::default() };
@@ -78,7 +78,7 @@ fn an_embedded_cluster_has_as_many_nodes_as_one_can_have() {
 /// With such bounds, a cluster is slow, but still correct.
 #[test]
 fn the_smallest_bounds_on_memory_work() {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
+    let directory = temporary_directory();
     let tuning = Tuning {
         segment_bytes: 4 * 1024 * 1024,
         log_memory_bytes_max: 1,
