@@ -8,6 +8,9 @@
 //! | its follower | counts that follower for CheckQuorum |
 //! | any peer | does not ask again for a snapshot's part or a lost entry, because each copy would lengthen the queue |
 //!
+//! The follower answers in round 0, which needs no new kind of message. The leader then knows that the link is *backlogged*. It waits
+//! longer for that follower, because TCP's acknowledgements of the answers queue behind the leader's own data.
+//!
 //! SAFETY: the bytes may be old, and have no known term. So they give no promise, extend no lease, and confirm no read.
 
 use std::time::Duration;
@@ -15,6 +18,7 @@ use std::time::Duration;
 use raftkv_base::{Moment, NodeId};
 
 use super::{Outputs, Raft, RoleState};
+use crate::limits::ADAPTIVE_TIMEOUT_MAX;
 
 /// The longest further wait for an answer. The arriving messages may be other ones, and the request may be lost.
 const ANSWER_DELAY_MAX: Duration = Duration::from_secs(60);
@@ -28,15 +32,40 @@ impl Raft {
             let heard_at = leading.peers.get_mut(&peer).and_then(|progress| progress.heard_at.as_mut());
             let Some(heard_at) = heard_at.filter(|heard_at| is_late(**heard_at)) else { return };
             *heard_at = now;
-        } else if self.leader == Some(peer) && !self.leader_is_gone {
+        } else if self.connected_leader == Some((self.hard_state.term, peer)) && !self.membership.has_left() {
             if !is_late(self.leader_heard_at) {
                 return;
+            }
+            // Retransmissions can hold up a link for longer than an election timeout.
+            if self.leader.is_none() {
+                self.become_follower(
+                    now,
+                    self.hard_state.term,
+                    Some(peer),
+                    format!("a message of leader {peer} is arriving"),
+                    out,
+                );
             }
             self.leader_heard_at = now;
             self.reset_election_deadline(now);
             self.send_bare_heartbeat_reply(peer, out);
         }
         self.arriving_until = now + self.config.election_timeout_max;
+    }
+
+    /// `peer` has answered without a round or a digest. Before the first round, an ordinary answer can look the same.
+    pub(super) fn on_bare_heartbeat_reply(&mut self, now: Moment, peer: NodeId) {
+        if let RoleState::Leader(leading) = &mut self.state
+            && leading.round > 0
+            && let Some(progress) = leading.peers.get_mut(&peer)
+        {
+            progress.backlogged_until = now + ADAPTIVE_TIMEOUT_MAX;
+        }
+    }
+
+    /// Whether this leader's heartbeats have lately waited behind its own data.
+    pub fn has_backlogged_link(&self, now: Moment) -> bool {
+        self.followers().any(|(_, progress)| now < progress.backlogged_until)
     }
 
     /// Whether to give up on a peer's answer that was `due`. A large answer may still be arriving.

@@ -170,6 +170,8 @@ pub struct Raft {
     leader_heard_at: Moment,
     /// The connection on which the leader sends broke, and the leader was not heard since.
     leader_is_gone: bool,
+    /// The last leader and its term, also after its timeout. `None` once its connection has broken, or it has campaigned.
+    connected_leader: Option<(Term, NodeId)>,
     delays: Delays,
     /// Until then, a large message of a peer counts as still arriving.
     arriving_until: Moment,
@@ -278,6 +280,7 @@ impl Raft {
             leader: None,
             leader_heard_at: now,
             leader_is_gone: false,
+            connected_leader: None,
             delays: Delays::default(),
             arriving_until: Moment::ZERO,
             resigned_term: None,

@@ -61,6 +61,8 @@ pub(super) struct Progress {
     /// The leader was elected then, or the peer was added, or began to answer from another directory.
     pub tracked_since: Moment,
     pub heard_at: Option<Moment>,
+    /// Until then, the peer counts for CheckQuorum without an answer: see `arriving.rs`.
+    pub backlogged_until: Moment,
     /// The latest round that the peer has echoed in this term.
     pub round: u64,
     /// Until then, on this node's clock, the peer helps no other node to lead. `None` if it has promised nothing in
@@ -107,6 +109,7 @@ impl Progress {
             instance: None,
             tracked_since: now,
             heard_at: None,
+            backlogged_until: Moment::ZERO,
             round: 0,
             promised_until: None,
             appended_at: now,

@@ -504,6 +504,8 @@ impl Raft {
         self.on_promised(now, peer.0, round, promise_ms);
         if let Some(digest) = digest {
             self.note_peer_applied(now, peer.0, digest);
+        } else if round == 0 {
+            self.on_bare_heartbeat_reply(now, peer.0);
         }
         if let Some(digest) = digest
             && !self.membership.is_foreign_instance(peer.0, peer.1)

@@ -68,6 +68,11 @@ impl LinkQueue {
         self.bytes > CHUNKS_AT_ONCE * CHUNK_BYTES
     }
 
+    /// Whether a whole chunk of data or more waits, and the socket has got none of it.
+    pub fn begins_burst(&self) -> bool {
+        self.bytes >= CHUNK_BYTES && self.sending.is_empty()
+    }
+
     /// Queues the frames that `encode` appends. After `QueueFull`, the caller must close the connection to the peer, so
     /// that consensus learns that messages are lost.
     pub fn push(&mut self, urgency: Urgency, encode: impl FnOnce(&mut BytesMut)) -> Result<(), QueueFull> {

@@ -1,7 +1,7 @@
 //! The sockets on which this node sends to its peers. The first event loop runs this code, and leaves the decisions to
 //! [`Links`](super::links::Links).
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, IoSlice};
 
 use bytes::Bytes;
 use raftkv_api::CloseReason;
@@ -107,10 +107,19 @@ impl Peers {
         peer: NodeId,
     ) {
         let turn_began = table.now();
+        let peers = self.links.count();
         let Some(link) = self.links.writable(peer, id) else { return };
         let Some(connection) = table.get_mut(id).filter(|connection| connection.writable) else { return };
         let now = || self.host.moment_of(turn_began);
-        match link.write_to(self.limits.turn_peer_bytes_max, now, |slices| connection.transport.write(slices)) {
+        let write = |slices: &[IoSlice<'_>]| connection.transport.write(slices);
+        // The burst for one follower can fill a narrow uplink, so that the others hear nothing. Three or more of them could elect
+        // another leader. So each gets its first packet before any gets the rest.
+        let written = if peers > 3 && link.begins_burst() {
+            link.write_first_packet(now, write)
+        } else {
+            link.write_to(self.limits.turn_peer_bytes_max, now, write)
+        };
+        match written {
             Ok(()) if link.queued_bytes() == 0 => {}
             Ok(()) => table.schedule_write(id),
             Err(error) if error.kind() == ErrorKind::WouldBlock => connection.writable = false,

@@ -108,8 +108,9 @@ impl LeaderPlacement {
         }
         self.policy.observe_leader(turn.now, view.term, view.leader);
         // A successor would have to apply the long entries first, and could answer no keep-alive until then.
-        let successor =
-            if turn.state.has_long_entries(turn.now) { None } else { self.choose_successor(turn, &fitness, &voters) };
+        // A backlog of this leader's own data explains its round trips, and would move with the lead.
+        let is_busy = turn.state.has_long_entries(turn.now) || cluster.raft().has_backlogged_link(turn.now);
+        let successor = if is_busy { None } else { self.choose_successor(turn, &fitness, &voters) };
         self.earlier_commit = view.commit;
         successor
     }

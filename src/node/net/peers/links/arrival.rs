@@ -16,6 +16,9 @@ pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(25);
 const RATE_MIN_BYTES_PER_S: u64 = 24_000;
 /// The most time that a link can save up, or owe. A failure in the middle of a frame delays the election by up to this time.
 const BALANCE_MAX: Duration = Duration::from_secs(1);
+/// A first read of this size starts with the full balance. A large frame begins with a burst, which overflows the queue of a narrow link.
+/// So its first packet is often followed by a wait for retransmissions.
+pub(super) const FULL_PACKET_BYTES_MIN: usize = 1000;
 
 /// Where the input of a link ends after a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,11 +48,14 @@ impl Arrival {
 
     #[inline]
     pub fn on_read(&mut self, now: Moment, bytes: usize, end: InputEnd) {
-        let continues_frame = self.end == InputEnd::WithinFrame;
         // A link that pauses between its bursts also pauses after the last burst of a frame.
-        let follows_pause = continues_frame && now.since(self.read_at) >= REPORT_INTERVAL;
+        let follows_pause = self.end == InputEnd::WithinFrame && now.since(self.read_at) >= REPORT_INTERVAL;
         self.paid_until = if end == InputEnd::WithinFrame || follows_pause {
-            let earliest = if continues_frame { now - BALANCE_MAX } else { now };
+            let earliest = match self.end {
+                InputEnd::WithinFrame => now - BALANCE_MAX,
+                InputEnd::BetweenFrames if bytes >= FULL_PACKET_BYTES_MIN => now + BALANCE_MAX,
+                InputEnd::BetweenFrames => now,
+            };
             let paid = Duration::from_micros(bytes as u64 * 1_000_000 / RATE_MIN_BYTES_PER_S);
             (self.paid_until.max(earliest) + paid).min(now + BALANCE_MAX)
         } else {
@@ -102,6 +108,11 @@ mod tests {
             counted_ms(&mut arrival, 60_000..60_300, 1448, 12);
             assert!(arrival.is_progressing(at(60_300)), "{bytes}");
         }
+    }
+
+    #[test]
+    fn only_a_full_first_packet_excuses_a_wait_for_retransmissions() {
+        assert_eq!([1448, 24].map(|bytes| counted_ms(&mut Arrival::new(at(0)), 0..5000, bytes, 5000)), [1000, 1]);
     }
 
     #[test]

@@ -22,6 +22,7 @@ use raftkv_metrics::PeerCounters;
 use raftkv_raft::{Body, Message};
 use raftkv_redis::CountCursor;
 
+use super::arrival::FULL_PACKET_BYTES_MIN;
 use crate::limits::{LINK_FLAPS_MAX, LINK_STEADY_AFTER};
 use crate::peers::duplicates::ProcessIdentity;
 use crate::{Backoff, LinkQueue, NetLimits, PeerAddresses};
@@ -243,6 +244,24 @@ impl Link {
         result
     }
 
+    pub fn begins_burst(&self) -> bool {
+        self.queue.begins_burst()
+    }
+
+    /// Like [`Link::write_to`], but passes on only one packet. That packet shows the peer that a large frame follows (see `arrival`).
+    #[cold]
+    pub fn write_first_packet(
+        &mut self,
+        now: impl FnOnce() -> Moment,
+        mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
+    ) -> io::Result<()> {
+        self.write_to(1, now, |slices| {
+            let packet: Vec<u8> =
+                slices.iter().flat_map(|slice| slice.iter()).copied().take(FULL_PACKET_BYTES_MIN).collect();
+            write(&[IoSlice::new(&packet)])
+        })
+    }
+
     /// Whether messages wait and the link is up.
     pub fn has_output(&self) -> bool {
         self.is_up() && !self.queue.is_empty()
@@ -279,6 +298,20 @@ mod tests {
             link.on_inbound_hello(now);
             assert_eq!(link.deadline(&limits), Some(expected));
         }
+    }
+
+    #[test]
+    fn only_the_beginning_of_a_burst_goes_out_as_a_single_packet() {
+        let peer = Member { id: NodeId::new(2).unwrap(), instance: None, address: "h:2".into() };
+        let mut link = Link::new(peer, &NetLimits::default(), Moment::ZERO);
+        link.queue.push(crate::Urgency::Control, |out| out.resize(40, 1)).unwrap();
+        assert!(!link.begins_burst());
+        link.queue.push(crate::Urgency::Data, |out| out.resize(100_000, 2)).unwrap();
+        assert!(link.begins_burst());
+        let mut socket = Vec::new();
+        link.write_first_packet(|| Moment::ZERO, |slices| io::Write::write_vectored(&mut socket, slices)).unwrap();
+        assert_eq!(socket, [vec![1; 40], vec![2; 960]].concat());
+        assert_eq!((link.begins_burst(), link.queued_bytes()), (false, 99_040));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use raftkv_api::CloseReason;
 use raftkv_api::incident::PeerNote;
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::events::{ConnectionId, FromNet};
+use raftkv_raft::Body;
 use raftkv_wire::PeerFrame;
 
 use super::arrival::{InputEnd, REPORT_INTERVAL};
@@ -45,7 +46,12 @@ impl Links {
     #[inline]
     pub fn on_frame(&mut self, io: &impl LinkIo, from: NodeId, frame: PeerFrame) -> Option<FromNet> {
         match frame {
-            PeerFrame::Raft(message) => Some(FromNet::Raft { message }),
+            PeerFrame::Raft(message) => {
+                if matches!(message.body, Body::HeartbeatReply { round: 0, .. }) {
+                    self.on_output_arriving(io, from);
+                }
+                Some(FromNet::Raft { message })
+            }
             PeerFrame::Forward { id, term, caller, request } => {
                 Some(FromNet::Forwarded { from, id, term, caller, request })
             }
@@ -63,6 +69,14 @@ impl Links {
                     .change_channels(&self.shared.subscribers, |channels| channels.peers_mut().on_report(from, report));
                 None
             }
+        }
+    }
+
+    /// The follower `from` still receives this node's output. A full socket becomes writable only after half of its bytes have left,
+    /// which can take longer than the link's deadline.
+    fn on_output_arriving(&mut self, io: &impl LinkIo, from: NodeId) {
+        if let Some(since) = self.links.get_mut(&from).and_then(|link| link.stalled_since.as_mut()) {
+            *since = io.now();
         }
     }
 
