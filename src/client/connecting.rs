@@ -103,14 +103,15 @@ impl Client {
                 Ok(()) => return Ok(()),
                 Err(Failure::TryOtherNode(mut error)) => {
                     let is_late = login_deadline.has_passed() && matches!(error, Error::Unreachable { .. });
-                    if let Some(login) = self.login.as_ref().filter(|login| login.may_be_throttled())
-                        && (is_late || error.is(ErrorCode::Busy))
-                    {
-                        is_login_delayed = true;
-                        login.on_delay();
-                        if is_late {
-                            error = self.explain_late_login(address, deadline).unwrap_or(error);
+                    if let Some(login) = self.login.as_ref().filter(|login| login.may_be_throttled()) {
+                        // A frozen node is late too. Only an answer shows a throttle, or an earlier one if no time is left to ask.
+                        let is_still_delayed = is_late && deadline.has_passed() && login.is_delayed();
+                        let explained = if is_late { self.explain_late_login(address, deadline) } else { None };
+                        if explained.is_some() || is_still_delayed || error.is(ErrorCode::Busy) {
+                            is_login_delayed = true;
+                            login.on_delay();
                         }
+                        error = explained.unwrap_or(error);
                     }
                     failures.push((address.clone(), error));
                 }

@@ -92,3 +92,17 @@ fn the_old_password_serves_while_the_new_one_is_not_valid_yet() {
     assert_eq!(reconnect(&client), Ok(()));
     assert_eq!(server.state.lock().unwrap().asked[4], Request::Login(Box::new(password("old"))));
 }
+
+#[test]
+fn a_frozen_node_is_no_throttle_so_one_refusal_still_needs_a_second_node() {
+    let silent_port = TcpListener::bind("127.0.0.1:0").unwrap();
+    let frozen = Server { id: id(2), address: silent_port.local_addr().unwrap().to_string(), state: Arc::default() };
+    let healthy = node(3, [accepted()]);
+    let foreign = node(1, [accepted(), wrong()]).knows(&frozen).knows(&healthy);
+    let mut client = connected(&foreign, PasswordFile("old"));
+    // The order of the attempts becomes: frozen, foreign, healthy.
+    client.disconnect();
+    client.addresses.on_failure(&healthy.address);
+    assert!(client.ensure_connected(client.settings.clone().deadline()).is_ok());
+    assert_eq!((foreign.asked(), healthy.asked()), (2, 1));
+}

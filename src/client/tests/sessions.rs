@@ -91,3 +91,14 @@ fn a_client_of_an_upgraded_cluster_asks_for_a_session_again() {
     client.put("k", "2").unwrap();
     assert_eq!(server.ids(), [[0; 3], [1, 1, 0]]);
 }
+
+#[test]
+fn only_the_retry_of_a_large_write_returns_to_the_same_leader() {
+    for (value_bytes, writes_at_follower) in [(10, 1), (100_000, 0)] {
+        let leader = acting(1, [refused(ErrorCode::OutcomeUnknown)]);
+        let follower = acting(2, []).led_by(&leader).knows(&leader);
+        let leader = leader.clone().led_by(&leader).knows(&follower);
+        client(&[&leader.address], 60_000).put("k", vec![0; value_bytes]).unwrap();
+        assert_eq!(follower.asked(), writes_at_follower, "{value_bytes}");
+    }
+}
