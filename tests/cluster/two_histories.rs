@@ -3,9 +3,10 @@
 use std::fs;
 
 use rustix::process::Signal;
+use serde_json::Value;
 
-use crate::common::WAIT_MAX;
 use crate::common::site::Site;
+use crate::common::{WAIT_MAX, eventually};
 use crate::copied_directory::copy_directory;
 
 const PROBLEM: &str = "two histories exist";
@@ -51,6 +52,10 @@ fn the_only_copy_of_acknowledged_writes_outlasts_a_restart_and_can_be_recovered(
     let mut site = with_two_histories();
     let (status, said) = site.shell("raftkv status --check");
     assert!(status != 0 && said.contains("raftkv recover") && said.contains("give this copy up"), "{said}");
+    eventually("node 1 shows the revision of its history", || {
+        let status: Value = serde_json::from_str(&site.shell("raftkv status --json 2>/dev/null").1).unwrap();
+        status["nodes"][0]["revision"] == 2
+    });
     assert_ne!(site.shell("raftkv status --safe-to-stop 2").0, 0);
     (1..=3).for_each(|node| site.cluster.kill(node));
     let directory = site.cluster.data_dir(1);

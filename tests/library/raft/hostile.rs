@@ -114,7 +114,7 @@ fn a_commit_index_counts_only_as_far_as_this_leader_has_verified_the_log() {
 /// No correct leader replaces a committed entry. The node reports the conflict, which ends each test on this cluster.
 #[test]
 #[should_panic(expected = "two histories exist")]
-fn a_leader_that_contradicts_a_committed_entry_stops_the_node() {
+fn a_leader_that_contradicts_a_committed_entry_is_reported() {
     let mut cluster = formed(3);
     cluster.run(std::time::Duration::from_millis(100), &Default::default());
     assert_eq!(state(&cluster, id(2)), (Term(1), LogIndex(1), LogIndex(1)));

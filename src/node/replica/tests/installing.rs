@@ -6,7 +6,7 @@ use raftkv_raft::{Body, EntryId, SnapshotPart};
 
 use super::problems::{no_leader, status};
 use super::snapshots::{asked, without_state};
-use crate::testing::{Rig, link_up};
+use crate::testing::{Rig, link_up, noop};
 
 fn first_half() -> Body {
     let last = EntryId { index: LogIndex(9), term: Term(2) };
@@ -54,4 +54,14 @@ fn a_node_without_an_intact_snapshot_names_the_cause_and_the_way_out() {
     asked(&mut rig, 5);
     rig.elect(3, [(2, false), (3, false)]);
     assert!(no_leader(&mut rig).contains("no snapshot on "), "it only lends its log");
+}
+
+#[test]
+fn a_requested_snapshot_commits_only_the_same_entry_and_only_in_a_known_term() {
+    for (senders_term, last, commit) in [(1, noop(1, 1), 1), (2, noop(1, 1), 0), (1, noop(1, 2), 0), (1, noop(2, 1), 0)]
+    {
+        let mut rig = Rig::start(0);
+        rig.receive(2, senders_term, Body::SnapshotWanted { at_least: last.index, last: last.id(), offset: 0 });
+        assert_eq!(rig.replica.view().commit, LogIndex(commit), "{last:?} in term {senders_term}");
+    }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftkv_base::{EntryId, HardState, Role};
-use raftkv_raft::{HistoryConflict, LogTail};
+use raftkv_raft::{HistoryConflict, LogTail, SnapshotPart};
 
 use super::*;
 
@@ -54,4 +54,14 @@ fn a_contradicted_node_keeps_its_log_and_neither_votes_nor_serves() {
 fn an_outdated_leader_and_entries_before_the_log_are_no_conflict() {
     assert_eq!(Rig::following_to_entry_4().append(3, 1, (1, 1), vec![noop(2, 1)], 0).raft.conflict, None);
     assert_eq!(compacted(None).append(3, 3, (1, 1), vec![noop(2, 1), noop(3, 2)], 0).raft.conflict, None);
+}
+
+#[test]
+fn a_snapshot_of_another_history_is_a_conflict_and_its_sender_ends_an_earlier_term() {
+    for (term, is_conflict) in [(2, false), (3, true)] {
+        let mut rig = Rig::following_to_entry_4();
+        let part = SnapshotPart { last: noop(4, term).id(), ..SnapshotPart::default() };
+        assert_eq!(rig.receive(3, 5, Body::SnapshotPart(part)).raft.conflict.is_some(), is_conflict);
+        assert_eq!((rig.replica.view().term, rig.replica.view().leader), (Term(5), None));
+    }
 }

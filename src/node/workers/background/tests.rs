@@ -192,3 +192,24 @@ fn the_rest_of_a_snapshot_ends_when_the_log_lacks_space() {
     background.on_event(Moment::ZERO, refused, &mut Told::default()).unwrap();
     assert_eq!(background.snapshotter.due_at(), Some(Moment::ZERO));
 }
+
+#[test]
+fn a_conflict_is_marked_on_a_full_disk_and_after_a_refused_attempt() {
+    let memory = MemoryDisk::new();
+    let (mut background, _wal) = background(&memory);
+    let durable_mark = || {
+        let copy = memory.fork();
+        copy.crash();
+        copy.contents("conflict")
+    };
+    memory.fail_nth(DiskOperation::Create, 1);
+    let event = BackgroundEvent::MarkConflict(HistoryConflict::default());
+    background.on_event(Moment::ZERO, event, &mut Told::default()).unwrap();
+    assert_eq!(durable_mark(), None);
+    memory.set_capacity(memory.used_bytes());
+    background.on_time(Moment::ZERO + FULL_RETRY, &mut Told::default()).unwrap();
+    assert_eq!(durable_mark(), Some(Vec::new()));
+    memory.set_capacity(u64::MAX);
+    background.on_time(Moment::ZERO + 2 * FULL_RETRY, &mut Told::default()).unwrap();
+    assert!(durable_mark().unwrap().starts_with(b"raftkv conflict"));
+}

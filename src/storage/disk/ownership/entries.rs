@@ -14,7 +14,7 @@ use crate::disk::file_error;
 use crate::error::OpenError;
 
 /// The names that raftkv and etcd use in a data directory.
-const OWN_NAMES: [&str; 16] = [
+const OWN_NAMES: [&str; 17] = [
     "lock",
     "identity",
     "term",
@@ -22,6 +22,7 @@ const OWN_NAMES: [&str; 16] = [
     "snapshot",
     "backup",
     "suspect",
+    "conflict",
     "restored.new",
     "recovered",
     "before-recovery-",
@@ -187,4 +188,16 @@ pub(super) fn give(entry: &Inode, owner: &ThreadCredentials) -> Result<(), OpenE
     let path = entry.path.display();
     chownat(&entry.handle, "", Some(owner.user), Some(owner.group), AtFlags::EMPTY_PATH)
         .map_err(|error| file_error("change the owner of", path.to_string(), error.into()).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn root_looks_after_each_part_of_a_data_directory() {
+        for part in crate::replaced_directory::PARTS {
+            assert!(OWN_NAMES.contains(&part), "{part}");
+        }
+    }
 }
