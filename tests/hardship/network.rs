@@ -255,8 +255,12 @@ fn a_large_value_commits_on_a_link_of_one_megabit_without_an_election() {
             return common::skip(&format!("this kernel has no such queue: {why}"));
         }
         let elections = || (1..=NODES).map(|node| cluster.log(node).matches("it was elected").count()).sum::<usize>();
-        let before = elections();
-        client.put("large", vec![7; 600_000]).expect("the value commits");
-        assert!(before > 0 && elections() <= before + 1, "a busy machine explains only one election");
+        // With the default timeouts, a busy machine can cause an election too.
+        let keeps_leader = |_| {
+            let before = elections();
+            client.put("large", vec![7; 600_000]).expect("the value commits");
+            before > 0 && elections() == before
+        };
+        assert!((0..3).any(keeps_leader), "each put has caused an election");
     });
 }

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | its leader | does not campaign, and tells the leader that it still follows |
 //! | its follower | counts that follower for CheckQuorum |
-//! | any peer | does not ask again for a snapshot's part or a lost entry, because each copy would lengthen the queue |
+//! | a peer that it has asked | does not ask again for a snapshot's part or a lost entry, because each copy would lengthen the queue |
 //!
 //! The follower answers in round 0, which needs no new kind of message. The leader then knows that the link is *backlogged*. It waits
 //! longer for that follower, because TCP's acknowledgements of the answers queue behind the leader's own data.
@@ -15,9 +15,10 @@
 
 use std::time::Duration;
 
-use raftkv_base::{Moment, NodeId};
+use raftkv_base::{Member, Moment, NodeId};
 
-use super::{Outputs, Raft, RoleState};
+use super::progress::Progress;
+use super::{Outputs, Raft, RoleState, quorum};
 use crate::limits::ADAPTIVE_TIMEOUT_MAX;
 
 /// The longest further wait for an answer. The arriving messages may be other ones, and the request may be lost.
@@ -50,7 +51,8 @@ impl Raft {
             self.reset_election_deadline(now);
             self.send_bare_heartbeat_reply(peer, out);
         }
-        self.arriving_until = now + self.config.election_timeout_max;
+        self.arriving_until.retain(|_, until| now < *until);
+        self.arriving_until.insert(peer, now + self.config.election_timeout_max);
     }
 
     /// `peer` has answered without a round or a digest. Before the first round, an ordinary answer can look the same.
@@ -63,13 +65,26 @@ impl Raft {
         }
     }
 
-    /// Whether this leader's heartbeats have lately waited behind its own data.
-    pub fn has_backlogged_link(&self, now: Moment) -> bool {
-        self.followers().any(|(_, progress)| now < progress.backlogged_until)
+    /// Whether the followers that this leader hears are a majority together with those whose links are backlogged.
+    pub(super) fn has_majority_with_backlogged(&self, now: Moment) -> bool {
+        let RoleState::Leader(leading) = &self.state else { return false };
+        let counts = |member: &Member| {
+            let is_alive = |progress: &Progress| {
+                progress.counts(member) && (now < progress.backlogged_until || self.hears(now, progress))
+            };
+            (member.id == self.config.id || leading.peers.get(&member.id).is_some_and(is_alive)).then_some(())
+        };
+        self.has_backlogged_link(now) && quorum::reached(self.membership.current(), counts).is_some()
     }
 
-    /// Whether to give up on a peer's answer that was `due`. A large answer may still be arriving.
-    pub fn is_answer_overdue(&self, now: Moment, due: Moment) -> bool {
-        now >= self.arriving_until.clamp(due, due + ANSWER_DELAY_MAX)
+    /// Whether this leader's heartbeats to a voter have lately waited behind its own data.
+    pub fn has_backlogged_link(&self, now: Moment) -> bool {
+        self.followers()
+            .any(|(id, progress)| now < progress.backlogged_until && self.membership.current().is_voter(*id))
+    }
+
+    /// Whether to give up on the answer of `peer` that was `due`. A large answer may still be arriving.
+    pub fn is_answer_overdue(&self, now: Moment, (peer, due): (NodeId, Moment)) -> bool {
+        now >= self.arriving_until.get(&peer).map_or(due, |until| (*until).clamp(due, due + ANSWER_DELAY_MAX))
     }
 }

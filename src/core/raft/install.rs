@@ -76,8 +76,8 @@ struct Needed {
     at_least: LogIndex,
     /// The node that sends the snapshot, and the part of it that is on the disk here.
     source: Option<Source>,
-    /// When the last request should have its answer. `None`: the node asks at once.
-    answer_due: Option<Moment>,
+    /// The peer of the last request, and when it should have answered. `None`: the node asks at once.
+    answer_due: Option<(NodeId, Moment)>,
     /// ReadIndexRequests since the last answer.
     unanswered: u32,
     /// The last snapshot was unusable. Its sender would send the same bytes again.
@@ -303,7 +303,7 @@ impl Raft {
         let (delivered, is_wrong) = (self.delivery.delivered, self.agreement.diverged().is_some());
         let lost_snapshot = (self.lacks_state() && self.is_snapshot_overdue()).then(|| self.log.start());
         let Some(needed) = &mut self.install.needed else { return };
-        needed.answer_due = Some(now + PART_TIMEOUT);
+        needed.answer_due = Some((peer, now + PART_TIMEOUT));
         needed.unanswered = needed.unanswered.saturating_add(1);
         if is_wrong && needed.source.is_none() {
             needed.at_least = needed.at_least.max(delivered);

@@ -122,6 +122,7 @@ mod space;
 mod step;
 mod transfer;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -173,8 +174,8 @@ pub struct Raft {
     /// The last leader and its term, also after its timeout. `None` once its connection has broken, or it has campaigned.
     connected_leader: Option<(Term, NodeId)>,
     delays: Delays,
-    /// Until then, a large message of a peer counts as still arriving.
-    arriving_until: Moment,
+    /// Until then, a large message of each peer counts as still arriving.
+    arriving_until: BTreeMap<NodeId, Moment>,
     /// See [`Raft::resigned_term`].
     resigned_term: Option<Term>,
     /// The leader of this term has told this node to take over when its log has this entry.
@@ -282,7 +283,7 @@ impl Raft {
             leader_is_gone: false,
             connected_leader: None,
             delays: Delays::default(),
-            arriving_until: Moment::ZERO,
+            arriving_until: BTreeMap::new(),
             resigned_term: None,
             told_to_lead: None,
             verified: applied,

@@ -137,13 +137,7 @@ impl Raft {
     /// Why this leader must step down, if it hears no majority. It could lead for ever beside its successor.
     pub(super) fn why_unheard(&mut self, now: Moment) -> Option<String> {
         let RoleState::Leader(leading) = &self.state else { return None };
-        let heard = |member: &Member| {
-            if member.id == self.config.id {
-                return Some(now);
-            }
-            let excused_until = leading.peers.get(&member.id)?.backlogged_until.min(now);
-            Some(leading.heard_at(member)?.max(excused_until))
-        };
+        let heard = |member: &Member| if member.id == self.config.id { Some(now) } else { leading.heard_at(member) };
         let heard = quorum::reached(self.membership.current(), heard);
         let silence = heard.map(|heard_at| now.since(heard_at));
         let RoleState::Leader(leading) = &mut self.state else { return None };
@@ -156,6 +150,7 @@ impl Raft {
             _ if !holds(Guard::MajorityLeads) => None,
             Some(_) if now < leading.answers_due => None,
             Some(silence) if silence < most + self.delays.extra(most) => None,
+            Some(_) if self.has_majority_with_backlogged(now) => None,
             Some(silence) => Some(format!("no majority was heard for {} ms", silence.as_millis())),
             None => Some("no majority of the nodes has the data directory that the cluster knows".to_string()),
         }

@@ -83,8 +83,8 @@ pub(super) struct Repair {
     missing: BTreeMap<LogIndex, Missing>,
     /// The log has replaced missing entries from here on. The disk is intact only after the replacements are durable.
     replaced_from: Option<LogIndex>,
-    /// When the last request should have its answer. `None`: the node asks at once.
-    answer_due: Option<Moment>,
+    /// The peer of the last request, and when it should have answered. `None`: the node asks at once.
+    answer_due: Option<(NodeId, Moment)>,
     /// When a snapshot is to replace the first missing entry.
     replace_at: Option<Moment>,
     asked_last: Option<NodeId>,
@@ -349,7 +349,7 @@ impl Raft {
         let wanted = self.repair.wanted();
         let asked = if !wanted.is_empty() { self.next_to_ask() } else { self.leader_to_ask() };
         let Some(peer) = asked else { return };
-        self.repair.answer_due = Some(now + self.config.heartbeat);
+        self.repair.answer_due = Some((peer, now + self.config.heartbeat));
         out.send.push(self.header().message(peer, Body::Refill { wanted, nonce: self.repair.nonce }));
     }
 

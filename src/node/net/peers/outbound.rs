@@ -112,9 +112,7 @@ impl Peers {
         let Some(connection) = table.get_mut(id).filter(|connection| connection.writable) else { return };
         let now = || self.host.moment_of(turn_began);
         let write = |slices: &[IoSlice<'_>]| connection.transport.write(slices);
-        // The burst for one follower can fill a narrow uplink, so that the others hear nothing. Three or more of them could elect
-        // another leader. So each gets its first packet before any gets the rest.
-        let written = if peers > 3 && link.begins_burst() {
+        let written = if link.sends_first_packet_alone(peers) {
             link.write_first_packet(now, write)
         } else {
             link.write_to(self.limits.turn_peer_bytes_max, now, write)

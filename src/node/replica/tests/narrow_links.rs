@@ -67,8 +67,20 @@ fn a_write_with_another_number_or_value_or_without_a_session_is_no_retry() {
 fn a_node_asks_for_a_part_of_a_snapshot_again_only_after_a_minute_while_a_large_message_arrives() {
     let mut rig = Rig::following_to_entry_4();
     rig.receive(2, 2, Body::LogDropped { start: LogIndex(9) });
+    assert_eq!(snapshot_requests(&receive_slowly(&mut rig, 60)), 1);
+    assert_eq!(snapshot_requests(&receive_slowly(&mut rig, 5)), 1);
+}
+
+#[test]
+fn the_large_messages_of_other_peers_delay_no_request() {
+    let mut rig = Rig::start(0);
+    rig.append(4, 2, (1, 1), Vec::new(), 1);
+    rig.receive(4, 2, Body::LogDropped { start: LogIndex(9) });
+    assert_eq!(snapshot_requests(&receive_slowly(&mut rig, 3)), 2);
+}
+
+fn snapshot_requests(effects: &Effects) -> usize {
     let is_request =
         |event: &&ToNet| matches!(event, ToNet::Send { message: Message { body: Body::SnapshotWanted { .. }, .. } });
-    assert_eq!(receive_slowly(&mut rig, 60).net.iter().filter(is_request).count(), 1);
-    assert_eq!(receive_slowly(&mut rig, 5).net.iter().filter(is_request).count(), 1);
+    effects.net.iter().filter(is_request).count()
 }

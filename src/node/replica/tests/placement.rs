@@ -105,3 +105,14 @@ fn a_stopping_leader_hands_over_to_the_highest_priority() {
     });
     assert_eq!(successor, Some(node(3)));
 }
+
+#[test]
+fn a_leader_hands_over_only_after_the_backlog_of_its_links() {
+    let mut rig = leader();
+    rig.now = rig.now + Duration::from_millis(50);
+    rig.tick();
+    let space = Space::Plenty;
+    rig.receive(4, 2, Body::HeartbeatReply { round: 0, digest: None, space, promise_ms: 0, memory: space });
+    assert!(!hands_over(&mut rig, true, Term::ZERO));
+    assert!(hands_over(&mut rig, true, Term::ZERO));
+}

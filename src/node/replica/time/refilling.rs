@@ -94,7 +94,8 @@ impl HistoryRefiller {
     }
 
     fn maybe_end_request(&mut self, turn: &TurnContext) {
-        let is_overdue = |request: &BlockRequest| turn.cluster.raft().is_answer_overdue(turn.now, request.deadline);
+        let is_overdue =
+            |request: &BlockRequest| turn.cluster.raft().is_answer_overdue(turn.now, (request.peer, request.deadline));
         let ended = self.request.take_if(|request| request.answer.is_some() || is_overdue(request));
         let Some((request, refill)) = ended.zip(self.refill.as_mut()) else { return };
         let block = request.answer.ok_or(BlockRefusal::Unusable);

@@ -3,8 +3,8 @@
 //! No message overtakes a frame, and the largest entry takes 13 s at 1 Mbit/s. So the links report such a frame to consensus, in
 //! place of the heartbeats and answers that wait behind it.
 //!
-//! Each received byte pays for the time that it takes at [`RATE_MIN_BYTES_PER_S`]. The frame counts while its time is paid for. So a
-//! link may deliver in bursts, or wait for a retransmission, but a trickle never counts.
+//! The rule is a token bucket. Each received byte adds the time that it takes at [`RATE_MIN_BYTES_PER_S`], and the frame counts while
+//! time is left. So a link may deliver in bursts, or wait for a retransmission, but a trickle never counts.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use raftkv_base::Moment;
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(25);
 /// Four followers that share 1 Mbit/s each get a little more.
 const RATE_MIN_BYTES_PER_S: u64 = 24_000;
-/// The most time that a link can save up, or owe. A failure in the middle of a frame delays the election by up to this time.
-const BALANCE_MAX: Duration = Duration::from_secs(1);
-/// A first read of this size starts with the full balance. A large frame begins with a burst, which overflows the queue of a narrow link.
+/// The bucket's capacity, and also its largest deficit. A failure in the middle of a frame delays the election by up to this time.
+const BUCKET_CAPACITY: Duration = Duration::from_secs(1);
+/// A first read of this size starts with a full bucket. A large frame begins with a burst, which overflows the queue of a narrow link.
 /// So its first packet is often followed by a wait for retransmissions.
 pub(super) const FULL_PACKET_BYTES_MIN: usize = 1000;
 
@@ -33,12 +33,12 @@ pub(super) struct Arrival {
     read_at: Moment,
     end: InputEnd,
     /// The input counts as a sign of life until then.
-    paid_until: Moment,
+    counts_until: Moment,
 }
 
 impl Arrival {
     pub fn new(now: Moment) -> Arrival {
-        Arrival { read_at: now, end: InputEnd::BetweenFrames, paid_until: now }
+        Arrival { read_at: now, end: InputEnd::BetweenFrames, counts_until: now }
     }
 
     /// The time of the last input.
@@ -50,14 +50,14 @@ impl Arrival {
     pub fn on_read(&mut self, now: Moment, bytes: usize, end: InputEnd) {
         // A link that pauses between its bursts also pauses after the last burst of a frame.
         let follows_pause = self.end == InputEnd::WithinFrame && now.since(self.read_at) >= REPORT_INTERVAL;
-        self.paid_until = if end == InputEnd::WithinFrame || follows_pause {
+        self.counts_until = if end == InputEnd::WithinFrame || follows_pause {
             let earliest = match self.end {
-                InputEnd::WithinFrame => now - BALANCE_MAX,
-                InputEnd::BetweenFrames if bytes >= FULL_PACKET_BYTES_MIN => now + BALANCE_MAX,
+                InputEnd::WithinFrame => now - BUCKET_CAPACITY,
+                InputEnd::BetweenFrames if bytes >= FULL_PACKET_BYTES_MIN => now + BUCKET_CAPACITY,
                 InputEnd::BetweenFrames => now,
             };
-            let paid = Duration::from_micros(bytes as u64 * 1_000_000 / RATE_MIN_BYTES_PER_S);
-            (self.paid_until.max(earliest) + paid).min(now + BALANCE_MAX)
+            let added = Duration::from_micros(bytes as u64 * 1_000_000 / RATE_MIN_BYTES_PER_S);
+            (self.counts_until.max(earliest) + added).min(now + BUCKET_CAPACITY)
         } else {
             now
         };
@@ -67,7 +67,7 @@ impl Arrival {
 
     #[inline]
     pub fn is_progressing(&self, now: Moment) -> bool {
-        now < self.paid_until
+        now < self.counts_until
     }
 }
 

@@ -244,8 +244,12 @@ impl Link {
         result
     }
 
-    pub fn begins_burst(&self) -> bool {
-        self.queue.begins_burst()
+    /// The burst for one follower can fill a narrow uplink, so that the others hear nothing. If they are a quorum, they would elect
+    /// another leader. So each of the `peers` then gets its first packet before any gets the rest.
+    pub fn sends_first_packet_alone(&self, peers: usize) -> bool {
+        let members = peers + 1;
+        let others = peers.saturating_sub(1);
+        others > members / 2 && self.queue.begins_burst()
     }
 
     /// Like [`Link::write_to`], but passes on only one packet. That packet shows the peer that a large frame follows (see `arrival`).
@@ -305,13 +309,13 @@ mod tests {
         let peer = Member { id: NodeId::new(2).unwrap(), instance: None, address: "h:2".into() };
         let mut link = Link::new(peer, &NetLimits::default(), Moment::ZERO);
         link.queue.push(crate::Urgency::Control, |out| out.resize(40, 1)).unwrap();
-        assert!(!link.begins_burst());
+        assert!(!link.sends_first_packet_alone(4));
         link.queue.push(crate::Urgency::Data, |out| out.resize(100_000, 2)).unwrap();
-        assert!(link.begins_burst());
+        assert_eq!([2, 3, 4, 6].map(|peers| link.sends_first_packet_alone(peers)), [false, false, true, true]);
         let mut socket = Vec::new();
         link.write_first_packet(|| Moment::ZERO, |slices| io::Write::write_vectored(&mut socket, slices)).unwrap();
         assert_eq!(socket, [vec![1; 40], vec![2; 960]].concat());
-        assert_eq!((link.begins_burst(), link.queued_bytes()), (false, 99_040));
+        assert_eq!((link.sends_first_packet_alone(4), link.queued_bytes()), (false, 99_040));
     }
 
     #[test]
