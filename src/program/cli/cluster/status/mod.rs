@@ -58,6 +58,7 @@ Columns:
               learner: gets the data, but does not count. joining: a learner that will become a voter automatically
               leaving: a change removes this voter. no member: the cluster has removed this node, or does not know it
               uncounted: the vote and the log of this node count in no majority
+              ?: the node runs, but has refused the login or can't check it
               (lease): this leader answers reads without asking the other nodes
   TERM        rises with each election
   LEADER      the leader that this node knows
@@ -117,7 +118,8 @@ pub struct StatusArgs {
     #[arg(long, requires = "latency")]
     only: bool,
     /// Say whether the cluster can still write while this node is stopped. For that, the other nodes must be up, have
-    /// the data, and have room for more. The word hostname names the node of this host, as in raftkv node --id
+    /// the data, and have room for more. One of them must reach a quorum in both directions.
+    /// The word hostname names the node of this host, as in raftkv node --id
     #[arg(long, value_name = "ID", conflicts_with = "latency")]
     #[arg(value_parser = |text: &str| id_or_hostname(text.trim()))]
     safe_to_stop: Option<NodeId>,
