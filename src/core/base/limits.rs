@@ -415,6 +415,9 @@ pub const SEGMENT_BYTES: u64 = 32 * 1024 * 1024;
 /// Smallest segment: it holds two of the largest entries with the headers of their batches, and a margin. Below: the
 /// node does not start.
 pub const SEGMENT_BYTES_MIN: u64 = 4 * 1024 * 1024;
+/// Free bytes that prepared segments leave on the file system for small files, such as the identity and the suspect
+/// mark. Below: the node prepares no segment, and uses up those that are ready.
+pub const DISK_LOW_WATER_BYTES: u64 = 16 * 1024 * 1024;
 /// Most tree nodes of an old state that the background thread frees in one step.
 pub const FREED_NODES_MAX: usize = 1024;
 /// Longest chunk of a snapshot that a node accepts, in bytes: the largest record, with space for the members of a cluster

@@ -8,12 +8,10 @@ use std::time::Duration;
 use raftkv_api::CapacityLimit;
 pub use raftkv_api::health::StalledStage;
 use raftkv_api::release::Release;
+use raftkv_base::limits::DISK_LOW_WATER_BYTES;
 use raftkv_base::{EntryId, InstanceId, LogIndex, NodeId, Revision, Space, SpaceShortage, Term};
 
 use crate::ProblemKind;
-
-/// A node leaves this much space free beside its log and its history. With less, neither of them can grow.
-pub(crate) const DISK_FREE_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
 /// A problem or a notice, as one node or one command sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -270,7 +268,7 @@ pub enum QuotaUse {
 impl Problem {
     /// The problem of a node whose file system has `free_bytes`.
     pub fn of_disk_free(free_bytes: u64) -> Option<Problem> {
-        (free_bytes < DISK_FREE_BYTES_MIN).then_some(Problem::LittleDiskFree)
+        (free_bytes < DISK_LOW_WATER_BYTES).then_some(Problem::LittleDiskFree)
     }
 
     pub fn kind(&self) -> ProblemKind {

@@ -5,13 +5,12 @@ use std::fmt;
 use raftkv_api::CapacityLimit;
 use raftkv_api::release::{HOLD_VARIABLE, why_hold_has_no_effect};
 use raftkv_api::sentences::{REFUSALS_AT, USER_RATE, stall};
-use raftkv_base::limits::CLUSTER_MEMBERS_MAX;
+use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, DISK_LOW_WATER_BYTES};
 use raftkv_base::{
     EntryId, LogIndex, NodeId, NodeOption, OptionNames, Revision, Space, SpaceShortage, Worded, counted, mebibytes,
     words,
 };
 
-use crate::problem::DISK_FREE_BYTES_MIN;
 use crate::{DataLimit, DataSource, DirectoryAdvice, HistoryLoss, LogDamage, Problem, QuotaUse};
 
 /// With etcd's quota, a delete alone frees nothing, because the history keeps the value.
@@ -80,7 +79,7 @@ impl Worded for Problem {
             Problem::OwnDiskShort { space, shortage } => own_disk(*space, shortage.as_ref()),
             Problem::LittleDiskFree => format!(
                 "its disk has less than {} free, so its log is full when the prepared space is used up: make room on that disk",
-                mebibytes(DISK_FREE_BYTES_MIN)
+                mebibytes(DISK_LOW_WATER_BYTES)
             ),
             Problem::MemberDiskShort { member, space, is_down: true } => {
                 format!("the disk of node {member} was {} at its last report", fullness(*space))

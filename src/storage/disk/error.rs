@@ -4,11 +4,11 @@
 use std::path::Path;
 use std::{fmt, io};
 
+use raftkv_base::limits::DISK_LOW_WATER_BYTES;
 use raftkv_base::options::Advice;
 use raftkv_base::{LogIndex, NodeOption, OptionNames, Worded, mebibytes};
 
 use super::disk::{DirectoryError, directory_error};
-use super::limits::DISK_LOW_WATER_BYTES;
 
 /// Why a data directory or its log does not open.
 #[derive(Debug, thiserror::Error)]

@@ -12,9 +12,6 @@ pub const SEGMENT_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// Number of segments prepared ahead of the current one: the next segment, and the reserve for a full disk (see
 /// `disk::Space`). A short log on a disk with much free space prepares only the next segment.
 pub const SEGMENTS_READY: usize = 2;
-/// Free bytes that prepared segments leave on the file system for small files, such as the identity and the suspect
-/// mark. Below: the node prepares no segment, and uses up those that are ready.
-pub const DISK_LOW_WATER_BYTES: u64 = 16 * 1024 * 1024;
 /// Bytes of a dropped snapshot or segment that one step frees. The wal's fsync may wait for one step.
 pub const FREED_STEP_BYTES: u64 = 1024 * 1024;
 /// Free bytes on the file system with which a node frees dropped files in steps, and reuses segments. Below: it removes them

@@ -3,8 +3,9 @@
 use std::io;
 
 use raftkv_base::Revision;
+use raftkv_base::limits::DISK_LOW_WATER_BYTES;
 use raftkv_disk::HISTORY_FILE_BYTES;
-use raftkv_disk::limits::{DISK_LOW_WATER_BYTES, SEGMENTS_READY};
+use raftkv_disk::limits::SEGMENTS_READY;
 use raftkv_replica::jobs::{DiskUsage, ReclaimEvent, ReclaimTask};
 
 use super::Background;

@@ -20,6 +20,7 @@ use std::time::SystemTime;
 
 use raftkv_base::InstanceId;
 use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::DISK_LOW_WATER_BYTES;
 
 use super::{
     ETCD_LOG, ETCD_SNAP, FLAT_FENCE, KEPT, LOG_FENCE, MEMBER, NODE_FOLDER, STAGING, UNUSED, check_folders_are_readable,
@@ -30,7 +31,6 @@ use crate::data_dir::{DataDir, create_directory, random_u128};
 use crate::disk::{Disk, file_error};
 use crate::error::OpenError;
 use crate::identity::{IDENTITY_FILE, Identity, Wanted};
-use crate::limits::DISK_LOW_WATER_BYTES;
 use crate::new_directory::remove;
 use crate::ownership::{check_writable, explain_denial, try_write};
 use crate::read_only::ReadOnlyDisk;

@@ -12,13 +12,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
+use raftkv_base::limits::DISK_LOW_WATER_BYTES;
 use raftkv_base::mebibytes;
 
 use self::draft::SegmentDraft;
 use super::disk::Disk;
 use super::reuse::{Spare, SpareSegments};
 use super::segment::{Segment, segment_name};
-use crate::limits::{DISK_LOW_WATER_BYTES, SLOW_FREEING_SPACE_BYTES_MIN};
+use crate::limits::SLOW_FREEING_SPACE_BYTES_MIN;
 
 /// A durable segment that waits for its first batch.
 pub struct PreparedSegment {

@@ -10,12 +10,13 @@
 use std::io;
 use std::sync::Arc;
 
+use raftkv_base::limits::DISK_LOW_WATER_BYTES;
 use raftkv_base::{Revision, mebibytes};
 use raftkv_kv::{BadRecord, FrozenHistory, HistoryBlock};
 
 use super::{HistoryFile, HistoryFiles};
 use crate::disk::{Disk, DiskFile, is_full};
-use crate::limits::{DISK_LOW_WATER_BYTES, SNAPSHOT_CHUNK_BYTES};
+use crate::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::sector::AlignedBuffer;
 use crate::snapshot::SNAPSHOT_DIR;
 use crate::snapshot::format::{CHUNK_HEADER_BYTES, ChunkContent, ChunkKind, ITEM_HEADER_BYTES, put_item, seal_chunk};
