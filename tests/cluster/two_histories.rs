@@ -60,7 +60,11 @@ fn the_only_copy_of_acknowledged_writes_outlasts_a_restart_and_can_be_recovered(
     (1..=3).for_each(|node| site.cluster.kill(node));
     let directory = site.cluster.data_dir(1);
     site.expect(&format!("raftkv inspect {}", directory.display()), 0, PROBLEM);
-    site.succeed(&format!("raftkv recover --new-cluster --yes --data-dir {}", directory.display()));
+    site.expect(
+        &format!("raftkv recover --new-cluster --yes --data-dir {}", directory.display()),
+        0,
+        "Two histories exist",
+    );
     site.cluster.spawn(1);
     assert_eq!(keys(&site, 1), "order\nshared\n");
 }

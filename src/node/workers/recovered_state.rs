@@ -10,7 +10,7 @@ use std::sync::Arc;
 use raftkv_base::limits::LOG_MEMORY_BYTES_MAX;
 use raftkv_base::{ClusterId, EntryId, LogIndex};
 use raftkv_clock::unix_ms;
-use raftkv_disk::{Disk, LoadedState, OpenError, ReadSoFar, SnapshotAbout, StoredLog};
+use raftkv_disk::{Disk, LoadedState, OpenError, ReadSoFar, SnapshotAbout, StoredLog, has_conflict_mark};
 use raftkv_kv::apply::{Results, apply};
 use raftkv_kv::{Frozen, Store};
 
@@ -30,6 +30,8 @@ pub struct RecoveredState {
     /// The first entry that was given up, and the last entry in the log.
     pub given_up: Option<(LogIndex, LogIndex)>,
     pub is_damaged: bool,
+    /// Another node has contradicted the committed entries of this log.
+    pub has_history_conflict: bool,
     /// More entries may have followed the last one.
     pub end_uncertain: bool,
     /// When the end of the log was written: Unix time, in milliseconds. A start writes it again.
@@ -55,7 +57,15 @@ impl RecoveredState {
         let end = given_up.map_or(stored.last.index, |(missing, _)| missing.prev());
         let (about, records) = apply_until(end, stored.state.take(), &stored)?;
         let StoredLog { is_damaged, end_uncertain, written_at, .. } = stored;
-        Ok(RecoveredState { about, records, given_up, is_damaged, end_uncertain, written_ms: written_at.map(unix_ms) })
+        Ok(RecoveredState {
+            about,
+            records,
+            given_up,
+            is_damaged,
+            has_history_conflict: has_conflict_mark(&**disk)?,
+            end_uncertain,
+            written_ms: written_at.map(unix_ms),
+        })
     }
 }
 

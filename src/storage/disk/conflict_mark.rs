@@ -27,13 +27,13 @@ pub(super) const CONFLICT_FILE: &str = "conflict";
 /// A longer file is damaged.
 const CONFLICT_BYTES_MAX: u64 = 1024;
 
-pub(super) fn exists(disk: &dyn Disk) -> io::Result<bool> {
+pub fn has_conflict_mark(disk: &dyn Disk) -> io::Result<bool> {
     Ok(disk.list("")?.iter().any(|name| name == CONFLICT_FILE))
 }
 
 /// Reads the mark at a start. Removes it if `log` is no longer the one that it has protected.
 pub(super) fn recover(disk: &dyn Disk, instance: InstanceId, log: &LogTail) -> io::Result<Option<HistoryConflict>> {
-    if !exists(disk)? {
+    if !has_conflict_mark(disk)? {
         return Ok(None);
     }
     // The name may exist only in the cache.
@@ -114,7 +114,7 @@ mod tests {
             let disk = memory.attach();
             write(&*disk, OWN, CONFLICT).unwrap();
             assert_eq!(recover(&*disk, instance, &log_until_term(last_term)).unwrap(), None);
-            assert!(!exists(&*disk).unwrap());
+            assert!(!has_conflict_mark(&*disk).unwrap());
         }
     }
 }

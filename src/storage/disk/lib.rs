@@ -110,6 +110,7 @@ mod wal;
 mod walk;
 mod window;
 
+pub use conflict_mark::has_conflict_mark;
 pub use data_dir::{DataDir, Wanted, random_u128};
 pub use disk::{Disk, DiskFile, is_full, may_lose_names, may_write_again};
 pub use error::{Damage, OpenError, WalError};

@@ -42,6 +42,14 @@ This makes a new cluster of this node alone. Before you go on:
   them would go on as the old one.
 ";
 
+/// Neither the terms nor the old majority can choose between two histories.
+const WARNING_OF_TWO_HISTORIES: &str = "
+Two histories exist. This makes a new cluster of this node's history alone. Before you go on:
+- The acknowledged writes that only the other history has are lost; see raftkv manual on-call#two-histories.
+- Stop the other old nodes, and never start them with their old directories again. A majority of them would go on
+  with the other history.
+";
+
 /// Makes a new cluster of one surviving node, after a majority was lost for good
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -220,8 +228,9 @@ fn show(survivor: &RecoveredState, old: &Identity) {
     ];
     let facts: String =
         facts.map(|(name, value)| raftkv_wire::sentence(&format!("{name:<12} {value}")) + "\n").concat();
+    let warning = if survivor.has_history_conflict { WARNING_OF_TWO_HISTORIES } else { WARNING };
     // If nobody reads this, the question fails, too.
-    let _ = io::stderr().lock().write_all(format!("{facts}{WARNING}").as_bytes());
+    let _ = io::stderr().lock().write_all(format!("{facts}{warning}").as_bytes());
 }
 
 fn condition(survivor: &RecoveredState) -> String {

@@ -169,7 +169,7 @@ impl Inspection {
             let what = "it fails its checksum or can't be read, so a node treats its whole log as damaged";
             self.damage.push(Damage::new(SUSPECT_FILE, what));
         }
-        if crate::conflict_mark::exists(disk)? {
+        if crate::has_conflict_mark(disk)? {
             self.notes.push(
                 "two histories exist, so a node serves nothing from this copy; see raftkv manual on-call#two-histories"
                     .into(),
