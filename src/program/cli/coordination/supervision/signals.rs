@@ -75,7 +75,7 @@ pub fn take(interrupt: &Interrupt) -> Vec<Signal> {
 
 /// Reads the name of a forwarded signal, such as `TERM` or `SIGTERM`.
 pub fn parse(text: &str) -> Result<Signal, String> {
-    let text = text.to_ascii_uppercase();
+    let text = text.trim().to_ascii_uppercase();
     let wanted = text.strip_prefix("SIG").unwrap_or(&text);
     let signal = FORWARDED.into_iter().find_map(|(signal, name)| (name == wanted).then_some(signal));
     signal.ok_or_else(|| format!("use one of {}", FORWARDED.map(|(_, name)| name).join(", ")))
@@ -87,4 +87,16 @@ pub fn asks_to_stop(signal: Signal) -> bool {
 
 pub fn is_for_whole_group(signal: Signal, job: &Job<'_>) -> bool {
     matches!(signal, Signal::TERM | Signal::INT) || (signal == Signal::HUP && !job.has_lease())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_may_have_any_case_a_prefix_and_spaces_around_it() {
+        for name in ["INT", "sigint", " INT", "Int\r\n"] {
+            assert_eq!(parse(name), Ok(Signal::INT), "{name:?}");
+        }
+    }
 }
