@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use raftkv_api::access::limits::CALLER_BYTES_MAX;
-use raftkv_api::protobuf::{append_command, encode_envelope_with, encoded_bytes_max};
+use raftkv_api::protobuf::{LARGE_WRITE_BYTES_MIN, append_command, encode_envelope_with, encoded_bytes_max};
 use raftkv_api::{Command, CommandKind, EntryTimes, Error, Request, RunAdmission, WriteRun};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
@@ -278,9 +278,12 @@ pub fn fitting_into_entry(proposals: &[Proposal]) -> usize {
         // A user's request may add three `Caller` commands to the entry: its own, and one for the anonymous requests on
         // each side.
         let callers = if proposal.recipient.caller().is_anonymous() { 0 } else { 3 };
-        bytes += proposal.cost_bytes() + callers * CALLER_BYTES_MAX;
+        let own_bytes = proposal.cost_bytes();
+        // A retry finds its first attempt only if that write is alone in its entry: see `retries`.
+        let stands_alone = own_bytes >= LARGE_WRITE_BYTES_MIN && proposal.run.is_none() && proposal.is_numbered();
+        bytes += own_bytes + callers * CALLER_BYTES_MAX;
         keys += proposal.keys_max() + callers;
-        bytes <= BATCH_BYTES_MAX && keys <= ENVELOPE_OPERATIONS_MAX
+        !stands_alone && bytes <= BATCH_BYTES_MAX && keys <= ENVELOPE_OPERATIONS_MAX
     });
     fitting.count().max(1)
 }

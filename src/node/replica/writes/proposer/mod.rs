@@ -138,6 +138,16 @@ mod tests {
     }
 
     #[test]
+    fn a_large_write_of_a_session_gets_an_entry_of_its_own() {
+        let numbered = |bytes| put(bytes).numbered(Some(WriteId { session: SessionId(1), number: 1, confirmed: 0 }));
+        let mut proposer = Proposer::default();
+        for write in [numbered(10), put(40_000), numbered(40_000), numbered(40_000), put(10), put(10)] {
+            add(&mut proposer, Term(1), client(0), write);
+        }
+        assert_eq!(Vec::from_iter(take_entries(&mut proposer).iter().map(Vec::len)), [2, 1, 1, 2]);
+    }
+
+    #[test]
     fn an_entry_holds_only_as_many_ranges_as_it_may_touch_keys() {
         let mut proposer = Proposer::default();
         for sequence in 0..9 {
