@@ -55,10 +55,9 @@ impl Raft {
         self.arriving_until.insert(peer, now + self.config.election_timeout_max);
     }
 
-    /// `peer` has answered without a round or a digest. Before the first round, an ordinary answer can look the same.
+    /// `peer` has answered without a round or a digest.
     pub(super) fn on_bare_heartbeat_reply(&mut self, now: Moment, peer: NodeId) {
         if let RoleState::Leader(leading) = &mut self.state
-            && leading.round > 0
             && let Some(progress) = leading.peers.get_mut(&peer)
         {
             progress.backlogged_until = now + ADAPTIVE_TIMEOUT_MAX;

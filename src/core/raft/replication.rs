@@ -304,7 +304,9 @@ impl Raft {
     pub(super) fn send_heartbeats(&mut self, out: &mut Outputs) {
         let (header, check) = (self.header(), self.check());
         let promise_ms = self.config.lease.map_or(0, |lease| lease.promise_ms());
-        let RoleState::Leader(leading) = &self.state else { return };
+        let RoleState::Leader(leading) = &mut self.state else { return };
+        // Round 0 marks a bare reply, so no heartbeat has it.
+        leading.round = leading.round.max(1);
         for (peer, progress) in &leading.peers {
             let (commit, round) = (self.commit.min(progress.matched), leading.round);
             let body = Body::Heartbeat { commit, round, check, promise_ms };
