@@ -4,10 +4,11 @@
 //! acknowledged writes, so only the operator can choose. This node keeps its log and its state. It ignores all peers from then on, and
 //! neither votes nor campaigns. The driver records the conflict, because a restart forgets the commit index that has revealed it.
 //!
-//! This is no protection against old images. A node that has restarted before, or that gets a later snapshot, notices nothing.
+//! This is no protection against old images. A node notices nothing after a restart, if it gets a later snapshot, or if the same node
+//! has led the same term in both histories.
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{EntryId, LogIndex, Moment, Term};
+use raftkv_base::{EntryId, LogIndex, Moment, NodeId, Term};
 
 use super::{Agreement, Outputs, Raft};
 
@@ -34,6 +35,15 @@ impl Raft {
         (LogIndex(1)..=self.commit).contains(&entry.index)
             && self.log.term(entry.index).map_or(entry.term > self.log.start().term, |own| own != entry.term)
             && holds(Guard::CommittedKept)
+    }
+
+    /// The first entry of this term in the log, if it is committed, and another node than `leader` has written it. Both histories have
+    /// then used this term, so the terms of their entries can't tell them apart.
+    pub(super) fn committed_under_other_leader(&self, leader: NodeId) -> Option<LogIndex> {
+        let (term, _) = self.last_leader.filter(|&(term, known)| term == self.hard_state.term && known != leader)?;
+        let &(first, last_term) = self.log.term_runs().last()?;
+        (last_term == term && (LogIndex(1)..=self.commit).contains(&first) && holds(Guard::CommittedKept))
+            .then_some(first)
     }
 
     #[cold]

@@ -64,6 +64,12 @@ impl Raft {
         if matches!(self.state, RoleState::Leader(_)) || self.leader.is_some_and(|leader| leader != from) {
             return false;
         }
+        if self.leader.is_none()
+            && let Some(index) = self.committed_under_other_leader(from)
+        {
+            self.on_conflict(now, index, out);
+            return false;
+        }
         if self.leader.is_some() && !self.leader_is_gone {
             let silence = now.since(self.leader_heard_at);
             self.delays.learn(now, silence.saturating_sub(self.config.heartbeat));
@@ -73,6 +79,7 @@ impl Raft {
         self.reset_election_deadline(now);
         if self.leader.is_none() {
             let term = self.hard_state.term;
+            self.last_leader = Some((term, from));
             self.become_follower(now, term, Some(from), format!("node {from} leads term {term}"), out);
         }
         true

@@ -171,7 +171,9 @@ pub struct Raft {
     leader_heard_at: Moment,
     /// The connection on which the leader sends broke, and the leader was not heard since.
     leader_is_gone: bool,
-    /// The last leader and its term, also after its timeout. `None` once its connection has broken, or it has campaigned.
+    /// The last known leader and its term, also after its timeout.
+    last_leader: Option<(Term, NodeId)>,
+    /// The same, but `None` once that leader's connection has broken, or it has campaigned.
     connected_leader: Option<(Term, NodeId)>,
     delays: Delays,
     /// Until then, a large message of each peer counts as still arriving.
@@ -281,6 +283,7 @@ impl Raft {
             leader: None,
             leader_heard_at: now,
             leader_is_gone: false,
+            last_leader: None,
             connected_leader: None,
             delays: Delays::default(),
             arriving_until: BTreeMap::new(),

@@ -180,6 +180,7 @@ impl Raft {
         }));
         self.follow_members(now);
         self.leader = Some(self.config.id);
+        self.last_leader = Some((term, self.config.id));
         self.agreement.on_leading();
         let why = match self.lends_log() {
             true => "it waits for the data in vain, and lends the others its log".to_string(),
@@ -443,6 +444,11 @@ impl Raft {
         if matched <= last {
             let acked = |sent_at| out.acked.push(Acked { peer: peer.0, after: now.since(sent_at) });
             progress.on_accepted(now, matched, round, acked);
+        } else if progress.mode == Mode::Snapshot && round == 0 {
+            // The peer has answered `LogDropped` with a commit index beyond this log. Only an append shows it the conflict.
+            let RoleState::Leader(leading) = &self.state else { return };
+            let body = append(&self.log, last.next(), Vec::new(), self.commit, leading.round);
+            out.send.push(self.header().message(peer.0, body));
         }
         self.maybe_advance_commit(out);
         self.send_appends(now, peer.0, out);

@@ -65,3 +65,27 @@ fn a_snapshot_of_another_history_is_a_conflict_and_its_sender_ends_an_earlier_te
         assert_eq!((rig.replica.view().term, rig.replica.view().leader), (Term(5), None));
     }
 }
+
+#[test]
+fn a_node_does_not_follow_a_second_leader_of_the_term_in_which_it_has_committed() {
+    for mut rig in [Rig::following_to_entry_4(), leader_at(limits::PEER_PROTOCOL_LEVEL)] {
+        assert_eq!(rig.append(3, 2, (2, 2), Vec::new(), 2).raft.conflict, None, "the side with a leader goes on");
+        while rig.replica.view().leader.is_some() {
+            rig.now = rig.now + Duration::from_millis(25);
+            rig.tick();
+        }
+        let conflict = rig.append(3, 2, (2, 2), Vec::new(), 2).raft.conflict;
+        assert_eq!(conflict.map(|conflict| conflict.index), Some(LogIndex(2)));
+    }
+}
+
+#[test]
+fn a_leader_that_has_dropped_its_log_shows_its_last_entry_to_a_peer_that_has_committed_more() {
+    let mut rig = Rig::start(0);
+    rig.lead();
+    let (prev_index, hint_index, hint_term) = (LogIndex(1), LogIndex::ZERO, Term(1));
+    rig.receive(4, 2, Body::AppendRejected { prev_index, hint_index, hint_term, round: 0, suspect: false });
+    let effects = rig.receive(4, 2, Body::AppendAccepted { matched: LogIndex(46), round: 0 });
+    let [ToNet::Send { message }] = &effects.net[..] else { panic!("{effects:?}") };
+    assert!(matches!(message.body, Body::Append { prev_index: LogIndex(2), prev_term: Term(2), .. }), "{message:?}");
+}
