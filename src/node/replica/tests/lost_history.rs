@@ -159,3 +159,11 @@ fn a_refill_that_had_no_space_to_begin_begins_soon_after_the_shortage() {
     rig.replica = rig.replica.limited(None);
     assert!((0..5).any(|_| request_after(&mut rig, Duration::from_secs(1)).is_some()));
 }
+
+#[test]
+fn a_node_with_256_mebibytes_refills_the_fixed_share_of_its_history() {
+    let (mut rig, request) = asking_node(Some(150 << 20));
+    rig.turn(|replica, effects| replica.on_resident(MemoryUse { resident: 30 << 20, limit: 256 << 20 }, effects));
+    fetch_from(&mut rig, flooded_leader(LEAN_STORAGE_LEVEL), request);
+    assert!((0..5).any(|_| rig.tick().is_history_refilled));
+}

@@ -203,7 +203,19 @@ impl DataBudget {
 
     /// Whether this node can hold `added_bytes` beside its data and its history.
     pub fn has_space_for_history(&self, turn: &TurnContext, added_bytes: u64) -> bool {
-        self.has_memory() && turn.state.data_and_history_bytes() + added_bytes <= self.own_capacity(&turn.cluster).bytes
+        let capacity = self.own_capacity(&turn.cluster);
+        let assured_bytes = if capacity.is_limited_by_disk { 0 } else { self.assured_state_bytes(turn) };
+        self.has_memory() && turn.state.data_and_history_bytes() + added_bytes <= capacity.bytes.max(assured_bytes)
+    }
+
+    /// The size of the data and the history that each member keeps, whatever its capacity is. That capacity is 0 on a node with 256 MiB.
+    /// Under etcd's quota, the history counts against the limit on the data.
+    fn assured_state_bytes(&self, turn: &TurnContext) -> u64 {
+        let limit_bytes = self.own.unwrap_or(0);
+        if self.has_quota() {
+            return limit_bytes;
+        }
+        turn.state.data_bytes().min(limit_bytes) + self.history_share_bytes().unwrap_or(0)
     }
 
     fn own_capacity(&self, cluster: &ClusterState) -> StorageCapacity {
