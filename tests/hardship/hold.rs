@@ -4,6 +4,7 @@
 use std::process::Command;
 
 use raftkv::api::Credentials;
+use raftkv::api::release::Release;
 use raftkv::base::limits::{DATA_FORMAT_VERSION, PEER_PROTOCOL_LEVEL};
 
 use crate::common::talk::Running;
@@ -106,7 +107,9 @@ fn go_there_and_back(cluster: &mut Processes, progress: &Progress) -> u64 {
     follow_changes(cluster);
     kill_each(cluster, progress, |_, _| {});
     assert_eq!(formats(cluster), old_formats);
-    assert!(run(cluster, "new status").contains(&format!("data readable by: raftkv {release} and later")));
+    // An earlier release may have the same format.
+    let oldest = Release::oldest_reader_of(old_formats[0]);
+    assert!(run(cluster, "new status").contains(&format!("data readable by: raftkv {oldest} and later")));
     // Version 0.3.1 lacks this option.
     for program in if release == "0.3.1" { &["new"][..] } else { &["old", "new"] } {
         run(cluster, &format!("{program} status --check --wait"));
