@@ -1,5 +1,5 @@
-//! Counts the instructions that a node spends on one request, and compares them with `bench/instructions.md`. That page
-//! describes the method. `tools/cost` builds and runs this program.
+//! Counts the instructions that a node spends on one request, and compares them with another program's, or with
+//! `bench/instructions.md`. That page describes the method. `tools/cost` builds and runs this program.
 
 mod grpc;
 mod kubernetes;
@@ -9,7 +9,7 @@ mod record;
 mod talk;
 mod users;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,6 +44,10 @@ struct Arguments {
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
 
+    /// Compares with this raftkv in the same run, instead of the recorded counts, which hold only for one processor
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["record", "train"])]
+    baseline: Option<PathBuf>,
+
     /// Counts nothing, but runs the loads on an instrumented program, for the profile-guided build of tools/package
     #[arg(long, requires = "program", conflicts_with_all = ["record", "profiles"])]
     train: bool,
@@ -53,6 +57,7 @@ struct Arguments {
     profiles: Option<PathBuf>,
 }
 
+#[derive(Clone)]
 struct Counter {
     program: PathBuf,
     /// The nodes' data lie here, on the disk of the build.
@@ -79,17 +84,23 @@ fn run(arguments: Arguments) -> io::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let (mut counts, mut risen) = (Vec::new(), Vec::new());
-    println!("{:<24}{:>13}{:>10}{:>10}", "request", "instructions", "recorded", "change");
+    let baseline = arguments.baseline.as_deref().map(|program| counter.for_baseline(program)).transpose()?;
+    let (column, reference_name) =
+        if baseline.is_some() { ("baseline", "the baseline") } else { ("recorded", "the record, or without one") };
+    println!("{:<24}{:>13}{column:>10}{:>10}", "request", "instructions", "change");
     for load in chosen {
-        let recorded = record::recorded(&page, load);
-        let is_high = |count: u64| !arguments.record && recorded.is_none_or(|recorded| has_risen(count, recorded));
+        let reference = match &baseline {
+            Some(baseline) => Some(baseline.count(load)?),
+            None => record::recorded(&page, load),
+        };
+        let is_high = |count: u64| !arguments.record && reference.is_none_or(|reference| has_risen(count, reference));
         let mut count = counter.count(load)?;
         for _ in 1..RUNS_MAX {
             if is_high(count) {
                 count = count.min(counter.count(load)?);
             }
         }
-        print_row(load, count, recorded);
+        print_row(load, count, reference);
         risen.extend(is_high(count).then_some(load.name));
         counts.push((load, count));
     }
@@ -99,7 +110,7 @@ fn run(arguments: Arguments) -> io::Result<ExitCode> {
     if risen.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
-    eprintln!("more than {RISE_PERCENT_MAX} % above the record, or without one: {}", risen.join("; "));
+    eprintln!("more than {RISE_PERCENT_MAX} % above {reference_name}: {}", risen.join("; "));
     Ok(ExitCode::FAILURE)
 }
 
@@ -112,24 +123,32 @@ fn choose(only: &[String]) -> io::Result<Vec<&'static Load>> {
     Ok(loads::ALL.iter().filter(|load| only.is_empty() || only.iter().any(|text| matches(load, text))).collect())
 }
 
-fn print_row(load: &Load, count: u64, recorded: Option<u64>) {
-    let change = recorded.map(|recorded| format!("{:+.1} %", (count as f64 / recorded as f64 - 1.0) * 100.0));
-    let [recorded, change] = [recorded.map(grouped), change].map(Option::unwrap_or_default);
-    println!("{:<24}{:>13}{recorded:>10}{change:>10}", load.name, grouped(count));
+fn print_row(load: &Load, count: u64, reference: Option<u64>) {
+    let change = reference.map(|reference| format!("{:+.1} %", (count as f64 / reference as f64 - 1.0) * 100.0));
+    let [reference, change] = [reference.map(grouped), change].map(Option::unwrap_or_default);
+    println!("{:<24}{:>13}{reference:>10}{change:>10}", load.name, grouped(count));
+}
+
+fn absolute(program: &Path) -> io::Result<PathBuf> {
+    program.canonicalize().map_err(|error| io::Error::other(format!("{}: {error}", program.display())))
 }
 
 impl Counter {
     fn new(arguments: &Arguments) -> io::Result<Counter> {
         let own = std::env::current_exe()?;
         let program = arguments.program.clone().unwrap_or_else(|| own.with_file_name("raftkv"));
-        let program =
-            program.canonicalize().map_err(|error| io::Error::other(format!("{}: {error}", program.display())))?;
+        let program = absolute(&program)?;
         arguments.profiles.iter().try_for_each(fs::create_dir_all)?;
         let is_interrupted = Arc::<AtomicBool>::default();
         for signal in [SIGINT, SIGTERM] {
             signal_hook::flag::register(signal, Arc::clone(&is_interrupted))?;
         }
         Ok(Counter { program, scratch: own.with_file_name(""), profiles: arguments.profiles.clone(), is_interrupted })
+    }
+
+    /// It keeps no profiles, because they would have the names of this counter's.
+    fn for_baseline(&self, program: &Path) -> io::Result<Counter> {
+        Ok(Counter { program: absolute(program)?, profiles: None, ..self.clone() })
     }
 
     /// The instructions for one request of `load`, on new nodes.
