@@ -17,6 +17,7 @@
 //! | `network`, `client` | sockets and connections as bytes; the clients, the greedy client, and the monitor that checks the status |
 //! | `agents` | the clients that use leases, watches, locks, scripts and etcd's interface, or fill the store; root and the limited users |
 //! | `disk`, `clock` | the locations on a disk that damage can hit; the clocks of the nodes, which can fail |
+//! | `threads` | runs code that blocks, one thread at a time |
 //! | `operator` | changes of the members, and new nodes |
 //! | `rejoins` | volumes that are lost, old directories that return, and two processes with one id |
 //! | `damage` | the data that a disk may lose for good |
@@ -58,6 +59,8 @@ mod rejoins;
 mod runs;
 mod shrink;
 mod slow_election;
+#[allow(dead_code)]
+mod threads;
 mod trace;
 mod workload;
 mod world;

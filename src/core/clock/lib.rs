@@ -1,7 +1,12 @@
 //! The clock of nodes and lease holders. It counts suspended time and never goes back. The loops of the threads read it, and pass the
 //! time to pure code.
+//!
+//! The event loops and the client library read every clock through this crate, so that the simulator can set the time.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+#[cfg(feature = "mutants")]
+pub mod simulated;
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use raftkv_base::Moment;
 use rustix::time::{ClockId, clock_gettime};
@@ -13,10 +18,34 @@ const CLOCK: ClockId = ClockId::Boottime;
 const CLOCK: ClockId = ClockId::Monotonic;
 
 pub fn now() -> Moment {
+    #[cfg(feature = "mutants")]
+    if let Some(moment) = simulated::now() {
+        return moment;
+    }
     let time = clock_gettime(CLOCK);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
     Moment(seconds * 1_000_000_000 + nanos)
+}
+
+/// The clock for timeouts. Use it instead of `Instant::now` and `Instant::elapsed`.
+#[inline(always)]
+pub fn instant() -> Instant {
+    #[cfg(feature = "mutants")]
+    if let Some(moment) = simulated::now() {
+        return simulated::instant_of(moment);
+    }
+    Instant::now()
+}
+
+/// The system's date, which may go back.
+#[inline(always)]
+pub fn date() -> SystemTime {
+    #[cfg(feature = "mutants")]
+    if let Some(moment) = simulated::now() {
+        return simulated::date_of(moment);
+    }
+    SystemTime::now()
 }
 
 /// The processor time that the calling thread has used. Unlike [`now`], this is a system call.

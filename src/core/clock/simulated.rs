@@ -1,0 +1,33 @@
+//! Lets the simulator set the time of one thread. Only the feature `mutants` compiles this file.
+
+use std::cell::Cell;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use raftkv_base::Moment;
+
+/// The date at which a simulated clock shows 0.
+const ZERO_SINCE_1970: Duration = Duration::from_secs(1_700_000_000);
+
+thread_local! {
+    static NOW: Cell<Option<Moment>> = const { Cell::new(None) };
+}
+
+/// From now on, all clocks of this thread stand at `now`.
+pub fn set(now: Moment) {
+    NOW.set(Some(now));
+}
+
+pub(crate) fn now() -> Option<Moment> {
+    NOW.get()
+}
+
+/// Only the differences of instants have a meaning, so the real origin changes no run.
+pub(crate) fn instant_of(moment: Moment) -> Instant {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    *ORIGIN + Duration::from_nanos(moment.0)
+}
+
+pub fn date_of(moment: Moment) -> SystemTime {
+    UNIX_EPOCH + ZERO_SINCE_1970 + Duration::from_nanos(moment.0)
+}
