@@ -46,6 +46,7 @@ mod faults;
 mod features;
 mod healing;
 mod keys;
+mod limits;
 mod liveness;
 mod model;
 mod mutants;

@@ -10,7 +10,7 @@ use std::collections::BinaryHeap;
 use bytes::Bytes;
 use linearizability::{History, Limits};
 use raftkv_base::Random;
-use raftkv_base::lowered_limits::{LoweredLimit, lower};
+use raftkv_base::lowered_limits::lower;
 use raftkv_interthread::events::{ConnectionId, ToNet};
 use raftkv_workers::consensus::ConsensusEvent;
 
@@ -26,7 +26,6 @@ use super::clock::ClockBounds;
 use super::disk::fault_counts;
 use super::drills::Course;
 use super::faults::{Fault, Tally};
-use super::features::Feature;
 use super::healing::HealingState;
 use super::liveness::{CatchUp, Unhealed};
 use super::nemesis::FaultEnd;
@@ -41,9 +40,6 @@ use super::trace::{Readers, Trace};
 
 /// Nanoseconds since the start of the world.
 pub type Time = u64;
-
-/// The keys that one turn applies in a run with large deletes.
-const APPLIED_KEYS_MAX: u64 = 32;
 
 /// A scheduled event. Nodes are numbered from 0.
 pub enum Event {
@@ -231,6 +227,7 @@ pub struct World {
     pub trace: Trace,
     pub tally: Tally,
     pub phase: Phase,
+    silent_until: Time,
     pub slow_election: Option<SlowElection>,
     pub healing: HealingState,
     /// Why the run has ended without healing.
@@ -284,6 +281,7 @@ impl World {
             trace: Trace::new(readers),
             tally: Tally::default(),
             phase: Phase::Safety,
+            silent_until: 0,
             slow_election: None,
             course: Course::default(),
             operator: Operator::new(seed ^ 0x6f70_6572_6174, plan.nodes),
@@ -318,6 +316,11 @@ impl World {
         node.paused_until + node.pause_backlog
     }
 
+    /// Whether the clients and the agents must begin no request now. Steady requests would hide work that only a request sets off.
+    pub fn is_silent_phase(&self) -> bool {
+        self.now < self.silent_until
+    }
+
     /// Whether the operator may change the members or the directories now.
     pub fn may_change_members(&self) -> bool {
         self.plan.has_operator() || self.phase == Phase::Healing
@@ -336,7 +339,7 @@ impl World {
 
     /// Runs to the end, or to the first violation.
     pub fn run(&mut self) -> Verdict {
-        self.lower_limits();
+        lower(self.plan.limits.clone());
         self.begin_changes();
         self.begin_rejoins();
         for at in 0..self.plan.nodes {
@@ -369,16 +372,6 @@ impl World {
             self.on_event(event)?;
         }
         self.finish()
-    }
-
-    /// The features could not act within a run at the usual limits.
-    fn lower_limits(&self) {
-        lower(LoweredLimit::Sessions, self.plan.sessions_max);
-        lower(LoweredLimit::AppliedKeys, self.plan.has(Feature::LargeDeletes).then_some(APPLIED_KEYS_MAX));
-        lower(LoweredLimit::RetainedBytes, self.plan.memory_bytes_min.map(|bytes| bytes / 64));
-        lower(LoweredLimit::SliceVisits, self.plan.etcd.slice_visits_max);
-        lower(LoweredLimit::FragmentBytes, self.plan.etcd.fragment_bytes_max);
-        lower(LoweredLimit::CompactionIntervalSeconds, Some(2));
     }
 
     fn on_event(&mut self, event: Event) -> Verdict {

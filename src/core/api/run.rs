@@ -12,6 +12,7 @@
 
 use bytes::Bytes;
 use raftkv_base::limits::{BATCH_BYTES_MAX, ENVELOPE_OPERATIONS_MAX};
+use raftkv_base::lowered;
 
 use crate::protobuf::{BorrowedWrite, LoggedCommand, append_command, read_commands, try_each_command};
 use crate::{Command, CommandKind, Handling, Request, Subject};
@@ -123,7 +124,7 @@ impl WriteRun {
 
     #[inline]
     fn take_capacity(&mut self, cost_bytes: usize, keys: usize, version: u32) -> bool {
-        let has_capacity = self.writes < RUN_WRITES_MAX
+        let has_capacity = self.writes < lowered!(RUN_WRITES_MAX)
             && self.cost_bytes + cost_bytes <= BATCH_BYTES_MAX
             && self.keys + keys <= ENVELOPE_OPERATIONS_MAX;
         if has_capacity {

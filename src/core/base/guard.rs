@@ -206,6 +206,10 @@ guards! {
     SameFounders,
 
     // ---- storage -----------------------------------------------------------------------------------------------
+    /// A background job rests only briefly, even if its last step has waited for a hanging disk.
+    RestCapped,
+    /// A node that has met a second history still knows that after a restart.
+    ConflictMarked,
     /// A new segment's name is made durable.
     NameSynced,
     /// A node starts although the log ends in an unfinished write.
@@ -344,6 +348,10 @@ guards! {
     IntactNodeElects,
 
     // ---- network and limits ------------------------------------------------------------------------------------
+    /// A read that returns held plaintext does not count as having drained the socket.
+    TlsReadinessKept,
+    /// A frame that is still arriving is a sign of life.
+    ArrivingFrameCounts,
     /// The net thread accepts no connections while no file descriptor is free.
     AcceptPauses,
     /// A client that does not read its answers is disconnected.

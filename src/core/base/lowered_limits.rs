@@ -1,27 +1,25 @@
-//! Limits that the simulator lowers, so that a run with a few thousand requests reaches them.
+//! Lets the simulator lower a limit, so that a run with a few thousand requests reaches it.
+//!
+//! Write `lowered!(SOME_MAX)` where the code enforces a constant, or `lowered!("some_max", value)` for a computed limit. Then add that
+//! name to `tests/sim/limits.rs`. Never lower the check of a decoder, because other programs may still send the usual size.
 //!
 //! Only a build with the feature `mutants` can lower a limit, and only for the thread that runs the seed. In other builds,
 //! [`lowered`] returns its argument.
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LoweredLimit {
-    /// The sessions of a store.
-    Sessions,
-    /// The keys that one turn of consensus works on, and one slice of a long command.
-    AppliedKeys,
-    /// The bytes of history that a node keeps, however short its memory is.
-    RetainedBytes,
-    /// The versions and changes that one slice of a read or a watch of etcd's API visits.
-    SliceVisits,
-    /// The events in one fragment of an etcd watch.
-    FragmentBytes,
-    /// The time between two automatic compactions by revisions.
-    CompactionIntervalSeconds,
+#[doc(hidden)]
+#[macro_export]
+macro_rules! lowered {
+    ($constant:ident) => {
+        $crate::lowered_limits::lowered(stringify!($constant), $constant)
+    };
+    ($name:literal, $usual:expr) => {
+        $crate::lowered_limits::lowered($name, $usual)
+    };
 }
 
 #[cfg(not(feature = "mutants"))]
 #[inline(always)]
-pub const fn lowered(_limit: LoweredLimit, usual: u64) -> u64 {
+pub const fn lowered<T>(_name: &str, usual: T) -> T {
     usual
 }
 
@@ -31,20 +29,22 @@ pub use switch::{lower, lowered};
 #[cfg(feature = "mutants")]
 #[allow(clippy::disallowed_methods, reason = "only the simulator can lower a limit")]
 mod switch {
-    use std::cell::Cell;
-
-    use super::LoweredLimit;
+    use std::cell::RefCell;
 
     thread_local! {
-        static BOUNDS: [Cell<Option<u64>>; 6] = const { [const { Cell::new(None) }; 6] };
+        static BOUNDS: RefCell<Vec<(&'static str, u64)>> = const { RefCell::new(Vec::new()) };
     }
 
-    /// Lowers `limit` on this thread from now on. `None` gives it its usual value again.
-    pub fn lower(limit: LoweredLimit, bound: Option<u64>) {
-        BOUNDS.with(|bounds| bounds[limit as usize].set(bound));
+    /// Lowers the named limits on this thread from now on. All others get their usual values again.
+    pub fn lower(bounds: Vec<(&'static str, u64)>) {
+        BOUNDS.set(bounds);
     }
 
-    pub fn lowered(limit: LoweredLimit, usual: u64) -> u64 {
-        BOUNDS.with(|bounds| bounds[limit as usize].get()).map_or(usual, |bound| bound.min(usual))
+    pub fn lowered<T: Copy + Ord + TryFrom<u64>>(name: &str, usual: T) -> T {
+        bound_of(name).and_then(|bound| T::try_from(bound).ok()).map_or(usual, |bound| bound.min(usual))
+    }
+
+    fn bound_of(name: &str) -> Option<u64> {
+        BOUNDS.with_borrow(|bounds| bounds.iter().find(|(lowered, _)| *lowered == name).map(|(_, bound)| *bound))
     }
 }

@@ -38,6 +38,16 @@ pub fn instant() -> Instant {
     Instant::now()
 }
 
+/// The duration of a step of work, which has begun at the [`instant`] `begun`.
+#[inline(always)]
+pub fn step_time(begun: Instant) -> Duration {
+    #[cfg(feature = "mutants")]
+    if simulated::now().is_some() {
+        return simulated::step_time();
+    }
+    begun.elapsed()
+}
+
 /// The system's date, which may go back.
 #[inline(always)]
 pub fn date() -> SystemTime {

@@ -11,11 +11,21 @@ const ZERO_SINCE_1970: Duration = Duration::from_secs(1_700_000_000);
 
 thread_local! {
     static NOW: Cell<Option<Moment>> = const { Cell::new(None) };
+    static STEP_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 /// From now on, all clocks of this thread stand at `now`.
 pub fn set(now: Moment) {
     NOW.set(Some(now));
+}
+
+/// From now on, each step of work seems to take `time`. The clocks stand still, so they can't measure it.
+pub fn set_step_time(time: Duration) {
+    STEP_TIME.set(time);
+}
+
+pub(crate) fn step_time() -> Duration {
+    STEP_TIME.get()
 }
 
 pub(crate) fn now() -> Option<Moment> {

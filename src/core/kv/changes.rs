@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use raftkv_api::{Change, ChangePage, KeyRange, WatchPoll};
-use raftkv_base::Revision;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{CHANGE_PAGE_BYTES_MAX, CHANGE_PAGE_CHANGES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
+use raftkv_base::{Revision, lowered};
 
 use super::history::KeyChange;
 use super::store::view::{RevisionError, View};
@@ -113,7 +113,7 @@ impl<'a> View<'a> {
             .filter(|history| history.oldest() < from || of_oldest.is_some() || !holds(Guard::WatchGapReported));
         let history =
             history.ok_or(RevisionError::ChangesCompacted { asked: from, first: self.oldest_revision().next() })?;
-        let (mut changes, mut bytes, mut last, visits_max) = (Vec::new(), 0, from, *visits + SCAN_VISITS_MAX);
+        let (mut changes, mut bytes, mut last, visits_max) = (Vec::new(), 0, from, *visits + lowered!(SCAN_VISITS_MAX));
         let mut of_oldest = of_oldest.into_iter().flatten();
         let mut later = history.changes_from(from, from_key);
         let mut skips = SkipCounter::default();
@@ -121,7 +121,7 @@ impl<'a> View<'a> {
             if revision > quiet_after {
                 break;
             }
-            if revision > last && (bytes >= SCAN_PAGE_BYTES_MAX || *visits >= visits_max) {
+            if revision > last && (bytes >= lowered!(SCAN_PAGE_BYTES_MAX) || *visits >= visits_max) {
                 return Ok(ChangePage::new(changes, revision, Bytes::new()));
             }
             (last, *visits) = (revision, *visits + 1);

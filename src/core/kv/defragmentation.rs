@@ -6,7 +6,7 @@
 //! A pass first copies the current records with the nodes of their tree, and then the records that the history shares.
 
 use raftkv_api::{OperationProgress, Record};
-use raftkv_base::Revision;
+use raftkv_base::{Revision, lowered};
 
 use super::records::Records;
 use super::revisions::Revisions;
@@ -60,7 +60,7 @@ impl Defragmentation {
     /// Moves the next records, and notes where the pass goes on. Returns the memory of the moved records.
     pub(crate) fn step(&mut self, records: &mut Records, revisions: &mut Revisions) -> u64 {
         let budget = &mut MoveBudget {
-            records: DEFRAGMENTATION_STEP_RECORDS,
+            records: lowered!(DEFRAGMENTATION_STEP_RECORDS),
             bytes: DEFRAGMENTATION_STEP_BYTES,
             moved_bytes: 0,
         };

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use raftkv_api::views::OperationView;
 use raftkv_api::{Operation, Record};
 use raftkv_auth::{QuotaDelta, Quotas};
+use raftkv_base::lowered;
 
 use super::draft::Draft;
 use super::hidden_work::HiddenWork;
@@ -32,7 +33,7 @@ impl Measurement {
     pub fn step(&mut self, records: &Tree<Record>, quotas: &mut Quotas, work: &mut HiddenWork) -> bool {
         let records = records.iter_from(Bound::Included(&self.next));
         let mut records = records.take_while(|record| record.key().starts_with(&self.prefix));
-        for record in records.by_ref().take(STEP_KEYS) {
+        for record in records.by_ref().take(lowered!(STEP_KEYS)) {
             quotas.count(record.key(), QuotaDelta::of(record.key(), None, Some(record.value().len())));
             work.add_keys(1);
         }

@@ -18,12 +18,11 @@ use std::sync::Arc;
 use raftkv_api::WriteId;
 use raftkv_api::access::UserId;
 use raftkv_api::access::limits::USER_SESSIONS_SHARE;
-use raftkv_base::SessionId;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     RESULT_OVERHEAD_BYTES, SESSION_BYTES_MAX, SESSION_RESULTS_MAX, SESSIONS_BYTES_MAX, SESSIONS_MAX,
 };
-use raftkv_base::lowered_limits::{LoweredLimit, lowered};
+use raftkv_base::{SessionId, lowered};
 
 use super::auxiliary::{self, AuxiliaryItem};
 use super::digest::Digest;
@@ -319,7 +318,7 @@ impl Sessions {
     }
 
     fn evict_excess(&mut self) {
-        while self.table.len() as u64 > lowered(LoweredLimit::Sessions, SESSIONS_MAX as u64) {
+        while self.table.len() > lowered!(SESSIONS_MAX) {
             let (_, &id) = self.by_use.first_key_value().expect("a session exceeds the limit");
             self.remove(id);
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::FETCH_BYTES_MAX;
-use raftkv_base::{Entry, LogIndex, Moment, Step};
+use raftkv_base::{Entry, LogIndex, Moment, Step, lowered};
 
 use super::{Fetch, LeaderState, Outputs, Raft, RoleState, quorum};
 
@@ -123,7 +123,7 @@ impl Raft {
     /// Hands out committed entries from memory, and requests the others from the segments.
     pub(super) fn deliver_committed(&mut self, out: &mut Outputs) {
         let mut bytes = 0;
-        while self.may_apply() && self.delivery.delivered < self.commit && bytes < DELIVER_BYTES_MAX {
+        while self.may_apply() && self.delivery.delivered < self.commit && bytes < lowered!(DELIVER_BYTES_MAX) {
             let next = self.delivery.delivered.next();
             let Some(entry) = self.log.get(next) else {
                 if !self.repair.is_missing(next) {

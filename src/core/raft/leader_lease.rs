@@ -40,7 +40,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{LogIndex, Member, Moment, NodeId};
+use raftkv_base::{LogIndex, Member, Moment, NodeId, lowered};
 
 use super::{Raft, RoleState, quorum};
 use crate::limits::LEASE_ROUNDS_MAX;
@@ -73,7 +73,7 @@ pub(super) struct Rounds(VecDeque<(u64, Moment)>);
 impl Rounds {
     fn note(&mut self, round: u64, now: Moment) {
         self.0.push_back((round, now));
-        if self.0.len() > LEASE_ROUNDS_MAX {
+        if self.0.len() > lowered!(LEASE_ROUNDS_MAX) {
             self.0.pop_front(); // an answer to such an old round extends no lease
         }
     }

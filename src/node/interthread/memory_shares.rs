@@ -29,6 +29,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use raftkv_base::limits::WINDOW_BYTES_MAX;
+use raftkv_base::lowered;
 
 const MIB: usize = 1024 * 1024;
 /// The spare memory ends at this share of the limit, in percent. Borrowing thus stays far from the use at which the history
@@ -67,12 +68,12 @@ impl MemoryShares {
 
     /// The buffers of the connections of one port. The minimum holds a few of the largest values.
     pub fn port_buffers_bytes(self) -> usize {
-        (self.memory_bytes / 16).max(8 * MIB) + self.spare_bytes / 3
+        lowered!("port_buffers_bytes", (self.memory_bytes / 16).max(8 * MIB) + self.spare_bytes / 3)
     }
 
     /// The kernel's buffers for the sockets of one port.
     pub fn port_sockets_bytes(self) -> usize {
-        self.memory_bytes / 32 + self.spare_bytes / 6
+        lowered!("port_sockets_bytes", self.memory_bytes / 32 + self.spare_bytes / 6)
     }
 
     /// The latest log entries. The minimum holds the entries in flight to a follower.
@@ -82,7 +83,7 @@ impl MemoryShares {
 
     /// The pages that the watchers of one event loop share. Their encodings take up to four times as much.
     pub fn shared_pages_bytes(self) -> usize {
-        self.memory_bytes / 128
+        lowered!("shared_pages_bytes", self.memory_bytes / 128)
     }
 }
 

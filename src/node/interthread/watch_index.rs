@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use raftkv_api::{KeyRange, Leader, SetId};
-use raftkv_base::Revision;
 use raftkv_base::limits::WATCH_SETS_BYTES_MIN;
+use raftkv_base::{Revision, lowered};
 use raftkv_kv::{SkipCounter, View};
 use smallvec::SmallVec;
 
@@ -224,7 +224,7 @@ impl SetIndex {
         }
         let mut changes = view.changes_from(before.next(), &[]);
         let mut has_taken = false;
-        for change in changes.by_ref().take(KEEPING_CHANGES_MAX) {
+        for change in changes.by_ref().take(lowered!(KEEPING_CHANGES_MAX)) {
             has_taken |= self.on_change(change.key, change.revision);
         }
         // A taken range holds no later change, so the work follows the number of ranges, and not the size of a large delete.
@@ -244,7 +244,7 @@ impl SetIndex {
     fn on_change(&mut self, key: &[u8], revision: Revision) -> bool {
         let mut matches = SmallVec::<[SetId; KEPT_MATCHES_MAX]>::new();
         let compared = self.ranges.for_each_matching(key, |id| matches.push(id));
-        if matches.len() > KEPT_MATCHES_MAX || compared > COMPARED_RANGES_MAX {
+        if matches.len() > lowered!(KEPT_MATCHES_MAX) || compared > COMPARED_RANGES_MAX {
             return self.take_ranges(key, revision);
         }
         for id in matches {
@@ -326,7 +326,7 @@ impl SetIndex {
     /// revision and the `present` one. `None`: the set no longer exists.
     pub fn follow(&mut self, id: SetId, present: Revision, engine: EngineId) -> Option<Revision> {
         let set = self.sets.get_mut(&id)?;
-        for (range, times) in std::iter::from_fn(|| set.taken.pop_first()).take(RESTORED_RANGES_MAX) {
+        for (range, times) in std::iter::from_fn(|| set.taken.pop_first()).take(lowered!(RESTORED_RANGES_MAX)) {
             self.ranges.add_times(&range, id, times);
         }
         if !set.taken.is_empty() {

@@ -9,8 +9,8 @@
 //! The node keeps no log for a continuous backup that lags. Such a backup takes a new image.
 
 use raftkv_api::{ErrorCode, LogPage, LogPoll, Outcome, Reply};
-use raftkv_base::counted;
 use raftkv_base::limits::FETCH_BYTES_MAX;
+use raftkv_base::{counted, lowered};
 
 use crate::access::auditing::Auditor;
 use crate::cluster::availability::why_no_member;
@@ -107,7 +107,7 @@ pub fn read_log_page(
     }
     if is_continued && after < turn.state.applied() {
         if after.next() >= held {
-            page.entries = turn.cluster.raft().held_entries(after.next(), FETCH_BYTES_MAX);
+            page.entries = turn.cluster.raft().held_entries(after.next(), lowered!(FETCH_BYTES_MAX));
             page.entries.retain(|entry| entry.index <= turn.state.applied());
             blank_signing_keys(&mut page.entries);
         }

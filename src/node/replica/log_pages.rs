@@ -6,7 +6,7 @@ use raftkv_api::{Command, CommandKind, Envelope, Instruction, LogPage, Routine};
 use raftkv_auth::Access;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::FETCH_BYTES_MAX;
-use raftkv_base::{Entry, EntryKind, LogIndex};
+use raftkv_base::{Entry, EntryKind, LogIndex, lowered};
 
 /// A page that lacks the checksum of the entry `after`, and the later entries up to `hi`. All of them are committed.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ impl LogRead {
             page.after_checksum = checksum_of_first(read(after, after, FETCH_BYTES_MAX).unwrap_or_default());
         }
         if after < hi {
-            page.entries = read(after.next(), hi, FETCH_BYTES_MAX).unwrap_or_default();
+            page.entries = read(after.next(), hi, lowered!(FETCH_BYTES_MAX)).unwrap_or_default();
             page.is_gone = page.entries.is_empty();
             blank_signing_keys(&mut page.entries);
         }

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_api::access::{Caller, Need};
 use raftkv_api::{Error, ErrorCode, KeyRange, SetId, Watch, WatchSetCall, WatchSetPage};
-use raftkv_base::Revision;
 use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX, WATCH_SET_CALL_WATCHES_MAX, WATCH_SET_WATCHES_MAX};
+use raftkv_base::{Revision, lowered};
 use raftkv_interthread::events::{Origin, ReplyAddress};
 use raftkv_interthread::reads::{Permit, revision_error};
 use raftkv_interthread::watch_index::WatchIndex;
@@ -144,7 +144,7 @@ impl ConnectionSets {
     pub fn free_some(&mut self) {
         let Some(set) = self.closed.last_mut() else { return };
         let bytes_before = set.bytes();
-        for id in Vec::from_iter(set.watches().keys().copied().take(TURN_INDEXED_WATCHES_MAX)) {
+        for id in Vec::from_iter(set.watches().keys().copied().take(lowered!(TURN_INDEXED_WATCHES_MAX))) {
             set.remove(id);
         }
         self.index.lock().release_bytes(bytes_before - set.bytes());
@@ -372,7 +372,7 @@ impl OpenSet {
         let Some(first) = self.rights_check.next_watch else { return false };
         let authorizer = view.authorizer(self.caller);
         let mut watches = self.set.watches().range(first..);
-        for (id, watch) in watches.by_ref().take(TURN_WATCHES_MAX) {
+        for (id, watch) in watches.by_ref().take(lowered!(TURN_WATCHES_MAX)) {
             if let Err(refusal) = authorizer.enforce(&Need::watch(&watch.range)) {
                 page.ended.push((id.cast_unsigned(), refusal));
             }
@@ -386,7 +386,7 @@ impl OpenSet {
 
     /// Cancels some of the compacted watches. Returns whether it has done any work.
     fn cancel_some_compacted(&mut self, view: View<'_>, page: &mut WatchSetPage) -> bool {
-        let ids = self.compacted.split_off(self.compacted.len().saturating_sub(TURN_WATCHES_MAX));
+        let ids = self.compacted.split_off(self.compacted.len().saturating_sub(lowered!(TURN_WATCHES_MAX)));
         let first = view.oldest_revision().max(self.last_skipped).next();
         for &id in &ids {
             // Since the search, the client may have removed the watch. It may also have reused the id for a watch that

@@ -23,7 +23,7 @@ use raftkv_api::{
 };
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{POLL_WAIT_MAX, SCAN_VISITS_MAX};
-use raftkv_base::{Moment, Revision};
+use raftkv_base::{Moment, Revision, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{Deliver, FromNet, Origin, ReplyAddress, result_cost_bytes};
 use raftkv_interthread::reads::Permit;
@@ -349,7 +349,7 @@ impl WatchEngine {
             let batch_cost_bytes = answered_bytes + visits * VISIT_COST_BYTES;
             self.polls.charge(POLL_COST_BYTES + batch_cost_bytes - charged_bytes);
             charged_bytes = batch_cost_bytes;
-            if visits >= SCAN_VISITS_MAX || answered_bytes >= budget.bytes_max {
+            if visits >= lowered!(SCAN_VISITS_MAX) || answered_bytes >= budget.bytes_max {
                 return;
             }
         }

@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 
 use raftkv_api::{Answer, WatchSetCall};
+use raftkv_base::lowered;
 use raftkv_interthread::events::{Origin, ReplyAddress};
 use raftkv_kv::View;
 
@@ -83,6 +84,6 @@ impl SetChanges {
 
     /// Adds some watches of the call in progress. Returns the call's answer after its last watch.
     pub fn advance(&mut self, sets: &mut ConnectionSets) -> Option<(Origin, Answer)> {
-        self.in_progress.take_if(|(origin, _)| sets.add_some(origin.address, TURN_INDEXED_WATCHES_MAX))
+        self.in_progress.take_if(|(origin, _)| sets.add_some(origin.address, lowered!(TURN_INDEXED_WATCHES_MAX)))
     }
 }

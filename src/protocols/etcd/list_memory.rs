@@ -2,6 +2,7 @@
 //! its records before each wait, so that the node can free them. Runs on an event loop of the HTTP port.
 
 use raftkv_api::{CapacityLimit, ErrorCode};
+use raftkv_base::lowered;
 use raftkv_interthread::open_lists::{ListPart, OpenList, SMALL_LIST_BYTES};
 
 use crate::status::CallError;
@@ -35,13 +36,13 @@ impl ListMemory {
 
     /// The read needs a further slice. A list that has taken only short slices reserves nothing.
     pub fn reserve_growth(&mut self) {
-        if self.gathered_bytes > 4 * SMALL_LIST_BYTES {
+        if self.gathered_bytes > 4 * lowered!(SMALL_LIST_BYTES) {
             self.gathered_bytes = self.gathered_bytes.max(GROWING_BYTES_MIN);
         }
     }
 
     pub fn is_small(&self) -> bool {
-        self.entry.is_none() || self.gathered_bytes <= SMALL_LIST_BYTES
+        self.entry.is_none() || self.gathered_bytes <= lowered!(SMALL_LIST_BYTES)
     }
 
     /// When a waiting list tries again. Hundreds of frequent attempts would leave the loop no time for the running lists.
@@ -75,7 +76,7 @@ pub(crate) enum ParkedPart<T> {
 
 /// Parts come back in reverse order.
 pub(crate) fn park<T: ListPart>(part: T, cx: &mut Context<'_>) -> ParkedPart<T> {
-    if part.kept_bytes_max() <= SMALL_LIST_BYTES {
+    if part.kept_bytes_max() <= lowered!(SMALL_LIST_BYTES) {
         return ParkedPart::Small(part);
     }
     let list = &mut cx.call.list;

@@ -13,8 +13,7 @@ use std::time::Duration;
 use raftkv_api::access::Privilege;
 use raftkv_api::{ErrorCode, KeyRange, Outcome, Request, SetId, WatchPoll};
 use raftkv_base::limits::SCAN_VISITS_MAX;
-use raftkv_base::lowered_limits::{LoweredLimit, lowered};
-use raftkv_base::{Moment, Revision, Role};
+use raftkv_base::{Moment, Revision, Role, lowered};
 use raftkv_interthread::open_lists::ListPart;
 use raftkv_kv::View;
 
@@ -35,7 +34,7 @@ const SHORT_SLICE_VISITS: usize = 256;
 /// The number of versions and changes after which a slice releases the lock of the state.
 #[inline(always)]
 pub(crate) fn slice_visits_max() -> usize {
-    lowered(LoweredLimit::SliceVisits, SCAN_VISITS_MAX as u64) as usize
+    lowered!("slice_visits_max", SCAN_VISITS_MAX)
 }
 
 /// Asks consensus for the current revision, by a linearizable read without a key. This *confirmation* also makes a
@@ -159,7 +158,7 @@ impl<R: SlicedRead> SliceRunner<R> {
         if R::IS_LIST {
             if cx.call.list.is_small() {
                 if cx.node.open_lists().is_share_full() {
-                    skipped_visits = SCAN_VISITS_MAX - SHORT_SLICE_VISITS;
+                    skipped_visits = SCAN_VISITS_MAX - lowered!("slice_visits_max", SHORT_SLICE_VISITS);
                 }
             } else if !cx.call.list.try_grow() {
                 return self.await_memory(cx, then);

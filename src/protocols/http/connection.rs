@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_api::{Answer, CloseReason};
-use raftkv_base::Moment;
+use raftkv_base::{Moment, lowered};
 use raftkv_http2::PREFACE;
 use raftkv_interthread::client_shares::ClientActivity;
 use raftkv_interthread::status::NodeCondition;
@@ -207,7 +207,7 @@ impl MultiplexedProtocol for HttpConnection {
 
     fn advance(&mut self, out: &mut BytesMut, context: &mut RequestContext<'_>) {
         self.may_step = true;
-        for _ in 0..TURN_STEPS_MAX {
+        for _ in 0..lowered!(TURN_STEPS_MAX) {
             self.step(out, context);
             if !self.may_step || !out.is_empty() {
                 return;

@@ -243,7 +243,7 @@ impl World {
         let is_live = matches!(self.phase, Phase::Liveness | Phase::Healing);
         let pipelined_max = if is_live { 1 } else { self.pipelined_max_of(who) };
         let has_space = self.clients[who].open_operations() < pipelined_max;
-        if has_space && self.phase != Phase::Quiet && self.has_its_users() {
+        if has_space && self.phase != Phase::Quiet && !self.is_silent_phase() && self.has_its_users() {
             let wants = match self.plan.drill {
                 _ if is_live => Wants::Writes,
                 Some(Drill::LateForward) => Wants::Writes, // in this drill, one write overtakes another

@@ -39,7 +39,7 @@ const STEPS: [(Feature, AddFeature); 18] = [
     (FullStore, Plan::with_little_memory),
     (EtcdQuota, Plan::with_etcd_quota),
     (EtcdCompaction, Plan::with_compactions),
-    (EtcdClients, Plan::with_etcd_limits),
+    (EtcdClients, Plan::with_progress_interval),
     (FullDisk, |plan, _| plan.recurring(Nemesis::Full)),
     (CleanStops, |plan, _| plan.recurring(Nemesis::Stop)),
     (ExpiringSessions, |plan, random| Plan { sessions_max: Some(random.within(2, 8)), ..plan }),
@@ -223,10 +223,8 @@ impl Plan {
         Plan { retention: Some(retention), ..self.with_small_log() }
     }
 
-    fn with_etcd_limits(self, random: &mut Random) -> Plan {
+    fn with_progress_interval(self, random: &mut Random) -> Plan {
         let etcd = EtcdPlan {
-            slice_visits_max: (random.below(2) == 0).then(|| random.skewed(2, 32)),
-            fragment_bytes_max: (random.below(2) == 0).then(|| random.skewed(40, 2000)),
             // Each notification wakes the stream, so a short interval hides a lost signal.
             progress_interval: Duration::from_millis([200, 5000, 5000][random.index(3)]),
         };

@@ -24,6 +24,7 @@ use raftkv_replica::{HistoryBudget, RetentionPolicy};
 use crate::chance::{Chance, Delay, PerMillion};
 use crate::drills::Drill;
 use crate::features::{Feature, Features};
+use crate::limits::Limits;
 use crate::world::Time;
 
 pub const MICRO: Time = 1_000;
@@ -159,11 +160,8 @@ pub struct SnapshotPlan {
     pub dies_installing: PerMillion,
 }
 
-/// The limits for etcd's clients. `None`: the usual limit, which no run reaches.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct EtcdPlan {
-    pub slice_visits_max: Option<u64>,
-    pub fragment_bytes_max: Option<u64>,
     pub progress_interval: Duration,
 }
 
@@ -311,6 +309,7 @@ pub struct Plan {
     /// `Some`: the history stays until a compaction, as in etcd.
     pub retention: Option<RetentionPolicy>,
     pub etcd: EtcdPlan,
+    pub limits: Limits,
     /// `None`: the usual limit, which no run reaches.
     pub sessions_max: Option<u64>,
     /// The rate limit of the user that the agents' certificates name.

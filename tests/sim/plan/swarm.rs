@@ -12,6 +12,7 @@ use crate::chance::{Chance, Delay, PerMillion};
 use crate::drills::Drill;
 use crate::features::Feature;
 use crate::features::Features;
+use crate::limits;
 
 impl Plan {
     pub(super) fn draw_swarm(random: &mut Random, load: Load) -> Plan {
@@ -72,6 +73,7 @@ impl Plan {
             memory_bytes_min: None,
             retention: None,
             etcd: EtcdPlan::default(),
+            limits: Vec::new(),
             sessions_max: None,
             requests_per_second: None,
             histories: Vec::new(),
@@ -161,6 +163,7 @@ impl Plan {
             net_threads: [1, 1, 2, 4][random.index(4)],
             has_priorities: self.drill.is_none() && random.below(4) == 0,
             work_bytes_min: draw_work_min(random).filter(|_| self.drill.is_none()),
+            limits: limits::draw(&self, &mut random.split()),
             ..self
         }
     }

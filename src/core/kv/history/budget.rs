@@ -1,7 +1,7 @@
 //! Estimates the memory of the history, and finds the trim that brings it within its limits. Changes nothing. Pure.
 
-use raftkv_base::Revision;
 use raftkv_base::limits::TRANSACTION_KEYS_MAX;
+use raftkv_base::{Revision, lowered};
 
 use super::{Creation, History, whole_seconds};
 use crate::limits::TRIM_VERSIONS_MAX;
@@ -77,7 +77,7 @@ impl History {
             let counts = self.count_until(revision);
             // Without the margin, each tick would propose a trim.
             exceeds(revision, counts, limits.with_margin())
-                && counts.0 + counts.1 < first.0 + first.1 + TRIM_VERSIONS_MAX
+                && counts.0 + counts.1 < first.0 + first.1 + lowered!(TRIM_VERSIONS_MAX)
         };
         let version =
             self.versions.get(self.versions.partition_point(|version| is_too_early(version.replacement().revision)));

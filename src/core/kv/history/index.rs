@@ -16,8 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use raftkv_api::{KeyRange, Order};
-use raftkv_base::Revision;
-use raftkv_base::lowered_limits::{LoweredLimit, lowered};
+use raftkv_base::{Revision, lowered};
 
 use super::PastVersions;
 use crate::ranges::in_order;
@@ -54,7 +53,7 @@ impl VersionIndex {
         if !self.latest.try_extend(revision, number) {
             self.latest = SortedRun::of_one(revision, number);
         }
-        let entries_max = lowered(LoweredLimit::AppliedKeys, ENTRIES_BEFORE_RUN) * (1 + self.runs.len() as u64);
+        let entries_max = lowered!("applied_keys_max", ENTRIES_BEFORE_RUN) * (1 + self.runs.len() as u64);
         if number - self.latest.numbers.start < entries_max {
             self.by_key.entry(key.into()).or_default().push_back(revision);
         } else {

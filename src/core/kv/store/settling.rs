@@ -1,18 +1,19 @@
 //! Works the backlog off in slices. `backlog` explains which commands leave one. Also frees the memory of large trims. Pure.
 
+use raftkv_base::lowered;
+
 use super::Store;
 use crate::backlog::Backlog;
 use crate::comparisons::PendingRoutine;
 use crate::history::History;
 use crate::result::CommandResult;
-use raftkv_base::lowered_limits::{LoweredLimit, lowered};
 
 /// The work of one slice, in the unit of [`Store::hidden_work`].
 const SLICE_KEYS: u64 = 4096;
 
 /// The versions that one step of a trim drops. Most versions need no work of their own, so the usual trim fits into one step.
 pub(super) fn trim_step_versions() -> usize {
-    4 * lowered(LoweredLimit::AppliedKeys, SLICE_KEYS) as usize
+    4 * lowered!("applied_keys_max", SLICE_KEYS) as usize
 }
 
 impl Store {
@@ -29,7 +30,7 @@ impl Store {
     /// Like [`Store::settle_some`]. The last slice completes the `result` of the command that has left the backlog.
     pub fn settle_some_of(&mut self, result: Option<&mut CommandResult>) {
         let Some(mut backlog) = self.backlog.take() else { return };
-        let work_max = self.work.keys() + lowered(LoweredLimit::AppliedKeys, SLICE_KEYS);
+        let work_max = self.work.keys() + lowered!("applied_keys_max", SLICE_KEYS);
         while self.step(&mut backlog) {
             if self.work.keys() >= work_max {
                 self.backlog = Some(backlog);
@@ -64,7 +65,7 @@ impl Store {
     /// Frees a bounded part of the memory that large trims have left. The state does not change.
     pub fn free_trimmed(&mut self) {
         if let Some(history) = self.revisions.history_mut() {
-            history.free_some(lowered(LoweredLimit::AppliedKeys, SLICE_KEYS) as usize);
+            history.free_some(lowered!("applied_keys_max", SLICE_KEYS) as usize);
         }
     }
 

@@ -8,7 +8,7 @@ use raftkv_api::access::Caller;
 use raftkv_api::{Command, Found, KeyRange, Order, Record, Scan, ScanPage};
 use raftkv_auth::{Access, Authorizer};
 use raftkv_base::limits::{SCAN_PAGE_BYTES_MAX, SCAN_VISITS_MAX};
-use raftkv_base::{LeaseId, NodeId, Revision};
+use raftkv_base::{LeaseId, NodeId, Revision, lowered};
 
 use super::Store;
 use crate::digest::Digest;
@@ -242,7 +242,7 @@ impl<'a> View<'a> {
 
     /// One page of a scan as of revision `at`.
     pub fn scan(self, scan: &Scan, at: Revision) -> Result<ScanPage, RevisionError> {
-        self.scan_within(scan, at, SCAN_PAGE_BYTES_MAX, &mut 0)
+        self.scan_within(scan, at, lowered!(SCAN_PAGE_BYTES_MAX), &mut 0)
     }
 
     /// Adds its work to `visits`.

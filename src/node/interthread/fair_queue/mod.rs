@@ -31,6 +31,7 @@ use std::net::IpAddr;
 
 use raftkv_api::access::UserId;
 use raftkv_base::guard::{Guard, holds};
+use raftkv_base::lowered;
 
 /// Bounds the search for the end of a batch.
 const BATCH_ITEMS_MAX: usize = 128;
@@ -178,7 +179,7 @@ struct NextBatch {
 impl NextBatch {
     fn try_add(&mut self, cost: u64, quantum: u64) -> bool {
         let capacity = quantum.saturating_sub(self.cost).min(BATCH_GROWTH_MAX * self.cost);
-        let fits = self.items == 0 || (self.items < BATCH_ITEMS_MAX && cost <= capacity);
+        let fits = self.items == 0 || (self.items < lowered!(BATCH_ITEMS_MAX) && cost <= capacity);
         if fits {
             self.items += 1;
             self.cost += cost;

@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raftkv_base::Moment;
+use raftkv_base::{Moment, lowered};
 
 /// A list may gather this much without waiting. That is enough for Kubernetes' usual page of 500 keys.
 pub const SMALL_LIST_BYTES: usize = 8 * 1024;
@@ -110,7 +110,7 @@ impl ListTable {
     /// A full share opens again only when half of it is free. Otherwise all waiting lists would advance in small steps, and the
     /// history could drop their revisions before any list is complete.
     fn update_share(&mut self) {
-        let share_bytes = self.memory_bytes() / SHARE_DIVISOR;
+        let share_bytes = lowered!("lists_share_bytes", self.memory_bytes() / SHARE_DIVISOR);
         let full_bytes = if self.is_share_full { share_bytes / 2 } else { share_bytes };
         let outside_bytes = self.outside_share.map_or(0, |id| self.lists[&id].gathered_bytes);
         self.is_share_full = self.gathered_bytes - outside_bytes >= full_bytes;
@@ -135,6 +135,10 @@ impl OpenLists {
     fn change<T>(&self, change: impl FnOnce(&mut ListTable) -> T) -> T {
         let mut table = self.table.lock();
         let result = change(&mut table);
+        debug_assert!(
+            table.waiting.first().is_none_or(|id| table.lists.contains_key(id)),
+            "an ended list blocks the queue"
+        );
         table.update_share();
         self.is_in_use.store(!table.lists.is_empty() || !table.unfreed.is_empty(), Relaxed);
         self.is_share_full.store(table.is_share_full, Relaxed);
@@ -241,7 +245,7 @@ impl OpenList {
     /// `gathered_bytes` covers the whole list.
     pub fn park(&mut self, part: Box<dyn ListPart>, gathered_bytes: usize) {
         self.parked_count += 1;
-        let gathered_bytes = gathered_bytes.saturating_sub(EXEMPT_BYTES);
+        let gathered_bytes = gathered_bytes.saturating_sub(lowered!("SMALL_LIST_BYTES", EXEMPT_BYTES));
         self.lists.change(|table| {
             let Some(list) = table.lists.get_mut(&self.id) else { return table.unfreed.push(part) };
             list.parked.push(part);

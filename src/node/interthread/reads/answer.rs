@@ -2,8 +2,8 @@
 //! read by lease.
 
 use raftkv_api::{Error, ErrorCode, KeyRange, Leader, Order, Outcome, Reply, Request, Scan};
-use raftkv_base::Revision;
 use raftkv_base::limits::{FRAME_BYTES_MAX, RESULT_KEYS_MAX};
+use raftkv_base::{Revision, lowered};
 
 use super::Permit;
 use super::refusals::{of_routine, revision_error};
@@ -56,7 +56,7 @@ fn get(view: raftkv_kv::View<'_>, key: &[u8], at: Option<Revision>) -> Result<Ou
 fn list(view: raftkv_kv::View<'_>, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Outcome, Error> {
     let keys_max = if limit == 0 { RESULT_KEYS_MAX } else { limit.min(RESULT_KEYS_MAX) };
     let raftkv_kv::KeyPage { revision, keys, more } =
-        view.list(prefix, after, keys_max, FRAME_BYTES_MAX - FRAME_SLACK_BYTES);
+        view.list(prefix, after, keys_max, lowered!("listing_bytes_max", FRAME_BYTES_MAX - FRAME_SLACK_BYTES));
     if more && limit == 0 {
         let message =
             format!("the listing exceeds the frame limit of {FRAME_BYTES_MAX} bytes; ask for pages with a limit");

@@ -18,8 +18,8 @@
 
 use raftkv_api::access::Caller;
 use raftkv_api::{Leader, Reply, Request, Subject};
-use raftkv_base::Moment;
 use raftkv_base::limits::TURN_SCANS_MAX;
+use raftkv_base::{Moment, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::reply_cost_bytes;
 use raftkv_interthread::reads::{CallerView, Unconfirmed};
@@ -89,7 +89,7 @@ pub(super) fn read_some<'a>(
         // Reading one range can take as long as reading a whole batch of single keys. So a range ends the batch.
         let reads_range = request.describe().scans() || matches!(request.describe().subject, Subject::List { .. });
         keys += if reads_range { BATCH_KEYS_MAX } else { parts(request) };
-        if keys >= BATCH_KEYS_MAX {
+        if keys >= lowered!(BATCH_KEYS_MAX) {
             break;
         }
     }

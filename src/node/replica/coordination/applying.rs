@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::lowered_limits::{LoweredLimit, lowered};
-use raftkv_base::{Entry, EntryId};
+use raftkv_base::{Entry, EntryId, lowered};
 use raftkv_kv::Store;
 use raftkv_kv::apply::{AppliedEntry, Results, begin_apply};
 
@@ -54,7 +53,7 @@ impl Replica {
         let shared = Arc::clone(self.turn.state.shared());
         let mut locked = shared.served.write();
         let mut slice_bytes = 0;
-        let work_max = locked.store.hidden_work() + lowered(LoweredLimit::AppliedKeys, TURN_APPLIED_KEYS_MAX);
+        let work_max = locked.store.hidden_work() + lowered!("applied_keys_max", TURN_APPLIED_KEYS_MAX);
         // To stop early, this function returns the other entries to Raft, which delivers them again in the next turn.
         // After Raft has adopted a snapshot, it delivers no older entry again. So this turn must then apply all of
         // them.
@@ -76,7 +75,7 @@ impl Replica {
             let entry = entries.next().expect("the state is settled, so the loop's condition has found an entry");
             self.apply(&mut locked.store, entry, effects);
             slice_bytes += entry.cost_bytes();
-            if slice_bytes >= APPLY_SLICE_BYTES {
+            if slice_bytes >= lowered!(APPLY_SLICE_BYTES) {
                 slice_bytes = 0;
                 locked.let_readers_in();
             }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use raftkv_api::Request;
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{TURN_REQUESTS_MAX, UNCOMMITTED_BYTES_MAX};
-use raftkv_base::{Moment, Term};
+use raftkv_base::{Moment, Term, lowered};
 use raftkv_interthread::events::{Origin, ReplyAddress};
 
 use crate::effects::Recipient;
@@ -91,8 +91,12 @@ impl LeaderlessQueue {
     /// Removes some requests in their order, so that a turn stays short. No requests: the pass over all of them is complete.
     pub fn take_some(&mut self) -> Vec<HeldRequest> {
         let from = self.passed.map_or(Bound::Unbounded, Bound::Excluded);
-        let some: Vec<Origin> =
-            self.requests.range((from, Bound::Unbounded)).take(TURN_REQUESTS_MAX).map(|(origin, _)| *origin).collect();
+        let some: Vec<Origin> = self
+            .requests
+            .range((from, Bound::Unbounded))
+            .take(lowered!(TURN_REQUESTS_MAX))
+            .map(|(origin, _)| *origin)
+            .collect();
         self.passed = some.last().copied();
         some.iter().filter_map(|origin| self.requests.remove(origin)).collect()
     }

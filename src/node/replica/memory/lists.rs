@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use raftkv_base::Moment;
+use raftkv_base::{Moment, lowered};
 use raftkv_interthread::open_lists::StoreTotals;
 
 use crate::context::TurnContext;
@@ -76,7 +76,7 @@ impl ListLimiter {
         let totals = StoreTotals { allocated_bytes, stored_bytes: turn.state.data_and_history_bytes() };
         self.kept_bytes = lists.review(turn.now, totals, self.allowed_bytes());
         self.kept_peak.update(turn.now, self.kept_bytes);
-        self.has_unfreed = !lists.free_ended(FREED_REFERENCES_MAX);
+        self.has_unfreed = !lists.free_ended(lowered!(FREED_REFERENCES_MAX));
         self.review_at = turn.now + REVIEW_INTERVAL;
     }
 }

@@ -27,7 +27,7 @@ use bytes::Bytes;
 use raftkv_api::redis::ScriptCall;
 use raftkv_api::{Answer, CapacityLimit, ErrorCode, Outcome, Request};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{LogIndex, Moment};
+use raftkv_base::{LogIndex, Moment, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::client_shares::{SCRIPT_ACTIVITY, SeenActivity};
 
@@ -247,7 +247,7 @@ impl Scripts {
     fn maybe_begin_job(&mut self, turn: &mut TurnContext, keep_alives: &KeepAlives, effects: &mut Effects) {
         let has_state =
             turn.state.has_applied_own_entry(&turn.cluster) && turn.may_timestamp() && turn.state.is_settled();
-        let has_capacity = self.proposed.len() < PROPOSED_MAX && self.proposed_bytes < PROPOSED_BYTES_MAX;
+        let has_capacity = self.proposed.len() < lowered!(PROPOSED_MAX) && self.proposed_bytes < PROPOSED_BYTES_MAX;
         if self.has_void_effects || !has_capacity || !has_state {
             return;
         }

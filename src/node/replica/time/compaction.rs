@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use raftkv_api::{CommandKind, Instruction, Routine};
 use raftkv_base::limits::ETCD_LEVEL;
-use raftkv_base::lowered_limits::{LoweredLimit, lowered};
-use raftkv_base::{Moment, Revision};
+use raftkv_base::{Moment, Revision, lowered};
 
 use crate::context::TurnContext;
 use crate::effects::Effects;
@@ -42,7 +41,7 @@ impl AutoCompaction {
         match self {
             AutoCompaction::Periodic(retention) => retention.min(PERIODIC_INTERVAL_MAX),
             AutoCompaction::Revisions(_) => {
-                Duration::from_secs(lowered(LoweredLimit::CompactionIntervalSeconds, REVISIONS_INTERVAL.as_secs()))
+                Duration::from_secs(lowered!("compaction_interval_s", REVISIONS_INTERVAL.as_secs()))
             }
         }
     }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use raftkv_api::incident::{HistoryCursor, PeerNote};
-use raftkv_base::{Moment, NodeId};
+use raftkv_base::{Moment, NodeId, lowered};
 use raftkv_interthread::events::ToNet;
 use raftkv_kv::{BlockRefusal, HistoryRefill, RefillProgress};
 
@@ -80,7 +80,7 @@ impl HistoryRefiller {
         }
         self.maybe_end_request(turn);
         let Some(refill) = self.refill.as_mut().filter(|_| self.request.is_none()) else { return };
-        let progress = refill.step(turn.state.store().view(), STEP_ITEMS);
+        let progress = refill.step(turn.state.store().view(), lowered!(STEP_ITEMS));
         match progress {
             RefillProgress::NeedsBlock(cursor) if turn.now >= self.paused_until => self.ask(turn, cursor, effects),
             RefillProgress::NeedsBlock(_) | RefillProgress::Working => {}

@@ -20,8 +20,7 @@ use std::time::Duration;
 use raftkv_api::{CommandKind, HistoryLimitKind, HistoryRetention, HistorySize};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{DATA_REPORT_INTERVAL, HISTORY_AGE, HISTORY_BYTES};
-use raftkv_base::lowered_limits::{LoweredLimit, lowered};
-use raftkv_base::{Moment, Revision, Term};
+use raftkv_base::{Moment, Revision, Term, lowered};
 use raftkv_health::Problem;
 use raftkv_kv::limits::TRIM_VERSIONS_MAX;
 use raftkv_kv::{History, HistoryLimits, View};
@@ -65,7 +64,7 @@ const RETAINED_BYTES_WITHOUT_LIMIT: u64 = 1024 * 1024 * 1024;
 
 /// See [`RETAINED_BYTES_MIN`].
 pub(crate) fn retained_bytes_min() -> u64 {
-    lowered(LoweredLimit::RetainedBytes, RETAINED_BYTES_MIN)
+    lowered!(RETAINED_BYTES_MIN)
 }
 
 /// A client that compacts regularly needs the history between two compactions, also across its own outage. Kubernetes compacts
@@ -214,7 +213,7 @@ impl HistoryTrimmer {
         };
         if view.oldest_revision() > trimmed {
             // This node can't count the versions that the others must drop, so it counts revisions.
-            return Some(due.min(Revision(trimmed.0.saturating_add(TRIM_VERSIONS_MAX as u64))));
+            return Some(due.min(Revision(trimmed.0.saturating_add(lowered!(TRIM_VERSIONS_MAX) as u64))));
         }
         Some(due)
     }

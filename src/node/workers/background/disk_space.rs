@@ -1,10 +1,11 @@
 //! Prepares the segments of the log, and tells consensus when the disk has no space. Runs on the background thread.
 
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv_base::limits::WARNING_PAUSE;
 use raftkv_base::{Moment, SpaceShortage};
+use raftkv_clock::{instant, step_time};
 use raftkv_disk::{Pace, is_full};
 
 use super::segment_pace::SegmentPace;
@@ -54,14 +55,14 @@ impl Background {
         if !job.is_begun() {
             self.segment_pace = SegmentPace::new(now, log_bytes);
         }
-        let begun = Instant::now();
+        let begun = instant();
         let prepared = match self.pace {
             Pace::AtOnce => job.run(&*self.disk).map(Some),
             pace => job.step(&*self.disk, pace),
         };
         match prepared {
             Ok(None) => {
-                let mut interval = self.pace.interval(begun.elapsed(), 1);
+                let mut interval = self.pace.interval(step_time(begun), 1);
                 if job.is_hurried() {
                     interval = Duration::ZERO;
                 } else if job.may_take_long(&*self.disk) && !self.is_space_reserved() {

@@ -7,11 +7,12 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv_api::OperationProgress;
 use raftkv_base::limits::FREED_NODES_MAX;
-use raftkv_base::{Moment, mebibytes};
+use raftkv_base::{Moment, lowered, mebibytes};
+use raftkv_clock::{instant, step_time};
 use raftkv_disk::{Incoming, IncomingStep, Loading, LoadingStep, OpenError, Pace, Snapshot, Snapshots};
 use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, SnapshotPart};
@@ -179,7 +180,7 @@ impl SnapshotInstaller {
 
     /// Does the next part of the work, and plans the one after it.
     pub fn step(&mut self, now: Moment, pace: Pace, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
-        let begun = Instant::now();
+        let begun = instant();
         self.report(now, exits);
         if !self.old.is_empty() {
             self.returned_at = now + RETURN_DELAY;
@@ -187,7 +188,7 @@ impl SnapshotInstaller {
             self.due_at = Some(now + MEMORY_RETRY);
             return Ok(());
         }
-        self.due_at = self.advance(exits)?.then(|| now + pace.interval(begun.elapsed(), 1));
+        self.due_at = self.advance(exits)?.then(|| now + pace.interval(step_time(begun), 1));
         Ok(())
     }
 
@@ -204,7 +205,7 @@ impl SnapshotInstaller {
     /// Returns whether there is more to do.
     fn advance(&mut self, exits: &mut impl EventSink) -> Result<bool, TaskFailure> {
         if let Some(old) = self.old.front_mut() {
-            if old.free_some(FREED_NODES_MAX) {
+            if old.free_some(lowered!(FREED_NODES_MAX)) {
                 self.old.pop_front();
             }
         } else if let Some(loading) = self.loading.take() {

@@ -46,7 +46,7 @@ use images::Images;
 use installing::SnapshotInstaller;
 use raftkv_api::{Outcome, SlowList};
 use raftkv_base::limits::FETCH_BYTES_MAX;
-use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, NodeId, Revision, Space, SpaceShortage};
+use raftkv_base::{ClusterId, Entry, EntryId, LogIndex, Moment, NodeId, Revision, Space, SpaceShortage, lowered};
 use raftkv_disk::{DataDir, Disk, LogReader, Pace, Repairer, SegmentJob, Snapshot};
 use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, Fetch, HistoryConflict, SnapshotPart, SnapshotRead};
@@ -270,7 +270,7 @@ impl Background {
                 self.snapshotter.on_growth(exits);
                 self.report_free_space(exits);
             }
-            BackgroundEvent::Fetch(fetch) => self.fetch(now, fetch, FETCH_BYTES_MAX, exits),
+            BackgroundEvent::Fetch(fetch) => self.fetch(now, fetch, lowered!(FETCH_BYTES_MAX), exits),
             BackgroundEvent::FetchForLearners(fetch) => self.send(now, WantedPart::Log(fetch), exits),
             BackgroundEvent::RecordCluster { cluster } => self.record_cluster(now, cluster)?,
             BackgroundEvent::MarkConflict(conflict) => self.mark_conflict(now, conflict)?,
@@ -451,7 +451,7 @@ impl Background {
     fn read_part(&mut self, now: Moment, wanted: WantedPart, bytes_max: u64, exits: &mut impl EventSink) {
         match wanted {
             WantedPart::Snapshot(read) => self.snapshotter.read(&read, bytes_max, exits),
-            WantedPart::Log(fetch) => self.fetch(now, fetch, FETCH_BYTES_MAX.min(bytes_max as usize), exits),
+            WantedPart::Log(fetch) => self.fetch(now, fetch, lowered!(FETCH_BYTES_MAX).min(bytes_max as usize), exits),
         }
     }
 

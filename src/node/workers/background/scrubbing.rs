@@ -9,7 +9,7 @@ use std::io;
 use std::time::Duration;
 
 use raftkv_api::ScrubStatus;
-use raftkv_base::{Moment, counted, mebibytes};
+use raftkv_base::{Moment, counted, lowered, mebibytes};
 use raftkv_disk::{LogReader, Repairer, Scrub, ScrubStep, SnapshotScrub};
 use raftkv_raft::DiskEvent;
 
@@ -53,11 +53,11 @@ impl ScrubPass {
     /// Reads the next part of the log, or of a snapshot.
     fn step(&mut self, repairer: &mut Repairer, snapshotter: &mut Snapshotter) -> io::Result<ScrubStep> {
         let Some(log) = &mut self.log else {
-            let step = self.snapshots.step(&mut snapshotter.snapshots, SCRUB_STEP_BYTES)?;
+            let step = self.snapshots.step(&mut snapshotter.snapshots, lowered!(SCRUB_STEP_BYTES))?;
             let (bytes_done, bytes_total) = (self.log_bytes + step.bytes_done, self.log_bytes + step.bytes_total);
             return Ok(ScrubStep { bytes_done, bytes_total, ..step });
         };
-        let step = log.step(repairer, SCRUB_STEP_BYTES)?;
+        let step = log.step(repairer, lowered!(SCRUB_STEP_BYTES))?;
         if step.is_finished {
             (self.log, self.log_bytes) = (None, step.bytes_total);
             self.beyond_repair.clone_from(&step.beyond_repair);
@@ -208,7 +208,7 @@ impl Scrubber {
             self.pass = None;
             return self.interval.map(|interval| now.max(begun + interval));
         }
-        let steps = u32::try_from(step.bytes_total / SCRUB_STEP_BYTES + 1).unwrap_or(u32::MAX);
+        let steps = u32::try_from(step.bytes_total / lowered!(SCRUB_STEP_BYTES) + 1).unwrap_or(u32::MAX);
         let pause = self.interval.filter(|_| !is_urgent).map_or(Duration::ZERO, |interval| interval / steps);
         Some(now + pause.min(SCRUB_PAUSE_MAX))
     }

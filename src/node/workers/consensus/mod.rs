@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use raftkv_api::ErrorCode;
 use raftkv_base::limits::TURN_REQUESTS_MAX;
-use raftkv_base::{Entry, Moment, Revision};
+use raftkv_base::{Entry, Moment, Revision, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{FromNet, PeerCredit, ToNet};
 pub use raftkv_kv::CompressionPolicy;
@@ -347,7 +347,9 @@ impl Consensus {
     /// If the replica has deferred many entries, the next turn follows at once, and applies them during the wal's fsync.
     fn end_turn(&mut self, now: Moment, policy: ApplyPolicy) {
         self.replica.end_turn(policy, &mut self.effects);
-        if self.effects.raft.committed.iter().map(Entry::cost_bytes).sum::<usize>() >= APPLY_DEFERRED_BYTES_MAX {
+        if self.effects.raft.committed.iter().map(Entry::cost_bytes).sum::<usize>()
+            >= lowered!(APPLY_DEFERRED_BYTES_MAX)
+        {
             self.timer.tick_by(now);
         }
     }
@@ -369,7 +371,7 @@ impl Consensus {
 
     /// Passes a bounded number of client requests to the replica.
     fn take_requests(&mut self, now: Moment) {
-        let mut budget = TURN_REQUESTS_MAX;
+        let mut budget = lowered!(TURN_REQUESTS_MAX);
         while budget > 0
             && let Some(request) = self.requests.pop_front()
         {

@@ -32,7 +32,7 @@ use bytes::{Bytes, BytesMut};
 use raftkv_api::ErrorCode;
 use raftkv_api::access::limits::SECRET_BYTES_MAX;
 use raftkv_api::access::{Caller, Secret};
-use raftkv_base::Moment;
+use raftkv_base::{Moment, lowered};
 
 use self::deadline::ClientDeadline;
 use crate::access::explain_refusal;
@@ -306,7 +306,7 @@ impl Call {
         let has_message = !self.io.inbox.is_empty();
         match &self.state {
             CallState::New => has_message || self.io.has_input_ended || self.method.shape().has_input_stream(),
-            CallState::Waiting { until: WakeOn::NextTurn, .. } => self.io.out.len() < OUTPUT_BYTES_TARGET,
+            CallState::Waiting { until: WakeOn::NextTurn, .. } => self.io.out.len() < lowered!(OUTPUT_BYTES_TARGET),
             CallState::Waiting { until: WakeOn::Input, .. } => has_message || self.io.has_input_ended,
             CallState::Waiting { until: WakeOn::Sweep, is_due, .. } => *is_due || has_message,
             CallState::Waiting { until: WakeOn::Pause, is_due, .. }
@@ -322,7 +322,7 @@ impl Call {
 
     /// Advances the call until it has to wait, but by at most `RUN_STEPS_MAX` steps.
     pub fn run(&mut self, node: &mut dyn CallHost) -> CallProgress {
-        for _ in 0..RUN_STEPS_MAX {
+        for _ in 0..lowered!(RUN_STEPS_MAX) {
             if !self.is_ready() {
                 break;
             }

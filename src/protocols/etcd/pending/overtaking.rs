@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raftkv_api::ErrorCode;
-use raftkv_base::Moment;
+use raftkv_base::{Moment, lowered};
 
 use super::{PendingRequests, Resumption, SentRequest};
 use crate::call::OUTPUT_BYTES_TARGET;
@@ -115,7 +115,7 @@ impl PendingRequests {
             }
         }
         let is_due = std::mem::replace(&mut batch.state, BatchState::Overtaking) == BatchState::Due;
-        if !is_due || cx.call.out.len() >= OUTPUT_BYTES_TARGET {
+        if !is_due || cx.call.out.len() >= lowered!(OUTPUT_BYTES_TARGET) {
             return Ok(0);
         }
         let requests = take_keep_alives(UNRESPONDED_MAX - (self.parts.len() - batch.responded.len()), cx)?;

@@ -18,7 +18,7 @@
 use raftkv_api::access::Home;
 use raftkv_api::{KeyRange, Order, RecordMaker, RecordParts};
 use raftkv_base::limits::SCAN_VISITS_MAX;
-use raftkv_base::{LeaseId, Revision};
+use raftkv_base::{LeaseId, Revision, lowered};
 use raftkv_interthread::open_lists::ListPart;
 use raftkv_kv::{PlainRecord, RangeWalk, RevisionError, StoredRecord, Version, View};
 
@@ -322,7 +322,7 @@ impl RangeRead {
 
     /// Moves some pairs out of the ranking, and returns the next stage.
     fn sort(&mut self, view: View<'_>, at: &ReadAt) -> RangeStage {
-        if self.ranking.as_mut().is_some_and(|ranking| !ranking.move_some(SCAN_VISITS_MAX, &mut self.pairs)) {
+        if self.ranking.as_mut().is_some_and(|ranking| !ranking.move_some(lowered!(SCAN_VISITS_MAX), &mut self.pairs)) {
             RangeStage::Sorting
         } else if self.has_stopped_at_limit {
             RangeStage::Counting(Counting::begin(view, &self.query.range, at))

@@ -13,7 +13,7 @@ use std::vec;
 
 use raftkv_api::access::Home;
 use raftkv_api::{InstructionResult, KeyRange, RoutineResult, TransactionResult};
-use raftkv_base::Revision;
+use raftkv_base::{Revision, lowered};
 use raftkv_kv::View;
 
 use super::plan::TxnOperation;
@@ -233,7 +233,7 @@ impl SlicedRead for TxnOutcome {
     }
 
     fn read_some(&mut self, view: View<'_>, visits: &mut usize) -> Result<bool, CallError> {
-        for read in self.reads[self.done..].iter_mut().take(SLICE_KEYS_MAX) {
+        for read in self.reads[self.done..].iter_mut().take(lowered!(SLICE_KEYS_MAX)) {
             if !read.read_some(view, visits)? {
                 break;
             }

@@ -19,8 +19,7 @@ use bytes::Bytes;
 use prost::Message;
 use raftkv_api::ErrorCode;
 use raftkv_api::protobuf::fields::Append;
-use raftkv_base::Revision;
-use raftkv_base::lowered_limits::{LoweredLimit, lowered};
+use raftkv_base::{Revision, lowered};
 
 use super::events::{DamagedRevision, EventSource, EventView};
 use super::subscription::Subscription;
@@ -180,7 +179,7 @@ impl Delivery {
         let mut count = 0;
         let mut last = None;
         while let Some(&revision) = self.revisions.front()
-            && (last.is_none() || (events.len() < OUTPUT_BYTES_TARGET && writer.has_visits_left()))
+            && (last.is_none() || (events.len() < lowered!(OUTPUT_BYTES_TARGET) && writer.has_visits_left()))
         {
             let Some(appended) = append_revision(revision, source, &mut events, writer)? else {
                 if last.is_none() && !writer.has_memory() {
@@ -311,7 +310,7 @@ impl LargeSlice<'_> {
     fn write_measured(self, mut bytes_left: usize, writer: &mut Writer<'_>) -> RemainingWork {
         let mut exceeds_length = false;
         let next_key = self.source.offer_events(self.revision, self.from, &mut writer.visits, |event| {
-            if writer.out.len() >= 2 * OUTPUT_BYTES_TARGET {
+            if writer.out.len() >= 2 * lowered!(OUTPUT_BYTES_TARGET) {
                 return false;
             }
             let Some(rest) = bytes_left.checked_sub(event.field_bytes()) else {
@@ -358,7 +357,7 @@ fn append_revision(
 /// Appends `event` to `events`, unless `events` would become too large for one fragment. The first event always fits.
 fn append_if_fits(event: &EventView<'_>, events: &mut Vec<u8>, dialect: Dialect) -> bool {
     let bytes_max = if dialect == Dialect::Grpc { FRAGMENT_BYTES_MAX } else { GATEWAY_FRAGMENT_BYTES_MAX };
-    let bytes_max = lowered(LoweredLimit::FragmentBytes, bytes_max as u64) as usize;
+    let bytes_max = lowered!("FRAGMENT_BYTES_MAX", bytes_max);
     let fits = events.is_empty() || events.len() + event.field_bytes() <= bytes_max;
     if fits {
         event.encode(&mut Append(events));

@@ -39,7 +39,7 @@ use std::time::Duration;
 use raftkv_api::access::Caller;
 use raftkv_api::{ErrorCode, Instruction, KeyRange};
 use raftkv_base::limits::WATCH_SET_WATCHES_MAX;
-use raftkv_base::{Moment, Revision};
+use raftkv_base::{Moment, Revision, lowered};
 use raftkv_interthread::watch_index::WatchIndex;
 use raftkv_kv::View;
 use raftkv_watch::{WatchSet, watch_bytes};
@@ -223,7 +223,7 @@ impl WatchStream {
     /// at another node. A watch "from now" must not begin before that revision, and a progress notification must not
     /// name an older revision.
     fn confirm_messages(self: Box<Self>, cx: &mut Context<'_>) -> StepResult {
-        let count = cx.call.inbox.len().min(STEP_MESSAGES_MAX);
+        let count = cx.call.inbox.len().min(lowered!(STEP_MESSAGES_MAX));
         // As in etcd, a client of gRPC can create and cancel watches without a leader.
         if cx.node.leaderless_since().is_some() && !cx.is_gateway() {
             return self.take_messages(count, None, cx);
@@ -396,7 +396,7 @@ impl WatchStream {
     /// changes, or when the output is full.
     fn send_events(&mut self, view: View<'_>, writer: &mut Writer<'_>) -> Result<EventsState, CallError> {
         let first_watchable = view.first_watchable().max(view.compacted().unwrap_or_default());
-        while writer.has_visits_left() && writer.out.len() < OUTPUT_BYTES_TARGET {
+        while writer.has_visits_left() && writer.out.len() < lowered!(OUTPUT_BYTES_TARGET) {
             if self.checked_access_changes != view.access().changes() {
                 self.recheck_rights(view, writer)?;
             }
@@ -482,7 +482,7 @@ impl WatchStream {
     }
 
     fn answer_progress_requests(&mut self, complete: Revision, cx: &mut Context<'_>) {
-        let count = self.progress_requests.count.min(STEP_MESSAGES_MAX);
+        let count = self.progress_requests.count.min(lowered!(STEP_MESSAGES_MAX));
         self.progress_requests.count -= count;
         for _ in 0..count {
             cx.send(&response_to(NO_WATCH, complete, cx));

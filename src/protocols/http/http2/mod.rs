@@ -40,7 +40,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 use raftkv_api::{Answer, CloseReason};
-use raftkv_base::Moment;
+use raftkv_base::{Moment, lowered};
 use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
 use raftkv_interthread::client_shares::ClientActivity;
 use raftkv_interthread::status::NodeCondition;
@@ -221,7 +221,7 @@ impl Http2Connection {
         let at_start = context.port.memory;
         let reserved_bytes = self.streams.reserved_bytes();
         let answer_bytes = self.streams.answer_bytes();
-        for _ in 0..self.streams.ready_count().min(TURN_CALLS_MAX) {
+        for _ in 0..self.streams.ready_count().min(lowered!(TURN_CALLS_MAX)) {
             produced_bytes += self.streams.next_ready().map_or(0, |id| self.run(id, context));
             // The loop counts the connection's memory only after this step. The next stream must see the new reservations.
             let memory = &mut context.port.memory;

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use raftkv_api::OperationProgress;
 use raftkv_base::limits::FREED_NODES_MAX;
-use raftkv_base::{EntryId, LogIndex, Revision};
+use raftkv_base::{EntryId, LogIndex, Revision, lowered};
 use raftkv_kv::Frozen;
 
 use super::chunks::ChunkMaker;
@@ -151,14 +151,14 @@ impl SnapshotJob {
             Stage::Begin(frozen) => self.begin(frozen)?,
             Stage::Write(writer) => self.write(writer)?,
             Stage::Free(mut frozen, written) => {
-                let is_free = frozen.free_some(FREED_NODES_MAX);
+                let is_free = frozen.free_some(lowered!(FREED_NODES_MAX));
                 self.stage = if is_free { Stage::WriteHead(written) } else { Stage::Free(frozen, written) };
             }
             Stage::WriteHead(written) => return self.write_head(written),
             Stage::Check(snapshot, check) => return self.check(snapshot, check),
             Stage::AwaitTrims(snapshot) => return self.await_trims(snapshot),
             Stage::BeginRepair(mut frozen) => {
-                if frozen.free_some(FREED_NODES_MAX) {
+                if frozen.free_some(lowered!(FREED_NODES_MAX)) {
                     return self.begin_history(None);
                 }
                 self.stage = Stage::BeginRepair(frozen);

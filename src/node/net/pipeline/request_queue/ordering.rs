@@ -14,6 +14,7 @@
 use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES, UNAPPLIED_COPIES_BYTES_MAX};
+use raftkv_base::lowered;
 use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_wire::protocol::AnswerLength;
 
@@ -205,7 +206,7 @@ impl RequestQueue {
         if self.reads_in_flight > 0 && (self.reads_allow_any_node != allows_any_node || request.describe().scans()) {
             return false;
         }
-        if self.reads_in_flight >= PAST_GETS_MAX && request.describe().gets_past_value {
+        if self.reads_in_flight >= lowered!(PAST_GETS_MAX) && request.describe().gets_past_value {
             return false;
         }
         let expected_bytes = (self.reads_in_flight + 1).saturating_mul(self.expected_answer_bytes);

@@ -18,11 +18,12 @@ mod encoder;
 
 use std::collections::VecDeque;
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::{Error, ErrorCode, ImageChunk, Outcome};
 use raftkv_base::{LogIndex, Moment, Revision};
+use raftkv_clock::{instant, step_time};
 use raftkv_disk::{Pace, SnapshotAbout};
 use raftkv_kv::Frozen;
 use raftkv_replica::jobs::{FrozenState, ImageStart};
@@ -225,7 +226,7 @@ impl Images {
         }
         let asked = self.held.iter_mut().filter(|image| image.asked.is_some());
         let Some(image) = asked.min_by_key(|image| image.asked_at) else { return };
-        let begun = Instant::now();
+        let begun = instant();
         let Ok(made) = image.make() else {
             let number = image.number;
             return self.forget(DAMAGED, exits, |image| image.number == number);
@@ -239,7 +240,7 @@ impl Images {
         image.made = Some(made);
         image.asked_at = now;
         let may_hurry = self.log.lets_hurry(now, log_bytes, JobUrgency::Awaited);
-        self.due_at = now + pace.interval(begun.elapsed(), if may_hurry { 1 } else { PAUSE_FACTOR });
+        self.due_at = now + pace.interval(step_time(begun), if may_hurry { 1 } else { PAUSE_FACTOR });
     }
 
     /// While the memory is scarce, the node holds no copies.

@@ -8,12 +8,13 @@
 //! again before it answers, because the disk may have damaged them.
 
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv_api::{Error, ErrorCode};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{LEAN_STORAGE_LEVEL, SNAPSHOT_LOG_BYTES};
-use raftkv_base::{EntryId, LogIndex, Moment, Revision, brief, mebibytes};
+use raftkv_base::{EntryId, LogIndex, Moment, Revision, brief, lowered, mebibytes};
+use raftkv_clock::{instant, step_time};
 use raftkv_disk::{Pace, Snapshot, SnapshotAbout, SnapshotJob, SnapshotScrub, SnapshotStep, Snapshots, is_full};
 use raftkv_kv::Frozen;
 use raftkv_raft::{DiskEvent, SnapshotRead};
@@ -272,15 +273,15 @@ impl Snapshotter {
     /// Reads the next part of the snapshots. After the last one, answers the clients.
     fn step_check(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         let Some(mut check) = self.check.take_if(|check| check.due_at <= now) else { return Ok(()) };
-        let begun = Instant::now();
-        let step = check.scrub.step(&mut self.snapshots, SCRUB_STEP_BYTES);
+        let begun = instant();
+        let step = check.scrub.step(&mut self.snapshots, lowered!(SCRUB_STEP_BYTES));
         let step = step.map_err(|error| Task::CheckSnapshot.failed(error))?;
         if !step.damaged.is_empty() {
             step.damaged.iter().for_each(|damaged| log::warn!(target: LOG_TARGET, "{damaged}"));
             self.replace_damaged(now, exits)?;
         }
         if !step.is_finished {
-            self.check = Some(SnapshotCheck { due_at: now + self.pace.interval(begun.elapsed(), 1), ..check });
+            self.check = Some(SnapshotCheck { due_at: now + self.pace.interval(step_time(begun), 1), ..check });
             return Ok(());
         }
         let is_long = now.since(check.begun) >= LONG_CHECK;
@@ -378,7 +379,7 @@ impl Snapshotter {
 
     fn step_job(&mut self, now: Moment, exits: &mut impl EventSink) -> Result<(), TaskFailure> {
         let Some(job) = self.job.as_mut().filter(|_| self.due_at.is_some_and(|at| at <= now)) else { return Ok(()) };
-        let begun = Instant::now();
+        let begun = instant();
         let last = job.about().last;
         let is_urgent = self.is_needed_by_peer
             || self.wanted.is_some()
@@ -399,7 +400,7 @@ impl Snapshotter {
                 let urgency = if is_urgent { JobUrgency::Awaited } else { JobUrgency::Routine };
                 let pause_factor = self.job_pace.pause_factor(now, self.snapshots.log_bytes_written(), urgency);
                 let pause_factor = if job.is_behind() { pause_factor.min(1) } else { pause_factor };
-                self.due_at = Some(now + self.pace.interval(begun.elapsed(), pause_factor));
+                self.due_at = Some(now + self.pace.interval(step_time(begun), pause_factor));
             }
             SnapshotStep::Waits => self.due_at = Some(now + DURABLE_RETRY),
             SnapshotStep::Done(snapshot) => {
@@ -496,10 +497,10 @@ impl Snapshotter {
         if self.free_at.is_none_or(|at| now < at) {
             return Ok(());
         }
-        let (obsolete, begun) = (&mut self.snapshots.obsolete, Instant::now());
+        let (obsolete, begun) = (&mut self.snapshots.obsolete, instant());
         obsolete.step().map_err(unremoved)?;
         let pause_factor = if obsolete.is_overdue() { 0 } else { FREEING_PAUSE_FACTOR };
-        self.free_at = (!obsolete.is_empty()).then(|| now + self.pace.interval(begun.elapsed(), pause_factor));
+        self.free_at = (!obsolete.is_empty()).then(|| now + self.pace.interval(step_time(begun), pause_factor));
         Ok(())
     }
 }

@@ -11,7 +11,7 @@ use std::io;
 use std::sync::Arc;
 
 use raftkv_base::limits::DISK_LOW_WATER_BYTES;
-use raftkv_base::{Revision, mebibytes};
+use raftkv_base::{Revision, lowered, mebibytes};
 use raftkv_kv::{BadRecord, FrozenHistory, HistoryBlock};
 
 use super::{HistoryFile, HistoryFiles};
@@ -123,7 +123,7 @@ impl HistoryWriter {
                 Err(error) if is_full(&error) => self.give_up(&error),
                 written => written?,
             }
-        } else if self.history.free_some(FREED_VERSIONS_MAX) {
+        } else if self.history.free_some(lowered!(FREED_VERSIONS_MAX)) {
             return Ok(HistoryStep::Done);
         }
         Ok(HistoryStep::More)
