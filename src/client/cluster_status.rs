@@ -13,6 +13,7 @@ use raftkv_api::{ErrorCode, Leader, Request, Status};
 use raftkv_base::{NodeId, Role, is_same_address};
 
 use super::retry::{Failure, RetryPacing, retry};
+use super::threads::map_in_parallel;
 use super::{Client, Error};
 
 /// The status of the node at one address, or the error of the status request.
@@ -90,12 +91,9 @@ impl Client {
         if let Some(Seen { id: Some(id), address, .. }) = cluster_status.leader() {
             return Some(Leading { id: *id, address: address.clone(), unreachable_because: None });
         }
-        let leader = std::thread::scope(|scope| {
-            let followers = cluster_status.nodes_in_highest_term().filter(|(_, status)| status.leader.is_some());
-            let threads: Vec<_> =
-                followers.map(|(seen, _)| scope.spawn(|| self.confirm_leader_through(&seen.address))).collect();
-            threads.into_iter().find_map(|thread| thread.join().expect("asking for a leader does not panic"))
-        })?;
+        let followers = cluster_status.nodes_in_highest_term().filter(|(_, status)| status.leader.is_some());
+        let confirmed = map_in_parallel(followers, |(seen, _)| self.confirm_leader_through(&seen.address));
+        let leader = confirmed.into_iter().flatten().next()?;
         let unreachable_because = cluster_status.why_unreachable(&leader);
         Some(Leading { id: leader.id, address: leader.address.to_string(), unreachable_because })
     }
@@ -126,10 +124,7 @@ impl Client {
             let status = self.status(address);
             Seen { address: address.clone(), id: status.as_ref().ok().map(|status| status.id), status }
         };
-        std::thread::scope(|scope| {
-            let threads: Vec<_> = addresses.iter().map(|address| scope.spawn(|| ask(address))).collect();
-            threads.into_iter().map(|thread| thread.join().expect("asking for a status does not panic")).collect()
-        })
+        map_in_parallel(addresses.iter(), ask)
     }
 }
 

@@ -57,7 +57,7 @@ impl Client {
     /// Like [`Client::disconnect`], but the client also avoids the node for a while if it leads.
     pub(super) fn leave_node(&mut self) {
         if let Some(node) = &self.node {
-            self.addresses.avoid(&node.address, Instant::now());
+            self.addresses.avoid(&node.address, raftkv_clock::instant());
         }
         self.disconnect();
     }
@@ -75,7 +75,9 @@ impl Client {
         // Drop the connection if the node has closed it. A write request on a closed connection would end with an
         // unknown outcome.
         self.node.take_if(|node| !node.channel.is_quiet());
-        if let Some(node) = self.node.take_if(|node| node.status_at.elapsed() >= STATUS_REFRESH_INTERVAL) {
+        if let Some(node) =
+            self.node.take_if(|node| raftkv_clock::instant() - node.status_at >= STATUS_REFRESH_INTERVAL)
+        {
             self.refresh_status(node, deadline.half());
         }
         self.try_move_to_leader(deadline.half());
@@ -91,7 +93,7 @@ impl Client {
     /// Tries each known address once, until a node accepts the client.
     fn connect_to_any_node(&mut self, deadline: Deadline<'_>) -> Result<(), Failure> {
         self.addresses.adopt_shared_members(&mut self.checked_cluster);
-        let candidates = self.addresses.candidates(self.settings.read_by, Instant::now());
+        let candidates = self.addresses.candidates(self.settings.read_by, raftkv_clock::instant());
         let mut failures: Vec<(String, Error)> = Vec::new();
         let mut login_refusal = None;
         let mut is_login_delayed = false;
@@ -183,7 +185,7 @@ impl Client {
             && self.check_cluster(&node.address, &status, &[], deadline).is_ok()
         {
             self.addresses.on_member_status(&node.address, &status);
-            node.status_at = Instant::now();
+            node.status_at = raftkv_clock::instant();
             node.cluster = formed_cluster(&status);
             self.node = Some(node);
         }
@@ -192,7 +194,7 @@ impl Client {
     fn try_move_to_leader(&mut self, deadline: Deadline<'_>) {
         if self.settings.read_by == ReadBy::Leader
             && let Some(node) = &self.node
-            && let Some(leader) = self.addresses.leader_to_move_to(&node.address, node.id, Instant::now())
+            && let Some(leader) = self.addresses.leader_to_move_to(&node.address, node.id, raftkv_clock::instant())
         {
             // If the leader is unreachable, the client keeps its connection, and its node forwards the requests.
             let _ = self.connect_to(&leader, &[], deadline);
@@ -203,14 +205,15 @@ impl Client {
     /// have just failed. The check for a second cluster (`one_cluster.rs`) skips these addresses.
     fn connect_to(&mut self, address: &str, failed: &[String], deadline: Deadline<'_>) -> Result<(), Failure> {
         let opened = self.open_checked(address, failed, deadline);
-        let (channel, status) = opened.inspect_err(|_| self.addresses.on_unreachable(address, Instant::now()))?;
+        let (channel, status) =
+            opened.inspect_err(|_| self.addresses.on_unreachable(address, raftkv_clock::instant()))?;
         self.addresses.on_member_status(address, &status);
         self.node = Some(ConnectedNode {
             address: address.to_string(),
             id: status.id,
             cluster: formed_cluster(&status),
             channel,
-            status_at: Instant::now(),
+            status_at: raftkv_clock::instant(),
         });
         Ok(())
     }

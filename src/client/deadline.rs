@@ -23,7 +23,7 @@ impl Deadline<'_> {
 
     /// Shortens the deadline, so that it lies at most `time` from now.
     pub(super) fn at_most(self, time: Duration) -> Self {
-        Deadline { until: self.until.min(Instant::now() + time), ..self }
+        Deadline { until: self.until.min(raftkv_clock::instant() + time), ..self }
     }
 
     /// Shortens the deadline to half of the remaining time. The other half is left for an attempt at another node.
@@ -32,11 +32,11 @@ impl Deadline<'_> {
     }
 
     pub(super) fn time_left(&self) -> Duration {
-        self.until.saturating_duration_since(Instant::now())
+        self.until.saturating_duration_since(raftkv_clock::instant())
     }
 
     pub(super) fn has_passed(&self) -> bool {
-        Instant::now() >= self.until
+        raftkv_clock::instant() >= self.until
     }
 
     pub fn is_interrupted(&self) -> bool {
@@ -59,7 +59,7 @@ impl Deadline<'_> {
     pub fn pause(&self, pause: Duration) {
         let end_of_pause = self.at_most(pause);
         while let Ok(slice) = end_of_pause.slice() {
-            std::thread::sleep(slice);
+            super::threads::sleep(slice);
         }
     }
 }

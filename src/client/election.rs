@@ -9,7 +9,7 @@
 //! count as a candidate.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::{Change, Condition, ErrorCode, IntoBytes, Watch};
@@ -126,14 +126,14 @@ impl Observer {
     /// Waits until [`Observer::leader`] changes, for `wait` at most. Returns whether the leader has changed. If the
     /// history has dropped changes that the observer needs, the observer skips to the current leader.
     pub fn wait_changed(&mut self, wait: Duration) -> Result<bool, Error> {
-        let until = Instant::now() + wait.min(TIMEOUT_MAX);
+        let until = raftkv_clock::instant() + wait.min(TIMEOUT_MAX);
         let before = self.leader().cloned();
         while self.leader() == before.as_ref() {
             if !self.pending_changes.is_empty() {
                 self.apply_changes()?;
                 continue;
             }
-            match self.watcher.next_within(until.saturating_duration_since(Instant::now())) {
+            match self.watcher.next_within(until.saturating_duration_since(raftkv_clock::instant())) {
                 Ok(Some(changes)) => self.pending_changes = changes,
                 Ok(None) => return Ok(false),
                 Err(error) if error.is(ErrorCode::RevisionCompacted) => {

@@ -11,6 +11,7 @@ use raftkv_base::{ClusterId, NodeId};
 use super::connecting::STATUS_REFRESH_INTERVAL;
 use super::retry::Failure;
 use super::sources::SourceRound;
+use super::threads::map_in_parallel;
 use super::{Channel, Client, ClientSettings, Deadline, Error};
 
 /// How long the reader waits for its source. The time is short, because the other nodes keep dropping old entries. If
@@ -102,16 +103,12 @@ impl LogFollower {
     pub fn announce_stop(&self, last: LogPoll) {
         let request = Request::Log(Box::new(LogPoll { is_last: true, ..last }));
         let announce = |address: &String| {
-            let deadline = Deadline::until(Instant::now() + SOURCE_TIMEOUT);
+            let deadline = Deadline::until(raftkv_clock::instant() + SOURCE_TIMEOUT);
             // The interrupt that has stopped the backup is still set.
             let mut client = self.client.sibling(ClientSettings { interrupt: None, ..self.client.settings().clone() });
             LogSource::connect(&client, address, deadline)?.read_page(&mut client, &request, deadline)
         };
-        std::thread::scope(|scope| {
-            for address in self.client.addresses.current() {
-                scope.spawn(|| drop(announce(address)));
-            }
-        });
+        map_in_parallel(self.client.addresses.current(), |address| drop(announce(address)));
     }
 
     /// Returns a usable page from the current source. Otherwise leaves the source, and returns `None`.
@@ -144,23 +141,23 @@ impl LogSource {
             address: address.to_string(),
             node: status.id,
             channel,
-            connected_at: Instant::now(),
+            connected_at: raftkv_clock::instant(),
             has_peers: !status.peers.is_empty(),
-            status_at: Instant::now(),
+            status_at: raftkv_clock::instant(),
         })
     }
 
     fn should_leave_leader(&self, client: &Client) -> bool {
         let leads = client.leader().is_some_and(|leader| leader.id == self.node);
-        leads && self.has_peers && self.connected_at.elapsed() >= TIME_AT_LEADER_MIN
+        leads && self.has_peers && raftkv_clock::instant() - self.connected_at >= TIME_AT_LEADER_MIN
     }
 
     /// The client's own connection is idle while a source works, so the client learns of new members only here.
     fn refresh_members(&mut self, client: &mut Client, deadline: Deadline<'_>) -> Result<(), Error> {
-        if self.status_at.elapsed() < STATUS_REFRESH_INTERVAL {
+        if raftkv_clock::instant() - self.status_at < STATUS_REFRESH_INTERVAL {
             return Ok(());
         }
-        self.status_at = Instant::now();
+        self.status_at = raftkv_clock::instant();
         let answer = client.ask_within_rate(self.channel.as_mut(), &Request::Status, IfNotLeading::Refuse, deadline);
         if let Outcome::Status(status) = client.outcome_from_source(&self.address, answer, deadline)? {
             client.addresses.on_member_status(&self.address, &status);
@@ -226,6 +223,7 @@ impl SourceSearch<'_> {
     /// the client's timeout, so that the search reports the gap before its deadline.
     fn has_waited_for_failed_nodes(&mut self, client: &Client) -> bool {
         let delay = GAP_REPORT_DELAY.min(client.settings().timeout / 4);
-        self.gap_seen_at.get_or_insert_with(Instant::now).elapsed() >= delay
+        let now = raftkv_clock::instant();
+        now - *self.gap_seen_at.get_or_insert(now) >= delay
     }
 }

@@ -15,7 +15,7 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use raftkv_base::limits::LEASE_DRIFT_PERCENT;
 use raftkv_base::{LeaseId, Moment, time_text};
 
 use super::retry::Failure;
+use super::threads::{self, Monitored};
 use super::{Client, ClientSettings, Error};
 
 const KEEP_ALIVES_PER_TTL: u32 = 5;
@@ -56,13 +57,11 @@ pub struct HeldLease {
 /// How long the lease is certainly valid. The holder shares this state with the keep-alive thread.
 #[derive(Debug, Default)]
 struct LeaseValidity {
-    /// The lease certainly lasts until this moment.
+    /// The lease certainly lasts until this moment. An earlier loss wakes the waiting threads.
     ///
     /// Read the clock only while holding this mutex. Otherwise the keep-alive thread could read the clock just before
     /// the expiry. The holder could then see the lease expire, and the thread would extend the lost lease afterwards.
-    until: Mutex<Moment>,
-    /// Wakes the waiting threads if the lease is lost before `until`.
-    lost: Condvar,
+    until: Monitored<Moment>,
     /// Whether the lease was lost before `until`, because it was revoked or its required key was deleted.
     is_broken: AtomicBool,
     /// The lease counts as lost if this key is deleted. A `Lock` stores its own key here.
@@ -91,14 +90,13 @@ impl Client {
     /// ```
     pub fn hold_lease(&mut self, ttl: Duration) -> Result<HeldLease, Error> {
         let (id, until) = self.grant_in_time(ttl)?;
-        let validity = Arc::new(LeaseValidity { until: Mutex::new(until), ..LeaseValidity::default() });
+        let validity = Arc::new(LeaseValidity { until: Monitored::new(until), ..LeaseValidity::default() });
         let interrupt = Arc::<AtomicBool>::default();
         let keeper = self.sibling_for_lease(ttl / ATTEMPTS_PER_TTL, Some(interrupt.clone()));
         let revoker = self.sibling_for_lease(ttl, None);
         let lease = HeldLease { id, ttl, validity: validity.clone(), interrupt, client: Some(revoker) };
-        let thread = std::thread::Builder::new().name("raftkv-lease".into());
-        match thread.spawn(move || keep_alive(keeper, id, ttl, &validity)) {
-            Ok(_) => Ok(lease),
+        match threads::spawn("raftkv-lease", move || keep_alive(keeper, id, ttl, &validity)) {
+            Ok(()) => Ok(lease),
             Err(error) => Err(Error::Refused(api::Error::new(
                 ErrorCode::Busy,
                 format!("the thread for the keep-alives can't start: {error}"),
@@ -142,9 +140,8 @@ fn with_expiry<T>(ttl: Duration, call: impl FnOnce() -> Result<T, Error>) -> Res
 }
 
 /// The moment until which a lease is certainly valid after a successful grant or keep-alive. `call` lasts from the sending to the
-/// answer. The simulator's holders use this rule too.
-#[doc(hidden)]
-pub fn lease_valid_until(ttl: Duration, call: Range<Moment>) -> Moment {
+/// answer.
+fn lease_valid_until(ttl: Duration, call: Range<Moment>) -> Moment {
     #[cfg(feature = "mutants")]
     let call = mutant_count_from_answer(call);
     call.start + without_drift(ttl)
@@ -179,21 +176,17 @@ fn keep_alive(mut client: Client, id: LeaseId, ttl: Duration, validity: &LeaseVa
 }
 
 impl LeaseValidity {
-    fn until(&self) -> MutexGuard<'_, Moment> {
-        self.until.lock().expect("no holder of this lock panics")
-    }
-
     fn failure(&self) -> MutexGuard<'_, Option<Error>> {
         self.failure.lock().expect("no holder of this lock panics")
     }
 
     fn time_left(&self) -> Duration {
-        self.until().since(raftkv_clock::now())
+        self.until.lock().since(raftkv_clock::now())
     }
 
     /// Moves the expiry to `later`, unless the lease is lost already.
     fn extend(&self, later: Moment) {
-        let mut until = self.until();
+        let mut until = self.until.lock();
         if raftkv_clock::now() < *until {
             *until = later;
         }
@@ -210,18 +203,18 @@ impl LeaseValidity {
     }
 
     fn lose(&self) {
-        let mut until = self.until();
+        let mut until = self.until.lock();
         if raftkv_clock::now() < *until {
             self.is_broken.store(true, Ordering::Relaxed);
         }
         *until = Moment::ZERO;
-        self.lost.notify_all();
+        self.until.notify_all();
     }
 
     /// Waits until the lease is lost, for `wait` at most. Returns whether it is lost.
     fn wait_lost(&self, wait: Duration) -> bool {
         let end_of_wait = raftkv_clock::now() + wait;
-        let mut until = self.until();
+        let mut until = self.until.lock();
         loop {
             let now = raftkv_clock::now();
             if now >= *until {
@@ -231,7 +224,7 @@ impl LeaseValidity {
                 return false;
             }
             let slice = end_of_wait.min(*until).since(now).min(CLOCK_CHECK_INTERVAL);
-            until = self.lost.wait_timeout(until, slice).expect("no holder of this lock panics").0;
+            until = self.until.wait(until, slice);
         }
     }
 }
@@ -354,7 +347,7 @@ mod tests {
 
     #[test]
     fn a_late_answer_does_not_bring_a_lost_lease_back() {
-        let validity = LeaseValidity { until: Mutex::new(raftkv_clock::now()), ..LeaseValidity::default() };
+        let validity = LeaseValidity { until: Monitored::new(raftkv_clock::now()), ..LeaseValidity::default() };
         validity.extend(raftkv_clock::now() + Duration::from_secs(60));
         assert!(validity.wait_lost(Duration::ZERO));
     }

@@ -8,7 +8,7 @@
 //! The client prefetches one chunk. So the node already encodes the next chunk while the caller stores the current one.
 
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 #[cfg(doc)]
@@ -212,7 +212,7 @@ impl Image {
     /// Tells the node to forget the image. This method ignores the interrupt flag, because the image must also be
     /// released after an interrupt.
     fn release(&mut self) -> io::Result<()> {
-        let deadline = Deadline::until(Instant::now() + RELEASE_TIMEOUT);
+        let deadline = Deadline::until(raftkv_clock::instant() + RELEASE_TIMEOUT);
         let mut channel = match std::mem::take(&mut self.connection) {
             ImageConnection::Idle(channel) | ImageConnection::Prefetching(channel) => channel,
             ImageConnection::Closed => self.reconnect(deadline).map_err(io::Error::other)?,

@@ -51,6 +51,7 @@
 // | `call`, `retry`, `session`, `tracing` | the path of a request, with its retries; begin at `call` |
 // | `connecting`, `addresses`, `membership`, `login`, `one_cluster`, `rate` | the choice of a node, and the greeting |
 // | `channel`, `connection`, `encrypted`, `race`, `pipeline`, `loopback` | sockets, TLS and frames |
+// | `threads` | threads and waits, which the simulator replaces |
 // | `keys`, `pages`, `transactions`, `leases`, `batch`, `script_writer` | the calls for data |
 // | `watcher`, `watch_set`, `held_lease`, `lock`, `election` | objects with a connection of their own |
 // | `cluster_status`, `operating`, `snapshot` | the calls for operators |
@@ -97,6 +98,7 @@ mod session;
 mod settings;
 mod snapshot;
 mod sources;
+mod threads;
 mod tracing;
 mod transactions;
 mod watch_set;
@@ -113,7 +115,7 @@ pub use error::{Error, Tried};
 pub use error_policy::{Cause, ErrorPolicy, Reaction};
 #[doc(hidden)]
 pub use following::LogFollower;
-pub use held_lease::{HeldLease, lease_valid_until};
+pub use held_lease::HeldLease;
 pub use image::Image;
 #[doc(hidden)]
 pub use lock::LockQueue;
@@ -129,6 +131,9 @@ pub use released_names::*;
 pub use script_writer::ScriptWriter;
 pub use settings::ClientSettings;
 pub use snapshot::TakenSnapshot;
+#[cfg(feature = "mutants")]
+#[doc(hidden)]
+pub use threads::Scheduler;
 pub use transactions::ScanPages;
 pub use watch_set::{WatchEvent, WatchId, WatchSet};
 pub use watcher::Watcher;

@@ -229,11 +229,11 @@ impl LockQueue {
         wait: Duration,
         on_held: &mut dyn FnMut(&Candidate),
     ) -> Result<Option<Lock>, Error> {
-        let until = Instant::now() + wait.min(TIMEOUT_MAX);
+        let until = raftkv_clock::instant() + wait.min(TIMEOUT_MAX);
         let mut early_losses = 0;
         while early_losses < EARLY_LOSSES_MAX {
             let lease = client.hold_lease(ttl)?;
-            let granted_at = Instant::now();
+            let granted_at = raftkv_clock::instant();
             let outcome = match client.put_expiring(self.key(lease.id()), value.clone(), Lifetime::Lease(lease.id())) {
                 Ok(_) => self.wait_in_queue(client, lease, until, on_held)?,
                 Err(error) if error.is(ErrorCode::LeaseExpired) => WaitOutcome::LeaseLost,
@@ -242,7 +242,7 @@ impl LockQueue {
             match outcome {
                 WaitOutcome::Acquired(lock) => return Ok(Some(*lock)),
                 WaitOutcome::TimedOut => return Ok(None),
-                WaitOutcome::LeaseLost if granted_at.elapsed() < 2 * ttl => early_losses += 1,
+                WaitOutcome::LeaseLost if raftkv_clock::instant() - granted_at < 2 * ttl => early_losses += 1,
                 WaitOutcome::LeaseLost => early_losses = 0,
             }
         }
@@ -280,7 +280,7 @@ impl LockQueue {
                 return Ok(WaitOutcome::Acquired(Box::new(Lock { lease, condition, fencing })));
             };
             on_held(holder);
-            if Instant::now() >= until {
+            if raftkv_clock::instant() >= until {
                 return Ok(WaitOutcome::TimedOut);
             }
             let predecessor = self.predecessor(client, ahead, holder)?;
@@ -313,7 +313,7 @@ impl LockQueue {
 fn await_change(client: &Client, watch: Watch, lease: &HeldLease, until: Instant) -> Result<(), Error> {
     let mut watcher = client.watch(watch)?;
     loop {
-        let wait = until.saturating_duration_since(Instant::now()).min(lease.time_left());
+        let wait = until.saturating_duration_since(raftkv_clock::instant()).min(lease.time_left());
         if wait.is_zero() || watcher.next_within(wait)?.is_some() {
             return Ok(());
         }

@@ -110,13 +110,14 @@ impl Login {
     pub(super) fn recent_failure(&self) -> Option<Error> {
         let (at, error) = self.failure.as_ref()?;
         let used = self.state().credentials.clone();
-        let is_recent = at.elapsed() < FAILURE_CACHE_TIME
-            || (at.elapsed() < THROTTLED_FAILURE_CACHE_TIME && self.is_delayed() && self.replacement(&used).is_none());
+        let age = raftkv_clock::instant() - *at;
+        let is_recent = age < FAILURE_CACHE_TIME
+            || (age < THROTTLED_FAILURE_CACHE_TIME && self.is_delayed() && self.replacement(&used).is_none());
         is_recent.then(|| error.clone())
     }
 
     pub(super) fn on_failure(&mut self, error: &Error) {
-        self.failure = Some((Instant::now(), error.clone()));
+        self.failure = Some((raftkv_clock::instant(), error.clone()));
     }
 }
 

@@ -29,6 +29,7 @@ use raftkv_base::{Revision, Role, is_same_address};
 
 use super::connecting::formed_cluster;
 use super::retry::Failure;
+use super::threads::map_in_parallel;
 use super::{Channel, Client, Deadline, Error};
 
 /// How long the client waits for the status of an address outside the cluster. The time is short, because the address
@@ -137,10 +138,7 @@ impl Client {
             Outcome::Status(status) => Ok(*status),
             other => Err(Error::mismatched_answer(address, &other)),
         };
-        std::thread::scope(|scope| {
-            let threads = Vec::from_iter(addresses.map(|address| scope.spawn(|| (address.clone(), ask(address)))));
-            threads.into_iter().map(|thread| thread.join().expect("asking for a status does not panic")).collect()
-        })
+        map_in_parallel(addresses, |address| (address.clone(), ask(address)))
     }
 }
 

@@ -95,7 +95,7 @@ impl<'a> Race<'a> {
         deadline: Deadline<'a>,
     ) -> Race<'a> {
         let untried = alternate_families(addresses);
-        let now = Instant::now();
+        let now = raftkv_clock::instant();
         // All attempts start before half of the time is over.
         let time_per_address = deadline.time_left() / 2 / untried.len().max(1) as u32;
         Race {
@@ -142,11 +142,11 @@ impl<'a> Race<'a> {
     }
 
     fn start_due_attempts(&mut self) {
-        while self.attempts.is_empty() || Instant::now() >= self.next_start {
+        while self.attempts.is_empty() || raftkv_clock::instant() >= self.next_start {
             let Some(address) = self.untried.pop_front() else { return };
             match self.open_socket(address) {
                 Ok(connection) => {
-                    let now = Instant::now();
+                    let now = raftkv_clock::instant();
                     self.attempts.push(Attempt {
                         address,
                         connection,
@@ -173,7 +173,7 @@ impl<'a> Race<'a> {
         }
         let next_start = Some(self.next_start).filter(|_| !self.untried.is_empty());
         let next = self.attempts.iter().map(|attempt| attempt.until).chain(next_start).min();
-        let until_next = next.map_or(slice, |next| next.saturating_duration_since(Instant::now()));
+        let until_next = next.map_or(slice, |next| next.saturating_duration_since(raftkv_clock::instant()));
         let timeout = Timespec::try_from(slice.min(until_next)).expect("a slice fits a Timespec");
         let mut sockets: Vec<PollFd<'_>> = self.attempts.iter().map(Attempt::poll_entry).collect();
         match poll(&mut sockets, Some(&timeout)) {
@@ -191,11 +191,11 @@ impl<'a> Race<'a> {
                 Ok(Progress::Finished(opened)) if !opened.is_refused() => return Some(opened),
                 Ok(Progress::Finished(opened)) => {
                     self.refused = Some(opened);
-                    self.next_start = Instant::now();
+                    self.next_start = raftkv_clock::instant();
                 }
                 Err(error) => {
                     self.failures.push((address, error));
-                    self.next_start = Instant::now();
+                    self.next_start = raftkv_clock::instant();
                 }
             }
         }
@@ -228,7 +228,7 @@ impl Attempt {
                 return Ok(Progress::Finished(OpenConnection { connection: self.connection, answer: None }));
             };
             self.phase = Phase::Greeting;
-            self.until = Instant::now() + step_timeout;
+            self.until = raftkv_clock::instant() + step_timeout;
             self.connection.queue(greeting, IfNotLeading::Forward);
         }
         if self.phase == Phase::Greeting {
@@ -241,7 +241,7 @@ impl Attempt {
                 return Ok(Progress::Finished(OpenConnection { connection: self.connection, answer: Some(reply) }));
             }
         }
-        if Instant::now() >= self.until { Err(no_answer()) } else { Ok(Progress::Pending(self)) }
+        if raftkv_clock::instant() >= self.until { Err(no_answer()) } else { Ok(Progress::Pending(self)) }
     }
 }
 

@@ -6,7 +6,6 @@
 //! get through.
 
 use std::io;
-use std::time::Instant;
 
 use raftkv_api::{ErrorCode, IfNotLeading, Reply, Request};
 use raftkv_base::Random;
@@ -40,7 +39,7 @@ impl Client {
         let mut backoff = BACKOFF_MIN;
         while reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::RateLimited) {
             let pause = random.between(backoff / 2, backoff);
-            if Instant::now() + 2 * pause >= deadline.until {
+            if raftkv_clock::instant() + 2 * pause >= deadline.until {
                 break;
             }
             deadline.pause(pause);

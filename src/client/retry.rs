@@ -2,7 +2,7 @@
 //!
 //! The loop knows no requests and no nodes. Each attempt decides whether another attempt is safe.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv_api::ErrorCode;
 use raftkv_base::Random;
@@ -50,7 +50,7 @@ pub(super) enum RetryPacing<'a> {
 impl RetryPacing<'_> {
     /// The pause before the next attempt. Returns `None` if the loop must give up.
     fn next_pause(&mut self, backoff: Duration, deadline: Deadline<'_>) -> Option<Duration> {
-        let ends_in_time = |pause: Duration| Instant::now() + pause < deadline.until;
+        let ends_in_time = |pause: Duration| raftkv_clock::instant() + pause < deadline.until;
         match self {
             RetryPacing::Backoff(random) => {
                 let pause = random.between(backoff / 2, backoff);

@@ -169,7 +169,7 @@ impl Client {
     fn next_write_id(&mut self, deadline: Deadline<'_>) -> Result<Option<WriteId>, Failure> {
         let should_open = match self.session {
             SessionState::Closed => true,
-            SessionState::Refused { retry_at } => retry_at <= Instant::now(),
+            SessionState::Refused { retry_at } => retry_at <= raftkv_clock::instant(),
             SessionState::Open { .. } | SessionState::Disabled => false,
         };
         if should_open {
@@ -184,7 +184,7 @@ impl Client {
         match self.attempt(&Request::OpenSession, deadline) {
             Ok(Outcome::Session { id, .. }) => Ok(SessionState::Open { id, last_number: 0 }),
             Err(failure) if failure.error().is(ErrorCode::SessionExpired) || is_from_older_version(failure.error()) => {
-                Ok(SessionState::Refused { retry_at: Instant::now() + REOPEN_INTERVAL })
+                Ok(SessionState::Refused { retry_at: raftkv_clock::instant() + REOPEN_INTERVAL })
             }
             Err(failure) if failure.error().is_login_refusal() => Err(failure),
             // A node never gives these answers. Only a custom `Channel` without sessions may give them. The write then

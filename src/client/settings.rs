@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv_api::ReadBy;
 use raftkv_base::Random;
@@ -58,6 +58,6 @@ impl ClientSettings {
 
     /// A deadline that lies `time` from now, with the caller's interrupt flag.
     pub(super) fn deadline_in(&self, time: Duration) -> Deadline<'_> {
-        Deadline { until: Instant::now() + time, interrupt: self.interrupt.as_deref() }
+        Deadline { until: raftkv_clock::instant() + time, interrupt: self.interrupt.as_deref() }
     }
 }

@@ -8,7 +8,7 @@
 //! so a rebuild loses no event.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv_api as api;
 use raftkv_api::{Change, ErrorCode, Outcome, Request, Watch, WatchSetCall, WatchSetPage};
@@ -184,13 +184,13 @@ impl WatchSet {
     /// Like [`WatchSet::next_event`], but returns `None` after `wait`. If a node fails, the call can exceed `wait` by
     /// the client's timeout.
     pub fn next_within(&mut self, wait: Duration) -> Result<Option<WatchEvent>, Error> {
-        let until = Instant::now() + wait.min(TIMEOUT_MAX);
+        let until = raftkv_clock::instant() + wait.min(TIMEOUT_MAX);
         let mut backlog = Backlog::Possible;
         loop {
             if let Some(event) = self.take_ready() {
                 return Ok(Some(event));
             }
-            let time_left = until.saturating_duration_since(Instant::now());
+            let time_left = until.saturating_duration_since(raftkv_clock::instant());
             if backlog == Backlog::Empty && time_left.is_zero() {
                 return Ok(None);
             }

@@ -3,7 +3,7 @@
 //! The watcher sends a series of *polls*. Each poll waits at the node for changes, and returns a *page* of them.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv_api as api;
 use raftkv_api::{Change, ErrorCode, Outcome, Watch, WatchCursor};
@@ -112,13 +112,13 @@ impl Watcher {
     /// Like [`Watcher::next_changes`], but returns `None` after `wait`. If a node fails, the call can exceed `wait` by
     /// the client's timeout.
     pub fn next_within(&mut self, wait: Duration) -> Result<Option<Vec<Change>>, Error> {
-        let until = Instant::now() + wait.min(TIMEOUT_MAX);
+        let until = raftkv_clock::instant() + wait.min(TIMEOUT_MAX);
         let mut backlog = Backlog::Possible;
         loop {
             if let Some(changes) = self.take_revision() {
                 return Ok(Some(changes));
             }
-            let time_left = until.saturating_duration_since(Instant::now());
+            let time_left = until.saturating_duration_since(raftkv_clock::instant());
             if backlog == Backlog::Empty && time_left.is_zero() {
                 return Ok(None);
             }

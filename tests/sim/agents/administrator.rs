@@ -33,7 +33,7 @@ pub struct Administrator {
     is_logged_in: bool,
 }
 
-fn root_token() -> String {
+pub fn root_token() -> String {
     secrets::new_token([0; 32])
 }
 

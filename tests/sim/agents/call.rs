@@ -6,6 +6,7 @@ use raftkv_api::access::Caller;
 use raftkv_api::{Action, Command, ErrorCode, LeaseCommand, LeaseResult, Lifetime, Outcome, Request};
 use raftkv_base::{LogIndex, Revision};
 
+use super::{AGENTS_USER, FIRST_AGENT};
 use crate::checkers::past::{Route, asked_revision};
 use crate::checkers::replies::revision_of;
 use crate::checkers::rights::{self, UNLIMITED};
@@ -14,10 +15,11 @@ use crate::client::is_about_cluster;
 use crate::faults::Fault;
 use crate::model::Answer;
 use crate::model::lifetimes::Mortal;
+use crate::trace::Kind;
 use crate::world::{Time, World};
 
 /// A request, and the state of the world when the agent sent it.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Call {
     /// Its keys begin with the sender's home.
     pub request: Request,
@@ -32,11 +34,27 @@ pub struct Call {
     /// See [`crate::checkers::early::Early::promised_until`]. It is 0 unless the request asks for the time of a lease.
     pub promised_until: Time,
     pub by_fastest_clock: Time,
-    pub by_slowest_clock: Time,
+}
+
+pub enum AnswerKind {
+    /// The write may still take effect.
+    Unknown,
+    /// The cluster has done nothing, for a reason that lies outside the store.
+    Refusal,
+    /// The model must explain the answer.
+    OfStore,
+}
+
+pub fn note(world: &mut World, conn: u32, kind: Kind, what: &dyn std::fmt::Debug) {
+    let who = world.conns[conn as usize].client - FIRST_AGENT;
+    let node = world.conns[conn as usize].at + 1;
+    world.trace.note(world.now, 0, kind, who as u64, format_args!("agent {who} at n{node}: {what:?}"));
 }
 
 impl Call {
-    pub fn new(world: &World, conn: u32, request: Request) -> Call {
+    pub fn begin(world: &mut World, conn: u32, request: Request) -> Call {
+        note(world, conn, Kind::Ask, &request);
+        world.asked += 1;
         Call {
             applied: world.applied_by(world.conns[conn as usize].at),
             promised_until: if let Request::LeaseTimeLeft(id) = request {
@@ -52,8 +70,32 @@ impl Call {
             committed: world.checks.commit.last(),
             acknowledged: world.checks.transactions.acknowledged(),
             by_fastest_clock: world.clocks.fastest(world.now),
-            by_slowest_clock: world.clocks.slowest(world.now),
         }
+    }
+
+    /// Also counts the answer, and judges a lack of space. `certificate` names the sender's user.
+    pub fn classify(
+        &self,
+        world: &mut World,
+        answer: &Answer,
+        certificate: Option<&str>,
+    ) -> Result<AnswerKind, Violation> {
+        note(world, self.conn, Kind::Answer, answer);
+        let has_rate_limit = certificate == Some(AGENTS_USER) && world.plan.requests_per_second.is_some();
+        match *answer {
+            Err(ErrorCode::OutcomeUnknown) => return Ok(AnswerKind::Unknown),
+            Err(ErrorCode::NoSpace) => world.on_no_space(&self.request, self.route.sent_at)?,
+            Err(ErrorCode::RateLimited) if has_rate_limit => world.tally.count(Fault::RateLimited),
+            Err(ErrorCode::UpgradeNeeded) => world.tally.count(Fault::ExpiryAfterUpgrade),
+            Err(code) if is_about_cluster(code) => {}
+            Err(code) if certificate.is_some() && world.is_about_cluster_with_certificate(code) => {}
+            _ => {
+                world.answered += 1;
+                return Ok(AnswerKind::OfStore);
+            }
+        }
+        world.refused += 1;
+        Ok(AnswerKind::Refusal)
     }
 
     pub fn check(&self, world: &mut World, answer: &Answer) -> Verdict {
@@ -137,6 +179,10 @@ impl Call {
         }
         world.tally.add(Fault::EndedLeaseRefused, u64::from(*answer == Err(ErrorCode::LeaseExpired)));
         world.tally.add(Fault::QuotaReached, u64::from(*answer == Err(ErrorCode::QuotaExceeded)));
+        self.note_promise(world, answer)
+    }
+
+    pub fn note_promise(&self, world: &mut World, answer: &Answer) -> Verdict {
         let Some((mortal, ttl)) = self.promise(answer) else { return Ok(()) };
         world.checks.early.on_promise(&mortal, self.by_fastest_clock + ttl.as_nanos() as Time)
     }

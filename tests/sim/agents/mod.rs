@@ -1,16 +1,15 @@
 //! *Agents* are the clients that use leases, watches, locks, routines, scripts and backups. Each answer decides an agent's next request.
 //!
-//! This file has their connections, and `call` passes their requests to the checkers. An agent speaks frames, and has one open
-//! request at most. Only the agents in `etcd` speak HTTP, and have connections of their own. Most agents stop when the faults end.
+//! This file has the connections of the agents that speak frames, with one open request at most. The agents in `library`, `redis` and
+//! `etcd` have connections of their own. `call` passes requests to the checkers. Most agents stop when the faults end.
 
 mod administrator;
 mod backup;
 mod call;
-mod candidate;
 mod counter;
 mod etcd;
 mod filler;
-mod holder;
+mod library;
 mod long_entry_client;
 mod scripter;
 mod steady_holder;
@@ -19,35 +18,30 @@ mod user;
 mod watch_set;
 mod watcher;
 
-use bytes::{Bytes, BytesMut};
-use raftkv_api::{Action, ErrorCode, Lifetime, Outcome, ReadBy, Request};
+use bytes::BytesMut;
+use raftkv_api::{ErrorCode, Outcome, ReadBy, Request};
 
 use self::administrator::Administrator;
 use self::backup::Backup;
-use self::call::Call;
-use self::candidate::LockCandidate;
+use self::call::{AnswerKind, Call};
 use self::counter::Counter;
 pub use self::etcd::{EtcdAgent, EtcdLedger, FIRST_ETCD_AGENT};
 use self::filler::Filler;
-use self::holder::Holder;
+use self::library::{Process, Program};
 use self::long_entry_client::LongEntryClient;
 use self::scripter::Scripter;
 use self::steady_holder::SteadyHolder;
 use self::tenant::Tenant;
 use self::user::UserAgent;
-use self::watch_set::CheckedSet;
-use self::watcher::Watcher;
+use self::watcher::LaggardWatcher;
 use super::chance::Chance;
 use super::checkers::{Verdict, Violation};
-use super::client::{Parcel, is_about_cluster};
+use super::client::Parcel;
 use super::drills::Drill;
-use super::faults::Fault;
 use super::features::Feature;
 use super::plan::MILLI;
-use super::trace::Kind;
 use super::world::{Event, Time, World};
 use crate::model::Answer;
-use crate::workload::draw_ttl;
 
 /// The client number of the first agent. All other owners of connections have lower numbers.
 pub const FIRST_AGENT: usize = 100;
@@ -103,27 +97,47 @@ trait Behaviour {
     }
 }
 
-pub struct Agent {
+pub type Agent = Box<dyn EventHandler>;
+
+pub trait EventHandler {
+    fn on_wake(&mut self, world: &mut World, wake: u64) -> Verdict;
+
+    fn on_parcel(&mut self, world: &mut World, conn: u32, parcel: &Parcel) -> Verdict;
+
+    fn on_node_started(&mut self, _world: &mut World, _at: usize) {}
+
+    /// Whether the cluster has served the agent after the faults, if the agent demands that.
+    fn is_content(&self) -> bool {
+        true
+    }
+}
+
+/// The timer of an agent. Only its last setting counts.
+struct Alarm {
     who: usize,
-    behaviour: Box<dyn Behaviour>,
-    conn: Option<u32>,
-    input: BytesMut,
-    call: Option<Call>,
-    /// The number of the current wake. Earlier wakes do nothing.
     wake: u64,
 }
 
-/// A put with a unique value.
-fn expiring_put(world: &World, key: Bytes, lifetime: Lifetime) -> Action {
-    Action::PutExpiring { key, value: format!("#agent-{}", world.asked).into(), lifetime }
-}
-
-impl Agent {
-    fn sleep(&mut self, world: &mut World, pause: Time) {
+impl Alarm {
+    fn set(&mut self, world: &mut World, pause: Time) {
         self.wake += 1;
         world.schedule(pause, Event::AgentWake { agent: self.who, wake: self.wake });
     }
 
+    fn is_current(&self, wake: u64) -> bool {
+        self.wake == wake
+    }
+}
+
+struct FrameAgent {
+    alarm: Alarm,
+    behaviour: Box<dyn Behaviour>,
+    conn: Option<u32>,
+    input: BytesMut,
+    call: Option<Call>,
+}
+
+impl FrameAgent {
     fn hang_up(&mut self, world: &mut World) {
         self.conn.take().into_iter().for_each(|conn| world.close_to_server(conn));
         self.input.clear();
@@ -133,7 +147,7 @@ impl Agent {
     fn retry_later(&mut self, world: &mut World) {
         self.hang_up(world);
         let pause = world.random.within(20 * MILLI, 400 * MILLI);
-        self.sleep(world, pause);
+        self.alarm.set(world, pause);
     }
 
     fn connect(&mut self, world: &mut World) -> u32 {
@@ -147,7 +161,7 @@ impl Agent {
             let allowed = world.reachable();
             let at = wanted.unwrap_or_else(|| allowed[world.random.index(allowed.len())]);
             let certificate = world.root_certificate().and(self.behaviour.certificate());
-            world.open_connection_as(FIRST_AGENT + self.who, at, certificate)
+            world.open_connection_as(FIRST_AGENT + self.alarm.who, at, certificate)
         })
     }
 
@@ -156,24 +170,53 @@ impl Agent {
             if !world.faults_are_on {
                 self.hang_up(world);
             }
-            return self.sleep(world, world.plan.agent_idle_pause);
+            return self.alarm.set(world, world.plan.agent_idle_pause);
         }
         let (conn, request) = (self.connect(world), self.behaviour.request(world));
-        let (who, node) = (self.who, world.conns[conn as usize].at + 1);
-        world.trace.note(world.now, 0, Kind::Ask, who as u64, format_args!("agent {who} to n{node}: {request:?}"));
-        world.asked += 1;
         let mut out = BytesMut::new();
-        raftkv_wire::encode_request(self.wake, &request, ReadBy::Any.if_not_leading(&request), &mut out);
+        raftkv_wire::encode_request(self.alarm.wake, &request, ReadBy::Any.if_not_leading(&request), &mut out);
         world.send_to_server(conn, Parcel::Bytes(out.freeze()));
         let wait = if let Request::Changes(poll) = &request { poll.wait.as_nanos() as Time } else { 0 };
-        self.sleep(world, wait + world.plan.agent_timeout);
-        let mut call = Call::new(world, conn, request);
+        self.alarm.set(world, wait + world.plan.agent_timeout);
+        let mut call = Call::begin(world, conn, request);
         self.behaviour.complete_call(&mut call);
         self.behaviour.on_sent(world, &call);
         self.call = Some(call);
     }
 
-    fn on_parcel(&mut self, world: &mut World, parcel: &Parcel) -> Verdict {
+    fn on_answer(&mut self, world: &mut World, answer: &Answer) -> Verdict {
+        let call = self.call.take().expect("a node answers each request once");
+        match call.classify(world, answer, self.behaviour.certificate())? {
+            AnswerKind::Unknown => self.retry_later(world),
+            AnswerKind::Refusal => {
+                if *answer == Err(ErrorCode::NoSpace) {
+                    self.behaviour.on_no_space();
+                }
+                self.behaviour.on_refused(world, &call)?;
+                self.retry_later(world);
+            }
+            AnswerKind::OfStore => {
+                self.behaviour.check(world, &call, answer)?;
+                let pause = self.behaviour.on_answer(world, &call, answer)?;
+                self.alarm.set(world, pause);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl EventHandler for FrameAgent {
+    fn on_wake(&mut self, world: &mut World, wake: u64) -> Verdict {
+        if self.alarm.is_current(wake) {
+            self.ask(world);
+        }
+        Ok(())
+    }
+
+    fn on_parcel(&mut self, world: &mut World, conn: u32, parcel: &Parcel) -> Verdict {
+        if self.conn != Some(conn) {
+            return Ok(());
+        }
         match parcel {
             Parcel::Bytes(bytes) => self.input.extend_from_slice(bytes),
             _ if self.call.is_some() => self.retry_later(world),
@@ -190,37 +233,11 @@ impl Agent {
         }
     }
 
-    fn on_answer(&mut self, world: &mut World, answer: &Answer) -> Verdict {
-        let (who, call) = (self.who, self.call.take().expect("a node answers each request once"));
-        world.trace.note(world.now, 0, Kind::Answer, who as u64, format_args!("agent {who}: {answer:?}"));
-        let certificate = self.behaviour.certificate();
-        let has_rate_limit = certificate == Some(AGENTS_USER) && world.plan.requests_per_second.is_some();
-        let has_outside_reason = |code| match certificate {
-            _ if code == ErrorCode::RateLimited => has_rate_limit,
-            Some(_) => world.is_about_cluster_with_certificate(code),
-            None => is_about_cluster(code),
-        };
-        match *answer {
-            Err(ErrorCode::OutcomeUnknown) => self.retry_later(world),
-            Err(code) if has_outside_reason(code) => {
-                if code == ErrorCode::NoSpace {
-                    world.on_no_space(&call.request, call.route.sent_at)?;
-                    self.behaviour.on_no_space();
-                }
-                world.tally.add(Fault::RateLimited, u64::from(code == ErrorCode::RateLimited));
-                world.refused += 1;
-                world.tally.add(Fault::ExpiryAfterUpgrade, u64::from(code == ErrorCode::UpgradeNeeded));
-                self.behaviour.on_refused(world, &call)?;
-                self.retry_later(world);
-            }
-            _ => {
-                world.answered += 1;
-                self.behaviour.check(world, &call, answer)?;
-                let pause = self.behaviour.on_answer(world, &call, answer)?;
-                self.sleep(world, pause);
-            }
+    fn on_node_started(&mut self, world: &mut World, at: usize) {
+        if self.behaviour.on_node_started(world, at) {
+            self.hang_up(world);
+            self.alarm.set(world, 0);
         }
-        Ok(())
     }
 }
 
@@ -229,6 +246,9 @@ impl World {
         if self.plan.has(Feature::Users) {
             self.add_agents([Administrator::default()]);
             self.add_agents(user::ALL.map(|(name, job)| UserAgent::new(name, job)));
+        }
+        if self.plan.has(Feature::Transactions) {
+            self.add_programs(&[library::read_and_write]);
         }
         if self.plan.has(Feature::Routines) {
             self.add_agents([Counter::default(), Counter::default()]);
@@ -239,21 +259,15 @@ impl World {
         }
         if self.plan.has(Feature::KeptLeases) {
             self.add_agents([Tenant::default(), Tenant::default()]);
-            self.add_agents([Holder::default()]);
+            self.add_programs(&[library::hold_lease]);
             self.add_agents([SteadyHolder::default()]);
         }
         if self.plan.has(Feature::Watches) {
-            self.add_agents([CheckedSet::default()]);
-            self.add_agents([
-                Watcher::default(),
-                Watcher::of_laggards(),
-                Watcher::in_crowd(),
-                Watcher::in_crowd(),
-                Watcher::in_crowd(),
-            ]);
+            self.add_programs(&[library::watch_one, library::watch_several]);
+            self.add_agents([(); 3].map(|()| LaggardWatcher::default()));
         }
         if self.plan.has(Feature::Locks) {
-            self.add_agents([(); 3].map(|()| LockCandidate::default()));
+            self.add_programs(&[library::hold_lock as Program; 3]);
         }
         // After the faults, the filler also compacts the history that etcd's clients have left.
         if self.plan.features.has_any(&Filler::FEATURES) || self.plan.has(Feature::EtcdClients) {
@@ -274,22 +288,28 @@ impl World {
 
     fn add_agents(&mut self, behaviours: impl IntoIterator<Item = impl Behaviour + 'static>) {
         for behaviour in behaviours {
-            let (who, behaviour) = (self.agents.len(), Box::new(behaviour));
-            let mut agent = Agent { who, behaviour, conn: None, input: BytesMut::new(), call: None, wake: 0 };
-            agent.retry_later(self);
-            self.agents.push(agent);
+            let behaviour = Box::new(behaviour);
+            self.add_agent(|alarm| FrameAgent { alarm, behaviour, conn: None, input: BytesMut::new(), call: None });
         }
+    }
+
+    fn add_programs(&mut self, programs: &[Program]) {
+        for program in programs {
+            self.add_agent(|alarm| Process::new(alarm, *program));
+        }
+    }
+
+    fn add_agent<A: EventHandler + 'static>(&mut self, new: impl FnOnce(Alarm) -> A) {
+        let mut alarm = Alarm { who: self.agents.len(), wake: 0 };
+        let pause = self.random.within(20 * MILLI, 400 * MILLI);
+        alarm.set(self, pause);
+        self.agents.push(Box::new(new(alarm)));
     }
 
     /// A node mostly replays its log within milliseconds, so a request at a random time would hardly meet that state.
     pub fn tell_agents_of_start(&mut self, at: usize) {
         for who in 0..self.agents.len() {
-            self.with_agent(who, |agent, world| {
-                if agent.behaviour.on_node_started(world, at) {
-                    agent.hang_up(world);
-                    agent.sleep(world, 0);
-                }
-            });
+            self.with_agent(who, |agent, world| agent.on_node_started(world, at));
         }
     }
 
@@ -297,20 +317,14 @@ impl World {
         if who >= FIRST_ETCD_AGENT {
             return self.with_etcd_agent(who, EtcdAgent::on_wake);
         }
-        if self.agents[who].wake == wake {
-            self.with_agent(who, Agent::ask);
-        }
-        Ok(())
+        self.with_agent(who, |agent, world| agent.on_wake(world, wake))
     }
 
     pub fn on_parcel_for_agent(&mut self, who: usize, conn: u32, parcel: &Parcel) -> Verdict {
         if who >= FIRST_ETCD_AGENT {
             return self.with_etcd_agent(who, |agent, world| agent.on_parcel(world, conn, parcel));
         }
-        if self.agents[who].conn != Some(conn) {
-            return Ok(());
-        }
-        self.with_agent(who, |agent, world| agent.on_parcel(world, parcel))
+        self.with_agent(who, |agent, world| agent.on_parcel(world, conn, parcel))
     }
 
     fn with_etcd_agent<T>(&mut self, who: usize, act: impl FnOnce(&mut EtcdAgent, &mut World) -> T) -> T {

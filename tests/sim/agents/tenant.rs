@@ -2,7 +2,7 @@
 //!
 //! It writes the shared keys, so a key can move from one lease to another.
 
-use raftkv_api::{LeaseCommand, LeaseResult, Lifetime, Outcome, Request, Transaction};
+use raftkv_api::{Action, LeaseCommand, LeaseResult, Lifetime, Outcome, Request, Transaction};
 use raftkv_base::LeaseId;
 
 use super::super::chance::Chance;
@@ -10,10 +10,11 @@ use super::super::checkers::Violation;
 use super::super::faults::Fault;
 use super::super::plan::MILLI;
 use super::super::world::{Time, World};
-use super::{Behaviour, Call, draw_ttl, expiring_put};
+use super::{Behaviour, Call};
 use crate::keys::SHARED_KEYS;
 use crate::model::Answer;
 use crate::model::lifetimes::Mortal;
+use crate::workload::draw_ttl;
 
 #[derive(Default)]
 pub struct Tenant {
@@ -24,7 +25,11 @@ pub struct Tenant {
 fn puts(world: &mut World, lifetime: Lifetime, keys: u64) -> Request {
     let add_put = |transaction: Transaction, _| {
         let key = SHARED_KEYS[world.random.index(SHARED_KEYS.len())];
-        transaction.then(expiring_put(world, key.into(), lifetime))
+        transaction.then(Action::PutExpiring {
+            key: key.into(),
+            value: format!("#agent-{}", world.asked).into(),
+            lifetime,
+        })
     };
     (0..keys).fold(Transaction::new(), add_put).into()
 }

@@ -233,7 +233,7 @@ impl Behaviour for UserAgent {
 
     fn on_connected(&mut self) {
         self.caller = (self.job == Job::WithoutLogin).then_some(Caller::ANONYMOUS);
-        self.set.on_connected();
+        self.set = CheckedSet::default();
         self.watch.iter_mut().for_each(|watch| watch.cursor.confirm_next());
     }
 }

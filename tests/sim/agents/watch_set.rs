@@ -6,14 +6,13 @@ use std::time::Duration;
 use raftkv_api::{Change, ErrorCode, Outcome, Request, Watch, WatchCursor, WatchSetCall, WatchSetPage};
 use raftkv_base::{LogIndex, Revision};
 
-use super::{Behaviour, Call};
+use super::Call;
 use crate::chance::Chance;
 use crate::checkers::watches::Delivery;
-use crate::checkers::{Verdict, Violation, ensure};
+use crate::checkers::{Verdict, ensure};
 use crate::model::Answer;
-use crate::plan::MILLI;
 use crate::workload::Workload;
-use crate::world::{Time, World};
+use crate::world::World;
 
 const PROPERTY: &str = "each watch of a set gets the changes of the model";
 /// With few ids, a new watch often replaces an old one.
@@ -100,26 +99,4 @@ fn changes_of(page: &WatchSetPage, id: u64, watch: &Watch) -> Vec<Change> {
         Change::new(change.revision, change.key, change.current, change.previous.filter(|_| watch.with_previous))
     })
     .collect()
-}
-
-/// By itself, a set is an agent with all rights.
-impl Behaviour for CheckedSet {
-    fn request(&mut self, world: &mut World) -> Request {
-        let mut random = world.random.split();
-        self.draw_call(&mut Workload::new(world, &mut random))
-    }
-
-    /// [`CheckedSet::check_answer`] needs to change the set.
-    fn check(&self, _: &mut World, _: &Call, _: &Answer) -> Verdict {
-        Ok(())
-    }
-
-    fn on_answer(&mut self, world: &mut World, call: &Call, answer: &Answer) -> Result<Time, Violation> {
-        self.check_answer(world, call, answer)?;
-        Ok(world.random.below(200 * MILLI))
-    }
-
-    fn on_connected(&mut self) {
-        *self = CheckedSet::default();
-    }
 }

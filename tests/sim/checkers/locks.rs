@@ -25,9 +25,13 @@ impl Locks {
 
     /// A candidate has a new deadline. A release sets the deadline to 0.
     pub fn on_deadline(&mut self, lease: LeaseId, until: Time) {
-        if self.lease == Some(lease) {
+        if self.is_last_holder(lease) {
             self.until = until;
         }
+    }
+
+    pub fn is_last_holder(&self, lease: LeaseId) -> bool {
+        self.lease == Some(lease)
     }
 
     /// Whether the last holder has kept the lock until its deadline.

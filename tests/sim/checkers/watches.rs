@@ -3,7 +3,7 @@
 //!
 //! The checker keeps its own position, so it notices the mistakes of the watcher's cursor too.
 
-use raftkv_api::{ChangePage, Watch};
+use raftkv_api::{Change, ChangePage, Watch};
 use raftkv_base::Revision;
 
 use super::past::{Past, Route};
@@ -16,28 +16,53 @@ const END: &str = "only a trim ends a watch";
 pub struct Delivery {
     /// `from` is the first revision that the watcher still needs.
     rest: Watch,
+    /// A set does not tell where a watch from now has begun. It may have skipped the revisions before this one.
+    latest_start: Revision,
 }
 
 impl Delivery {
     pub fn new(watch: Watch) -> Delivery {
-        Delivery { rest: watch }
+        Delivery { rest: watch, latest_start: Revision::ZERO }
+    }
+
+    /// For a watch that a set has just added. `floor`: the highest revision that any client knew before.
+    pub fn begun_after(mut watch: Watch, floor: Revision, model: &Model) -> Delivery {
+        let latest_start = watch.from.unwrap_or(model.revision().next());
+        watch.from.get_or_insert(floor.next());
+        Delivery { rest: watch, latest_start }
+    }
+
+    /// A set has delivered the changes of one revision.
+    pub fn on_revision(&mut self, model: &Model, changes: &[Change]) -> Verdict {
+        let revision = changes[0].revision;
+        self.rest.from = self.rest.from.max(Some(std::mem::take(&mut self.latest_start).min(revision)));
+        self.on_changes(model, Revision::ZERO, changes, revision.next())
     }
 
     /// `floor`: the highest revision that any client knew when the poll was sent.
     pub fn on_page(&mut self, model: &Model, floor: Revision, page: &ChangePage) -> Verdict {
-        let (next, uncommitted) = (page.next, model.revision().next());
+        // No revision of the simulator fills a page.
+        ensure(PROPERTY, page.next_key.is_empty(), || format!("{page:?} ends within a revision"))?;
+        self.on_changes(model, floor, &page.changes, page.next)
+    }
+
+    /// The watcher claims to have all changes before the revision `next`.
+    pub fn on_changes(&mut self, model: &Model, floor: Revision, changes: &[Change], next: Revision) -> Verdict {
+        let uncommitted = model.revision().next();
         let is_now = floor < next && next <= uncommitted;
         ensure("a watch from now begins now", self.rest.from.is_some() || is_now, || {
             format!("the watch begins at {next}; a client knew {floor}, and the next write gets {uncommitted}")
         })?;
         let from = self.rest.from.replace(next).unwrap_or(next);
-        // No revision of the simulator fills a page.
-        ensure(PROPERTY, (from..=uncommitted.max(from)).contains(&next) && page.next_key.is_empty(), || {
-            format!("a watch at {from} got {page:?}; the next write gets {uncommitted}")
+        ensure(PROPERTY, (from..=uncommitted.max(from)).contains(&next), || {
+            format!("a watch at {from} got {changes:?} before {next}; the next write gets {uncommitted}")
         })?;
         let right = model.changes(&self.rest, from..next);
-        ensure(PROPERTY, page.changes == right, || {
-            format!("a watch at {from} got {page:?}; for {:?}, the model has {right:?}", self.rest.range)
+        ensure(PROPERTY, changes == right, || {
+            format!(
+                "a watch at {from} got {changes:?} before {next}; for {:?}, the model has {right:?}",
+                self.rest.range
+            )
         })
     }
 

@@ -9,6 +9,7 @@
 //! | `versions`, `sizes` | the keys at each revision, and their memory |
 //! | `lifetimes`, `users`, `sessions` | leases and TTLs; users, roles and quotas; numbered writes |
 //! | `lists` | the deletes that come in several parts |
+//! | `traced` | the effects of the writes of the client library and of Redis's clients |
 //! | `permissions` | the rights that each request needs |
 //! | `draft`, `routines`, `reads` | the meaning of writes and transactions, of routines, and of reads |
 
@@ -20,6 +21,7 @@ pub mod reads;
 mod routines;
 pub mod sessions;
 pub mod sizes;
+mod traced;
 pub mod users;
 mod versions;
 
@@ -40,6 +42,7 @@ use self::lists::StagedLists;
 pub use self::permissions::reads_figures;
 use self::sessions::{Handling, SessionModel};
 use self::sizes::Sizes;
+use self::traced::TracedWrites;
 use self::users::Users;
 pub use self::versions::is_in;
 use self::versions::{Version, Versions};
@@ -69,6 +72,7 @@ pub struct Model {
     denials: Vec<(LogIndex, State)>,
     versions: Versions,
     pub sizes: Sizes,
+    pub traced: TracedWrites,
     pub sessions: SessionModel,
     /// Sessions and leases share one series of ids.
     last_id: u64,
@@ -173,7 +177,7 @@ impl Model {
 
     fn execute(&mut self, caller: Caller, request: &Request, after: SessionId) -> Answer {
         let began = self.revision();
-        Ok(match request {
+        let outcome = match request {
             Request::Write(operation) => match self.write(std::slice::from_ref(operation))?[0] {
                 Written::Deleted { existed } => Outcome::Deleted { revision: self.revision(), existed },
                 _ => Outcome::Put { revision: self.revision() },
@@ -209,7 +213,9 @@ impl Model {
                 Outcome::Routine(Box::new(RoutineResult { began, revision: self.revision(), oldest, returned }))
             }
             other => unreachable!("{other:?} is no write"),
-        })
+        };
+        self.traced.on_applied(request, &outcome);
+        Ok(outcome)
     }
 
     /// The quotas judge the whole list. Then each plain write makes a revision, even if it changes nothing.

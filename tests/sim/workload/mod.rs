@@ -87,6 +87,21 @@ impl<'a> Workload<'a> {
         }
     }
 
+    /// Makes one draw with a number of its own, for a client with all rights.
+    pub fn draw<T>(world: &mut World, draw: impl FnOnce(&mut Workload<'_>) -> T) -> T {
+        let mut random = world.random.split();
+        let drawn = draw(&mut Workload::new(world, &mut random));
+        world.asked += 1;
+        drawn
+    }
+
+    /// No other write of the run equals this write.
+    pub fn unique_write(&mut self) -> Request {
+        let key = self.shared_key_that(|key| !holds_numbers(key));
+        let put = Operation::Put { key, value: format!("#unique-{}", self.number).into() };
+        if self.random.below(2) == 0 { Request::Write(put) } else { self.transaction().then(put.into()).into() }
+    }
+
     pub fn read(&mut self) -> Request {
         let (key, revision) = (self.any_key(), self.revision());
         match self.random.below(8) {

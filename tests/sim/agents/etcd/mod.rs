@@ -48,9 +48,12 @@ use crate::world::{Event, Phase, World};
 /// The agents from this number on are of this kind.
 pub const FIRST_ETCD_AGENT: usize = 50;
 const OPEN_CALLS_MAX: usize = 3;
+const BURST_STEPS: u64 = 8;
 
 enum EtcdJob {
     Writer,
+    /// A writer sends lists and puts in quick succession, so that a put lands between two slices of a list. With the remaining steps.
+    Burst(u64),
     Informer(Box<Informer>),
     /// After the faults, with the number of essential methods that have answered.
     Finishing(usize),
@@ -74,6 +77,7 @@ impl EtcdAgent {
     fn rest(&self, world: &mut World) {
         let pause = match self.job {
             EtcdJob::Writer if world.random.below(3) == 0 => world.random.below(10 * MILLI),
+            EtcdJob::Burst(_) => world.random.skewed(MILLI / 10, 4 * MILLI),
             EtcdJob::Finishing(_) => 20 * MILLI,
             _ => world.random.within(10 * MILLI, 400 * MILLI),
         };
@@ -106,8 +110,10 @@ impl EtcdAgent {
 
     fn choose_job_after_faults(&mut self, world: &mut World) {
         self.job = match self.job {
-            EtcdJob::Writer if world.checks.etcd.first_revision.is_some() => EtcdJob::Finishing(0),
+            EtcdJob::Writer | EtcdJob::Burst(_) if world.checks.etcd.first_revision.is_some() => EtcdJob::Finishing(0),
             EtcdJob::Finishing(..ESSENTIAL_METHODS) if world.phase == Phase::Liveness => return,
+            // The liveness phase waits for etcd's agents, and so for the programs of the client library.
+            EtcdJob::Informer(_) if world.agents.iter().any(|agent| !agent.is_content()) => return,
             _ => EtcdJob::Done,
         };
         self.hang_up(world);
@@ -131,7 +137,13 @@ impl EtcdAgent {
         }
         let mut session = self.session.take().unwrap_or_else(|| self.connect(world));
         match &mut self.job {
+            EtcdJob::Writer if begins_burst(world, &session) => self.job = EtcdJob::Burst(BURST_STEPS),
             EtcdJob::Writer => write(world, &mut session),
+            EtcdJob::Burst(0) => self.job = EtcdJob::Writer,
+            EtcdJob::Burst(steps) => {
+                *steps -= 1;
+                put_and_list(world, &mut session);
+            }
             EtcdJob::Informer(informer) => informer.act(world, &mut session)?,
             EtcdJob::Finishing(answered) if session.open_calls() == 0 => {
                 let request = EtcdWorkload::of(world, &session.user).essentials().into_iter().nth(*answered);
@@ -151,7 +163,9 @@ impl EtcdAgent {
         };
         for (stream, received) in session.channel.on_bytes(bytes) {
             match &mut self.job {
-                EtcdJob::Writer | EtcdJob::Done => drop(session.on_received(world, stream, received)?),
+                EtcdJob::Writer | EtcdJob::Burst(_) | EtcdJob::Done => {
+                    drop(session.on_received(world, stream, received)?)
+                }
                 EtcdJob::Finishing(answered) => {
                     if let Some(ended) = session.on_received(world, stream, received)? {
                         *answered +=
@@ -162,6 +176,21 @@ impl EtcdAgent {
             }
         }
         Ok(())
+    }
+}
+
+fn begins_burst(world: &mut World, session: &EtcdSession) -> bool {
+    let one_in = if world.plan.etcd.slice_visits_max.is_some() { 16 } else { 64 };
+    session.channel.dialect() == Dialect::Grpc && session.open_calls() == 0 && world.random.below(one_in) == 0
+}
+
+/// One step of a burst. It may cancel the list of the previous step, while that list runs or waits for memory.
+fn put_and_list(world: &mut World, session: &mut EtcdSession) {
+    if world.random.below(4) == 0 {
+        session.cancel_last_call(world);
+    }
+    for request in EtcdWorkload::of(world, &session.user).put_and_list() {
+        session.call(world, request, None);
     }
 }
 

@@ -11,6 +11,7 @@ use super::outset::Outset;
 use super::requests::EtcdRequest;
 use super::semantics::is_serializable;
 use super::users::EtcdUser;
+use crate::agents::call::note;
 use crate::chance::Chance;
 use crate::checkers::Violation;
 use crate::faults::Fault;
@@ -25,7 +26,6 @@ pub struct EndedCall {
 }
 
 pub struct EtcdSession {
-    who: usize,
     pub user: EtcdUser,
     pub channel: Channel,
     calls: BTreeMap<StreamId, EtcdCall>,
@@ -39,7 +39,6 @@ pub struct EtcdSession {
 impl EtcdSession {
     pub fn open(world: &mut World, who: usize, user: EtcdUser, dialect: Dialect, lifetime: Time) -> EtcdSession {
         EtcdSession {
-            who,
             channel: Channel::open(world, who, dialect, &user),
             user,
             calls: BTreeMap::new(),
@@ -65,8 +64,7 @@ impl EtcdSession {
     }
 
     pub fn note(&self, world: &mut World, kind: Kind, what: &dyn std::fmt::Debug) {
-        let (who, node) = (self.who, world.conns[self.channel.conn as usize].at + 1);
-        world.trace.note(world.now, 0, kind, who as u64, format_args!("agent {who} at n{node}: {what:?}"));
+        note(world, self.channel.conn, kind, what);
     }
 
     pub fn call(&mut self, world: &mut World, request: EtcdRequest, timeout_ms: Option<u64>) {

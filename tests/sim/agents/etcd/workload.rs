@@ -283,6 +283,14 @@ impl<'a> EtcdWorkload<'a> {
         ]
     }
 
+    /// The list has the key of the put, and names no revision.
+    pub fn put_and_list(&mut self) -> [EtcdRequest; 2] {
+        let put = PutRequest { key: self.key(), value: self.value(), ..PutRequest::default() };
+        let key = if self.user.home.is_empty() { FIRST_KEY.into() } else { SHARED_KEYS[0].into() };
+        let list = RangeRequest { key, range_end: self.end_of_keys(), revision: 0, ..self.range_of_values() };
+        [KvRequest::RequestPut(put).into(), KvRequest::RequestRange(list).into()]
+    }
+
     pub fn request(&mut self, dialect: Dialect) -> EtcdRequest {
         let is_root_in_grpc = self.user.is_root() && dialect == Dialect::Grpc;
         match self.below(48) {
