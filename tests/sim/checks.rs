@@ -67,6 +67,7 @@ pub struct Checks {
     pub retention: Retention,
     pub etcd: EtcdLedger,
     pub linear: Linear,
+    pub history: linearizability::History,
     pub early: Early,
     pub late: Late,
     pub keep_alives: KeepAliveHistory,

@@ -80,8 +80,7 @@ impl World {
         self.tally.count(Fault::Damaged);
         self.trace.note(self.now, at + 1, Kind::Nemesis, 0, format_args!("{what}"));
         let damaged = self.nodes.iter().filter(|node| node.is_damaged).count();
-        if 2 * damaged > self.plan.nodes && !self.majority_was_damaged {
-            self.majority_was_damaged = true;
+        if 2 * damaged > self.plan.nodes && self.tally.times(Fault::MajorityDamaged) == 0 {
             self.tally.count(Fault::MajorityDamaged);
         }
     }

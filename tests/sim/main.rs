@@ -22,6 +22,7 @@
 //! | `rejoins` | volumes that are lost, old directories that return, and two processes with one id |
 //! | `damage` | the data that a disk may lose for good |
 //! | `checks`, `checkers` | the properties that must hold, grouped by subject |
+//! | `bounds`, `limits` | the time bounds and the durations of excuses; the limits that a seed may lower |
 //! | `keys`, `workload`, `passwords`, `model` | the keys, the requests and the passwords of the clients; the naive model that judges them all |
 //! | `chance`, `trace` | random choices and delays; what happened in a run, as a hash and as text |
 //! | `arguments`, `runs`, `shrink`, `mutants` | the command line; runs seeds; reduces a failing seed; runs seeds without a guard |
@@ -33,6 +34,7 @@
 mod agents;
 mod arguments;
 mod availability;
+mod bounds;
 mod chance;
 mod checkers;
 mod checks;

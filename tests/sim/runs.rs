@@ -146,7 +146,7 @@ fn run_seed(seed: u64, load: Load, mode: Mode, total: &Mutex<Total>) {
     total.elections += ran.world.checks.leaders.count() as u64;
     total.tally.merge(&ran.world.tally);
     total.judgements.merge(&ran.judgements);
-    total.unhealed.add_seed(ran.world.unhealed);
+    total.unhealed.add_seed(ran.world.liveness.unhealed);
     total.pairs.add_seed(Features::acted(&ran.world.tally));
     // The order in which the seeds finish does not matter here.
     total.hash ^= ran.world.trace.hash().rotate_left((seed % 64) as u32);

@@ -11,14 +11,12 @@ use super::faults::Fault;
 use super::plan::{DistantNode, MILLI, SECOND};
 use super::trace::Kind;
 use super::world::{Event, Time, World};
+use crate::bounds::{LEAD_MIN, SLOW_ELECTION_MAX};
 
 const FSYNC_MIN: Time = 150 * MILLI;
 const FSYNC_MAX: Time = SECOND;
 /// The delay of a link in one direction.
 const LINK_DELAY_MAX: Time = 450 * MILLI;
-/// A new leader must have committed an entry within this time, and then keep the lead for [`LEAD_MIN`].
-const ELECTION_MAX: Time = 60 * SECOND;
-const LEAD_MIN: Time = 5 * SECOND;
 const CHECK_INTERVAL: Time = 100 * MILLI;
 
 pub struct SlowElection {
@@ -56,11 +54,11 @@ impl World {
         let link = self.plan.network.delay.high;
         self.trace.note(self.now, 0, Kind::Phase, 2, format_args!("fsyncs take {fsyncs:?} ns, links {link} ns"));
         self.tally.count(Fault::SlowElection);
-        self.slow_election =
-            Some(SlowElection { fsyncs, deadline: self.now + ELECTION_MAX, leader: None, usual_delay, distant });
+        self.liveness.slow_election =
+            Some(SlowElection { fsyncs, deadline: self.now + SLOW_ELECTION_MAX, leader: None, usual_delay, distant });
 
         let restarts_all = self.random.below(2) == 0;
-        for at in self.majority.clone() {
+        for at in self.liveness.majority.clone() {
             if self.nodes[at].is_up() && (restarts_all || self.term_led_by(at).is_some()) {
                 self.kill(at);
                 self.start(at);
@@ -88,7 +86,7 @@ impl World {
 
     pub fn check_slow_election(&mut self) -> Verdict {
         let term = (0..self.plan.nodes).filter_map(|at| self.term_led_by(at)).max();
-        let election = self.slow_election.as_mut().expect("it has begun");
+        let election = self.liveness.slow_election.as_mut().expect("it has begun");
         if election.leader.map(|(term, _)| term) != term {
             election.leader = term.map(|term| (term, self.now));
         }
@@ -96,7 +94,7 @@ impl World {
             Some((_, since)) if self.now >= since + LEAD_MIN => {
                 self.plan.network.delay = election.usual_delay;
                 self.plan.distant = election.distant;
-                self.slow_election = None;
+                self.liveness.slow_election = None;
                 return self.begin_healing();
             }
             leader => {

@@ -4,15 +4,13 @@
 //! the same moment. A run begins with a phase of faults, in which no fault may do lasting harm. Then the faults end for
 //! a majority of the nodes, which must serve every client within a fixed number of ticks. At last, the whole cluster must heal.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use linearizability::{History, Limits};
+use linearizability::Limits;
 use raftkv_base::Random;
 use raftkv_base::lowered_limits::lower;
 use raftkv_interthread::events::{ConnectionId, ToNet};
-use raftkv_workers::consensus::ConsensusEvent;
 
 use super::agents::{Agent, EtcdAgent};
 use super::availability::Availability;
@@ -27,7 +25,7 @@ use super::disk::fault_counts;
 use super::drills::Course;
 use super::faults::{Fault, Tally};
 use super::healing::HealingState;
-use super::liveness::{CatchUp, Unhealed};
+use super::liveness::Liveness;
 use super::nemesis::FaultEnd;
 use super::network::{LookUp, Network, Stage, WireEvent, WireId};
 use super::node::{Actor, Node};
@@ -143,42 +141,10 @@ pub enum Event {
     SlowElection,
 }
 
-struct Scheduled {
-    due: Time,
-    tie: u32,
-    number: u32,
-    event: Event,
-}
-
-impl Scheduled {
-    fn key(&self) -> (Time, u32, u32) {
-        (self.due, self.tie, self.number)
-    }
-}
-
-impl PartialEq for Scheduled {
-    fn eq(&self, other: &Scheduled) -> bool {
-        self.key() == other.key()
-    }
-}
-
-impl Eq for Scheduled {}
-
-impl PartialOrd for Scheduled {
-    fn partial_cmp(&self, other: &Scheduled) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Scheduled {
-    fn cmp(&self, other: &Scheduled) -> std::cmp::Ordering {
-        self.key().cmp(&other.key())
-    }
-}
-
 /// The scheduled events, in order.
 pub struct Queue {
-    heap: BinaryHeap<Reverse<Scheduled>>,
+    /// By time, then by chance, then by number.
+    events: BTreeMap<(Time, u32, u32), Event>,
     random: Random,
     number: u32,
 }
@@ -187,11 +153,11 @@ impl Queue {
     pub fn push(&mut self, due: Time, event: Event) {
         self.number = self.number.wrapping_add(1);
         let tie = self.random.next() as u32;
-        self.heap.push(Reverse(Scheduled { due, tie, number: self.number, event }));
+        self.events.insert((due, tie, self.number), event);
     }
 
     fn pop(&mut self) -> Option<(Time, Event)> {
-        self.heap.pop().map(|Reverse(scheduled)| (scheduled.due, scheduled.event))
+        self.events.pop_first().map(|((due, ..), event)| (due, event))
     }
 }
 
@@ -223,31 +189,20 @@ pub struct World {
     pub conns: Vec<Conn>,
     pub keys: Vec<Bytes>,
     pub checks: Checks,
-    pub history: History,
     pub trace: Trace,
     pub tally: Tally,
     pub phase: Phase,
     silent_until: Time,
-    pub slow_election: Option<SlowElection>,
+    pub liveness: Liveness,
     pub healing: HealingState,
-    /// Why the run has ended without healing.
-    pub unhealed: Option<Unhealed>,
     pub availability: Availability,
     pub course: Course,
     pub operator: Operator,
     pub volumes: VolumeOperator,
     pub faults_are_on: bool,
-    /// When the liveness phase began.
-    pub faults_ended_at: Time,
-    pub catch_up: CatchUp,
-    /// In the liveness phase: the nodes without faults.
-    pub majority: Vec<usize>,
-    /// Counted at most once in each seed.
-    pub majority_was_damaged: bool,
     pub asked: u64,
     pub answered: u64,
     pub refused: u64,
-    pub scratch_consensus: Vec<ConsensusEvent>,
     pub scratch_net: Vec<ToNet>,
 }
 
@@ -257,7 +212,7 @@ impl World {
         let mut random = Random::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d);
         let mut plan = Plan::draw(seed, &mut random.split(), load, cuts.features());
         cuts.apply(&mut plan);
-        let queue = Queue { heap: BinaryHeap::new(), random: random.split(), number: 0 };
+        let queue = Queue { events: BTreeMap::new(), random: random.split(), number: 0 };
         let nodes = (0..plan.slots()).map(|at| Node::new(at, &plan, &mut random)).collect();
         let clients = (0..plan.clients).map(|_| Client::new(random.split(), plan.readers)).collect();
         World {
@@ -268,8 +223,8 @@ impl World {
             clients,
             greedy: GreedyClient::default(),
             monitor: Monitor::default(),
+            liveness: Liveness::default(),
             healing: HealingState::default(),
-            unhealed: None,
             availability: Availability::new(plan.slots()),
             agents: Vec::new(),
             etcd_agents: Vec::new(),
@@ -277,24 +232,17 @@ impl World {
             conns: Vec::new(),
             keys: (0..plan.keys).map(|key| format!("k{key}").into()).collect(),
             checks: Checks::new(&plan),
-            history: History::default(),
             trace: Trace::new(readers),
             tally: Tally::default(),
             phase: Phase::Safety,
             silent_until: 0,
-            slow_election: None,
             course: Course::default(),
             operator: Operator::new(seed ^ 0x6f70_6572_6174, plan.nodes),
             volumes: VolumeOperator::new(seed ^ 0x766f_6c75_6d65),
             faults_are_on: true,
-            faults_ended_at: 0,
-            catch_up: CatchUp::default(),
-            majority: Vec::new(),
-            majority_was_damaged: false,
             asked: 0,
             answered: 0,
             refused: 0,
-            scratch_consensus: Vec::new(),
             scratch_net: Vec::new(),
             random,
             plan,
@@ -328,7 +276,11 @@ impl World {
 
     /// The nodes to which a client may connect.
     pub fn reachable(&self) -> Vec<usize> {
-        let some = if self.majority.is_empty() { (0..self.plan.nodes).collect() } else { self.majority.clone() };
+        let some = if self.liveness.majority.is_empty() {
+            (0..self.plan.nodes).collect()
+        } else {
+            self.liveness.majority.clone()
+        };
         let Some(members) = self.checks.roster.members().filter(|_| self.may_change_members()) else { return some };
         let is_asked = |at: &usize| match self.phase {
             Phase::Safety => !self.nodes[*at].is_absent,
@@ -458,10 +410,10 @@ impl World {
         }
         let digest = self.checks.model.revision().0;
         self.trace.mix(digest);
-        for record in self.history.records() {
+        for record in self.checks.history.records() {
             self.trace.mix(record.completed_ns.unwrap_or(0));
         }
-        let violation = linearizability::check(&self.history, Limits::default()).err();
+        let violation = linearizability::check(&self.checks.history, Limits::default()).err();
         ensure("linearizability of all answers to clients", violation.is_none(), || {
             violation.iter().map(ToString::to_string).collect()
         })?;

@@ -3,13 +3,11 @@
 use raftkv_base::Term;
 use raftkv_interthread::status::NodeCondition;
 
+use crate::bounds::ALARM_DELAY_MAX;
 use crate::checkers::{Verdict, ensure};
 use crate::node::ProcessState;
-use crate::plan::{Program, SECOND};
-use crate::world::{Time, World};
-
-/// The leader repeats its alarm several times meanwhile.
-const DIFFERENCE_MAX: Time = 2 * SECOND;
+use crate::plan::Program;
+use crate::world::World;
 
 impl World {
     /// The node's term, and whether it shows the alarm. `None`: the node does not work under a leader, or its version is older.
@@ -35,7 +33,7 @@ impl World {
                 self.availability.lacks_alarm_since.insert(at, earlier.get(&at).copied().unwrap_or(self.now));
             }
         }
-        let late = self.availability.lacks_alarm_since.iter().find(|(_, since)| self.now > **since + DIFFERENCE_MAX);
+        let late = self.availability.lacks_alarm_since.iter().find(|(_, since)| self.now > **since + ALARM_DELAY_MAX);
         ensure("a follower shows its leader's alarm about space", late.is_none(), || {
             format!("node {} has the alarm; the slot that lacks it, and since when: {late:?}", leader + 1)
         })

@@ -4,16 +4,13 @@
 
 use raftkv_base::{Member, Members};
 
+use crate::bounds::{QUICK_WRITE_MAX, SLOW_WRITE_MAX};
 use crate::checkers::{Verdict, ensure, excuse};
 use crate::plan::{MILLI, SECOND};
 use crate::world::{Time, World};
 
 const LIVE_QUORUM: &str = "an accepted change of the members keeps a live quorum";
 const KEEPS_UP: &str = "a new voter answers and keeps up";
-
-/// The longest write of a leader without a fault, and the longest one to which a leader adapts.
-const QUICK_WRITE_MAX: Time = 250 * MILLI;
-const SLOW_WRITE_MAX: Time = SECOND;
 
 impl World {
     /// The leader in slot `leader` has appended an entry with these members. It has sent the entry to nobody yet.

@@ -5,19 +5,13 @@
 use raftkv_base::{LogIndex, Member, Role, Term};
 use raftkv_replica::Replica;
 
+use crate::bounds::{QUICK_AFTER, SHORTAGE_AFTERMATH, SLOW_DISK_STALL};
 use crate::checkers::members::is_quorum;
 use crate::faults::Fault;
 use crate::node::ProcessState;
 use crate::operator::slot_of;
 use crate::plan::SECOND;
 use crate::world::{Time, World};
-
-/// A disk counts as quick if it has completed a write this long after the node's last fault.
-const QUICK_AFTER: Time = SECOND;
-/// A node needs this time to notice that it has space again.
-const SHORTAGE_AFTERMATH: Time = 2 * SECOND;
-/// The manual's time after which a node notices the stall of a disk that was slow before.
-const SLOW_DISK_STALL: Time = 10 * SECOND;
 
 #[derive(Clone, Default)]
 pub struct NodeFitness {

@@ -7,11 +7,8 @@ use std::collections::BTreeMap;
 
 use raftkv_base::{InstanceId, Member, NodeId, Term};
 
-use crate::plan::MILLI;
+use crate::bounds::NOTICE_DELAY;
 use crate::world::{Time, World};
-
-/// Covers the time between two samples, and the way of an event from the net thread to consensus.
-const NOTICE_DELAY: Time = 200 * MILLI;
 
 /// The times at which one node has last had each kind of contact with its peers.
 #[derive(Clone, Default)]
@@ -50,7 +47,7 @@ impl World {
     pub(super) fn attentive_since(&self, leader: usize) -> Time {
         let lead = self.availability.contacts[leader].lead.filter(|(term, _)| self.led_term(leader) == Some(*term));
         let since = lead.map_or(self.now, |(_, since)| since);
-        since.max(self.nodes[leader].consensus_paused_until).max(self.faults_ended_at)
+        since.max(self.nodes[leader].consensus_paused_until).max(self.liveness.faults_ended_at)
     }
 
     /// Whether the member was silent for too long at `time`, and has stayed so.

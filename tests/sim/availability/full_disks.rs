@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use raftkv_base::LogIndex;
 
-use crate::checkers::refusals::REPORT_LIFETIME;
+use crate::bounds::REPORT_LIFETIME;
 use crate::checkers::{Verdict, ensure};
 use crate::plan::SECOND;
 use crate::world::{Time, World};

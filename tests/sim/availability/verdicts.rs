@@ -5,19 +5,16 @@
 use raftkv_base::{LogIndex, Member, Members};
 use raftkv_health::stop_safety::{StopSafety, assess};
 
+use crate::bounds::STALL_REPORTED_AFTER;
 use crate::checkers::members::is_quorum;
 use crate::checkers::{Verdict, ensure, excuse};
 use crate::client::monitor::{Findings, describe};
 use crate::faults::Fault;
 use crate::operator::slot_of;
-use crate::plan::SECOND;
 use crate::world::{Time, World};
 
 const CHECK_FAILS: &str = "a cluster that can't write fails status --check";
 const STOP_IS_SAFE: &str = "--safe-to-stop agrees only while the other voters are a live quorum";
-
-/// The manual's time after which a node reports the stall of a quick disk.
-const STALL_REPORTED_AFTER: Time = 5 * SECOND;
 
 /// The facts at the beginning of a round.
 #[derive(Default)]

@@ -5,6 +5,7 @@
 
 use raftkv_base::{LogIndex, Member, Members, Revision};
 
+use crate::bounds::{ELECTIONS_MAX, QUICK_DISK_STALL, RECOVERY_MAX, REPLICATION_MAX};
 use crate::checkers::members::is_quorum;
 use crate::checkers::{Verdict, ensure, excuse};
 use crate::operator::slot_of;
@@ -12,16 +13,6 @@ use crate::plan::{MILLI, SECOND};
 use crate::world::{Time, World};
 
 const PROPERTY: &str = "a quorum without faults writes within a bound";
-
-/// The time allowed for a new link, a learned timeout, and a campaign that defers to a lower id.
-const RECOVERY_MAX: Time = 7 * SECOND;
-/// The number of elections allowed, because votes may split.
-const ELECTIONS_MAX: u64 = 4;
-/// A leader gives way after this stall of a quick disk: ten times the longest write without a fault.
-const QUICK_DISK_STALL: Time = 2500 * MILLI;
-
-/// The followers get this time for the leader's last entries, although messages are lost.
-const REPLICATION_MAX: Time = 3 * SECOND;
 
 /// A set of slots, with one bit for each.
 type Slots = u16;

@@ -14,20 +14,17 @@ use raftkv_replica::Replica;
 
 use super::steadiness::Steadiness;
 use super::{Verdict, ensure};
+use crate::bounds::{EXPIRY_DELAY_MAX, STEADY_DELAY_MAX};
 use crate::model::lifetimes::{Countdown, CountdownState, GRACE_MAX_MS, Lifetimes, Mortal};
 use crate::nemesis::DRIFT_PPM;
 use crate::plan::MILLI;
 use crate::world::Time;
 
-/// A longer wait for a turn or a commit is a disturbance.
-const DELAY_MAX: Time = 60 * MILLI;
-/// The end of a lease takes a tick, the commit that removes its mark, and the commit of the expiry.
-const EXPIRY_DELAY_MAX: Time = 5 * DELAY_MAX;
 const STAMP_INTERVAL_MIN: Time = 250 * MILLI;
 
 #[derive(Default)]
 pub struct Late {
-    steadiness: Steadiness<DELAY_MAX>,
+    steadiness: Steadiness<STEADY_DELAY_MAX>,
     /// The last turn of a leader.
     last_turn: (Term, Time),
     ages: BTreeMap<Mortal, Age>,
@@ -46,7 +43,7 @@ struct Age {
 
 fn age_max(countdown: &Countdown, new_leaders: u64) -> Time {
     let ttl = countdown.ttl.as_nanos() as Time;
-    let mut bound = ttl + new_leaders * (STAMP_INTERVAL_MIN.max(ttl / 8) + DELAY_MAX);
+    let mut bound = ttl + new_leaders * (STAMP_INTERVAL_MIN.max(ttl / 8) + STEADY_DELAY_MAX);
     if countdown.is_inherited {
         bound += ttl;
     }

@@ -9,15 +9,14 @@ use raftkv_base::{Entry, EntryKind, LogIndex};
 use raftkv_replica::{Replica, RetentionPolicy};
 
 use super::{Verdict, ensure, excuse};
+use crate::bounds::{FULL_STORE_AFTERMATH, REPORT_LIFETIME, SPACE_REPORT_DELAY};
 use crate::model::Model;
 use crate::model::sizes::data_limit_of;
-use crate::plan::{Plan, SECOND};
+use crate::plan::Plan;
 use crate::world::Time;
 
 const FITS: &str = "no write gets no_space while it clearly fits";
 
-/// A leader may act on a shortage for this long after its end: the longest pause of a process, and the age of a member's report.
-pub const REPORT_LIFETIME: Time = 10 * SECOND;
 /// The largest write of the simulator needs less. Under a quota, one such write that does not fit keeps all smaller ones out.
 const WRITE_BYTES_MAX: u64 = 16 * 1024;
 /// A put needs less than this beside its key and its value.
@@ -103,8 +102,7 @@ impl Refusals {
     }
 
     pub fn has_full_disk(&self, asked_at: Time) -> bool {
-        // A member that has returned must first tell the leader that it has space.
-        self.disk_full >= Some(asked_at.saturating_sub(2 * SECOND))
+        self.disk_full >= Some(asked_at.saturating_sub(SPACE_REPORT_DELAY))
     }
 
     pub fn on_no_space(&self, refused: Refused, asked_at: Time) -> Verdict {
@@ -117,7 +115,7 @@ impl Refusals {
         if self.memory_short.is_some_and(|last| last + REPORT_LIFETIME >= asked_at) {
             return excuse(FITS);
         }
-        ensure(FITS, self.store_near_limit >= Some(asked_at.saturating_sub(SECOND)), || {
+        ensure(FITS, self.store_near_limit >= Some(asked_at.saturating_sub(FULL_STORE_AFTERMATH)), || {
             let Refusals { disk_full, memory_short, store_near_limit, .. } = self;
             format!(
                 "a write from {asked_at} ns has got no_space; the last reasons: {disk_full:?} for a disk, {memory_short:?} for the memory, {store_near_limit:?} for the store"

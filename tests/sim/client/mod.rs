@@ -299,7 +299,7 @@ impl World {
             client.encode(number, &request, if_not_leading, &mut out);
             let (floor, committed) = (self.checks.linear.floor(), self.checks.commit.last());
             let parts = parts_of(&request);
-            let ids = parts.iter().map(|part| self.history.invoke(who as u64, now, recorded(part))).collect();
+            let ids = parts.iter().map(|part| self.checks.history.invoke(who as u64, now, recorded(part))).collect();
             self.trace.note(
                 now,
                 0,
@@ -433,7 +433,7 @@ impl World {
                 Applied::No => {
                     self.refused += 1;
                     for (id, part) in asked.ids.into_iter().zip(parts) {
-                        self.history.fail(id, self.now);
+                        self.checks.history.fail(id, self.now);
                         if let Request::Write(Operation::Put { value, .. }) = part {
                             self.checks.refused.push(value);
                         }
@@ -464,14 +464,14 @@ impl World {
             // the last one.
             *more = keys.len() == *limit;
             if *more {
-                self.history.fail(id, self.now);
+                self.checks.history.fail(id, self.now);
                 return Ok(());
             }
         }
         if matches!(self.phase, Phase::Liveness | Phase::Healing) && asked.is_write() {
             self.clients[who].is_content = true;
         }
-        self.history.complete(id, self.now, recorded_outcome(outcome), revision);
+        self.checks.history.complete(id, self.now, recorded_outcome(outcome), revision);
         Ok(())
     }
 

@@ -80,19 +80,19 @@ impl World {
         }
         let lasts = self.random.skewed(10 * MILLI, SECOND);
         match self.random.below(6) {
-            0 => self.kill_for(leader, lasts),
+            0 => self.leave_down(leader, lasts),
             1 => self.cut(across(&[leader], &[laggard, third])),
-            2 => self.kill_for(laggard, lasts),
+            2 => self.leave_down(laggard, lasts),
             3 => {
-                self.kill_for(laggard, lasts);
+                self.leave_down(laggard, lasts);
                 self.nodes[laggard].disk.lose_power();
             }
             4 => {
-                self.kill_for(leader, lasts);
-                self.kill_for(laggard, lasts / 2);
+                self.leave_down(leader, lasts);
+                self.leave_down(laggard, lasts / 2);
             }
             _ => self.fill_disk(laggard, 0, lasts),
         }
-        self.stage_in(4, 2 * self.election() + lasts);
+        self.stage_in(4, 2 * self.plan.election_time() + lasts);
     }
 }

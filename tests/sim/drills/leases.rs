@@ -95,8 +95,8 @@ impl World {
             }
             Round::Forgotten => {
                 self.cut(across(&[leader], &[first, second]));
-                self.kill_for(first, MILLI);
-                self.kill_for(second, MILLI);
+                self.leave_down(first, MILLI);
+                self.leave_down(second, MILLI);
                 self.stage_in(1, SECOND);
             }
             Round::Asked => {
@@ -113,8 +113,8 @@ impl World {
             }
             Round::Fresh => {
                 let delay = self.random.within(MILLI, 50 * MILLI);
-                self.kill_for(leader, delay);
-                self.stage_in(1, 4 * self.election());
+                self.leave_down(leader, delay);
+                self.stage_in(1, 4 * self.plan.election_time());
             }
             Round::Helped => {
                 let until = self.now + HANGS;
@@ -201,7 +201,7 @@ impl World {
         let [_, first, second] = self.lease_cast();
         for at in [first, second] {
             self.plan.leases[at] = Some(LeaderLeaseConfig { promise, drift_percent: LEASE_DRIFT_PERCENT });
-            self.kill_for(at, MILLI);
+            self.leave_down(at, MILLI);
         }
     }
 

@@ -19,6 +19,7 @@ use std::time::Duration;
 use raftkv_api::LeaseCommand;
 use raftkv_base::LeaseId;
 
+use crate::bounds::{READABLE_MIN, UNREADABLE_MAX};
 use crate::chance::Chance;
 use crate::checkers::{Verdict, ensure};
 use crate::plan::MILLI;
@@ -28,10 +29,6 @@ use crate::world::{Time, World};
 /// The delete of so many keys takes about 40 turns.
 pub const DELETED_KEYS: usize = 1500;
 pub const TTL: Duration = Duration::from_millis(600);
-/// A loop retries a read after this time, so it may miss a state that is readable for a shorter time.
-const READABLE_MIN: Time = 10 * MILLI;
-/// This is longer than the slowest delete.
-const UNREADABLE_MAX: Time = 2000 * MILLI;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RoundKind {

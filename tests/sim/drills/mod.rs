@@ -30,8 +30,6 @@ mod laggard;
 mod leases;
 pub mod long_entries;
 
-use raftkv_base::{Role, Term};
-
 use super::chance::Chance;
 use super::disk::{Location, reliable_copy};
 use super::faults::Fault;
@@ -101,24 +99,6 @@ impl Course {
 }
 
 impl World {
-    /// The longest election timeout.
-    fn election(&self) -> Time {
-        self.plan.election_timeout_max.as_nanos() as Time
-    }
-
-    /// The node that leads the latest term.
-    fn leading(&mut self) -> Option<usize> {
-        let mut latest: Option<(Term, usize)> = None;
-        for at in 0..self.plan.nodes {
-            let Some(running) = self.nodes[at].running() else { continue };
-            let view = running.replica().view();
-            if view.role == Role::Leader && latest.is_none_or(|(term, _)| view.term > term) {
-                latest = Some((view.term, at));
-            }
-        }
-        latest.map(|(_, at)| at)
-    }
-
     pub fn on_drill(&mut self, turn: u64) {
         let Some(drill) = self.plan.drill.filter(|_| self.faults_are_on && turn == self.course.turn) else { return };
         self.trace.note(self.now, 0, Kind::Nemesis, u64::from(self.course.stage), format_args!("{drill:?}"));
@@ -172,12 +152,12 @@ impl World {
         }
         self.course.nobody_writes = false;
         self.course.long_entry = None;
-        let rest = self.random.within(self.election(), 3 * self.election());
+        let rest = self.random.within(self.plan.election_time(), 3 * self.plan.election_time());
         self.stage_in(0, rest);
     }
 
     fn begin_round(&mut self, drill: Drill) {
-        let Some(leader) = self.leading() else { return self.end_round() };
+        let Some(leader) = self.leader_slot() else { return self.end_round() };
         let mut others: Vec<usize> = (0..self.plan.nodes).filter(|at| *at != leader).collect();
         for at in (1..others.len()).rev() {
             others.swap(at, self.random.index(at + 1));
@@ -189,8 +169,8 @@ impl World {
                 self.course.cast.insert(self.random.index(self.plan.nodes), leader);
                 let (between, seen, unseen) = self.rivals();
                 self.cut(across(&[between, seen], &[unseen]));
-                self.kill_for(leader, MILLI);
-                self.stage_in(1, 4 * self.election());
+                self.leave_down(leader, MILLI);
+                self.stage_in(1, 4 * self.plan.election_time());
             }
             Drill::FigureEight => {
                 self.course.cast = [&[leader][..], &others].concat();
@@ -213,7 +193,7 @@ impl World {
                     self.nodes[at].stalled_until = until;
                     self.stall(at, until);
                 }
-                self.kill_for(others[0], MILLI);
+                self.leave_down(others[0], MILLI);
                 self.stage_in(1, stalled / u64::from(LIVES));
             }
             Drill::BlindPair => {
@@ -231,13 +211,6 @@ impl World {
             }
             Drill::LongEntry => self.begin_long_entry_round(),
         }
-    }
-
-    fn kill_for(&mut self, at: usize, delay: Time) {
-        self.tally.count(Fault::Killed);
-        self.kill(at);
-        let epoch = self.nodes[at].epoch;
-        self.schedule(delay, Event::Restart { at, epoch });
     }
 
     /// A leader was elected. Some stages wait for that.
@@ -301,7 +274,7 @@ impl World {
         let (between, seen, unseen) = self.rivals();
         self.cut(across(&[seen], &[between, unseen]));
         self.tally.count(Fault::Drilled);
-        self.stage_in(2, 4 * self.election());
+        self.stage_in(2, 4 * self.plan.election_time());
         true
     }
 
@@ -313,7 +286,7 @@ impl World {
         let mut cut = across(&[leader, helper], &rest);
         cut.extend(across(&[leader], &[helper]));
         self.cut(cut);
-        self.stage_in(2, 4 * self.election());
+        self.stage_in(2, 4 * self.plan.election_time());
     }
 
     fn let_third_lead(&mut self) {
@@ -322,7 +295,7 @@ impl World {
         let mut cut = across(&[first, second], &rest);
         cut.extend(across(&[first], &[second]));
         self.cut(cut);
-        self.stage_in(4, 5 * self.election());
+        self.stage_in(4, 5 * self.plan.election_time());
     }
 
     // ---- a forward that is late ----------------------------------------------------------------------------
@@ -332,7 +305,7 @@ impl World {
         let others: Vec<usize> = (0..self.plan.nodes).filter(|at| *at != leader).collect();
         self.cut(across(&[leader], &others));
         self.hurry(others.into_iter().find(|at| *at != self.course.cast[1]));
-        self.stage_in(2, 4 * self.election());
+        self.stage_in(2, 4 * self.plan.election_time());
     }
 
     fn depose_second_leader(&mut self) {
@@ -340,7 +313,7 @@ impl World {
         let others: Vec<usize> = (0..self.plan.nodes).filter(|at| *at != second).collect();
         self.cut(across(&[second], &others));
         self.hurry(Some(self.course.cast[0]));
-        self.stage_in(4, 4 * self.election());
+        self.stage_in(4, 4 * self.plan.election_time());
     }
 
     /// Makes this node the first to miss the leader that was just cut off. Its clock jumps as soon as the others would
@@ -364,7 +337,7 @@ impl World {
     /// The forwarder runs several times. All runs but the last are short, so that the numbers of its requests stay
     /// small. The last run is longer than the stall.
     fn restart_forwarder(&mut self) {
-        self.kill_for(self.course.cast[1], MILLI);
+        self.leave_down(self.course.cast[1], MILLI);
         let (stage, stalled) = (self.course.stage + 1, self.stall_in_drill());
         self.stage_in(stage, if stage < LIVES { stalled / u64::from(LIVES) } else { stalled });
     }
@@ -394,9 +367,9 @@ impl World {
 
     fn leave_alone_with_laggard(&mut self) {
         let [leader, at, laggard] = self.course.cast[..] else { unreachable!("a drill of three nodes") };
-        self.kill_for(at, MILLI);
+        self.leave_down(at, MILLI);
         self.cut(across(&[leader], &[at, laggard]));
-        self.stage_in(3, 6 * self.election());
+        self.stage_in(3, 6 * self.plan.election_time());
     }
 
     /// A location at the end of a node's log, if that is durable.

@@ -21,6 +21,7 @@ use raftkv_health::ProblemKind;
 use raftkv_health::check::CheckFault;
 
 use self::safe_stop::SafeStop;
+use crate::bounds::{ALL_STEPS_MAX, HEALING_MAX};
 use crate::checkers::{Verdict, ensure, excuse};
 use crate::client::monitor::{Findings, describe};
 use crate::faults::Fault;
@@ -32,11 +33,6 @@ use crate::world::{Phase, Time, World};
 
 pub const HEALS: &str = "the cluster heals";
 const PASSES_CHECK: &str = "a whole cluster passes status --check";
-
-/// Longer than the time after which a node reports that its rejoin has stalled.
-const HEALING_MAX: Time = 60 * SECOND;
-/// The operator's steps must not go on for ever.
-const ALL_STEPS_MAX: Time = 5 * HEALING_MAX;
 
 #[derive(Default)]
 pub struct HealingState {
@@ -56,7 +52,7 @@ impl World {
         self.phase = Phase::Healing;
         self.trace.note(self.now, 0, Kind::Phase, 4, format_args!("all members run again"));
         self.healing = HealingState { began_at: self.now, stepped_at: self.now, ..HealingState::default() };
-        self.majority.clear();
+        self.liveness.majority.clear();
         // With the smallest parts and appends, a slow disk would send them more slowly than the clients write.
         let background = &mut self.plan.delays.background;
         (background.low, background.high) = (background.low.min(MILLI), background.high.min(10 * MILLI));

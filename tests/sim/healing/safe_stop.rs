@@ -8,17 +8,14 @@ use raftkv_base::LogIndex;
 use raftkv_health::stop_safety::{StopSafety, assess};
 use raftkv_workers::consensus::ConsensusEvent;
 
+use crate::bounds::{COMMIT_WITHIN, STOP_WITHIN};
 use crate::chance::Chance;
 use crate::checkers::{Violation, ensure};
 use crate::client::monitor::Findings;
 use crate::faults::Fault;
 use crate::operator::slot_of;
-use crate::plan::SECOND;
 use crate::trace::Kind;
 use crate::world::{Time, World};
-
-const STOP_WITHIN: Time = 30 * SECOND;
-const COMMIT_WITHIN: Time = 30 * SECOND;
 
 #[derive(Clone, Copy, Default)]
 pub enum SafeStop {

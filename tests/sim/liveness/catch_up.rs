@@ -4,15 +4,13 @@
 
 use raftkv_base::LogIndex;
 
-use crate::plan::SECOND;
+use crate::bounds::CATCH_UP_PAUSE_MAX;
 use crate::world::Time;
 
 /// A node that lacks this many entries is far behind.
 const LAG_ENTRIES_MIN: u64 = 50;
 /// The extension lasts for this many reads of the leader's disk.
 const EXTENSION_READS: u64 = 500;
-/// A node whose log has not grown for this time is stuck, and gets no extension.
-const PAUSE_MAX: Time = 3 * SECOND;
 
 #[derive(Debug, Default)]
 pub struct CatchUp {
@@ -32,7 +30,7 @@ impl CatchUp {
     /// Returns whether the extension lasts. `read_max` is the duration of a slow read.
     pub fn extends_deadline(&mut self, now: Time, committed: LogIndex, read_max: Time) -> bool {
         let is_far_behind = self.shortest_log.0 + LAG_ENTRIES_MIN <= committed.0;
-        if is_far_behind && now > self.grown_at + PAUSE_MAX {
+        if is_far_behind && now > self.grown_at + CATCH_UP_PAUSE_MAX {
             return false;
         }
         if is_far_behind {

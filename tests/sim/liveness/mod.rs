@@ -9,7 +9,7 @@ mod unhealed;
 use raftkv_base::{LogIndex, Members, NodeId, Role};
 use raftkv_health::Problem;
 
-pub use self::catch_up::CatchUp;
+use self::catch_up::CatchUp;
 pub use self::unhealed::{Unhealed, UnhealedCounts};
 use super::chance::Chance;
 use super::checkers::members::is_quorum;
@@ -20,25 +20,33 @@ use super::node::{Node, ProcessState};
 use super::operator::slot_of;
 use super::plan::{Damages, MILLI, SECOND};
 use super::rejoins::Standing;
+use super::slow_election::SlowElection;
 use super::trace::Kind;
 use super::world::{Event, Phase, Time, World};
+use crate::bounds::{LIVENESS_MIN, LIVENESS_TICKS};
 
 const SERVES: &str = "a majority without faults serves and converges";
 const DRAINS: &str = "each request gets its turn, and returns its charge";
 
-/// When the faults have ended, a majority must elect a leader, commit a write of each client, and converge within this
-/// many ticks of consensus.
-const LIVENESS_TICKS: u64 = 1500;
-/// They have at least this time: a node waits for 20 s if the sender of its snapshot is gone.
-const LIVENESS_MIN: Time = 40 * SECOND;
 /// One of the moments at which [`World::check_converged`] runs.
 const OPTIONS_RENEWED_AFTER: Time = 10 * SECOND;
+
+#[derive(Default)]
+pub struct Liveness {
+    pub faults_ended_at: Time,
+    /// The nodes without faults, until the healing begins.
+    pub majority: Vec<usize>,
+    catch_up: CatchUp,
+    pub slow_election: Option<SlowElection>,
+    /// Why the run has ended without healing.
+    pub unhealed: Option<Unhealed>,
+}
 
 impl World {
     /// The faults end for a majority of intact nodes. The other members stay down.
     pub fn end_faults(&mut self) -> Verdict {
         self.faults_are_on = false;
-        self.faults_ended_at = self.now;
+        self.liveness.faults_ended_at = self.now;
         let Course { stays_down, .. } = std::mem::take(&mut self.course);
         self.phase = Phase::Liveness;
         self.free_readers();
@@ -80,7 +88,7 @@ impl World {
             let disturbs = self.plan.rejoins.is_some() && self.standing(at) == Standing::Replaced;
             self.end_faults_of(at, majority.contains(&at) || disturbs);
         }
-        self.majority = majority;
+        self.liveness.majority = majority;
         self.heal()?;
         for who in 0..self.plan.clients {
             self.connect_anew(who)?;
@@ -145,7 +153,7 @@ impl World {
 
     /// A change of the members that was under way at the end of the faults may have made the options outdated again.
     fn renew_options(&mut self) {
-        for at in self.majority.clone() {
+        for at in self.liveness.majority.clone() {
             if self.nodes[at].is_up() && self.depends_on_options(at) {
                 self.kill(at);
                 self.start(at);
@@ -156,27 +164,27 @@ impl World {
     /// A directory may show its damage only at its first start after the faults. `checkers::ends` judges that refusal. Returns whether
     /// the majority has lost a node.
     fn drop_refused_nodes(&mut self) -> bool {
-        let count = self.majority.len();
-        self.majority.retain(|at| !matches!(self.nodes[*at].process_state, ProcessState::Refused));
-        self.majority.len() < count
+        let count = self.liveness.majority.len();
+        self.liveness.majority.retain(|at| !matches!(self.nodes[*at].process_state, ProcessState::Refused));
+        self.liveness.majority.len() < count
     }
 
     pub fn check_converged(&mut self) -> Verdict {
-        if self.drop_refused_nodes() && !self.are_enough(&self.majority) {
+        if self.drop_refused_nodes() && !self.are_enough(&self.liveness.majority) {
             return self.end_unhealed(Unhealed::NoIntactMajority);
         }
-        if self.now == self.faults_ended_at + OPTIONS_RENEWED_AFTER {
+        if self.now == self.liveness.faults_ended_at + OPTIONS_RENEWED_AFTER {
             self.renew_options();
         }
         if let Some(shortest_log) = self.shortest_log() {
-            self.catch_up.observe(self.now, shortest_log);
+            self.liveness.catch_up.observe(self.now, shortest_log);
         }
         let tick = self.plan.heartbeat.as_nanos() as Time / 5;
-        let late = self.now >= self.faults_ended_at + LIVENESS_MIN.max(LIVENESS_TICKS * tick);
+        let late = self.now >= self.liveness.faults_ended_at + LIVENESS_MIN.max(LIVENESS_TICKS * tick);
         let unanswered = self.clients.iter().filter(|client| !client.is_content).count()
             + self.etcd_agents.iter().filter(|agent| !agent.is_content()).count();
         // A rejoin must not need a pause in the writes.
-        let has_rejoin = self.majority.iter().any(|at| self.awaits_rejoin(*at));
+        let has_rejoin = self.liveness.majority.iter().any(|at| self.awaits_rejoin(*at));
         if self.phase == Phase::Liveness && unanswered == 0 && !has_rejoin {
             self.phase = Phase::Quiet;
             self.trace.note(self.now, 0, Kind::Phase, 1, format_args!("every client was served"));
@@ -193,11 +201,15 @@ impl World {
                 return self.end_unhealed(loss);
             }
             // A leader that has just heard a node may still accept a change that needs this node, although the node stays down now.
-            if self.plan.changes.is_some() && !self.are_enough(&self.majority) {
+            if self.plan.changes.is_some() && !self.are_enough(&self.liveness.majority) {
                 excuse(SERVES)?;
                 return self.begin_healing();
             }
-            if self.catch_up.extends_deadline(self.now, self.checks.commit.last(), self.plan.delays.background.high) {
+            if self.liveness.catch_up.extends_deadline(
+                self.now,
+                self.checks.commit.last(),
+                self.plan.delays.background.high,
+            ) {
                 self.schedule(100 * MILLI, Event::Converged);
                 return Ok(());
             }
@@ -217,7 +229,7 @@ impl World {
     /// The end of the shortest log among the running nodes without faults.
     fn shortest_log(&mut self) -> Option<LogIndex> {
         let last = |at: &usize| self.nodes[*at].running().map(|running| running.replica().view().last);
-        self.majority.iter().filter_map(last).min()
+        self.liveness.majority.iter().filter_map(last).min()
     }
 
     /// The agents never stop, so it is enough that each node has been drained at one of these calls.
@@ -240,7 +252,7 @@ impl World {
         let last = self.checks.commit.last();
         let mut digests = Vec::new();
         let members = self.checks.roster.members().cloned().filter(|_| self.plan.has_operator());
-        for at in self.majority.clone() {
+        for at in self.liveness.majority.clone() {
             if self.awaits_rejoin(at) {
                 return false;
             }
@@ -251,7 +263,7 @@ impl World {
             let Some(running) = self.nodes[at].running() else { return false };
             let replica = running.replica();
             // The leader may still report the full disk of a node that is down.
-            let is_in = |id: NodeId| self.majority.iter().any(|at| *at as u32 + 1 == id.get());
+            let is_in = |id: NodeId| self.liveness.majority.iter().any(|at| *at as u32 + 1 == id.get());
             let has_space = !replica.short_of_space().any(|(id, _)| is_in(id));
             // Without new entries, a leader does not learn that another node's state was replaced.
             let is_intact = replica.is_intact() || replica.view().role == Role::Leader && !replica.health().suspect;
@@ -271,7 +283,7 @@ impl World {
     pub fn describe_nodes(&mut self) -> String {
         let mut words = Vec::new();
         for at in 0..self.plan.nodes {
-            let is_in = self.majority.contains(&at);
+            let is_in = self.liveness.majority.contains(&at);
             let word = match self.nodes[at].running() {
                 None => "down".to_string(),
                 Some(running) => {

@@ -77,7 +77,7 @@ impl fmt::Display for UnhealedCounts {
 impl World {
     pub fn end_unhealed(&mut self, reason: Unhealed) -> Verdict {
         self.trace.note(self.now, 0, Kind::Phase, 0, format_args!("{reason}"));
-        self.unhealed = Some(reason);
+        self.liveness.unhealed = Some(reason);
         self.phase = Phase::Over;
         excuse(HEALS)
     }

@@ -3,13 +3,8 @@
 //! A node learns from its own samples that a shortage has ended. It takes none while it is down, paused or stalled. So the reaction
 //! time after a shortage counts only the time in which the node's threads work.
 
-use crate::plan::SECOND;
+use crate::bounds::{REACTION_TIME_MAX, SAMPLE_INTERVAL_MAX};
 use crate::world::Time;
-
-/// A working node takes a sample at least this often.
-const SAMPLE_INTERVAL_MAX: Time = SECOND;
-/// The time for a sample, for the report to the leader, and for a snapshot that began before both.
-const REACTION_TIME_MAX: Time = 5 * SECOND;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Shortage {

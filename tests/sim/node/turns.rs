@@ -121,7 +121,7 @@ impl World {
 
     fn run_consensus(&mut self, at: usize) -> Verdict {
         let now = self.nodes[at].clock.now(self.now);
-        let mut events = std::mem::take(&mut self.scratch_consensus);
+        let mut events = Vec::new();
         let Some((actors, mut exits)) = self.turn(at, Actor::Consensus) else { return Ok(()) };
         // Sometimes the actor reads its inbox while more events arrive.
         let most = if exits.random.below(16) == 0 { 1 + exits.random.index(4) } else { 4096 };
@@ -136,12 +136,11 @@ impl World {
         let before = actors.stood_since.filter(|_| count > 0).unwrap_or(now);
         let has_taken = Cell::new(false);
         let clock = || if has_taken.get() { now } else { before };
-        let taken = events.drain(..).inspect(|_| has_taken.set(true));
+        let taken = events.into_iter().inspect(|_| has_taken.set(true));
         let after = actors.consensus.turn(clock, taken, &mut exits);
         let audited = std::mem::take(&mut exits.channels.audit);
         let is_collecting = actors.consensus.replica().collects_writes_until().is_some();
         self.tally.add(Fault::WritesCollected, u64::from(is_collecting));
-        self.scratch_consensus = events;
         self.trace.note(self.now, at + 1, Kind::Turn, count as u64, format_args!("of {count} events"));
         for id in kept {
             self.checks.late.on_keep_alive(id);
@@ -196,7 +195,7 @@ impl World {
         }
         let (persist, dies_voting) = (self.plan.delays.persist, self.plan.dies_voting);
         let slow_fsync =
-            self.slow_election.as_ref().map_or(self.fsync_delay_in_drill(), |election| election.fsync_of(at));
+            self.liveness.slow_election.as_ref().map_or(self.fsync_delay_in_drill(), |election| election.fsync_of(at));
         let Some((actors, mut exits)) = self.turn(at, Actor::Wal) else { return Ok(()) };
         let mut events = Vec::new();
         take_due(&mut exits.channels.wal, now, exits.random, &mut events, usize::MAX);

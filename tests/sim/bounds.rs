@@ -1,0 +1,73 @@
+//! The time bounds of the checkers, and the durations of their excuses. The lengths of faults stay beside the faults.
+//!
+//! A longer bound or excuse can hide a bug. So raise one only for a cause that you can name in its comment.
+
+use crate::plan::{MILLI, SECOND};
+use crate::world::Time;
+
+// ---- during the faults ------------------------------------------------------------------------------------
+
+/// The time allowed for a new link, a learned timeout, and a campaign that defers to a lower id.
+pub const RECOVERY_MAX: Time = 7 * SECOND;
+/// The number of elections allowed, because votes may split.
+pub const ELECTIONS_MAX: u64 = 4;
+/// A leader gives way after this stall of a quick disk: ten times the longest write without a fault.
+pub const QUICK_DISK_STALL: Time = 2500 * MILLI;
+/// The followers get this time for the leader's last entries, although messages are lost.
+pub const REPLICATION_MAX: Time = 3 * SECOND;
+/// The manual's time after which a node notices the stall of a disk that was slow before.
+pub const SLOW_DISK_STALL: Time = 10 * SECOND;
+/// The manual's time after which a node reports the stall of a quick disk.
+pub const STALL_REPORTED_AFTER: Time = 5 * SECOND;
+/// A follower shows its leader's alarm within this time. The leader repeats the alarm several times meanwhile.
+pub const ALARM_DELAY_MAX: Time = 2 * SECOND;
+/// The longest write of a leader without a fault, and the longest one to which a leader adapts.
+pub const QUICK_WRITE_MAX: Time = 250 * MILLI;
+pub const SLOW_WRITE_MAX: Time = SECOND;
+/// A longer wait for a turn or a commit is a disturbance.
+pub const STEADY_DELAY_MAX: Time = 60 * MILLI;
+/// The end of a lease takes a tick, the commit that removes its mark, and the commit of the expiry.
+pub const EXPIRY_DELAY_MAX: Time = 5 * STEADY_DELAY_MAX;
+/// A loop retries a read after this time, so it may miss a state that is readable for a shorter time.
+pub const READABLE_MIN: Time = 10 * MILLI;
+/// The longest time without a readable state beside a long entry. It is longer than the slowest delete.
+pub const UNREADABLE_MAX: Time = 2000 * MILLI;
+
+// ---- excuses ----------------------------------------------------------------------------------------------
+
+/// A disk counts as quick if it has completed a write this long after the node's last fault.
+pub const QUICK_AFTER: Time = SECOND;
+/// A node needs this time to notice that it has space again.
+pub const SHORTAGE_AFTERMATH: Time = 2 * SECOND;
+/// Covers the time between two samples, and the way of an event from the net thread to consensus.
+pub const NOTICE_DELAY: Time = 200 * MILLI;
+/// A leader may act on a shortage for this long after its end: the longest pause of a process, and the age of a member's report.
+pub const REPORT_LIFETIME: Time = 10 * SECOND;
+/// A member that has returned must first tell the leader that it has space.
+pub const SPACE_REPORT_DELAY: Time = 2 * SECOND;
+/// A leader may refuse puts for this long after its store was near the limit.
+pub const FULL_STORE_AFTERMATH: Time = SECOND;
+/// A working node takes a sample at least this often.
+pub const SAMPLE_INTERVAL_MAX: Time = SECOND;
+/// A node acts on an ended shortage for this working time: a sample, the report to the leader, and a snapshot that began before both.
+pub const REACTION_TIME_MAX: Time = 5 * SECOND;
+
+// ---- after the faults -------------------------------------------------------------------------------------
+
+/// When the faults have ended, a majority must elect a leader, commit a write of each client, and converge within this
+/// many ticks of consensus.
+pub const LIVENESS_TICKS: u64 = 1500;
+/// They have at least this time: a node waits for 20 s if the sender of its snapshot is gone.
+pub const LIVENESS_MIN: Time = 40 * SECOND;
+/// A node whose log has not grown for this time is stuck, and gets no extension of that time.
+pub const CATCH_UP_PAUSE_MAX: Time = 3 * SECOND;
+/// A new leader must have committed an entry within this time, and then keep the lead for [`LEAD_MIN`].
+pub const SLOW_ELECTION_MAX: Time = 60 * SECOND;
+pub const LEAD_MIN: Time = 5 * SECOND;
+/// The time for healing. A node reports a stalled rejoin sooner.
+pub const HEALING_MAX: Time = 60 * SECOND;
+/// The operator's steps must not go on for ever.
+pub const ALL_STEPS_MAX: Time = 5 * HEALING_MAX;
+/// The time for a stop to which `--safe-to-stop` has agreed, and for the next commit.
+pub const STOP_WITHIN: Time = 30 * SECOND;
+pub const COMMIT_WITHIN: Time = 30 * SECOND;
