@@ -26,6 +26,7 @@
 //! | `dispatcher` | for all protocols: fair admission, local reads, runs, and the way to consensus and back. Pure |
 //! | `memory` | the limits on the memory of all connections of a port |
 //! | `peers` | the links to peers, and the messages from them |
+//! | `network` | the traits for sockets and their poll, and their implementation for the operating system |
 //! | `port`, `tls`, `shared_budget` | the shared state of a port's loops: settings and counts, TLS rules, budgets |
 //! | `listening` | the listening sockets of a port, each with its TLS and its pool of connections |
 //! | `mailbox` | the inbox of a loop |
@@ -64,6 +65,7 @@ mod mailbox;
 mod memory;
 #[cfg(feature = "mutants")]
 pub mod mutants;
+pub mod network;
 mod peers;
 mod pipeline;
 mod port;
@@ -95,8 +97,10 @@ pub use dispatcher::recipients::Recipients;
 pub use dispatcher::waiting::WaitingRequests;
 pub use event_loop::Net;
 pub use event_loop::group::LoopRole;
+#[cfg(feature = "mutants")]
+pub use event_loop::inspection;
 pub use local::LocalAccess;
-pub use mailbox::{LoopMessage, Mailbox, send_all};
+pub use mailbox::{LoopMessage, Mailbox, Mailboxes, send_all};
 #[doc(hidden)]
 pub use memory::budget::{AnswerKind, BudgetSizing, PortMemory};
 #[doc(hidden)]

@@ -5,11 +5,13 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::path::{Path, PathBuf};
 
 use crate::NodeTls;
-use crate::connections::socket::Socket;
+use crate::memory::socket_buffers::prepare_listener;
+use crate::network::system_socket::SystemSocket;
+use crate::network::{Acceptor, Socket};
 
 /// The maximum number of listeners of one port. With more listeners, the node does not start.
 pub const LISTENERS_MAX: usize = 64;
@@ -33,7 +35,7 @@ pub enum ConnectionPool {
 /// One listener of the HTTP port.
 #[derive(Debug)]
 pub struct ListenerSettings {
-    pub socket: ListeningSocket,
+    pub socket: Box<dyn Acceptor>,
     /// All listeners with TLS have the same certificates, but their modes may differ.
     pub tls: Option<NodeTls>,
     pub pool: ConnectionPool,
@@ -63,20 +65,29 @@ impl ListeningSocket {
             ListeningSocket::Unix(..) => None,
         }
     }
+}
 
-    /// Accepts a connection, and returns it with the client's address. The client of a Unix domain socket is on this
-    /// machine, so it gets the loopback address and port 0.
-    pub(crate) fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
+impl Acceptor for ListeningSocket {
+    fn descriptor(&self) -> RawFd {
+        self.as_fd().as_raw_fd()
+    }
+
+    fn fit_buffers(&self, share_bytes: usize) {
+        prepare_listener(self.as_fd(), share_bytes);
+    }
+
+    /// The client of a Unix domain socket is on this machine, so it gets the loopback address and port 0.
+    fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
         match self {
             ListeningSocket::Tcp(listener) => {
                 let (stream, remote) = listener.accept()?;
                 // On some systems, setting the options fails if the connection has ended already.
-                let socket = Socket::accepted(stream).map_err(|_| io::ErrorKind::ConnectionAborted)?;
-                Ok((socket, remote))
+                let socket = SystemSocket::accepted(stream).map_err(|_| io::ErrorKind::ConnectionAborted)?;
+                Ok((Box::new(socket), remote))
             }
             ListeningSocket::Unix(listener, _) => {
                 let (stream, _) = listener.accept()?;
-                Ok((Socket::accepted_unix(stream), (Ipv4Addr::LOCALHOST, 0).into()))
+                Ok((Box::new(SystemSocket::accepted_unix(stream)), (Ipv4Addr::LOCALHOST, 0).into()))
             }
         }
     }

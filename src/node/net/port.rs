@@ -15,6 +15,7 @@ use raftkv_metrics::Stages;
 use raftkv_redis::SharedRedis;
 
 use crate::event_loop::group::GroupMessage;
+use crate::network::Network;
 use crate::tls::TlsPolicy;
 use crate::tls_report::TlsReport;
 use crate::{BudgetSizing, LoopMessage, Mailbox, NetConfig, NetLimits, OutputPool, SharedRoster};
@@ -32,6 +33,7 @@ pub enum PortKind {
 pub struct PortHandles {
     pub node: NodeId,
     pub kind: PortKind,
+    pub network: Arc<dyn Network>,
     pub limits: Arc<NetLimits>,
     pub budget_sizing: BudgetSizing,
     pub output_pool: OutputPool,
@@ -46,7 +48,7 @@ pub struct PortHandles {
 }
 
 impl PortHandles {
-    pub fn new(kind: PortKind, config: &NetConfig, roster: SharedRoster) -> PortHandles {
+    pub fn new(kind: PortKind, network: Arc<dyn Network>, config: &NetConfig, roster: SharedRoster) -> PortHandles {
         let counts = PortCounts {
             kind,
             clients: AtomicUsize::new(0),
@@ -59,6 +61,7 @@ impl PortHandles {
         PortHandles {
             node: config.me.id,
             kind,
+            network,
             limits: Arc::new(config.limits.clone()),
             budget_sizing: config.budget_sizing,
             output_pool: OutputPool::default(),

@@ -24,8 +24,8 @@ use raftkv_interthread::users::unverified_peers::UnverifiedPeers;
 use raftkv_tls::{Anonymous, Counterpart, TlsMode, node_name};
 
 use crate::NodeTls;
-use crate::connections::socket::Socket;
 use crate::connections::transport::Transport;
+use crate::network::Socket;
 use crate::tls::UnauthenticatedSlot;
 
 /// If this environment variable has the value `on`, the node uses [`PeerUrlRules::OfClients`].

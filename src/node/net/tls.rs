@@ -21,9 +21,9 @@ use raftkv_interthread::users::unverified_peers::UnverifiedPeers;
 use raftkv_tls::{Anonymous, Certificates, TlsMode, Trust};
 
 use crate::SplitTls;
-use crate::connections::socket::Socket;
 use crate::connections::transport::Transport;
 use crate::limits::{TLS_RECHECK_INTERVAL, TURN_HANDSHAKES_MAX, UNAUTHENTICATED_SHARES};
+use crate::network::Socket;
 use crate::port::PortKind;
 use crate::warning_limit::WarningLimit;
 
@@ -155,7 +155,7 @@ impl TlsPolicy {
 
     /// Logs why a connection is refused, unless such a warning was logged recently.
     pub fn report(&self, remote: SocketAddr, why: &io::Error) {
-        if self.warnings.lock().allows(Instant::now()) {
+        if self.warnings.lock().allows(raftkv_clock::instant()) {
             log::warn!(target: LOG_TARGET, "net: {remote} is refused: {why} (logged at most every {} s)", WARNING_PAUSE.as_secs());
         }
     }
@@ -179,7 +179,7 @@ impl TlsPolicy {
     #[cold]
     pub fn note_secret(&self, remote: SocketAddr, transport: &Transport) {
         let is_protected = transport.is_encrypted() || remote.ip().to_canonical().is_loopback();
-        if !is_protected && self.secret_warnings.lock().allows(Instant::now()) {
+        if !is_protected && self.secret_warnings.lock().allows(raftkv_clock::instant()) {
             log::warn!(target: LOG_TARGET,
                 "net: {remote} has sent a password or a token without TLS; see raftkv manual tls (logged at most every {} s)",
                 WARNING_PAUSE.as_secs()

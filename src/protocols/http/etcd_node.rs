@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use raftkv_api::access::{AccessMode, Caller, Identity, Secret};
 use raftkv_api::{CapacityLimit, Error, Request};
@@ -91,7 +91,7 @@ impl CallHost for EtcdNode<'_, '_> {
     }
 
     fn unix_ms(&self) -> u64 {
-        raftkv_clock::unix_ms(SystemTime::now())
+        raftkv_clock::unix_ms(raftkv_clock::date())
     }
 
     fn note_read(&self, key: &[u8]) {

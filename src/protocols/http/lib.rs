@@ -54,5 +54,5 @@ mod token;
 mod transaction;
 mod user;
 
-pub use port::{HttpListener, HttpSettings, Site, open_connection, serve};
+pub use port::{HttpListener, HttpSettings, Site, open_connection, port_limits, serve};
 pub use rules::{HostRule, ListenerRules, Services};

@@ -49,7 +49,7 @@ impl HttpListener {
             Services::All | Services::Grpc | Services::Http => ConnectionPool::Clients,
             Services::Monitoring => ConnectionPool::Monitoring,
         };
-        ListenerSettings { socket: self.socket, tls, pool }
+        ListenerSettings { socket: Box::new(self.socket), tls, pool }
     }
 }
 
@@ -110,6 +110,15 @@ pub fn open_connection(site: &Arc<Site>, now: Moment) -> Box<dyn MultiplexedProt
     Box::new(HttpConnection::new(Arc::clone(site), now))
 }
 
+pub fn port_limits(connections_max: usize) -> NetLimits {
+    NetLimits {
+        connections_max,
+        buffered_bytes_max: HTTP_BUFFERED_BYTES_MAX,
+        write_deadline: HTTP_IDLE_DEADLINE,
+        ..NetLimits::default()
+    }
+}
+
 /// Starts to serve the port, and returns at once. The port stays open until the node stops.
 pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
     let HttpSettings { listeners, names, connections_max, request_timeout } = settings;
@@ -135,12 +144,7 @@ pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
         spawn_sampler(site).map_err(|source| NodeError::Io { what, source })?;
     }
     let listeners = listeners.into_iter().map(|listener| listener.into_settings(&site)).collect();
-    let limits = NetLimits {
-        connections_max,
-        buffered_bytes_max: HTTP_BUFFERED_BYTES_MAX,
-        write_deadline: HTTP_IDLE_DEADLINE,
-        ..NetLimits::default()
-    };
+    let limits = port_limits(connections_max);
     let open = Arc::new(move |listener: usize, now| open_connection(&sites[listener], now));
     node.serve_multiplexed(MultiplexedSettings { listeners, limits, counters: own_counters, open })
 }

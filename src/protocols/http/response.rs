@@ -2,7 +2,6 @@
 //! Runs on an event loop of the HTTP port. It does no input or output, but reads the wall clock for the header `Date`.
 
 use std::fmt::Write;
-use std::time::SystemTime;
 
 use bytes::{Bytes, BytesMut};
 use jiff::Timestamp;
@@ -98,7 +97,7 @@ impl HttpResponse {
 
 /// Returns `None` if the wall clock is invalid. The response then has no date (RFC 9110, section 6.6.1).
 fn date() -> Option<String> {
-    DateTimePrinter::new().timestamp_to_rfc9110_string(&Timestamp::try_from(SystemTime::now()).ok()?).ok()
+    DateTimePrinter::new().timestamp_to_rfc9110_string(&Timestamp::try_from(raftkv_clock::date()).ok()?).ok()
 }
 
 fn phrase(status: u16) -> &'static str {

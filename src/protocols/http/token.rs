@@ -2,7 +2,7 @@
 //!
 //! The token is a signed login, as for etcd's clients. No node stores it, each node accepts it, and it ends with its credential.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use raftkv_api::access::Caller;
 use raftkv_api::{Credentials, Error, ErrorCode};
@@ -56,7 +56,7 @@ pub fn issue(request: &HttpRequest) -> Handled {
 }
 
 fn now_unix_ms() -> u64 {
-    raftkv_clock::unix_ms(SystemTime::now())
+    raftkv_clock::unix_ms(raftkv_clock::date())
 }
 
 fn is_signed(credentials: &Credentials) -> bool {

@@ -71,7 +71,7 @@ impl LatencySampler {
                 let weight = self.gaps.on_sample(now);
                 // The counted reads were reads by lease only if the node holds a lease.
                 if reads > before && now < shared.served.until() {
-                    let took = turn_began.elapsed();
+                    let took = raftkv_clock::instant() - turn_began;
                     let of_pages = (page_reads - self.page_reads_before).min(reads - before);
                     if of_pages > 0 {
                         counts.add_reads(LatencySource::LivePage, took, weight * of_pages);

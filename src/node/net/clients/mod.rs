@@ -146,7 +146,7 @@ impl Clients {
             sampler: CostSampler::new(loop_id.0.into()),
             notifications: NotificationQueue::default(),
             redis: Arc::clone(&handles.redis),
-            watches: LoopWatches::new(loop_id, Arc::clone(shared), Instant::now()),
+            watches: LoopWatches::new(loop_id, Arc::clone(shared), raftkv_clock::instant()),
             chunk: vec![0; limits.read_chunk_bytes],
             hellos: VecDeque::new(),
             eviction: EvictionState::default(),
@@ -164,6 +164,11 @@ impl Clients {
     /// See [`Dispatcher::join_group`].
     pub fn join_group(&mut self, requests: BudgetShare) {
         self.dispatcher.join_group(requests);
+    }
+
+    #[cfg(feature = "mutants")]
+    pub fn dispatcher(&mut self) -> &mut Dispatcher {
+        &mut self.dispatcher
     }
 
     pub fn admission(&self) -> &Admission {

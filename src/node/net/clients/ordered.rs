@@ -229,7 +229,7 @@ impl OrderedPort {
     #[inline(always)]
     fn trace_lease_read(&self, client: &mut OrderedClient, turn_start: Instant) {
         if let Some(trace) = &mut client.trace {
-            add_timeline(trace, lease_timeline(self.node, turn_start.elapsed()));
+            add_timeline(trace, lease_timeline(self.node, raftkv_clock::instant() - turn_start));
         }
     }
 

@@ -1,13 +1,13 @@
 //! The table of one event loop's connections, both of clients and of other nodes (*peers*).
 //!
-//! [`ConnectionTable`] owns the sockets and mio's `Poll`, which reports their events. The table knows which connections
+//! [`ConnectionTable`] owns the sockets and the poller, which reports their events. The table knows which connections
 //! have work, when their deadlines pass, and how much memory they hold. The modules `clients` and `peers` decode the
 //! bytes. Only the loop's own thread uses the table. A *turn* is one pass through the loop.
 //!
 //! | file | content |
 //! |---|---|
 //! | `connection` | one connection, with its role |
-//! | `socket`, `transport` | the socket and its options; TLS on the socket |
+//! | `transport` | TLS on the socket |
 //! | `work_queues` | the lists of connections that must be read or written |
 //! | `deadlines` | the deadlines of the connections |
 //! | `pauses` | detects the time for which the process was stopped |
@@ -17,7 +17,6 @@ pub(crate) mod backpressure;
 pub(crate) mod connection;
 mod deadlines;
 pub(crate) mod pauses;
-pub(crate) mod socket;
 pub(crate) mod transport;
 pub(crate) mod work_queues;
 
@@ -29,7 +28,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use mio::{Events, Poll, Registry, Token};
 use raftkv_api::CloseReason;
 use raftkv_interthread::events::ConnectionId;
 use raftkv_metrics::NetCounters;
@@ -42,6 +40,7 @@ use crate::connections::pauses::pause_in;
 use crate::connections::work_queues::WorkQueues;
 use crate::listening::ConnectionPool;
 use crate::memory::ledger::MemoryLedger;
+use crate::network::{Interest, Poller, SocketEvent, Token};
 use crate::port::{PortCounts, PortHandles};
 use crate::slots::Slots;
 
@@ -69,7 +68,7 @@ pub fn earliest(one: Option<Instant>, other: Option<Instant>) -> Option<Instant>
 }
 
 pub struct ConnectionTable {
-    poll: Poll,
+    poller: Box<dyn Poller>,
     slots: Slots<ConnectionId, OpenConnection>,
     queues: WorkQueues,
     /// The times at which the loop must check a connection, earliest first.
@@ -85,10 +84,10 @@ pub struct ConnectionTable {
 }
 
 impl ConnectionTable {
-    pub fn new(poll: Poll, port: &PortHandles, counters: Arc<NetCounters>) -> ConnectionTable {
+    pub fn new(poller: Box<dyn Poller>, port: &PortHandles, counters: Arc<NetCounters>) -> ConnectionTable {
         let ledger = MemoryLedger::new(port.budget_sizing, port.limits.buffered_bytes_max, port.output_pool.clone());
         ConnectionTable {
-            poll,
+            poller,
             slots: Slots::new(port.limits.connections_max),
             queues: WorkQueues::default(),
             deadlines: BinaryHeap::new(),
@@ -96,18 +95,18 @@ impl ConnectionTable {
             limits: Arc::clone(&port.limits),
             counts: Arc::clone(&port.counts),
             counters,
-            now: Instant::now(),
+            now: raftkv_clock::instant(),
             has_closed: false,
         }
     }
 
-    pub fn registry(&self) -> &Registry {
-        self.poll.registry()
+    pub fn poller(&self) -> &dyn Poller {
+        &*self.poller
     }
 
     #[inline]
-    pub fn poll(&mut self, events: &mut Events, timeout: Option<Duration>) -> io::Result<()> {
-        self.poll.poll(events, timeout)
+    pub fn poll(&mut self, events: &mut Vec<SocketEvent>, timeout: Option<Duration>) -> io::Result<()> {
+        self.poller.wait(events, timeout)
     }
 
     /// Sets the time of this turn. If the process was paused since the last turn, postpones the deadlines.
@@ -150,9 +149,14 @@ impl ConnectionTable {
         self.slots.next_id()
     }
 
+    fn register_next(&self, connection: &OpenConnection) -> io::Result<()> {
+        let socket = connection.transport.socket.descriptor();
+        self.poller.register(socket, token_of(self.next_id()), Interest::READABLE | Interest::WRITABLE)
+    }
+
     /// Adds a connection that this node has dialed.
     pub fn add_dialed(&mut self, connection: OpenConnection) -> io::Result<ConnectionId> {
-        connection.transport.socket.register(self.registry(), token_of(self.next_id()))?;
+        self.register_next(&connection)?;
         self.counters.open.fetch_add(1, Ordering::Relaxed);
         Ok(self.slots.insert(connection))
     }
@@ -161,7 +165,7 @@ impl ConnectionTable {
     /// `counters.open`. Returns `None` if the socket can't be registered; the connection is then closed.
     pub fn add_accepted(&mut self, mut connection: OpenConnection) -> Option<ConnectionId> {
         self.backpressure.on_accepted(&mut connection);
-        let registered = connection.transport.socket.register(self.registry(), token_of(self.next_id()));
+        let registered = self.register_next(&connection);
         let remote = connection.remote;
         let id = self.slots.insert(connection);
         if let Err(error) = registered {
@@ -183,7 +187,7 @@ impl ConnectionTable {
 
     /// Takes a connection out of this loop without closing it, so that another loop can add it.
     pub fn detach(&mut self, id: ConnectionId) -> Option<OpenConnection> {
-        if self.get(id)?.transport.socket.deregister(self.poll.registry()).is_err() {
+        if self.poller.deregister(self.get(id)?.transport.socket.descriptor()).is_err() {
             self.close(id, CloseReason::Broken);
             return None;
         }

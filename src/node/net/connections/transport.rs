@@ -32,8 +32,8 @@ use raftkv_tls::{
 };
 
 use crate::NodeTls;
-use crate::connections::socket::Socket;
 use crate::limits::{UNAUTHENTICATED_BYTES_MAX, UNAUTHENTICATED_DEADLINE};
+use crate::network::Socket;
 use crate::split_tls::about_peer_rules;
 use crate::tls::UnauthenticatedSlot;
 
@@ -304,7 +304,7 @@ impl Drop for Transport {
 impl Security {
     /// If `unauthenticated` is `Some`, the other side gets a deadline for showing its certificate.
     fn new(tls: Option<NodeTls>, stage: TlsStage, unauthenticated: Option<UnauthenticatedSlot>) -> Security {
-        let until = unauthenticated.is_some().then(|| Instant::now() + UNAUTHENTICATED_DEADLINE);
+        let until = unauthenticated.is_some().then(|| raftkv_clock::instant() + UNAUTHENTICATED_DEADLINE);
         Security { tls, stage, unauthenticated, until, peer: None, checked_with: None, peer_rules: None, refusal: None }
     }
 
@@ -381,7 +381,7 @@ impl Security {
                 self.stage = TlsStage::Plain { received_bytes: 0 };
                 return Ok(());
             }
-            self.until.get_or_insert_with(|| Instant::now() + UNAUTHENTICATED_DEADLINE);
+            self.until.get_or_insert_with(|| raftkv_clock::instant() + UNAUTHENTICATED_DEADLINE);
             let Some(for_peers) = for_peers.take() else { return self.begin_handshake(socket, anonymous, &[]) };
             self.stage = TlsStage::Selecting { reader: Box::default(), for_peers };
         }

@@ -36,7 +36,10 @@ pub const BATCH_KEYS_MAX: usize = 64;
 pub(super) fn confirm<T>(shared: &SharedState, read: Unconfirmed<T>, now: Moment) -> Option<T> {
     #[cfg(feature = "mutants")]
     let now = crate::mutants::confirmation_time(now);
-    shared.served.confirm(read, now)
+    let confirmed = shared.served.confirm(read, now);
+    #[cfg(feature = "mutants")]
+    crate::inspection::report(crate::inspection::LoopStep::ReadByLease { is_confirmed: confirmed.is_some() });
+    confirmed
 }
 
 /// Takes all three steps for one request. Returns `None` if consensus must answer it.
@@ -66,6 +69,8 @@ pub(super) fn read_confirmed<'a>(
 ) {
     match confirmation {
         Confirmation::Given { revision, .. } => {
+            #[cfg(feature = "mutants")]
+            crate::inspection::report(crate::inspection::LoopStep::ReadInRound);
             shared.served.read_confirmed(caller, *revision, |view| read_some(view, leader, reads, replies));
         }
         Confirmation::Failed(refusal) => replies.extend(reads.into_iter().map(|_| refusal.clone())),

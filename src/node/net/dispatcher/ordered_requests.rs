@@ -135,6 +135,8 @@ impl Dispatcher {
         clock: &dyn Fn() -> Moment,
     ) {
         if let Some(first) = pending.first() {
+            #[cfg(feature = "mutants")]
+            crate::inspection::report(crate::inspection::LoopStep::Submitted(self.loop_id, client.id(), pending));
             if self.uses_read_rounds && client.try_hold(first, &self.shared) {
                 self.rounds.add(HeldReads::Ordered(client.id(), pending.split_off(0)));
             } else {
@@ -148,6 +150,10 @@ impl Dispatcher {
     /// second call has no effect.
     pub fn close_ordered(&mut self, client: &mut OrderedClient, pending: &mut Vec<PendingRequest>) {
         let queued = self.waiting.take_all_ordered(&mut client.queue, &mut self.scheduler);
+        #[cfg(feature = "mutants")]
+        if !queued.is_empty() {
+            crate::inspection::report(crate::inspection::LoopStep::ClosedWhileWaiting);
+        }
         pending.extend(queued.into_iter().map(|queued| queued.pending));
         self.discard(pending);
         self.admission.give_back(client.pipeline.requests.take_undispatched());

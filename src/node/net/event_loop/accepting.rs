@@ -19,10 +19,10 @@ use raftkv_wire::Hello;
 
 use crate::clients::multiplexed::idle_connections;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
-use crate::connections::socket::Socket;
 use crate::event_loop::group::GroupMessage;
 use crate::event_loop::listener::{Accepted, Listener};
 use crate::listening::{ConnectionPool, MONITORING_CONNECTIONS_MAX};
+use crate::network::Socket;
 use crate::port::PortKind;
 use crate::{LoopRole, Net};
 
@@ -148,7 +148,7 @@ impl Net {
         if !self.may_take_another() {
             // A full port must not call `accept`, so it can't see waiting clients. Register the listeners again, so that
             // the kernel sends a new event if a client waits.
-            self.listeners.rearm(self.table.registry());
+            self.listeners.rearm(self.table.poller());
             self.counters.accept_pauses.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -237,6 +237,12 @@ impl Net {
         if let ConnectionRole::Arriving { listener, .. } = connection.role
             && self.role() != Some(LoopRole::Handshakes)
         {
+            #[cfg(feature = "mutants")]
+            crate::inspection::report(crate::inspection::LoopStep::Accepted(
+                connection.remote,
+                self.id,
+                self.table.next_id(),
+            ));
             connection.role = self.clients.open(self.table.next_id(), connection.remote.ip(), listener);
         }
         self.add_connection(connection)

@@ -5,13 +5,12 @@
 //! inbox holds the messages from other threads: answers for clients, messages for peers, and connections from other
 //! loops.
 
-use mio::event::Event;
-use mio::{Events, Token};
 use raftkv_api::CloseReason;
 use raftkv_interthread::events::{ConnectionId, ToNet};
 
 use super::{FIRST_LISTENER, Net, WAKER};
 use crate::connections::id_of;
+use crate::network::{SocketEvent, Token};
 use crate::peers::dial::Resolved;
 use crate::{ForwardedRequest, LoopMessage};
 
@@ -19,10 +18,10 @@ impl Net {
     /// Notes the socket events that mio has reported. Later steps of the turn read and write the sockets.
     pub(super) fn note_events(&mut self) {
         // Move the list out of `self` while iterating, because the handlers borrow all of `self`.
-        let events = std::mem::replace(&mut self.events, Events::with_capacity(0));
+        let events = std::mem::take(&mut self.events);
         for event in &events {
             self.saturation.counts.events += 1;
-            match event.token() {
+            match event.token {
                 token @ Token(..FIRST_LISTENER) => self.note_event(id_of(token), event),
                 WAKER => {}
                 Token(number) => self.on_listener_event(number - FIRST_LISTENER),
@@ -33,18 +32,17 @@ impl Net {
 
     /// Sets the flags of a connection, and puts it on the ready list. Does nothing if the connection has closed, even
     /// if another connection uses its slot now.
-    fn note_event(&mut self, id: ConnectionId, event: &Event) {
+    fn note_event(&mut self, id: ConnectionId, event: &SocketEvent) {
         let Some(connection) = self.table.get_mut(id) else { return };
         // A client that watches keys may have closed its sending side. While its keys don't change, the loop neither
         // reads nor writes its socket. So only this error event shows that the connection has broken.
-        if event.is_error() && connection.ordered().is_some_and(|client| client.pipeline.protocol.is_watching()) {
+        if event.has_error && connection.ordered().is_some_and(|client| client.pipeline.protocol.is_watching()) {
             return self.close(id, CloseReason::Broken);
         }
-        let has_ended = event.is_read_closed() || event.is_error();
-        connection.input_ended |= has_ended;
+        connection.input_ended |= event.has_ended;
         // Reads drive a TLS handshake, also its output.
-        connection.readable |= event.is_readable() || has_ended || connection.transport.has_unsent_handshake();
-        connection.writable |= event.is_writable() || event.is_write_closed() || event.is_error();
+        connection.readable |= event.is_readable || connection.transport.has_unsent_handshake();
+        connection.writable |= event.is_writable;
         self.table.make_ready(id);
     }
 
@@ -68,7 +66,7 @@ impl Net {
                 LoopMessage::Resolved(_) if self.stopping.is_some() => {}
                 LoopMessage::Resolved(Resolved { peer, dial, addresses }) => {
                     let (links, mut io) = self.peers.with_sockets(&mut self.table, &mut *self.consensus);
-                    links.on_resolved(&mut io, peer, dial, addresses.map_err(|error| error.to_string()));
+                    links.on_resolved(&mut io, peer, dial, addresses);
                 }
             }
         }

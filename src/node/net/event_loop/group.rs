@@ -80,7 +80,7 @@ pub enum GroupMessage {
 impl LoopGroup {
     pub fn new(members: Arc<[GroupMember]>, own_index: usize, shared: &SharedState) -> LoopGroup {
         let shard = (members[own_index].role == LoopRole::Clients).then(|| shared.served.add_reader());
-        LoopGroup { members, own_index, shard, next_search: Instant::now() }
+        LoopGroup { members, own_index, shard, next_search: raftkv_clock::instant() }
     }
 
     pub fn role(&self) -> LoopRole {

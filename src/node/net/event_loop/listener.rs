@@ -10,23 +10,20 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, AsRawFd};
 use std::time::{Duration, Instant};
 
-use mio::unix::SourceFd;
-use mio::{Interest, Registry, Token};
 use raftkv_base::guard::{Guard, holds};
 
 use super::FIRST_LISTENER;
-use crate::connections::socket::Socket;
-use crate::listening::{ConnectionPool, LISTENERS_MAX, ListeningSocket};
+use crate::listening::{ConnectionPool, LISTENERS_MAX};
+use crate::network::{Acceptor, Interest, Poller, Socket, Token};
 use crate::tls::TlsPolicy;
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop::listener";
 
 pub struct Listener {
-    pub socket: ListeningSocket,
+    pub socket: Box<dyn Acceptor>,
     pub tls: TlsPolicy,
     pub pool: ConnectionPool,
 }
@@ -55,7 +52,7 @@ pub enum Accepted {
 }
 
 impl Listeners {
-    pub fn new(all: Vec<Listener>, registry: &Registry) -> io::Result<Listeners> {
+    pub fn new(all: Vec<Listener>, poller: &dyn Poller) -> io::Result<Listeners> {
         if all.len() > LISTENERS_MAX {
             return Err(io::Error::other(format!(
                 "a port has {} listeners, and the limit is {LISTENERS_MAX}",
@@ -63,8 +60,8 @@ impl Listeners {
             )));
         }
         for (index, listener) in all.iter().enumerate() {
-            let descriptor = listener.socket.as_fd().as_raw_fd();
-            registry.register(&mut SourceFd(&descriptor), Token(FIRST_LISTENER + index), Interest::READABLE)?;
+            let descriptor = listener.socket.descriptor();
+            poller.register(descriptor, Token(FIRST_LISTENER + index), Interest::READABLE)?;
         }
         Ok(Listeners { ready: (0..all.len()).collect(), all, paused_until: None, has_logged_shortage: false })
     }
@@ -82,10 +79,10 @@ impl Listeners {
     /// Takes the listeners off the ready list, and registers them with mio again. The kernel then sends a new event for
     /// each listener that has a pending connection. A full port must not call `accept`, so it has no other way to learn
     /// of pending connections.
-    pub fn rearm(&mut self, registry: &Registry) {
+    pub fn rearm(&mut self, poller: &dyn Poller) {
         self.ready.retain(|index| {
-            let descriptor = self.all[*index].socket.as_fd().as_raw_fd();
-            registry.reregister(&mut SourceFd(&descriptor), Token(FIRST_LISTENER + index), Interest::READABLE).is_err()
+            let descriptor = self.all[*index].socket.descriptor();
+            poller.reregister(descriptor, Token(FIRST_LISTENER + index), Interest::READABLE).is_err()
         });
     }
 
@@ -148,10 +145,10 @@ impl Listeners {
     }
 
     /// Closes the listening sockets, which frees their addresses.
-    pub fn stop(&mut self, registry: &Registry) {
+    pub fn stop(&mut self, poller: &dyn Poller) {
         self.ready.clear();
         for listener in self.all.drain(..) {
-            if let Err(error) = registry.deregister(&mut SourceFd(&listener.socket.as_fd().as_raw_fd())) {
+            if let Err(error) = poller.deregister(listener.socket.descriptor()) {
                 log::debug!(target: LOG_TARGET, "net: the listener can't be deregistered: {error}");
             }
         }

@@ -41,10 +41,13 @@
 //! | `accepting`, `listener` | accepts connections, and moves them to their loop; the listening sockets |
 //! | `group` | several loops for one port, if the operator asks for them |
 //! | `saturation` | tells the operator when a port needs more loops |
+//! | `inspection` | shows the simulator the inside of a loop |
 
 mod accepting;
 mod events;
 pub(crate) mod group;
+#[cfg(feature = "mutants")]
+pub mod inspection;
 mod listener;
 mod saturation;
 mod serving;
@@ -56,7 +59,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use mio::{Events, Token, Waker};
 use raftkv_api::CloseReason;
 use raftkv_interthread::events::{ConnectionId, Deliver, LoopId};
 use raftkv_metrics::NetCounters;
@@ -69,6 +71,7 @@ use crate::event_loop::group::LoopGroup;
 use crate::event_loop::listener::Listeners;
 use crate::event_loop::saturation::Saturation;
 use crate::listening::LISTENERS_MAX;
+use crate::network::{SocketEvent, Token, Waker};
 use crate::peers::Peers;
 use crate::port::PortHandles;
 use crate::tls::CertificateChecks;
@@ -103,7 +106,7 @@ pub struct Net {
     mailbox: Mailbox,
     /// Number of messages that the last turn took from the inbox.
     messages_taken: usize,
-    events: Events,
+    events: Vec<SocketEvent>,
     spinner: Spinner,
     listeners: Listeners,
     /// The connections of the monitoring pool, oldest first. Some of them may have closed.
@@ -165,7 +168,7 @@ impl Net {
     }
 
     /// Runs one turn. The table at the top of this file explains the steps.
-    pub(crate) fn turn(&mut self) -> io::Result<()> {
+    pub fn turn(&mut self) -> io::Result<()> {
         self.sleep()?;
         self.begin_turn();
         self.note_events();
@@ -192,7 +195,7 @@ impl Net {
 
     fn begin_turn(&mut self) {
         let turns = self.counters.turns.fetch_add(1, Ordering::Relaxed);
-        let now = Instant::now();
+        let now = raftkv_clock::instant();
         self.table.begin_turn(now);
         let shares = self.port.shared.memory.shares();
         if shares != self.table.ledger().shares() {
@@ -293,7 +296,7 @@ impl Net {
     /// written, or a short deadline passes.
     fn on_stop(&mut self) {
         log::debug!(target: LOG_TARGET, "net: stopping");
-        self.listeners.stop(self.table.registry());
+        self.listeners.stop(self.table.poller());
         self.clients.stop(&mut self.table, &mut *self.consensus);
         self.stopping.get_or_insert(self.table.now() + self.port.limits.linger_deadline);
 
@@ -302,7 +305,7 @@ impl Net {
         }
     }
 
-    fn is_stopped(&self) -> bool {
+    pub fn is_stopped(&self) -> bool {
         let Some(by) = self.stopping else { return false };
         let writing =
             self.table.iter().any(|(_, connection)| connection.delays_stop()) || self.peers.links.has_output();

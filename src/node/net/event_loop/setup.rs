@@ -5,11 +5,8 @@
 //! port. [`Net::add_loops`] then adds further loops to a port, if the operator has asked for them.
 
 use std::io;
-use std::os::fd::AsFd;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
 
-use mio::{Events, Poll, Waker};
 use raftkv_clock::unix_ms;
 use raftkv_interthread::events::{Deliver, KnownMembers, LoopId, PeerCredit};
 use raftkv_metrics::NetCounters;
@@ -26,15 +23,12 @@ use crate::event_loop::listener::{Listener, Listeners};
 use crate::event_loop::saturation::Saturation;
 use crate::listening::{ConnectionPool, ListenerSettings, ListeningSocket};
 use crate::memory::ledger::SharedLedger;
-use crate::memory::socket_buffers::prepare_listener;
+use crate::network::{Acceptor, Network, SystemNetwork};
 use crate::peers::Peers;
 use crate::port::{PortHandles, PortKind};
 use crate::tls::{CertificateChecks, TlsPolicy};
 use crate::warning_limit::WarningLimit;
 use crate::{BudgetShare, HostParts, LoopRole, Mailbox, Me, Net, NetConfig, SharedRoster};
-
-/// The maximum number of events that mio reports in one call.
-const EVENTS_AT_ONCE: usize = 1024;
 
 /// The settings in which the loops of a port differ.
 struct LoopSettings {
@@ -50,16 +44,34 @@ struct LoopSettings {
 
 impl Net {
     /// Builds the first loop of the node's own port. The loop passes its events to `consensus`, which must never block.
-    pub fn new(config: NetConfig, consensus: Box<dyn Deliver>, peer_credit: PeerCredit) -> io::Result<(Net, Mailbox)> {
-        let port = PortHandles::new(PortKind::Ordered, &config, SharedRoster::of(&config.me));
-        let NetConfig { me, optional_addresses, listeners, spin, seed, shared, redis, .. } = config;
+    pub fn new(
+        mut config: NetConfig,
+        consensus: Box<dyn Deliver>,
+        peer_credit: PeerCredit,
+    ) -> io::Result<(Net, Mailbox)> {
+        let mut listeners: Vec<Box<dyn Acceptor>> = Vec::new();
+        for socket in std::mem::take(&mut config.listeners) {
+            listeners.push(Box::new(ListeningSocket::tcp(socket)?));
+        }
+        Net::on(Arc::new(SystemNetwork), config, listeners, consensus, peer_credit)
+    }
+
+    /// Like [`Net::new`], on any network. `config` must name no listeners.
+    pub fn on(
+        network: Arc<dyn Network>,
+        config: NetConfig,
+        listeners: Vec<Box<dyn Acceptor>>,
+        consensus: Box<dyn Deliver>,
+        peer_credit: PeerCredit,
+    ) -> io::Result<(Net, Mailbox)> {
+        let port = PortHandles::new(PortKind::Ordered, network, &config, SharedRoster::of(&config.me));
+        let NetConfig { me, optional_addresses, spin, seed, shared, redis, .. } = config;
         let listener = |socket| Listener { socket, tls: port.tls.clone(), pool: ConnectionPool::Clients };
-        let listeners = listeners.into_iter().map(|socket| ListeningSocket::tcp(socket).map(listener));
-        let listeners = listeners.collect::<io::Result<_>>()?;
+        let listeners = listeners.into_iter().map(listener).collect();
         let counters = Arc::<NetCounters>::default();
         let parts =
             HostParts { shared, redis, counters: Arc::clone(&counters), cluster_name: me.cluster_name.clone(), seed };
-        let clients = ClientPort::Ordered(OrderedPort::new(&port, resp_host(parts, || unix_ms(SystemTime::now()))));
+        let clients = ClientPort::Ordered(OrderedPort::new(&port, resp_host(parts, || unix_ms(raftkv_clock::date()))));
         let settings = LoopSettings { id: LoopId::FIRST, me, listeners, spin, seed, counters, clients, peer_credit };
         let (mut net, mailbox) = Net::build(port, settings, consensus)?;
         net.peers.links.add_optional_addresses(optional_addresses);
@@ -70,6 +82,7 @@ impl Net {
     /// the port drains its connections and then calls `after_drain` once. The last of these calls must make the node
     /// stop.
     pub fn multiplexed(
+        network: Arc<dyn Network>,
         config: NetConfig,
         listeners: Vec<ListenerSettings>,
         protocol_factory: ProtocolFactory,
@@ -77,7 +90,7 @@ impl Net {
         consensus: Box<dyn Deliver>,
         after_drain: Arc<dyn Fn() + Send + Sync>,
     ) -> io::Result<(Net, Mailbox)> {
-        let port = PortHandles::new(PortKind::Multiplexed, &config, roster);
+        let port = PortHandles::new(PortKind::Multiplexed, network, &config, roster);
         let NetConfig { me, spin, seed, .. } = config;
         let listener = |ListenerSettings { socket, tls, pool }| {
             let tls = match pool {
@@ -98,17 +111,17 @@ impl Net {
 
     fn build(port: PortHandles, settings: LoopSettings, consensus: Box<dyn Deliver>) -> io::Result<(Net, Mailbox)> {
         let LoopSettings { id, me, listeners, spin, seed, counters, clients, peer_credit } = settings;
-        let poll = Poll::new()?;
-        let (mailbox, inbox) = inbox_with(Waker::new(poll.registry(), WAKER)?, Spin::OFF);
+        let (poller, waker) = port.network.poller(WAKER)?;
+        let (mailbox, inbox) = inbox_with(waker, Spin::OFF);
         let shares = port.shared.memory.shares();
         for listener in &listeners {
-            prepare_listener(listener.socket.as_fd(), shares.assured().port_sockets_bytes());
+            listener.socket.fit_buffers(shares.assured().port_sockets_bytes());
         }
-        let listeners = Listeners::new(listeners, poll.registry())?;
-        let saturation = Saturation::new(Instant::now(), port.shared.option_names);
+        let listeners = Listeners::new(listeners, &*poller)?;
+        let saturation = Saturation::new(raftkv_clock::instant(), port.shared.option_names);
         let mut net = Net {
             id,
-            table: ConnectionTable::new(poll, &port, Arc::clone(&counters)),
+            table: ConnectionTable::new(poller, &port, Arc::clone(&counters)),
             peers: Peers::new(me, &port, mailbox.clone(), peer_credit, seed),
             clients: Clients::new(id, &port, clients, Arc::clone(&counters)),
             port,
@@ -117,7 +130,7 @@ impl Net {
             inbox,
             mailbox: mailbox.clone(),
             messages_taken: 0,
-            events: Events::with_capacity(EVENTS_AT_ONCE),
+            events: Vec::new(),
             spinner: Spinner::new(spin),
             listeners,
             monitoring: Vec::new(),

@@ -4,7 +4,7 @@
 //! waking a sleeping thread is slow. Then it sleeps in mio until a socket or the inbox has an event, or until the next deadline.
 
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::Net;
 use crate::limits::{SPIN_EVENTS_MAX, SPIN_PEER_BYTES_MAX};
@@ -80,6 +80,6 @@ impl Net {
             self.stopping,
         ];
         let next = deadlines.into_iter().flatten().min()?;
-        Some(next.saturating_duration_since(Instant::now()))
+        Some(next.saturating_duration_since(raftkv_clock::instant()))
     }
 }

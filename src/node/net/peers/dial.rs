@@ -1,18 +1,9 @@
-//! The pauses between attempts to connect to a peer, and the look-up of the peer's host name. The first event loop uses
-//! both.
-//!
-//! [`Backoff`] only computes the pauses. [`resolve`] starts a short-lived thread for each look-up. So an unresponsive
-//! name server delays only the connection to one peer. The event loop and the other peers don't wait.
+//! The pauses between attempts to connect to a peer, and the result of looking up its name. The first event loop uses both.
 
-use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::Arc;
-use std::thread;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use raftkv_base::{NodeId, Random};
-
-use crate::{LoopMessage, Mailbox};
 
 /// The mean pause while no process answers at a peer's address. The peer may restart without its data, and form a new
 /// cluster of its own. This node must reach the peer before that cluster serves clients, so the pause is short. See
@@ -60,44 +51,7 @@ pub struct Resolved {
     /// attempt.
     pub dial: u64,
     /// At least one address, or the reason why the look-up failed.
-    pub addresses: Result<Vec<SocketAddr>, LookUpError>,
-}
-
-/// Looks up `address`, which has the form `HOST:PORT`. Each call sends exactly one result to the mailbox.
-pub fn resolve(peer: NodeId, dial: u64, address: &Arc<str>, mailbox: &Mailbox) {
-    // An IP address needs no look-up, and so no thread.
-    if let Ok(literal) = address.parse::<SocketAddr>() {
-        mailbox.send(LoopMessage::Resolved(Resolved { peer, dial, addresses: Ok(vec![literal]) }));
-        return;
-    }
-    let (name, to_net) = (Arc::clone(address), mailbox.clone());
-    let look_up = move || {
-        let addresses = addresses_of(&name);
-        to_net.send(LoopMessage::Resolved(Resolved { peer, dial, addresses }));
-    };
-    if let Err(error) = thread::Builder::new().name("resolve".into()).spawn(look_up) {
-        let addresses = Err(LookUpError::NoThread { address: Arc::clone(address), source: error });
-        mailbox.send(LoopMessage::Resolved(Resolved { peer, dial, addresses }));
-    }
-}
-
-fn addresses_of(name: &Arc<str>) -> Result<Vec<SocketAddr>, LookUpError> {
-    let found = name.to_socket_addrs().map_err(|source| LookUpError::Failed { address: Arc::clone(name), source })?;
-    let addresses: Vec<_> = found.collect();
-    if addresses.is_empty() {
-        return Err(LookUpError::NoAddress { address: Arc::clone(name) });
-    }
-    Ok(addresses)
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum LookUpError {
-    #[error("no thread to look up {address}: {source}")]
-    NoThread { address: Arc<str>, source: io::Error },
-    #[error("the name in {address} can't be resolved: {source}")]
-    Failed { address: Arc<str>, source: io::Error },
-    #[error("the name in {address} has no address")]
-    NoAddress { address: Arc<str> },
+    pub addresses: Result<Vec<SocketAddr>, String>,
 }
 
 #[cfg(test)]
@@ -117,12 +71,5 @@ mod tests {
             backoff.reset();
             assert!(backoff.pause(&mut random) <= min * 3 / 2, "seed {seed}");
         }
-    }
-
-    #[test]
-    fn a_name_without_a_port_or_an_address_says_so() {
-        let why = addresses_of(&"localhost".into()).unwrap_err().to_string();
-        assert!(why.contains("localhost can't be resolved"), "{why}");
-        assert!(!addresses_of(&"127.0.0.1:80".into()).unwrap().is_empty());
     }
 }

@@ -4,7 +4,7 @@
 //! itself with a *hello*.
 //!
 //! [`Peers`] runs on the first event loop of the node's own port. The other loops have no peers. It reads and writes the sockets, and
-//! applies the rules of TLS. All other decisions belong to [`Links`], which the simulator runs too.
+//! applies the rules of TLS. All other decisions belong to [`Links`].
 //!
 //! | file | content | pure |
 //! |---|---|---|
@@ -17,7 +17,7 @@
 //! | `outbound`, `inbound` | the sockets on which this node sends; those on which peers send | |
 //! | `credit` | the backpressure on peers | |
 //! | `certification` | the rules of TLS | |
-//! | `dial` | the look-up of an address, and the pauses between attempts | |
+//! | `dial` | the pauses between attempts | |
 //! | `query` | the hello that asks for the members | |
 
 pub(crate) mod addresses;
@@ -34,7 +34,6 @@ mod own_view;
 pub(crate) mod query;
 mod sockets;
 
-use std::hash::{BuildHasher, RandomState};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Instant;
@@ -64,18 +63,18 @@ pub struct Peers {
 
 impl Peers {
     pub fn new(me: Me, port: &PortHandles, mailbox: Mailbox, credit: PeerCredit, seed: u64) -> Peers {
-        let host = SocketHost::new(mailbox, port.clock);
+        let host = SocketHost::new(Arc::clone(&port.network), mailbox, port.clock);
         let settings = LinkSettings {
             me,
             limits: Arc::clone(&port.limits),
             shared: Arc::clone(&port.shared),
             redis: Arc::clone(&port.redis),
             roster: port.roster.clone(),
-            process: NonZeroU64::MIN | RandomState::new().hash_one(seed),
+            process: NonZeroU64::MIN | port.network.draw_process_id(),
             seed,
         };
         Peers {
-            links: Links::new(settings, host.moment_of(Instant::now())),
+            links: Links::new(settings, host.moment_of(raftkv_clock::instant())),
             host,
             limits: Arc::clone(&port.limits),
             shared: Arc::clone(&port.shared),

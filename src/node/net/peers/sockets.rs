@@ -11,16 +11,17 @@ use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::events::{ConnectionId, Deliver, FromNet};
 use raftkv_wire::Identity;
 
-use crate::Mailbox;
 use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection, PeerInput};
-use crate::connections::socket::Socket;
 use crate::connections::transport::Transport;
-use crate::peers::dial::resolve;
+use crate::network::Network;
+use crate::peers::dial::Resolved;
 use crate::peers::links::LinkIo;
+use crate::{LoopMessage, Mailbox};
 
 /// The part of [`Sockets`] that outlives an event.
 pub struct SocketHost {
+    network: Arc<dyn Network>,
     /// The threads that look up names send their answers here.
     mailbox: Mailbox,
     clock: fn() -> Moment,
@@ -29,8 +30,8 @@ pub struct SocketHost {
 }
 
 impl SocketHost {
-    pub fn new(mailbox: Mailbox, clock: fn() -> Moment) -> SocketHost {
-        SocketHost { mailbox, clock, origin: Instant::now() }
+    pub fn new(network: Arc<dyn Network>, mailbox: Mailbox, clock: fn() -> Moment) -> SocketHost {
+        SocketHost { network, mailbox, clock, origin: raftkv_clock::instant() }
     }
 
     #[inline]
@@ -63,12 +64,14 @@ impl LinkIo for Sockets<'_> {
     }
 
     fn look_up(&mut self, peer: NodeId, dial: u64, address: &Arc<str>) {
-        resolve(peer, dial, address, &self.host.mailbox);
+        let mailbox = self.host.mailbox.clone();
+        let on_resolved = move |addresses| _ = mailbox.send(LoopMessage::Resolved(Resolved { peer, dial, addresses }));
+        self.host.network.look_up(address, Arc::new(on_resolved));
     }
 
     fn connect(&mut self, peer: NodeId, address: SocketAddr) -> io::Result<ConnectionId> {
         let role = ConnectionRole::Dialed { peer, input: BytesMut::new() };
-        let mut connection = OpenConnection::new(Transport::plain(Socket::connect(address)?), address, role);
+        let mut connection = OpenConnection::new(Transport::plain(self.host.network.connect(address)?), address, role);
         connection.readable = false;
         connection.writable = false;
         self.table.add_dialed(connection)

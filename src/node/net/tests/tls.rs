@@ -6,8 +6,8 @@ use raftkv_tls::{Anonymous, Certificates, TlsFiles, TlsMode};
 
 use super::*;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
-use crate::connections::socket::Socket;
 use crate::connections::transport::Transport;
+use crate::network::system_socket::SystemSocket;
 
 /// A certificate for both sides. It names `localhost`, and this many further hosts.
 fn tls_in(folder: &tempfile::TempDir, further_hosts: usize) -> NodeTls {
@@ -31,7 +31,8 @@ fn input_that_arrives_while_the_session_holds_plaintext_is_read() {
     let mut session = tls.certificates.trust().dial("localhost").unwrap();
     // A Unix domain socket delivers its bytes before the write returns.
     let (mut client, server) = mio::net::UnixStream::pair().unwrap();
-    let transport = Transport::undecided(Socket::accepted_unix(server), Some(tls), None, Anonymous::Refused, None);
+    let transport =
+        Transport::undecided(Box::new(SystemSocket::accepted_unix(server)), Some(tls), None, Anonymous::Refused, None);
     let role = ConnectionRole::Arriving { since: Moment::ZERO, listener: 0 };
     let mut connection = OpenConnection::new(transport, ([127, 0, 0, 1], 1).into(), role);
     let mut chunk = [0; 4096];

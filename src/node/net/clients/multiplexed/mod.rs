@@ -27,9 +27,9 @@ use crate::clients::{LoopPhase, NextStep};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::connections::pauses::pause_in;
-use crate::connections::socket::Socket;
 use crate::dispatcher::write_pattern::WritePattern;
 use crate::listening::{ConnectionPool, ListenerSettings, MONITORING_BUFFERED_BYTES_MAX};
+use crate::network::Socket;
 use crate::port::{PortCounts, PortHandles};
 use crate::tls::TlsPolicy;
 use crate::{
@@ -228,7 +228,7 @@ impl MultiplexedPort {
             tls: port.tls.clone(),
             clock: port.clock,
             now: (port.clock)(),
-            turn_began: Instant::now(),
+            turn_began: raftkv_clock::instant(),
             paused: Duration::ZERO,
             drain: Drain::NotBegun,
             retries: RetryPacer::default(),

@@ -247,7 +247,13 @@ impl Links {
     /// send its reason for ending the link. All other input breaks the link.
     pub fn on_reply_frame(&mut self, io: &mut impl LinkIo, peer: NodeId, host: IpAddr, frame: Result<Bytes, BadFrame>) {
         let is_up = self.links.get(&peer).is_some_and(Link::is_up);
-        match frame.and_then(raftkv_wire::decode_hello_reply) {
+        let reply = frame.and_then(raftkv_wire::decode_hello_reply);
+        #[cfg(feature = "mutants")]
+        let reply = reply.map(|mut reply| {
+            crate::inspection::report(crate::inspection::LoopStep::HelloAnswered(&mut reply));
+            reply
+        });
+        match reply {
             Ok(reply) if is_up => self.on_link_ended(io, peer, &reply),
             Ok(reply) => self.on_hello_reply(io, peer, host, &reply),
             Err(_) if is_up => self.lose_link(io, peer, CloseReason::BadFrame, UNEXPECTED),

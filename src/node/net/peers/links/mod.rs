@@ -204,6 +204,11 @@ impl Links {
         self.inbound.get(&peer).map(|inbound| inbound.connection)
     }
 
+    #[cfg(feature = "mutants")]
+    pub fn longest_queue_bytes(&self) -> usize {
+        self.links.values().map(Link::queued_bytes).max().unwrap_or(0)
+    }
+
     /// Whether any link is up and has messages in its queue.
     pub fn has_output(&self) -> bool {
         self.links.values().any(Link::has_output)

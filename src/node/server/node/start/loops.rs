@@ -1,12 +1,13 @@
 //! The event loops of a node, and their channels to and from consensus. Each port has one loop, unless the operator asks for more.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
-use raftkv_interthread::events::{Deliver, FromNet, KnownMembers, LoopId, Outbox, ToNet};
-use raftkv_net::{BudgetSizing, LoopMessage, LoopRole, Mailbox, Me, MultiplexedSettings, Net, NetConfig};
+use raftkv_interthread::events::{Deliver, FromNet, KnownMembers};
+use raftkv_net::network::SystemNetwork;
+use raftkv_net::{BudgetSizing, LoopRole, Mailbox, Mailboxes, Me, MultiplexedSettings, Net, NetConfig};
 use raftkv_threads::{InboxSender, Spin};
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::end::{End, ShutdownHandle, spawn};
@@ -60,8 +61,7 @@ impl PortLoops {
 
     /// The mailboxes of the node's own port.
     pub fn own_mailboxes(&self) -> Mailboxes {
-        let first_with_clients = self.nets.iter().position(Net::serves_clients).expect("some loop serves clients");
-        Mailboxes { own: self.mailboxes.clone(), first_with_clients, http: OnceLock::new() }
+        Mailboxes::new(&self.nets, self.mailboxes.clone())
     }
 
     /// The names of the threads begin with `name`. Without one of its loops, the node must end.
@@ -81,65 +81,6 @@ impl PortLoops {
             spawn(name, shutdown.clone(), move || net.run().inspect_err(report))
         };
         self.nets.into_iter().map(spawn_one).collect()
-    }
-}
-
-pub struct Mailboxes {
-    /// Those of the node's own port.
-    pub own: Vec<Mailbox>,
-    /// From this position on, the loops of `own` serve clients.
-    first_with_clients: usize,
-    pub http: OnceLock<Vec<Mailbox>>,
-}
-
-impl Outbox for Mailboxes {
-    fn send_all(&self, events: &mut Vec<ToNet>) {
-        match (&self.own[..], self.http.get()) {
-            ([only], None) => raftkv_net::send_all(only, events),
-            (_, http) => self.sort_and_send(events, http.map_or(&[], Vec::as_slice)),
-        }
-    }
-}
-
-impl Mailboxes {
-    fn sort_and_send(&self, events: &mut Vec<ToNet>, http: &[Mailbox]) {
-        // For each port, one bit for each loop that has got a message.
-        let (ports, mut written) = ([&self.own[..], http], [0_u128; 2]);
-        let mut put = |LoopId(id): LoopId, event| {
-            let (port, position) = (id / LoopId::FIRST_OF_HTTP.0, id % LoopId::FIRST_OF_HTTP.0);
-            ports[usize::from(port)][usize::from(position)].put(LoopMessage::Event(event));
-            written[usize::from(port)] |= 1 << position;
-        };
-        for event in events.drain(..) {
-            match &event {
-                ToNet::Reply { origin, .. } => put(origin.address.loop_id(), event),
-                ToNet::WatchSignal(engine) => put(LoopId(engine.0 as u8), event),
-                ToNet::Notifications(notices) if self.own.len() > 1 => {
-                    for position in self.first_with_clients..self.own.len() {
-                        put(LoopId(position as u8), ToNet::Notifications(notices.clone()));
-                    }
-                }
-                ToNet::DrainClients(drain) => {
-                    for mailbox in ports.into_iter().flatten() {
-                        mailbox.send(LoopMessage::Event(ToNet::DrainClients(*drain)));
-                    }
-                }
-                _ => put(LoopId::FIRST, event),
-            }
-        }
-        // The first loop comes first, because it has the messages for peers.
-        for (mailboxes, mut positions) in ports.into_iter().zip(written) {
-            while positions != 0 {
-                mailboxes[positions.trailing_zeros() as usize].ring();
-                positions &= positions - 1;
-            }
-        }
-    }
-
-    pub fn stop_all(&self) {
-        for mailbox in self.http.get().into_iter().flatten().chain(&self.own) {
-            mailbox.send(LoopMessage::Event(ToNet::Stop));
-        }
     }
 }
 
@@ -174,7 +115,8 @@ impl Node {
             }
         });
         let (port, to_consensus) = ((self.access.roster.clone(), counters), ToConsensus::boxed(&self.core.inbox));
-        let first = Net::multiplexed(config, listeners, open, port, to_consensus, after_drain).map_err(failed)?;
+        let first = Net::multiplexed(Arc::new(SystemNetwork), config, listeners, open, port, to_consensus, after_drain)
+            .map_err(failed)?;
         let loops = PortLoops::new(first, self.net_threads, &self.core.inbox).map_err(failed)?;
         assert!(self.mailboxes.http.set(loops.mailboxes.clone()).is_ok(), "a node has one HTTP port");
         self.loops.extend(loops.spawn("http", &self.core.shutdown).map_err(failed)?);

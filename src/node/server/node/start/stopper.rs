@@ -3,11 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use raftkv_net::LoopMessage;
+use raftkv_net::{LoopMessage, Mailboxes};
 use raftkv_threads::InboxSender;
 use raftkv_workers::consensus::ConsensusEvent;
-
-use super::loops::Mailboxes;
 
 /// Asks a running node to stop. Any thread may use it, any number of times.
 #[derive(Clone)]

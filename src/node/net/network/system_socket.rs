@@ -5,15 +5,14 @@
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{IpAddr, Shutdown, SocketAddr};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::time::Duration;
 
 use mio::net::{TcpStream, UnixStream};
-use mio::unix::SourceFd;
-use mio::{Interest, Registry, Token};
 use rustix::net::RecvFlags;
 use socket2::{SockRef, TcpKeepalive};
 
+use super::Stream;
 use crate::memory::socket_buffers::{KernelMemory, SocketBuffers};
 use crate::traffic;
 
@@ -35,18 +34,18 @@ const PEER_UNSENT_BYTES: u32 = 128 * 1024;
 const MULTIPLEXED_UNSENT_BYTES: u32 = 256 * 1024;
 
 #[derive(Debug)]
-pub struct Socket {
+pub struct SystemSocket {
     stream: TcpStream,
     buffers: SocketBuffers,
 }
 
-impl Socket {
-    fn new(stream: TcpStream) -> Socket {
-        Socket { stream, buffers: SocketBuffers::default() }
+impl SystemSocket {
+    fn new(stream: TcpStream) -> SystemSocket {
+        SystemSocket { stream, buffers: SocketBuffers::default() }
     }
 
     /// Sets the options of an accepted connection.
-    pub fn accepted(stream: TcpStream) -> io::Result<Socket> {
+    pub fn accepted(stream: TcpStream) -> io::Result<SystemSocket> {
         // The socket keeps the system's defaults for TCP's acknowledgements and congestion control. Other settings
         // change the store's write throughput by at most 5 %.
         stream.set_nodelay(true)?;
@@ -54,58 +53,52 @@ impl Socket {
         socket.set_tcp_keepalive(&KEEPALIVE)?;
         #[cfg(target_os = "linux")]
         socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
-        Ok(Socket::new(stream))
+        Ok(SystemSocket::new(stream))
     }
 
     /// Wraps a Unix domain socket in the type for TCP. Both kinds take the same system calls for their input and
     /// output.
-    pub fn accepted_unix(stream: UnixStream) -> Socket {
-        Socket::new(TcpStream::from_std(OwnedFd::from(stream).into()))
+    pub fn accepted_unix(stream: UnixStream) -> SystemSocket {
+        SystemSocket::new(TcpStream::from_std(OwnedFd::from(stream).into()))
     }
 
-    /// The address to which the other side has connected. `None` for a Unix domain socket.
-    pub fn local_ip(&self) -> Option<IpAddr> {
+    pub fn connect(address: SocketAddr) -> io::Result<SystemSocket> {
+        Ok(SystemSocket::new(TcpStream::connect(address)?))
+    }
+}
+
+impl Stream for SystemSocket {
+    fn descriptor(&self) -> RawFd {
+        self.stream.as_raw_fd()
+    }
+
+    fn local_ip(&self) -> Option<IpAddr> {
         Some(self.stream.local_addr().ok()?.ip().to_canonical())
     }
 
-    /// Keeps the kernel's send queue short, so that HTTP/2 can choose which stream sends next. An error is ignored,
-    /// because it costs only latency.
-    pub fn prepare_multiplexing(&mut self) {
+    /// An error is ignored, because it costs only latency.
+    fn prepare_multiplexing(&mut self) {
         self.buffers.set_unsent_bytes_max(self.stream.as_fd(), MULTIPLEXED_UNSENT_BYTES);
     }
 
-    /// See [`SocketBuffers::limit`].
-    pub fn limit_buffers(&mut self, bytes: Option<usize>) {
+    fn limit_buffers(&mut self, bytes: Option<usize>) {
         self.buffers.limit(self.stream.as_fd(), bytes);
     }
 
-    /// See [`SocketBuffers::write_bytes_max`].
-    #[inline]
-    pub fn write_bytes_max(&self) -> usize {
+    fn write_bytes_max(&self) -> usize {
         self.buffers.write_bytes_max().unwrap_or(usize::MAX)
     }
 
-    pub fn kernel_memory(&self) -> KernelMemory {
+    fn kernel_memory(&self) -> KernelMemory {
         KernelMemory::of(self.as_fd())
     }
 
-    /// Makes the close reset the connection. After an ordinary close, the kernel keeps the unsent output for minutes.
-    pub fn discard_output_at_close(&self) {
+    fn discard_output_at_close(&self) {
         let _ = SockRef::from(self).set_linger(Some(Duration::ZERO));
     }
 
-    /// Begins to connect to a peer. The socket becomes writable when the attempt has ended. [`Socket::connected`]
-    /// then returns the result.
-    pub fn connect(address: SocketAddr) -> io::Result<Socket> {
-        Ok(Socket::new(TcpStream::connect(address)?))
-    }
-
-    /// Whether the attempt to connect has succeeded. Returns `Ok(false)` while it continues.
-    ///
-    /// The connection breaks when the peer does not acknowledge data within `silence`. Without this limit, TCP could
-    /// wait a minute after a network partition before it retransmits. A new connection would work at once.
-    pub fn connected(&self, silence: Duration) -> io::Result<bool> {
-        let Socket { stream, .. } = self;
+    fn connected(&self, silence: Duration) -> io::Result<bool> {
+        let SystemSocket { stream, .. } = self;
         if let Some(error) = stream.take_error()? {
             return Err(error);
         }
@@ -132,33 +125,24 @@ impl Socket {
         }
     }
 
-    pub fn register(&self, registry: &Registry, token: Token) -> io::Result<()> {
-        registry.register(&mut SourceFd(&self.as_fd().as_raw_fd()), token, Interest::READABLE | Interest::WRITABLE)
-    }
-
-    pub fn deregister(&self, registry: &Registry) -> io::Result<()> {
-        registry.deregister(&mut SourceFd(&self.as_fd().as_raw_fd()))
-    }
-
-    /// Returns the next byte, and leaves it in the socket. Returns 0 at the end of the input.
-    pub fn peek(&self) -> io::Result<u8> {
+    fn peek(&self) -> io::Result<u8> {
         let mut byte = [0];
         rustix::net::recv(self, &mut byte, RecvFlags::PEEK)?;
         Ok(byte[0])
     }
 
-    pub fn end_output(&self) -> io::Result<()> {
+    fn end_output(&self) -> io::Result<()> {
         SockRef::from(self).shutdown(Shutdown::Write)
     }
 }
 
-impl AsFd for Socket {
+impl AsFd for SystemSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.stream.as_fd()
     }
 }
 
-impl Read for Socket {
+impl Read for SystemSocket {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let bytes = (&*SockRef::from(&*self)).read(into)?;
         traffic::count(bytes);
@@ -167,7 +151,7 @@ impl Read for Socket {
     }
 }
 
-impl Write for Socket {
+impl Write for SystemSocket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.write_vectored(&[IoSlice::new(bytes)])
     }
@@ -194,13 +178,12 @@ impl Write for Socket {
 mod tests {
     use std::net::TcpListener;
 
-    use mio::{Events, Poll};
-
     use super::*;
+    use crate::network::{Interest, Network, SystemNetwork, Token};
 
     /// How long the kernel waits for a silent side, according to the options of the socket.
-    fn silence_timeout(socket: &Socket) -> Duration {
-        let Socket { stream, .. } = socket;
+    fn silence_timeout(socket: &SystemSocket) -> Duration {
+        let SystemSocket { stream, .. } = socket;
         let socket = SockRef::from(stream);
         assert!(socket.keepalive().unwrap(), "no keep-alive packets are sent");
         let retry_time = socket.tcp_keepalive_interval().unwrap() * socket.tcp_keepalive_retries().unwrap();
@@ -210,21 +193,21 @@ mod tests {
     #[test]
     fn a_side_that_vanished_is_noticed_within_two_minutes_by_both_kinds_of_connections() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let dialed = Socket::connect(listener.local_addr().unwrap()).unwrap();
-        let (mut poll, mut events) = (Poll::new().unwrap(), Events::with_capacity(8));
-        dialed.register(poll.registry(), Token(0)).unwrap();
+        let dialed = SystemSocket::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut poller, _) = SystemNetwork.poller(Token(1)).unwrap();
+        poller.register(dialed.descriptor(), Token(0), Interest::WRITABLE).unwrap();
         let silence = Duration::from_secs(3);
         while !dialed.connected(silence).unwrap() {
-            poll.poll(&mut events, None).unwrap();
+            poller.wait(&mut Vec::new(), None).unwrap();
         }
         let (stream, _) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
-        let accepted = Socket::accepted(TcpStream::from_std(stream)).unwrap();
+        let accepted = SystemSocket::accepted(TcpStream::from_std(stream)).unwrap();
         let two_minutes = Duration::from_secs(120);
         assert!(silence_timeout(&accepted) <= two_minutes && silence_timeout(&dialed) <= two_minutes);
         #[cfg(target_os = "linux")]
         for (socket, longest) in [(&accepted, two_minutes), (&dialed, silence)] {
-            let Socket { stream, .. } = socket;
+            let SystemSocket { stream, .. } = socket;
             let unacknowledged = SockRef::from(stream).tcp_user_timeout().unwrap();
             assert!(unacknowledged.is_some_and(|time| time <= longest), "{unacknowledged:?}");
         }

@@ -1,0 +1,72 @@
+//! Shows the simulator's checkers the inside of a loop, which no socket and no channel reveals. Only the feature `mutants` compiles
+//! this file.
+
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::os::fd::RawFd;
+
+use raftkv_interthread::events::{ConnectionId, LoopId};
+use raftkv_wire::HelloReply;
+
+use crate::connections::connection::ConnectionRole;
+use crate::{Dispatcher, Net, PendingRequest};
+
+/// A step within a turn.
+pub enum LoopStep<'a> {
+    /// The client at this remote address has reached the loop that serves it.
+    Accepted(SocketAddr, LoopId, ConnectionId),
+    /// The requests go to the scheduler.
+    Submitted(LoopId, ConnectionId, &'a [PendingRequest]),
+    ReadByLease {
+        is_confirmed: bool,
+    },
+    ReadInRound,
+    /// A connection has closed while its requests were in the fair queue.
+    ClosedWhileWaiting,
+    /// The observer may change the reply to that of an older program.
+    HelloAnswered(&'a mut HelloReply),
+}
+
+thread_local! {
+    static OBSERVER: Cell<fn(LoopStep<'_>)> = const { Cell::new(|_| {}) };
+}
+
+/// `observer` sees the steps of all loops on this thread.
+pub fn observe_with(observer: fn(LoopStep<'_>)) {
+    OBSERVER.set(observer);
+}
+
+pub(crate) fn report(step: LoopStep<'_>) {
+    OBSERVER.get()(step);
+}
+
+/// A connection between two turns.
+pub struct ConnectionView {
+    pub descriptor: RawFd,
+    /// The loop will not read before the socket's next event.
+    pub awaits_input: bool,
+    /// The buffers of a client of the node's own port.
+    pub client_bytes: usize,
+}
+
+impl Net {
+    pub fn dispatcher(&mut self) -> &mut Dispatcher {
+        self.clients.dispatcher()
+    }
+
+    pub fn connections(&self) -> impl Iterator<Item = ConnectionView> {
+        self.table.iter().map(|(_, connection)| ConnectionView {
+            descriptor: connection.transport.socket.descriptor(),
+            awaits_input: !connection.readable,
+            client_bytes: match &connection.role {
+                ConnectionRole::Ordered(client) => client.pipeline.buffered_bytes(),
+                _ => 0,
+            },
+        })
+    }
+
+    /// The longest queue for a peer.
+    pub fn link_queue_bytes(&self) -> usize {
+        self.peers.links.longest_queue_bytes()
+    }
+}
