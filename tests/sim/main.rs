@@ -62,7 +62,6 @@ mod rejoins;
 mod runs;
 mod shrink;
 mod slow_election;
-#[allow(dead_code)]
 mod threads;
 mod trace;
 mod workload;

@@ -307,7 +307,6 @@ impl World {
             SECOND
         };
         let reply = match parcel {
-            Parcel::Opened => return,
             Parcel::Closed => return self.ask_after(who, pause),
             Parcel::Bytes(bytes) => {
                 asker.input.extend_from_slice(bytes);

@@ -51,6 +51,7 @@ impl World {
             let high = self.random.within(20 * MILLI, LINK_DELAY_MAX);
             self.plan.network.delay = Delay { low: high * 9 / 10, high, tail_rate: 0, tail_high: 0 };
         }
+        self.network.follow_plan(&self.plan);
         let link = self.plan.network.delay.high;
         self.trace.note(self.now, 0, Kind::Phase, 2, format_args!("fsyncs take {fsyncs:?} ns, links {link} ns"));
         self.tally.count(Fault::SlowElection);
@@ -95,6 +96,7 @@ impl World {
                 self.plan.network.delay = election.usual_delay;
                 self.plan.distant = election.distant;
                 self.liveness.slow_election = None;
+                self.network.follow_plan(&self.plan);
                 return self.begin_healing();
             }
             leader => {

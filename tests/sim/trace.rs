@@ -23,8 +23,6 @@ pub enum Kind {
     Persist,
     Lead,
     Commit,
-    LinkUp,
-    LinkDown,
     Lose,
     Receive,
     Ask,

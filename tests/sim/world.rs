@@ -10,7 +10,6 @@ use bytes::Bytes;
 use linearizability::Limits;
 use raftkv_base::Random;
 use raftkv_base::lowered_limits::lower;
-use raftkv_interthread::events::{ConnectionId, ToNet};
 
 use super::agents::{Agent, EtcdAgent};
 use super::availability::Availability;
@@ -19,7 +18,7 @@ use super::checkers::{Verdict, ensure};
 use super::checks::Checks;
 use super::client::greedy::GreedyClient;
 use super::client::monitor::Monitor;
-use super::client::{Client, Conn, Parcel};
+use super::client::{Client, Connections};
 use super::clock::ClockBounds;
 use super::disk::fault_counts;
 use super::drills::Course;
@@ -27,7 +26,7 @@ use super::faults::{Fault, Tally};
 use super::healing::HealingState;
 use super::liveness::Liveness;
 use super::nemesis::FaultEnd;
-use super::network::{LookUp, Network, Stage, WireEvent, WireId};
+use super::network::{Network, NetworkEvent};
 use super::node::{Actor, Node};
 use super::operator::Operator;
 use super::plan::{Load, Nemesis, Plan, SECOND};
@@ -64,34 +63,7 @@ pub enum Event {
         epoch: u32,
         while_it: Fault,
     },
-    Wire {
-        wire: WireId,
-        sent_at: Time,
-        event: WireEvent,
-    },
-    Frame {
-        wire: WireId,
-        frame: Bytes,
-    },
-    /// The net thread of a node continues with the reads of a connection.
-    Reading {
-        at: usize,
-        epoch: u32,
-        connection: ConnectionId,
-        stage: Stage,
-    },
-    /// The time of a session on the HTTP port has come.
-    HttpWake {
-        at: usize,
-        epoch: u32,
-    },
-    ToServer {
-        conn: u32,
-    },
-    ToClient {
-        conn: u32,
-        parcel: Parcel,
-    },
+    Network(NetworkEvent),
     ClientWake {
         client: u8,
         wake: u64,
@@ -101,8 +73,6 @@ pub enum Event {
         wake: u64,
     },
     GreedyBurst,
-    /// A slow look-up of a name ends.
-    LookedUp(Box<LookUp>),
     /// Looks at the availability of the cluster.
     Sample,
     MonitorWake {
@@ -156,8 +126,12 @@ impl Queue {
         self.events.insert((due, tie, self.number), event);
     }
 
-    fn pop(&mut self) -> Option<(Time, Event)> {
-        self.events.pop_first().map(|((due, ..), event)| (due, event))
+    fn next_due(&self) -> Time {
+        self.events.keys().next().expect("nodes tick for ever").0
+    }
+
+    fn pop(&mut self) -> Event {
+        self.events.pop_first().expect("nodes tick for ever").1
     }
 }
 
@@ -186,7 +160,7 @@ pub struct World {
     pub agents: Vec<Agent>,
     pub etcd_agents: Vec<EtcdAgent>,
     pub clocks: ClockBounds,
-    pub conns: Vec<Conn>,
+    pub conns: Connections,
     pub keys: Vec<Bytes>,
     pub checks: Checks,
     pub trace: Trace,
@@ -203,7 +177,6 @@ pub struct World {
     pub asked: u64,
     pub answered: u64,
     pub refused: u64,
-    pub scratch_net: Vec<ToNet>,
 }
 
 impl World {
@@ -215,11 +188,13 @@ impl World {
         let queue = Queue { events: BTreeMap::new(), random: random.split(), number: 0 };
         let nodes = (0..plan.slots()).map(|at| Node::new(at, &plan, &mut random)).collect();
         let clients = (0..plan.clients).map(|_| Client::new(random.split(), plan.readers)).collect();
+        let network = Network::new(&plan, &mut random);
         World {
             now: 0,
             queue,
             nodes,
-            network: Network::new(plan.slots()),
+            conns: Connections::new(&network),
+            network,
             clients,
             greedy: GreedyClient::default(),
             monitor: Monitor::default(),
@@ -229,7 +204,6 @@ impl World {
             agents: Vec::new(),
             etcd_agents: Vec::new(),
             clocks: ClockBounds::default(),
-            conns: Vec::new(),
             keys: (0..plan.keys).map(|key| format!("k{key}").into()).collect(),
             checks: Checks::new(&plan),
             trace: Trace::new(readers),
@@ -243,7 +217,6 @@ impl World {
             asked: 0,
             answered: 0,
             refused: 0,
-            scratch_net: Vec::new(),
             random,
             plan,
         }
@@ -255,13 +228,6 @@ impl World {
 
     pub fn schedule_at(&mut self, due: Time, event: Event) {
         self.queue.push(due, event);
-    }
-
-    /// When a paused node will handle an event that comes now. The events keep their order.
-    pub fn after_pause(&mut self, at: usize) -> Time {
-        let node = &mut self.nodes[at];
-        node.pause_backlog += 1;
-        node.paused_until + node.pause_backlog
     }
 
     /// Whether the clients and the agents must begin no request now. Steady requests would hide work that only a request sets off.
@@ -318,28 +284,31 @@ impl World {
         self.schedule(0, Event::Sample);
         self.schedule(self.plan.faults_end(), Event::FaultsEnd);
         while self.phase != Phase::Over {
-            let (due, event) = self.queue.pop().expect("nodes tick for ever");
-            assert!(due >= self.now, "time goes back");
-            self.now = due;
-            self.on_event(event)?;
+            self.step()?;
         }
         self.finish()
+    }
+
+    /// Goes to the next event of the queue or of the kernel.
+    fn step(&mut self) -> Verdict {
+        let mut kernel = self.network.kernel.lock();
+        let queued = self.queue.next_due();
+        let due = kernel.next_due().map_or(queued, |due| due.min(queued));
+        assert!(due >= self.now, "time goes back");
+        self.now = due;
+        kernel.advance(due);
+        drop(kernel);
+        if due == queued {
+            let event = self.queue.pop();
+            self.on_event(event)?;
+        }
+        self.serve_polls()
     }
 
     fn on_event(&mut self, event: Event) -> Verdict {
         match event {
             Event::Wake { at, epoch, actor } => self.on_wake(usize::from(at), epoch, actor),
-            Event::Frame { wire, frame } => self.on_frame(wire, frame),
-            Event::Reading { at, epoch, connection, stage } if self.nodes[at].epoch == epoch => {
-                self.on_reading(at, connection, stage)
-            }
-            Event::HttpWake { at, epoch } if self.nodes[at].epoch == epoch => {
-                self.on_http_wake(at, epoch);
-                Ok(())
-            }
-            Event::Reading { .. } | Event::HttpWake { .. } => Ok(()),
-            Event::ToServer { conn } => self.on_parcel_for_server(conn),
-            Event::ToClient { conn, parcel } => self.on_parcel_for_client(conn, parcel),
+            Event::Network(event) => self.on_network_event(event),
             Event::ClientWake { client, wake } => self.on_client_wake(usize::from(client), wake),
             Event::Started { at, epoch } if self.nodes[at].epoch == epoch => self.on_started(at),
             Event::Restart { at, epoch } if self.nodes[at].epoch == epoch => {
@@ -359,7 +328,6 @@ impl World {
                 Ok(())
             }
             Event::Started { .. } | Event::Restart { .. } | Event::Resume { .. } => Ok(()),
-            Event::Wire { wire, sent_at, event } => self.on_wire_event(wire, sent_at, event),
             Event::MonitorWake { wake } => self.on_monitor_wake(wake),
             Event::Recurring(nemesis) => {
                 self.on_recurring(nemesis);
@@ -370,7 +338,6 @@ impl World {
                 self.on_greedy_burst();
                 Ok(())
             }
-            Event::LookedUp(look_up) => self.on_looked_up(look_up),
             Event::Sample => self.on_sample(),
             Event::Nemesis => self.on_nemesis(),
             Event::Ask { who, wake } => {

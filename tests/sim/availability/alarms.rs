@@ -28,7 +28,7 @@ impl World {
         for at in 0..self.plan.nodes {
             if self.alarm_of(at) == Some((term, false))
                 && self.has_seat(at, members)
-                && !self.network.is_blocked(leader, at)
+                && self.network.paths.is_clear(leader, at)
             {
                 self.availability.lacks_alarm_since.insert(at, earlier.get(&at).copied().unwrap_or(self.now));
             }

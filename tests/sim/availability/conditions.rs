@@ -139,8 +139,6 @@ impl World {
     pub(super) fn is_path_clear(&self, from: usize, to: usize) -> bool {
         let network = &self.network;
         let can_dial = self.nodes[to].addresses.len() == 1 && !network.dialing.is_disturbed(self.now, from, to);
-        !network.is_blocked(from, to)
-            && !network.is_clogged(from, to)
-            && (can_dial || network.has_link(from, self.process_in(to)))
+        network.paths.is_clear(from, to) && (can_dial || self.has_link(from, to))
     }
 }

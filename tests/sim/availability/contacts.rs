@@ -13,20 +13,24 @@ use crate::world::{Time, World};
 /// The times at which one node has last had each kind of contact with its peers.
 #[derive(Clone, Default)]
 pub struct Contacts {
-    frames: BTreeMap<InstanceId, Time>,
-    handshakes: BTreeMap<NodeId, Time>,
+    messages: BTreeMap<InstanceId, Time>,
+    signs_of_life: BTreeMap<NodeId, Time>,
     links: BTreeMap<NodeId, Time>,
     /// The term that the node leads, and the first sample in that term.
     lead: Option<(Term, Time)>,
 }
 
 impl Contacts {
-    pub fn on_frame(&mut self, now: Time, from: InstanceId) {
-        self.frames.insert(from, now);
+    pub fn on_message(&mut self, now: Time, from: InstanceId) {
+        self.messages.insert(from, now);
+    }
+
+    pub fn on_sign_of_life(&mut self, now: Time, peer: NodeId) {
+        self.signs_of_life.insert(peer, now);
     }
 
     pub fn on_handshake(&mut self, now: Time, peer: NodeId) {
-        self.handshakes.insert(peer, now);
+        self.on_sign_of_life(now, peer);
         self.links.insert(peer, now);
     }
 }
@@ -34,12 +38,12 @@ impl Contacts {
 impl World {
     pub(super) fn sample_contacts(&mut self) {
         for at in 0..self.nodes.len() {
-            let term = self.led_term(at);
+            let (term, linked) = (self.led_term(at), self.linked_peers(at));
             let contacts = &mut self.availability.contacts[at];
             if contacts.lead.map(|(term, _)| term) != term {
                 contacts.lead = term.map(|term| (term, self.now));
             }
-            contacts.links.extend(self.network.linked_peers(at).map(|peer| (peer, self.now)));
+            contacts.links.extend(linked.into_iter().map(|peer| (peer, self.now)));
         }
     }
 
@@ -53,8 +57,8 @@ impl World {
     /// Whether the member was silent for too long at `time`, and has stayed so.
     pub(super) fn is_silent(&self, leader: usize, member: &Member, time: Time) -> bool {
         let contacts = &self.availability.contacts[leader];
-        let frame = member.instance.and_then(|instance| contacts.frames.get(&instance));
-        let heard_at = frame.max(contacts.handshakes.get(&member.id)).copied().unwrap_or_default();
+        let message = member.instance.and_then(|instance| contacts.messages.get(&instance));
+        let heard_at = message.max(contacts.signs_of_life.get(&member.id)).copied().unwrap_or_default();
         let silence_max = (self.plan.election_time() + self.plan.heartbeat.as_nanos() as Time) * 11 / 10;
         member.id != self.nodes[leader].id
             && heard_at.max(self.attentive_since(leader)) + silence_max + NOTICE_DELAY < time

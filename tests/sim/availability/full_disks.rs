@@ -60,7 +60,7 @@ impl World {
         let usable = self.slots_with(|at| self.availability.conditions[at].is_fit && !is_full(at));
         let needed = self.checks.needed();
         let can_write = |leader: usize| {
-            let has_link = |from, to| from == to || self.network.has_link(from, self.process_in(to));
+            let has_link = |from, to| from == to || self.has_link(from, to);
             let linked =
                 self.connected_with(leader) & self.slots_with(|at| has_link(leader, at) && has_link(at, leader));
             !is_full(leader) && needed.iter().all(|members| self.is_quorum_of(usable & linked, members))

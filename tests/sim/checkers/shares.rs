@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 use raftkv_api::access::Caller;
 use raftkv_interthread::events::{LoopId, Origin, ReplyAddress, RequestClass};
-use raftkv_net::PendingRequest;
 
 use super::{Verdict, Violation, ensure};
 use crate::client::greedy::GREEDY_ADDRESS;
@@ -26,7 +25,6 @@ pub struct Shares {
     /// The sequence of each write that has not been admitted, and the time since which it waits.
     waiting: BTreeMap<ReplyAddress, VecDeque<(u64, usize)>>,
     loops: BTreeMap<LoopId, AdmittedWrites>,
-    violation: Option<Violation>,
 }
 
 #[derive(Default)]
@@ -42,20 +40,12 @@ impl Shares {
         Shares { overtaking_max: Some(TURNS_MAX * WRITE_COST_BYTES_MAX.div_ceil(work_bytes_min)), ..Shares::default() }
     }
 
-    pub fn on_submitted(&mut self, address: ReplyAddress, pending: &[PendingRequest]) {
-        for write in pending.iter().filter(|pending| pending.request.is_write()) {
-            let now = self.loops.entry(address.loop_id()).or_default().callers.len();
-            self.waiting.entry(address).or_default().push_back((write.sequence, now));
-        }
+    pub fn on_submitted(&mut self, address: ReplyAddress, sequence: u64) {
+        let now = self.loops.entry(address.loop_id()).or_default().callers.len();
+        self.waiting.entry(address).or_default().push_back((sequence, now));
     }
 
-    pub fn on_write_admitted(&mut self, origin: &Origin) {
-        if let Err(violation) = self.check(origin) {
-            self.violation.get_or_insert(violation);
-        }
-    }
-
-    fn check(&mut self, origin: &Origin) -> Verdict {
+    pub fn on_write_admitted(&mut self, origin: &Origin) -> Verdict {
         let Some(waiting) = self.waiting.get_mut(&origin.address) else { return Ok(()) };
         // A stopping node may have refused the earlier writes. Otherwise their admission fails this check.
         waiting.retain(|(sequence, _)| *sequence >= origin.sequence);
@@ -79,9 +69,5 @@ impl Shares {
         ensure(FAIRNESS, self.overtaking_max.is_none_or(|most| overtaking <= most), || {
             format!("another address had {overtaking} writes in a row admitted while {origin:?} waited")
         })
-    }
-
-    pub fn verdict(&mut self) -> Verdict {
-        self.violation.take().map_or(Ok(()), Err)
     }
 }

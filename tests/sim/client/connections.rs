@@ -1,46 +1,161 @@
-//! The connections between clients and nodes. Their bytes arrive late, but in order.
+//! The clients' ends of their connections: simulated sockets, with TLS in some runs.
+//!
+//! A client sends and gets [`Parcel`]s, and never waits for its socket. Chance decides how it closes a connection.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, IoSlice};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::{Index, IndexMut};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes, BytesMut};
 use raftkv_api::access::Caller;
-use raftkv_interthread::events::ConnectionId;
+use raftkv_base::limits::ETCD_LEVEL;
+use raftkv_net::network::{Interest, Network as _, Poller, Socket, Token};
+use raftkv_tls::{TlsMode, TlsSession};
+use simulated_sockets::PollId;
 
+use super::greedy::{GREEDY_ADDRESS, GREEDY_CLIENT};
 use crate::agents::{FIRST_AGENT, FIRST_ETCD_AGENT};
-use crate::checkers::Verdict;
+use crate::chance::Chance;
+use crate::checkers::{Verdict, ensure};
+use crate::faults::Fault;
 use crate::features::Feature;
+use crate::network::{HTTP_PORT, Network, NetworkEvent, OWN_PORT, ProcessId};
+use crate::plan::{MILLI, SECOND};
 use crate::world::{Event, Time, World};
+
+/// No process listens here.
+const VACANT_PORT: u16 = 9;
+
+/// What a client sends or gets.
+#[derive(Debug)]
+pub enum Parcel {
+    Bytes(Bytes),
+    Closed,
+}
+
+/// All connections that the clients have opened, by their numbers.
+pub struct Connections {
+    all: Vec<Conn>,
+    by_address: BTreeMap<SocketAddr, u32>,
+    poller: Box<dyn Poller>,
+    poll_id: PollId,
+    chunk: Vec<u8>,
+}
 
 /// A connection between a client and a node.
 pub struct Conn {
     pub client: usize,
     pub at: usize,
-    /// The user that the client's certificate names.
-    pub certificate: Option<&'static str>,
     /// The number by which the log names the user of the last login. No answer shows it to the client.
     pub caller: Caller,
-    pub is_open: bool,
-    /// The process that has accepted the connection, and the connection's id there.
-    pub server: Option<(u32, ConnectionId)>,
-    /// The parcels on their way to the node. A pause that ends early reorders their events, so each event takes the oldest parcel.
-    to_server: VecDeque<Parcel>,
-    to_server_due: Time,
-    to_client_due: Time,
+    /// The process in the node's slot at the time of the dial. `None`: the connection was lost in silence.
+    dialed: Option<ProcessId>,
+    end: Option<ClientEnd>,
+    /// When and how the client has closed the connection. The socket stays until its output is written.
+    closed: Option<(Time, Close)>,
 }
 
-/// A message on a client's connection.
-#[derive(Debug)]
-pub enum Parcel {
-    Opened,
-    Bytes(Bytes),
-    Closed,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Close {
+    Whole,
+    Reset,
+    /// The client ends its output, and drops its input until the node closes too.
+    Half,
+}
+
+struct ClientEnd {
+    socket: Socket,
+    tls: Option<Box<TlsSession>>,
+    unsent: BytesMut,
+    /// The client reads nothing at present.
+    is_stalled: bool,
+}
+
+impl ClientEnd {
+    /// The next read reports an error.
+    fn flush(&mut self) {
+        while let Ok(written @ 1..) = self.write() {
+            self.unsent.advance(written);
+        }
+    }
+
+    fn write(&mut self) -> io::Result<usize> {
+        match &mut self.tls {
+            _ if self.unsent.is_empty() => Ok(0),
+            Some(tls) => tls.write(&mut self.socket, &[IoSlice::new(&self.unsent)]),
+            None => self.socket.write(&self.unsent),
+        }
+    }
+
+    /// Empties the socket. The error is `WouldBlock` unless the connection has ended.
+    fn read_all(&mut self, chunk: &mut [u8], input: &mut BytesMut) -> io::Error {
+        loop {
+            let before = self.tls.as_ref().map(|tls| tls.received_bytes());
+            let read = match &mut self.tls {
+                Some(tls) => tls.read(&mut self.socket, chunk),
+                None => self.socket.read(chunk),
+            };
+            match read {
+                Ok(0) => return ErrorKind::UnexpectedEof.into(),
+                Ok(length) => input.extend_from_slice(&chunk[..length]),
+                Err(error)
+                    if error.kind() == ErrorKind::WouldBlock
+                        && before != self.tls.as_ref().map(|tls| tls.received_bytes()) => {}
+                Err(error) => return error,
+            }
+        }
+    }
+}
+
+impl Conn {
+    pub fn reaches(&self, process: ProcessId) -> bool {
+        self.end.is_some() && self.dialed == Some(process)
+    }
+
+    fn flush(&mut self) {
+        let Some(end) = &mut self.end else { return };
+        end.flush();
+        match self.closed.filter(|_| end.unsent.is_empty()) {
+            None => {}
+            Some((_, Close::Half)) => _ = end.socket.end_output(),
+            Some((_, Close::Whole)) => self.end = None,
+            Some((_, Close::Reset)) => self.end.take().into_iter().for_each(|end| end.socket.discard_output_at_close()),
+        }
+    }
+}
+
+impl Connections {
+    pub fn new(network: &Network) -> Connections {
+        let poll_id = network.kernel.lock().next_poll();
+        let (poller, _) = network.client_host(Ipv4Addr::LOCALHOST.into()).poller(Token(usize::MAX)).unwrap();
+        Connections { all: Vec::new(), by_address: BTreeMap::new(), poller, poll_id, chunk: vec![0; 64 * 1024] }
+    }
+
+    pub fn poll_id(&self) -> PollId {
+        self.poll_id
+    }
+
+    pub fn with_address(&self, address: SocketAddr) -> Option<u32> {
+        self.by_address.get(&address).copied()
+    }
+}
+
+impl Index<usize> for Connections {
+    type Output = Conn;
+
+    fn index(&self, conn: usize) -> &Conn {
+        &self.all[conn]
+    }
+}
+
+impl IndexMut<usize> for Connections {
+    fn index_mut(&mut self, conn: usize) -> &mut Conn {
+        &mut self.all[conn]
+    }
 }
 
 impl World {
-    fn client_trip(&mut self) -> Time {
-        self.now + self.plan.network.delay.draw(&mut self.random)
-    }
-
     /// Connects a client to the node in place `at`. The numbers after those of the clients belong to the operator, to new
     /// nodes and to agents.
     pub fn open_connection(&mut self, client: usize, at: usize) -> u32 {
@@ -58,72 +173,131 @@ impl World {
     }
 
     pub fn open_connection_as(&mut self, client: usize, at: usize, certificate: Option<&'static str>) -> u32 {
-        let conn = self.conns.len() as u32;
-        self.conns.push(Conn {
-            client,
-            at,
-            certificate,
-            caller: Caller::ANONYMOUS,
-            is_open: true,
-            server: None,
-            to_server: VecDeque::new(),
-            to_server_due: 0,
-            to_client_due: 0,
-        });
-        self.send_to_server(conn, Parcel::Opened);
+        let conn = self.conns.all.len() as u32;
+        let source = if client == GREEDY_CLIENT { GREEDY_ADDRESS } else { Ipv4Addr::LOCALHOST.into() };
+        let address = SocketAddr::new(self.network.dialing.ip_of(&self.nodes[at].address()), self.port_for(client, at));
+        let socket = self.network.client_host(source).connect(address).unwrap();
+        self.conns
+            .poller
+            .register(socket.descriptor(), Token(conn as usize), Interest::READABLE | Interest::WRITABLE)
+            .unwrap();
+        let local = self.network.kernel.lock().local_address(socket.descriptor()).unwrap();
+        self.conns.by_address.insert(local, conn);
+        self.network.vouch_for(local, certificate);
+        let end =
+            ClientEnd { socket, tls: self.begin_tls(at, certificate), unsent: BytesMut::new(), is_stalled: false };
+        let dialed = Some(self.process_in(at));
+        self.conns.all.push(Conn { client, at, caller: Caller::ANONYMOUS, dialed, end: Some(end), closed: None });
         conn
     }
 
-    /// The client closes the connection, if the node has not.
-    pub fn close_to_server(&mut self, conn: u32) {
-        if std::mem::take(&mut self.conns[conn as usize].is_open) {
-            self.send_to_server(conn, Parcel::Closed);
+    /// Below [`ETCD_LEVEL`], a node forgets the leases of past versions, which etcd's agents check.
+    fn port_for(&self, client: usize, at: usize) -> u16 {
+        let is_too_old = self.plan.has(Feature::MixedVersions)
+            && self.ports(at).is_none_or(|net| net.shared.served.level() < ETCD_LEVEL);
+        if client < FIRST_AGENT + FIRST_ETCD_AGENT {
+            OWN_PORT
+        } else if is_too_old {
+            VACANT_PORT
+        } else {
+            HTTP_PORT
         }
+    }
+
+    fn begin_tls(&mut self, at: usize, certificate: Option<&'static str>) -> Option<Box<TlsSession>> {
+        let certificate = match self.plan.ports.tls? {
+            TlsMode::Login => certificate,
+            TlsMode::Optional if self.random.below(2) == 0 => return None,
+            _ => Some("client"),
+        };
+        self.tally.count(Fault::ClientEncrypted);
+        Some(Box::new(self.network.authority.as_mut()?.dial(certificate, self.nodes[at].id)))
     }
 
     pub fn send_to_server(&mut self, conn: u32, parcel: Parcel) {
-        let due = self.client_trip();
-        let way = &mut self.conns[conn as usize].to_server_due;
-        *way = due.max(*way + 1);
-        self.queue.push(*way, Event::ToServer { conn });
-        self.conns[conn as usize].to_server.push_back(parcel);
-    }
-
-    pub fn send_to_client(&mut self, conn: u32, bytes: Bytes) {
-        self.push_to_client(conn, Parcel::Bytes(bytes));
-    }
-
-    fn push_to_client(&mut self, conn: u32, parcel: Parcel) {
-        let due = self.client_trip();
-        let way = &mut self.conns[conn as usize].to_client_due;
-        *way = due.max(*way + 1);
-        self.queue.push(*way, Event::ToClient { conn, parcel });
-    }
-
-    /// The node has closed its end, or there is no node.
-    pub fn close_to_client(&mut self, conn: u32) {
-        self.conns[conn as usize].is_open = false;
-        // Otherwise the node's next process could accept this connection, and would never see its end.
-        self.conns[conn as usize].to_server.iter_mut().for_each(|parcel| *parcel = Parcel::Closed);
-        self.push_to_client(conn, Parcel::Closed);
-    }
-
-    pub fn on_parcel_for_server(&mut self, conn: u32) -> Verdict {
-        let at = self.conns[conn as usize].at;
-        if self.nodes[at].paused_until > self.now {
-            let again = self.after_pause(at);
-            self.schedule_at(again, Event::ToServer { conn });
-            return Ok(());
+        let Parcel::Bytes(bytes) = parcel else { return self.close_to_server(conn) };
+        if let Some(end) = &mut self.conns[conn as usize].end {
+            end.unsent.extend_from_slice(&bytes);
+            end.flush();
         }
-        let is_http = self.conns[conn as usize].client >= FIRST_AGENT + FIRST_ETCD_AGENT;
-        match self.conns[conn as usize].to_server.pop_front().expect("each event has a parcel") {
-            Parcel::Opened if is_http => self.on_http_opened(conn),
-            Parcel::Bytes(bytes) if is_http => self.on_http_input(conn, Some(bytes)),
-            Parcel::Closed if is_http => self.on_http_input(conn, None),
-            Parcel::Opened => self.on_connect(conn),
-            Parcel::Bytes(bytes) => return self.on_client_bytes(conn, &bytes),
-            Parcel::Closed => self.on_client_gone(conn),
+    }
+
+    /// The client gets no further parcel from this connection.
+    pub fn close_to_server(&mut self, conn: u32) {
+        let close = [Close::Whole, Close::Reset, Close::Half][self.random.index(3)];
+        self.conns[conn as usize].closed.get_or_insert((self.now, close));
+        self.conns[conn as usize].flush();
+    }
+
+    pub fn serve_client_sockets(&mut self) -> Verdict {
+        let mut events = Vec::new();
+        self.conns.poller.wait(&mut events, None).unwrap();
+        for conn in events.iter().map(|event| event.token.0 as u32) {
+            self.maybe_stall_client(conn);
+            self.serve_client_socket(conn)?;
         }
         Ok(())
+    }
+
+    /// The checkers of the other clients judge the times of their answers.
+    fn maybe_stall_client(&mut self, conn: u32) {
+        let Conn { client, end: Some(end), .. } = &mut self.conns[conn as usize] else { return };
+        let may_stall = (*client < self.plan.clients || *client == GREEDY_CLIENT) && self.plan.drill.is_none();
+        if may_stall && self.faults_are_on && !end.is_stalled && self.random.below(64) == 0 {
+            end.is_stalled = true;
+            self.tally.count(Fault::ClientStalled);
+            let lasts = self.random.skewed(10 * MILLI, SECOND);
+            self.schedule(lasts, Event::Network(NetworkEvent::ClientReads(conn)));
+        }
+    }
+
+    pub fn end_client_stall(&mut self, conn: u32) -> Verdict {
+        self.conns[conn as usize].end.iter_mut().for_each(|end| end.is_stalled = false);
+        self.serve_client_socket(conn)
+    }
+
+    fn serve_client_socket(&mut self, conn: u32) -> Verdict {
+        let open = &mut self.conns.all[conn as usize];
+        let Some(end) = open.end.as_mut().filter(|end| !end.is_stalled) else { return Ok(()) };
+        let mut input = BytesMut::new();
+        let error = end.read_all(&mut self.conns.chunk, &mut input);
+        let has_ended = error.kind() != ErrorKind::WouldBlock;
+        if has_ended {
+            // Another node may have taken the address.
+            let is_refused = error.kind() == ErrorKind::PermissionDenied && !self.plan.has(Feature::Moves);
+            ensure("TLS fails for no client", !is_refused, || format!("client {}: {error}", open.client))?;
+            open.end = None;
+        }
+        open.flush();
+        let parcels = [(!input.is_empty()).then(|| Parcel::Bytes(input.freeze())), has_ended.then_some(Parcel::Closed)];
+        for parcel in parcels.into_iter().flatten() {
+            if self.conns[conn as usize].closed.is_none() {
+                self.on_parcel_for_client(conn, parcel)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Resets some connections of the clients of a node, and loses others in silence.
+    pub fn break_client_connections(&mut self, at: usize) {
+        let mut kernel = self.network.kernel.lock();
+        for conn in self.conns.all.iter_mut().filter(|conn| conn.at == at && conn.client != super::monitor::MONITOR) {
+            let Some(end) = conn.end.as_ref().filter(|_| self.random.below(2) == 0) else { continue };
+            self.tally.count(Fault::ClientConnectionBroken);
+            conn.dialed = None;
+            if self.random.below(2) == 0 {
+                kernel.reset(end.socket.descriptor())
+            } else {
+                kernel.lose(end.socket.descriptor())
+            }
+        }
+    }
+
+    /// A client that has closed its connection before `time`, although the node still keeps it open.
+    pub fn leaked_connection(&self, at: usize, time: Time) -> Option<usize> {
+        let kernel = self.network.kernel.lock();
+        let open = kernel.remote_addresses(self.process_in(at)).filter_map(|address| self.conns.with_address(address));
+        let mut conns = open.map(|conn| &self.conns[conn as usize]);
+        conns.find(|conn| conn.closed.is_some_and(|(closed_at, _)| closed_at <= time)).map(|conn| conn.client)
     }
 }

@@ -1,7 +1,7 @@
 //! The clients. They send several requests over one connection, give up after a while, and go to another node.
 //!
-//! Most clients speak frames through the production codecs, and some send lines. A client may send its bytes in several
-//! parts, as a network would split them. A request without an answer stays open for ever, because it may have been
+//! Most clients speak frames through the production codecs, and some send lines.
+//! A request without an answer stays open for ever, because it may have been
 //! applied. Only a write with a number in a session is sent again.
 
 mod connections;
@@ -19,7 +19,7 @@ use linearizability::{self as history, Id};
 use raftkv_api::{Applied, ErrorCode, IfNotLeading, Operation, Outcome, ReadBy, Request, Written};
 use raftkv_base::{LogIndex, Random, Revision, Role};
 
-pub use self::connections::{Conn, Parcel};
+pub use self::connections::{Connections, Parcel};
 use self::extended::is_extended;
 pub use self::refusals::is_about_cluster;
 use self::resends::Resends;
@@ -318,12 +318,7 @@ impl World {
                 at: now,
             });
         }
-        let mut bytes = out.freeze();
-        while self.clients[who].random.below(16) == 0 && bytes.len() > 1 {
-            let cut = 1 + self.clients[who].random.index(bytes.len() - 1);
-            self.send_to_server(conn, Parcel::Bytes(bytes.split_to(cut)));
-        }
-        self.send_to_server(conn, Parcel::Bytes(bytes));
+        self.send_to_server(conn, Parcel::Bytes(out.freeze()));
     }
 
     /// The connection is gone, or an answer is late. The client's requests stay open.
@@ -365,7 +360,6 @@ impl World {
             return Ok(());
         }
         match parcel {
-            Parcel::Opened => Ok(()),
             Parcel::Closed => self.hang_up(who),
             Parcel::Bytes(bytes) => {
                 self.clients[who].input.extend_from_slice(&bytes);

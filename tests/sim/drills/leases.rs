@@ -88,8 +88,8 @@ impl World {
         self.tally.count(Fault::ClockDrifted);
         match round {
             Round::Stale => {
-                self.clog(first, leader);
-                self.clog(second, leader);
+                self.network.paths.clog(first, leader, 0);
+                self.network.paths.clog(second, leader, 0);
                 let delay = self.random.within(20 * MILLI, 120 * MILLI);
                 self.stage_in(1, delay);
             }

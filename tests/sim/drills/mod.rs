@@ -82,7 +82,7 @@ pub struct Course {
     /// The nodes of this round, chosen by chance or by an election. The drill decides which part each of them has.
     cast: Vec<usize>,
     cut: Pairs,
-    /// Forwarded requests and their answers wait on this path.
+    /// Forwarded requests wait on this path.
     held: Option<(usize, usize)>,
     /// The clients send only reads.
     pub nobody_writes: bool,
@@ -93,8 +93,8 @@ pub struct Course {
 }
 
 impl Course {
-    pub fn holds(&self, from: usize, to: usize) -> bool {
-        self.held == Some((from, to))
+    pub fn held_path(&self) -> Option<(usize, usize)> {
+        self.held
     }
 }
 
@@ -135,8 +135,8 @@ impl World {
     /// From now on, the drill blocks these paths and no others.
     fn cut(&mut self, pairs: Pairs) {
         let before = std::mem::replace(&mut self.course.cut, pairs.clone());
-        self.block(&pairs);
-        self.unblock(&before);
+        self.network.paths.block(&pairs);
+        self.network.paths.unblock(&before);
     }
 
     fn carry_out(&mut self) {
@@ -147,9 +147,8 @@ impl World {
     /// Opens all paths. The next round begins after a while, when there is a leader again.
     fn end_round(&mut self) {
         self.cut(Vec::new());
-        if let Some((from, to)) = self.course.held.take() {
-            self.send_held(from, to);
-        }
+        self.course.held = None;
+        self.send_held_forwards();
         self.course.nobody_writes = false;
         self.course.long_entry = None;
         let rest = self.random.within(self.plan.election_time(), 3 * self.plan.election_time());
@@ -242,9 +241,9 @@ impl World {
             }
             (Drill::LateForward, 4) if cast[0] == at => {
                 // The delayed writes arrive when the first leader leads again. It does not expect them.
-                let (from, to) = self.course.held.take().expect("it is held since the beginning");
+                self.course.held = None;
                 self.cut(Vec::new());
-                self.send_held(from, to);
+                self.send_held_forwards();
                 self.stage_in(5, SECOND / 4);
             }
             _ => {}

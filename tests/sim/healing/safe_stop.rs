@@ -6,7 +6,6 @@
 use raftkv_api::MemberRole;
 use raftkv_base::LogIndex;
 use raftkv_health::stop_safety::{StopSafety, assess};
-use raftkv_workers::consensus::ConsensusEvent;
 
 use crate::bounds::{COMMIT_WITHIN, STOP_WITHIN};
 use crate::chance::Chance;
@@ -80,7 +79,7 @@ impl World {
         let at = slots[self.random.index(slots.len())];
         self.trace.note(self.now, at + 1, Kind::Kill, 3, format_args!("is safe to stop"));
         self.nodes[at].is_absent = true;
-        self.tell_consensus(at, ConsensusEvent::Stop);
+        self.ask_to_stop(at);
         SafeStop::Stopping { at, deadline: self.now + STOP_WITHIN }
     }
 }

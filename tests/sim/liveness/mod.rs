@@ -16,7 +16,7 @@ use super::checkers::members::is_quorum;
 use super::checkers::{Verdict, ensure, excuse, state};
 use super::drills::Course;
 use super::faults::Fault;
-use super::node::{Node, ProcessState};
+use super::node::ProcessState;
 use super::operator::slot_of;
 use super::plan::{Damages, MILLI, SECOND};
 use super::rejoins::Standing;
@@ -89,7 +89,7 @@ impl World {
             self.end_faults_of(at, majority.contains(&at) || disturbs);
         }
         self.liveness.majority = majority;
-        self.heal()?;
+        self.heal();
         for who in 0..self.plan.clients {
             self.connect_anew(who)?;
         }
@@ -232,16 +232,16 @@ impl World {
         self.liveness.majority.iter().filter_map(last).min()
     }
 
-    /// The agents never stop, so it is enough that each node has been drained at one of these calls.
     fn describe_backlog(&mut self) -> Option<String> {
         let mut backlog = None;
-        for net in self.nodes.iter_mut().filter_map(Node::running).map(|running| &mut running.actors.net) {
-            net.was_drained |= net.is_drained();
-            if !net.was_drained {
-                backlog = Some(format!(
-                    "the windows, the queues and the memory for watches of node {} never become empty",
-                    net.id
-                ));
+        for at in 0..self.nodes.len() {
+            let id = self.nodes[at].id;
+            if !self.has_drained(at) {
+                backlog =
+                    Some(format!("the windows, the queues and the memory for watches of node {id} never become empty"));
+            }
+            if let Some(client) = self.leaked_connection(at, self.liveness.faults_ended_at) {
+                backlog = Some(format!("node {id} keeps a connection that client {client} has closed"));
             }
         }
         let open = self.greedy.open_connections();

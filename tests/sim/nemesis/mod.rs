@@ -121,14 +121,16 @@ impl World {
             Nemesis::Clog => self.clog_some(),
             Nemesis::BreakLink => {
                 let to = self.random.index(self.plan.nodes);
-                if to != at {
-                    self.break_link(at, to);
+                match self.random.below(3) {
+                    0 => self.break_client_connections(at),
+                    1 => self.lose_link(at, to),
+                    _ => self.break_link(at, to),
                 }
             }
             Nemesis::Kill => self.kill_for_a_while(at),
             Nemesis::Stop => {
                 self.tally.add(Fault::Stopped, u64::from(self.nodes[at].leads()));
-                self.tell_consensus(at, ConsensusEvent::Stop);
+                self.ask_to_stop(at);
             }
             Nemesis::Transfer => self.transfer_at_random(at),
             Nemesis::Names => self.fail_names(at),
@@ -201,11 +203,11 @@ impl World {
             return Ok(());
         }
         match end {
-            FaultEnd::Unblock(pairs) => self.unblock(&pairs),
+            FaultEnd::Unblock(pairs) => self.network.paths.unblock(&pairs),
             FaultEnd::Throttle { period, until } => self.stall_for_rest_of_period(period, until),
             FaultEnd::ReadersFreed => self.free_readers(),
             FaultEnd::Roll { next } => self.roll(next),
-            FaultEnd::Unclog { from, to } => return self.unclog(from, to),
+            FaultEnd::Unclog { from, to } => self.network.paths.unclog(from, to),
             FaultEnd::DiskIsFine { at } => self.nodes[at].mend_disk(),
             FaultEnd::BuffersFreed { at } => self.nodes[at].memory.change(|figures| figures.filled_percent = 0),
         }
@@ -243,7 +245,7 @@ impl World {
             }
             _ => return,
         };
-        self.block(&pairs);
+        self.network.paths.block(&pairs);
         self.heal_after(lasts, FaultEnd::Unblock(pairs));
     }
 
@@ -251,7 +253,7 @@ impl World {
     pub fn cut_off(&mut self, side: &[usize], lasts: Time) {
         let others: Vec<usize> = (0..self.plan.nodes).filter(|other| !side.contains(other)).collect();
         let pairs = across(side, &others);
-        self.block(&pairs);
+        self.network.paths.block(&pairs);
         self.heal_after(lasts, FaultEnd::Unblock(pairs));
     }
 
@@ -264,7 +266,7 @@ impl World {
         }
     }
 
-    /// Some links carry nothing for a while. Each of them opens again at its own time.
+    /// Some links carry little or nothing for a while. Each of them opens again at its own time.
     fn clog_some(&mut self) {
         for from in 0..self.plan.nodes {
             for to in (0..self.plan.nodes).filter(|to| *to != from) {
@@ -272,7 +274,8 @@ impl World {
                     continue;
                 }
                 self.tally.count(Fault::Clogged);
-                self.clog(from, to);
+                let bytes_per_second = self.random.below(2) * self.random.skewed(2_000, 100_000);
+                self.network.paths.clog(from, to, bytes_per_second);
                 let lasts = self.random.skewed(50 * MILLI, self.plan.lasts_max);
                 self.heal_after(lasts, FaultEnd::Unclog { from, to });
             }
@@ -393,7 +396,6 @@ impl World {
         }
         node.paused_until = self.now + lasts;
         node.consensus_paused_until = node.paused_until + self.random.below(MILLI);
-        node.pause_backlog = 0;
         let (epoch, shown) = (node.epoch, node.clock.now(self.now));
         if let Some(running) = node.running() {
             running.actors.stood_since = Some(shown);
@@ -410,7 +412,6 @@ impl World {
         if node.paused_until > self.now {
             return; // the node is paused again
         }
-        node.pause_backlog = 0;
         if let Some(running) = node.running() {
             running.actors.stood_since = None;
         }
@@ -420,6 +421,7 @@ impl World {
     pub fn lose_power(&mut self, some: &[usize]) {
         for &at in some {
             self.trace.note(self.now, at + 1, Kind::Power, 0, format_args!("lost"));
+            self.network.kernel.lock().power_off(at);
             self.kill(at);
             self.nodes[at].disk.lose_power();
         }

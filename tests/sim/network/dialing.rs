@@ -2,18 +2,20 @@
 //!
 //! Such a listener, like a proxy without a backend, never closes its connections. Only the dialing node's deadline ends them.
 
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use raftkv_base::NodeId;
+use raftkv_net::network::{Acceptor, OnResolved};
+use simulated_sockets::{Host, SharedKernel};
 
-use super::ProcessId;
+use super::{NetworkEvent, OWN_PORT, ProcessId};
 use crate::chance::Chance;
-use crate::checkers::Verdict;
 use crate::faults::Fault;
-use crate::operator::slot_of;
 use crate::plan::{MILLI, SECOND};
 use crate::world::{Event, Time, World};
 
+const VACANT: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1));
+const SILENT: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 2));
 const LOOK_UP_MAX: Time = 5 * SECOND;
 /// A look-up or a handshake that has met a fault ends within this time.
 const ATTEMPT_MAX: Time = 5500 * MILLI;
@@ -36,24 +38,38 @@ struct Outage {
     until: Time,
 }
 
-#[derive(Default)]
-pub struct Dialing(Vec<Outage>);
+/// The name server.
+pub struct Dialing {
+    /// Each name has a host of its own, whose number is its position here.
+    names: Vec<Arc<str>>,
+    outages: Vec<Outage>,
+    _silent_listener: Box<dyn Acceptor>,
+}
 
 pub struct LookUp {
-    pub process: ProcessId,
-    pub peer: NodeId,
-    pub dial: u64,
+    pub at: usize,
     pub address: Arc<str>,
+    pub on_resolved: OnResolved,
 }
 
 impl Dialing {
-    fn fault(&self, time: Time, from: usize, to: usize) -> Option<DialFault> {
-        let outage = self.0.iter().find(|outage| time < outage.until && outage.paths.contains(&(from, to)))?;
-        Some(outage.fault)
+    pub(super) fn new(kernel: &SharedKernel, process: ProcessId) -> Dialing {
+        let host = Host { kernel: kernel.clone(), process, ip: SILENT, on_call: drop };
+        Dialing { names: Vec::new(), outages: Vec::new(), _silent_listener: host.listen(OWN_PORT) }
     }
 
-    pub(super) fn is_silent(&self, now: Time, from: usize, to: usize) -> bool {
-        self.fault(now, from, to) == Some(DialFault::SilentListener)
+    pub fn ip_of(&mut self, address: &Arc<str>) -> IpAddr {
+        let number = self.names.iter().position(|known| known == address).unwrap_or_else(|| {
+            self.names.push(Arc::clone(address));
+            self.names.len() - 1
+        });
+        // While authentication is on, a node takes peers without TLS only from loopback.
+        Ipv4Addr::from(Ipv4Addr::new(127, 1, 0, 0).to_bits() + number as u32).into()
+    }
+
+    fn fault(&self, time: Time, from: usize, to: usize) -> Option<DialFault> {
+        let outage = self.outages.iter().find(|outage| time < outage.until && outage.paths.contains(&(from, to)))?;
+        Some(outage.fault)
     }
 
     /// Whether an attempt to connect may still suffer from a fault.
@@ -80,7 +96,7 @@ impl World {
 
     /// These faults have a long aftermath. If they overlapped, a run with many faults would have no links at all.
     fn begin_dial_fault(&mut self, fault: DialFault, at: usize, hits: impl Fn(usize, usize) -> bool) {
-        if self.network.dialing.0.last().is_some_and(|last| self.now < last.until + 2 * ATTEMPT_MAX) {
+        if self.network.dialing.outages.last().is_some_and(|last| self.now < last.until + 2 * ATTEMPT_MAX) {
             return;
         }
         let nodes = self.plan.nodes;
@@ -90,49 +106,36 @@ impl World {
             self.break_link(from, to);
         }
         let until = (self.now + self.random.skewed(SECOND / 2, 8 * SECOND)).min(self.plan.faults_end());
-        self.network.dialing.0.push(Outage { fault, paths, until });
+        self.network.dialing.outages.push(Outage { fault, paths, until });
     }
 
     pub(super) fn begin_look_up(&mut self, look_up: LookUp) {
         if self.fault_of(&look_up) == Some(DialFault::SlowLookUp) {
             self.tally.count(Fault::LookUpSlow);
             let delay = self.random.skewed(200 * MILLI, LOOK_UP_MAX);
-            self.schedule(delay, Event::LookedUp(Box::new(look_up)));
+            self.schedule(delay, Event::Network(NetworkEvent::LookedUp(Box::new(look_up))));
         } else {
             self.answer_look_up(&look_up);
         }
     }
 
-    pub fn on_looked_up(&mut self, look_up: Box<LookUp>) -> Verdict {
-        let at = look_up.process.at;
-        if self.process_in(at) != look_up.process {
-            return Ok(());
-        }
-        if self.nodes[at].paused_until > self.now {
-            let again = self.after_pause(at);
-            self.schedule_at(again, Event::LookedUp(look_up));
-            return Ok(());
-        }
-        self.answer_look_up(&look_up);
-        self.finish_net(at)?;
-        self.arm(at);
-        Ok(())
-    }
-
     fn fault_of(&self, look_up: &LookUp) -> Option<DialFault> {
-        self.network.dialing.fault(self.now, look_up.process.at, slot_of(look_up.peer))
+        let to = self.nodes.iter().position(|node| node.address() == look_up.address)?;
+        self.network.dialing.fault(self.now, look_up.at, to)
     }
 
-    fn answer_look_up(&mut self, look_up: &LookUp) {
-        let resolved = self.network.hosts.resolve(&look_up.address);
-        let answer = match self.fault_of(look_up) {
+    pub(super) fn answer_look_up(&mut self, look_up: &LookUp) {
+        let resolved = self.network.dialing.ip_of(&look_up.address);
+        let hosts = match self.fault_of(look_up) {
             Some(DialFault::UnknownName) => Err("its name is not known".to_string()),
             Some(DialFault::SlowLookUp) if self.random.below(2) == 0 => Err("no name server answers".to_string()),
             Some(DialFault::NoAddress) => Ok(Vec::new()),
-            Some(DialFault::StaleAddress) => Ok(vec![self.network.hosts.resolve(&"vacant:1".into()), resolved]),
+            Some(DialFault::StaleAddress) => Ok(vec![VACANT, resolved]),
+            Some(DialFault::SilentListener) => Ok(vec![SILENT]),
             _ => Ok(vec![resolved]),
         };
-        self.tally.add(Fault::LookUpFailed, u64::from(answer.is_err()));
-        self.with_links(look_up.process.at, |links, io| links.on_resolved(io, look_up.peer, look_up.dial, answer));
+        self.tally.add(Fault::LookUpFailed, u64::from(hosts.is_err()));
+        self.tally.add(Fault::AcceptedSilently, u64::from(hosts == Ok(vec![SILENT])));
+        (look_up.on_resolved)(hosts.map(|hosts| hosts.into_iter().map(|ip| SocketAddr::new(ip, OWN_PORT)).collect()));
     }
 }

@@ -5,13 +5,19 @@ use std::fmt;
 use bytes::Bytes;
 use raftkv_api::{Operation, Request};
 use raftkv_interthread::events::FromNet;
-use raftkv_raft::Body;
+use raftkv_raft::{Body, Message};
 
 /// An event on one line.
 pub struct Shown<'a>(pub &'a FromNet);
 
 impl fmt::Display for Shown<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let FromNet::Raft { message: Message { from, .. } }
+        | FromNet::Forwarded { from, .. }
+        | FromNet::ForwardReply { from, .. } = self.0
+        {
+            write!(f, "from n{from}: ")?;
+        }
         match self.0 {
             FromNet::Raft { message } => match &message.body {
                 Body::Append { prev_index, prev_term, entries, commit, .. } => {

@@ -12,13 +12,7 @@ use super::{Actor, ProcessState};
 impl World {
     /// Kills the process in the middle of its work.
     pub fn kill(&mut self, at: usize) {
-        let process = self.process_in(at);
-        self.halt(at);
-        self.close_wires_of(process);
-    }
-
-    /// The process does nothing further, and its clients give up. Its sockets for peers stay open.
-    pub fn halt(&mut self, at: usize) {
+        self.close_ports(at);
         let operations = 1 + self.random.below(8);
         match self.nodes[at].process_state {
             ProcessState::Up(_) => self.cut_short(at, operations),
@@ -34,15 +28,6 @@ impl World {
         node.end_pause();
         if !matches!(node.process_state, ProcessState::Refused) {
             node.process_state = ProcessState::Down;
-        }
-        self.close_clients_of(at);
-    }
-
-    fn close_clients_of(&mut self, at: usize) {
-        for conn in 0..self.conns.len() {
-            if self.conns[conn].is_open && self.conns[conn].at == at {
-                self.close_to_client(conn as u32);
-            }
         }
     }
 
@@ -71,14 +56,18 @@ impl World {
 
     /// The node has ended by itself.
     pub(super) fn end(&mut self, at: usize, why: &str) {
+        self.close_ports(at);
+        self.end_core(at, why);
+    }
+
+    /// All threads end, except the event loops.
+    pub(super) fn end_core(&mut self, at: usize, why: &str) {
         self.trace.note(self.now, at + 1, Kind::End, 0, format_args!("{why}"));
-        self.close_wires_of(self.process_in(at));
         let node = &mut self.nodes[at];
         node.process_state = ProcessState::Down;
         node.disk.kill();
         node.epoch += 1;
         let epoch = node.epoch;
-        self.close_clients_of(at);
         let delay = self.random.within(SECOND / 20, 2 * SECOND);
         self.schedule(delay, Event::Restart { at, epoch });
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! actor       inbox (channels)                  runs                              then
-//! net         from consensus, from wal       RequestPipeline, Dispatcher, Links     bytes to clients and peers
+//! net         from consensus, from wal       the event loops (see `network`)   bytes to clients and peers
 //! consensus   from net, wal, background      node::consensus::Consensus::turn  channels to all others
 //! wal         from consensus, background     node::wal::WalWork                takes a random time; then channels
 //! background  from consensus, from wal       node::background::Background      takes a random time; then channels
@@ -82,8 +82,6 @@ pub struct Node {
     pub paused_until: Time,
     /// When consensus continues after a pause. The net thread may continue earlier.
     pub consensus_paused_until: Time,
-    /// Keeps the order of events that wait for the end of a pause.
-    pub pause_backlog: u64,
     /// The disk has lost something. The next start may find less than the disk had, or may be refused.
     pub is_damaged: bool,
     /// Entries that damage has destroyed on the disk. The disk may have them again.
@@ -182,7 +180,6 @@ impl Node {
             installed: LogIndex::ZERO,
             paused_until: 0,
             consensus_paused_until: 0,
-            pause_backlog: 0,
             is_damaged: false,
             lost: BTreeSet::new(),
             is_wrong: false,
@@ -222,7 +219,6 @@ impl Node {
     pub fn end_pause(&mut self) {
         self.paused_until = 0;
         self.consensus_paused_until = 0;
-        self.pause_backlog = 0;
     }
 
     /// The disk has space again, and its operations succeed. Damaged data stays damaged.

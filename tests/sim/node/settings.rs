@@ -10,7 +10,6 @@ use raftkv_base::url::{Scheme, Url};
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, MemberProfile, Members, NodeId, OptionNames, Random};
 use raftkv_disk::{DataDir, Pace};
 use raftkv_interthread::audit::AuditScope;
-use raftkv_net::NetLimits;
 use raftkv_replica::limits::REJOIN_SILENCE_MIN;
 use raftkv_replica::{AccessSettings, MemberSettings, PEERS_AWAITED};
 use raftkv_workers::assembly::{CoreSettings, ReplicaSettings, RequiredLogins};
@@ -114,7 +113,7 @@ impl World {
     }
 
     /// The addresses of the other nodes in the options.
-    pub(super) fn peers_in_options(&self, at: usize) -> Vec<(NodeId, Arc<str>)> {
+    pub fn peers_in_options(&self, at: usize) -> Vec<(NodeId, Arc<str>)> {
         let others = self.nodes[..self.plan.nodes].iter().filter(|other| other.id != self.nodes[at].id);
         others
             .map(|other| {
@@ -175,16 +174,6 @@ impl World {
             log_memory_bytes_max: plan.log_memory_bytes_max,
             uncommitted_bytes_max: plan.uncommitted_bytes_max,
             seed,
-        }
-    }
-
-    pub(super) fn net_limits(&self) -> NetLimits {
-        NetLimits {
-            requests_max: self.plan.requests_max,
-            connection_requests_max: 16,
-            page_keys: 3,
-            link_queue_bytes_max: 1024 * 1024,
-            ..NetLimits::default()
         }
     }
 }

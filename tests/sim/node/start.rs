@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use raftkv_base::{InstanceId, Members, Moment};
+use raftkv_base::{InstanceId, Members};
 use raftkv_disk::{DataDir, OpenError, OpenedLog, RecoveryReport, WalSettings, Wanted};
 use raftkv_interthread::SharedState;
 use raftkv_net::Me;
@@ -91,7 +91,7 @@ impl World {
         let (seed, now) = (self.random.next(), self.nodes[at].clock.now(self.now));
         let bootstrap = self.bootstrap(at, data_dir.cluster_id().is_some());
         let asks = self.nodes[at].joins && data_dir.cluster_id().is_none();
-        let net = self.start_net(at, &data_dir, &log, &bootstrap, now);
+        let net = self.start_net(at, &data_dir, &log, &bootstrap);
         let settings = self.core_settings(at, &data_dir, bootstrap, memory_watch, seed);
         let AssembledCore { consensus, wal, background, first_event } =
             assemble(settings, data_dir, log, &net.shared, net.credit.clone(), now);
@@ -105,7 +105,7 @@ impl World {
             applied: replica.applied(),
             members_checked_at: None,
         };
-        let scripts = ScriptWork::new(Arc::clone(&net.shared), Arc::default(), Box::new(NoLua));
+        let scripts = ScriptWork::new(Arc::clone(&net.shared), Arc::clone(&net.redis), Box::new(NoLua));
         let actors = Actors {
             consensus,
             wal,
@@ -162,14 +162,7 @@ impl World {
         Ok(())
     }
 
-    fn start_net(
-        &mut self,
-        at: usize,
-        data_dir: &DataDir,
-        log: &OpenedLog,
-        bootstrap: &Members,
-        now: Moment,
-    ) -> NodeNet {
+    fn start_net(&mut self, at: usize, data_dir: &DataDir, log: &OpenedLog, bootstrap: &Members) -> NodeNet {
         let node = &self.nodes[at];
         let me = Me {
             id: node.id,
@@ -184,13 +177,7 @@ impl World {
         };
         let mut shared = SharedState::default();
         shared.call_limits.progress_interval = self.plan.etcd.progress_interval;
-        let mut net = NodeNet::new(me, self.net_limits(), self.random.next(), Arc::new(shared), now);
-        net.links.add_optional_addresses(self.peers_in_options(at));
-        net.use_loops(self.plan.net_threads);
-        if let Some(bytes) = self.plan.work_bytes_min {
-            net.set_work_min(bytes);
-        }
-        net
+        self.open_ports(at, me, Arc::new(shared))
     }
 
     /// Counts the damage to snapshots that a start has found.

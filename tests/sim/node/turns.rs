@@ -52,6 +52,7 @@ impl World {
         if let ProcessState::Up(running) = &mut self.nodes[at].process_state {
             running.wakes.iter_mut().for_each(|wakes| wakes.next = None);
             self.arm(at);
+            self.arm_loops(at);
         }
     }
 
@@ -72,13 +73,7 @@ impl World {
                     let busy = actors.background_busy.as_ref().map(|(until, _)| *until);
                     busy.or_else(|| channels.into_iter().chain(by_clock).min())
                 }
-                Actor::Net if actors.net.watches.has_work() => Some(self.now),
-                Actor::Net => {
-                    let deadline = actors.net.watches.deadline().into_iter().chain(actors.net.links.deadline()).min();
-                    let by_clock = deadline.map(|moment| node.clock.when(moment));
-                    channels.into_iter().chain(by_clock).min()
-                }
-                Actor::Scripts => channels,
+                Actor::Net | Actor::Scripts => channels,
             };
             let Some(due) = due else { continue };
             let due = due.max(self.now).max(stands_until[actor as usize]);
@@ -108,7 +103,7 @@ impl World {
         wakes.next = None;
         if stands_until <= self.now {
             match actor {
-                Actor::Net => self.run_net(at)?,
+                Actor::Net => self.post_due(at, self.now)?,
                 Actor::Consensus => self.run_consensus(at)?,
                 Actor::Wal => self.run_wal(at)?,
                 Actor::Background => self.run_background(at)?,
@@ -120,6 +115,7 @@ impl World {
     }
 
     fn run_consensus(&mut self, at: usize) -> Verdict {
+        self.observe_leaderless(at);
         let now = self.nodes[at].clock.now(self.now);
         let mut events = Vec::new();
         let Some((actors, mut exits)) = self.turn(at, Actor::Consensus) else { return Ok(()) };
@@ -164,7 +160,9 @@ impl World {
             AfterTurn::Abandoned => unreachable!("a simulated thread is never abandoned"),
             AfterTurn::End(End::Stopped) => {
                 self.tally.count(Fault::StoppedCleanly);
-                self.end(at, "stopped");
+                self.post_due(at, Time::MAX)?;
+                self.stop_ports(at);
+                self.end_core(at, "stopped");
                 Ok(())
             }
             // Consensus uses no disk. It ends in this way only before its memory runs out.
@@ -370,15 +368,11 @@ impl World {
         }
     }
 
-    fn run_net(&mut self, at: usize) -> Verdict {
-        let mut events = std::mem::take(&mut self.scratch_net);
+    fn post_due(&mut self, at: usize, until: Time) -> Verdict {
+        let mut events = Vec::new();
         let Some((_, exits)) = self.turn(at, Actor::Net) else { return Ok(()) };
-        take_due(&mut exits.channels.net, exits.now, exits.random, &mut events, 4096);
-        for event in events.drain(..) {
-            self.on_net_event(at, event)?;
-        }
-        self.scratch_net = events;
-        self.finish_net(at)
+        take_due(&mut exits.channels.net, until, exits.random, &mut events, usize::MAX);
+        self.post(at, &mut events)
     }
 }
 

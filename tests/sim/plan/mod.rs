@@ -25,6 +25,7 @@ use crate::chance::{Chance, Delay, PerMillion};
 use crate::drills::Drill;
 use crate::features::{Feature, Features};
 use crate::limits::Limits;
+use crate::network::PortSettings;
 use crate::world::Time;
 
 pub const MICRO: Time = 1_000;
@@ -316,9 +317,7 @@ pub struct Plan {
     pub requests_per_second: Option<u64>,
     /// For each node.
     pub histories: Vec<HistoryBudget>,
-    /// How long the net thread may stall between the steps of a read: it looks up the value, then checks the clock,
-    /// then answers.
-    pub read_stands: Delay,
+    pub ports: PortSettings,
     /// The number of loops for the clients of each node. With several, the loops answer confirmed reads.
     pub net_threads: u32,
     /// Whether each start of a node draws its leader priority.

@@ -13,6 +13,7 @@ use crate::drills::Drill;
 use crate::features::Feature;
 use crate::features::Features;
 use crate::limits;
+use crate::network::PortSettings;
 
 impl Plan {
     pub(super) fn draw_swarm(random: &mut Random, load: Load) -> Plan {
@@ -77,7 +78,7 @@ impl Plan {
             sessions_max: None,
             requests_per_second: None,
             histories: Vec::new(),
-            read_stands: Delay { low: 0, high: 20 * MICRO, tail_rate: 20_000, tail_high: SECOND },
+            ports: PortSettings::default(),
             net_threads: 1,
             has_priorities: false,
             work_bytes_min: None,
@@ -126,7 +127,7 @@ impl Plan {
         }
     }
 
-    /// Only the long entry may delay a keep-alive, so the net thread never stalls, and the log refuses no write. The agents follow the
+    /// Only the long entry may delay a keep-alive, so the log refuses no write. The agents follow the
     /// drill's steps closely, and wait for the end of that entry.
     fn for_long_entries(self) -> Plan {
         Plan {
@@ -135,7 +136,6 @@ impl Plan {
             agent_timeout: self.client_timeout,
             agent_idle_pause: 10 * MILLI,
             uncommitted_bytes_max: 1024 * 1024,
-            read_stands: Delay { tail_rate: 0, ..self.read_stands },
             ..self
         }
     }
@@ -161,6 +161,7 @@ impl Plan {
             snapshots: draw_snapshots(&self, random),
             histories: (0..self.nodes).map(|_| draw_history(random)).collect(),
             net_threads: [1, 1, 2, 4][random.index(4)],
+            ports: PortSettings::draw(&self, random),
             has_priorities: self.drill.is_none() && random.below(4) == 0,
             work_bytes_min: draw_work_min(random).filter(|_| self.drill.is_none()),
             limits: limits::draw(&self, &mut random.split()),

@@ -79,7 +79,8 @@ impl World {
         }
         let last = self.checks.matching.last_index();
         self.schedule(rejoins.silence + OUTAGE, Event::Volumes(VolumeEvent::EndOutage { last }));
-        self.heal()
+        self.heal();
+        Ok(())
     }
 
     /// Whether too few voters have their directories, whichever change of the members is committed.

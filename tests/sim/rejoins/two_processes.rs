@@ -86,8 +86,8 @@ impl World {
 
     pub(super) fn replace_hung_process(&mut self, at: usize) {
         let (process, successor) = (self.process_in(at), self.nodes[at].unused_address());
-        self.network.hung.push((self.nodes[at].address(), process));
-        self.halt(at);
+        self.hang_ports(at);
+        self.kill(at);
         self.tally.count(Fault::ProcessHung);
         self.trace.note(self.now, at + 1, Kind::Kill, 2, format_args!("hangs; its successor runs at {successor}"));
         self.nodes[at].addresses.push(successor);
@@ -97,7 +97,6 @@ impl World {
     }
 
     pub(super) fn turn_off(&mut self, process: ProcessId) {
-        self.network.hung.retain(|(_, hung)| *hung != process);
-        self.close_wires_of(process);
+        self.network.kernel.lock().kill(process);
     }
 }

@@ -238,11 +238,7 @@ impl Net {
             && self.role() != Some(LoopRole::Handshakes)
         {
             #[cfg(feature = "mutants")]
-            crate::inspection::report(crate::inspection::LoopStep::Accepted(
-                connection.remote,
-                self.id,
-                self.table.next_id(),
-            ));
+            self.report_accepted(&connection);
             connection.role = self.clients.open(self.table.next_id(), connection.remote.ip(), listener);
         }
         self.add_connection(connection)

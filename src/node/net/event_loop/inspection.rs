@@ -5,16 +5,22 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 
-use raftkv_interthread::events::{ConnectionId, LoopId};
+use raftkv_interthread::events::{ConnectionId, LoopId, ReplyAddress};
 use raftkv_wire::HelloReply;
 
-use crate::connections::connection::ConnectionRole;
+use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::{Dispatcher, Net, PendingRequest};
 
 /// A step within a turn.
 pub enum LoopStep<'a> {
-    /// The client at this remote address has reached the loop that serves it.
-    Accepted(SocketAddr, LoopId, ConnectionId),
+    /// A client has reached the loop that serves it.
+    Accepted {
+        remote: SocketAddr,
+        socket: RawFd,
+        address: ReplyAddress,
+    },
+    /// The observer may name a user for a socket without TLS, as a certificate would.
+    UserAsked(RawFd, &'a mut Option<String>),
     /// The requests go to the scheduler.
     Submitted(LoopId, ConnectionId, &'a [PendingRequest]),
     ReadByLease {
@@ -40,6 +46,12 @@ pub(crate) fn report(step: LoopStep<'_>) {
     OBSERVER.get()(step);
 }
 
+pub(crate) fn user_of(socket: RawFd) -> Option<String> {
+    let mut name = None;
+    report(LoopStep::UserAsked(socket, &mut name));
+    name
+}
+
 /// A connection between two turns.
 pub struct ConnectionView {
     pub descriptor: RawFd,
@@ -50,6 +62,15 @@ pub struct ConnectionView {
 }
 
 impl Net {
+    pub(super) fn report_accepted(&self, connection: &OpenConnection) {
+        let address = ReplyAddress::Connection(self.id, self.table.next_id());
+        report(LoopStep::Accepted {
+            remote: connection.remote,
+            socket: connection.transport.socket.descriptor(),
+            address,
+        });
+    }
+
     pub fn dispatcher(&mut self) -> &mut Dispatcher {
         self.clients.dispatcher()
     }

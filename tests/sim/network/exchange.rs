@@ -1,0 +1,293 @@
+//! Passes the events between the loops of a process and its other threads, and notes what the checkers need to know of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raftkv_api::{ErrorCode, Outcome, Reply};
+use raftkv_base::{InstanceId, LogIndex, Moment, NodeId, Term};
+use raftkv_interthread::events::{FromNet, LoopId, Outbox, ReplyAddress, ToNet};
+use raftkv_interthread::status::NodeCondition;
+use raftkv_raft::{Body, Message};
+use raftkv_workers::consensus::ConsensusEvent;
+use raftkv_workers::event_sink::EventSink;
+
+use super::dialing::LookUp;
+use super::loop_thread::Output;
+use super::shown::Shown;
+use super::stale_images::restore_staleness;
+use super::{NodeNet, OWN_PORT, ProcessId};
+use crate::checkers::shares::Shares;
+use crate::checkers::{Verdict, ensure, memory};
+use crate::client::is_about_cluster;
+use crate::faults::Fault;
+use crate::features::Feature;
+use crate::node::{Actor, ProcessState};
+use crate::operator::slot_of;
+use crate::plan::{Plan, SECOND};
+use crate::trace::Kind;
+use crate::world::{Time, World};
+
+/// Two for each of the nine agents that log in.
+const ABANDONED_LOGINS_MAX: usize = 18;
+
+/// The state of the ports of one process, according to their events.
+pub struct Observed {
+    instance: InstanceId,
+    /// The links that are up, each with the process that it has reached, if that one still ran.
+    outbound: BTreeMap<NodeId, Option<ProcessId>>,
+    inbound: BTreeSet<NodeId>,
+    conns: BTreeMap<ReplyAddress, u32>,
+    shares: Shares,
+    /// See [`World::http_troubled_at`].
+    http_troubled_at: Time,
+    /// All windows and queues have been empty since the clients stopped.
+    was_drained: bool,
+}
+
+impl Observed {
+    pub fn new(instance: InstanceId, plan: &Plan) -> Observed {
+        Observed {
+            instance,
+            outbound: BTreeMap::new(),
+            inbound: BTreeSet::new(),
+            conns: BTreeMap::new(),
+            shares: plan.work_bytes_min.map(Shares::new).unwrap_or_default(),
+            http_troubled_at: 0,
+            was_drained: false,
+        }
+    }
+}
+
+fn is_of_http(address: ReplyAddress) -> bool {
+    address.loop_id() >= LoopId::FIRST_OF_HTTP
+}
+
+impl World {
+    fn observed(&mut self, at: usize) -> &mut Observed {
+        &mut self.net(at).expect("only the events of a running process are observed").observed
+    }
+
+    // ---- to the loops --------------------------------------------------------------------------------------
+
+    /// Moves the events of consensus and the wal into the mailboxes, unless a fault takes them.
+    pub fn post(&mut self, at: usize, events: &mut Vec<ToNet>) -> Verdict {
+        for event in events.iter() {
+            match event {
+                ToNet::Reply { origin, reply, .. } => self.observe_reply(at, origin.address, reply),
+                ToNet::Send { message } => self.observe_sent(at, message)?,
+                ToNet::WatchSignal(_) => self.tally.count(Fault::WatchSignaled),
+                ToNet::SetMembers { .. } => self.checks.reconnections.on_new_members(self.now, at),
+                ToNet::SetClusterId { .. } => {
+                    let instance = self.observed(at).instance;
+                    self.checks.roster.on_directory(instance, true);
+                }
+                _ => {}
+            }
+        }
+        self.disturb_messages(at, events);
+        self.net(at).into_iter().for_each(|net| net.mailboxes.send_all(events));
+        Ok(())
+    }
+
+    fn observe_reply(&mut self, at: usize, address: ReplyAddress, reply: &Reply) {
+        match &reply.result {
+            Ok(Outcome::LoggedIn(identity)) => {
+                if let Some(&conn) = self.observed(at).conns.get(&address) {
+                    self.conns[conn as usize].caller = identity.caller;
+                }
+            }
+            Err(error) if is_of_http(address) && is_about_cluster(error.code) && error.code != ErrorCode::NoSpace => {
+                self.observed(at).http_troubled_at = self.now;
+            }
+            _ => {}
+        }
+    }
+
+    fn observe_sent(&mut self, at: usize, message: &Message) -> Verdict {
+        match message.body {
+            Body::TakeOver { .. } => self.availability.conditions[at].on_hand_over_begun(),
+            Body::AppendAccepted { matched, .. } => self.check_acknowledgement(at, message.term, matched)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// A false acknowledgement seldom decides a commit, so the check does not wait for that consequence.
+    fn check_acknowledgement(&self, at: usize, term: Term, matched: LogIndex) -> Verdict {
+        // The leader of a later term may have changed the follower's log since.
+        let Some(leader) = self.leader_slot().filter(|leader| self.led_term(*leader) == Some(term)) else {
+            return Ok(());
+        };
+        let term_in = |slot: usize| self.checks.shadows[slot].queued.get((matched.0 as usize).checked_sub(1)?);
+        let Some((own, wanted)) = term_in(at).zip(term_in(leader)) else { return Ok(()) };
+        ensure("a follower acknowledges only its leader's entries", own == wanted, || {
+            format!("node {} acknowledges entry {matched} of term {own}, and the leader's has term {wanted}", at + 1)
+        })
+    }
+
+    // ---- from the loops ------------------------------------------------------------------------------------
+
+    pub(super) fn take_outputs(&mut self, process: ProcessId, outputs: &mut Vec<Output>) -> Verdict {
+        let at = process.at;
+        let has_delivered = outputs.iter().any(|output| matches!(output, Output::Delivered(_)));
+        for output in outputs.drain(..) {
+            match output {
+                Output::Failed(violation) => return Err(violation),
+                // After a clean stop, the loops outlive consensus.
+                _ if process != self.process_in(at) => {}
+                Output::Delivered(event) => self.deliver(at, event)?,
+                Output::LookUp(address, on_resolved) => {
+                    self.checks.reconnections.on_dial(self.now, at, &address)?;
+                    self.begin_look_up(LookUp { at, address, on_resolved });
+                }
+                Output::Accepted(remote, address) => {
+                    let conn = self.conns.with_address(remote);
+                    self.observed(at).conns.extend(conn.map(|conn| (address, conn)));
+                }
+                Output::WriteSubmitted(address, sequence) => self.observed(at).shares.on_submitted(address, sequence),
+                Output::Counted(fault) => self.tally.count(fault),
+                Output::PortDrained => self.on_port_drained(at),
+                Output::TurnEnded(load) if load.requests > self.plan.requests_max / self.plan.net_threads as usize => {
+                    self.check_requests(at)?
+                }
+                Output::TurnEnded(_) | Output::ConsensusWoken => {}
+            }
+        }
+        if has_delivered {
+            self.arm(at);
+        }
+        Ok(())
+    }
+
+    fn on_port_drained(&mut self, at: usize) {
+        let net = self.net(at).expect("the process runs");
+        net.undrained_loops -= 1;
+        if net.undrained_loops == 0 {
+            self.tell_consensus(at, ConsensusEvent::Stop);
+        }
+    }
+
+    fn check_requests(&self, at: usize) -> Verdict {
+        let own_loops = self.network.scheduler.loads(at).filter(|(port, _)| *port == OWN_PORT);
+        let requests = own_loops.map(|(_, load)| load.requests).sum();
+        // The polls, keep-alives and logins of the agents may exceed the limit. A login also counts after its agent has given up, and a
+        // node without a leader holds it for a while.
+        let abandoned_logins = if self.plan.has(Feature::Users) { ABANDONED_LOGINS_MAX } else { 0 };
+        let reserve = 2 * (self.agents.len() + self.etcd_agents.len()) + abandoned_logins;
+        memory::on_held(self.nodes[at].id, "requests under way", requests, 2 * self.plan.requests_max + reserve)
+    }
+
+    fn deliver(&mut self, at: usize, mut event: FromNet) -> Verdict {
+        if let FromNet::Request { origin, request, .. } = &mut event {
+            restore_staleness(request);
+            // Only the node knows into which write it has translated a call of etcd. etcd's agents check that translation.
+            if is_of_http(origin.address) {
+                self.checks.transactions.on_sent(self.checks.logins.sender_of(origin.requester.caller), request);
+            } else if request.is_write() {
+                self.observed(at).shares.on_write_admitted(origin)?;
+            }
+        } else {
+            self.trace.note(
+                self.now,
+                at + 1,
+                Kind::Receive,
+                event.credit_bytes() as u64,
+                format_args!("{}", Shown(&event)),
+            );
+            self.observe_peers(at, &event);
+        }
+        let (_, mut exits) = self.turn(at, Actor::Net).expect("the process runs");
+        exits.to_consensus(ConsensusEvent::FromNet(event));
+        Ok(())
+    }
+
+    fn observe_peers(&mut self, at: usize, event: &FromNet) {
+        match *event {
+            FromNet::Raft { ref message } => self.availability.contacts[at].on_message(self.now, message.instance),
+            FromNet::Arriving { peer } => {
+                self.tally.count(Fault::FrameArriving);
+                self.availability.contacts[at].on_sign_of_life(self.now, peer);
+            }
+            FromNet::LinkUp { peer, instance, .. } => {
+                let slot = (0..self.nodes.len())
+                    .find(|slot| self.ports(*slot).is_some_and(|net| net.observed.instance == instance));
+                let reached = slot.map(|slot| self.process_in(slot));
+                self.observed(at).outbound.insert(peer, reached);
+                self.network.paths.on_link_up(at, slot_of(peer));
+                self.availability.contacts[at].on_handshake(self.now, peer);
+            }
+            FromNet::LinkDown { peer, .. } => {
+                self.network.held.on_link_down(at, peer);
+                if let Some(Some(reached)) = self.observed(at).outbound.remove(&peer)
+                    && reached == self.process_in(reached.at)
+                {
+                    self.checks.reconnections.on_closed(self.now, at, self.nodes[reached.at].address());
+                }
+            }
+            FromNet::InboundUp { peer } => _ = self.observed(at).inbound.insert(peer),
+            FromNet::InboundDown { peer } => _ = self.observed(at).inbound.remove(&peer),
+            FromNet::DuplicateId { .. } => self.tally.count(Fault::DuplicateReported),
+            FromNet::Moved { peer, ref address, .. } => {
+                self.tally
+                    .add(Fault::MoveFollowed, u64::from(self.nodes[slot_of(peer)].addresses[1..].contains(address)));
+            }
+            _ => {}
+        }
+    }
+
+    // ---- for the checkers ----------------------------------------------------------------------------------
+
+    pub fn ports(&self, at: usize) -> Option<&NodeNet> {
+        if let ProcessState::Up(running) = &self.nodes[at].process_state { Some(&running.actors.net) } else { None }
+    }
+
+    /// The peers to which the node has a link, as far as it can know.
+    pub fn linked_peers(&self, at: usize) -> Vec<NodeId> {
+        self.ports(at).map(|net| net.observed.outbound.keys().copied().collect()).unwrap_or_default()
+    }
+
+    pub fn has_link(&self, from: usize, to: usize) -> bool {
+        self.ports(from).zip(self.ports(to)).is_some_and(|(sender, receiver)| {
+            sender.observed.outbound.get(&self.nodes[to].id) == Some(&Some(self.process_in(to)))
+                && receiver.observed.inbound.contains(&self.nodes[from].id)
+        })
+    }
+
+    /// The agents never stop, so it is enough that the node was drained at one of these calls.
+    pub fn has_drained(&mut self, at: usize) -> bool {
+        let is_idle = self.network.scheduler.loads(at).all(|(_, load)| !load.has_backlog);
+        let Some(net) = self.net(at) else { return true };
+        net.observed.was_drained |= is_idle && net.shared.watch_index.lock().sets_bytes() == 0;
+        net.observed.was_drained
+    }
+
+    /// Call this before each turn of consensus.
+    pub fn observe_leaderless(&mut self, at: usize) {
+        if self.ports(at).is_some_and(|net| net.shared.status.leaderless_since().is_some()) {
+            self.observed(at).http_troubled_at = self.now;
+        }
+    }
+
+    /// The ports that serve `conn`, while no fault touches the connection.
+    fn ports_of(&self, conn: u32) -> Option<&NodeNet> {
+        let conn = &self.conns[conn as usize];
+        self.ports(conn.at).filter(|_| conn.reaches(self.process_in(conn.at)))
+    }
+
+    /// The last time at which the node of `conn` lacked a leader, or failed a request of this port. It is now if that node is gone.
+    pub fn http_troubled_at(&self, conn: u32) -> Time {
+        let with_leader = self.ports_of(conn).filter(|net| net.shared.status.leaderless_since().is_none());
+        with_leader.map_or(self.now, |net| net.observed.http_troubled_at)
+    }
+
+    /// The start of the present time without a leader, by the clock of the node of `conn`. It is `None` unless that node works, has a
+    /// readable state, and reports each of `conditions`.
+    pub fn leaderless_since(&self, conn: u32, conditions: &[NodeCondition]) -> Option<Moment> {
+        let node = &self.nodes[self.conns[conn as usize].at];
+        let shared = &self.ports_of(conn).filter(|_| node.consensus_paused_until + SECOND < self.now)?.shared;
+        shared.served.intact_revision()?;
+        shared
+            .status
+            .leaderless_since()
+            .filter(|_| conditions.iter().all(|condition| shared.status.conditions.has(*condition)))
+    }
+}

@@ -1,0 +1,201 @@
+//! One production event loop on a simulated thread.
+//!
+//! The thread returns to the world when it waits in its poll, or when it is preempted before a call on a socket or a reading of the
+//! clock. It can't reach the world, so it leaves its [`Output`]s in a thread-local list.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::os::fd::RawFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+use raftkv_base::{Moment, NodeId};
+use raftkv_interthread::events::{Deliver, FromNet, ReplyAddress};
+use raftkv_net::inspection::{LoopStep, observe_with};
+use raftkv_net::network::OnResolved;
+use raftkv_net::{Net, NetLimits};
+use simulated_sockets::{Call, SharedKernel};
+
+use crate::checkers::{Verdict, Violation, ensure, memory};
+use crate::faults::Fault;
+use crate::operator::slot_of;
+use crate::threads::{self, SimThread};
+
+/// A look at all connections costs about as much as a turn.
+const TURNS_PER_CHECK: u64 = 4;
+
+pub enum Output {
+    Delivered(FromNet),
+    ConsensusWoken,
+    LookUp(Arc<str>, OnResolved),
+    Accepted(SocketAddr, ReplyAddress),
+    /// The sequence number of a write that goes to the scheduler.
+    WriteSubmitted(ReplyAddress, u64),
+    Counted(Fault),
+    TurnEnded(LoopLoad),
+    /// A loop of the HTTP port has drained its connections for a stop.
+    PortDrained,
+    Failed(Violation),
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct LoopLoad {
+    pub requests: usize,
+    /// An admission window or a fair queue is in use.
+    pub has_backlog: bool,
+}
+
+/// Why the thread has returned to the world.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Blocked {
+    #[default]
+    Preempted,
+    Polling(Option<Duration>),
+    Ended,
+}
+
+/// The exchange between the world and the loop that runs.
+#[derive(Default)]
+pub struct Context {
+    pub calls_until_preemption: Option<u64>,
+    /// The feature level of the program in each slot, and of this process.
+    pub levels: Vec<u32>,
+    pub own_level: u32,
+    /// In a run without TLS, these names stand in for the certificates of the clients.
+    pub dialing_users: BTreeMap<SocketAddr, &'static str>,
+    accepted_users: BTreeMap<RawFd, &'static str>,
+    pub outputs: Vec<Output>,
+    pub blocked: Blocked,
+}
+
+thread_local! {
+    static CONTEXT: RefCell<Context> = RefCell::default();
+}
+
+pub fn put_out(output: Output) {
+    CONTEXT.with_borrow_mut(|context| context.outputs.push(output));
+}
+
+fn block(reason: Blocked) {
+    CONTEXT.with_borrow_mut(|context| context.blocked = reason);
+    threads::block();
+}
+
+fn maybe_preempt() {
+    let calls_left = CONTEXT.with_borrow_mut(|context| {
+        context.calls_until_preemption = context.calls_until_preemption?.checked_sub(1);
+        context.calls_until_preemption
+    });
+    if calls_left == Some(0) && threads::is_inside() {
+        block(Blocked::Preempted);
+    }
+}
+
+pub fn on_call(call: Call) {
+    match call {
+        Call::Socket => maybe_preempt(),
+        Call::Wait(timeout) => block(Blocked::Polling(timeout)),
+        Call::LookUp(address, on_resolved) => put_out(Output::LookUp(address, on_resolved)),
+    }
+}
+
+/// The clock by which a loop checks the leader lease. So time can pass between a read and its confirmation.
+pub fn preemptible_clock() -> Moment {
+    maybe_preempt();
+    raftkv_clock::now()
+}
+
+pub struct ToWorld;
+
+impl Deliver for ToWorld {
+    fn deliver(&mut self, event: FromNet) {
+        put_out(Output::Delivered(event));
+    }
+
+    fn turn_ends(&mut self) {
+        put_out(Output::ConsensusWoken);
+    }
+}
+
+fn on_step(step: LoopStep<'_>) {
+    match step {
+        LoopStep::Accepted { remote, socket, address } => CONTEXT.with_borrow_mut(|context| {
+            context.outputs.push(Output::Accepted(remote, address));
+            context.accepted_users.extend(context.dialing_users.remove(&remote).map(|user| (socket, user)));
+        }),
+        LoopStep::UserAsked(socket, name) => {
+            *name = CONTEXT.with_borrow(|context| context.accepted_users.get(&socket).map(ToString::to_string));
+        }
+        LoopStep::Submitted(loop_id, id, pending) => {
+            for write in pending.iter().filter(|pending| pending.request.is_write()) {
+                put_out(Output::WriteSubmitted(ReplyAddress::Connection(loop_id, id), write.sequence));
+            }
+        }
+        LoopStep::ReadByLease { is_confirmed: true } => put_out(Output::Counted(Fault::LeaseRead)),
+        LoopStep::ReadByLease { is_confirmed: false } => put_out(Output::Counted(Fault::LeaseRanOut)),
+        LoopStep::ReadInRound => put_out(Output::Counted(Fault::ReadByLoop)),
+        LoopStep::ClosedWhileWaiting => put_out(Output::Counted(Fault::ClosedWhileWaiting)),
+        // All nodes run today's code. An older program would announce its own level, and would take a hold for the peer's level.
+        LoopStep::HelloAnswered(reply) => CONTEXT.with_borrow(|context| {
+            let hold = reply.from.hold.take_if(|_| context.own_level < PEER_PROTOCOL_LEVEL);
+            reply.from.level = hold.map_or(context.levels[slot_of(reply.from.id)], |hold| hold.level);
+        }),
+    }
+}
+
+pub struct LoopThread(SimThread);
+
+impl LoopThread {
+    pub fn new(net: Net, id: NodeId, limits: NetLimits, kernel: SharedKernel) -> LoopThread {
+        observe_with(on_step);
+        // The closure of a coroutine must be small.
+        let mut net = Box::new(net);
+        LoopThread(SimThread::new(move || {
+            let mut turns = 0_u64;
+            while !net.is_stopped() {
+                net.turn().expect("the simulated poll never fails");
+                turns += 1;
+                if turns.is_multiple_of(TURNS_PER_CHECK)
+                    && let Err(violation) = check_connections(&net, id, &limits, &kernel)
+                {
+                    put_out(Output::Failed(violation));
+                }
+                let dispatcher = net.dispatcher();
+                if dispatcher.waiting().count() > 0 {
+                    put_out(Output::Counted(Fault::RequestWaited));
+                }
+                let load =
+                    LoopLoad { requests: dispatcher.admission().requests(), has_backlog: !dispatcher.is_drained() };
+                put_out(Output::TurnEnded(load));
+            }
+        }))
+    }
+
+    pub fn resume(&mut self, now: Moment, context: &mut Context) {
+        CONTEXT.with_borrow_mut(|own| std::mem::swap(own, context));
+        self.0.resume(now);
+        CONTEXT.with_borrow_mut(|own| std::mem::swap(own, context));
+        if self.0.has_ended() {
+            context.blocked = Blocked::Ended;
+        }
+    }
+}
+
+fn check_connections(net: &Net, id: NodeId, limits: &NetLimits, kernel: &SharedKernel) -> Verdict {
+    let kernel = kernel.lock();
+    let (mut client_bytes, mut forgotten) = (0, None);
+    for connection in net.connections() {
+        client_bytes = client_bytes.max(connection.client_bytes);
+        if connection.awaits_input && kernel.has_reported_input(connection.descriptor) {
+            forgotten = Some(connection.descriptor);
+        }
+    }
+    // The sender's next bytes would hide this fault from most clients.
+    ensure("a loop loses no event of a socket", forgotten.is_none(), || {
+        format!("node {id} waits for an event of the socket {forgotten:?}, whose input was reported already")
+    })?;
+    memory::on_held(id, "bytes of a connection", client_bytes, 2 * limits.connection_buffered_bytes_max)?;
+    memory::on_held(id, "bytes queued for a peer", net.link_queue_bytes(), limits.link_queue_bytes_max)
+}
