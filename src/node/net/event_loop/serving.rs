@@ -116,7 +116,13 @@ impl Net {
                 return self.clients.write_answers(&mut self.table, &mut *self.consensus, id);
             }
             ConnectionRole::Arriving { .. } | ConnectionRole::Introduced { .. } => {}
-            ConnectionRole::Peer(_) => self.peers.write_inbound(&mut self.table, &mut *self.consensus, id),
+            ConnectionRole::Peer(_) => {
+                self.peers.write_inbound(&mut self.table, &mut *self.consensus, id);
+                // A loop that stops reads from no peer, so unread input would keep it busy until its deadline.
+                if self.stopping.is_none() {
+                    self.peers.continue_inbound(&mut self.table, id);
+                }
+            }
             ConnectionRole::Dialed { peer, .. } => {
                 self.peers.write_dialed(&mut self.table, &mut *self.consensus, id, peer)
             }

@@ -121,14 +121,21 @@ impl Peers {
         Some(end)
     }
 
-    /// Writes the answer to a peer's hello, and schedules another read if input is left.
+    /// Writes the answer to a peer's hello.
     pub fn write_inbound(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, id: ConnectionId) {
         let Some(connection) = table.get_mut(id) else { return };
         if let Err(error) = connection.flush(self.limits.turn_peer_bytes_max) {
             log::debug!(target: LOG_TARGET, "net: a peer at {} can't be written: {error}", connection.remote);
             return self.close(table, consensus, id, CloseReason::Broken);
         }
-        if (connection.readable && !self.credit.is_waiting(id)) || connection.may_write_more() {
+        if connection.may_write_more() {
+            table.make_ready(id);
+        }
+    }
+
+    /// Schedules another read if input is left.
+    pub fn continue_inbound(&self, table: &mut ConnectionTable, id: ConnectionId) {
+        if table.get(id).is_some_and(|connection| connection.readable) && !self.credit.is_waiting(id) {
             table.make_ready(id);
         }
     }

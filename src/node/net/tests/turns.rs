@@ -390,3 +390,24 @@ fn a_spin_that_finds_a_message_repeats_no_socket_event_of_the_last_turn() {
     assert!(stepped.net.spin().unwrap());
     assert!(!stepped.net.has_socket_events());
 }
+
+#[test]
+fn unread_input_of_a_peer_does_not_delay_a_stop() {
+    let mut stepped = Stepped::start(NetLimits { linger_deadline: DEADLINE, ..NetLimits::default() });
+    let (mut peer, mut bytes) = (Client::connect(stepped.address), BytesMut::new());
+    raftkv_wire::encode_hello(&Hello::new(identity(2), node_id(1)), &mut bytes);
+    peer.write(bytes.split());
+    let has_peer = |net: &Net, is_readable| {
+        net.table().iter().any(|(_, open)| open.is_peer() && open.readable == is_readable && !open.has_output())
+    };
+    while !has_peer(&stepped.net, false) {
+        stepped.net.turn().unwrap();
+    }
+    raftkv_wire::encode_peer(&PeerFrame::Raft(heartbeat(2, 1, 1)), &mut bytes);
+    peer.write(bytes);
+    crate::send_all(&stepped.mailbox, &mut vec![ToNet::Stop]);
+    while !has_peer(&stepped.net, true) {
+        stepped.net.turn().unwrap();
+    }
+    assert!(stepped.net.is_stopped());
+}
