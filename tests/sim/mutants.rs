@@ -159,6 +159,8 @@ fn may_notice(guard: Guard, wanted: &Wanted, seed: u64) -> bool {
         Guard::SuccessorDialed => plan.rejoins.is_some() && plan.has(Feature::TwoProcesses),
         Guard::RejoinerVotes | Guard::RejoinerAwaitsChange | Guard::OnlyNewDirectoryRejoins => plan.rejoins.is_some(),
         Guard::LeaseFromRequest | Guard::ClockAfterRequest => plan.drill == Some(Drill::Lease),
+        Guard::ArrivingFrameCounts => plan.drill == Some(Drill::NarrowLinks),
+        Guard::TlsReadinessKept | Guard::HeldInputRemembered => plan.ports.tls.is_some(),
         Guard::VoteAfterDurable => plan.drill == Some(Drill::DoubleVote),
         Guard::MarkFirst | Guard::SuspectVoteApart | Guard::MissingAskedFor => plan.damages != Damages::None,
         Guard::DistanceAllowed => plan.has(Feature::DistantNode),

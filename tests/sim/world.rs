@@ -32,7 +32,6 @@ use super::operator::Operator;
 use super::plan::{Load, Nemesis, Plan, SECOND};
 use super::rejoins::{VolumeEvent, VolumeOperator};
 use super::shrink::Cuts;
-use super::slow_election::SlowElection;
 use super::trace::{Readers, Trace};
 
 /// Nanoseconds since the start of the world.
@@ -352,10 +351,7 @@ impl World {
                 self.on_retire(at);
                 Ok(())
             }
-            Event::Drill { turn } => {
-                self.on_drill(turn);
-                Ok(())
-            }
+            Event::Drill { turn } => self.on_drill(turn),
             Event::Hurry { at, by } => {
                 self.on_hurry(at, by);
                 Ok(())

@@ -25,12 +25,17 @@
 //!   Finds a snapshot that is installed in part, or mixed from two.
 //! - `LongEntry`: a delete takes longer than the TTL of a client's lease (see `long_entries`). Finds a live holder that loses its
 //!   lease, a keep-alive that succeeds after the end of its lease, and a read that starves.
+//! - `NarrowLinks`: a large value holds up the heartbeats (see `narrow_links`). Finds a node that gives up on a working leader.
 
 mod laggard;
 mod leases;
 pub mod long_entries;
+mod narrow_links;
+
+use raftkv_base::Term;
 
 use super::chance::Chance;
+use super::checkers::Verdict;
 use super::disk::{Location, reliable_copy};
 use super::faults::Fault;
 use super::nemesis::{Pairs, across};
@@ -51,10 +56,11 @@ pub enum Drill {
     Lease,
     Laggard,
     LongEntry,
+    NarrowLinks,
 }
 
 impl Drill {
-    pub const ALL: [Drill; 8] = [
+    pub const ALL: [Drill; 9] = [
         Drill::DoubleVote,
         Drill::FigureEight,
         Drill::LateForward,
@@ -63,6 +69,7 @@ impl Drill {
         Drill::Lease,
         Drill::Laggard,
         Drill::LongEntry,
+        Drill::NarrowLinks,
     ];
 
     /// Number of nodes in this drill.
@@ -81,6 +88,8 @@ pub struct Course {
     turn: u64,
     /// The nodes of this round, chosen by chance or by an election. The drill decides which part each of them has.
     cast: Vec<usize>,
+    /// The leader's term at the start of a round with narrow links.
+    term: Option<Term>,
     cut: Pairs,
     /// Forwarded requests wait on this path.
     held: Option<(usize, usize)>,
@@ -99,8 +108,10 @@ impl Course {
 }
 
 impl World {
-    pub fn on_drill(&mut self, turn: u64) {
-        let Some(drill) = self.plan.drill.filter(|_| self.faults_are_on && turn == self.course.turn) else { return };
+    pub fn on_drill(&mut self, turn: u64) -> Verdict {
+        let Some(drill) = self.plan.drill.filter(|_| self.faults_are_on && turn == self.course.turn) else {
+            return Ok(());
+        };
         self.trace.note(self.now, 0, Kind::Nemesis, u64::from(self.course.stage), format_args!("{drill:?}"));
         match (drill, self.course.stage) {
             (_, 0) => self.begin_round(drill),
@@ -120,8 +131,10 @@ impl World {
             (Drill::Laggard, 3) => self.disturb_laggard(),
             (Drill::Laggard, 4) => self.carry_out(),
             (Drill::LongEntry, stage) => self.go_on_with_long_entry(stage),
+            (Drill::NarrowLinks, _) => return self.check_leader_stayed(),
             _ => self.end_round(),
         }
+        Ok(())
     }
 
     /// The next stage begins after `delay`, unless an event starts another stage before that.
@@ -208,6 +221,7 @@ impl World {
                 self.course.cast = [&[leader][..], &others].concat();
                 self.begin_with_lease();
             }
+            Drill::NarrowLinks => self.send_large_value(leader),
             Drill::LongEntry => self.begin_long_entry_round(),
         }
     }

@@ -123,6 +123,7 @@ impl Plan {
         match drill {
             Drill::Lease => plan.for_leases(),
             Drill::LongEntry => plan.for_long_entries(),
+            Drill::NarrowLinks => Plan { clients: 3, value_bytes_max: 40, uncommitted_bytes_max: 1024 * 1024, ..plan },
             _ => plan,
         }
     }

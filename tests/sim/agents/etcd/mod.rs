@@ -180,7 +180,7 @@ impl EtcdAgent {
 }
 
 fn begins_burst(world: &mut World, session: &EtcdSession) -> bool {
-    let one_in = if world.plan.etcd.slice_visits_max.is_some() { 16 } else { 64 };
+    let one_in = if raftkv_base::lowered!("slice_visits_max", u64::MAX) < u64::MAX { 16 } else { 64 };
     session.channel.dialect() == Dialect::Grpc && session.open_calls() == 0 && world.random.below(one_in) == 0
 }
 
