@@ -279,11 +279,11 @@ impl OrderedPort {
         let ConnectionRole::Ordered(client) = &mut connection.role else { return NextStep::Wait };
         let pipeline = &mut client.pipeline;
         pipeline.shrink_buffers();
-        // A stopping node will never answer the remaining requests of a Redis client. Close the connection, because
-        // such a client repeats a request only after a close.
+        // A stopping node will never answer the remaining requests. A Redis client repeats them only after a close. A socket with
+        // unread input must linger, because a reset could destroy the last answers.
         let is_left_over = phase == LoopPhase::Stopping
-            && pipeline.protocol.retries_only_after_close()
-            && (connection.readable || !pipeline.requests.is_drained())
+            && (connection.readable
+                || (pipeline.protocol.retries_only_after_close() && !pipeline.requests.is_drained()))
             && !pipeline.requests.has_output()
             && !pipeline.requests.has_work(admission);
         if let Some(reason) = pipeline.finished().or(is_left_over.then_some(CloseReason::Stopping)) {

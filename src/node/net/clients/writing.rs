@@ -26,6 +26,7 @@ impl Clients {
         match next {
             NextStep::Wait => {}
             NextStep::Continue => table.make_ready(id),
+            NextStep::Read if self.phase == LoopPhase::Stopping => {}
             NextStep::Read => {
                 // The write may have freed memory. Recount the buffers first, because the loop reads from a client only
                 // while the buffer budget has space.

@@ -411,3 +411,23 @@ fn unread_input_of_a_peer_does_not_delay_a_stop() {
     }
     assert!(stepped.net.is_stopped());
 }
+
+#[test]
+fn a_client_with_unread_input_gets_its_last_answer_and_the_end_at_a_stop() {
+    let mut stepped = Stepped::start(NetLimits { linger_deadline: DEADLINE, ..NetLimits::default() });
+    let mut client = Client::connect(stepped.address);
+    client.write("GET a\n");
+    let origin = stepped.next_request();
+    client.write("GET b\n");
+    let reply = ToNet::Reply { origin, ready: Moment::ZERO, reply: value(&"last".into()) };
+    crate::send_all(&stepped.mailbox, &mut vec![reply, ToNet::Stop]);
+    wait::repeat_until("the client lingers", DEADLINE, || {
+        stepped.net.turn().unwrap();
+        stepped
+            .net
+            .table()
+            .iter()
+            .any(|(_, open)| matches!(open.role, ConnectionRole::Lingering { .. }) && !open.readable)
+    });
+    assert_eq!(client.rest_text(), "last\n");
+}
