@@ -12,7 +12,7 @@ use crate::world::Time;
 #[derive(Default)]
 pub struct Reconnections {
     /// The links that were closed at one moment, by slot and address. If there are several, their peers may have swapped addresses.
-    closed: Vec<(usize, Arc<str>)>,
+    closed: Vec<(usize, Option<Arc<str>>)>,
     closed_at: Time,
     /// When the loop in each slot has got its last two lists of members. If it takes both in one turn, the second one may need a link
     /// that the first one has closed.
@@ -20,7 +20,8 @@ pub struct Reconnections {
 }
 
 impl Reconnections {
-    pub fn on_closed(&mut self, now: Time, at: usize, address: Arc<str>) {
+    /// `address` is `None` if the link did not work.
+    pub fn on_closed(&mut self, now: Time, at: usize, address: Option<Arc<str>>) {
         if std::mem::replace(&mut self.closed_at, now) != now {
             self.closed.clear();
         }
@@ -34,7 +35,7 @@ impl Reconnections {
 
     pub fn on_dial(&self, now: Time, at: usize, address: &Arc<str>) -> Verdict {
         let had_one_list = self.member_lists.get(&at).is_none_or(|[before, last]| before + SECOND / 20 < *last);
-        let is_needless = had_one_list && self.closed_at == now && self.closed == [(at, Arc::clone(address))];
+        let is_needless = had_one_list && self.closed_at == now && self.closed == [(at, Some(Arc::clone(address)))];
         ensure("a working link is not closed only to dial it again", !is_needless, || {
             format!("the node in slot {} has closed its link to {address}", at + 1)
         })

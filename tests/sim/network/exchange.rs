@@ -217,11 +217,13 @@ impl World {
             }
             FromNet::LinkDown { peer, .. } => {
                 self.network.held.on_link_down(at, peer);
-                if let Some(Some(reached)) = self.observed(at).outbound.remove(&peer)
-                    && reached == self.process_in(reached.at)
-                {
-                    self.checks.reconnections.on_closed(self.now, at, self.nodes[reached.at].address());
-                }
+                let reached = self.observed(at).outbound.remove(&peer).flatten();
+                let running = reached.filter(|process| *process == self.process_in(process.at));
+                self.checks.reconnections.on_closed(
+                    self.now,
+                    at,
+                    running.map(|process| self.nodes[process.at].address()),
+                );
             }
             FromNet::InboundUp { peer } => _ = self.observed(at).inbound.insert(peer),
             FromNet::InboundDown { peer } => _ = self.observed(at).inbound.remove(&peer),
