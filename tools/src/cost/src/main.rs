@@ -111,6 +111,9 @@ fn run(arguments: Arguments) -> io::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     eprintln!("more than {RISE_PERCENT_MAX} % above {reference_name}: {}", risen.join("; "));
+    if baseline.is_none() {
+        eprintln!("the record holds only for one processor; tools/release/cost compares with the last release instead");
+    }
     Ok(ExitCode::FAILURE)
 }
 
