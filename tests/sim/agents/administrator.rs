@@ -167,7 +167,9 @@ impl Behaviour for Administrator {
         match (&call.request, answer) {
             (Request::Login(_), _) => Ok(()),
             // An earlier change without an answer has turned authentication on.
-            (_, Err(ErrorCode::LoginRequired)) if !self.is_logged_in => self.on_refused(world, call),
+            (_, Err(ErrorCode::LoginRequired)) if !self.is_logged_in => {
+                world.checks.transactions.on_refused(call.sender, &call.request)
+            }
             _ => call.check(world, answer),
         }
     }

@@ -11,7 +11,7 @@ mod etcd;
 mod filler;
 mod library;
 mod long_entry_client;
-mod scripter;
+mod redis;
 mod steady_holder;
 mod tenant;
 mod user;
@@ -29,7 +29,7 @@ pub use self::etcd::{EtcdAgent, EtcdLedger, FIRST_ETCD_AGENT};
 use self::filler::Filler;
 use self::library::{Process, Program};
 use self::long_entry_client::LongEntryClient;
-use self::scripter::Scripter;
+use self::redis::RedisClient;
 use self::steady_holder::SteadyHolder;
 use self::tenant::Tenant;
 use self::user::UserAgent;
@@ -82,15 +82,6 @@ trait Behaviour {
 
     /// A limited user puts its home before the keys.
     fn complete_outcome(&self, _outcome: &mut Outcome) {}
-
-    fn on_sent(&self, world: &mut World, call: &Call) {
-        world.checks.transactions.on_sent(call.sender, &call.request);
-    }
-
-    /// The cluster has done nothing, for a reason that lies outside the store.
-    fn on_refused(&self, world: &mut World, call: &Call) -> Verdict {
-        world.checks.transactions.on_refused(call.sender, &call.request)
-    }
 
     fn check(&self, world: &mut World, call: &Call, answer: &Answer) -> Verdict {
         call.check(world, answer)
@@ -180,7 +171,7 @@ impl FrameAgent {
         self.alarm.set(world, wait + world.plan.agent_timeout);
         let mut call = Call::begin(world, conn, request);
         self.behaviour.complete_call(&mut call);
-        self.behaviour.on_sent(world, &call);
+        world.checks.transactions.on_sent(call.sender, &call.request);
         self.call = Some(call);
     }
 
@@ -192,7 +183,7 @@ impl FrameAgent {
                 if *answer == Err(ErrorCode::NoSpace) {
                     self.behaviour.on_no_space();
                 }
-                self.behaviour.on_refused(world, &call)?;
+                world.checks.transactions.on_refused(call.sender, &call.request)?;
                 self.retry_later(world);
             }
             AnswerKind::OfStore => {
@@ -252,7 +243,9 @@ impl World {
         }
         if self.plan.has(Feature::Routines) {
             self.add_agents([Counter::default(), Counter::default()]);
-            self.add_agents([Scripter, Scripter]);
+            for _ in 0..2 {
+                self.add_agent(|alarm| RedisClient { alarm, connection: None });
+            }
         }
         if self.plan.has(Feature::EtcdClients) {
             self.etcd_agents = EtcdAgent::start_all(self);

@@ -45,6 +45,10 @@ impl Replies {
         })
     }
 
+    pub fn revision_of_put(&self, value: &Bytes) -> Option<Revision> {
+        self.put_at.get(value).copied()
+    }
+
     /// The client was told that this put was certainly not applied.
     pub fn check_refused(&self, value: &Bytes) -> Verdict {
         ensure(ONCE, !self.put_at.contains_key(value), || {

@@ -37,7 +37,7 @@ pub fn effects_of(root: &Instruction) -> Option<&[Instruction]> {
     then.strip_prefix(&[Instruction::BeginScript])
 }
 
-pub fn counter_at(model: &Model, revision: Revision) -> i64 {
+fn counter_at(model: &Model, revision: Revision) -> i64 {
     model.get(&COUNTER, revision).map_or(0, |found| number_in(&found.value))
 }
 

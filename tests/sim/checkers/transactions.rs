@@ -105,6 +105,12 @@ impl Transactions {
         copies.check_count(sender, request)
     }
 
+    /// The copies of `request` in the entries after `index`.
+    pub fn committed_since(&mut self, sender: Caller, request: &Request, index: LogIndex) -> &[(Effect, Answer)] {
+        let all = &self.copies_of(sender, request).committed;
+        &all[all.partition_point(|(effect, _)| effect.position.index <= index)..]
+    }
+
     /// Returns the copies that explain `answer`: at least one, in the order of the log. `committed` was the last
     /// committed entry when the client sent `request`.
     pub fn on_answer(
@@ -115,8 +121,7 @@ impl Transactions {
         answer: &Answer,
     ) -> Result<Vec<Effect>, Violation> {
         let answer = comparable(request, answer);
-        let all = &self.copies_of(sender, request).committed;
-        let since = &all[all.partition_point(|(effect, _)| effect.position.index <= committed)..];
+        let since = self.committed_since(sender, request, committed);
         let effects = Vec::from_iter(since.iter().filter(|(_, right)| *right == answer).map(|(effect, _)| *effect));
         let is_first = since.iter().all(|(effect, _)| effect.handling == Handling::Executed);
         ensure(if is_first { PROPERTY } else { ONCE }, !effects.is_empty(), || {

@@ -9,7 +9,7 @@
 //! | `versions`, `sizes` | the keys at each revision, and their memory |
 //! | `lifetimes`, `users`, `sessions` | leases and TTLs; users, roles and quotas; numbered writes |
 //! | `lists` | the deletes that come in several parts |
-//! | `traced` | the effects of the writes of the client library and of Redis's clients |
+//! | `traced` | the effects of the writes of the client library |
 //! | `permissions` | the rights that each request needs |
 //! | `draft`, `routines`, `reads` | the meaning of writes and transactions, of routines, and of reads |
 

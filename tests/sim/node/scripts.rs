@@ -10,15 +10,25 @@ use super::super::world::World;
 use super::Actor;
 use super::channels::take_due;
 
+/// Runs lists of commands, such as `INCR,?;GET,?`, and returns their replies. Each `?` takes the next key or argument.
 pub struct NoLua;
 
 impl Interpreter for NoLua {
     fn compile(&mut self, _: &Bytes) -> Result<(), RespValue> {
-        unreachable!("no agent sends Lua")
+        Ok(())
     }
 
-    fn run(&mut self, _: Script<'_>, _: &mut CommandRunner<'_>) -> Result<RespValue, Abort> {
-        unreachable!("no agent sends Lua")
+    fn run(&mut self, script: Script<'_>, run_command: &mut CommandRunner<'_>) -> Result<RespValue, Abort> {
+        let mut parameters = script.keys.iter().chain(script.arguments);
+        let mut replies = Vec::new();
+        for command in script.source.split(|byte| *byte == b';') {
+            let words = command.split(|byte| *byte == b',').map(|word| match word {
+                b"?" => parameters.next().expect("the client sends each parameter").clone(),
+                _ => script.source.slice_ref(word),
+            });
+            replies.push(run_command(&Vec::from_iter(words))?);
+        }
+        Ok(RespValue::Array(replies))
     }
 }
 

@@ -1,8 +1,9 @@
 //! Draws the requests of clients and agents. They read the keys of plain writes too, but change only the shared keys: see `keys`.
 //!
-//! This file has transactions, scans, watches and reads of past revisions. `routines` and `limited` have the other kinds.
+//! This file has transactions, scans, watches and reads of past revisions. `routines`, `redis` and `limited` have the other kinds.
 
 mod limited;
+pub mod redis;
 mod routines;
 
 use std::time::Duration;
