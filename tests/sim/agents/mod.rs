@@ -68,6 +68,9 @@ trait Behaviour {
         Some(AGENTS_USER)
     }
 
+    /// The agent skips a request.
+    fn on_idle(&mut self) {}
+
     fn on_connected(&mut self) {}
 
     /// Returns whether the agent drops its open request, and asks again at once.
@@ -157,7 +160,8 @@ impl FrameAgent {
     }
 
     fn ask(&mut self, world: &mut World) {
-        if !self.behaviour.has_work(world) {
+        if world.is_silent_phase() || !self.behaviour.has_work(world) {
+            self.behaviour.on_idle();
             if !world.faults_are_on {
                 self.hang_up(world);
             }

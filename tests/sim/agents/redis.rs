@@ -198,7 +198,7 @@ impl EventHandler for RedisClient {
         if let Some(connection) = self.connection.take_if(|connection| leaves || connection.awaited.len() > 8) {
             world.close_to_server(connection.conn);
         }
-        if !has_work {
+        if !has_work || world.is_silent_phase() {
             return Ok(());
         }
         let connection = self.connection.get_or_insert_with(|| {

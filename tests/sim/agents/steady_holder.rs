@@ -38,6 +38,10 @@ impl Behaviour for SteadyHolder {
         Ok((call.by_fastest_clock + ttl / 3).saturating_sub(now))
     }
 
+    fn on_idle(&mut self) {
+        self.lease = None;
+    }
+
     fn wanted_node(&self, world: &mut World) -> Option<usize> {
         world.checks.holders.leader
     }

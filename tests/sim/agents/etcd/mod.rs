@@ -127,7 +127,7 @@ impl EtcdAgent {
             return Ok(());
         }
         self.rest(world);
-        if !world.has_its_users() || world.checks.level < ETCD_LEVEL {
+        if world.is_silent_phase() || !world.has_its_users() || world.checks.level < ETCD_LEVEL {
             return Ok(());
         }
         world.checks.etcd.first_revision.get_or_insert(signed(world.checks.model.revision()));

@@ -161,6 +161,9 @@ impl Process {
         if world.now > self.stalled_until && world.faults_are_on && world.random.below(64) == 0 {
             self.stalled_until = world.now + world.random.skewed(20 * MILLI, 5 * SECOND);
         }
+        if world.is_silent_phase() {
+            self.stalled_until = world.now + world.plan.agent_idle_pause;
+        }
         if world.now < self.stalled_until {
             self.alarm.set(world, self.stalled_until - world.now);
             return Ok(());
