@@ -158,6 +158,11 @@ impl Net {
     }
 
     #[cfg(test)]
+    pub(crate) fn links(&self) -> &crate::Links {
+        &self.peers.links
+    }
+
+    #[cfg(test)]
     pub(crate) fn table(&self) -> &ConnectionTable {
         &self.table
     }

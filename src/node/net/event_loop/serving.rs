@@ -20,7 +20,7 @@ impl Net {
         for _ in 0..self.table.ready_count(QueueKind::Peers) {
             self.read_next(QueueKind::Peers);
         }
-        if self.stopping.is_none() && self.peers.links.count() > 0 {
+        if self.stopping.is_none() {
             let (links, mut io) = self.peers.with_sockets(&mut self.table, &mut *self.consensus);
             links.handle_due(&mut io);
         }

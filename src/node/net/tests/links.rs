@@ -38,7 +38,7 @@ pub(super) fn identity(id: u32) -> Identity {
     }
 }
 
-fn append(from: u32, to: u32, bytes: usize) -> Message {
+pub(super) fn append(from: u32, to: u32, bytes: usize) -> Message {
     let data = vec![7; bytes].into();
     let entries = vec![Entry { index: LogIndex(1), term: Term(1), kind: EntryKind::Commands, data }];
     let body = Body::Append { prev_index: LogIndex(0), prev_term: Term(0), entries, commit: LogIndex(0), round: 0 };

@@ -7,7 +7,7 @@ use raftkv_interthread::events::{Deliver, FromNet, Origin, PeerCredit, ToNet};
 use raftkv_tls::{Certificates, TlsFiles, TlsMode};
 use raftkv_wire::{Hello, HelloReply, PeerFrame};
 
-use super::links::{heartbeat, identity};
+use super::links::{append, heartbeat, identity};
 use super::watchers::put;
 use super::*;
 use crate::connections::connection::ConnectionRole;
@@ -74,6 +74,20 @@ impl Stepped {
             net.turn().unwrap();
         }
         Stepped { net, shared, mailbox, from_net, address, to_peer: peer.join().unwrap() }
+    }
+
+    /// Connects as node 2, and runs turns until the loop has read the hello and the `further` bytes.
+    fn inbound_link(&mut self, further: &[u8]) -> Client {
+        let (mut peer, mut bytes) = (Client::connect(self.address), BytesMut::new());
+        raftkv_wire::encode_hello(&Hello::new(identity(2), node_id(1)), &mut bytes);
+        for (part, held_bytes) in [(&bytes[..], 0), (further, further.len())] {
+            peer.write(part);
+            let has_read = |role: &ConnectionRole| matches!(role, ConnectionRole::Peer(link) if link.output.is_empty() && link.input.len() == held_bytes);
+            while !self.net.table().iter().any(|(_, open)| has_read(&open.role) && !open.readable) {
+                self.net.turn().unwrap();
+            }
+        }
+        peer
     }
 
     /// Connects clients that each send one request.
@@ -394,19 +408,11 @@ fn a_spin_that_finds_a_message_repeats_no_socket_event_of_the_last_turn() {
 #[test]
 fn unread_input_of_a_peer_does_not_delay_a_stop() {
     let mut stepped = Stepped::start(NetLimits { linger_deadline: DEADLINE, ..NetLimits::default() });
-    let (mut peer, mut bytes) = (Client::connect(stepped.address), BytesMut::new());
-    raftkv_wire::encode_hello(&Hello::new(identity(2), node_id(1)), &mut bytes);
-    peer.write(bytes.split());
-    let has_peer = |net: &Net, is_readable| {
-        net.table().iter().any(|(_, open)| open.is_peer() && open.readable == is_readable && !open.has_output())
-    };
-    while !has_peer(&stepped.net, false) {
-        stepped.net.turn().unwrap();
-    }
+    let (mut peer, mut bytes) = (stepped.inbound_link(&[]), BytesMut::new());
     raftkv_wire::encode_peer(&PeerFrame::Raft(heartbeat(2, 1, 1)), &mut bytes);
     peer.write(bytes);
     crate::send_all(&stepped.mailbox, &mut vec![ToNet::Stop]);
-    while !has_peer(&stepped.net, true) {
+    while !stepped.net.table().iter().any(|(_, open)| open.is_peer() && open.readable) {
         stepped.net.turn().unwrap();
     }
     assert!(stepped.net.is_stopped());
@@ -430,4 +436,17 @@ fn a_client_with_unread_input_gets_its_last_answer_and_the_end_at_a_stop() {
             .any(|(_, open)| matches!(open.role, ConnectionRole::Lingering { .. }) && !open.readable)
     });
     assert_eq!(client.rest_text(), "last\n");
+}
+
+#[test]
+fn a_loop_sleeps_again_after_its_last_peer_has_left_within_a_frame() {
+    let (mut stepped, mut frame) = (Stepped::start(NetLimits::default()), BytesMut::new());
+    raftkv_wire::encode_peer(&PeerFrame::Raft(append(2, 1, 4000)), &mut frame);
+    let _peer = stepped.inbound_link(&frame[..2000]);
+    assert!(stepped.net.links().deadline().is_some());
+    crate::send_all(&stepped.mailbox, &mut vec![ToNet::SetMembers { members: known(Vec::new()) }]);
+    wait::repeat_until("the links have no deadline", DEADLINE, || {
+        stepped.net.turn().unwrap();
+        stepped.net.links().deadline().is_none()
+    });
 }
