@@ -2,7 +2,7 @@
 //! it.
 //!
 //! Each event loop owns one [`Dispatcher`], which serves all protocols. The dispatcher is pure: it touches no socket
-//! and reads no clock. Its caller supplies the time and the connections, so the simulator runs the same code. The
+//! and reads no clock. Its caller supplies the time and the connections, so the fuzzer runs the same code. The
 //! comment on [`Dispatcher`] says in which order to call its methods.
 //!
 //! ```text
@@ -116,7 +116,7 @@ enum HeldReads {
 /// size of the buffers has changed. If the port has several loops, also call it in each turn. Call
 /// [`Self::take_work_bytes`] after steps 3 and 4, to charge the work to that connection.
 ///
-/// The simulator and the fuzzer have no turns and no budgets, so they leave out `begin_turn` and `take_work_bytes`.
+/// The fuzzer has no turns and no budgets, so it leaves out `begin_turn` and `take_work_bytes`.
 pub struct Dispatcher {
     shared: Arc<SharedState>,
     counters: Arc<NetCounters>,

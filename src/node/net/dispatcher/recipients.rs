@@ -2,7 +2,7 @@
 //!
 //! The dispatcher routes the requests of an event loop's clients, but owns no connection. So its caller passes in a
 //! [`Recipients`]. The event loop implements the trait with its connection table (`clients/recipients.rs`). The
-//! simulator has its own implementation.
+//! fuzzer has its own implementation.
 //!
 //! Connections are of two kinds: *ordered* (lines, frames or RESP) and *multiplexed* (HTTP or gRPC).
 

@@ -10,7 +10,7 @@
 //! queue has *released* it. The queue releases a request as soon as that request can't overtake an earlier request.
 //!
 //! The connection's event loop runs the pipeline, and does all reads and writes of the socket. The pipeline itself does
-//! no I/O and reads no clock, so the simulator can run it too.
+//! no I/O and reads no clock.
 //!
 //! | file | content |
 //! |---|---|

@@ -1,7 +1,7 @@
 //! All decisions about the *links*, the connections between this node and its peers. Pure.
 //!
 //! Events of sockets and of consensus go into [`Links`]. Dials, writes and closes come out through [`LinkIo`]. The first event loop
-//! implements that trait with sockets, and the simulator with its own network.
+//! implements that trait with sockets.
 //!
 //! Two nodes have two connections, one for each direction. Each node connects to every peer, and *sends* on this
 //! connection. The node *receives* on the connections that its peers have opened. So after a failure, only the sender has to
