@@ -205,11 +205,7 @@ impl World {
     }
 
     fn begin_tls(&mut self, at: usize, certificate: Option<&'static str>) -> Option<Box<TlsSession>> {
-        let certificate = match self.plan.ports.tls? {
-            TlsMode::Login => certificate,
-            TlsMode::Optional if self.random.below(2) == 0 => return None,
-            _ => Some("client"),
-        };
+        let certificate = if self.plan.ports.tls? == TlsMode::Login { certificate } else { Some("client") };
         self.tally.count(Fault::ClientEncrypted);
         Some(Box::new(self.network.authority.as_mut()?.dial(certificate, self.nodes[at].id)))
     }

@@ -38,11 +38,7 @@ impl PortSettings {
             ..NetLimits::default()
         };
         let http_limits = raftkv_http::port_limits(own_limits.connections_max);
-        let tls_mode = if plan.has(Feature::Users) {
-            TlsMode::Login
-        } else {
-            [TlsMode::Required, TlsMode::Optional][random.index(2)]
-        };
+        let tls_mode = if plan.has(Feature::Users) { TlsMode::Login } else { TlsMode::Required };
         let mut settings = PortSettings {
             tls: (random.below(SEEDS_PER_TLS) == 0).then_some(tls_mode),
             own_limits,

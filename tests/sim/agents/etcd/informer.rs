@@ -276,7 +276,11 @@ impl Informer {
                 if result.as_ref().is_err_and(|status| status.is_denial()) {
                     return opened.on_denied(&world.checks, &Instruction::nothing().into());
                 }
-                let has_reason = result.as_ref().is_err_and(|status| status.is_about_cluster(world));
+                // A new leader confirms no read while its first entry waits for disk space.
+                let has_full_disk = world.checks.refusals.has_full_disk(opened.at);
+                let has_reason = result.as_ref().is_err_and(|status| {
+                    status.is_about_cluster(world) || (has_full_disk && status.cause.starts_with("no_space"))
+                });
                 return ensure(REFUSAL, has_reason, || format!("a stream of watches ends with {result:?}"));
             }
             Received::Reset { .. } => return ensure(REFUSAL, false, || "a stream of watches is reset".into()),
