@@ -42,6 +42,7 @@ use self::workload::{ESSENTIAL_METHODS, EtcdWorkload};
 use crate::chance::Chance;
 use crate::checkers::Verdict;
 use crate::client::Parcel;
+use crate::keys::SHARED_KEYS;
 use crate::plan::{MILLI, SECOND};
 use crate::world::{Event, Phase, World};
 
@@ -77,7 +78,7 @@ impl EtcdAgent {
     fn rest(&self, world: &mut World) {
         let pause = match self.job {
             EtcdJob::Writer if world.random.below(3) == 0 => world.random.below(10 * MILLI),
-            EtcdJob::Burst(_) => world.random.skewed(MILLI / 10, 4 * MILLI),
+            EtcdJob::Burst(_) => world.random.skewed(MILLI / 2, 30 * MILLI),
             EtcdJob::Finishing(_) => 20 * MILLI,
             _ => world.random.within(10 * MILLI, 400 * MILLI),
         };
@@ -179,9 +180,13 @@ impl EtcdAgent {
     }
 }
 
+/// Only a connection that has written before is worth a burst.
 fn begins_burst(world: &mut World, session: &EtcdSession) -> bool {
-    let one_in = if raftkv_base::lowered!("slice_visits_max", u64::MAX) < u64::MAX { 16 } else { 64 };
-    session.channel.dialect() == Dialect::Grpc && session.open_calls() == 0 && world.random.below(one_in) == 0
+    let one_in = if raftkv_base::lowered!("slice_visits_max", usize::MAX) <= SHARED_KEYS.len() { 2 } else { 32 };
+    session.channel.dialect() == Dialect::Grpc
+        && session.open_calls() == 0
+        && session.written > 0
+        && world.random.below(one_in) == 0
 }
 
 /// One step of a burst. It may cancel the list of the previous step, while that list runs or waits for memory.

@@ -30,7 +30,7 @@ pub struct EtcdSession {
     pub channel: Channel,
     calls: BTreeMap<StreamId, EtcdCall>,
     /// The revision of the last acknowledged write.
-    written: i64,
+    pub written: i64,
     /// The agent moves to another node at this time, or when a call takes longer than its patience.
     ends_at: Time,
     patience: Time,

@@ -283,12 +283,16 @@ impl<'a> EtcdWorkload<'a> {
         ]
     }
 
-    /// The list has the key of the put, and names no revision.
+    /// The list names no revision. The write puts all shared keys, so the list needs many slices, and each one would show the write.
     pub fn put_and_list(&mut self) -> [EtcdRequest; 2] {
-        let put = PutRequest { key: self.key(), value: self.value(), ..PutRequest::default() };
+        let user = self.user;
+        let keys = SHARED_KEYS.into_iter().filter(|key| key.starts_with(&user.home));
+        let puts = keys.map(|key| PutRequest { key: key.into(), value: self.value(), ..PutRequest::default() });
+        let write = TxnRequest { success: branch(puts.map(KvRequest::RequestPut)), ..TxnRequest::default() };
         let key = if self.user.home.is_empty() { FIRST_KEY.into() } else { SHARED_KEYS[0].into() };
-        let list = RangeRequest { key, range_end: self.end_of_keys(), revision: 0, ..self.range_of_values() };
-        [KvRequest::RequestPut(put).into(), KvRequest::RequestRange(list).into()]
+        let list =
+            RangeRequest { key, range_end: self.end_of_keys(), revision: 0, ..self.rarely(2, Self::range_of_values) };
+        [KvRequest::RequestTxn(write).into(), KvRequest::RequestRange(list).into()]
     }
 
     pub fn request(&mut self, dialect: Dialect) -> EtcdRequest {

@@ -6,7 +6,7 @@ use raftkv_api::{ErrorCode, Transaction};
 use raftkv_base::{LeaseId, Revision};
 use raftkv_client::{Client, Error, HeldLease};
 
-use super::{die, draw_below, draw_ms, has_faults, judge, pause, with_world, within};
+use super::{die, draw_below, draw_ms, has_faults, judge, pause, simulated_time, with_process, with_world, within};
 use crate::checkers::ensure;
 use crate::faults::Fault;
 use crate::nemesis::DRIFT_PPM;
@@ -56,6 +56,7 @@ fn trusted_until(lease: &HeldLease) -> Option<Time> {
     let id = lease.id();
     let left = Some(lease.time_left().as_nanos() as Time).filter(|left| *left > 0)?;
     let until = raftkv_clock::now().0 + left;
+    with_process(|world, state| state.lease_ends_at = world.now + simulated_time(Duration::from_nanos(left)));
     judge(|world| {
         world.checks.locks.on_deadline(id, until);
         // From now on, a node's clock may run as fast as any clock may.

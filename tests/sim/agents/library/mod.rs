@@ -52,6 +52,8 @@ struct ProcessContext {
     runs_main_thread: bool,
     /// How long the main thread may still wait in its current call.
     wait_left: Option<Duration>,
+    /// The simulated time at which the program would lose its lease.
+    lease_ends_at: Time,
     is_killed: bool,
     violation: Option<Violation>,
 }
@@ -92,14 +94,18 @@ fn has_faults() -> bool {
     with_world(|world| world.faults_are_on)
 }
 
+/// The time in which a process's clock advances by `shown`.
+fn simulated_time(shown: Duration) -> Time {
+    (shown.as_nanos() * 1_000_000).div_ceil((1_000_000 - DRIFT_PPM) as u128) as Time
+}
+
 fn park(timeout: Duration) {
     let began = raftkv_clock::now();
     if !threads::is_inside() {
         // A dead process still runs its destructors. They reach no node, and must run into their deadlines.
         return raftkv_clock::simulated::set(began + timeout);
     }
-    let delay = (timeout.as_nanos() * 1_000_000).div_ceil((1_000_000 - DRIFT_PPM) as u128) as Time;
-    with_process(|world, state| state.wake_at = state.wake_at.min(world.now + delay));
+    with_process(|world, state| state.wake_at = state.wake_at.min(world.now + simulated_time(timeout)));
     threads::block();
     let waited = raftkv_clock::now().since(began).min(timeout);
     if let Some(left) = with_process(|_, state| state.wait_left.filter(|_| state.runs_main_thread)) {
@@ -218,7 +224,14 @@ impl EventHandler for Process {
     }
 
     fn on_parcel(&mut self, world: &mut World, conn: u32, parcel: &Parcel) -> Verdict {
-        if self.state.sockets.on_parcel(conn, parcel) { self.run(world) } else { Ok(()) }
+        if !self.state.sockets.on_parcel(conn, parcel) {
+            return Ok(());
+        }
+        // The holder reads this answer just too late.
+        if world.faults_are_on && world.random.below(32) == 0 {
+            self.stalled_until = self.stalled_until.max(self.state.lease_ends_at);
+        }
+        self.run(world)
     }
 
     fn is_content(&self) -> bool {
