@@ -36,6 +36,8 @@ use crate::world::{Time, World};
 /// The id of the cache's watch. No other watch reaches it.
 const CACHE_WATCH: i64 = 1 << 20;
 const WATCHES_MAX: usize = 6;
+/// A stream with such a backlog only has to advance. With short slices, it needs a turn of the loop for each revision.
+const BACKLOG_REVISIONS_MIN: i64 = 32;
 /// A slower probe is a disturbance.
 const PROBE_MAX: Time = 300 * MILLI;
 /// A stream that waits for a leader looks for it twice a second.
@@ -291,6 +293,12 @@ impl Informer {
         session.note(world, Kind::Answer, &response);
         let has_new_trouble = troubled_at >= stream.opened.at && Some(troubled_at) > stream.disturbed_at;
         if has_new_trouble || session.longest_wait(world.now) > PROBE_MAX {
+            stream.checker.on_disturbance();
+        }
+        if let Some((event, (_, probed))) = response.events.last().zip(stream.probes.front())
+            && revision_of(event) + BACKLOG_REVISIONS_MIN <= *probed
+        {
+            stream.probes.clear();
             stream.checker.on_disturbance();
         }
         let Some(response) = stream.checker.join_fragments(response)? else { return Ok(()) };
