@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 
 use raftkv_base::LogIndex;
 
-use crate::bounds::REPORT_LIFETIME;
+use crate::bounds::{REPORT_LIFETIME, SHORTAGE_AFTERMATH};
 use crate::checkers::{Verdict, ensure};
 use crate::plan::SECOND;
 use crate::world::{Time, World};
 
 #[derive(Default)]
 pub struct FullDisks {
-    /// By slot: the end of the last fault after which a node refuses writes for lack of space.
+    /// By slot: until when a node may refuse writes for lack of space.
     until: BTreeMap<usize, Time>,
     outage: Option<Outage>,
 }
@@ -29,7 +29,7 @@ struct Outage {
 impl FullDisks {
     pub fn on_fault(&mut self, at: usize, until: Time) {
         let known = self.until.entry(at).or_default();
-        *known = until.max(*known);
+        *known = (until + REPORT_LIFETIME).max(*known);
     }
 
     pub(super) fn on_check(&mut self, began_at: Time, now: Time, has_failed: bool) {
@@ -52,8 +52,12 @@ impl FullDisks {
 impl World {
     /// Full disks excuse nothing while the leader reaches a fit quorum with space.
     pub fn sample_full_disks(&mut self) {
+        // A node has space again only when it has prepared a segment, and a hanging disk delays that.
+        for (at, until) in self.availability.full_disks.until.iter_mut().filter(|(_, until)| **until >= self.now) {
+            *until = (self.nodes[*at].stalled_until + SHORTAGE_AFTERMATH).max(*until);
+        }
         let until = &self.availability.full_disks.until;
-        let is_full = |at: usize| until.get(&at).is_some_and(|until| until + REPORT_LIFETIME >= self.now);
+        let is_full = |at: usize| until.get(&at).is_some_and(|until| *until >= self.now);
         if !until.keys().copied().any(is_full) {
             return;
         }

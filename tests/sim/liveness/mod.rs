@@ -201,7 +201,8 @@ impl World {
                 return self.end_unhealed(loss);
             }
             // A leader that has just heard a node may still accept a change that needs this node, although the node stays down now.
-            if self.plan.changes.is_some() && !self.are_enough(&self.liveness.majority) {
+            if self.plan.changes.is_some() && (!self.are_enough(&self.liveness.majority) || self.has_unannounced_move())
+            {
                 excuse(SERVES)?;
                 return self.begin_healing();
             }
@@ -224,6 +225,16 @@ impl World {
             return Ok(());
         }
         self.begin_healing()
+    }
+
+    /// A node can announce its new address only to the members in its log. They may all stay down, if that log is old.
+    fn has_unannounced_move(&self) -> bool {
+        let majority = &self.liveness.majority;
+        majority.iter().filter(|at| majority.len() > 1 && self.nodes[**at].addresses.len() > 1).any(|at| {
+            let is_running_peer = |slot: usize| slot != *at && majority.contains(&slot);
+            let members = self.checks.members_in_log_of(*at);
+            members.is_some_and(|members| !members.all().any(|member| is_running_peer(slot_of(member.id))))
+        })
     }
 
     /// The end of the shortest log among the running nodes without faults.
