@@ -71,3 +71,11 @@ pub const ALL_STEPS_MAX: Time = 5 * HEALING_MAX;
 /// The time for a stop to which `--safe-to-stop` has agreed, and for the next commit.
 pub const STOP_WITHIN: Time = 30 * SECOND;
 pub const COMMIT_WITHIN: Time = 30 * SECOND;
+/// A node answers each request within this time, if only with its own timeout.
+pub const ANSWER_MAX: Time = 15 * SECOND;
+/// A healed cluster writes within this time, beside its trips and its syncs.
+pub const WRITE_DELAY_MAX: Time = 100 * MILLI;
+/// A job on a fit node advances within this time. It is shorter than the hang of a disk, so no job may rest as long as a hang took.
+pub const JOB_PAUSE_MAX: Time = 8 * SECOND;
+/// The jobs of a healed cluster end within this time. A node waits for 20 s if the sender of its snapshot is gone.
+pub const JOBS_END_MAX: Time = 40 * SECOND;

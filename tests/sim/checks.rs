@@ -77,6 +77,8 @@ pub struct Checks {
     pub reconnections: Reconnections,
     pub audit: Audit,
     has_audit_log: bool,
+    /// Old images have returned. Most checkers know only one history, so they get no further facts.
+    pub has_two_histories: bool,
     pub logins: Logins,
     /// Values of puts that were certainly not applied, according to the answers.
     pub refused: Vec<Bytes>,

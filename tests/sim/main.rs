@@ -20,6 +20,7 @@
 //! | `threads` | runs code that blocks, one thread at a time |
 //! | `operator` | changes of the members, and new nodes |
 //! | `rejoins` | volumes that are lost, old directories that return, and two processes with one id |
+//! | `old_images` | nodes that start on old copies of their directories |
 //! | `damage` | the data that a disk may lose for good |
 //! | `checks`, `checkers` | the properties that must hold, grouped by subject |
 //! | `bounds`, `limits` | the time bounds and the durations of excuses; the limits that a seed may lower |
@@ -55,6 +56,7 @@ mod mutants;
 mod nemesis;
 mod network;
 mod node;
+mod old_images;
 mod operator;
 mod passwords;
 mod plan;

@@ -11,11 +11,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use raftkv_base::guard;
 use raftkv_base::guard::Guard;
+use raftkv_disk::Pace;
 
 use super::checkers::Violation;
 use super::drills::Drill;
 use super::features::Feature;
-use super::plan::{Damages, Load};
+use super::plan::{Damages, Load, Nemesis};
 use super::runs;
 use super::shrink::Cuts;
 use super::trace::Readers;
@@ -163,6 +164,8 @@ fn may_notice(guard: Guard, wanted: &Wanted, seed: u64) -> bool {
         Guard::TlsReadinessKept | Guard::HeldInputRemembered => plan.ports.tls.is_some(),
         Guard::VoteAfterDurable => plan.drill == Some(Drill::DoubleVote),
         Guard::MarkFirst | Guard::SuspectVoteApart | Guard::MissingAskedFor => plan.damages != Damages::None,
+        Guard::ConflictMarked | Guard::CommittedKept => plan.has_old_images,
+        Guard::RestCapped => plan.pace == Pace::WithRests && plan.nemeses.contains(&Nemesis::DiskHang),
         Guard::DistanceAllowed => plan.has(Feature::DistantNode),
         Guard::SharesFair => plan.work_bytes_min.is_some(),
         Guard::LeaseFromSending => plan.has(Feature::Locks),

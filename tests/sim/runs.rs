@@ -10,6 +10,7 @@ use super::checkers::judgements::Judgements;
 use super::checkers::{Verdict, Violation};
 use super::faults::Tally;
 use super::features::{Features, PairCounts};
+use super::limits;
 use super::liveness::UnhealedCounts;
 use super::plan::Load;
 use super::shrink::{Cuts, shrink};
@@ -20,6 +21,8 @@ use super::world::World;
 const SHRUNK_MAX: usize = 1;
 /// The test command repeats one seed in so many. A cause of chance outside the seed would show in nearly every run.
 const REPEATED_EVERY: u64 = 4;
+/// A series of this length finds out which limits its seeds reach. That takes a few hundred further runs.
+const SEEDS_FOR_LIMITS: u64 = 500;
 
 /// The result of one run.
 pub struct Ran {
@@ -86,6 +89,7 @@ struct Total {
     judgements: Judgements,
     pairs: PairCounts,
     unhealed: UnhealedCounts,
+    unreached_limits: Vec<&'static str>,
     hash: u64,
 }
 
@@ -103,7 +107,8 @@ pub fn many(seeds: u64, from: u64, load: Load, mode: Mode) -> ExitCode {
     keep_panics();
     let begun = Instant::now();
     let next = AtomicU64::new(from);
-    let total = Mutex::new(Total::default());
+    let unreached_limits = if seeds >= SEEDS_FOR_LIMITS { limits::names().collect() } else { Vec::new() };
+    let total = Mutex::new(Total { unreached_limits, ..Total::default() });
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     println!("running seeds {from} to {}; each takes a core for a second or two", from + seeds - 1);
     std::thread::scope(|scope| {
@@ -137,7 +142,12 @@ fn run_seed(seed: u64, load: Load, mode: Mode, total: &Mutex<Total>) {
         let is_shrunk = mode != Mode::Brief && total.lock().expect("no thread has panicked").failed.len() < SHRUNK_MAX;
         show_failure(seed, load, violation, is_shrunk);
     }
+    let mut tried = total.lock().expect("no thread has panicked").unreached_limits.clone();
+    tried.retain(|name| ran.world.plan.limits.iter().any(|(lowered, _)| lowered == name));
+    let reached =
+        if seed.is_multiple_of(REPEATED_EVERY) { reached_limits(seed, &ran.world, &tried) } else { Vec::new() };
     let mut total = total.lock().expect("no thread has panicked");
+    total.unreached_limits.retain(|name| !reached.contains(name));
     total.seeds += 1;
     total.simulated += Duration::from_nanos(ran.world.now);
     total.asked += ran.world.asked;
@@ -153,6 +163,18 @@ fn run_seed(seed: u64, load: Load, mode: Mode, total: &Mutex<Total>) {
     if verdict.is_err() {
         total.failed.push(seed);
     }
+}
+
+/// The limits among `names` whose usual values change the run of `world`. A search by halves finds them.
+fn reached_limits(seed: u64, world: &World, names: &[&'static str]) -> Vec<&'static str> {
+    let usual_hash = || run_with_less(seed, world.plan.load, Readers::None, &Cuts::of_limits(names)).world.trace.hash();
+    if names.is_empty() || usual_hash() == world.trace.hash() {
+        return Vec::new();
+    }
+    if names.len() == 1 {
+        return names.to_vec();
+    }
+    names.chunks(names.len().div_ceil(2)).flat_map(|half| reached_limits(seed, world, half)).collect()
 }
 
 fn show_failure(seed: u64, load: Load, violation: &Violation, is_shrunk: bool) {
@@ -200,6 +222,9 @@ fn report(total: &Total, elapsed: Duration, cores: usize, load: Load, is_test: b
         total.events
     );
     print!("{}", total.unhealed);
+    if total.seeds >= SEEDS_FOR_LIMITS {
+        println!("lowered limits that have changed no run: {:?}", total.unreached_limits);
+    }
     let (changes, of_voters) = total.tally.changes();
     println!("{changes} changes of the members, {of_voters} of them change the voters");
     let (lost, rejoins, returns) = total.tally.rejoins();

@@ -8,13 +8,15 @@
 use std::fmt;
 
 use super::features::{Feature, Features};
+use super::limits;
 use super::plan::{NEVER, Nemesis, Plan};
 
-/// A feature or a kind of fault that can be left out of a plan.
+/// A feature, a kind of fault or a lowered limit that can be left out of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     Feature(Feature),
     Nemesis(Nemesis),
+    Limit(&'static str),
     Lose,
     Overtake,
     Repeat,
@@ -38,13 +40,17 @@ impl Part {
             Part::LoseVolumes,
         ];
         let features = Feature::ALL.iter().rev().copied().map(Part::Feature);
-        features.chain(Nemesis::ALL.into_iter().map(Part::Nemesis)).chain(others)
+        features
+            .chain(Nemesis::ALL.into_iter().map(Part::Nemesis))
+            .chain(others)
+            .chain(limits::names().map(Part::Limit))
     }
 
     fn is_in(self, plan: &Plan) -> bool {
         match self {
             Part::Feature(feature) => plan.has(feature),
             Part::Nemesis(nemesis) => plan.nemeses.contains(&nemesis),
+            Part::Limit(name) => plan.limits.iter().any(|(lowered, _)| *lowered == name),
             Part::Lose => plan.network.lose > 0,
             Part::Overtake => plan.network.overtake > 0,
             Part::Repeat => plan.network.repeat > 0,
@@ -60,6 +66,7 @@ impl Part {
         match self {
             Part::Feature(_) => {} // the plan was drawn without it
             Part::Nemesis(nemesis) => plan.nemeses.retain(|other| *other != nemesis),
+            Part::Limit(name) => plan.limits.retain(|(lowered, _)| *lowered != name),
             Part::Lose => plan.network.lose = 0,
             Part::Overtake => plan.network.overtake = 0,
             Part::Repeat => plan.network.repeat = 0,
@@ -77,6 +84,7 @@ impl fmt::Display for Part {
         match self {
             Part::Feature(feature) => write!(f, "{feature:?}"),
             Part::Nemesis(nemesis) => write!(f, "{nemesis:?}"),
+            Part::Limit(name) => f.write_str(name),
             other => write!(f, "{other:?}"),
         }
     }
@@ -100,6 +108,10 @@ impl Cuts {
         let names = without.into_iter().flat_map(|names| names.split(','));
         let without = names.map(|name| named(name).ok_or_else(|| unknown(name))).collect::<Result<_, _>>()?;
         Ok(Cuts { without, clients })
+    }
+
+    pub fn of_limits(names: &[&'static str]) -> Cuts {
+        Cuts { without: names.iter().copied().map(Part::Limit).collect(), clients: None }
     }
 
     pub fn features(&self) -> Features {

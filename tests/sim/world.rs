@@ -16,7 +16,7 @@ use super::availability::Availability;
 use super::chance::Chance;
 use super::checkers::{Verdict, ensure};
 use super::checks::Checks;
-use super::client::greedy::GreedyClient;
+use super::client::greedy::{Burst, GreedyClient};
 use super::client::monitor::Monitor;
 use super::client::{Client, Connections};
 use super::clock::ClockBounds;
@@ -71,7 +71,7 @@ pub enum Event {
         agent: usize,
         wake: u64,
     },
-    GreedyBurst,
+    GreedyBurst(Burst),
     /// Looks at the availability of the cluster.
     Sample,
     MonitorWake {
@@ -143,6 +143,7 @@ pub enum Phase {
     Quiet,
     /// All members run, and the clients write again.
     Healing,
+    /// Only the last checks remain.
     Over,
 }
 
@@ -234,6 +235,10 @@ impl World {
         self.now < self.silent_until
     }
 
+    pub fn begin_silent_phase(&mut self, lasts: Time) {
+        self.silent_until = self.now + lasts;
+    }
+
     /// Whether the operator may change the members or the directories now.
     pub fn may_change_members(&self) -> bool {
         self.plan.has_operator() || self.phase == Phase::Healing
@@ -266,9 +271,6 @@ impl World {
             self.connect(who);
         }
         self.start_agents();
-        if self.plan.work_bytes_min.is_some() {
-            self.schedule(SECOND, Event::GreedyBurst);
-        }
         for nemesis in self.plan.recurring.clone() {
             self.schedule_recurring(nemesis);
         }
@@ -285,7 +287,19 @@ impl World {
         while self.phase != Phase::Over {
             self.step()?;
         }
-        self.finish()
+        if self.liveness.unhealed.is_none() {
+            self.check_progress()?;
+        }
+        self.finish()?;
+        if self.plan.has_old_images { self.return_old_images() } else { Ok(()) }
+    }
+
+    pub fn run_for(&mut self, time: Time) -> Verdict {
+        let end = self.now + time;
+        while self.now < end {
+            self.step()?;
+        }
+        Ok(())
     }
 
     /// Goes to the next event of the queue or of the kernel.
@@ -306,62 +320,40 @@ impl World {
 
     fn on_event(&mut self, event: Event) -> Verdict {
         match event {
-            Event::Wake { at, epoch, actor } => self.on_wake(usize::from(at), epoch, actor),
-            Event::Network(event) => self.on_network_event(event),
-            Event::ClientWake { client, wake } => self.on_client_wake(usize::from(client), wake),
-            Event::Started { at, epoch } if self.nodes[at].epoch == epoch => self.on_started(at),
+            Event::Wake { at, epoch, actor } => self.on_wake(usize::from(at), epoch, actor)?,
+            Event::Network(event) => self.on_network_event(event)?,
+            Event::ClientWake { client, wake } => self.on_client_wake(usize::from(client), wake)?,
+            Event::Started { at, epoch } if self.nodes[at].epoch == epoch => self.on_started(at)?,
             Event::Restart { at, epoch } if self.nodes[at].epoch == epoch => {
                 self.tally.count(Fault::Restarted);
                 self.maybe_upgrade(at);
                 self.start(at);
-                Ok(())
             }
-            Event::Resume { at, epoch } if self.nodes[at].epoch == epoch => {
-                self.go_on(at);
-                Ok(())
-            }
+            Event::Resume { at, epoch } if self.nodes[at].epoch == epoch => self.go_on(at),
             Event::Shot { at, epoch, while_it } => {
                 if self.nodes[at].epoch == epoch && self.faults_are_on && !self.is_in_lull() {
                     self.on_shot(at, while_it);
                 }
-                Ok(())
             }
-            Event::Started { .. } | Event::Restart { .. } | Event::Resume { .. } => Ok(()),
-            Event::MonitorWake { wake } => self.on_monitor_wake(wake),
-            Event::Recurring(nemesis) => {
-                self.on_recurring(nemesis);
-                Ok(())
-            }
-            Event::AgentWake { agent, wake } => self.on_agent_wake(agent, wake),
-            Event::GreedyBurst => {
-                self.on_greedy_burst();
-                Ok(())
-            }
-            Event::Sample => self.on_sample(),
-            Event::Nemesis => self.on_nemesis(),
-            Event::Ask { who, wake } => {
-                self.on_ask(usize::from(who), wake);
-                Ok(())
-            }
-            Event::Arrive { at } => {
-                self.on_arrive(at);
-                Ok(())
-            }
-            Event::Retire { at } => {
-                self.on_retire(at);
-                Ok(())
-            }
-            Event::Drill { turn } => self.on_drill(turn),
-            Event::Hurry { at, by } => {
-                self.on_hurry(at, by);
-                Ok(())
-            }
-            Event::Heal(healing) => self.on_heal(*healing),
-            Event::Volumes(event) => self.on_volume_event(event),
-            Event::FaultsEnd => self.end_faults_with_rejoins(),
-            Event::Converged => self.check_converged(),
-            Event::SlowElection => self.check_slow_election(),
+            Event::Started { .. } | Event::Restart { .. } | Event::Resume { .. } => {}
+            Event::MonitorWake { wake } => self.on_monitor_wake(wake)?,
+            Event::Recurring(nemesis) => self.on_recurring(nemesis),
+            Event::AgentWake { agent, wake } => self.on_agent_wake(agent, wake)?,
+            Event::GreedyBurst(burst) => self.on_greedy_burst(burst),
+            Event::Sample => self.on_sample()?,
+            Event::Nemesis => self.on_nemesis()?,
+            Event::Ask { who, wake } => self.on_ask(usize::from(who), wake),
+            Event::Arrive { at } => self.on_arrive(at),
+            Event::Retire { at } => self.on_retire(at),
+            Event::Drill { turn } => self.on_drill(turn)?,
+            Event::Hurry { at, by } => self.on_hurry(at, by),
+            Event::Heal(healing) => self.on_heal(*healing)?,
+            Event::Volumes(event) => self.on_volume_event(event)?,
+            Event::FaultsEnd => self.end_faults_with_rejoins()?,
+            Event::Converged => self.check_converged()?,
+            Event::SlowElection => self.check_slow_election()?,
         }
+        Ok(())
     }
 
     // ---- the end -------------------------------------------------------------------------------------------

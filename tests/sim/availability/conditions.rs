@@ -52,7 +52,7 @@ impl NodeFitness {
 }
 
 impl World {
-    pub(super) fn replica_in(&self, at: usize) -> Option<&Replica> {
+    pub fn replica_in(&self, at: usize) -> Option<&Replica> {
         let ProcessState::Up(running) = &self.nodes[at].process_state else { return None };
         Some(running.replica())
     }

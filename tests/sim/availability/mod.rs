@@ -71,6 +71,9 @@ impl Availability {
 
 impl World {
     pub fn on_sample(&mut self) -> Verdict {
+        if self.checks.has_two_histories {
+            return Ok(());
+        }
         self.schedule(SAMPLE_INTERVAL, Event::Sample);
         self.availability.violation.take().map_or(Ok(()), Err)?;
         self.availability.commits.push(self.checks.commit.last());
@@ -80,6 +83,7 @@ impl World {
         self.sample_contacts();
         self.check_hand_overs()?;
         self.check_alarms()?;
+        self.check_jobs()?;
         // A drill holds messages back, and a further write would disturb its course.
         if self.faults_are_on && self.plan.drill.is_none() {
             self.check_writes()?;

@@ -25,7 +25,7 @@ impl World {
     pub(super) fn maybe_probe(&mut self) {
         let Probe { conn, sent_at, .. } = self.availability.probe;
         let is_due = sent_at.max(self.availability.gap.written_at) + PROBE_INTERVAL <= self.now;
-        let Some(leader) = self.leader_slot().filter(|_| is_due) else { return };
+        let Some(leader) = self.leader_slot().filter(|_| is_due && !self.is_silent_phase()) else { return };
         if let Some(conn) = conn {
             if self.conns[conn as usize].at == leader && self.now < sent_at + ANSWER_WITHIN {
                 return;

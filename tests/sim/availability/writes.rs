@@ -48,7 +48,7 @@ impl World {
     pub(super) fn check_writes(&mut self) -> Verdict {
         self.follow_gap();
         self.check_hung_leader()?;
-        if self.availability.gap.written_at < self.now && !self.should_write() {
+        if self.availability.gap.written_at < self.now && (self.is_silent_phase() || !self.should_write()) {
             self.availability.gap.able_since = self.now;
             return excuse(PROPERTY);
         }

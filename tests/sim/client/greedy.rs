@@ -1,4 +1,4 @@
-//! The greedy client. It opens many connections to one node at once, sends a pipeline on each, and abandons some of them.
+//! The greedy client. It sends bursts of pipelines to one node over many connections, and abandons some of these connections.
 //!
 //! It has its own key, because the search for a linearizable order can't take so many open requests. The revisions check its answers.
 
@@ -17,8 +17,8 @@ use crate::checkers::order::Order;
 use crate::checkers::replies::revision_of;
 use crate::checkers::rights::UNLIMITED;
 use crate::faults::Fault;
-use crate::plan::SECOND;
-use crate::world::{Event, Phase, World};
+use crate::plan::{MICRO, MILLI};
+use crate::world::{Event, Time, World};
 
 /// Its number among the owners of connections.
 pub const GREEDY_CLIENT: usize = FIRST_AGENT - 1;
@@ -29,17 +29,27 @@ const BURST_CONNECTIONS: usize = 24;
 /// Nobody has this lease. Its keep-alives still use their own channel, in which they could overtake a put.
 const UNKNOWN_LEASE: LeaseId = LeaseId(1 << 40);
 
+/// The rest of a burst.
+#[derive(Clone, Copy)]
+pub struct Burst {
+    pub at: usize,
+    pub pipelines: u64,
+    /// The time between two pipelines.
+    pub interval: Time,
+}
+
 #[derive(Default)]
 pub struct GreedyClient {
     connections: BTreeMap<u32, GreedyConnection>,
     last_number: u64,
+    /// Idle connections stay open until the last burst has ended.
+    bursts: usize,
 }
 
 #[derive(Default)]
 struct GreedyConnection {
-    unanswered: VecDeque<(u64, Request)>,
-    /// The highest revision that any client knew when the requests were sent.
-    floor: Revision,
+    /// Each with its number, and the highest revision that any client knew when it was sent.
+    unanswered: VecDeque<(u64, Request, Revision)>,
     input: BytesMut,
     order: Order,
 }
@@ -52,32 +62,56 @@ impl GreedyClient {
 }
 
 impl World {
-    pub fn on_greedy_burst(&mut self) {
-        if self.phase != Phase::Safety {
-            return;
+    /// Fills all connections at once, or sends thousands of requests a second for a moment.
+    pub fn strike_with_burst(&mut self, at: usize) {
+        let interval = [0, self.random.within(200 * MICRO, MILLI)][self.random.index(2)];
+        let pipelines = if interval == 0 { BURST_CONNECTIONS as u64 } else { self.random.skewed(24, 200) };
+        self.begin_burst(Burst { at, pipelines, interval });
+    }
+
+    pub fn begin_burst(&mut self, burst: Burst) {
+        self.greedy.bursts += 1;
+        self.on_greedy_burst(burst);
+    }
+
+    pub fn on_greedy_burst(&mut self, burst: Burst) {
+        if burst.pipelines == 0 {
+            self.greedy.bursts -= 1;
+            return self.close_idle_connections();
         }
-        let nodes = self.reachable();
-        let at = nodes[self.random.index(nodes.len())];
-        (0..BURST_CONNECTIONS).for_each(|_| self.send_pipeline(at));
-        let pause = self.random.within(SECOND, 8 * SECOND);
-        self.schedule(pause, Event::GreedyBurst);
+        self.send_pipeline(burst.at);
+        self.schedule(burst.interval, Event::GreedyBurst(Burst { pipelines: burst.pipelines - 1, ..burst }));
+    }
+
+    fn close_idle_connections(&mut self) {
+        let GreedyClient { connections, bursts: 0, .. } = &mut self.greedy else { return };
+        for (conn, _) in Vec::from_iter(connections.extract_if(.., |_, connection| connection.unanswered.is_empty())) {
+            self.close_to_server(conn);
+        }
     }
 
     fn send_pipeline(&mut self, at: usize) {
-        let conn = self.open_connection(GREEDY_CLIENT, at);
-        let mut connection = GreedyConnection { floor: self.checks.linear.floor(), ..GreedyConnection::default() };
+        let open =
+            Vec::from_iter(self.greedy.connections.keys().copied().filter(|conn| self.conns[*conn as usize].at == at));
+        let conn = if open.len() < BURST_CONNECTIONS {
+            self.open_connection(GREEDY_CLIENT, at)
+        } else {
+            open[self.random.index(open.len())]
+        };
+        let mut connection = self.greedy.connections.remove(&conn).unwrap_or_default();
+        let requests = if self.faults_are_on { self.random.within(1, 4) } else { 1 };
         let mut out = BytesMut::new();
-        for left in (0..self.random.within(1, 4)).rev() {
+        for left in (0..requests).rev() {
             self.greedy.last_number += 1;
             let number = self.greedy.last_number;
             let request = self.draw_greedy_request(number);
             raftkv_wire::encode_request(number, &request, ReadBy::Any.if_not_leading(&request), &mut out);
-            connection.unanswered.push_back((number, request));
+            connection.unanswered.push_back((number, request, self.checks.linear.floor()));
             if left == 0 || self.random.below(3) == 0 {
                 self.send_to_server(conn, Parcel::Bytes(out.split().freeze()));
             }
         }
-        if self.random.below(8) == 0 {
+        if self.faults_are_on && self.random.below(8) == 0 {
             self.close_to_server(conn);
         } else {
             self.greedy.connections.insert(conn, connection);
@@ -86,6 +120,8 @@ impl World {
 
     fn draw_greedy_request(&mut self, number: u64) -> Request {
         match self.random.below(8) {
+            // No limit on the data refuses a delete.
+            _ if !self.faults_are_on => Request::Write(Operation::Delete { key: KEY }),
             0 if self.plan.has_expiry() => {
                 let keep_alive = Request::Lease(LeaseCommand::Keep(UNKNOWN_LEASE));
                 self.checks.transactions.on_sent(UNLIMITED, &keep_alive);
@@ -104,19 +140,16 @@ impl World {
         while let Some((number, reply)) =
             raftkv_wire::take_reply(&mut connection.input, &mut None).expect("a node sends intact answers")
         {
-            connection.order.on_answer(connection.unanswered.front().map(|(wanted, _)| *wanted), number)?;
+            connection.order.on_answer(connection.unanswered.front().map(|(wanted, ..)| *wanted), number)?;
             self.on_greedy_answer(&mut connection, reply.result)?;
         }
-        if connection.unanswered.is_empty() {
-            self.close_to_server(conn);
-        } else {
-            self.greedy.connections.insert(conn, connection);
-        }
+        self.greedy.connections.insert(conn, connection);
+        self.close_idle_connections();
         Ok(())
     }
 
     fn on_greedy_answer(&mut self, connection: &mut GreedyConnection, answer: Answer) -> Verdict {
-        let (_, request) = connection.unanswered.pop_front().expect("the caller has checked the number");
+        let (_, request, floor) = connection.unanswered.pop_front().expect("the caller has checked the number");
         match (request, answer) {
             (Request::Write(Operation::Put { value, .. }), Err(error)) if error.code.applied() == Applied::No => {
                 self.checks.refused.push(value);
@@ -128,7 +161,7 @@ impl World {
                 let revision = revision_of(&outcome).unwrap_or_default();
                 self.checks.replies.on_answer(&self.checks.model, &request, &outcome)?;
                 connection.order.on_revision(revision, request.is_write())?;
-                self.checks.linear.on_answer(connection.floor, revision, request.is_write())
+                self.checks.linear.on_answer(floor, revision, request.is_write())
             }
         }
     }

@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 use linearizability::{self as history, Id};
 use raftkv_api::{Applied, ErrorCode, IfNotLeading, Operation, Outcome, ReadBy, Request, Written};
-use raftkv_base::{LogIndex, Random, Revision, Role};
+use raftkv_base::{LogIndex, Random, Revision};
 
 pub use self::connections::{Connections, Parcel};
 use self::extended::is_extended;
@@ -27,14 +27,17 @@ use super::agents::FIRST_AGENT;
 use super::chance::Chance;
 use super::checkers::order::Order;
 use super::checkers::replies::revision_of;
-use super::checkers::{Verdict, Violation};
+use super::checkers::{Verdict, Violation, ensure};
 use super::drills::Drill;
 use super::faults::Fault;
 use super::network::Brief;
 use super::plan::{MILLI, SECOND};
 use super::trace::Kind;
 use super::world::{Event, Phase, Time, World};
+use crate::bounds::ANSWER_MAX;
 use crate::keys::UNREAD;
+use crate::limits::{cuts_pages, fit_to_page};
+use crate::liveness::ANSWERS;
 use crate::model::Answer;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +116,7 @@ impl Client {
     }
 
     /// Operations without an answer. Each write of a list counts.
-    fn open_operations(&self) -> usize {
+    pub fn open_operations(&self) -> usize {
         self.asked.iter().map(|asked| asked.ids.len().max(1)).sum()
     }
 
@@ -234,8 +237,12 @@ impl World {
             self.connect(who);
             return Ok(());
         };
-        let wait_max = self.plan.client_timeout;
+        let has_faults = self.phase == Phase::Safety;
+        let wait_max = if has_faults { self.plan.client_timeout } else { ANSWER_MAX };
         let overdue = self.clients[who].asked.front().is_some_and(|asked| asked.at + wait_max <= self.now);
+        if !has_faults {
+            ensure(ANSWERS, !overdue, || format!("client {who} still waits; {}", self.describe_nodes()))?;
+        }
         let is_elsewhere = self.clients[who].reads_from.is_some_and(|at| at != self.conns[conn as usize].at);
         if overdue || is_elsewhere {
             return self.hang_up(who);
@@ -322,7 +329,7 @@ impl World {
     }
 
     /// The connection is gone, or an answer is late. The client's requests stay open.
-    fn hang_up(&mut self, who: usize) -> Verdict {
+    pub fn hang_up(&mut self, who: usize) -> Verdict {
         let client = &mut self.clients[who];
         let asked = client.asked.len();
         client.asked.drain(..).for_each(|asked| client.resends.on_failed(asked.request));
@@ -334,11 +341,6 @@ impl World {
         let pause = self.clients[who].random.within(5 * MILLI, SECOND / 5);
         self.wake_client(who, pause);
         Ok(())
-    }
-
-    /// Lets the client connect again for the phase without faults.
-    pub fn connect_anew(&mut self, who: usize) -> Verdict {
-        self.hang_up(who)
     }
 
     pub fn on_parcel_for_client(&mut self, conn: u32, parcel: Parcel) -> Verdict {
@@ -377,7 +379,7 @@ impl World {
         let client = &mut self.clients[who];
         let wanted = client.asked.front().map(|asked| asked.number);
         client.order.on_answer(wanted, number.or(wanted).unwrap_or_default())?;
-        let Some(asked) = client.asked.pop_front() else {
+        let Some(mut asked) = client.asked.pop_front() else {
             return Err(Violation {
                 property: "order within a connection",
                 what: format!("client {who} got an answer without a request"),
@@ -396,6 +398,20 @@ impl World {
         if answer == Err(ErrorCode::NoSpace) {
             self.on_no_space(&asked.request, asked.at)?;
         }
+        if self.clients[who].speech == Speech::Frames && self.plan.limits.iter().any(|(name, _)| cuts_pages(name)) {
+            if answer == Err(ErrorCode::ResultTooLarge) && matches!(asked.request, Request::List { limit: 0, .. }) {
+                return Ok(());
+            }
+            if let Ok(outcome) = &answer
+                && fit_to_page(&mut asked.request, outcome)
+                && let [id] = asked.ids[..]
+            {
+                self.trace.mix(asked.number);
+                // The search for an order knows only whole pages.
+                self.checks.history.fail(id, self.now);
+                return self.checks.replies.on_answer(&self.checks.model, &asked.request, outcome);
+            }
+        }
         if is_extended(&asked.request) {
             self.on_extended_answer(who, asked, &answer)?;
         } else {
@@ -409,7 +425,8 @@ impl World {
         match answer {
             Ok(outcome) => {
                 self.answered += 1;
-                if asked.if_not_leading == IfNotLeading::Read && !self.leads(who) {
+                let leads = self.clients[who].conn.is_some_and(|conn| self.nodes[self.conns[conn as usize].at].leads());
+                if asked.if_not_leading == IfNotLeading::Read && !leads {
                     self.tally.count(Fault::ReadByFollower);
                 }
                 let answers = answers_of(outcome);
@@ -467,12 +484,5 @@ impl World {
         }
         self.checks.history.complete(id, self.now, recorded_outcome(outcome), revision);
         Ok(())
-    }
-
-    /// Whether the node that this client talks to leads now.
-    fn leads(&mut self, who: usize) -> bool {
-        let Some(conn) = self.clients[who].conn else { return false };
-        let at = self.conns[conn as usize].at;
-        self.nodes[at].running().is_some_and(|running| running.replica().view().role == Role::Leader)
     }
 }

@@ -61,7 +61,7 @@ impl World {
         }
         self.clients.iter_mut().for_each(|client| client.is_content = false);
         self.start_monitor(SECOND);
-        (0..self.plan.clients).try_for_each(|who| self.connect_anew(who))
+        (0..self.plan.clients).try_for_each(|who| self.hang_up(who))
     }
 
     fn start_for_healing(&mut self, at: usize) {

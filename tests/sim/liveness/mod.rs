@@ -4,12 +4,17 @@
 //! they return.
 
 mod catch_up;
+mod progress;
 mod unhealed;
+
+use std::collections::BTreeMap;
 
 use raftkv_base::{LogIndex, Members, NodeId, Role};
 use raftkv_health::Problem;
 
 use self::catch_up::CatchUp;
+pub use self::progress::ANSWERS;
+use self::progress::NodeJobs;
 pub use self::unhealed::{Unhealed, UnhealedCounts};
 use super::chance::Chance;
 use super::checkers::members::is_quorum;
@@ -37,6 +42,8 @@ pub struct Liveness {
     /// The nodes without faults, until the healing begins.
     pub majority: Vec<usize>,
     catch_up: CatchUp,
+    /// By slot, for the fit nodes.
+    jobs: BTreeMap<usize, NodeJobs>,
     pub slow_election: Option<SlowElection>,
     /// Why the run has ended without healing.
     pub unhealed: Option<Unhealed>,
@@ -91,7 +98,7 @@ impl World {
         self.liveness.majority = majority;
         self.heal();
         for who in 0..self.plan.clients {
-            self.connect_anew(who)?;
+            self.hang_up(who)?;
         }
         self.schedule(100 * MILLI, Event::Converged);
         Ok(())
@@ -255,8 +262,7 @@ impl World {
                 backlog = Some(format!("node {id} keeps a connection that client {client} has closed"));
             }
         }
-        let open = self.greedy.open_connections();
-        backlog.or_else(|| (open > 0).then(|| format!("{open} connections of the greedy client lack answers")))
+        backlog
     }
 
     fn are_equal(&mut self) -> bool {

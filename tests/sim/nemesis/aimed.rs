@@ -1,9 +1,12 @@
 //! Faults that choose their nodes by role: the leader, its successor, its learners, or the largest minority of the voters.
 
+use raftkv_api::Request;
 use raftkv_base::Member;
 
 use super::FaultEnd;
 use crate::chance::Chance;
+use crate::checkers::Verdict;
+use crate::disk::has_unfinished_snapshot;
 use crate::faults::Fault;
 use crate::operator::slot_of;
 use crate::plan::{MILLI, SECOND};
@@ -23,7 +26,7 @@ fn slots_of(members: &[Member]) -> Vec<usize> {
 }
 
 impl World {
-    pub(super) fn stall_disk(&mut self, at: usize, until: Time) {
+    pub fn stall_disk(&mut self, at: usize, until: Time) {
         if self.nodes[at].stalled_until <= self.now {
             self.on_stall_begun(at);
         }
@@ -70,6 +73,31 @@ impl World {
                 format_args!("disk hangs for {} ms", lasts / MILLI),
             );
             self.stall_disk(at, (self.now + lasts).min(self.plan.faults_end()));
+        }
+    }
+
+    /// After a hang under load, a node mostly installs another node's snapshot, and gives up its own jobs. So call this in a silent phase.
+    pub fn hang_disk_within_job(&mut self) -> Verdict {
+        let Some(&at) = self.fit_followers().first() else { return Ok(()) };
+        let deadline = self.now + SECOND;
+        self.order_directly(at, Request::Snapshot { at_least: self.applied_by(at) });
+        while !has_unfinished_snapshot(&self.nodes[at].disk) && self.now < deadline {
+            self.run_for(MILLI / 10)?;
+        }
+        self.stall_disk(at, self.now + HANG_MIN);
+        self.run_for(HANG_MIN + SECOND)
+    }
+
+    /// The clients ask nothing for a while. Mostly the leader also loses its last entries and its lead, and is elected again. No
+    /// request then overwrites the state that it has kept from its earlier term.
+    pub(super) fn fall_silent(&mut self) {
+        let (absence, rest) = (3 * self.plan.election_time(), self.random.within(2 * SECOND, 5 * SECOND));
+        self.tally.count(Fault::Silence);
+        self.begin_silent_phase((absence + rest).min(self.plan.faults_end().saturating_sub(self.now)));
+        if let Some(leader) = self.leader_slot().filter(|at| *at < self.plan.nodes && self.random.below(3) > 0) {
+            self.cut_off(&[leader], absence);
+            self.strike_with_burst(leader);
+            self.heal_after(absence + SECOND / 2, FaultEnd::Reelect(self.nodes[leader].id));
         }
     }
 

@@ -60,6 +60,8 @@ pub enum FaultEnd {
     },
     /// The clients choose their nodes again.
     ReadersFreed,
+    /// The deposed leader gets its lead back.
+    Reelect(NodeId),
 }
 
 pub type Pairs = Vec<(usize, usize)>;
@@ -143,6 +145,9 @@ impl World {
             Nemesis::Hang => self.hang_any_process(),
             Nemesis::ResizeMemory => self.resize_memory(at),
             Nemesis::FillMemory => self.fill_memory(at),
+            Nemesis::Burst | Nemesis::Silence if self.is_silent_phase() => {}
+            Nemesis::Burst => self.strike_with_burst(at),
+            Nemesis::Silence => self.fall_silent(),
             Nemesis::Pause => self.pause(at),
             Nemesis::Drift => {
                 let drift = self.random.below(2 * DRIFT_PPM as u64 + 1) as i64 - DRIFT_PPM;
@@ -206,6 +211,7 @@ impl World {
             FaultEnd::Unblock(pairs) => self.network.paths.unblock(&pairs),
             FaultEnd::Throttle { period, until } => self.stall_for_rest_of_period(period, until),
             FaultEnd::ReadersFreed => self.free_readers(),
+            FaultEnd::Reelect(id) => self.transfer_to(Some(id)),
             FaultEnd::Roll { next } => self.roll(next),
             FaultEnd::Unclog { from, to } => self.network.paths.unclog(from, to),
             FaultEnd::DiskIsFine { at } => self.nodes[at].mend_disk(),

@@ -77,6 +77,9 @@ impl World {
 
     /// The state of the node must be settled.
     pub(super) fn check_history(&mut self, at: usize) -> Verdict {
+        if self.checks.has_two_histories {
+            return Ok(());
+        }
         let may_lose_until = self.history_at_risk(at);
         let ProcessState::Up(running) = &self.nodes[at].process_state else { return Ok(()) };
         let oldest = running.replica().store().view().oldest_revision();

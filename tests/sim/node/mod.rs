@@ -140,6 +140,7 @@ pub struct Actors {
     background: Background,
     /// The task that is being done, and its end. The task is `None` for work that is due by the clock.
     background_busy: Option<(Time, Option<BackgroundEvent>)>,
+    task_begun_at: Moment,
     scripts: ScriptWork,
     pub net: NodeNet,
     /// While the threads are stalled: the time that the clock showed at the start of the stall. Each thread stalls in

@@ -8,7 +8,7 @@ use raftkv_api::release::UpgradeHold;
 use raftkv_base::limits::{CHANGE_METADATA_LEVEL, CLUSTER_MEMBERS_MAX, PROMISE_MAX};
 use raftkv_base::url::{Scheme, Url};
 use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, MemberProfile, Members, NodeId, OptionNames, Random};
-use raftkv_disk::{DataDir, Pace};
+use raftkv_disk::DataDir;
 use raftkv_interthread::audit::AuditScope;
 use raftkv_replica::limits::REJOIN_SILENCE_MIN;
 use raftkv_replica::{AccessSettings, MemberSettings, PEERS_AWAITED};
@@ -58,8 +58,7 @@ impl World {
             is_volatile: false,
             scrub_interval: Some(self.plan.scrub_interval),
             snapshot_log_bytes_min: Some(self.plan.snapshots.log_bytes_min),
-            // Pauses and stages follow the real clock.
-            pace: Pace::AtOnce,
+            pace: self.plan.pace,
             stages: None,
             slow_threshold: None,
             memory_watch,

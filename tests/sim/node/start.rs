@@ -84,9 +84,11 @@ impl World {
         if log.recovered.lacks_state() && log.recovered.members.is_empty() && self.nodes[at].joins {
             return self.refuse_start(at, "it knows no other node that could send it the data");
         }
-        log.state.iter().try_for_each(|state| check_time(&self.checks, &state.about))?;
         log.snapshots.part_bytes = self.plan.snapshots.part_bytes;
-        self.check_recovery(at, &data_dir, &log)?;
+        if !self.checks.has_two_histories {
+            log.state.iter().try_for_each(|state| check_time(&self.checks, &state.about))?;
+            self.check_recovery(at, &data_dir, &log)?;
+        }
 
         let (seed, now) = (self.random.next(), self.nodes[at].clock.now(self.now));
         let bootstrap = self.bootstrap(at, data_dir.cluster_id().is_some());
@@ -110,8 +112,9 @@ impl World {
             consensus,
             wal,
             wal_busy_until: None,
-            background,
+            background: background.preparing_segments_at_once(),
             background_busy: None,
+            task_begun_at: now,
             scripts,
             net,
             stood_since: None,

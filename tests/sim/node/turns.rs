@@ -138,6 +138,9 @@ impl World {
         let is_collecting = actors.consensus.replica().collects_writes_until().is_some();
         self.tally.add(Fault::WritesCollected, u64::from(is_collecting));
         self.trace.note(self.now, at + 1, Kind::Turn, count as u64, format_args!("of {count} events"));
+        if self.checks.has_two_histories {
+            return self.after_consensus(at, after);
+        }
         for id in kept {
             self.checks.late.on_keep_alive(id);
         }
@@ -252,7 +255,9 @@ impl World {
                 self.causes_after(at, DiskStep::Append).check_wal_success()?;
                 let node = &self.nodes[at];
                 durable::on_persisted(node.id, unsynced_log(&node.disk))?;
-                self.checks.shadows[at].on_persisted(entries, hard_state);
+                if !self.checks.has_two_histories {
+                    self.checks.shadows[at].on_persisted(entries, hard_state);
+                }
                 self.trace.note(self.now, at + 1, Kind::Persist, seq, format_args!("{seq}, {entries} entries"));
                 Ok(true)
             }
@@ -288,9 +293,13 @@ impl World {
         let kind = event.as_ref().and_then(counted);
         let installed =
             if let Some(BackgroundEvent::Installed(snapshot)) = &event { Some(snapshot.last().index) } else { None };
+        // The real thread reads its clock before the work.
+        let begun_at = actors.task_begun_at;
+        raftkv_clock::simulated::set(moment);
+        raftkv_clock::simulated::set_step_time(moment.since(begun_at));
         let done = match event {
-            Some(event) => actors.background.on_event(moment, event, &mut exits),
-            None => actors.background.on_time(moment, &mut exits),
+            Some(event) => actors.background.on_event(begun_at, event, &mut exits),
+            None => actors.background.on_time(begun_at, &mut exits),
         };
         let causes = self.causes_after(at, DiskStep::Other);
         if let Err(failure) = done {
@@ -351,6 +360,7 @@ impl World {
         };
         let drops_snapshots = matches!(event, Some(BackgroundEvent::StateIsWrong { .. }));
         actors.background_busy = Some((until, event));
+        actors.task_begun_at = moment;
         self.checks.states.wrong_snapshots.extend(wrong);
         if drops_snapshots && self.plan.nemeses.contains(&Nemesis::Memory) {
             self.checks.shadows[at].disk.on_snapshots_dropped(self.checks.model.revision());

@@ -73,6 +73,7 @@ impl Plan {
             _ if self.load == Load::Users => Features::of(
                 drawn.only(|feature| matches!(feature, MixedVersions | EtcdClients)).iter().chain([Users, Quotas]),
             ),
+            _ if self.has_old_images => Features::default(),
             // Kubernetes' clusters keep their history as etcd does.
             None if random.below(6) == 0 => Features::of(drawn.iter().chain([EtcdClients, EtcdCompaction])),
             None => drawn,

@@ -18,6 +18,7 @@ use std::time::Duration;
 use raftkv_api::release::UpgradeHold;
 use raftkv_base::Random;
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
+use raftkv_disk::Pace;
 use raftkv_raft::LeaderLeaseConfig;
 use raftkv_replica::{HistoryBudget, RetentionPolicy};
 
@@ -40,8 +41,8 @@ const SAFETY_PHASE: Time = 60 * SECOND;
 /// The same if the members or their directories change, or with many features. Both slow the run.
 const SAFETY_PHASE_WITH_CHANGES: Time = 36 * SECOND;
 const MANY_FEATURES: usize = 5;
-/// The same under [`Load::Users`]. The users ask twice as often as the other clients.
-const SAFETY_PHASE_WITH_USERS: Time = 20 * SECOND;
+/// The same before old images return, and under [`Load::Users`]. The users ask twice as often as the other clients.
+const SHORT_SAFETY_PHASE: Time = 20 * SECOND;
 
 /// A kind of fault that happens to the world from outside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,12 +76,14 @@ pub enum Nemesis {
     SilentPeer,
     DiskHang,
     BareQuorum,
-    // Only features add the faults from here on.
+    // The faults from here on are only in `Plan::recurring`.
     Move,
     SecondProcess,
     Hang,
     ResizeMemory,
     FillMemory,
+    Burst,
+    Silence,
 }
 
 impl Nemesis {
@@ -286,7 +289,7 @@ pub struct Plan {
     /// The kinds of faults in this seed. `nemesis_every` is the mean time between two faults.
     pub nemeses: Vec<Nemesis>,
     pub nemesis_every: Time,
-    /// The faults that the features need. Each of them recurs every few seconds.
+    /// The faults that the features need, and the changes of the load. Each of them recurs every few seconds.
     pub recurring: Vec<Nemesis>,
     /// Longest duration of a partition, and longest time until a node restarts.
     pub lasts_max: Time,
@@ -322,8 +325,12 @@ pub struct Plan {
     pub net_threads: u32,
     /// Whether each start of a node draws its leader priority.
     pub has_priorities: bool,
-    /// Each request counts as this much work, so that few requests fill the windows. The greedy client then runs too.
+    /// Each request counts as this much work, so that few requests fill the windows.
     pub work_bytes_min: Option<usize>,
+    /// Whether the background jobs rest between their steps.
+    pub pace: Pace,
+    /// At the end of the run, nodes start on old copies of their directories.
+    pub has_old_images: bool,
     /// A known sequence of faults that replaces the random ones.
     pub drill: Option<Drill>,
 }
@@ -340,9 +347,16 @@ impl Plan {
             0..4 => plan.for_drill(Drill::ALL[random.index(Drill::ALL.len())]),
             4 => plan.for_drill(Drill::Lease),
             5 => plan.for_drill(Drill::Laggard),
+            6 => Plan {
+                has_old_images: true,
+                nemeses: Vec::new(),
+                damages: Damages::None,
+                nodes: plan.nodes.max(3),
+                ..plan
+            },
             _ => plan,
         };
-        plan.with_features(seed, without).with_node_settings(&mut random)
+        plan.with_features(seed, without).with_node_settings(&mut random).with_loads(&mut random)
     }
 
     pub fn has(&self, feature: Feature) -> bool {
@@ -361,8 +375,8 @@ impl Plan {
 
     /// When the faults end.
     pub fn faults_end(&self) -> Time {
-        if self.load == Load::Users {
-            SAFETY_PHASE_WITH_USERS
+        if self.load == Load::Users || self.has_old_images {
+            SHORT_SAFETY_PHASE
         } else if self.has_operator() || self.features.iter().count() >= MANY_FEATURES {
             SAFETY_PHASE_WITH_CHANGES
         } else {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use raftkv_base::Random;
 use raftkv_base::limits::{LEASE_DRIFT_PERCENT, PROMISE_MAX, SNAPSHOT_PART_BYTES};
+use raftkv_disk::Pace;
 use raftkv_raft::LeaderLeaseConfig;
 use raftkv_replica::HistoryBudget;
 
@@ -82,6 +83,8 @@ impl Plan {
             net_threads: 1,
             has_priorities: false,
             work_bytes_min: None,
+            pace: Pace::AtOnce,
+            has_old_images: false,
             drill: None,
             nemeses,
         }
@@ -153,6 +156,27 @@ impl Plan {
             readers: 2,
             ..self
         }
+    }
+
+    /// Adds bursts, silent phases, and the rests of jobs. Each of them would disturb the course of a drill.
+    pub(super) fn with_loads(mut self, random: &mut Random) -> Plan {
+        if self.drill.is_some() {
+            return self;
+        }
+        if self.work_bytes_min.is_some() {
+            self.recurring.extend([Nemesis::Burst; 2]);
+        } else if random.below(4) == 0 {
+            self.recurring.push(Nemesis::Burst);
+        }
+        if random.below(3) == 0 {
+            self.recurring.push(Nemesis::Silence);
+        }
+        if random.below(2) == 0 {
+            // The jobs then take more and smaller steps.
+            self.pace = Pace::WithRests;
+            self.delays.background.high /= 4;
+        }
+        self
     }
 
     /// Call this when the number of nodes is known.

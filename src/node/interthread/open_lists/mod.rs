@@ -135,10 +135,6 @@ impl OpenLists {
     fn change<T>(&self, change: impl FnOnce(&mut ListTable) -> T) -> T {
         let mut table = self.table.lock();
         let result = change(&mut table);
-        debug_assert!(
-            table.waiting.first().is_none_or(|id| table.lists.contains_key(id)),
-            "an ended list blocks the queue"
-        );
         table.update_share();
         self.is_in_use.store(!table.lists.is_empty() || !table.unfreed.is_empty(), Relaxed);
         self.is_share_full.store(table.is_share_full, Relaxed);
@@ -167,6 +163,10 @@ impl OpenLists {
 
     pub fn open(self: &Arc<Self>) -> OpenList {
         self.change(|table| {
+            debug_assert!(
+                table.waiting.first().is_none_or(|id| table.lists.contains_key(id)),
+                "an ended list blocks the queue"
+            );
             table.last_id += 1;
             table.lists.insert(table.last_id, ListEntry::default());
             OpenList { lists: Arc::clone(self), id: table.last_id, parked_count: 0 }

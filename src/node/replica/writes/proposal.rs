@@ -13,7 +13,7 @@ use raftkv_base::limits::{
     BATCH_BYTES_MAX, CALLERS_ENVELOPE_VERSION, ENTRY_DATA_BYTES_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION,
     SESSION_OVERHEAD_BYTES, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, WRITES_BYTES_MAX, WRITES_MAX,
 };
-use raftkv_base::{Moment, Term};
+use raftkv_base::{Moment, Term, lowered};
 use raftkv_raft::Proposed;
 use smallvec::SmallVec;
 
@@ -283,7 +283,7 @@ pub fn fitting_into_entry(proposals: &[Proposal]) -> usize {
         let stands_alone = own_bytes >= LARGE_WRITE_BYTES_MIN && proposal.run.is_none() && proposal.is_numbered();
         bytes += own_bytes + callers * CALLER_BYTES_MAX;
         keys += proposal.keys_max() + callers;
-        !stands_alone && bytes <= BATCH_BYTES_MAX && keys <= ENVELOPE_OPERATIONS_MAX
+        !stands_alone && bytes <= lowered!(BATCH_BYTES_MAX) && keys <= ENVELOPE_OPERATIONS_MAX
     });
     fitting.count().max(1)
 }

@@ -56,7 +56,7 @@ impl Background {
             self.segment_pace = SegmentPace::new(now, log_bytes);
         }
         let begun = instant();
-        let prepared = match self.pace {
+        let prepared = match self.preparation_pace {
             Pace::AtOnce => job.run(&*self.disk).map(Some),
             pace => job.step(&*self.disk, pace),
         };

@@ -178,6 +178,8 @@ pub struct Background {
     /// The next segment, and the time of the next step.
     segment: Option<(SegmentJob, Moment)>,
     segment_pace: SegmentPace,
+    /// The pace of the segments alone.
+    preparation_pace: Pace,
     /// Why the last attempt to create a segment failed.
     segment_shortage: Option<SpaceShortage>,
     /// Why the disk refused the wal's write, and the time of the next attempt.
@@ -222,6 +224,7 @@ impl Background {
             memory: MemoryWatch::default(),
             slow_log: None,
             pace,
+            preparation_pace: pace,
             segment: None,
             segment_pace: SegmentPace::default(),
             segment_shortage: None,
@@ -249,6 +252,11 @@ impl Background {
     /// `images` has a random first number, and `reporter` knows the settings.
     pub fn answering(self, images: Images, reporter: Reporter) -> Background {
         Background { images, reporter, ..self }
+    }
+
+    /// For the simulator. The wal may block until a begun segment is complete, which would deadlock on a single thread.
+    pub fn preparing_segments_at_once(self) -> Background {
+        Background { preparation_pace: Pace::AtOnce, ..self }
     }
 
     pub fn explaining(self, slow_log: Option<SlowLog>) -> Background {

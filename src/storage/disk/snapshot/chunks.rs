@@ -1,6 +1,7 @@
 //! Makes the chunks of a state, one after the other. A snapshot file and an image for a client have the same format.
 
 use bytes::Bytes;
+use raftkv_base::lowered;
 use raftkv_kv::{AuxiliaryCursor, Frozen};
 
 use super::format::{
@@ -63,7 +64,7 @@ impl ChunkMaker {
         self.state.take_records(|record| {
             let record = record.parts();
             let is_first = chunk.len() == CHUNK_HEADER_BYTES;
-            let fits = is_first || chunk.len() + record_bytes(record) <= SNAPSHOT_CHUNK_BYTES;
+            let fits = is_first || chunk.len() + record_bytes(record) <= lowered!(SNAPSHOT_CHUNK_BYTES);
             let is_taken = fits && record.key.starts_with(&self.prefix);
             if is_taken {
                 put_record(chunk, record);
@@ -83,7 +84,7 @@ impl ChunkMaker {
     fn put_items(&mut self, chunk: &mut Vec<u8>) -> bool {
         self.state.auxiliary_items(&mut self.cursor, |item| {
             let is_first = chunk.len() == CHUNK_HEADER_BYTES;
-            let fits = is_first || chunk.len() + ITEM_HEADER_BYTES + item.len() <= SNAPSHOT_CHUNK_BYTES;
+            let fits = is_first || chunk.len() + ITEM_HEADER_BYTES + item.len() <= lowered!(SNAPSHOT_CHUNK_BYTES);
             if fits {
                 put_item(chunk, item);
             }

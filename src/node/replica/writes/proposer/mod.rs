@@ -9,7 +9,7 @@ mod preparation;
 use raftkv_api::{Command, CommandKind, LeaseCommand, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::BATCH_BYTES_MAX;
-use raftkv_base::{Moment, Term};
+use raftkv_base::{Moment, Term, lowered};
 
 use crate::context::TurnContext;
 use crate::effects::Recipient;
@@ -52,7 +52,7 @@ impl Proposer {
         let is_keep_alive =
             |command: &Command| matches!(command.kind, CommandKind::Lease { command: LeaseCommand::Keep(_), .. });
         !self.is_idle()
-            && self.queue.iter().map(Proposal::cost_bytes).sum::<usize>() < BATCH_BYTES_MAX
+            && self.queue.iter().map(Proposal::cost_bytes).sum::<usize>() < lowered!(BATCH_BYTES_MAX)
             && !self.queue.iter().flat_map(Proposal::commands).any(is_keep_alive)
     }
 

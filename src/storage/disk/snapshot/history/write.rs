@@ -139,9 +139,9 @@ impl HistoryWriter {
             put_item(&mut self.chunk, &block);
             self.next_block = self.history.next_block();
             let Some(next) = &self.next_block else { break };
-            if self.chunk.len() + ITEM_HEADER_BYTES + next.len() > SNAPSHOT_CHUNK_BYTES {
+            if self.chunk.len() + ITEM_HEADER_BYTES + next.len() > lowered!(SNAPSHOT_CHUNK_BYTES) {
                 let written = self.added.last().filter(|_| self.open.is_some()).map_or(0, |file| file.bytes);
-                if written + (self.chunk.len() as u64) < HISTORY_FILE_BYTES {
+                if written + (self.chunk.len() as u64) < lowered!(HISTORY_FILE_BYTES) {
                     return Ok(None);
                 }
                 // The next block may have more versions of the last revision.
