@@ -72,7 +72,8 @@ impl Net {
         let now = self.table.now();
         let deadlines = [
             self.table.deadline(),
-            self.peers.deadline(now),
+            // A loop that stops no longer handles the deadlines of its links.
+            self.peers.deadline(now).filter(|_| self.stopping.is_none()),
             self.clients.deadline(),
             self.listeners.retry_at(),
             self.next_idle_search(),
