@@ -11,6 +11,7 @@
 use bytes::Bytes;
 use raftkv_api::{Answer, Change, ChangePage, Outcome, WatchPoll, WatchSetCall};
 use raftkv_base::Revision;
+use raftkv_base::lowered;
 use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_interthread::reads::Permit;
 use raftkv_kv::View;
@@ -94,7 +95,7 @@ impl PollSearch<'_> {
         let Ok(permit) = Permit::new(view, poll.origin.requester.caller, call) else { return Verdict::AskConsensus };
         let address = poll.origin.address;
         // A search moves the set forward, so the poll must wait before it knows the size of its page.
-        let empty_page = if self.page_bytes_max > SMALL_ANSWER_BYTES {
+        let empty_page = if self.page_bytes_max > lowered!(SMALL_ANSWER_BYTES) {
             None
         } else {
             sets.page_before_changes(address, poll.set, self.quiet_after)

@@ -20,6 +20,7 @@ pub use raftkv_api::Answer;
 use raftkv_api::access::{Caller, Home, Identity, Secret};
 use raftkv_api::{Instruction, Outcome, Request, RoutineResult};
 use raftkv_base::Revision;
+use raftkv_base::lowered;
 use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_kv::View;
 
@@ -152,7 +153,7 @@ impl Context<'_> {
     /// Whether the handler may copy `bytes` of a response into its output now. Otherwise it must pause.
     #[inline]
     pub fn has_memory_for(&self, bytes: usize) -> bool {
-        bytes <= SMALL_ANSWER_BYTES || self.call.has_reservation || self.node.request_answer_memory(bytes)
+        bytes <= lowered!(SMALL_ANSWER_BYTES) || self.call.has_reservation || self.node.request_answer_memory(bytes)
     }
 
     /// Sends the last response, and ends the call.

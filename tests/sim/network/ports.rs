@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_http::{Site, open_connection};
+use raftkv_http::{Site, open_connection, port_limits};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{KnownMembers, PeerCredit};
 use raftkv_net::listening::{ConnectionPool, ListenerSettings};
@@ -14,6 +14,7 @@ use simulated_sockets::Host;
 
 use super::exchange::Observed;
 use super::loop_thread::{self, LoopThread, Output, ToWorld};
+use super::settings::{lowered_limits, own_limits};
 use crate::world::World;
 
 pub const OWN_PORT: u16 = 1;
@@ -53,7 +54,7 @@ impl World {
         let loops = own.into_iter().map(|net| (net, OWN_PORT)).chain(http.into_iter().map(|net| (net, HTTP_PORT)));
         for (poll, (mut net, port)) in (first_poll..).zip(loops) {
             net.dispatcher().set_work_min(self.plan.work_bytes_min.unwrap_or(0));
-            let thread = LoopThread::new(net, me.id, self.plan.ports.own_limits.clone(), kernel.clone());
+            let thread = LoopThread::new(net, me.id, own_limits(&self.plan), kernel.clone());
             self.network.scheduler.add(poll, thread, process, port);
         }
         self.arm_loops(at);
@@ -68,7 +69,7 @@ impl World {
             listeners: Vec::new(),
             tls: certificates.zip(self.plan.ports.tls).map(|(certificates, mode)| NodeTls { certificates, mode }),
             split_tls: None,
-            limits: self.plan.ports.own_limits.clone(),
+            limits: own_limits(&self.plan),
             budget_sizing: BudgetSizing::WithinShare,
             spin: Spin::OFF,
             seed: self.random.next(),
@@ -89,7 +90,7 @@ impl World {
         });
         let listener =
             ListenerSettings { socket: host.listen(HTTP_PORT), tls: config.tls.clone(), pool: ConnectionPool::Clients };
-        let config = NetConfig { limits: self.plan.ports.http_limits.clone(), ..config };
+        let config = NetConfig { limits: lowered_limits(port_limits(config.limits.connections_max)), ..config };
         let open = Arc::new(move |_, now| open_connection(&site, now));
         let after_drain = Arc::new(|| loop_thread::put_out(Output::PortDrained));
         Net::multiplexed(

@@ -2,6 +2,7 @@
 //! a write or a turn.
 
 use raftkv_base::Random;
+use raftkv_base::lowered_limits::lowered;
 use raftkv_net::NetLimits;
 use raftkv_tls::TlsMode;
 
@@ -17,8 +18,6 @@ const BUFFERED_BYTES_PER_SECOND: u64 = 1_000_000;
 #[derive(Clone, Debug, Default)]
 pub struct PortSettings {
     pub tls: Option<TlsMode>,
-    pub own_limits: NetLimits,
-    pub http_limits: NetLimits,
     buffer_bytes: u64,
     bytes_per_second: u64,
     writes_per_cut: u64,
@@ -30,53 +29,39 @@ pub struct PortSettings {
 
 impl PortSettings {
     pub fn draw(plan: &Plan, random: &mut Random) -> PortSettings {
-        let own_limits = NetLimits {
-            requests_max: plan.requests_max,
-            connection_requests_max: 16,
-            page_keys: 3,
-            link_queue_bytes_max: 1024 * 1024,
-            ..NetLimits::default()
-        };
-        let http_limits = raftkv_http::port_limits(own_limits.connections_max);
         let tls_mode = if plan.has(Feature::Users) { TlsMode::Login } else { TlsMode::Required };
-        let mut settings = PortSettings {
+        PortSettings {
             tls: (random.below(SEEDS_PER_TLS) == 0).then_some(tls_mode),
-            own_limits,
-            http_limits,
-            buffer_bytes: 256 * 1024,
+            // A drill depends on exact times.
+            buffer_bytes: if plan.drill.is_some() || random.below(2) == 0 { 256 * 1024 } else { 0 },
             bytes_per_second: random.skewed(10_000_000, 1_000_000_000),
             writes_per_cut: random.skewed(8, 256),
             turns_per_preemption: random.skewed(4, 64),
             partitions_lose_messages: plan.drill.is_some() || random.below(2) == 0,
-        };
-        // A drill depends on exact times.
-        if plan.drill.is_none() {
-            settings.buffer_bytes = [0, settings.buffer_bytes][random.index(2)];
-            lower_some(&mut settings.own_limits, random);
-            lower_some(&mut settings.http_limits, random);
         }
-        settings
     }
 }
 
-fn lower_some(limits: &mut NetLimits, random: &mut Random) {
-    for (limit, low, high) in [
-        (&mut limits.read_chunk_bytes, 64, 1024),
-        (&mut limits.encoded_bytes_target, 16, 1024),
-        (&mut limits.connection_requests_max, 2, 8),
-        (&mut limits.turn_reads_max, 1, 2),
-        (&mut limits.turn_connections_max, 1, 4),
-        (&mut limits.turn_client_bytes_max, 256, 4096),
-        (&mut limits.turn_connection_bytes_max, 128, 1024),
-        (&mut limits.turn_peer_bytes_max, 256, 2048),
-        (&mut limits.turn_accepts_max, 1, 2),
-        (&mut limits.turn_events_max, 1, 4),
-        (&mut limits.peer_credit_bytes_max, 2048, 16 * 1024),
-    ] {
-        if random.below(3) == 0 {
-            *limit = random.skewed(low, high) as usize;
-        }
+pub(super) fn own_limits(plan: &Plan) -> NetLimits {
+    lowered_limits(NetLimits {
+        requests_max: plan.requests_max,
+        connection_requests_max: 16,
+        page_keys: 3,
+        link_queue_bytes_max: 1024 * 1024,
+        ..NetLimits::default()
+    })
+}
+
+/// Applies the seed's lowered limits to the fields with their names.
+pub(super) fn lowered_limits(mut limits: NetLimits) -> NetLimits {
+    macro_rules! lower {
+        ($($field:ident),*) => { $(limits.$field = lowered(stringify!($field), limits.$field);)* };
     }
+    lower!(read_chunk_bytes, encoded_bytes_target, peer_credit_bytes_max);
+    lower!(connections_max, connection_requests_max, connection_buffered_bytes_max);
+    lower!(turn_reads_max, turn_connections_max, turn_accepts_max, turn_events_max);
+    lower!(turn_client_bytes_max, turn_connection_bytes_max, turn_peer_bytes_max);
+    limits
 }
 
 pub(super) fn kernel_settings(plan: &Plan) -> simulated_sockets::Settings {

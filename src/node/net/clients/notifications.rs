@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use raftkv_api::CloseReason;
 use raftkv_api::access::Need;
 use raftkv_base::limits::SMALL_CLIENT_BYTES;
+use raftkv_base::lowered;
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{ConnectionId, LoopId};
 use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
@@ -167,7 +168,7 @@ fn push(
         return Err(CloseReason::TooMuchUnread);
     }
     pipeline.push_delivery(delivery);
-    if delivery.message.len() > SMALL_ANSWER_BYTES && table.ledger().port().should_share_output() {
+    if delivery.message.len() > lowered!(SMALL_ANSWER_BYTES) && table.ledger().port().should_share_output() {
         table.share_output(id);
     }
     table.recount_memory(id);

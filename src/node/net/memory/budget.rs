@@ -21,6 +21,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 use raftkv_base::limits::{BUFFERED_BYTES_MAX, CONNECTION_BUFFERED_BYTES_MAX, SMALL_CLIENT_BYTES};
+use raftkv_base::lowered;
 use raftkv_interthread::memory_shares::{MODERATE_ANSWER_BYTES, MemoryShares, SMALL_ANSWER_BYTES};
 
 use crate::MemoryPressure;
@@ -94,7 +95,7 @@ impl PortMemory {
 
     /// The requests that each of so many clients may have in the node without waiting for its turn.
     pub fn small_requests_bytes(&self, clients: usize) -> usize {
-        (self.budget_bytes / 8 / clients.max(1)).clamp(SMALL_REQUESTS_BYTES_MIN, SMALL_CLIENT_BYTES)
+        (self.budget_bytes / 8 / clients.max(1)).clamp(lowered!(SMALL_REQUESTS_BYTES_MIN), SMALL_CLIENT_BYTES)
     }
 
     pub fn must_stalled_uploads_end(&self) -> bool {
@@ -166,9 +167,9 @@ impl PortMemory {
         if self.has_memory_for(kind) {
             usize::MAX
         } else if self.answer_bytes < moderate_end_bytes() {
-            MODERATE_ANSWER_BYTES
+            lowered!(MODERATE_ANSWER_BYTES)
         } else {
-            SMALL_ANSWER_BYTES
+            lowered!(SMALL_ANSWER_BYTES)
         }
     }
 

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
+use raftkv_base::lowered;
 use raftkv_etcd::Method;
 use raftkv_http2::{Connection, HeaderBlock, StreamId, Streams};
 use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
@@ -114,8 +115,8 @@ impl Stream {
         let owes_input = self.responder.owes_input() && !awaits_admission;
         let may_stay_unread = self.responder.has_output_stream() && !facts.backpressure[self.class as usize];
         let owes_reading = self.counted.unsent_bytes > 0 && !may_stay_unread;
-        let has_large_output =
-            self.counted.unsent_bytes > 0 && self.counted.answer_bytes + self.shared_output.len() > SMALL_ANSWER_BYTES;
+        let has_large_output = self.counted.unsent_bytes > 0
+            && self.counted.answer_bytes + self.shared_output.len() > lowered!(SMALL_ANSWER_BYTES);
         let debt = StreamDebt {
             is_owing: owes_input || owes_reading,
             blocks_uploads: has_reservation && facts.lacks_request_memory && !facts.has_uploaded,

@@ -65,8 +65,10 @@ impl Channel {
         // After the faults, an agent stays with one node, so that a method can't pass by working only on the leader.
         let at = allowed[if world.faults_are_on { world.random.index(allowed.len()) } else { who % allowed.len() }];
         let certificate = world.root_certificate().filter(|_| user.is_root());
+        // Such a window lets a byte pass in each 4 µs.
+        let small_window_bytes = (world.random.below(4) == 0).then_some((world.plan.network.delay.high / 2000) as u32);
         let transport = match dialect {
-            Dialect::Grpc => Transport::Grpc(Http2Client::open()),
+            Dialect::Grpc => Transport::Grpc(Http2Client::open(small_window_bytes)),
             Dialect::Gateway => Transport::Gateway(""),
         };
         Channel {

@@ -1,6 +1,7 @@
 //! The client's side of gRPC over HTTP/2, as far as the agents need it. Bytes go in, and bytes come out.
 //!
-//! The client turns the server's table of headers off, and opens its windows wide. Its own messages are too small to fill a window.
+//! The client turns the server's table of headers off. It reopens the window of a stream as it reads. Its own
+//! messages are too small to fill a window.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,7 @@ const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
+const PING: u8 = 6;
 const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 const END_STREAM: u8 = 1;
@@ -39,15 +41,24 @@ const CODE_BITS_MIN: usize = 5;
 pub struct Http2Client {
     pub output: BytesMut,
     pub has_gone_away: bool,
+    has_small_windows: bool,
     /// The incomplete message of each stream.
     bodies: BTreeMap<StreamId, BytesMut>,
 }
 
 impl Http2Client {
-    pub fn open() -> Http2Client {
-        let mut client = Http2Client { output: PREFACE.into(), has_gone_away: false, bodies: BTreeMap::new() };
+    /// `None`: the streams have wide windows.
+    pub fn open(small_window_bytes: Option<u32>) -> Http2Client {
+        let mut client = Http2Client {
+            output: PREFACE.into(),
+            has_gone_away: false,
+            has_small_windows: small_window_bytes.is_some(),
+            bodies: BTreeMap::new(),
+        };
         let mut settings = Vec::new();
-        for (setting, value) in [(HEADER_TABLE_SIZE, 0), (INITIAL_WINDOW_SIZE, WINDOW_BYTES)] {
+        for (setting, value) in
+            [(HEADER_TABLE_SIZE, 0), (INITIAL_WINDOW_SIZE, small_window_bytes.unwrap_or(WINDOW_BYTES))]
+        {
             settings.put_u16(setting);
             settings.put_u32(value);
         }
@@ -101,6 +112,9 @@ impl Http2Client {
             let payload = input.split_to(frame_bytes).split_off(FRAME_HEAD_BYTES);
             match kind {
                 DATA => {
+                    if self.has_small_windows && !payload.is_empty() {
+                        self.put_frame(WINDOW_UPDATE, 0, stream, &(payload.len() as u32).to_be_bytes());
+                    }
                     let body = self.bodies.entry(stream).or_default();
                     body.unsplit(payload);
                     received.extend(std::iter::from_fn(|| Some((stream, Received::Message(take_message(body)?)))));
@@ -114,6 +128,7 @@ impl Http2Client {
                     received.push((stream, Received::Reset { may_repeat }));
                 }
                 SETTINGS if flags & ACK == 0 => self.put_frame(SETTINGS, ACK, 0, &[]),
+                PING if flags & ACK == 0 => self.put_frame(PING, ACK, 0, &payload),
                 GOAWAY => self.has_gone_away = true,
                 _ => {}
             }

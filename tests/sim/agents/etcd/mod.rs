@@ -113,8 +113,6 @@ impl EtcdAgent {
         self.job = match self.job {
             EtcdJob::Writer | EtcdJob::Burst(_) if world.checks.etcd.first_revision.is_some() => EtcdJob::Finishing(0),
             EtcdJob::Finishing(..ESSENTIAL_METHODS) if world.phase == Phase::Liveness => return,
-            // The liveness phase waits for etcd's agents, and so for the programs of the client library.
-            EtcdJob::Informer(_) if world.agents.iter().any(|agent| !agent.is_content()) => return,
             _ => EtcdJob::Done,
         };
         self.hang_up(world);
@@ -175,6 +173,9 @@ impl EtcdAgent {
                 }
                 EtcdJob::Informer(informer) => informer.on_received(world, session, stream, received)?,
             }
+        }
+        if session.channel.dialect() == Dialect::Grpc {
+            session.channel.flush(world);
         }
         Ok(())
     }

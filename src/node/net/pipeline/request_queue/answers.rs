@@ -11,6 +11,7 @@
 use bytes::BytesMut;
 use raftkv_api::{ErrorCode, Outcome, Reply};
 use raftkv_base::limits::SMALL_CLIENT_BYTES;
+use raftkv_base::lowered;
 use raftkv_interthread::events::reply_cost_bytes;
 use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Protocol};
 
@@ -64,7 +65,7 @@ impl RequestQueue {
                 }
             }
         }
-        if may_be_refused && others_bytes + reply_bytes > SMALL_CLIENT_BYTES && !is_watch_page(&reply) {
+        if may_be_refused && others_bytes + reply_bytes > lowered!(SMALL_CLIENT_BYTES) && !is_watch_page(&reply) {
             admission.count_refused_answer();
             let message = "unread answers take up all the memory for answers; try again";
             reply = Reply::refused(ErrorCode::Busy, message, None);

@@ -12,6 +12,7 @@
 //! | `Repeated` | the answer | `None`; the queue keeps this answer in any case |
 
 use raftkv_api::{IfNotLeading, Outcome, Reply, Request};
+use raftkv_base::lowered;
 use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 
 use crate::MemoryPressure;
@@ -111,7 +112,7 @@ impl DeferredRead {
                 return AnswerFate::Kept { reserved_bytes: answer_bytes };
             }
             DeferredRead::Repeatable { sequence: own, read } if own == sequence => {
-                let fits = pressure == MemoryPressure::Low || answer_bytes <= SMALL_ANSWER_BYTES;
+                let fits = pressure == MemoryPressure::Low || answer_bytes <= lowered!(SMALL_ANSWER_BYTES);
                 if !fits && reply.result.as_ref().is_ok_and(is_repeatable) {
                     *self = DeferredRead::Waiting { sequence, answer_bytes };
                     return AnswerFate::Dropped(read);

@@ -43,6 +43,7 @@ use bytes::{Bytes, BytesMut};
 use raftkv_api::{Error, ErrorCode, IfNotLeading, Reply, Request};
 use raftkv_base::Step;
 use raftkv_base::limits::VALUE_BYTES_MAX;
+use raftkv_base::lowered;
 use raftkv_interthread::events::reply_cost_bytes;
 use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_wire::input;
@@ -289,7 +290,8 @@ impl RequestQueue {
     #[inline]
     fn has_output_space(&self, pressure: MemoryPressure) -> bool {
         let bytes = self.unsent_bytes();
-        bytes < self.limits.encoded_bytes_target && (bytes < SMALL_ANSWER_BYTES || pressure == MemoryPressure::Low)
+        bytes < self.limits.encoded_bytes_target
+            && (bytes < lowered!(SMALL_ANSWER_BYTES) || pressure == MemoryPressure::Low)
     }
 
     /// The size of the oldest request's answer, if nothing but a lack of memory delays that request.

@@ -81,7 +81,7 @@ impl RequestQueue {
         self.slots[0].state =
             RequestState::Dispatched { is_write: false, cost_bytes, reserved_answer_bytes: 0, copied_bytes: 0 };
         // The answers to later reads stay until this answer is complete. So this part must not wait for their memory.
-        let has_later_answers = self.reads_in_flight > 1 || self.held_answer_bytes > SMALL_ANSWER_BYTES;
+        let has_later_answers = self.reads_in_flight > 1 || self.held_answer_bytes > lowered!(SMALL_ANSWER_BYTES);
         if self.deferred.is_open() || !has_later_answers {
             let reserved_bytes = self.deferred.on_release(self.first_sequence, &request, if_not_leading);
             self.held_bytes += reserved_bytes;
@@ -126,7 +126,7 @@ impl RequestQueue {
                     self.reads_in_flight += 1;
                     self.reads_allow_any_node = *if_not_leading == IfNotLeading::Read;
                     let may_be_large =
-                        self.expected_answer_bytes > SMALL_ANSWER_BYTES || slot.length == AnswerLength::Parts;
+                        self.expected_answer_bytes > lowered!(SMALL_ANSWER_BYTES) || slot.length == AnswerLength::Parts;
                     if may_be_large || admission.memory_pressure() != MemoryPressure::Low {
                         self.deferred.on_release(
                             self.first_sequence + self.next_to_dispatch as u64,
@@ -236,7 +236,7 @@ impl RequestQueue {
     fn answers_fit(&self, answers_bytes: usize, pressure: MemoryPressure) -> bool {
         let bytes_max = match pressure {
             MemoryPressure::Low => self.limits.connection_buffered_bytes_max,
-            MemoryPressure::High | MemoryPressure::Critical => SMALL_ANSWER_BYTES,
+            MemoryPressure::High | MemoryPressure::Critical => lowered!(SMALL_ANSWER_BYTES),
         };
         let fits = self.pending_bytes() + answers_bytes <= bytes_max;
         // A single answer may be larger than `bytes_max`. So the oldest request may always go if the output is empty:
