@@ -125,11 +125,15 @@ impl Client {
             Ok(outcome) => outcome,
             Err(failure) => return Err(self.on_failed_write(write, pending, failure)),
         };
-        // A run is a request with several writes. If the session has expired, each write of the run is refused. Report
-        // these refusals as a failure of the whole run. `write_at_most_once` can then check whether an earlier attempt
-        // may have been applied.
-        match session_expiry_in_run(&outcome) {
-            Some(error) => Err(Failure::Final(Error::Refused(error.clone()))),
+        // A run is a request with several writes, and a node may refuse each of them. Such a refusal says nothing about an earlier
+        // attempt. So it must fail the whole run, and `write_at_most_once` then reports the unknown outcome. An expired session also
+        // fails the whole run, so that the caller opens another one.
+        let fails_run = |error: &Error| {
+            error.is(ErrorCode::SessionExpired) || (pending.unknown_outcome.is_some() && !is_result_of_write(error))
+        };
+        let failure = errors_in_run(&outcome).find(fails_run);
+        match failure {
+            Some(error) => Err(Failure::Final(error)),
             None => Ok(outcome),
         }
     }
@@ -217,10 +221,9 @@ fn is_result_of_write(error: &Error) -> bool {
         .any(|code| error.is(code))
 }
 
-/// The first `session_expired` among the results of a run.
-fn session_expiry_in_run(outcome: &Outcome) -> Option<&api::Error> {
-    let Outcome::Run(results) = outcome else { return None };
-    results.iter().filter_map(|result| result.as_ref().err()).find(|error| error.code == ErrorCode::SessionExpired)
+fn errors_in_run(outcome: &Outcome) -> impl Iterator<Item = Error> {
+    let results = if let Outcome::Run(results) = outcome { &results[..] } else { &[] };
+    results.iter().filter_map(|result| result.as_ref().err().cloned()).map(Error::Refused)
 }
 
 /// Whether the cluster has refused `write` because of its session. Either the session has expired, or a node is too old

@@ -12,8 +12,8 @@ enum Fault {
     RunAndClose,
     /// The session expires before the run.
     ForgetSession,
-    /// The session expires after the run, whose answer is lost.
-    RunAndForgetSession,
+    /// The run's answer is lost, and the node refuses each write of the next run.
+    RunAndRefuseEach(ErrorCode),
     RefuseAll(ErrorCode),
     /// The node has no space for a run with this write.
     NoSpaceWith(u8),
@@ -22,7 +22,7 @@ enum Fault {
 /// Sends 15 writes to a node with sessions. Returns the code of each answer, the writes that have run in their order, and the
 /// number of requests.
 fn run(mut fault: Option<Fault>) -> (Vec<&'static str>, Vec<u8>, usize) {
-    let (mut kept, mut forgets) = (BTreeSet::new(), false);
+    let (mut kept, mut next_refusal) = (BTreeSet::new(), None);
     let ((to_test, ran), (count, requests)) = (mpsc::channel(), mpsc::channel());
     let server = Server::start(1, move |_, request| {
         count.send(()).unwrap();
@@ -39,19 +39,21 @@ fn run(mut fault: Option<Fault>) -> (Vec<&'static str>, Vec<u8>, usize) {
         assert!(run.is_numbered() && run.admission == raftkv_api::RunAdmission::AllOrNone);
         let answer = |results| Act::Answer(Ok(Outcome::Run(results)));
         let fault = if let Some(Fault::RefuseAll(_) | Fault::NoSpaceWith(_)) = fault { fault } else { fault.take() };
-        if std::mem::take(&mut forgets) || matches!(fault, Some(Fault::ForgetSession)) {
-            return answer(vec![Err(raftkv_api::Error::new(ErrorCode::SessionExpired, "unknown")); run.len()]);
+        let expiry = matches!(fault, Some(Fault::ForgetSession)).then_some(ErrorCode::SessionExpired);
+        if let Some(code) = next_refusal.take().or(expiry) {
+            return answer(vec![Err(raftkv_api::Error::new(code, "refused")); run.len()]);
         }
         match fault {
             Some(Fault::Refuse(code) | Fault::RefuseAll(code)) => return refused(code),
             Some(Fault::NoSpaceWith(key)) if run.commands().iter().any(|write| write.operations[0].key() == [key]) => {
                 return refused(ErrorCode::NoSpace);
             }
-            _ => forgets = matches!(fault, Some(Fault::RunAndForgetSession)),
+            Some(Fault::RunAndRefuseEach(code)) => next_refusal = Some(code),
+            _ => {}
         }
         let results = run.commands().into_iter().map(apply).collect();
         match fault {
-            Some(Fault::LoseAnswer | Fault::RunAndForgetSession) => refused(ErrorCode::OutcomeUnknown),
+            Some(Fault::LoseAnswer | Fault::RunAndRefuseEach(_)) => refused(ErrorCode::OutcomeUnknown),
             Some(Fault::RunAndClose) => Act::Close,
             _ => answer(results),
         }
@@ -85,10 +87,12 @@ fn all_writes_run_once_and_in_order_after_a_refusal_or_a_lost_answer() {
 }
 
 #[test]
-fn a_run_whose_session_expires_after_a_lost_answer_has_an_unknown_outcome() {
-    let (codes, ran, _) = run(Some(Fault::RunAndForgetSession));
-    assert_eq!((codes[0], &codes[1..]), ("ok", &["outcome_unknown"; 14][..]));
-    assert_eq!(ran, (0..15).collect::<Vec<u8>>());
+fn a_run_whose_writes_are_refused_after_a_lost_answer_has_an_unknown_outcome() {
+    for code in [ErrorCode::SessionExpired, ErrorCode::LoginRequired, ErrorCode::PermissionDenied] {
+        let (codes, ran, _) = run(Some(Fault::RunAndRefuseEach(code)));
+        assert_eq!((codes[0], &codes[1..]), ("ok", &["outcome_unknown"; 14][..]));
+        assert_eq!(ran, (0..15).collect::<Vec<u8>>());
+    }
 }
 
 /// A repeated run would hold up each line before the one without space for the whole timeout.

@@ -117,7 +117,10 @@ impl Call {
             };
             match answer {
                 Err(ErrorCode::OutcomeUnknown) => {}
-                Err(code) if is_about_cluster(code) => {
+                Err(code)
+                    if is_about_cluster(code)
+                        || (self.sender == UNLIMITED && world.is_about_cluster_with_certificate(code)) =>
+                {
                     world.checks.transactions.on_refused(part.sender, &part.request)?
                 }
                 _ => part.check(world, &answer)?,
