@@ -135,10 +135,8 @@ impl World {
                 // After a clean stop, the loops outlive consensus.
                 _ if process != self.process_in(at) => {}
                 Output::Delivered(event) => self.deliver(at, event)?,
-                Output::LookUp(address, on_resolved) => {
-                    self.checks.reconnections.on_dial(self.now, at, &address)?;
-                    self.begin_look_up(LookUp { at, address, on_resolved });
-                }
+                Output::Dialed(peer, address) => self.checks.reconnections.on_dial(self.now, at, peer, address)?,
+                Output::LookUp(address, on_resolved) => self.begin_look_up(LookUp { at, address, on_resolved }),
                 Output::Accepted(remote, address) => {
                     let conn = self.conns.with_address(remote);
                     self.observed(at).conns.extend(conn.map(|conn| (address, conn)));
@@ -217,13 +215,9 @@ impl World {
             }
             FromNet::LinkDown { peer, .. } => {
                 self.network.held.on_link_down(at, peer);
-                let reached = self.observed(at).outbound.remove(&peer).flatten();
-                let running = reached.filter(|process| *process == self.process_in(process.at));
-                self.checks.reconnections.on_closed(
-                    self.now,
-                    at,
-                    running.map(|process| self.nodes[process.at].address()),
-                );
+                if self.observed(at).outbound.remove(&peer).is_some() {
+                    self.checks.reconnections.on_closed(self.now, at, peer);
+                }
             }
             FromNet::InboundUp { peer } => _ = self.observed(at).inbound.insert(peer),
             FromNet::InboundDown { peer } => _ = self.observed(at).inbound.remove(&peer),

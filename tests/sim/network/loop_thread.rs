@@ -29,6 +29,7 @@ const TURNS_PER_CHECK: u64 = 4;
 pub enum Output {
     Delivered(FromNet),
     ConsensusWoken,
+    Dialed(NodeId, Arc<str>),
     LookUp(Arc<str>, OnResolved),
     Accepted(SocketAddr, ReplyAddress),
     /// The sequence number of a write that goes to the scheduler.
@@ -135,6 +136,7 @@ fn on_step(step: LoopStep<'_>) {
         }
         LoopStep::ReadByLease { is_confirmed: true } => put_out(Output::Counted(Fault::LeaseRead)),
         LoopStep::ReadByLease { is_confirmed: false } => put_out(Output::Counted(Fault::LeaseRanOut)),
+        LoopStep::Dialed(peer, address) => put_out(Output::Dialed(peer, address.into())),
         LoopStep::ReadInRound => put_out(Output::Counted(Fault::ReadByLoop)),
         LoopStep::ClosedWhileWaiting => put_out(Output::Counted(Fault::ClosedWhileWaiting)),
         // All nodes run today's code. An older program would announce its own level, and would take a hold for the peer's level.

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 
+use raftkv_base::NodeId;
 use raftkv_interthread::events::{ConnectionId, LoopId, ReplyAddress};
 use raftkv_wire::HelloReply;
 
@@ -29,6 +30,7 @@ pub enum LoopStep<'a> {
     ReadInRound,
     /// A connection has closed while its requests were in the fair queue.
     ClosedWhileWaiting,
+    Dialed(NodeId, &'a str),
     /// The observer may change the reply to that of an older program.
     HelloAnswered(&'a mut HelloReply),
 }

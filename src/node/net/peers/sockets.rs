@@ -64,6 +64,8 @@ impl LinkIo for Sockets<'_> {
     }
 
     fn look_up(&mut self, peer: NodeId, dial: u64, address: &Arc<str>) {
+        #[cfg(feature = "mutants")]
+        crate::inspection::report(crate::inspection::LoopStep::Dialed(peer, address));
         let mailbox = self.host.mailbox.clone();
         let on_resolved = move |addresses| _ = mailbox.send(LoopMessage::Resolved(Resolved { peer, dial, addresses }));
         self.host.network.look_up(address, Arc::new(on_resolved));
