@@ -384,7 +384,10 @@ impl Raft {
     /// has entries that the other one lacks. `is_covered`: it has none.
     fn avoid_split_vote(&mut self, now: Moment, from: NodeId, is_covered: bool, out: &mut Outputs) {
         if !is_covered {
-            self.election_deadline = self.election_deadline.min(self.free_at(now));
+            // A lagging node asks again and again. If that ended a deferral, all others would campaign together in each term.
+            if self.deferred_term <= self.hard_state.term {
+                self.election_deadline = self.election_deadline.min(self.free_at(now));
+            }
             return;
         }
         if matches!(self.state, RoleState::PreCandidate { votes: None, .. }) && from < self.config.id {

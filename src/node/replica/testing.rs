@@ -101,6 +101,11 @@ pub struct Rig {
 
 impl Rig {
     pub fn start(seed: u64) -> Rig {
+        Rig::start_as(1, seed)
+    }
+
+    /// Most methods address their messages to node 1, whatever this `id` is.
+    pub fn start_as(id: u32, seed: u64) -> Rig {
         let log = LogTail {
             term_runs: vec![(LogIndex(1), Term(1))],
             last_index: LogIndex(1),
@@ -108,22 +113,23 @@ impl Rig {
             ..LogTail::default()
         };
         let hard_state = HardState { term: Term(1), vote: None };
+        let bootstrap = members();
         let members = vec![(LogIndex(1), Arc::new(members()))];
-        Rig::recovered(Recovered { hard_state, log, members, ..Recovered::default() }, seed)
+        Rig::with_bootstrap(id, bootstrap, Recovered { hard_state, log, members, ..Recovered::default() }, seed)
     }
 
     pub fn recovered(recovered: Recovered, seed: u64) -> Rig {
-        Rig::with_bootstrap(members(), recovered, seed)
+        Rig::with_bootstrap(1, members(), recovered, seed)
     }
 
     /// An empty node that waits until a cluster takes it in.
     pub fn joining() -> Rig {
-        Rig::with_bootstrap(Members::of(ClusterId(1), Vec::new()), Recovered::default(), 0)
+        Rig::with_bootstrap(1, Members::of(ClusterId(1), Vec::new()), Recovered::default(), 0)
     }
 
-    fn with_bootstrap(bootstrap: Members, recovered: Recovered, seed: u64) -> Rig {
+    fn with_bootstrap(id: u32, bootstrap: Members, recovered: Recovered, seed: u64) -> Rig {
         let (now, shared) = (Moment(1_000_000_000), Arc::<SharedState>::default());
-        let raft = raft_config(bootstrap, seed);
+        let raft = raftkv_raft::Config { id: node(id), instance: instance(id), ..raft_config(bootstrap, seed) };
         let config = ReplicaConfig { raft, ..config(seed, Arc::clone(&shared)) };
         let engine = WatchEngine::new(EngineId(0), Arc::clone(&shared));
         Rig { replica: Replica::new(config, recovered, now), shared, engine, now, sequence: 0 }

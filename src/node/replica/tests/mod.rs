@@ -25,6 +25,7 @@ mod runs;
 mod scripts;
 mod snapshot_requests;
 mod snapshots;
+mod split_votes;
 mod staggering;
 mod stalls;
 mod transactions;
