@@ -59,8 +59,10 @@ impl World {
     fn jobs_of(&mut self, at: usize) -> BTreeMap<String, usize> {
         let disk = &self.nodes[at].disk;
         let files = disk.files();
-        // The log keeps some dropped segments as spares.
-        let unfinished = files.iter().filter(|name| name.ends_with(".new") && !name.ends_with(".seg.obsolete.new"));
+        // The log keeps some dropped segments as spares. A crash may leave the draft of a small file outside the folders.
+        let unfinished = files
+            .iter()
+            .filter(|name| name.contains('/') && name.ends_with(".new") && !name.ends_with(".seg.obsolete.new"));
         let mut jobs = BTreeMap::from_iter(unfinished.map(|name| (name.clone(), disk.file_bytes(name))));
         if self.is_snapshot_overdue(at, &files) && !jobs.keys().any(|job| job.starts_with("snapshot/")) {
             jobs.insert("the overdue snapshot".to_string(), 0);
