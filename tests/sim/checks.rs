@@ -24,7 +24,6 @@ use super::checkers::locks::Locks;
 use super::checkers::matching::Matching;
 use super::checkers::members::Roster;
 use super::checkers::past::Past;
-use super::checkers::reconnections::Reconnections;
 use super::checkers::refusals::Refusals;
 use super::checkers::replies::{Replies, revision_of};
 use super::checkers::restarts::Restarts;
@@ -74,7 +73,6 @@ pub struct Checks {
     pub locks: Locks,
     pub holders: Holders,
     pub refusals: Refusals,
-    pub reconnections: Reconnections,
     pub audit: Audit,
     has_audit_log: bool,
     /// Old images have returned. Most checkers know only one history, so they get no further facts.

@@ -86,10 +86,7 @@ pub fn draw(plan: &Plan, random: &mut Random) -> Limits {
     let mut limits = Limits::new();
     let percent = if plan.drill.is_some() { 0 } else { [0, 20, 50, 90][random.index(4)] };
     for &(name, low, high) in LIMITS {
-        // The agents expect whole pages.
-        if random.below(100) < percent
-            && !(cuts_pages(name) && plan.features.has_any(&[Feature::Users, Feature::Transactions]))
-        {
+        if random.below(100) < percent {
             limits.push((name, random.skewed(low, high)));
         }
     }

@@ -10,7 +10,6 @@
 //! | answers | `linear`, `replies`, `order`, `transactions`, `reads`, `scripts`, `past`, `watches` |
 //! | leases and TTLs | `early`, `late`, `keep_alives`, `holders`, `locks`; `steadiness` defines an undisturbed leader |
 //! | users | `rights`, `audit` |
-//! | resources | `memory`, `refusals`, `shares`, `reconnections` |
 //! | the whole store | `contents` |
 //!
 //! `healing` and `client::monitor` check the reports of health. `drills::long_entries` checks the clients beside a long entry.
@@ -40,7 +39,6 @@ pub mod memory;
 pub mod order;
 pub mod past;
 pub mod reads;
-pub mod reconnections;
 pub mod recovery;
 pub mod refusals;
 pub mod replies;

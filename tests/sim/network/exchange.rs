@@ -75,7 +75,6 @@ impl World {
                 ToNet::Reply { origin, reply, .. } => self.observe_reply(at, origin.address, reply),
                 ToNet::Send { message } => self.observe_sent(at, message)?,
                 ToNet::WatchSignal(_) => self.tally.count(Fault::WatchSignaled),
-                ToNet::SetMembers { .. } => self.checks.reconnections.on_new_members(self.now, at),
                 ToNet::SetClusterId { .. } => {
                     let instance = self.observed(at).instance;
                     self.checks.roster.on_directory(instance, true);
@@ -135,7 +134,6 @@ impl World {
                 // After a clean stop, the loops outlive consensus.
                 _ if process != self.process_in(at) => {}
                 Output::Delivered(event) => self.deliver(at, event)?,
-                Output::Dialed(peer, address) => self.checks.reconnections.on_dial(self.now, at, peer, address)?,
                 Output::LookUp(address, on_resolved) => self.begin_look_up(LookUp { at, address, on_resolved }),
                 Output::Accepted(remote, address) => {
                     let conn = self.conns.with_address(remote);
@@ -215,9 +213,7 @@ impl World {
             }
             FromNet::LinkDown { peer, .. } => {
                 self.network.held.on_link_down(at, peer);
-                if self.observed(at).outbound.remove(&peer).is_some() {
-                    self.checks.reconnections.on_closed(self.now, at, peer);
-                }
+                self.observed(at).outbound.remove(&peer);
             }
             FromNet::InboundUp { peer } => _ = self.observed(at).inbound.insert(peer),
             FromNet::InboundDown { peer } => _ = self.observed(at).inbound.remove(&peer),

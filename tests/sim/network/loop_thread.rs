@@ -29,7 +29,6 @@ const TURNS_PER_CHECK: u64 = 4;
 pub enum Output {
     Delivered(FromNet),
     ConsensusWoken,
-    Dialed(NodeId, Arc<str>),
     LookUp(Arc<str>, OnResolved),
     Accepted(SocketAddr, ReplyAddress),
     /// The sequence number of a write that goes to the scheduler.
@@ -67,6 +66,8 @@ pub struct Context {
     /// In a run without TLS, these names stand in for the certificates of the clients.
     pub dialing_users: BTreeMap<SocketAddr, &'static str>,
     accepted_users: BTreeMap<RawFd, &'static str>,
+    /// The working links that this turn has closed. A new list of members may need them again.
+    dropped_links: Vec<(NodeId, String)>,
     pub outputs: Vec<Output>,
     pub blocked: Blocked,
 }
@@ -77,6 +78,10 @@ thread_local! {
 
 pub fn put_out(output: Output) {
     CONTEXT.with_borrow_mut(|context| context.outputs.push(output));
+}
+
+fn judge(verdict: Verdict) {
+    verdict.err().map(Output::Failed).into_iter().for_each(put_out);
 }
 
 fn block(reason: Blocked) {
@@ -136,7 +141,15 @@ fn on_step(step: LoopStep<'_>) {
         }
         LoopStep::ReadByLease { is_confirmed: true } => put_out(Output::Counted(Fault::LeaseRead)),
         LoopStep::ReadByLease { is_confirmed: false } => put_out(Output::Counted(Fault::LeaseRanOut)),
-        LoopStep::Dialed(peer, address) => put_out(Output::Dialed(peer, address.into())),
+        LoopStep::MembersSet => CONTEXT.with_borrow_mut(|context| context.dropped_links.clear()),
+        LoopStep::LinkDropped(peer, address) => {
+            CONTEXT.with_borrow_mut(|context| context.dropped_links.push((peer, address.into())))
+        }
+        // That would lose the messages in flight for nothing.
+        LoopStep::Dialed(peer, address) => {
+            let is_needless = CONTEXT.with_borrow(|context| context.dropped_links.contains(&(peer, address.into())));
+            judge(ensure("a working link is not closed only to dial it again", !is_needless, || address.into()));
+        }
         LoopStep::ReadInRound => put_out(Output::Counted(Fault::ReadByLoop)),
         LoopStep::ClosedWhileWaiting => put_out(Output::Counted(Fault::ClosedWhileWaiting)),
         // All nodes run today's code. An older program would announce its own level, and would take a hold for the peer's level.
@@ -159,10 +172,8 @@ impl LoopThread {
             while !net.is_stopped() {
                 net.turn().expect("the simulated poll never fails");
                 turns += 1;
-                if turns.is_multiple_of(TURNS_PER_CHECK)
-                    && let Err(violation) = check_connections(&net, id, &limits, &kernel)
-                {
-                    put_out(Output::Failed(violation));
+                if turns.is_multiple_of(TURNS_PER_CHECK) {
+                    judge(check_connections(&net, id, &limits, &kernel));
                 }
                 let dispatcher = net.dispatcher();
                 if dispatcher.waiting().count() > 0 {
@@ -179,6 +190,7 @@ impl LoopThread {
         CONTEXT.with_borrow_mut(|own| std::mem::swap(own, context));
         self.0.resume(now);
         CONTEXT.with_borrow_mut(|own| std::mem::swap(own, context));
+        context.dropped_links.clear();
         if self.0.has_ended() {
             context.blocked = Blocked::Ended;
         }

@@ -93,7 +93,10 @@ impl Network {
 
     /// Call this after a change of the plan's delays.
     pub fn follow_plan(&self, plan: &Plan) {
-        self.kernel.lock().settings = settings::kernel_settings(plan);
+        let (mut kernel, mut settings) = (self.kernel.lock(), settings::kernel_settings(plan));
+        // A socket keeps its buffers when a longer delay returns.
+        settings.buffer_bytes = settings.buffer_bytes.max(kernel.settings.buffer_bytes);
+        kernel.settings = settings;
     }
 }
 

@@ -30,6 +30,9 @@ pub enum LoopStep<'a> {
     ReadInRound,
     /// A connection has closed while its requests were in the fair queue.
     ClosedWhileWaiting,
+    MembersSet,
+    /// The node has chosen to close its working link to this peer, at this address.
+    LinkDropped(NodeId, &'a str),
     Dialed(NodeId, &'a str),
     /// The observer may change the reply to that of an older program.
     HelloAnswered(&'a mut HelloReply),

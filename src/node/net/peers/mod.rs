@@ -106,6 +106,8 @@ impl Peers {
 
     /// Updates the links, and checks the certificates of the peers against their new addresses.
     pub fn on_set_members(&mut self, table: &mut ConnectionTable, consensus: &mut dyn Deliver, known: KnownMembers) {
+        #[cfg(feature = "mutants")]
+        crate::inspection::report(crate::inspection::LoopStep::MembersSet);
         let (links, mut io) = self.with_sockets(table, consensus);
         if !links.on_set_members(&mut io, known) {
             return;

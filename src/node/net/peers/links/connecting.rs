@@ -197,6 +197,10 @@ impl Links {
     pub fn lose_link(&mut self, io: &mut impl LinkIo, peer: NodeId, reason: CloseReason, why: &str) {
         let now = io.now();
         let Some(link) = self.links.get_mut(&peer) else { return };
+        #[cfg(feature = "mutants")]
+        if link.is_up() && reason == CloseReason::NotAPeer {
+            crate::inspection::report(crate::inspection::LoopStep::LinkDropped(peer, &link.dialed_address));
+        }
         let connection = link.connection();
         if !link.is_up() && link.dialed_address == *link.addresses.next() {
             link.addresses.on_failure();
