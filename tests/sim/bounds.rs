@@ -2,8 +2,7 @@
 //!
 //! A longer bound or excuse can hide a bug. So raise one only for a cause that you can name in its comment.
 
-use crate::plan::{MILLI, SECOND};
-use crate::world::Time;
+use crate::prelude::*;
 
 // ---- during the faults ------------------------------------------------------------------------------------
 

@@ -1,9 +1,7 @@
 //! How the simulator draws random numbers. All of them come from one seed and are integers, so that no machine rounds
 //! differently.
 
-use raftkv_base::Random;
-
-use super::world::Time;
+use crate::prelude::*;
 
 /// A probability, in millionths.
 pub type PerMillion = u32;

@@ -1,43 +1,36 @@
 //! All checkers of a run, and the data that they share.
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 
-use bytes::Bytes;
-use raftkv_api::access::Caller;
-use raftkv_api::{Command, CommandKind, Instruction, InstructionResult, Outcome};
-use raftkv_base::{Entry, EntryKind, LogIndex, Members, PersistSeq, Revision, SessionId, Term};
-use raftkv_replica::Replica;
+use raftkv_api::{Command, CommandKind};
+use raftkv_base::PersistSeq;
 
-use super::agents::EtcdLedger;
-use super::checkers::audit::{Audit, ModelledWrite};
-use super::checkers::commit::Commit;
-use super::checkers::contents::Contents;
-use super::checkers::durable::{self, Shadow};
-use super::checkers::early::Early;
-use super::checkers::holders::Holders;
-use super::checkers::keep_alives::KeepAliveHistory;
-use super::checkers::late::Late;
-use super::checkers::leaders::Leaders;
-use super::checkers::linear::Linear;
-use super::checkers::locks::Locks;
-use super::checkers::matching::Matching;
-use super::checkers::members::Roster;
-use super::checkers::past::Past;
-use super::checkers::refusals::Refusals;
-use super::checkers::replies::{Replies, revision_of};
-use super::checkers::restarts::Restarts;
-use super::checkers::retention::{Retention, check_client_trim};
-use super::checkers::rights::{Logins, UNLIMITED};
-use super::checkers::scripts::{Scripts, effects_of};
-use super::checkers::state::States;
-use super::checkers::transactions::{CommitPosition, Effect, Transactions};
-use super::checkers::{Verdict, Violation, ensure, excuse, levels};
-use super::features::Feature;
-use super::plan::Plan;
-use super::world::Time;
+use crate::agents::EtcdLedger;
+use crate::checkers::audit::{Audit, ModelledWrite};
+use crate::checkers::commit::Commit;
+use crate::checkers::contents::Contents;
+use crate::checkers::durable::{self, Shadow};
+use crate::checkers::early::Early;
+use crate::checkers::holders::Holders;
+use crate::checkers::keep_alives::KeepAliveHistory;
+use crate::checkers::late::Late;
+use crate::checkers::leaders::Leaders;
+use crate::checkers::levels;
+use crate::checkers::linear::Linear;
+use crate::checkers::locks::Locks;
+use crate::checkers::matching::Matching;
+use crate::checkers::members::Roster;
+use crate::checkers::past::Past;
+use crate::checkers::refusals::Refusals;
+use crate::checkers::replies::{Replies, revision_of};
+use crate::checkers::restarts::Restarts;
+use crate::checkers::retention::{Retention, check_client_trim};
+use crate::checkers::rights::{Logins, UNLIMITED};
+use crate::checkers::scripts::{Scripts, effects_of};
+use crate::checkers::state::States;
+use crate::checkers::transactions::{CommitPosition, Effect, Transactions};
 use crate::keys::BULK_PREFIX;
-use crate::model::Model;
+use crate::prelude::*;
 
 /// A comparison with the model takes time for each key. So a node applies this many entries, and one more for each key, between two
 /// comparisons.

@@ -1,9 +1,7 @@
 //! The clock of a node. It has its own rate, jumps forward at times, and never goes back.
 
-use raftkv_base::Moment;
-
-use super::nemesis::DRIFT_PPM;
-use super::world::Time;
+use crate::nemesis::DRIFT_PPM;
+use crate::prelude::*;
 
 const MILLION: i64 = 1_000_000;
 

@@ -10,18 +10,15 @@
 
 use raftkv_api::RecordParts;
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
-use raftkv_base::{LogIndex, Term};
 use raftkv_disk::{MemoryDisk, Wal};
 use raftkv_kv::{AuxiliaryCursor, StoreBuilder};
 
-use super::disk::{Location, reliable_copy};
-use super::faults::Fault;
-use super::node::{Node, log_terms};
-use super::plan::{Damages, Nemesis};
-use super::rejoins::Standing;
-use super::trace::Kind;
-use super::world::World;
+use crate::disk::{Location, reliable_copy};
 use crate::keys::UNREAD;
+use crate::node::log_terms;
+use crate::plan::Damages;
+use crate::prelude::*;
+use crate::rejoins::Standing;
 
 /// The entries that a start on a disk would find: the term for each index from 1 on, or `None` for a missing entry.
 pub struct Held {

@@ -1,11 +1,9 @@
 //! The simulator's knowledge of a node's files: where damage matters, and which faults have hit which kind of file.
 //! [`MemoryDisk`] injects the faults.
 
-use raftkv_base::{LogIndex, Random, Revision, Term};
 use raftkv_disk::{DiskFault, DiskRates, MemoryDisk};
 
-use super::chance::Chance;
-use super::faults::Fault;
+use crate::prelude::*;
 
 const SECTOR_BYTES: usize = 512;
 pub const TERM_FILE: &str = "term";

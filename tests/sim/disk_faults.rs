@@ -2,15 +2,12 @@
 
 use raftkv_disk::DiskRates;
 
-use crate::chance::Chance;
 use crate::checkers::disk_record::{DiskStep, Newest};
 use crate::checkers::ends::Causes;
 use crate::disk::Location;
-use crate::faults::Fault;
 use crate::nemesis::FaultEnd;
-use crate::plan::{Damages, MILLI, Nemesis, SECOND};
-use crate::trace::Kind;
-use crate::world::{Time, World};
+use crate::plan::Damages;
+use crate::prelude::*;
 
 impl World {
     pub fn fill_disk(&mut self, at: usize, free: u64, lasts: Time) {

@@ -3,12 +3,8 @@
 //! New faults mostly lie where two features meet. So each seed draws its features independently of each other. A feature counts only
 //! if it has really *acted*: a store that never got full has met no other feature.
 
-use std::fmt;
-
-use raftkv_base::Random;
-
-use super::chance::Chance;
-use super::faults::{Fault, Tally};
+use crate::faults::Tally;
+use crate::prelude::*;
 
 macro_rules! features {
     ($($name:ident: $($sign:ident)|+,)*) => {

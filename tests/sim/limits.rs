@@ -2,12 +2,7 @@
 //!
 //! A seed has *reached* a limit if it takes another course with the usual value. So the product needs no code that reports it.
 
-use raftkv_api::{Outcome, Request};
-use raftkv_base::Random;
-
-use crate::chance::Chance;
-use crate::features::Feature;
-use crate::plan::Plan;
+use crate::prelude::*;
 
 /// The name that the code passes to `raftkv_base::lowered!`, and the range of the lowered value. A new limit needs only a row.
 const LIMITS: &[(&str, u64, u64)] = &[

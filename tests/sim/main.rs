@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `plan`, `nemesis`, `disk_faults`, `drills`, `faults` | the plan of a seed; random and planned faults; how often each occurred |
 //! | `features` | the features that a seed may draw, and how often each pair has acted |
-//! | `world` | time, the order of events, the phases of a run |
+//! | `world`, `prelude` | time, the order of events, the phases of a run; the names that most files import |
 //! | `liveness`, `slow_election`, `healing` | the phases after the faults: a majority serves; a slow election; the whole cluster heals |
 //! | `availability` | during the faults: the time without writes, changes of the members, `--check` and `--safe-to-stop` |
 //! | `node` | the settings and the memory of a node; its threads, as actors around the production code |
@@ -60,6 +60,7 @@ mod old_images;
 mod operator;
 mod passwords;
 mod plan;
+mod prelude;
 mod rejoins;
 mod runs;
 mod shrink;

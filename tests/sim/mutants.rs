@@ -4,7 +4,6 @@
 //! The number of seeds until then depends on chance. With several starting seeds, the median counts. `tests/MUTANTS.md` says which
 //! guards the simulator must notice. Its figures come from here.
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,14 +12,11 @@ use raftkv_base::guard;
 use raftkv_base::guard::Guard;
 use raftkv_disk::Pace;
 
-use super::checkers::Violation;
-use super::drills::Drill;
-use super::features::Feature;
-use super::plan::{Damages, Load, Nemesis};
-use super::runs;
-use super::shrink::Cuts;
-use super::trace::Readers;
-use super::world::World;
+use crate::plan::{Damages, Load};
+use crate::prelude::*;
+use crate::runs;
+use crate::shrink::Cuts;
+use crate::trace::Readers;
 
 const TABLE: &str = include_str!("../MUTANTS.md");
 /// Distance from one starting seed to the next.

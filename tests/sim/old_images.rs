@@ -3,19 +3,10 @@
 //! The cluster may then lose acknowledged writes, so the other checkers have finished before. But no other node may drop an entry that
 //! it knows to be committed. The manual names the exceptions, under "Two histories".
 
-use raftkv_api::{Operation, Request};
-use raftkv_base::{LogIndex, Term};
-use raftkv_replica::Replica;
-
-use crate::chance::Chance;
-use crate::checkers::{Verdict, ensure, excuse};
 use crate::disk::reliable_copy;
-use crate::faults::Fault;
 use crate::keys::UNREAD;
 use crate::nemesis::across;
-use crate::plan::{MILLI, SECOND};
-use crate::trace::Kind;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 const PROPERTY: &str = "beside old images, no node drops an entry that it knows to be committed";
 const STEP: Time = 100 * MILLI;

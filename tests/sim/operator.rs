@@ -10,22 +10,13 @@
 //! A node goes on for a while after its removal. Then its directory is deleted, and the slot is free for a new node with
 //! the same id.
 
-use std::collections::BTreeSet;
-
-use bytes::BytesMut;
-use raftkv_api::{Applied, IfNotLeading, MemberChange, Request};
-use raftkv_base::{Member, Members, NodeId, Random};
+use raftkv_api::{Applied, MemberChange};
 use raftkv_disk::DiskRates;
 
-use super::chance::Chance;
-use super::checkers::members::{Change, is_quorum};
-use super::client::Parcel;
-use super::faults::Fault;
-use super::features::Feature;
-use super::node::{ProcessState, url_of};
-use super::plan::{MILLI, NEVER, Program, SECOND};
-use super::trace::Kind;
-use super::world::{Event, Phase, Time, World};
+use crate::checkers::members::Change;
+use crate::node::url_of;
+use crate::plan::Program;
+use crate::prelude::*;
 
 /// How long the operator waits for an answer, and a new node.
 const WAIT_MAX: Time = 5 * SECOND;

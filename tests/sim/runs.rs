@@ -4,18 +4,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use super::checkers::judgements::Judgements;
-use super::checkers::{Verdict, Violation};
-use super::faults::Tally;
-use super::features::{Features, PairCounts};
-use super::limits;
-use super::liveness::UnhealedCounts;
-use super::plan::Load;
-use super::shrink::{Cuts, shrink};
-use super::trace::{Readers, show_log};
-use super::world::World;
+use crate::checkers::judgements::Judgements;
+use crate::faults::Tally;
+use crate::features::{Features, PairCounts};
+use crate::limits;
+use crate::liveness::UnhealedCounts;
+use crate::plan::Load;
+use crate::prelude::*;
+use crate::shrink::{Cuts, shrink};
+use crate::trace::{Readers, show_log};
 
 /// Most failing seeds that are shrunk and shown with their events. Each takes about fifty runs, and nobody reads more.
 const SHRUNK_MAX: usize = 1;

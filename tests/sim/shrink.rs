@@ -5,11 +5,9 @@
 //! that are left out draw no random numbers. So the result is not the smallest failing plan, but mostly much smaller
 //! than the original one.
 
-use std::fmt;
-
-use super::features::{Feature, Features};
-use super::limits;
-use super::plan::{NEVER, Nemesis, Plan};
+use crate::features::Features;
+use crate::limits;
+use crate::prelude::*;
 
 /// A feature, a kind of fault or a lowered limit that can be left out of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,16 +2,12 @@
 //!
 //! Most clients of a run give up sooner than such a disk answers. So this check looks at the nodes instead.
 
-use raftkv_base::{Role, Term};
 use raftkv_raft::Persist;
 
-use super::chance::{Chance, Delay};
-use super::checkers::{Verdict, ensure};
-use super::faults::Fault;
-use super::plan::{DistantNode, MILLI, SECOND};
-use super::trace::Kind;
-use super::world::{Event, Time, World};
 use crate::bounds::{LEAD_MIN, SLOW_ELECTION_MAX};
+use crate::chance::Delay;
+use crate::plan::DistantNode;
+use crate::prelude::*;
 
 const FSYNC_MIN: Time = 150 * MILLI;
 const FSYNC_MAX: Time = SECOND;

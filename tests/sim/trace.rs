@@ -3,10 +3,7 @@
 //! The hash covers the time, the node and the kind of each event, and one number. The text is written only if somebody
 //! reads it: a seed that fails runs again with the text enabled.
 
-use std::collections::VecDeque;
-use std::fmt;
-
-use super::world::Time;
+use crate::prelude::*;
 
 /// Number of lines that are kept for a failure.
 const LINES_KEPT: usize = 120;

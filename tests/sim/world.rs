@@ -4,35 +4,28 @@
 //! the same moment. A run begins with a phase of faults, in which no fault may do lasting harm. Then the faults end for
 //! a majority of the nodes, which must serve every client within a fixed number of ticks. At last, the whole cluster must heal.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
 use linearizability::Limits;
-use raftkv_base::Random;
 use raftkv_base::lowered_limits::lower;
 
-use super::agents::{Agent, EtcdAgent};
-use super::availability::Availability;
-use super::chance::Chance;
-use super::checkers::{Verdict, ensure};
-use super::checks::Checks;
-use super::client::greedy::{Burst, GreedyClient};
-use super::client::monitor::Monitor;
-use super::client::{Client, Connections};
-use super::clock::ClockBounds;
-use super::disk::fault_counts;
-use super::drills::Course;
-use super::faults::{Fault, Tally};
-use super::healing::HealingState;
-use super::liveness::Liveness;
-use super::nemesis::FaultEnd;
-use super::network::{Network, NetworkEvent};
-use super::node::{Actor, Node};
-use super::operator::Operator;
-use super::plan::{Load, Nemesis, Plan, SECOND};
-use super::rejoins::{VolumeEvent, VolumeOperator};
-use super::shrink::Cuts;
-use super::trace::{Readers, Trace};
+use crate::agents::{Agent, EtcdAgent};
+use crate::availability::Availability;
+use crate::client::greedy::{Burst, GreedyClient};
+use crate::client::monitor::Monitor;
+use crate::client::{Client, Connections};
+use crate::clock::ClockBounds;
+use crate::disk::fault_counts;
+use crate::drills::Course;
+use crate::faults::Tally;
+use crate::healing::HealingState;
+use crate::liveness::Liveness;
+use crate::nemesis::FaultEnd;
+use crate::network::{Network, NetworkEvent};
+use crate::operator::Operator;
+use crate::plan::Load;
+use crate::prelude::*;
+use crate::rejoins::{VolumeEvent, VolumeOperator};
+use crate::shrink::Cuts;
+use crate::trace::{Readers, Trace};
 
 /// Nanoseconds since the start of the world.
 pub type Time = u64;

@@ -4,24 +4,15 @@
 
 use raftkv_api::access::AccessChange::*;
 use raftkv_api::access::{AccessChange, AccessMode, Credentials, NewUser, Permission, Quota, Rule};
-use raftkv_api::{ErrorCode, Instruction, InstructionResult, Outcome, Request};
 use raftkv_auth::{ROOT, secrets};
-use raftkv_base::Random;
 
 use super::user::NAMES;
 use super::{AGENTS_USER, Behaviour, Call};
-use crate::chance::Chance;
 use crate::checkers::rights::Issued;
-use crate::checkers::{Verdict, Violation};
-use crate::faults::Fault;
-use crate::features::Feature;
 use crate::keys::{BULK_PREFIX, HOME};
-use crate::model::Answer;
 use crate::model::users::{CredentialKind, User, Users};
 use crate::passwords;
-use crate::plan::{MILLI, Plan};
-use crate::workload::Workload;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 /// The roles that limited users get.
 const HELD_ROLES: [&str; 5] = ["one", "two", "home", "scripts", "monitor"];

@@ -1,19 +1,14 @@
 //! An agent that takes images from any node. After a whole image, it follows the committed log like a continuous backup. Now and then
 //! it asks a node for a snapshot, as an operator does before a copy of the disk.
 
-use raftkv_api::{ErrorCode, ImageChunk, LogPoll, Outcome, Request};
-use raftkv_base::{EntryId, LogIndex};
+use raftkv_api::{ImageChunk, LogPoll};
+use raftkv_base::EntryId;
 use raftkv_kv::Store;
 
 use super::{Behaviour, Call};
-use crate::chance::Chance;
 use crate::checkers::backups::{Image, check_log_page, replay};
-use crate::checkers::{Verdict, Violation, ensure};
-use crate::faults::Fault;
-use crate::model::Answer;
 use crate::network::stale_images::stale_image;
-use crate::plan::MILLI;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 #[derive(Default)]
 pub enum Backup {

@@ -1,22 +1,15 @@
 //! Passes a request of an agent, and its answer, to the checkers.
 
-use std::time::Duration;
-
-use raftkv_api::access::Caller;
-use raftkv_api::{Action, Command, ErrorCode, LeaseCommand, LeaseResult, Lifetime, Outcome, Request};
-use raftkv_base::{LogIndex, Revision};
+use raftkv_api::{Command, LeaseResult, Lifetime};
 
 use super::{AGENTS_USER, FIRST_AGENT};
 use crate::checkers::past::{Route, asked_revision};
 use crate::checkers::replies::revision_of;
 use crate::checkers::rights::{self, UNLIMITED};
-use crate::checkers::{Verdict, Violation, early, ensure, keep_alives, reads};
+use crate::checkers::{early, keep_alives, reads};
 use crate::client::is_about_cluster;
-use crate::faults::Fault;
-use crate::model::Answer;
 use crate::model::lifetimes::Mortal;
-use crate::trace::Kind;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 /// A request, and the state of the world when the agent sent it.
 #[derive(Clone, Debug)]

@@ -1,17 +1,11 @@
 //! An agent that sends routines like a client of Redis. It raises a shared counter: it reads, and then writes if the key is unchanged.
 //! Its other routines use the shared keys in every way.
 
-use raftkv_api::{Instruction, Outcome, Request, RoutineCondition};
-use raftkv_base::Revision;
+use raftkv_api::RoutineCondition;
 
 use super::{Behaviour, Call};
-use crate::chance::Chance;
-use crate::checkers::Violation;
 use crate::checkers::scripts::COUNTER;
-use crate::model::Answer;
-use crate::plan::MILLI;
-use crate::workload::Workload;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 #[derive(Default)]
 pub struct Counter {

@@ -3,19 +3,13 @@
 //!
 //! After the faults, it takes the next step for a store that is reported as full: it deletes its keys, and compacts the history.
 
-use bytes::Bytes;
-use raftkv_api::{Action, Instruction, KeyRange, Request, Transaction};
+use raftkv_api::Transaction;
 use raftkv_health::{Problem, ProblemKind};
 
 use super::{Behaviour, Call};
-use crate::checkers::Violation;
-use crate::drills::{Drill, long_entries};
-use crate::features::Feature;
+use crate::drills::long_entries;
 use crate::keys::BULK_PREFIX;
-use crate::model::Answer;
-use crate::node::Node;
-use crate::plan::{MILLI, SECOND};
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 /// With this many small keys, a delete takes several turns.
 const SMALL_KEYS: usize = 300;

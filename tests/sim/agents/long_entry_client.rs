@@ -3,17 +3,12 @@
 //! Like etcd's clients, it waits for the answer to a keep-alive before it sends the next one. A repeated keep-alive would renew
 //! the lease, and so hide an answer that comes too late.
 
-use bytes::Bytes;
-use raftkv_api::{
-    Attribute, Comparison, Instruction, KeyRange, LeaseCommand, LeaseResult, Outcome, Request, RoutineCondition,
-};
+use raftkv_api::{Attribute, Comparison, LeaseResult, RoutineCondition};
 
 use super::{Behaviour, Call};
-use crate::checkers::{Violation, ensure};
 use crate::drills::long_entries::{LongEntryTask, TTL};
 use crate::keys::BULK_PREFIX;
-use crate::model::Answer;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 /// With this many conditions, a routine takes about 15 turns.
 const COMPARISONS: usize = 40;

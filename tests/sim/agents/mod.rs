@@ -18,8 +18,7 @@ mod user;
 mod watch_set;
 mod watcher;
 
-use bytes::BytesMut;
-use raftkv_api::{ErrorCode, Outcome, ReadBy, Request};
+use raftkv_api::ReadBy;
 
 use self::administrator::Administrator;
 use self::backup::Backup;
@@ -34,14 +33,7 @@ use self::steady_holder::SteadyHolder;
 use self::tenant::Tenant;
 use self::user::UserAgent;
 use self::watcher::LaggardWatcher;
-use super::chance::Chance;
-use super::checkers::{Verdict, Violation};
-use super::client::Parcel;
-use super::drills::Drill;
-use super::features::Feature;
-use super::plan::MILLI;
-use super::world::{Event, Time, World};
-use crate::model::Answer;
+use crate::prelude::*;
 
 /// The client number of the first agent. All other owners of connections have lower numbers.
 pub const FIRST_AGENT: usize = 100;

@@ -4,24 +4,14 @@
 //! previous command. These agents send at the same moments. So their scripts see each other's pending effects, and their plain writes
 //! make scripts fail.
 
-use std::collections::VecDeque;
-
-use bytes::{Bytes, BytesMut};
-use raftkv_api::{ErrorCode, Expiry, Instruction, InstructionResult, Operation, Outcome, Request};
-use raftkv_base::Revision;
+use raftkv_api::Expiry;
 
 use super::{AGENTS_USER, Alarm, AnswerKind, Call, EventHandler, FIRST_AGENT};
-use crate::chance::Chance;
 use crate::checkers::order::Order;
 use crate::checkers::scripts::{COUNTER, LAST_TAG};
-use crate::checkers::{Verdict, ensure};
-use crate::client::Parcel;
-use crate::faults::Fault;
-use crate::model::{Answer, State};
-use crate::plan::MILLI;
-use crate::workload::Workload;
+use crate::model::State;
+use crate::prelude::*;
 use crate::workload::redis::{RedisCommand, array_reply, plain_reply};
-use crate::world::{Time, World};
 
 const PROPERTY: &str = "Redis: a reply is the model's, in the order of its connection";
 const PERIOD: Time = 400 * MILLI;

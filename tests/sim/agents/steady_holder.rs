@@ -1,16 +1,8 @@
 //! An agent that keeps its lease alive at the leader for as long as it can. `checkers::holders` says when it must succeed.
 
-use std::time::Duration;
-
-use raftkv_api::{LeaseCommand, Request};
-use raftkv_base::LeaseId;
-
 use super::{Behaviour, Call};
-use crate::checkers::Violation;
-use crate::faults::Fault;
-use crate::model::Answer;
 use crate::model::lifetimes::Mortal;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 /// After the first keep-alive, it leaves the time for several further attempts.
 const TTL: Duration = Duration::from_secs(3);

@@ -2,18 +2,12 @@
 //!
 //! It writes the shared keys, so a key can move from one lease to another.
 
-use raftkv_api::{Action, LeaseCommand, LeaseResult, Lifetime, Outcome, Request, Transaction};
-use raftkv_base::LeaseId;
+use raftkv_api::{LeaseResult, Lifetime, Transaction};
 
-use super::super::chance::Chance;
-use super::super::checkers::Violation;
-use super::super::faults::Fault;
-use super::super::plan::MILLI;
-use super::super::world::{Time, World};
 use super::{Behaviour, Call};
 use crate::keys::SHARED_KEYS;
-use crate::model::Answer;
 use crate::model::lifetimes::Mortal;
+use crate::prelude::*;
 use crate::workload::draw_ttl;
 
 #[derive(Default)]

@@ -1,27 +1,17 @@
 //! An agent that logs in as a limited user, and sends every kind of request, whatever its rights are. It also tries ended credentials,
 //! and the leases and sessions of others. One of these agents never logs in.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use raftkv_api::access::{Caller, Secret};
+use raftkv_api::access::Secret;
 use raftkv_api::past::PastAnswer;
-use raftkv_api::{
-    ActionResult, ErrorCode, InstructionResult, KeyRange, LeaseCommand, Outcome, Request, ScanPage, Watch, WatchCursor,
-};
-use raftkv_base::{LogIndex, Revision};
+use raftkv_api::{ActionResult, ScanPage, WatchCursor};
 
 use super::watch_set::CheckedSet;
 use super::{Behaviour, Call};
-use crate::chance::Chance;
 use crate::checkers::rights::{self, is_denial};
 use crate::checkers::watches::Delivery;
-use crate::checkers::{Verdict, Violation, ensure};
-use crate::faults::Fault;
-use crate::model::{Answer, Model, reads_figures};
-use crate::plan::MILLI;
-use crate::workload::{KeyNames, Workload};
-use crate::world::{Time, World};
+use crate::model::reads_figures;
+use crate::prelude::*;
+use crate::workload::KeyNames;
 
 pub const NAMES: [&str; 3] = ["ann", "bob", "homed"];
 pub const ALL: [(&str, Job); 7] = [

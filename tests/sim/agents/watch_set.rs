@@ -1,18 +1,10 @@
 //! A set of watches on one connection in frames. Each watch must get exactly the model's changes, for as long as its user may read them.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use raftkv_api::{Change, ErrorCode, Outcome, Request, Watch, WatchCursor, WatchSetCall, WatchSetPage};
-use raftkv_base::{LogIndex, Revision};
+use raftkv_api::{Change, WatchCursor, WatchSetCall, WatchSetPage};
 
 use super::Call;
-use crate::chance::Chance;
 use crate::checkers::watches::Delivery;
-use crate::checkers::{Verdict, ensure};
-use crate::model::Answer;
-use crate::workload::Workload;
-use crate::world::World;
+use crate::prelude::*;
 
 const PROPERTY: &str = "each watch of a set gets the changes of the model";
 /// With few ids, a new watch often replaces an old one.

@@ -1,18 +1,11 @@
 //! An agent that always waits for changes in the node that lags most, because that node may install a snapshot. The client library
 //! would leave such a node. All these agents watch the same key, so they share their polls if their options are equal.
 
-use std::time::Duration;
-
-use raftkv_api::{KeyRange, Outcome, Request, WatchCursor};
+use raftkv_api::WatchCursor;
 
 use super::{Behaviour, Call};
-use crate::chance::Chance;
-use crate::checkers::Violation;
 use crate::checkers::watches::Delivery;
-use crate::model::Answer;
-use crate::plan::MILLI;
-use crate::workload::Workload;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 #[derive(Default)]
 pub struct LaggardWatcher {

@@ -1,13 +1,10 @@
 //! Each follower shows the leader's alarm about a lack of space. Probes and etcd's operators ask any node for that alarm.
 
-use raftkv_base::Term;
 use raftkv_interthread::status::NodeCondition;
 
 use crate::bounds::ALARM_DELAY_MAX;
-use crate::checkers::{Verdict, ensure};
-use crate::node::ProcessState;
 use crate::plan::Program;
-use crate::world::World;
+use crate::prelude::*;
 
 impl World {
     /// The node's term, and whether it shows the alarm. `None`: the node does not work under a leader, or its version is older.

@@ -2,12 +2,8 @@
 //!
 //! The operator never uses `--force`.
 
-use raftkv_base::{Member, Members};
-
 use crate::bounds::{QUICK_WRITE_MAX, SLOW_WRITE_MAX};
-use crate::checkers::{Verdict, ensure, excuse};
-use crate::plan::{MILLI, SECOND};
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 const LIVE_QUORUM: &str = "an accepted change of the members keeps a live quorum";
 const KEEPS_UP: &str = "a new voter answers and keeps up";

@@ -2,16 +2,8 @@
 //!
 //! The facts come from the simulated world. A node's own report counts only after damage, where it tells whether the repair is complete.
 
-use raftkv_base::{LogIndex, Member, Role, Term};
-use raftkv_replica::Replica;
-
 use crate::bounds::{QUICK_AFTER, SHORTAGE_AFTERMATH, SLOW_DISK_STALL};
-use crate::checkers::members::is_quorum;
-use crate::faults::Fault;
-use crate::node::ProcessState;
-use crate::operator::slot_of;
-use crate::plan::SECOND;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 #[derive(Clone, Default)]
 pub struct NodeFitness {

@@ -3,12 +3,8 @@
 //! No leader can know of a failure at once. A member is *missing* if the leader's connection to it has ended, or if the member has been
 //! silent for longer than an election timeout.
 
-use std::collections::BTreeMap;
-
-use raftkv_base::{InstanceId, Member, NodeId, Term};
-
 use crate::bounds::NOTICE_DELAY;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 /// The times at which one node has last had each kind of contact with its peers.
 #[derive(Clone, Default)]

@@ -2,14 +2,8 @@
 //!
 //! A disk with a little space may take some writes, so the simulator can't predict whether the cluster can write. It asks the probe.
 
-use std::collections::BTreeMap;
-
-use raftkv_base::LogIndex;
-
 use crate::bounds::{REPORT_LIFETIME, SHORTAGE_AFTERMATH};
-use crate::checkers::{Verdict, ensure};
-use crate::plan::SECOND;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 #[derive(Default)]
 pub struct FullDisks {

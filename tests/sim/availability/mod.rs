@@ -20,19 +20,13 @@ mod probe;
 mod verdicts;
 mod writes;
 
-use std::collections::BTreeMap;
-
-use raftkv_base::LogIndex;
-
 use self::conditions::NodeFitness;
 use self::contacts::Contacts;
 use self::full_disks::FullDisks;
 use self::probe::Probe;
 pub use self::verdicts::RoundStart;
 use self::writes::WriteGap;
-use crate::checkers::{Verdict, Violation};
-use crate::plan::MILLI;
-use crate::world::{Event, Time, World};
+use crate::prelude::*;
 
 const SAMPLE_INTERVAL: Time = 50 * MILLI;
 

@@ -2,13 +2,8 @@
 //!
 //! The write deletes a key that never exists. Each version knows that request, and no limit on the data refuses it.
 
-use bytes::{Bytes, BytesMut};
-use raftkv_api::{ErrorCode, IfNotLeading, Operation, Request};
-
-use crate::client::Parcel;
 use crate::client::monitor::MONITOR;
-use crate::plan::{MILLI, SECOND};
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 const PROBE_INTERVAL: Time = 500 * MILLI;
 const ANSWER_WITHIN: Time = 4 * SECOND;

@@ -2,16 +2,11 @@
 //!
 //! The nodes answer at some time during a round of the monitor. So a fault counts only if it has lasted for the whole round.
 
-use raftkv_base::{LogIndex, Member, Members};
 use raftkv_health::stop_safety::{StopSafety, assess};
 
 use crate::bounds::STALL_REPORTED_AFTER;
-use crate::checkers::members::is_quorum;
-use crate::checkers::{Verdict, ensure, excuse};
 use crate::client::monitor::{Findings, describe};
-use crate::faults::Fault;
-use crate::operator::slot_of;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 const CHECK_FAILS: &str = "a cluster that can't write fails status --check";
 const STOP_IS_SAFE: &str = "--safe-to-stop agrees only while the other voters are a live quorum";

@@ -3,14 +3,8 @@
 //! Each new fault starts the time again, and could also end a stuck state by chance. So a *lull* begins when such a quorum has not written
 //! for longer than a usual election: the present faults go on, but no further fault begins until the next write.
 
-use raftkv_base::{LogIndex, Member, Members, Revision};
-
 use crate::bounds::{ELECTIONS_MAX, QUICK_DISK_STALL, RECOVERY_MAX, REPLICATION_MAX};
-use crate::checkers::members::is_quorum;
-use crate::checkers::{Verdict, ensure, excuse};
-use crate::operator::slot_of;
-use crate::plan::{MILLI, SECOND};
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 const PROPERTY: &str = "a quorum without faults writes within a bound";
 

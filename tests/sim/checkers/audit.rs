@@ -1,16 +1,10 @@
 //! The audit log names each key and each change of the users that the model has seen, with the right user, and no failed write.
 //! Two nodes that record events for an entry record the same ones, also after a restart.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use raftkv_api::Instruction;
-use raftkv_api::access::{AccessChange, Caller};
-use raftkv_base::{LogIndex, NodeId, Revision};
+use raftkv_api::access::AccessChange;
 use raftkv_interthread::audit::{AuditEvent, Detail, EventTime};
 
-use super::{Verdict, ensure};
-use crate::model::Model;
+use crate::prelude::*;
 
 /// A command that has succeeded in the model.
 #[derive(Debug)]

@@ -9,20 +9,17 @@
 
 use std::fmt::Display;
 
-use bytes::Bytes;
 use raftkv_api::protobuf::version_of_envelope;
 use raftkv_api::restored_revision::RevisionFloor;
-use raftkv_api::{Envelope, Found, ImageChunk, LogPage, Request};
+use raftkv_api::{Envelope, ImageChunk, LogPage};
 use raftkv_backup::{ImageReader, Restoring};
-use raftkv_base::{EntryKind, InstanceId, LogIndex, NodeId, Revision};
 use raftkv_disk::{DataDir, ImageHead, ImageKind, MemoryDisk, WalSettings, Wanted, records_of_chunk};
 use raftkv_kv::apply::{Results, apply};
 use raftkv_kv::{LoadedState, SnapshotAbout, Store};
 
 use super::contents::{Contents, comparable};
-use super::{Verdict, Violation, ensure};
-use crate::checks::Checks;
 use crate::model::range_of_prefix;
+use crate::prelude::*;
 
 const IMAGE: &str = "an image equals one committed state";
 const RESTORED: &str = "a restored backup has the contents of the model";

@@ -1,8 +1,6 @@
 //! The commit index never moves back. A committed entry stays committed, and is the same on all nodes.
 
-use raftkv_base::{LogIndex, NodeId, Term};
-
-use super::{Violation, ensure};
+use crate::prelude::*;
 
 const PROPERTY: &str = "committed entries stay committed";
 

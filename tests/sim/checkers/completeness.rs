@@ -1,10 +1,8 @@
 //! Leader completeness (Raft paper, figure 3): an entry that was committed in one term is in the log of each later
 //! term's leader.
 
-use raftkv_base::{LogIndex, NodeId, Term};
-
 use super::commit::Commit;
-use super::{Verdict, ensure};
+use crate::prelude::*;
 
 /// The leader's log begins after `start`, and a snapshot stands for the entries up to there.
 pub fn on_leader(

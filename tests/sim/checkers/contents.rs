@@ -4,17 +4,14 @@
 
 use std::fmt::Debug;
 
-use bytes::Bytes;
 use raftkv_api::access::{AccessMode, AccessQuery, AccessReport, QuotaInfo, RoleInfo, UserInfo};
-use raftkv_api::{Found, KeyRange};
-use raftkv_base::{LeaseId, Revision};
 use raftkv_kv::View;
 
-use super::{Verdict, ensure};
 use crate::keys::UNREAD;
+use crate::model::State;
 use crate::model::lifetimes::CountdownState;
 use crate::model::users::{CredentialKind, User};
-use crate::model::{Model, State};
+use crate::prelude::*;
 
 pub struct Contents<'a> {
     pub property: &'static str,

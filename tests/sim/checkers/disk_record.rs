@@ -9,14 +9,11 @@
 //! | a read that fails at random | all data of that time, because the node treats them as damaged; the next start shows the loss |
 //! | a misdirected write | all data of that time; the page cache hides the loss until the power fails |
 
-use std::collections::BTreeSet;
-
-use raftkv_base::{LogIndex, Revision, Term};
 use raftkv_disk::{DiskFault, MemoryDisk};
 use raftkv_raft::Recovered;
 
 use crate::disk::{Content, Location, TERM_FILE, is_log};
-use crate::world::Time;
+use crate::prelude::*;
 
 /// Numbers of failed operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

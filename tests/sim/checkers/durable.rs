@@ -4,14 +4,11 @@
 //! The checker follows each node's log as the wal reports it durable. It also asks the disk whether that report is
 //! true.
 
-use std::sync::Arc;
-
-use raftkv_base::{HardState, InstanceId, LogIndex, Member, Members, NodeId, Term};
+use raftkv_base::HardState;
 use raftkv_raft::Install;
 
 use super::disk_record::DiskRecord;
-use super::members::is_quorum;
-use super::{Verdict, ensure};
+use crate::prelude::*;
 
 const PROPERTY: &str = "acknowledged entries are durable on a majority";
 

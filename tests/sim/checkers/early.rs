@@ -3,15 +3,8 @@
 //! Few lifetimes end just after a change of the leader. So this checker also compares all pairs of committed stamps, as if
 //! a lifetime lay between them. All times here come from `clock::ClockBounds::fastest`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-use raftkv_base::{Entry, LeaseId, LogIndex, Term};
-
-use super::super::plan::{MICRO, MILLI};
-use super::super::world::Time;
-use super::{Verdict, ensure, excuse};
 use crate::model::lifetimes::{Lifetimes, Mortal};
+use crate::prelude::*;
 
 const PROPERTY: &str = "no key or lease ends early";
 

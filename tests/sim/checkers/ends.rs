@@ -11,12 +11,11 @@
 
 use std::io::{self, ErrorKind};
 
-use raftkv_base::NodeId;
 use raftkv_disk::{OpenError, WalError};
 use raftkv_workers::background::failure::{Task, TaskFailure};
 
 use super::disk_record::{DiskRecord, FaultCounts};
-use super::{Verdict, ensure};
+use crate::prelude::*;
 
 const END: &str = "a node ends only for a fault of its own";
 const START: &str = "a start fails only for a fault of its disk";

@@ -3,13 +3,8 @@
 //! The holder talks to the leader itself, so that no fault of another node can delay its keep-alives. All times here come from
 //! `clock::ClockBounds::fastest`.
 
-use raftkv_base::LeaseId;
-use raftkv_replica::Replica;
-
 use super::steadiness::Steadiness;
-use super::{Verdict, ensure};
-use crate::plan::MILLI;
-use crate::world::Time;
+use crate::prelude::*;
 
 /// An idle leader has a turn at each heartbeat.
 const DELAY_MAX: Time = 400 * MILLI;

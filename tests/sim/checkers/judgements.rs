@@ -3,8 +3,8 @@
 //! A checker that excuses everything can't fail, so the test run refuses such a checker. A checker that is never called has no row.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::fmt;
+
+use crate::prelude::*;
 
 #[derive(Clone, Copy, Default)]
 pub struct Counts {

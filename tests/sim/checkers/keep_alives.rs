@@ -5,14 +5,11 @@
 //!
 //! `early` checks the time that such an answer promises.
 
-use std::collections::BTreeMap;
+use raftkv_api::LeaseResult;
 
-use raftkv_api::{Instruction, LeaseResult, Outcome};
-use raftkv_base::{LeaseId, Revision};
-
+use crate::model::State;
 use crate::model::lifetimes::CountdownState;
-use crate::model::{Answer, State};
-use crate::world::Time;
+use crate::prelude::*;
 
 /// The answer in `state`, if it names `revision`. `None`: the keep-alive needs an entry.
 fn answer_in(state: &State, id: LeaseId, revision: Revision) -> Option<Answer> {

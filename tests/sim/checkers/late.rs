@@ -7,18 +7,11 @@
 //! | the grace period | once, after an outage |
 //! | the interval of the stamps | for each new leader, whose clock may count from the last stamp in the log |
 
-use std::collections::BTreeMap;
-
-use raftkv_base::{LeaseId, Term};
-use raftkv_replica::Replica;
-
 use super::steadiness::Steadiness;
-use super::{Verdict, ensure};
 use crate::bounds::{EXPIRY_DELAY_MAX, STEADY_DELAY_MAX};
 use crate::model::lifetimes::{Countdown, CountdownState, GRACE_MAX_MS, Lifetimes, Mortal};
 use crate::nemesis::DRIFT_PPM;
-use crate::plan::MILLI;
-use crate::world::Time;
+use crate::prelude::*;
 
 const STAMP_INTERVAL_MIN: Time = 250 * MILLI;
 

@@ -1,10 +1,6 @@
 //! Each term has at most one leader (Raft paper, figure 3: election safety). Two directories of one id are two leaders.
 
-use std::collections::BTreeMap;
-
-use raftkv_base::{InstanceId, NodeId, Term};
-
-use super::{Verdict, ensure};
+use crate::prelude::*;
 
 #[derive(Default)]
 pub struct Leaders {

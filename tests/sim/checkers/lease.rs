@@ -8,10 +8,7 @@
 //! lease at once, even if no client reads by it. Errors in how the net thread answers reads show only in what clients
 //! see.
 
-use raftkv_base::{Moment, NodeId, Revision, Term};
-use raftkv_replica::Replica;
-
-use super::{Verdict, ensure};
+use crate::prelude::*;
 
 /// A node that would answer reads by its lease now.
 pub struct Lease {

@@ -9,9 +9,8 @@ use raftkv_base::limits::{
     REJOIN_LEVEL, ROUTINES_LEVEL, SNAPSHOTS_LEVEL, TRANSACTIONS_ENVELOPE_VERSION, TRANSACTIONS_LEVEL,
     WRITE_ORDER_ENVELOPE_VERSION, WRITE_ORDER_LEVEL, data_format_of,
 };
-use raftkv_base::{Entry, EntryKind, Members, NodeId};
 
-use super::{Verdict, ensure};
+use crate::prelude::*;
 
 /// Node `id`, whose program can read entries up to `level`, has appended `entry`.
 pub fn on_entry(id: NodeId, level: u32, entry: &Entry) -> Verdict {

@@ -5,9 +5,7 @@
 //! for clients that get revisions, with one comparison for each answer. At the end of a run, the history of all clients
 //! is checked too: a search must find a linearizable order, without the help of revisions.
 
-use raftkv_base::Revision;
-
-use super::{Verdict, ensure};
+use crate::prelude::*;
 
 #[derive(Default)]
 pub struct Linear {

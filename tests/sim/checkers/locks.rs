@@ -2,10 +2,7 @@
 //!
 //! All times here come from `clock::ClockBounds::slowest`.
 
-use raftkv_base::{LeaseId, Revision};
-
-use super::super::world::Time;
-use super::{Verdict, ensure};
+use crate::prelude::*;
 
 /// The last holder of the lock.
 #[derive(Debug, Default)]

@@ -4,9 +4,7 @@
 //! The checker looks at every entry that a node hands to its disk, however the node got it. It keeps all entries that
 //! ever existed.
 
-use raftkv_base::{Entry, LogIndex, Term};
-
-use super::{Verdict, ensure};
+use crate::prelude::*;
 
 struct Known {
     before: Term,

@@ -10,14 +10,9 @@
 //! - The data directory of a removed or replaced voter never becomes a member again, unless it has not learned of its cluster: it then
 //!   counts as new.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
-use raftkv_base::{Entry, EntryKind, InstanceId, LogIndex, Member, Members, NodeId, Term};
-
 use super::commit::Commit;
 use super::durable::Shadow;
-use super::{Verdict, Violation, ensure};
+use crate::prelude::*;
 
 const ONE_AT_A_TIME: &str = "the members change one change at a time";
 

@@ -1,8 +1,6 @@
 //! Memory stays within its limits.
 
-use raftkv_base::NodeId;
-
-use super::{Verdict, ensure};
+use crate::prelude::*;
 
 const PROPERTY: &str = "memory stays within its limits";
 

@@ -70,13 +70,13 @@ impl fmt::Display for Violation {
 /// The result of a check.
 pub type Verdict = Result<(), Violation>;
 
-pub(crate) fn ensure(property: &'static str, holds: bool, what: impl FnOnce() -> String) -> Verdict {
+pub fn ensure(property: &'static str, holds: bool, what: impl FnOnce() -> String) -> Verdict {
     judgements::count(property, |counts| counts.judged += 1);
     if holds { Ok(()) } else { Err(Violation { property, what: what() }) }
 }
 
 /// A fault of the simulated world explains why `property` does not hold, or can't be judged.
-pub(crate) fn excuse(property: &'static str) -> Verdict {
+pub fn excuse(property: &'static str) -> Verdict {
     judgements::count(property, |counts| counts.excused += 1);
     Ok(())
 }

@@ -1,8 +1,6 @@
 //! The requests of one connection take effect, and are answered, in the order in which they were sent.
 
-use raftkv_base::Revision;
-
-use super::{Verdict, ensure};
+use crate::prelude::*;
 
 const PROPERTY: &str = "order within a connection";
 

@@ -2,14 +2,7 @@
 //! unreadable on all nodes. A node's own loss of history needs a fault (`node::history`). It excuses only the answers of that node,
 //! and only until the node has the history again.
 
-use std::collections::BTreeMap;
-
-use raftkv_api::{ErrorCode, Request};
-use raftkv_base::Revision;
-
-use super::{Verdict, ensure, excuse};
-use crate::model::{Answer, Model};
-use crate::world::Time;
+use crate::prelude::*;
 
 const PROPERTY: &str = "a past revision reads as it was, until an entry trims it";
 const LOSS: &str = "only a bad disk or little memory loses history";

@@ -4,15 +4,13 @@
 //! The node's clock is ahead of the last stamp in the log. So the model knows only an upper bound on a remaining time.
 //! `early` has the lower bound.
 
-use raftkv_api::access::Caller;
+use raftkv_api::TimeLeft;
 use raftkv_api::lease_list::ListedLease;
 use raftkv_api::past::{PastAnswer, PastQuery};
-use raftkv_api::{Instruction, InstructionResult, Outcome, Request, TimeLeft, Watch};
-use raftkv_base::{LeaseId, LogIndex, Revision};
 
-use super::{Verdict, ensure};
+use crate::model::State;
 use crate::model::lifetimes::{Countdown, CountdownState};
-use crate::model::{Model, State};
+use crate::prelude::*;
 
 /// A page has room for this many of the simulator's values.
 const PAGE_VERSIONS_MIN: usize = 32;

@@ -3,13 +3,12 @@
 //!
 //! A node that has lost acknowledged entries must know it. Otherwise it could vote for a candidate that lacks a committed entry.
 
-use raftkv_base::{Entry, LogIndex, NodeId, Term};
 use raftkv_raft::Recovered;
 
 use super::commit::Commit;
 use super::durable::{Shadow, replace_from};
 use super::matching::Matching;
-use super::{Verdict, ensure, excuse};
+use crate::prelude::*;
 
 const PROPERTY: &str = "a start finds what was durable";
 const SUSPECT: &str = "a node that has lost entries is suspect";

@@ -2,18 +2,12 @@
 //!
 //! The reasons come from the simulated world and from the model. Conversely, a store stays near etcd's quota.
 
-use std::collections::BTreeMap;
+use raftkv_api::Command;
+use raftkv_replica::RetentionPolicy;
 
-use raftkv_api::{Command, Instruction};
-use raftkv_base::{Entry, EntryKind, LogIndex};
-use raftkv_replica::{Replica, RetentionPolicy};
-
-use super::{Verdict, ensure, excuse};
 use crate::bounds::{FULL_STORE_AFTERMATH, REPORT_LIFETIME, SPACE_REPORT_DELAY};
-use crate::model::Model;
 use crate::model::sizes::data_limit_of;
-use crate::plan::Plan;
-use crate::world::Time;
+use crate::prelude::*;
 
 const FITS: &str = "no write gets no_space while it clearly fits";
 

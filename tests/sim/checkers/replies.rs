@@ -1,15 +1,10 @@
 //! Each client gets its own answer: the log has, at the revision of the answer, what the answer says. A write that was
 //! certainly refused never happens, and no write happens twice.
 
-use std::collections::BTreeMap;
+use ::raftkv_api as api;
+use raftkv_api::Written;
 
-use bytes::Bytes;
-use raftkv_api as api;
-use raftkv_api::{Operation, Written};
-use raftkv_base::Revision;
-
-use super::{Verdict, ensure};
-use crate::model::Model;
+use crate::prelude::*;
 
 const PROPERTY: &str = "no answer goes to the wrong client";
 const ONCE: &str = "each write happens at most once, and a refused write never";

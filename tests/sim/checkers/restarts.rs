@@ -3,11 +3,7 @@
 //! Serializable reads, watches and stale images use a node's state without a leader's confirmation. During the replay of the log, that
 //! state has old values and old rights.
 
-use std::collections::BTreeMap;
-
-use raftkv_base::{InstanceId, LogIndex};
-
-use super::{Verdict, ensure, excuse};
+use crate::prelude::*;
 
 const PROPERTY: &str = "a restarted node shows no older state";
 

@@ -9,16 +9,10 @@
 //!
 //! A member that is short of memory excuses a trim. So does a leader's own loss of these revisions, if it can't get them back.
 
-use std::collections::BTreeSet;
-
-use raftkv_api::{CommandKind, Instruction};
-use raftkv_base::{Entry, EntryKind, LogIndex, NodeId, Revision};
+use raftkv_api::CommandKind;
 use raftkv_replica::{AutoCompaction, HistoryBudget, RetentionPolicy};
 
-use super::{Verdict, ensure, excuse};
-use crate::model::Model;
-use crate::plan::MILLI;
-use crate::world::Time;
+use crate::prelude::*;
 
 const COMPACTION: &str = "an automatic compaction respects its retention";
 const RETENTION: &str = "etcd's history stays until a compaction";

@@ -3,16 +3,10 @@
 //! The model judges a write in the log like any other write. This file judges the answers without an entry: logins, reads, and early
 //! denials. `since` is always the value of `Transactions::acknowledged` when the request began.
 
-use std::collections::BTreeMap;
+use raftkv_api::access::{Credentials, Secret};
 
-use bytes::Bytes;
-use raftkv_api::access::{Caller, Credentials, Secret};
-use raftkv_api::{ErrorCode, Request};
-use raftkv_base::{LogIndex, Revision};
-
-use super::{Verdict, Violation, ensure};
-use crate::model::Model;
 use crate::model::users::Users;
+use crate::prelude::*;
 
 /// Stands for each sender with all rights.
 pub const UNLIMITED: Caller = Caller::NODE;

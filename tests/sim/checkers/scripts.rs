@@ -2,15 +2,8 @@
 //!
 //! The model ignores the conditions that the leader has logged. It takes the effects only if they raise the counter by exactly one.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use raftkv_api::Instruction;
-use raftkv_base::{Revision, SessionId};
-
 use super::rights::UNLIMITED;
-use super::{Verdict, Violation, ensure};
-use crate::model::Model;
+use crate::prelude::*;
 
 const ONCE: &str = "a script takes effect at most once, and a refused script never";
 const OWN_NUMBER: &str = "no two scripts get the same number";

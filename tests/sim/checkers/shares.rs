@@ -1,13 +1,10 @@
 //! A dispatcher admits the writes of a connection in their order. It lets the greedy client and the other clients take turns, however
 //! many connections each side has. The other clients share one address.
 
-use std::collections::{BTreeMap, VecDeque};
-
-use raftkv_api::access::Caller;
 use raftkv_interthread::events::{LoopId, Origin, ReplyAddress, RequestClass};
 
-use super::{Verdict, Violation, ensure};
 use crate::client::greedy::GREEDY_ADDRESS;
+use crate::prelude::*;
 
 const ORDER: &str = "the writes of a connection are admitted in their order";
 const FAIRNESS: &str = "no client starves another";

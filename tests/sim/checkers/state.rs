@@ -1,13 +1,8 @@
 //! Nodes with the same applied index have the same state: the same keys, values, revisions, history, sessions and
 //! feature level.
 
-use std::collections::BTreeSet;
-
-use raftkv_base::{LogIndex, NodeId};
-use raftkv_replica::Replica;
-
-use super::{Verdict, ensure};
 use crate::keys::{SHARED_KEYS, UNREAD};
+use crate::prelude::*;
 
 #[derive(Default)]
 pub struct States {

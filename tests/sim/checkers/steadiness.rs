@@ -1,9 +1,6 @@
 //! Since when a leader runs undisturbed: it can propose, and neither its next turn nor its next commit is late.
 
-use raftkv_base::{LogIndex, Term};
-use raftkv_replica::Replica;
-
-use crate::world::Time;
+use crate::prelude::*;
 
 /// A longer wait than `DELAY_MAX` for a turn or a commit is a disturbance.
 #[derive(Default)]

@@ -4,20 +4,12 @@
 //! Each answer must equal the model's answer for a copy that was committed between the request and the answer. So the order respects
 //! real time. For a call of etcd, the request is the node's translation, which `agents::etcd` judges.
 
-use std::collections::BTreeMap;
-
-use bytes::BytesMut;
-use raftkv_api::access::{AccessChange, AccessReport, Caller};
-use raftkv_api::{
-    Action, ActionResult, ErrorCode, IfNotLeading, Instruction, InstructionResult, Outcome, Request, Transaction,
-    TransactionResult,
-};
-use raftkv_base::{LogIndex, Revision};
+use raftkv_api::access::{AccessChange, AccessReport};
+use raftkv_api::{ActionResult, Transaction, TransactionResult};
 
 use super::rights::UNLIMITED;
-use super::{Verdict, Violation, ensure};
-use crate::model::Answer;
 use crate::model::sessions::Handling;
+use crate::prelude::*;
 
 const PROPERTY: &str = "transactions are strictly serializable";
 const ONCE: &str = "a numbered write takes effect once, and keeps its answer";

@@ -3,12 +3,10 @@
 //!
 //! The checker keeps its own position, so it notices the mistakes of the watcher's cursor too.
 
-use raftkv_api::{Change, ChangePage, Watch};
-use raftkv_base::Revision;
+use raftkv_api::{Change, ChangePage};
 
 use super::past::{Past, Route};
-use super::{Verdict, ensure, excuse};
-use crate::model::Model;
+use crate::prelude::*;
 
 const PROPERTY: &str = "a watch has no gap, repetition or reordering";
 const END: &str = "only a trim ends a watch";

@@ -2,13 +2,11 @@
 //!
 //! A client sends and gets [`Parcel`]s, and never waits for its socket. Chance decides how it closes a connection.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::{Index, IndexMut};
 
-use bytes::{Buf, Bytes, BytesMut};
-use raftkv_api::access::Caller;
+use bytes::Buf;
 use raftkv_base::limits::ETCD_LEVEL;
 use raftkv_net::network::{Interest, Network as _, Poller, Socket, Token};
 use raftkv_tls::{TlsMode, TlsSession};
@@ -16,13 +14,8 @@ use simulated_sockets::PollId;
 
 use super::greedy::{GREEDY_ADDRESS, GREEDY_CLIENT};
 use crate::agents::{FIRST_AGENT, FIRST_ETCD_AGENT};
-use crate::chance::Chance;
-use crate::checkers::{Verdict, ensure};
-use crate::faults::Fault;
-use crate::features::Feature;
-use crate::network::{HTTP_PORT, Network, NetworkEvent, OWN_PORT, ProcessId};
-use crate::plan::{MILLI, SECOND};
-use crate::world::{Event, Time, World};
+use crate::network::{HTTP_PORT, Network, NetworkEvent, OWN_PORT};
+use crate::prelude::*;
 
 /// No process listens here.
 const VACANT_PORT: u16 = 9;

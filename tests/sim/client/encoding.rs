@@ -1,11 +1,7 @@
 //! The requests and answers of a client as bytes, in frames or in lines.
 
-use bytes::{Bytes, BytesMut};
-use raftkv_api::{ErrorCode, IfNotLeading, Operation, Outcome, Request};
-use raftkv_base::Revision;
-
 use super::{Client, Speech};
-use crate::model::Answer;
+use crate::prelude::*;
 
 impl Client {
     pub(super) fn encode(&self, number: u64, request: &Request, if_not_leading: IfNotLeading, out: &mut BytesMut) {

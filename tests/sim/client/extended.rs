@@ -1,22 +1,13 @@
 //! Passes the *extended* requests and their answers to the checkers: transactions, sessions, scans and reads of past
 //! revisions. These requests travel in frames, and stay out of the history for the search.
 
-use raftkv_api::{ErrorCode, Outcome, Request};
-use raftkv_base::Revision;
-
-use super::super::checkers::Verdict;
-use super::super::checkers::past::{Route, asked_revision};
-use super::super::checkers::replies::revision_of;
-use super::super::checkers::transactions::Effect;
-use super::super::faults::Fault;
-use super::super::features::Feature;
-use super::super::world::World;
 use super::{Asked, Speech, Wants};
-use crate::chance::Chance;
+use crate::checkers::past::{Route, asked_revision};
+use crate::checkers::replies::revision_of;
 use crate::checkers::rights::UNLIMITED;
-use crate::model::Answer;
+use crate::checkers::transactions::Effect;
 use crate::model::sessions::Handling;
-use crate::workload::Workload;
+use crate::prelude::*;
 
 pub fn is_extended(request: &Request) -> bool {
     !matches!(

@@ -2,23 +2,15 @@
 //!
 //! It has its own key, because the search for a linearizable order can't take so many open requests. The revisions check its answers.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
 
-use bytes::{Bytes, BytesMut};
-use raftkv_api::{Answer, Applied, LeaseCommand, Operation, ReadBy, Request};
-use raftkv_base::{LeaseId, Revision};
+use raftkv_api::{Answer, Applied, ReadBy};
 
-use super::Parcel;
 use crate::agents::FIRST_AGENT;
-use crate::chance::Chance;
-use crate::checkers::Verdict;
 use crate::checkers::order::Order;
 use crate::checkers::replies::revision_of;
 use crate::checkers::rights::UNLIMITED;
-use crate::faults::Fault;
-use crate::plan::{MICRO, MILLI};
-use crate::world::{Event, Time, World};
+use crate::prelude::*;
 
 /// Its number among the owners of connections.
 pub const GREEDY_CLIENT: usize = FIRST_AGENT - 1;

@@ -12,33 +12,22 @@ pub mod monitor;
 mod refusals;
 mod resends;
 
-use std::collections::VecDeque;
-
-use bytes::{Bytes, BytesMut};
 use linearizability::{self as history, Id};
-use raftkv_api::{Applied, ErrorCode, IfNotLeading, Operation, Outcome, ReadBy, Request, Written};
-use raftkv_base::{LogIndex, Random, Revision};
+use raftkv_api::{Applied, ReadBy, Written};
 
 pub use self::connections::{Connections, Parcel};
 use self::extended::is_extended;
 pub use self::refusals::is_about_cluster;
 use self::resends::Resends;
-use super::agents::FIRST_AGENT;
-use super::chance::Chance;
-use super::checkers::order::Order;
-use super::checkers::replies::revision_of;
-use super::checkers::{Verdict, Violation, ensure};
-use super::drills::Drill;
-use super::faults::Fault;
-use super::network::Brief;
-use super::plan::{MILLI, SECOND};
-use super::trace::Kind;
-use super::world::{Event, Phase, Time, World};
+use crate::agents::FIRST_AGENT;
 use crate::bounds::ANSWER_MAX;
+use crate::checkers::order::Order;
+use crate::checkers::replies::revision_of;
 use crate::keys::UNREAD;
 use crate::limits::{cuts_pages, fit_to_page};
 use crate::liveness::ANSWERS;
-use crate::model::Answer;
+use crate::network::Brief;
+use crate::prelude::*;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Speech {

@@ -2,22 +2,13 @@
 //!
 //! The check must never pass while a voter lacks its vote, and `availability` judges it further. After the faults, `healing` also acts on the answers.
 
-use bytes::BytesMut;
-use raftkv_api::{IfNotLeading, MemberList, Outcome, Request, Status, StoredData};
-use raftkv_base::{LogIndex, NodeId, Role};
+use raftkv_api::{MemberList, Status, StoredData};
 use raftkv_health::check::{Answers, AskedNode, CheckFault, StorageAnswer};
 use raftkv_health::stop_safety::add_own_problem;
 
-use super::Parcel;
 use crate::agents::FIRST_AGENT;
 use crate::availability::RoundStart;
-use crate::checkers::{Verdict, ensure};
-use crate::faults::Fault;
-use crate::network::ProcessId;
-use crate::operator::slot_of;
-use crate::plan::{MILLI, SECOND};
-use crate::trace::Kind;
-use crate::world::{Event, Phase, Time, World};
+use crate::prelude::*;
 
 /// Its number among the owners of connections.
 pub const MONITOR: usize = FIRST_AGENT - 2;

@@ -1,13 +1,9 @@
 //! The refusals whose reason lies outside the model of the store.
 
-use raftkv_api::{ErrorCode, LeaseCommand, Operation, Request};
 use raftkv_health::{Problem, QuotaUse};
 
-use crate::checkers::Verdict;
 use crate::checkers::refusals::Refused;
-use crate::faults::Fault;
-use crate::features::Feature;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 /// Whether the state of the cluster is the reason for this error. The model must explain all other errors.
 pub fn is_about_cluster(code: ErrorCode) -> bool {

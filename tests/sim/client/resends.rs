@@ -3,14 +3,9 @@
 //! It also sends what a slow network or a faulty client would deliver: copies of answered and of confirmed writes, and
 //! writes of a session that never existed.
 
-use std::collections::{BTreeSet, VecDeque};
+use raftkv_api::WriteId;
 
-use raftkv_api::{ErrorCode, Outcome, Request, WriteId};
-use raftkv_base::{Random, SessionId};
-
-use super::super::chance::Chance;
-use crate::model::Answer;
-use crate::workload::Workload;
+use crate::prelude::*;
 
 #[derive(Default)]
 pub struct Resends {

@@ -5,14 +5,10 @@
 //!
 //! In some rounds, the leader itself is cut off, just as it changes the members. The snapshot must then take that change away.
 
-use raftkv_api::{MemberChange, Request};
+use raftkv_api::MemberChange;
 
-use super::super::chance::Chance;
-use super::super::nemesis::across;
-use super::super::plan::{MILLI, SECOND};
-use super::super::world::{Event, Time, World};
-use crate::faults::Fault;
-use crate::node::Node;
+use crate::nemesis::across;
+use crate::prelude::*;
 
 const CUT_MAX: Time = 6 * SECOND;
 

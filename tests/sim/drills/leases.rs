@@ -22,20 +22,13 @@
 //! - `Suspect`: a bit flips in the leader's last write, and a scrub looks for damage. Finds a suspect leader that still
 //!   reads by its lease.
 
-use std::time::Duration;
-
 use raftkv_base::limits::{LEASE_DRIFT_PERCENT, PROMISE_MAX};
 use raftkv_raft::LeaderLeaseConfig;
 use raftkv_workers::background::BackgroundEvent;
 use raftkv_workers::event_sink::EventSink;
 
-use super::super::chance::Chance;
-use super::super::faults::Fault;
-use super::super::nemesis::{DRIFT_PPM, FaultEnd, across};
-use super::super::node::Actor;
-use super::super::plan::{MILLI, Nemesis, SECOND};
-use super::super::trace::Kind;
-use super::super::world::{Event, Time, World};
+use crate::nemesis::{DRIFT_PPM, FaultEnd, across};
+use crate::prelude::*;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Round {

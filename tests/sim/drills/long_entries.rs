@@ -13,18 +13,8 @@
 //!   before that end is committed. Then a keep-alive comes. Finds a leader that renews the lease, although the log will end it.
 //! - `Series`: two clients compare the filler's keys again and again, so a long entry always waits. Finds a state that stays unreadable.
 
-use std::collections::VecDeque;
-use std::time::Duration;
-
-use raftkv_api::LeaseCommand;
-use raftkv_base::LeaseId;
-
 use crate::bounds::{READABLE_MIN, UNREADABLE_MAX};
-use crate::chance::Chance;
-use crate::checkers::{Verdict, ensure};
-use crate::plan::MILLI;
-use crate::trace::Kind;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 /// The delete of so many keys takes about 40 turns.
 pub const DELETED_KEYS: usize = 1500;

@@ -32,16 +32,9 @@ mod leases;
 pub mod long_entries;
 mod narrow_links;
 
-use raftkv_base::Term;
-
-use super::chance::Chance;
-use super::checkers::Verdict;
-use super::disk::{Location, reliable_copy};
-use super::faults::Fault;
-use super::nemesis::{Pairs, across};
-use super::plan::{MILLI, Nemesis, SECOND};
-use super::trace::Kind;
-use super::world::{Event, Time, World};
+use crate::disk::{Location, reliable_copy};
+use crate::nemesis::{Pairs, across};
+use crate::prelude::*;
 
 /// How often the forwarder runs in a round.
 const LIVES: u32 = 4;

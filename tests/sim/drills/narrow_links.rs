@@ -1,11 +1,7 @@
 //! The drill with narrow links: one value takes several election timeouts to arrive, and no heartbeat can overtake it.
 
-use raftkv_api::{Operation, Request};
-
-use crate::checkers::{Verdict, ensure};
 use crate::keys::UNREAD;
-use crate::plan::SECOND;
-use crate::world::World;
+use crate::prelude::*;
 
 /// The share of each of four followers in 1 Mbit/s, which is the least rate that the manual promises to bear.
 const BYTES_PER_SECOND: u64 = 31_000;

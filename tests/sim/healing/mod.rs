@@ -13,23 +13,16 @@
 mod next_steps;
 mod safe_stop;
 
-use std::collections::BTreeSet;
-
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
-use raftkv_base::{LogIndex, Members, Role};
 use raftkv_health::ProblemKind;
 use raftkv_health::check::CheckFault;
 
 use self::safe_stop::SafeStop;
 use crate::bounds::{ALL_STEPS_MAX, HEALING_MAX};
-use crate::checkers::{Verdict, ensure, excuse};
 use crate::client::monitor::{Findings, describe};
-use crate::faults::Fault;
-use crate::operator::slot_of;
-use crate::plan::{MILLI, Program, SECOND};
+use crate::plan::Program;
+use crate::prelude::*;
 use crate::rejoins::Standing;
-use crate::trace::Kind;
-use crate::world::{Phase, Time, World};
 
 pub const HEALS: &str = "the cluster heals";
 const PASSES_CHECK: &str = "a whole cluster passes status --check";

@@ -22,13 +22,8 @@ use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL};
 use raftkv_health::{DirectoryAdvice, Problem, ProblemKind};
 
 use crate::client::monitor::Findings;
-use crate::faults::Fault;
-use crate::node::ProcessState;
-use crate::operator::slot_of;
-use crate::plan::{MILLI, SECOND};
+use crate::prelude::*;
 use crate::rejoins::Standing;
-use crate::trace::Kind;
-use crate::world::{Time, World};
 
 /// The operator leaves the nodes this time after each step, so that it acts on no passing state.
 const PATIENCE: Time = 4 * SECOND;

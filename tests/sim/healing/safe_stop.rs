@@ -4,17 +4,11 @@
 //! must then commit a new entry without it.
 
 use raftkv_api::MemberRole;
-use raftkv_base::LogIndex;
 use raftkv_health::stop_safety::{StopSafety, assess};
 
 use crate::bounds::{COMMIT_WITHIN, STOP_WITHIN};
-use crate::chance::Chance;
-use crate::checkers::{Violation, ensure};
 use crate::client::monitor::Findings;
-use crate::faults::Fault;
-use crate::operator::slot_of;
-use crate::trace::Kind;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 #[derive(Clone, Copy, Default)]
 pub enum SafeStop {

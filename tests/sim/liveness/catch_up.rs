@@ -2,10 +2,8 @@
 //!
 //! With small appends and a slow disk, a node catches up only a little faster than the clients write.
 
-use raftkv_base::LogIndex;
-
 use crate::bounds::CATCH_UP_PAUSE_MAX;
-use crate::world::Time;
+use crate::prelude::*;
 
 /// A node that lacks this many entries is far behind.
 const LAG_ENTRIES_MIN: u64 = 50;

@@ -7,28 +7,19 @@ mod catch_up;
 mod progress;
 mod unhealed;
 
-use std::collections::BTreeMap;
-
-use raftkv_base::{LogIndex, Members, NodeId, Role};
 use raftkv_health::Problem;
 
 use self::catch_up::CatchUp;
 pub use self::progress::ANSWERS;
 use self::progress::NodeJobs;
 pub use self::unhealed::{Unhealed, UnhealedCounts};
-use super::chance::Chance;
-use super::checkers::members::is_quorum;
-use super::checkers::{Verdict, ensure, excuse, state};
-use super::drills::Course;
-use super::faults::Fault;
-use super::node::ProcessState;
-use super::operator::slot_of;
-use super::plan::{Damages, MILLI, SECOND};
-use super::rejoins::Standing;
-use super::slow_election::SlowElection;
-use super::trace::Kind;
-use super::world::{Event, Phase, Time, World};
 use crate::bounds::{LIVENESS_MIN, LIVENESS_TICKS};
+use crate::checkers::state;
+use crate::drills::Course;
+use crate::plan::Damages;
+use crate::prelude::*;
+use crate::rejoins::Standing;
+use crate::slow_election::SlowElection;
 
 const SERVES: &str = "a majority without faults serves and converges";
 const DRAINS: &str = "each request gets its turn, and returns its charge";

@@ -2,17 +2,12 @@
 //!
 //! The rule knows no job's code. A job shows as an unfinished file, or as a log that has outgrown its snapshot.
 
-use std::collections::BTreeMap;
-
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_disk::Pace;
 
 use crate::bounds::{ANSWER_MAX, JOB_PAUSE_MAX, JOBS_END_MAX, WRITE_DELAY_MAX};
-use crate::checkers::{Verdict, ensure, excuse};
 use crate::client::greedy::Burst;
-use crate::faults::Fault;
-use crate::plan::{MILLI, NEVER, Nemesis, SECOND};
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 pub const ANSWERS: &str = "after the faults, each request gets its answer";
 const JOBS_END: &str = "each begun job ends";

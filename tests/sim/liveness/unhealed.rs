@@ -2,17 +2,9 @@
 //!
 //! Such a run passes, but skips the last checks. A bug could hide in these runs, so a long series fails if their share grows.
 
-use std::collections::BTreeMap;
-use std::fmt;
-
-use raftkv_base::Members;
-
-use crate::checkers::{Verdict, excuse};
 use crate::disk::reliable_copy;
 use crate::healing::HEALS;
-use crate::operator::slot_of;
-use crate::trace::Kind;
-use crate::world::{Phase, World};
+use crate::prelude::*;
 
 const UNHEALED_PERCENT_MAX: u64 = 6;
 /// With fewer seeds, chance decides whether a series stays below that share.

@@ -2,18 +2,13 @@
 //!
 //! A step changes only its draft. The model takes the draft if the whole step has succeeded.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use bytes::Bytes;
-use raftkv_api::access::{Caller, Quota};
-use raftkv_api::{
-    Action, ActionResult, Comparison, Condition, ErrorCode, Expected, Found, KeyRange, Operation, Order, Scan,
-    ScanContent, ScanPage, Unmet, Written,
-};
+use raftkv_api::access::Quota;
+use raftkv_api::{ActionResult, Comparison, Condition, Expected, Order, Scan, ScanContent, ScanPage, Unmet, Written};
 use raftkv_base::limits::UNMET_VALUE_BYTES_MAX;
 
 use super::State;
 use super::versions::{Versions, is_in};
+use crate::prelude::*;
 
 pub struct Draft<'a> {
     pub versions: &'a Versions,

@@ -3,14 +3,11 @@
 //! The model refuses every use of a lease after its deadline. So an ended lease that comes back causes a wrong answer.
 //! A marked lease is the exception: it outlives its deadline until an entry removes the mark.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use bytes::Bytes;
+use raftkv_api::Lifetime;
 use raftkv_api::access::UserId;
 use raftkv_api::routine::Renewal;
-use raftkv_api::{ErrorCode, Lifetime};
-use raftkv_base::{LeaseId, Revision};
+
+use crate::prelude::*;
 
 /// The longest grace period after an outage.
 pub const GRACE_MAX_MS: u64 = 5000;

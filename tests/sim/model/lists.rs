@@ -1,14 +1,11 @@
 //! The lists of keys that clients delete in several parts. No key is deleted before the last part.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use bytes::Bytes;
-use raftkv_api::InstructionResult;
-use raftkv_api::access::Caller;
 use raftkv_api::routine::ListPart;
 
 use super::draft::Draft;
+use crate::prelude::*;
 
 /// The store drops a list that has waited this long for its next part.
 const IDLE_MS_MAX: u64 = 60_000;

@@ -27,14 +27,8 @@ mod versions;
 
 use std::rc::Rc;
 
-use bytes::Bytes;
-use raftkv_api::access::Caller;
-use raftkv_api::{
-    ErrorCode, KeyRange, LeaseCommand, LeaseResult, Operation, Outcome, Request, RoutineResult, TransactionResult,
-    Written,
-};
+use raftkv_api::{LeaseResult, RoutineResult, TransactionResult, Written};
 use raftkv_base::limits::{KEPT_GRACE_LEVEL, MARKED_LEASES_LEVEL, TRANSACTIONS_LEVEL};
-use raftkv_base::{LeaseId, LogIndex, Revision, SessionId};
 
 use self::draft::Draft;
 use self::lifetimes::{Lifetimes, Mortal};
@@ -46,6 +40,7 @@ use self::traced::TracedWrites;
 use self::users::Users;
 pub use self::versions::is_in;
 use self::versions::{Version, Versions};
+use crate::prelude::*;
 
 pub type Answer = Result<Outcome, ErrorCode>;
 

@@ -1,16 +1,13 @@
 //! The answers of the model to reads and watches. They change nothing.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::Duration;
 
-use bytes::Bytes;
-use raftkv_api::access::{Caller, Quota};
-use raftkv_api::{Change, ErrorCode, Found, Instruction, InstructionResult, KeyRange, Outcome, Request, Watch};
-use raftkv_base::{LeaseId, LogIndex, Revision};
+use raftkv_api::Change;
+use raftkv_api::access::Quota;
 
 use super::draft::{Draft, keys_max, page, use_of};
-use super::{Model, State, range_of_prefix};
+use super::{State, range_of_prefix};
+use crate::prelude::*;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseState {

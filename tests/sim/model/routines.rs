@@ -1,21 +1,16 @@
 //! Runs the instructions of routines on a draft of the model.
 
 use std::rc::Rc;
-use std::time::Duration;
 
-use bytes::Bytes;
 use raftkv_api::InstructionResult::{self, Branch, Done, Fault, Nothing, Number};
 use raftkv_api::access::AccessChange;
-use raftkv_api::{
-    Attribute, Comparison, ErrorCode, Expiry, Found, Instruction, InstructionFault, KeyRange, Lifetime,
-    RoutineCondition,
-};
+use raftkv_api::{Attribute, Comparison, Expiry, InstructionFault, Lifetime, RoutineCondition};
 use raftkv_base::limits::ROUTINE_TRIMMED_MAX;
-use raftkv_base::{LeaseId, Revision};
 
 use super::draft::{Draft, compare, page};
 use super::is_in;
 use super::lifetimes::Mortal;
+use crate::prelude::*;
 
 impl Draft<'_> {
     pub fn perform(&mut self, instruction: &Instruction) -> Result<InstructionResult, ErrorCode> {

@@ -3,13 +3,10 @@
 //! This is the model of that rule; `checkers::transactions` compares the answers with it. Above the limit on sessions, the one
 //! that was used least recently expires. A run stays far below the limits on their results.
 
-use std::collections::BTreeMap;
-
+use raftkv_api::WriteId;
 use raftkv_api::access::UserId;
-use raftkv_api::{ErrorCode, WriteId};
-use raftkv_base::{LogIndex, SessionId};
 
-use super::Answer;
+use crate::prelude::*;
 
 #[derive(Default)]
 pub struct SessionModel {

@@ -2,12 +2,11 @@
 //!
 //! `record_bytes` only defines the unit: the memory of one key with its value. The sums are the model's own.
 
-use raftkv_api::Found;
-use raftkv_base::Revision;
 use raftkv_base::limits::EXPIRY_OVERHEAD_BYTES;
 use raftkv_kv::record_bytes;
 
 use super::State;
+use crate::prelude::*;
 
 /// Upper bounds on the memory that the history needs beside keys and values: for a revision, for each of its changes, and for the
 /// index. The index has the last version of each key, and one in `INDEX_STRIDE` of the others.

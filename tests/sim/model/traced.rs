@@ -1,6 +1,8 @@
 //! The effects of some unique writes, under any number and in any session.
 
-use raftkv_api::{Outcome, Request, Written};
+use raftkv_api::Written;
+
+use crate::prelude::*;
 
 #[derive(Debug)]
 pub struct TracedWrite {

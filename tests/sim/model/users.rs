@@ -3,10 +3,9 @@
 //! The log names each credential by a number, its *caller*. Users and credentials take their numbers from one series, whose order
 //! is part of the data format.
 
-use std::collections::{BTreeMap, BTreeSet};
+use raftkv_api::access::{AccessChange, AccessMode, NewUser, Quota, Rule, Secret, UserId};
 
-use bytes::Bytes;
-use raftkv_api::access::{AccessChange, AccessMode, Caller, NewUser, Quota, Rule, Secret, UserId};
+use crate::prelude::*;
 
 const BUILT_IN_ROLES: [&str; 6] = ["root", "home", "scripts", "monitor", "backup", "compact"];
 

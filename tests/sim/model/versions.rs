@@ -1,10 +1,6 @@
 //! Every version that each key of the model has ever had.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use raftkv_api::{Found, KeyRange};
-use raftkv_base::{LeaseId, Revision};
+use crate::prelude::*;
 
 pub struct Version {
     pub revision: Revision,

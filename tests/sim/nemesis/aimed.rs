@@ -1,17 +1,8 @@
 //! Faults that choose their nodes by role: the leader, its successor, its learners, or the largest minority of the voters.
 
-use raftkv_api::Request;
-use raftkv_base::Member;
-
 use super::FaultEnd;
-use crate::chance::Chance;
-use crate::checkers::Verdict;
 use crate::disk::has_unfinished_snapshot;
-use crate::faults::Fault;
-use crate::operator::slot_of;
-use crate::plan::{MILLI, SECOND};
-use crate::trace::Kind;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 /// Mostly longer than the bound on the time without writes, so that a leader must give way.
 const HANG_MIN: Time = 12 * SECOND;

@@ -4,24 +4,14 @@
 
 mod aimed;
 
-use raftkv_api::access::Caller;
-use raftkv_api::{IfNotLeading, Request};
 use raftkv_base::limits::LEASE_DRIFT_PERCENT;
-use raftkv_base::{Moment, NodeId, Random};
 use raftkv_disk::DiskRates;
 use raftkv_interthread::events::{FromNet, LoopId, Origin, ReplyAddress, RequestHandle, Requester};
 use raftkv_replica::MemoryUse;
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::event_sink::EventSink as _;
 
-use super::chance::Chance;
-use super::checkers::Verdict;
-use super::faults::Fault;
-use super::features::Feature;
-use super::node::Actor;
-use super::plan::{MILLI, Nemesis, SECOND};
-use super::trace::Kind;
-use super::world::{Event, Time, World};
+use crate::prelude::*;
 
 /// Largest drift of any clock. So no two clocks differ by more than the drift bound of leases: 95 is less than a tenth
 /// below 105.

@@ -3,11 +3,10 @@
 //! The keys and the handshakes use real randomness, but only the lengths of their bytes affect a run. These lengths are constant:
 //! Ed25519's signatures have one size, unlike ECDSA's, and each run has its own session tickets.
 
-use std::collections::BTreeMap;
-
-use raftkv_base::NodeId;
 use raftkv_tls::{Certificates, TlsFiles, TlsSession, node_name};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, PKCS_ED25519};
+
+use crate::prelude::*;
 
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,

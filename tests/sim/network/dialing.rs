@@ -3,16 +3,12 @@
 //! Such a listener, like a proxy without a backend, never closes its connections. Only the dialing node's deadline ends them.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 
 use raftkv_net::network::{Acceptor, OnResolved};
 use simulated_sockets::{Host, SharedKernel};
 
-use super::{NetworkEvent, OWN_PORT, ProcessId};
-use crate::chance::Chance;
-use crate::faults::Fault;
-use crate::plan::{MILLI, SECOND};
-use crate::world::{Event, Time, World};
+use super::{NetworkEvent, OWN_PORT};
+use crate::prelude::*;
 
 const VACANT: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1));
 const SILENT: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 2));

@@ -1,9 +1,6 @@
 //! Passes the events between the loops of a process and its other threads, and notes what the checkers need to know of them.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use raftkv_api::{ErrorCode, Outcome, Reply};
-use raftkv_base::{InstanceId, LogIndex, Moment, NodeId, Term};
+use raftkv_api::Reply;
 use raftkv_interthread::events::{FromNet, LoopId, Outbox, ReplyAddress, ToNet};
 use raftkv_interthread::status::NodeCondition;
 use raftkv_raft::{Body, Message};
@@ -14,17 +11,11 @@ use super::dialing::LookUp;
 use super::loop_thread::Output;
 use super::shown::Shown;
 use super::stale_images::restore_staleness;
-use super::{NodeNet, OWN_PORT, ProcessId};
+use super::{NodeNet, OWN_PORT};
+use crate::checkers::memory;
 use crate::checkers::shares::Shares;
-use crate::checkers::{Verdict, ensure, memory};
 use crate::client::is_about_cluster;
-use crate::faults::Fault;
-use crate::features::Feature;
-use crate::node::{Actor, ProcessState};
-use crate::operator::slot_of;
-use crate::plan::{Plan, SECOND};
-use crate::trace::Kind;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 /// Two for each of the nine agents that log in.
 const ABANDONED_LOGINS_MAX: usize = 18;

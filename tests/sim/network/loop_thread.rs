@@ -4,23 +4,18 @@
 //! clock. It can't reach the world, so it leaves its [`Output`]s in a thread-local list.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
-use std::sync::Arc;
-use std::time::Duration;
 
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
-use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::events::{Deliver, FromNet, ReplyAddress};
 use raftkv_net::inspection::{LoopStep, observe_with};
 use raftkv_net::network::OnResolved;
 use raftkv_net::{Net, NetLimits};
 use simulated_sockets::{Call, SharedKernel};
 
-use crate::checkers::{Verdict, Violation, ensure, memory};
-use crate::faults::Fault;
-use crate::operator::slot_of;
+use crate::checkers::memory;
+use crate::prelude::*;
 use crate::threads::{self, SimThread};
 
 /// A look at all connections costs about as much as a turn.

@@ -3,16 +3,11 @@
 //! Consensus must tolerate any network, but TCP neither repeats nor reorders bytes. So these faults take a message on its way to the
 //! sender's loop. Forwarded requests and their answers rely on TCP, and only a drill delays them.
 
-use raftkv_base::NodeId;
 use raftkv_interthread::events::{Outbox, ToNet};
 use raftkv_raft::{Body, Message};
 
-use super::{NetworkEvent, ProcessId};
-use crate::chance::Chance;
-use crate::faults::Fault;
-use crate::operator::slot_of;
-use crate::trace::Kind;
-use crate::world::{Event, Time, World};
+use super::NetworkEvent;
+use crate::prelude::*;
 
 #[derive(Default)]
 pub struct HeldMessages {

@@ -24,7 +24,6 @@ pub mod stale_images;
 
 use std::net::{IpAddr, SocketAddr};
 
-use raftkv_base::Random;
 use raftkv_interthread::events::ToNet;
 use raftkv_raft::Message;
 pub use simulated_sockets::ProcessId;
@@ -38,10 +37,7 @@ pub use self::ports::{HTTP_PORT, NodeNet, OWN_PORT};
 use self::scheduling::Scheduler;
 pub use self::settings::PortSettings;
 pub use self::shown::Brief;
-use crate::chance::Chance;
-use crate::checkers::Verdict;
-use crate::plan::Plan;
-use crate::world::World;
+use crate::prelude::*;
 
 pub enum NetworkEvent {
     /// A loop may be due.

@@ -3,13 +3,8 @@
 //! In a plan with an anchor, no operator tells any node of a move. Otherwise each start of a node has the current addresses in its
 //! options.
 
-use std::sync::Arc;
-
-use super::super::faults::Fault;
-use super::super::plan::MILLI;
-use super::super::rejoins::Standing;
-use super::super::trace::Kind;
-use super::super::world::World;
+use crate::prelude::*;
+use crate::rejoins::Standing;
 
 impl World {
     /// Only an operator changes the URLs of a named member.

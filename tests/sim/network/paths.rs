@@ -2,8 +2,7 @@
 
 use simulated_sockets::SharedKernel;
 
-use crate::faults::Fault;
-use crate::world::World;
+use crate::prelude::*;
 
 pub struct Paths {
     kernel: SharedKernel,

@@ -1,8 +1,5 @@
 //! Builds the event loops of a process for both ports, as the server does, and ends them.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use raftkv_http::{Site, open_connection, port_limits};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{KnownMembers, PeerCredit};
@@ -15,7 +12,7 @@ use simulated_sockets::Host;
 use super::exchange::Observed;
 use super::loop_thread::{self, LoopThread, Output, ToWorld};
 use super::settings::{lowered_limits, own_limits};
-use crate::world::World;
+use crate::prelude::*;
 
 pub const OWN_PORT: u16 = 1;
 pub const HTTP_PORT: u16 = 2;

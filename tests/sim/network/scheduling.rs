@@ -3,19 +3,11 @@
 //! A pause of a process stops each loop in the middle of its next turn, if that turn has enough calls. So a loop can read the clock or
 //! the state before a pause, and use the result after it.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use raftkv_base::Moment;
 use simulated_sockets::PollId;
 
 use super::loop_thread::{Blocked, Context, LoopLoad, LoopThread, Output};
-use super::{HTTP_PORT, NetworkEvent, ProcessId};
-use crate::chance::Chance;
-use crate::checkers::{Verdict, ensure};
-use crate::faults::Fault;
-use crate::plan::{MICRO, MILLI};
-use crate::world::{Event, Time, World};
+use super::{HTTP_PORT, NetworkEvent};
+use crate::prelude::*;
 
 /// The longest time between two turns of an HTTP loop that has work. The state changes meanwhile, as between the slices of a read.
 const HTTP_TURN_GAP_MAX: Time = 20 * MILLI;

@@ -1,14 +1,11 @@
 //! The settings of the ports and of the kernel that a seed draws. Small buffers and budgets reach the code that continues a read,
 //! a write or a turn.
 
-use raftkv_base::Random;
 use raftkv_base::lowered_limits::lowered;
 use raftkv_net::NetLimits;
 use raftkv_tls::TlsMode;
 
-use crate::chance::Chance;
-use crate::features::Feature;
-use crate::plan::{Plan, SECOND};
+use crate::prelude::*;
 
 /// One seed in so many has TLS, which makes a run several times as long.
 const SEEDS_PER_TLS: u64 = 16;

@@ -1,11 +1,9 @@
 //! Events and requests as single lines, for people who read a trace.
 
-use std::fmt;
-
-use bytes::Bytes;
-use raftkv_api::{Operation, Request};
 use raftkv_interthread::events::FromNet;
 use raftkv_raft::{Body, Message};
+
+use crate::prelude::*;
 
 /// An event on one line.
 pub struct Shown<'a>(pub &'a FromNet);

@@ -1,10 +1,7 @@
 //! The events between the actors of a process. Events in one channel arrive in order; chance decides the order between
 //! channels.
 
-use std::collections::VecDeque;
-
 use raftkv_auth::logins::PasswordJob;
-use raftkv_base::Random;
 use raftkv_interthread::audit::AuditEvent;
 use raftkv_interthread::events::ToNet;
 use raftkv_interthread::script_jobs::ScriptJob;
@@ -13,10 +10,8 @@ use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::event_sink::EventSink;
 use raftkv_workers::wal::WalEvent;
 
-use super::super::chance::{Chance, Delay};
-use super::super::plan::MILLI;
-use super::super::world::Time;
-use super::Actor;
+use crate::chance::Delay;
+use crate::prelude::*;
 
 /// The events that one actor has sent to another.
 pub struct Channel<T> {

@@ -2,12 +2,7 @@
 
 use raftkv_disk::DiskFault;
 
-use super::super::chance::Chance;
-use super::super::faults::Fault;
-use super::super::plan::SECOND;
-use super::super::trace::Kind;
-use super::super::world::{Event, Time, World};
-use super::{Actor, ProcessState};
+use crate::prelude::*;
 
 impl World {
     /// Kills the process in the middle of its work.

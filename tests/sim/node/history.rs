@@ -7,18 +7,13 @@
 //! | at both | everything, if the history is large beside its memory |
 //! | at any other time | everything, while its own memory is short |
 
-use std::collections::BTreeSet;
-
-use raftkv_base::{LogIndex, NodeId, Revision, Role, Space};
+use raftkv_base::Space;
 use raftkv_workers::background::BackgroundEvent;
 
-use super::ProcessState;
-use crate::checkers::Verdict;
 use crate::checkers::past::NodeHistory;
 use crate::checkers::retention::{Decision, Proposer, decisions_in};
 use crate::model::sizes::data_limit_of;
-use crate::operator::slot_of;
-use crate::world::World;
+use crate::prelude::*;
 
 /// A load keeps the whole history if it needs less than this share of the memory, in percent.
 const LOADED_PERCENT_MIN: u64 = 40;

@@ -1,16 +1,12 @@
 //! The memory of a node. Its use is modelled from the data and the history, and its limit can change.
 
 use parking_lot::Mutex;
-use raftkv_base::Moment;
 use raftkv_replica::MemoryLimits;
 use raftkv_workers::host::memory::data_share;
 use raftkv_workers::host::memory_gauge::MemoryGauge;
 
-use crate::chance::Chance;
-use crate::faults::Fault;
 use crate::nemesis::FaultEnd;
-use crate::plan::SECOND;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 pub const AMPLE_MEMORY_BYTES: u64 = 64 << 30;
 

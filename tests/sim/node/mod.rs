@@ -24,13 +24,8 @@ mod shortages;
 mod start;
 mod turns;
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
-use raftkv_base::{InstanceId, LogIndex, Moment, NodeId, Random, Role, Term};
 use raftkv_disk::{DiskRates, MemoryDisk};
 use raftkv_redis::ScriptWork;
-use raftkv_replica::Replica;
 use raftkv_workers::background::{Background, BackgroundEvent};
 use raftkv_workers::consensus::Consensus;
 use raftkv_workers::wal::WalWork;
@@ -40,13 +35,12 @@ use self::history::HistoryFacts;
 use self::memory::{AMPLE_MEMORY_BYTES, ModelledMemory};
 pub use self::settings::url_of;
 use self::shortages::Shortages;
-use super::chance::Chance;
-use super::checkers::commit::Commit;
-use super::clock::Clock;
-use super::network::NodeNet;
-use super::plan::{Plan, Program, SECOND};
-use super::rejoins::Directory;
-use super::world::{Time, World};
+use crate::checkers::commit::Commit;
+use crate::clock::Clock;
+use crate::network::NodeNet;
+use crate::plan::Program;
+use crate::prelude::*;
+use crate::rejoins::Directory;
 
 pub const CLUSTER_NAME: &str = "sim";
 

@@ -1,21 +1,16 @@
 //! Passes the result of each turn of consensus to the checkers.
 
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
-use raftkv_base::{EntryKind, LogIndex, Members, Role};
 use raftkv_replica::jobs::NodeRequest;
 use raftkv_workers::background::BackgroundEvent;
 use raftkv_workers::wal::WalEvent;
 
-use super::super::checkers::lease::Lease;
-use super::super::checkers::retention::{Decision, decisions_in};
-use super::super::checkers::transactions::CommitPosition;
-use super::super::checkers::{Verdict, completeness, ensure, levels, members, memory, state};
-use super::super::faults::Fault;
-use super::super::features::Feature;
-use super::super::operator::slot_of;
-use super::super::trace::Kind;
-use super::super::world::World;
-use super::{ProcessState, Seen};
+use super::Seen;
+use crate::checkers::lease::Lease;
+use crate::checkers::retention::{Decision, decisions_in};
+use crate::checkers::transactions::CommitPosition;
+use crate::checkers::{completeness, levels, members, memory, state};
+use crate::prelude::*;
 
 /// A node evicts no history if it would stay below this share of its memory, even with a delete that copies all data into the history.
 const EVICTION_PERCENT_MIN: u64 = 75;

@@ -1,14 +1,11 @@
 //! The worker that runs scripts. A random time passes before a job, and another one before its results.
 
-use bytes::Bytes;
 use raftkv_redis::{Abort, CommandRunner, Interpreter, RespValue, Script};
 use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::event_sink::EventSink;
 
-use super::super::faults::Fault;
-use super::super::world::World;
-use super::Actor;
 use super::channels::take_due;
+use crate::prelude::*;
 
 /// Runs lists of commands, such as `INCR,?;GET,?`, and returns their replies. Each `?` takes the next key or argument.
 pub struct NoLua;

@@ -1,13 +1,10 @@
 //! The options with which the operator starts a node.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use raftkv_api::access::Secret;
 use raftkv_api::release::UpgradeHold;
 use raftkv_base::limits::{CHANGE_METADATA_LEVEL, CLUSTER_MEMBERS_MAX, PROMISE_MAX};
 use raftkv_base::url::{Scheme, Url};
-use raftkv_base::{ClusterId, InstanceId, LogIndex, Member, MemberProfile, Members, NodeId, OptionNames, Random};
+use raftkv_base::{ClusterId, MemberProfile, OptionNames};
 use raftkv_disk::DataDir;
 use raftkv_interthread::audit::AuditScope;
 use raftkv_replica::limits::REJOIN_SILENCE_MIN;
@@ -16,9 +13,7 @@ use raftkv_workers::assembly::{CoreSettings, ReplicaSettings, RequiredLogins};
 use raftkv_workers::consensus::CompressionPolicy;
 use raftkv_workers::host::memory_watch::MemoryWatch;
 
-use crate::features::Feature;
-use crate::operator::slot_of;
-use crate::world::World;
+use crate::prelude::*;
 
 /// The date at which the nodes' clocks show 0, in ms since 1970.
 const CLOCK_ZERO_MS: u64 = 1_700_000_000_000;

@@ -1,9 +1,6 @@
 //! How a process starts. The production code recovers the log, and the actors are built around the result. The checkers
 //! compare the result with what was durable.
 
-use std::sync::Arc;
-
-use raftkv_base::{InstanceId, Members};
 use raftkv_disk::{DataDir, OpenError, OpenedLog, RecoveryReport, WalSettings, Wanted};
 use raftkv_interthread::SharedState;
 use raftkv_net::Me;
@@ -13,17 +10,14 @@ use raftkv_workers::host::memory_watch::MemoryWatch;
 
 use super::history::StateOrigin;
 use super::scripts::NoLua;
-use super::{Actors, CLUSTER_NAME, Channels, ProcessState, Running, Seen, log_terms};
-use crate::chance::Chance;
+use super::{Actors, CLUSTER_NAME, Channels, Running, Seen, log_terms};
 use crate::checkers::backups::check_time;
 use crate::checkers::disk_record::DiskStep;
+use crate::checkers::levels;
 use crate::checkers::recovery::Start;
-use crate::checkers::{Verdict, levels};
-use crate::faults::Fault;
 use crate::network::NodeNet;
-use crate::plan::{Program, SECOND};
-use crate::trace::Kind;
-use crate::world::{Event, World};
+use crate::plan::Program;
+use crate::prelude::*;
 
 impl World {
     pub fn start(&mut self, at: usize) {

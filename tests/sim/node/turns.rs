@@ -2,26 +2,21 @@
 
 use std::cell::Cell;
 
-use raftkv_api::{LeaseCommand, Request};
-use raftkv_base::{LeaseId, Revision};
 use raftkv_interthread::events::FromNet;
 use raftkv_raft::Persist;
 use raftkv_workers::background::BackgroundEvent;
 use raftkv_workers::consensus::{AfterTurn, ConsensusEvent};
 use raftkv_workers::end::End;
 
-use super::super::chance::{Chance, PerMillion};
-use super::super::checkers::disk_record::DiskStep;
-use super::super::checkers::retention::compaction_of;
-use super::super::checkers::{Verdict, Violation, durable, ensure, recovery};
-use super::super::disk::{has_unfinished_snapshot, unsynced_log};
-use super::super::faults::Fault;
-use super::super::plan::{Nemesis, SnapshotPlan};
-use super::super::trace::Kind;
-use super::super::world::{Event, Time, World};
 use super::channels::take_due;
 use super::history::StateOrigin;
-use super::{Actor, ProcessState};
+use crate::chance::PerMillion;
+use crate::checkers::disk_record::DiskStep;
+use crate::checkers::retention::compaction_of;
+use crate::checkers::{durable, recovery};
+use crate::disk::{has_unfinished_snapshot, unsynced_log};
+use crate::plan::SnapshotPlan;
+use crate::prelude::*;
 
 fn request_of(event: &ConsensusEvent) -> Option<&Request> {
     let ConsensusEvent::FromNet(FromNet::Request { request, .. } | FromNet::Forwarded { request, .. }) = event else {

@@ -1,9 +1,5 @@
 //! Adds the settings and the faults that each feature of a seed needs.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-use raftkv_base::Random;
 use raftkv_base::limits::{
     MEMBER_CHANGES_LEVEL, PEER_PROTOCOL_LEVEL, PROFILES_LEVEL, REDIS_LEVEL, WINDOW_BYTES_MAX, WINDOW_MESSAGES_MAX,
     WRITE_LISTS_LEVEL,
@@ -11,13 +7,10 @@ use raftkv_base::limits::{
 use raftkv_replica::{AutoCompaction, RetentionPolicy};
 
 use super::swarm::draw_damages;
-use super::{
-    ChangePlan, Damages, DistantNode, EtcdPlan, Load, MILLI, NEVER, Nemesis, Plan, Program, RejoinPlan, SECOND,
-};
-use crate::chance::Chance;
-use crate::drills::Drill;
+use super::{ChangePlan, Damages, DistantNode, EtcdPlan, Load, Program, RejoinPlan};
 use crate::features::Feature::{self, *};
 use crate::features::Features;
+use crate::prelude::*;
 
 const KIB: u64 = 1024;
 

@@ -12,22 +12,17 @@
 mod features;
 mod swarm;
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
 use raftkv_api::release::UpgradeHold;
-use raftkv_base::Random;
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_disk::Pace;
 use raftkv_raft::LeaderLeaseConfig;
 use raftkv_replica::{HistoryBudget, RetentionPolicy};
 
-use crate::chance::{Chance, Delay, PerMillion};
-use crate::drills::Drill;
-use crate::features::{Feature, Features};
+use crate::chance::{Delay, PerMillion};
+use crate::features::Features;
 use crate::limits::Limits;
 use crate::network::PortSettings;
-use crate::world::Time;
+use crate::prelude::*;
 
 pub const MICRO: Time = 1_000;
 pub const MILLI: Time = 1_000_000;

@@ -1,20 +1,16 @@
 //! Draws the cluster of a seed, its settings, and the kinds of its faults.
 
-use std::time::Duration;
-
-use raftkv_base::Random;
 use raftkv_base::limits::{LEASE_DRIFT_PERCENT, PROMISE_MAX, SNAPSHOT_PART_BYTES};
 use raftkv_disk::Pace;
 use raftkv_raft::LeaderLeaseConfig;
 use raftkv_replica::HistoryBudget;
 
-use super::{Damages, Delays, EtcdPlan, Load, MICRO, MILLI, Nemesis, NetworkPlan, Plan, SECOND, SnapshotPlan};
-use crate::chance::{Chance, Delay, PerMillion};
-use crate::drills::Drill;
-use crate::features::Feature;
+use super::{Damages, Delays, EtcdPlan, Load, NetworkPlan, SnapshotPlan};
+use crate::chance::{Delay, PerMillion};
 use crate::features::Features;
 use crate::limits;
 use crate::network::PortSettings;
+use crate::prelude::*;
 
 impl Plan {
     pub(super) fn draw_swarm(random: &mut Random, load: Load) -> Plan {

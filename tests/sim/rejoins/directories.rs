@@ -1,20 +1,11 @@
 //! The directories that the operator has taken from a node, and how they return.
 
-use std::collections::BTreeSet;
 use std::mem::replace;
 
-use raftkv_base::{LogIndex, Member, Term};
 use raftkv_disk::MemoryDisk;
 
-use super::super::chance::Chance;
-use super::super::checkers::durable::Shadow;
-use super::super::faults::Fault;
-use super::super::features::Feature;
-use super::super::node::ProcessState;
-use super::super::operator::slot_of;
-use super::super::plan::{MILLI, SECOND};
-use super::super::trace::Kind;
-use super::super::world::World;
+use crate::checkers::durable::Shadow;
+use crate::prelude::*;
 
 /// A directory that no process uses. The fields are those of `Node`.
 pub struct Directory {

@@ -4,18 +4,9 @@
 //! and must commit nothing. Then the old directories return, and the cluster must serve again.
 
 use raftkv_base::limits::REJOIN_LEVEL;
-use raftkv_base::{LogIndex, Member, Members};
 
-use super::super::chance::Chance;
-use super::super::checkers::members::is_quorum;
-use super::super::checkers::{Verdict, ensure};
-use super::super::faults::Fault;
-use super::super::features::Feature;
-use super::super::operator::slot_of;
-use super::super::plan::SECOND;
-use super::super::trace::Kind;
-use super::super::world::{Event, Time, World};
 use super::{Standing, VolumeEvent};
+use crate::prelude::*;
 
 /// An outage lasts this much longer than the silence after which a rejoin could begin.
 const OUTAGE: Time = 4 * SECOND;

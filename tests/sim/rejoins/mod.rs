@@ -15,17 +15,8 @@ mod ending;
 mod two_processes;
 mod window;
 
-use raftkv_base::{LogIndex, Member, Random};
-
 pub use self::directories::{Directory, Standing};
-use super::chance::Chance;
-use super::checkers::Verdict;
-use super::checkers::members::is_quorum;
-use super::faults::Fault;
-use super::network::ProcessId;
-use super::operator::slot_of;
-use super::plan::{MILLI, NEVER, SECOND};
-use super::world::{Event, Time, World};
+use crate::prelude::*;
 
 /// No directory returns in this last part of the faults. A leader may act on a request of a directory that has just gone. The
 /// rejoin would then take the vote from a node on which the check of liveness counts.

@@ -10,13 +10,7 @@
 use raftkv_disk::MemoryDisk;
 
 use super::{Directory, LAST_RETURN_BEFORE_END, Standing, VolumeEvent};
-use crate::chance::Chance;
-use crate::faults::Fault;
-use crate::network::ProcessId;
-use crate::operator::slot_of;
-use crate::plan::SECOND;
-use crate::trace::Kind;
-use crate::world::{Event, Time, World};
+use crate::prelude::*;
 
 const SECOND_PROCESS_MAX: Time = 6 * SECOND;
 const HANG_MAX: Time = 8 * SECOND;

@@ -1,13 +1,7 @@
 //! Faults that are aimed at a rejoin. Its two entries take a few milliseconds, so random faults rarely hit them.
 
-use raftkv_base::Members;
-
-use super::super::chance::Chance;
-use super::super::faults::Fault;
-use super::super::operator::slot_of;
-use super::super::plan::{MICRO, MILLI, SECOND};
-use super::super::world::{Event, Time, World};
 use super::{Standing, VolumeEvent};
+use crate::prelude::*;
 
 /// A rejoin in this last part of the faults may stay unknown to its new directory until they end.
 const UNAWARE_BEFORE_END: Time = 12 * SECOND;

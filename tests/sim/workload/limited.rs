@@ -1,20 +1,14 @@
 //! Draws the requests of limited users: every kind, also those that need a role that such a user never has.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
 use raftkv_api::access::{AccessChange, AccessMode, AccessQuery, Permission, Rule};
 use raftkv_api::past::PastQuery;
 use raftkv_api::redis::ScriptCall;
-use raftkv_api::{
-    Instruction, KeyRange, LeaseCommand, MemberChange, Request, RunAdmission, SlowCommand, Transaction, WriteId,
-    WriteRun,
-};
-use raftkv_base::{LogIndex, NodeId};
+use raftkv_api::{MemberChange, RunAdmission, SlowCommand, Transaction, WriteId, WriteRun};
 
-use super::{Workload, draw_ttl};
+use super::draw_ttl;
 use crate::keys::HOME;
 use crate::network::stale_images::stale_image;
+use crate::prelude::*;
 
 impl Workload<'_> {
     pub fn any_request(&mut self) -> Request {

@@ -6,24 +6,13 @@ mod limited;
 pub mod redis;
 mod routines;
 
-use std::time::Duration;
+use raftkv_api::{Comparison, Condition, Expected, Lifetime, Scan, Transaction};
 
-use bytes::Bytes;
-use raftkv_api::access::Caller;
-use raftkv_api::{
-    Action, Comparison, Condition, Expected, KeyRange, LeaseCommand, Lifetime, Operation, Request, Scan, Transaction,
-    Watch,
-};
-use raftkv_base::{LeaseId, Random, Revision};
-
-use crate::chance::Chance;
 use crate::checkers::rights::UNLIMITED;
-use crate::checks::Checks;
 use crate::keys::{BULK_PREFIX, SHARED_KEYS};
 use crate::model::lifetimes::Mortal;
 use crate::model::range_of_prefix;
-use crate::plan::Plan;
-use crate::world::World;
+use crate::prelude::*;
 
 /// Draws one request.
 pub struct Workload<'a> {

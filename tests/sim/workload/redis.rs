@@ -1,9 +1,9 @@
 //! Draws the commands of Redis's clients. Each command states its meaning as an instruction, which the log and the model must confirm.
 
-use raftkv_api::{Expiry, Instruction, InstructionFault, InstructionResult, RoutineCondition};
+use raftkv_api::{Expiry, InstructionFault, RoutineCondition};
 
-use super::{Workload, draw_ttl};
-use crate::chance::Chance;
+use super::draw_ttl;
+use crate::prelude::*;
 
 pub struct RedisCommand {
     /// The words, with spaces between them.

@@ -1,11 +1,11 @@
 //! Draws routines, like those into which a node translates the commands of Redis.
 
 use raftkv_api::routine::ListPart;
-use raftkv_api::{Attribute, Expiry, Instruction, Request, RoutineCondition};
-use raftkv_base::LeaseId;
+use raftkv_api::{Attribute, Expiry, RoutineCondition};
 
-use super::{Workload, draw_ttl};
+use super::draw_ttl;
 use crate::keys::BULK_PREFIX;
+use crate::prelude::*;
 
 impl Workload<'_> {
     pub fn routine(&mut self) -> Request {

@@ -1,10 +1,6 @@
 //! Judges the answers and the refusals of all calls except Watch. `leases`, `locks` and `users` judge the answers of their services.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
 use prost::Message;
-use raftkv_base::LeaseId;
 use raftkv_etcd::messages::etcdserverpb::{CompactionResponse, RangeStreamResponse, ResponseHeader};
 
 use super::channel::Status;
@@ -16,9 +12,8 @@ use super::semantics::{
 };
 use super::users::{EtcdUser, equal_in_rights};
 use crate::checkers::refusals::Refused;
-use crate::checkers::{Verdict, Violation, ensure, excuse, rights};
-use crate::checks::Checks;
-use crate::world::{Time, World};
+use crate::checkers::rights;
+use crate::prelude::*;
 
 const ANSWER: &str = "etcd: an answer shows the state of its revision";
 pub const REFUSAL: &str = "etcd: the model has the reason for a refusal";

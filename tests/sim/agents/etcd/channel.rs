@@ -1,17 +1,12 @@
 //! A connection to the HTTP port of some node, in gRPC or through the JSON gateway. It carries encoded messages.
 
-use std::collections::BTreeMap;
-
-use bytes::{Bytes, BytesMut};
 use raftkv_etcd::Dialect;
 
 use super::gateway;
 use super::http2::Http2Client;
 use super::users::EtcdUser;
 use crate::agents::FIRST_AGENT;
-use crate::chance::Chance;
-use crate::client::Parcel;
-use crate::world::World;
+use crate::prelude::*;
 
 pub type StreamId = u32;
 

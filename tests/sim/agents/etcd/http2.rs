@@ -3,11 +3,10 @@
 //! The client turns the server's table of headers off. It reopens the window of a stream as it reads. Its own
 //! messages are too small to fill a window.
 
-use std::collections::BTreeMap;
-
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut};
 
 use super::channel::{Received, Status, StreamId};
+use crate::prelude::*;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEAD_BYTES: usize = 9;

@@ -4,12 +4,7 @@
 //! Beside the stream, the agent reads the current revision all the time. These *probes* show that the node works, and which events
 //! it has. A stream that stays silent beside quick probes has starved.
 
-use std::collections::VecDeque;
-
-use bytes::Bytes;
 use prost::Message;
-use raftkv_api::Instruction;
-use raftkv_base::Moment;
 use raftkv_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use raftkv_etcd::messages::etcdserverpb::{
     RangeRequest, RangeResponse, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
@@ -27,11 +22,7 @@ use super::session::{EndedCall, EtcdSession};
 use super::users::EtcdUser;
 use super::watches::{ALL_WATCHES, TIMELY, WatchChecker, revision_of};
 use super::workload::EtcdWorkload;
-use crate::chance::Chance;
-use crate::checkers::{Verdict, ensure, excuse};
-use crate::plan::{MILLI, SECOND};
-use crate::trace::Kind;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 /// The id of the cache's watch. No other watch reaches it.
 const CACHE_WATCH: i64 = 1 << 20;

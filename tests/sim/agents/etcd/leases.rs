@@ -1,9 +1,6 @@
 //! Judges the answers of etcd's service Lease. Leases have no revisions, so an answer must fit the model after some entry
 //! between the request and the answer.
 
-use std::time::Duration;
-
-use raftkv_base::{LeaseId, LogIndex};
 use raftkv_etcd::messages::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
@@ -16,11 +13,8 @@ use super::semantics::pairs_at;
 use super::users::lease_id;
 use crate::checkers::early::check_time_left;
 use crate::checkers::reads::left_ms_max;
-use crate::checkers::{Verdict, Violation, ensure, excuse};
-use crate::checks::Checks;
 use crate::model::lifetimes::Mortal;
-use crate::plan::SECOND;
-use crate::world::Time;
+use crate::prelude::*;
 
 const PROPERTY: &str = "etcd: an answer about a lease fits the model";
 

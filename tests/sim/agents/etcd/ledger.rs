@@ -2,20 +2,13 @@
 //!
 //! Each put has a unique value, so the ledger finds its revision in the model. It thus judges a write whose answer is lost, too.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use bytes::Bytes;
-use raftkv_api::access::Caller;
-use raftkv_base::{LogIndex, Revision};
-
 use super::outset::Outset;
 use super::requests::EtcdRequest;
 use super::semantics::{Execution, KvRequest, pairs_at, puts_of, signed, unsigned};
 use super::users::{EtcdUser, equal_in_rights};
-use crate::checkers::{Verdict, ensure, rights};
+use crate::checkers::rights;
 use crate::keys::SHARED_KEYS;
-use crate::model::Model;
+use crate::prelude::*;
 
 const ONCE: &str = "etcd: a write happens once, and only as its answer says";
 

@@ -1,15 +1,11 @@
 //! Judges the answers of etcd's service Lock. A contender wins only while its key exists, and is the oldest one of the queue.
 
-use bytes::Bytes;
-use raftkv_api::Watch;
-use raftkv_base::Revision;
 use raftkv_etcd::messages::v3lockpb::{LockResponse, UnlockResponse};
 
 use super::calls::EtcdCall;
 use super::semantics::unsigned;
-use crate::checkers::{Verdict, ensure};
-use crate::checks::Checks;
-use crate::model::{Model, range_of_prefix};
+use crate::model::range_of_prefix;
+use crate::prelude::*;
 
 const PROPERTY: &str = "etcd: a lock belongs to the oldest contender";
 

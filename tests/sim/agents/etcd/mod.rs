@@ -39,12 +39,8 @@ use self::semantics::signed;
 use self::session::EtcdSession;
 use self::users::EtcdUser;
 use self::workload::{ESSENTIAL_METHODS, EtcdWorkload};
-use crate::chance::Chance;
-use crate::checkers::Verdict;
-use crate::client::Parcel;
 use crate::keys::SHARED_KEYS;
-use crate::plan::{MILLI, SECOND};
-use crate::world::{Event, Phase, World};
+use crate::prelude::*;
 
 /// The agents from this number on are of this kind.
 pub const FIRST_ETCD_AGENT: usize = 50;

@@ -1,16 +1,11 @@
 //! The facts at the start of a call, and the checks of rights and headers that all calls and watches share.
 
-use raftkv_api::Request;
-use raftkv_api::access::Caller;
-use raftkv_base::LogIndex;
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
 
 use super::semantics::{signed, unsigned};
 use crate::checkers::past::Route;
 use crate::checkers::rights::{self, UNLIMITED};
-use crate::checkers::{Verdict, Violation, ensure, excuse};
-use crate::checks::Checks;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 const COMMITTED: &str = "etcd: a header names a committed revision, and never 0";
 

@@ -1,8 +1,5 @@
 //! The requests of etcd's agents except Watch, and their encoding.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
 use prost::Message;
 use raftkv_etcd::messages::etcdserverpb::{
     AuthenticateRequest, CompactionRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest,
@@ -14,6 +11,7 @@ use super::locks::LOCK_NAME;
 use super::semantics::KvRequest;
 use super::users::EtcdUser;
 use crate::checkers::rights::Issued;
+use crate::prelude::*;
 
 #[derive(Debug)]
 pub enum EtcdRequest {

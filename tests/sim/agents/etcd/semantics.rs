@@ -3,11 +3,7 @@
 //! The model itself runs the commands that a node has made of the request. So a wrong translation lets the two differ.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use raftkv_api::KeyRange;
-use raftkv_base::Revision;
 use raftkv_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget};
 use raftkv_etcd::messages::etcdserverpb::range_request::{SortOrder, SortTarget};
 pub use raftkv_etcd::messages::etcdserverpb::request_op::Request as KvRequest;
@@ -18,7 +14,8 @@ use raftkv_etcd::messages::etcdserverpb::{
 };
 use raftkv_etcd::messages::mvccpb::KeyValue;
 
-use crate::model::{Model, is_in};
+use crate::model::is_in;
+use crate::prelude::*;
 
 /// The agents may read all values from this key on.
 pub const FIRST_KEY: &str = "k";

@@ -1,7 +1,5 @@
 //! One connection of an agent, with its open calls. The session has each answer judged before its agent sees it.
 
-use std::collections::BTreeMap;
-
 use raftkv_base::limits::WRITE_ORDER_LEVEL;
 use raftkv_etcd::Dialect;
 
@@ -12,13 +10,7 @@ use super::requests::EtcdRequest;
 use super::semantics::is_serializable;
 use super::users::EtcdUser;
 use crate::agents::call::note;
-use crate::chance::Chance;
-use crate::checkers::Violation;
-use crate::faults::Fault;
-use crate::features::Feature;
-use crate::plan::SECOND;
-use crate::trace::Kind;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 pub struct EndedCall {
     pub call: EtcdCall,

@@ -2,21 +2,15 @@
 //!
 //! All other files see whole keys. A session takes the home off each key that it sends, and puts it before each key that it gets.
 
-use bytes::Bytes;
-use raftkv_api::access::Caller;
-use raftkv_api::{Expiry, Instruction, LeaseCommand, Request};
-use raftkv_base::LeaseId;
+use raftkv_api::Expiry;
 use raftkv_etcd::messages::etcdserverpb::AuthenticateResponse;
 use raftkv_etcd::messages::mvccpb::KeyValue;
 
 use super::calls::EtcdCall;
 use super::requests::EtcdRequest;
 use super::semantics::{KvRequest, KvResponse, NO_END, key_range, parts_of, unsigned};
-use crate::chance::Chance;
 use crate::checkers::rights::{Issued, UNLIMITED};
-use crate::checkers::{Verdict, ensure};
-use crate::checks::Checks;
-use crate::world::World;
+use crate::prelude::*;
 
 #[derive(Clone, Debug)]
 pub struct EtcdUser {

@@ -1,10 +1,6 @@
 //! Judges one stream of etcd's service Watch. Each watch gets exactly the model's changes, in whole revisions and in order.
 //! Progress never overtakes an event, and never goes back. An undisturbed node delivers events and progress in time.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
-
-use raftkv_api::Watch;
 use raftkv_etcd::messages::etcdserverpb::watch_create_request::FilterType;
 use raftkv_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use raftkv_etcd::messages::etcdserverpb::{WatchCreateRequest, WatchResponse};
@@ -15,10 +11,7 @@ use super::calls::{HIDDEN, REFUSAL};
 use super::outset::Outset;
 use super::semantics::{NO_END, key_range, pair_at, signed, unsigned};
 use super::users::reading;
-use crate::checkers::{Verdict, Violation, ensure, excuse};
-use crate::checks::Checks;
-use crate::plan::MILLI;
-use crate::world::Time;
+use crate::prelude::*;
 
 const EVENTS: &str = "etcd: a watch has no gap, repetition or reordering";
 const PROGRESS: &str = "etcd: progress neither overtakes an event nor goes back";

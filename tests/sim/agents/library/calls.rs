@@ -2,17 +2,14 @@
 
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
-use raftkv_api::{Applied, KeyRange, Operation, Outcome, Request, Scan};
+use raftkv_api::{Applied, Scan};
 use raftkv_client::{Client, Error, ScriptWriter};
 
 use super::{draw_below, judge, with_world, within};
 use crate::checkers::past::asked_revision;
 use crate::checkers::replies::revision_of;
-use crate::checkers::{Verdict, ensure};
 use crate::keys::BULK_PREFIX;
-use crate::workload::Workload;
-use crate::world::World;
+use crate::prelude::*;
 
 const ONCE: &str = "library: a write applies once, and only as its result says";
 const READ: &str = "library: the pages of a read have the model's keys";

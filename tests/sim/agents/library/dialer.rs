@@ -1,22 +1,15 @@
 //! The library's connections. They pass each request and answer to the checkers, and often break at the worst moment.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
 
-use bytes::BytesMut;
-use raftkv_api::{IfNotLeading, ReadBy, Reply, Request};
-use raftkv_base::SessionId;
+use raftkv_api::{ReadBy, Reply};
 use raftkv_client::{Channel, Client, ClientSettings, Credentials, Deadline, Dialer, Pipeline};
 
 use super::{draw_below, draw_ms, has_faults, judge, park, with_process, with_world};
 use crate::agents::administrator::root_token;
 use crate::agents::{AnswerKind, Call, FIRST_AGENT};
-use crate::chance::Chance;
-use crate::checkers::Verdict;
-use crate::client::Parcel;
-use crate::model::Answer;
+use crate::prelude::*;
 use crate::threads;
-use crate::world::{Time, World};
 
 /// This name leads to any node. Without it, a client could miss the replacement of all nodes that it knows.
 const LOAD_BALANCER: &str = "any:1";

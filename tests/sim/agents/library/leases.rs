@@ -1,16 +1,11 @@
 //! Programs that hold a lease or the lock for a while. Then they release it, or die.
 
-use std::time::Duration;
-
-use raftkv_api::{ErrorCode, Transaction};
-use raftkv_base::{LeaseId, Revision};
+use raftkv_api::Transaction;
 use raftkv_client::{Client, Error, HeldLease};
 
 use super::{die, draw_below, draw_ms, has_faults, judge, pause, simulated_time, with_process, with_world, within};
-use crate::checkers::ensure;
-use crate::faults::Fault;
 use crate::nemesis::DRIFT_PPM;
-use crate::world::{Time, World};
+use crate::prelude::*;
 
 const TRUST: &str = "library: a holder trusts its lease only as long as the cluster has promised";
 

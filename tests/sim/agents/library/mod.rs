@@ -10,10 +10,8 @@ mod watches;
 
 use std::cell::Cell;
 use std::ptr::NonNull;
-use std::time::Duration;
 
 use raftkv_api::ErrorCode::{NoSpace, RateLimited, UpgradeNeeded};
-use raftkv_base::Moment;
 use raftkv_client::{Client, Error, Scheduler};
 
 pub use self::calls::read_and_write;
@@ -21,13 +19,9 @@ use self::dialer::Sockets;
 pub use self::leases::{hold_lease, hold_lock};
 pub use self::watches::{watch_one, watch_several};
 use super::{Alarm, EventHandler};
-use crate::chance::Chance;
-use crate::checkers::{Verdict, Violation, ensure};
-use crate::client::Parcel;
 use crate::nemesis::DRIFT_PPM;
-use crate::plan::{MILLI, SECOND};
+use crate::prelude::*;
 use crate::threads::{self, SimThread};
-use crate::world::{Phase, Time, World};
 
 /// One round of a program. Its process repeats the round with the same client.
 pub type Program = fn(&mut Client) -> Result<(), Error>;

@@ -1,15 +1,10 @@
 //! Programs that follow a watch, or a set of watches, through all errors. Each watch must deliver the model's changes.
 
-use std::collections::BTreeMap;
-
-use raftkv_api::{ErrorCode, Watch};
-use raftkv_base::Revision;
 use raftkv_client::{Client, Error, WatchEvent, WatchId, WatchSet};
 
 use super::{draw_below, draw_ms, has_faults, judge, pause, with_process, with_world};
 use crate::checkers::watches::Delivery;
-use crate::faults::Fault;
-use crate::workload::Workload;
+use crate::prelude::*;
 
 /// Also returns the highest revision that any client knows.
 fn draw_watch() -> (Watch, Revision) {

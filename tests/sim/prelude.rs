@@ -1,0 +1,35 @@
+//! The vocabulary that most files of the simulator share. A name that belongs to one subject is imported from its own module.
+
+pub use std::collections::{BTreeMap, BTreeSet, VecDeque};
+pub use std::fmt;
+pub use std::sync::Arc;
+pub use std::time::Duration;
+
+pub use bytes::{Bytes, BytesMut};
+pub use raftkv_api::access::Caller;
+pub use raftkv_api::{
+    Action, ErrorCode, Found, IfNotLeading, Instruction, InstructionResult, KeyRange, LeaseCommand, Operation, Outcome,
+    Request, Watch,
+};
+pub use raftkv_base::{
+    Entry, EntryKind, InstanceId, LeaseId, LogIndex, Member, Members, Moment, NodeId, Random, Revision, Role,
+    SessionId, Term,
+};
+pub use raftkv_replica::Replica;
+
+pub use crate::chance::Chance;
+pub use crate::checkers::members::is_quorum;
+pub use crate::checkers::{Verdict, Violation, ensure, excuse};
+pub use crate::checks::Checks;
+pub use crate::client::Parcel;
+pub use crate::drills::Drill;
+pub use crate::faults::Fault;
+pub use crate::features::Feature;
+pub use crate::model::{Answer, Model};
+pub use crate::network::ProcessId;
+pub use crate::node::{Actor, Node, ProcessState};
+pub use crate::operator::slot_of;
+pub use crate::plan::{MICRO, MILLI, NEVER, Nemesis, Plan, SECOND};
+pub use crate::trace::Kind;
+pub use crate::workload::Workload;
+pub use crate::world::{Event, Phase, Time, World};
