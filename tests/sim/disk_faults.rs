@@ -18,7 +18,7 @@ impl World {
         self.nodes[at].shortages.may_report_disk = true;
         self.checks.shadows[at].disk.lose_history(self.checks.model.revision());
         self.availability.full_disks.on_fault(at, self.now + lasts);
-        self.heal_after(lasts, FaultEnd::DiskIsFine { at });
+        self.heal_after(lasts, FaultEnd::DiskIsFine(at));
     }
 
     pub fn disk_fails(&mut self, at: usize, rates: DiskRates) {
@@ -32,7 +32,7 @@ impl World {
         if rates.read_error > 0 {
             self.checks.shadows[at].disk.on_failing_reads(self.now + lasts);
         }
-        self.heal_after(lasts, FaultEnd::DiskIsFine { at });
+        self.heal_after(lasts, FaultEnd::DiskIsFine(at));
     }
 
     /// Notes the faults of the node's disk since the last call. Call this after each step that uses the disk.

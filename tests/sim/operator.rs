@@ -30,8 +30,6 @@ struct Asker {
     /// The open connection, and what was asked there.
     asked: Option<(u32, MemberChange)>,
     input: BytesMut,
-    /// The number of the current wake. Earlier wakes do nothing.
-    wake: u64,
 }
 
 pub struct Operator {
@@ -87,13 +85,13 @@ impl World {
             (self.nodes[at].joins, self.nodes[at].is_absent) = (true, true);
             if self.plan.unstarted == Some(at) {
                 let delay = self.operator.random.skewed(SECOND, 10 * SECOND);
-                self.ask_after(1 + at, delay);
+                self.set_timer(Timer::Asker(1 + at), delay);
             } else if changes.every < NEVER {
                 self.leave_absent(at, SECOND / 2, 10 * SECOND);
             }
         }
         if changes.every < NEVER {
-            self.ask_after(OPERATOR, SECOND);
+            self.set_timer(Timer::Asker(OPERATOR), SECOND);
         }
     }
 
@@ -101,7 +99,7 @@ impl World {
     fn leave_absent(&mut self, at: usize, low: Time, high: Time) {
         self.nodes[at].is_absent = true;
         let delay = self.operator.random.skewed(low, high);
-        self.schedule(delay, Event::Arrive { at });
+        self.schedule(delay, Event::Arrive(at));
     }
 
     pub fn on_arrive(&mut self, at: usize) {
@@ -156,12 +154,12 @@ impl World {
         for member in change.before.all().filter(|member| change.after.get(member.id).is_none()) {
             let at = slot_of(member.id);
             if self.plan.unstarted == Some(at) {
-                self.ask_after(1 + at, SECOND);
+                self.set_timer(Timer::Asker(1 + at), SECOND);
                 continue;
             }
             self.nodes[at].removed = self.checks.shadows[at].instance;
             let delay = self.operator.random.skewed(10 * MILLI, 10 * SECOND);
-            self.schedule(delay, Event::Retire { at });
+            self.schedule(delay, Event::Retire(at));
         }
     }
 
@@ -197,19 +195,12 @@ impl World {
 
     // ---- requests ------------------------------------------------------------------------------------------
 
-    fn ask_after(&mut self, who: usize, delay: Time) {
-        let asker = &mut self.operator.askers[who];
-        asker.wake += 1;
-        let wake = asker.wake;
-        self.schedule(delay, Event::Ask { who: who as u8, wake });
-    }
-
     /// A node with an empty directory has started. It asks until the cluster takes it in, like `node::start::joining`.
     /// Some nodes wait for the operator.
     pub fn ask_to_join(&mut self, at: usize) {
         let is_listed = self.checks.roster.members().is_some_and(|members| members.get(self.nodes[at].id).is_some());
         if self.operator.random.below(4) > 0 || is_listed || self.phase == Phase::Healing {
-            self.ask_after(1 + at, MILLI);
+            self.set_timer(Timer::Asker(1 + at), MILLI);
         }
     }
 
@@ -218,7 +209,7 @@ impl World {
         if self.operator.askers[OPERATOR].asked.is_none() {
             self.checks.roster.allow_changes();
             self.operator.ordered = Some(change);
-            self.ask_after(OPERATOR, 0);
+            self.set_timer(Timer::Asker(OPERATOR), 0);
         }
     }
 
@@ -236,10 +227,7 @@ impl World {
         }
     }
 
-    pub fn on_ask(&mut self, who: usize, wake: u64) {
-        if self.operator.askers[who].wake != wake {
-            return;
-        }
+    pub fn on_ask(&mut self, who: usize) {
         self.end_question(who);
         let change = match who.checked_sub(1) {
             None if self.operator.ordered.is_some() => self.operator.ordered.take(),
@@ -265,7 +253,7 @@ impl World {
         };
         let others: Vec<usize> = (0..self.plan.nodes).filter(|at| self.nodes[*at].is_up() && at + 1 != who).collect();
         let Some((change, at)) = change.zip(self.operator.pick(&others)) else {
-            return self.ask_after(who, SECOND / 10);
+            return self.set_timer(Timer::Asker(who), SECOND / 10);
         };
         self.trace.note(self.now, 0, Kind::Ask, who as u64, format_args!("n{} for {change:?}", at + 1));
         if let MemberChange::Remove { id } | MemberChange::Demote { id } = change {
@@ -277,7 +265,7 @@ impl World {
         let conn = self.open_connection(self.clients.len() + who, at);
         self.operator.askers[who].asked = Some((conn, change));
         self.send_to_server(conn, Parcel::Bytes(bytes.freeze()));
-        self.ask_after(who, WAIT_MAX);
+        self.set_timer(Timer::Asker(who), WAIT_MAX);
     }
 
     fn end_question(&mut self, who: usize) {
@@ -298,7 +286,7 @@ impl World {
             SECOND
         };
         let reply = match parcel {
-            Parcel::Closed => return self.ask_after(who, pause),
+            Parcel::Closed => return self.set_timer(Timer::Asker(who), pause),
             Parcel::Bytes(bytes) => {
                 asker.input.extend_from_slice(bytes);
                 raftkv_wire::take_reply(&mut asker.input, &mut None).expect("a node sends intact answers")
@@ -316,10 +304,10 @@ impl World {
         }
         if who == OPERATOR || refusal.is_some() {
             let delay = self.operator.random.within(pause / 2, pause * 3 / 2);
-            self.ask_after(who, delay);
+            self.set_timer(Timer::Asker(who), delay);
         } else if !self.faults_are_on {
             // Until then, the node repeats its request, like a late copy of it.
-            self.operator.askers[who].wake += 1;
+            self.cancel_timer(Timer::Asker(who));
         }
     }
 

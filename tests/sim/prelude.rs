@@ -32,4 +32,4 @@ pub use crate::operator::slot_of;
 pub use crate::plan::{MICRO, MILLI, NEVER, Nemesis, Plan, SECOND};
 pub use crate::trace::Kind;
 pub use crate::workload::Workload;
-pub use crate::world::{Event, Phase, Time, World};
+pub use crate::world::{Event, Phase, ProcessEvent, Time, Timer, World};

@@ -32,65 +32,22 @@ pub type Time = u64;
 
 /// A scheduled event. Nodes are numbered from 0.
 pub enum Event {
-    Wake {
-        at: u8,
-        epoch: u32,
-        actor: Actor,
-    },
-    Started {
-        at: usize,
-        epoch: u32,
-    },
-    Restart {
-        at: usize,
-        epoch: u32,
-    },
-    Resume {
-        at: usize,
-        epoch: u32,
-    },
-    /// The node is killed in the middle of its work. `while_it` says what it does.
-    Shot {
-        at: usize,
-        epoch: u32,
-        while_it: Fault,
-    },
+    /// It does nothing if the process has ended.
+    Process(ProcessId, ProcessEvent),
+    /// With the number of the timer's setting. It does nothing if the timer has a later setting.
+    Timer(Timer, u64),
     Network(NetworkEvent),
-    ClientWake {
-        client: u8,
-        wake: u64,
-    },
-    AgentWake {
-        agent: usize,
-        wake: u64,
-    },
     GreedyBurst(Burst),
     /// Looks at the availability of the cluster.
     Sample,
-    MonitorWake {
-        wake: u64,
-    },
     Nemesis,
     /// A fault that a feature needs.
     Recurring(Nemesis),
-    /// The operator or a new node asks for a change of the members.
-    Ask {
-        who: u8,
-        wake: u64,
-    },
-    /// A new node starts in a slot that was empty.
-    Arrive {
-        at: usize,
-    },
-    /// The node was removed some time ago.
-    Retire {
-        at: usize,
-    },
+    /// A new node starts in this slot, which was empty.
+    Arrive(usize),
+    /// The node in this slot was removed some time ago.
+    Retire(usize),
     Volumes(VolumeEvent),
-    /// The next stage of the drill.
-    Drill {
-        turn: u64,
-    },
     /// The node's clock jumps.
     Hurry {
         at: usize,
@@ -101,6 +58,26 @@ pub enum Event {
     Converged,
     /// Looks at the progress of the election with slow disks.
     SlowElection,
+}
+
+pub enum ProcessEvent {
+    Wake(Actor),
+    Started,
+    Restart,
+    Resume,
+    /// The node is killed in the middle of its work. The fault names that work.
+    Shot(Fault),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Timer {
+    Client(usize),
+    Agent(usize),
+    Monitor,
+    /// The operator or a new node asks for a change of the members.
+    Asker(usize),
+    /// The next stage of the drill.
+    Drill,
 }
 
 /// The scheduled events, in order.
@@ -144,6 +121,8 @@ pub struct World {
     pub plan: Plan,
     pub now: Time,
     pub queue: Queue,
+    /// The number of the last setting of each timer.
+    pub timers: BTreeMap<Timer, u64>,
     pub random: Random,
     pub nodes: Vec<Node>,
     pub network: Network,
@@ -185,6 +164,7 @@ impl World {
         World {
             now: 0,
             queue,
+            timers: BTreeMap::new(),
             nodes,
             conns: Connections::new(&network),
             network,
@@ -219,8 +199,19 @@ impl World {
         self.queue.push(self.now + delay, event);
     }
 
-    pub fn schedule_at(&mut self, due: Time, event: Event) {
-        self.queue.push(due, event);
+    /// Schedules an event for the present process in slot `at`.
+    pub fn schedule_for(&mut self, at: usize, delay: Time, event: ProcessEvent) {
+        self.schedule(delay, Event::Process(self.process_in(at), event));
+    }
+
+    /// Replaces the earlier setting of `timer`.
+    pub fn set_timer(&mut self, timer: Timer, delay: Time) {
+        self.cancel_timer(timer);
+        self.schedule(delay, Event::Timer(timer, self.timers[&timer]));
+    }
+
+    pub fn cancel_timer(&mut self, timer: Timer) {
+        *self.timers.entry(timer).or_default() += 1;
     }
 
     /// Whether the clients and the agents must begin no request now. Steady requests would hide work that only a request sets off.
@@ -271,7 +262,7 @@ impl World {
             self.schedule(self.plan.nemesis_every, Event::Nemesis);
         }
         if self.plan.drill.is_some() {
-            self.schedule(SECOND, Event::Drill { turn: 0 });
+            self.set_timer(Timer::Drill, SECOND);
         } else {
             self.start_monitor(2 * SECOND);
         }
@@ -313,34 +304,30 @@ impl World {
 
     fn on_event(&mut self, event: Event) -> Verdict {
         match event {
-            Event::Wake { at, epoch, actor } => self.on_wake(usize::from(at), epoch, actor)?,
+            Event::Process(process, _) if process != self.process_in(process.at) => {}
+            Event::Process(ProcessId { at, .. }, event) => match event {
+                ProcessEvent::Wake(actor) => self.on_wake(at, actor)?,
+                ProcessEvent::Started => self.on_started(at)?,
+                ProcessEvent::Restart => self.on_restart(at),
+                ProcessEvent::Resume => self.go_on(at),
+                ProcessEvent::Shot(_) if !self.faults_are_on || self.is_in_lull() => {}
+                ProcessEvent::Shot(while_it) => self.on_shot(at, while_it),
+            },
+            Event::Timer(timer, setting) if setting != self.timers[&timer] => {}
+            Event::Timer(Timer::Client(who), _) => self.on_client_wake(who)?,
+            Event::Timer(Timer::Agent(who), _) => self.on_agent_wake(who)?,
+            Event::Timer(Timer::Monitor, _) => self.on_monitor_wake()?,
+            Event::Timer(Timer::Asker(who), _) => self.on_ask(who),
+            Event::Timer(Timer::Drill, _) => self.on_drill()?,
             Event::Network(event) => self.on_network_event(event)?,
-            Event::ClientWake { client, wake } => self.on_client_wake(usize::from(client), wake)?,
-            Event::Started { at, epoch } if self.nodes[at].epoch == epoch => self.on_started(at)?,
-            Event::Restart { at, epoch } if self.nodes[at].epoch == epoch => {
-                self.tally.count(Fault::Restarted);
-                self.maybe_upgrade(at);
-                self.start(at);
-            }
-            Event::Resume { at, epoch } if self.nodes[at].epoch == epoch => self.go_on(at),
-            Event::Shot { at, epoch, while_it } => {
-                if self.nodes[at].epoch == epoch && self.faults_are_on && !self.is_in_lull() {
-                    self.on_shot(at, while_it);
-                }
-            }
-            Event::Started { .. } | Event::Restart { .. } | Event::Resume { .. } => {}
-            Event::MonitorWake { wake } => self.on_monitor_wake(wake)?,
             Event::Recurring(nemesis) => self.on_recurring(nemesis),
-            Event::AgentWake { agent, wake } => self.on_agent_wake(agent, wake)?,
             Event::GreedyBurst(burst) => self.on_greedy_burst(burst),
             Event::Sample => self.on_sample()?,
-            Event::Nemesis => self.on_nemesis()?,
-            Event::Ask { who, wake } => self.on_ask(usize::from(who), wake),
-            Event::Arrive { at } => self.on_arrive(at),
-            Event::Retire { at } => self.on_retire(at),
-            Event::Drill { turn } => self.on_drill(turn)?,
+            Event::Nemesis => self.on_nemesis(),
+            Event::Arrive(at) => self.on_arrive(at),
+            Event::Retire(at) => self.on_retire(at),
             Event::Hurry { at, by } => self.on_hurry(at, by),
-            Event::Heal(healing) => self.on_heal(*healing)?,
+            Event::Heal(healing) => self.on_heal(*healing),
             Event::Volumes(event) => self.on_volume_event(event)?,
             Event::FaultsEnd => self.end_faults_with_rejoins()?,
             Event::Converged => self.check_converged()?,

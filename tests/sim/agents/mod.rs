@@ -86,7 +86,7 @@ trait Behaviour {
 pub type Agent = Box<dyn EventHandler>;
 
 pub trait EventHandler {
-    fn on_wake(&mut self, world: &mut World, wake: u64) -> Verdict;
+    fn on_wake(&mut self, world: &mut World) -> Verdict;
 
     fn on_parcel(&mut self, world: &mut World, conn: u32, parcel: &Parcel) -> Verdict;
 
@@ -98,25 +98,8 @@ pub trait EventHandler {
     }
 }
 
-/// The timer of an agent. Only its last setting counts.
-struct Alarm {
-    who: usize,
-    wake: u64,
-}
-
-impl Alarm {
-    fn set(&mut self, world: &mut World, pause: Time) {
-        self.wake += 1;
-        world.schedule(pause, Event::AgentWake { agent: self.who, wake: self.wake });
-    }
-
-    fn is_current(&self, wake: u64) -> bool {
-        self.wake == wake
-    }
-}
-
 struct FrameAgent {
-    alarm: Alarm,
+    who: usize,
     behaviour: Box<dyn Behaviour>,
     conn: Option<u32>,
     input: BytesMut,
@@ -133,7 +116,7 @@ impl FrameAgent {
     fn retry_later(&mut self, world: &mut World) {
         self.hang_up(world);
         let pause = world.random.within(20 * MILLI, 400 * MILLI);
-        self.alarm.set(world, pause);
+        world.set_timer(Timer::Agent(self.who), pause);
     }
 
     fn connect(&mut self, world: &mut World) -> u32 {
@@ -147,7 +130,7 @@ impl FrameAgent {
             let allowed = world.reachable();
             let at = wanted.unwrap_or_else(|| allowed[world.random.index(allowed.len())]);
             let certificate = world.root_certificate().and(self.behaviour.certificate());
-            world.open_connection_as(FIRST_AGENT + self.alarm.who, at, certificate)
+            world.open_connection_as(FIRST_AGENT + self.who, at, certificate)
         })
     }
 
@@ -157,14 +140,19 @@ impl FrameAgent {
             if !world.faults_are_on {
                 self.hang_up(world);
             }
-            return self.alarm.set(world, world.plan.agent_idle_pause);
+            return world.set_timer(Timer::Agent(self.who), world.plan.agent_idle_pause);
         }
         let (conn, request) = (self.connect(world), self.behaviour.request(world));
         let mut out = BytesMut::new();
-        raftkv_wire::encode_request(self.alarm.wake, &request, ReadBy::Any.if_not_leading(&request), &mut out);
+        raftkv_wire::encode_request(
+            world.timers[&Timer::Agent(self.who)],
+            &request,
+            ReadBy::Any.if_not_leading(&request),
+            &mut out,
+        );
         world.send_to_server(conn, Parcel::Bytes(out.freeze()));
         let wait = if let Request::Changes(poll) = &request { poll.wait.as_nanos() as Time } else { 0 };
-        self.alarm.set(world, wait + world.plan.agent_timeout);
+        world.set_timer(Timer::Agent(self.who), wait + world.plan.agent_timeout);
         let mut call = Call::begin(world, conn, request);
         self.behaviour.complete_call(&mut call);
         world.checks.transactions.on_sent(call.sender, &call.request);
@@ -185,7 +173,7 @@ impl FrameAgent {
             AnswerKind::OfStore => {
                 self.behaviour.check(world, &call, answer)?;
                 let pause = self.behaviour.on_answer(world, &call, answer)?;
-                self.alarm.set(world, pause);
+                world.set_timer(Timer::Agent(self.who), pause);
             }
         }
         Ok(())
@@ -193,10 +181,8 @@ impl FrameAgent {
 }
 
 impl EventHandler for FrameAgent {
-    fn on_wake(&mut self, world: &mut World, wake: u64) -> Verdict {
-        if self.alarm.is_current(wake) {
-            self.ask(world);
-        }
+    fn on_wake(&mut self, world: &mut World) -> Verdict {
+        self.ask(world);
         Ok(())
     }
 
@@ -223,7 +209,7 @@ impl EventHandler for FrameAgent {
     fn on_node_started(&mut self, world: &mut World, at: usize) {
         if self.behaviour.on_node_started(world, at) {
             self.hang_up(world);
-            self.alarm.set(world, 0);
+            world.set_timer(Timer::Agent(self.who), 0);
         }
     }
 }
@@ -240,7 +226,7 @@ impl World {
         if self.plan.has(Feature::Routines) {
             self.add_agents([Counter::default(), Counter::default()]);
             for _ in 0..2 {
-                self.add_agent(|alarm| RedisClient { alarm, connection: None });
+                self.add_agent(|who| RedisClient { who, connection: None });
             }
         }
         if self.plan.has(Feature::EtcdClients) {
@@ -278,21 +264,21 @@ impl World {
     fn add_agents(&mut self, behaviours: impl IntoIterator<Item = impl Behaviour + 'static>) {
         for behaviour in behaviours {
             let behaviour = Box::new(behaviour);
-            self.add_agent(|alarm| FrameAgent { alarm, behaviour, conn: None, input: BytesMut::new(), call: None });
+            self.add_agent(|who| FrameAgent { who, behaviour, conn: None, input: BytesMut::new(), call: None });
         }
     }
 
     fn add_programs(&mut self, programs: &[Program]) {
         for program in programs {
-            self.add_agent(|alarm| Process::new(alarm, *program));
+            self.add_agent(|who| Process::new(who, *program));
         }
     }
 
-    fn add_agent<A: EventHandler + 'static>(&mut self, new: impl FnOnce(Alarm) -> A) {
-        let mut alarm = Alarm { who: self.agents.len(), wake: 0 };
+    fn add_agent<A: EventHandler + 'static>(&mut self, new: impl FnOnce(usize) -> A) {
+        let who = self.agents.len();
         let pause = self.random.within(20 * MILLI, 400 * MILLI);
-        alarm.set(self, pause);
-        self.agents.push(Box::new(new(alarm)));
+        self.set_timer(Timer::Agent(who), pause);
+        self.agents.push(Box::new(new(who)));
     }
 
     /// A node mostly replays its log within milliseconds, so a request at a random time would hardly meet that state.
@@ -302,11 +288,11 @@ impl World {
         }
     }
 
-    pub fn on_agent_wake(&mut self, who: usize, wake: u64) -> Verdict {
+    pub fn on_agent_wake(&mut self, who: usize) -> Verdict {
         if who >= FIRST_ETCD_AGENT {
             return self.with_etcd_agent(who, EtcdAgent::on_wake);
         }
-        self.with_agent(who, |agent, world| agent.on_wake(world, wake))
+        self.with_agent(who, |agent, world| agent.on_wake(world))
     }
 
     pub fn on_parcel_for_agent(&mut self, who: usize, conn: u32, parcel: &Parcel) -> Verdict {

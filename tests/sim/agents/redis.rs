@@ -6,7 +6,7 @@
 
 use raftkv_api::Expiry;
 
-use super::{AGENTS_USER, Alarm, AnswerKind, Call, EventHandler, FIRST_AGENT};
+use super::{AGENTS_USER, AnswerKind, Call, EventHandler, FIRST_AGENT};
 use crate::checkers::order::Order;
 use crate::checkers::scripts::{COUNTER, LAST_TAG};
 use crate::model::State;
@@ -25,7 +25,7 @@ enum AwaitedReply {
 }
 
 pub struct RedisClient {
-    pub(super) alarm: Alarm,
+    pub(super) who: usize,
     pub connection: Option<RedisConnection>,
 }
 
@@ -181,8 +181,8 @@ fn explain(world: &mut World, call: &Call, fits: impl Fn(&InstructionResult) -> 
 }
 
 impl EventHandler for RedisClient {
-    fn on_wake(&mut self, world: &mut World, _: u64) -> Verdict {
-        self.alarm.set(world, PERIOD - world.now % PERIOD);
+    fn on_wake(&mut self, world: &mut World) -> Verdict {
+        world.set_timer(Timer::Agent(self.who), PERIOD - world.now % PERIOD);
         let has_work = world.faults_are_on && world.has_its_users();
         let leaves = !has_work || world.random.below(12) == 0;
         if let Some(connection) = self.connection.take_if(|connection| leaves || connection.awaited.len() > 8) {
@@ -195,7 +195,7 @@ impl EventHandler for RedisClient {
             let allowed = world.reachable();
             let at = allowed[world.random.index(allowed.len())];
             let certificate = world.root_certificate().and(Some(AGENTS_USER));
-            let conn = world.open_connection_as(FIRST_AGENT + self.alarm.who, at, certificate);
+            let conn = world.open_connection_as(FIRST_AGENT + self.who, at, certificate);
             RedisConnection { conn, ..RedisConnection::default() }
         });
         for _ in 0..world.random.within(1, 5) {

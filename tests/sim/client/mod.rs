@@ -62,8 +62,6 @@ pub struct Client {
     resends: Resends,
     /// For a client that speaks lines: the keys of a listing that is not complete yet.
     listed: Vec<Bytes>,
-    /// The number of the current wake. Earlier wakes do nothing.
-    wake: u64,
     /// After the faults: the client's write has succeeded.
     pub is_content: bool,
 }
@@ -99,7 +97,6 @@ impl Client {
             order: Order::default(),
             resends: Resends::default(),
             listed: Vec::new(),
-            wake: 0,
             is_content: false,
         }
     }
@@ -211,17 +208,8 @@ fn recorded_outcome(outcome: Outcome) -> history::Outcome {
 }
 
 impl World {
-    fn wake_client(&mut self, who: usize, delay: Time) {
-        self.clients[who].wake += 1;
-        let wake = self.clients[who].wake;
-        self.schedule(delay, Event::ClientWake { client: who as u8, wake });
-    }
-
     /// Connects, sends a request or gives up, whichever is due.
-    pub fn on_client_wake(&mut self, who: usize, wake: u64) -> Verdict {
-        if self.clients[who].wake != wake {
-            return Ok(());
-        }
+    pub fn on_client_wake(&mut self, who: usize) -> Verdict {
         let Some(conn) = self.clients[who].conn else {
             self.connect(who);
             return Ok(());
@@ -249,7 +237,7 @@ impl World {
             self.ask(who, conn, wants);
         }
         let think = self.plan.think.draw(&mut self.clients[who].random);
-        self.wake_client(who, think);
+        self.set_timer(Timer::Client(who), think);
         Ok(())
     }
 
@@ -263,7 +251,7 @@ impl World {
         self.trace.note(self.now, 0, Kind::Connect, who as u64, format_args!("client {who} to n{}", at + 1));
         self.clients[who].conn = Some(self.open_connection(who, at));
         let think = self.plan.think.draw(&mut self.clients[who].random);
-        self.wake_client(who, think);
+        self.set_timer(Timer::Client(who), think);
     }
 
     fn pipelined_max_of(&self, who: usize) -> usize {
@@ -328,7 +316,7 @@ impl World {
             self.close_to_server(conn);
         }
         let pause = self.clients[who].random.within(5 * MILLI, SECOND / 5);
-        self.wake_client(who, pause);
+        self.set_timer(Timer::Client(who), pause);
         Ok(())
     }
 

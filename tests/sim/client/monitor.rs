@@ -31,8 +31,6 @@ pub struct Monitor {
     start: RoundStart,
     /// The processes that ran in the place of a voter without its directory, when the round began.
     without_vote: Vec<ProcessId>,
-    /// The number of the current wake. Earlier wakes do nothing.
-    wake: u64,
 }
 
 struct NodeAnswers {
@@ -114,16 +112,11 @@ impl World {
         for node in std::mem::take(&mut self.monitor.nodes) {
             self.close_to_server(node.conn);
         }
-        self.wake_monitor(pause);
+        self.set_timer(Timer::Monitor, pause);
     }
 
-    fn wake_monitor(&mut self, delay: Time) {
-        self.monitor.wake += 1;
-        self.schedule(delay, Event::MonitorWake { wake: self.monitor.wake });
-    }
-
-    pub fn on_monitor_wake(&mut self, wake: u64) -> Verdict {
-        if wake != self.monitor.wake || !matches!(self.phase, Phase::Safety | Phase::Healing) {
+    pub fn on_monitor_wake(&mut self) -> Verdict {
+        if !matches!(self.phase, Phase::Safety | Phase::Healing) {
             return Ok(());
         }
         if !self.monitor.nodes.is_empty() {
@@ -149,7 +142,7 @@ impl World {
                 members: None,
             });
         }
-        self.wake_monitor(ANSWERS_WITHIN);
+        self.set_timer(Timer::Monitor, ANSWERS_WITHIN);
         Ok(())
     }
 

@@ -51,8 +51,8 @@ impl World {
         }
         // The change must not return from the disk either.
         if has_change {
-            let (delay, epoch) = (self.random.within(100 * MILLI, SECOND), self.nodes[laggard].epoch);
-            self.schedule(delay, Event::Shot { at: laggard, epoch, while_it: Fault::Killed });
+            let delay = self.random.within(100 * MILLI, SECOND);
+            self.schedule_for(laggard, delay, ProcessEvent::Shot(Fault::Killed));
         }
         self.cut(Vec::new());
         self.stage_in(2, 2 * SECOND);

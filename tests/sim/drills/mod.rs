@@ -77,8 +77,6 @@ pub struct Course {
     /// This node stays down while a majority alone must serve.
     pub stays_down: Option<usize>,
     stage: u32,
-    /// Counts the stages. An event that was scheduled for an earlier stage does nothing.
-    turn: u64,
     /// The nodes of this round, chosen by chance or by an election. The drill decides which part each of them has.
     cast: Vec<usize>,
     /// The leader's term at the start of a round with narrow links.
@@ -101,8 +99,8 @@ impl Course {
 }
 
 impl World {
-    pub fn on_drill(&mut self, turn: u64) -> Verdict {
-        let Some(drill) = self.plan.drill.filter(|_| self.faults_are_on && turn == self.course.turn) else {
+    pub fn on_drill(&mut self) -> Verdict {
+        let Some(drill) = self.plan.drill.filter(|_| self.faults_are_on) else {
             return Ok(());
         };
         self.trace.note(self.now, 0, Kind::Nemesis, u64::from(self.course.stage), format_args!("{drill:?}"));
@@ -133,9 +131,7 @@ impl World {
     /// The next stage begins after `delay`, unless an event starts another stage before that.
     fn stage_in(&mut self, stage: u32, delay: Time) {
         self.course.stage = stage;
-        self.course.turn += 1;
-        let turn = self.course.turn;
-        self.schedule(delay, Event::Drill { turn });
+        self.set_timer(Timer::Drill, delay);
     }
 
     /// From now on, the drill blocks these paths and no others.
@@ -365,8 +361,7 @@ impl World {
         let mut cut = across(&[at], &others);
         cut.extend(across(&[self.course.cast[0]], &[self.course.cast[2]]));
         self.cut(cut);
-        let epoch = self.nodes[at].epoch;
-        self.schedule(MILLI, Event::Restart { at, epoch });
+        self.schedule_for(at, MILLI, ProcessEvent::Restart);
         let delay = self.random.within(SECOND / 4, SECOND / 2);
         self.stage_in(2, delay);
     }

@@ -29,25 +29,19 @@ const SMALL_FILE_BYTES: u64 = 256;
 /// How a fault ends.
 pub enum FaultEnd {
     Unblock(Vec<(usize, usize)>),
-    /// The rolling partition moves on to the next node.
-    Roll {
-        next: usize,
-    },
+    /// The rolling partition moves on to this slot.
+    Roll(usize),
     Unclog {
         from: usize,
         to: usize,
     },
-    DiskIsFine {
-        at: usize,
-    },
+    DiskIsFine(usize),
     /// The throttled disks use up the allowance of their next period.
     Throttle {
         period: Time,
         until: Time,
     },
-    BuffersFreed {
-        at: usize,
-    },
+    BuffersFreed(usize),
     /// The clients choose their nodes again.
     ReadersFreed,
     /// The deposed leader gets its lead back.
@@ -72,14 +66,12 @@ fn halves(mut nodes: Vec<usize>, random: &mut Random) -> (Vec<usize>, Vec<usize>
 }
 
 impl World {
-    pub fn on_nemesis(&mut self) -> Verdict {
-        if !self.faults_are_on {
-            return Ok(());
+    pub fn on_nemesis(&mut self) {
+        if self.faults_are_on {
+            let next = self.random.within(self.plan.nemesis_every / 4, 2 * self.plan.nemesis_every);
+            self.schedule(next, Event::Nemesis);
+            self.strike_at_random();
         }
-        let next = self.random.within(self.plan.nemesis_every / 4, 2 * self.plan.nemesis_every);
-        self.schedule(next, Event::Nemesis);
-        self.strike_at_random();
-        Ok(())
     }
 
     /// Causes one of the faults in the plan.
@@ -187,27 +179,24 @@ impl World {
     }
 
     pub fn heal_after(&mut self, delay: Time, end: FaultEnd) {
-        if let FaultEnd::DiskIsFine { at } | FaultEnd::BuffersFreed { at } = end {
+        if let FaultEnd::DiskIsFine(at) | FaultEnd::BuffersFreed(at) = end {
             self.availability.conditions[at].on_shortage(self.now + delay);
         }
         self.schedule(delay, Event::Heal(Box::new(end)));
     }
 
-    pub fn on_heal(&mut self, end: FaultEnd) -> Verdict {
-        if !self.faults_are_on {
-            return Ok(());
-        }
+    pub fn on_heal(&mut self, end: FaultEnd) {
         match end {
+            _ if !self.faults_are_on => {}
             FaultEnd::Unblock(pairs) => self.network.paths.unblock(&pairs),
             FaultEnd::Throttle { period, until } => self.stall_for_rest_of_period(period, until),
             FaultEnd::ReadersFreed => self.free_readers(),
             FaultEnd::Reelect(id) => self.transfer_to(Some(id)),
-            FaultEnd::Roll { next } => self.roll(next),
+            FaultEnd::Roll(next) => self.roll(next),
             FaultEnd::Unclog { from, to } => self.network.paths.unclog(from, to),
-            FaultEnd::DiskIsFine { at } => self.nodes[at].mend_disk(),
-            FaultEnd::BuffersFreed { at } => self.nodes[at].memory.change(|figures| figures.filled_percent = 0),
+            FaultEnd::DiskIsFine(at) => self.nodes[at].mend_disk(),
+            FaultEnd::BuffersFreed(at) => self.nodes[at].memory.change(|figures| figures.filled_percent = 0),
         }
-        Ok(())
     }
 
     // ---- network paths -------------------------------------------------------------------------------------
@@ -258,7 +247,7 @@ impl World {
         let lasts = self.random.skewed(100 * MILLI, self.plan.lasts_max.min(2 * SECOND));
         self.cut_off(&[at], lasts);
         if at + 1 < self.plan.nodes {
-            self.heal_after(lasts, FaultEnd::Roll { next: at + 1 });
+            self.heal_after(lasts, FaultEnd::Roll(at + 1));
         }
     }
 
@@ -281,8 +270,8 @@ impl World {
     // ---- processes -----------------------------------------------------------------------------------------
 
     pub fn restart_after(&mut self, at: usize, low: Time, high: Time) {
-        let (delay, epoch) = (self.random.skewed(low, high), self.nodes[at].epoch);
-        self.schedule(delay, Event::Restart { at, epoch });
+        let delay = self.random.skewed(low, high);
+        self.schedule_for(at, delay, ProcessEvent::Restart);
     }
 
     /// An operator's request to each node that believes that it leads. The answer goes nowhere.
@@ -392,13 +381,13 @@ impl World {
         }
         node.paused_until = self.now + lasts;
         node.consensus_paused_until = node.paused_until + self.random.below(MILLI);
-        let (epoch, shown) = (node.epoch, node.clock.now(self.now));
+        let shown = node.clock.now(self.now);
         if let Some(running) = node.running() {
             running.actors.stood_since = Some(shown);
         }
         self.trace.note(self.now, at + 1, Kind::Pause, lasts, format_args!("for {} ms", lasts / MILLI));
         // After all events that came during the pause.
-        self.schedule(lasts + MILLI, Event::Resume { at, epoch });
+        self.schedule_for(at, lasts + MILLI, ProcessEvent::Resume);
         true
     }
 

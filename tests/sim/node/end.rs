@@ -62,9 +62,8 @@ impl World {
         node.process_state = ProcessState::Down;
         node.disk.kill();
         node.epoch += 1;
-        let epoch = node.epoch;
         let delay = self.random.within(SECOND / 20, 2 * SECOND);
-        self.schedule(delay, Event::Restart { at, epoch });
+        self.schedule_for(at, delay, ProcessEvent::Restart);
     }
 
     /// The disk completes no operation before `until`.

@@ -87,6 +87,6 @@ impl World {
         self.checks.refusals.on_memory_short(self.now + lasts);
         self.note_short_memory(at, self.now + lasts);
         self.tally.count(Fault::MemoryShort);
-        self.heal_after(lasts, FaultEnd::BuffersFreed { at });
+        self.heal_after(lasts, FaultEnd::BuffersFreed(at));
     }
 }

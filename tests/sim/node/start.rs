@@ -27,15 +27,16 @@ impl World {
         }
         node.process_state = ProcessState::Starting;
         let delay = self.plan.delays.start.draw(&mut self.random);
-        let epoch = node.epoch;
-        self.schedule(delay, Event::Started { at, epoch });
+        self.schedule_for(at, delay, ProcessEvent::Started);
     }
 
-    /// Gives the node the newest program, without a hold, at one start in three.
-    pub fn maybe_upgrade(&mut self, at: usize) {
+    /// Gives the node the newest program, without a hold, at one restart in three.
+    pub fn on_restart(&mut self, at: usize) {
+        self.tally.count(Fault::Restarted);
         if self.faults_are_on && self.nodes[at].program != Program::NEWEST && self.random.below(3) == 0 {
             self.upgrade(at);
         }
+        self.start(at);
     }
 
     /// Two processes with one id keep the same program, because their peers can't tell their announcements apart.
@@ -194,8 +195,8 @@ impl World {
         self.trace.note(self.now, at + 1, Kind::Refuse, 0, format_args!("{error}"));
         if matches!(error, OpenError::Io(_)) {
             node.process_state = ProcessState::Down;
-            let (delay, epoch) = (self.random.within(SECOND / 10, 2 * SECOND), node.epoch);
-            self.schedule(delay, Event::Restart { at, epoch });
+            let delay = self.random.within(SECOND / 10, 2 * SECOND);
+            self.schedule_for(at, delay, ProcessEvent::Restart);
         } else {
             // The disk has lost so much that recovery can't tell what. The node stays down.
             node.process_state = ProcessState::Refused;

@@ -77,17 +77,14 @@ impl World {
                 wakes.next = Some(due);
                 if !wakes.scheduled.contains(&due) {
                     wakes.scheduled.push(due);
-                    self.queue.push(due, Event::Wake { at: at as u8, epoch, actor });
+                    self.queue.push(due, Event::Process(ProcessId { at, epoch }, ProcessEvent::Wake(actor)));
                 }
             }
         }
     }
 
-    pub fn on_wake(&mut self, at: usize, epoch: u32, actor: Actor) -> Verdict {
+    pub fn on_wake(&mut self, at: usize, actor: Actor) -> Verdict {
         let node = &mut self.nodes[at];
-        if node.epoch != epoch {
-            return Ok(());
-        }
         let stands_until = node.stands_until(actor);
         let ProcessState::Up(running) = &mut node.process_state else { return Ok(()) };
         let wakes = &mut running.wakes[actor as usize];
@@ -219,8 +216,8 @@ impl World {
     }
 
     fn shoot_before(&mut self, at: usize, until: Time, while_it: Fault) {
-        let (due, epoch) = (self.random.within(self.now, until), self.nodes[at].epoch);
-        self.schedule_at(due, Event::Shot { at, epoch, while_it });
+        let delay = self.random.within(0, until - self.now);
+        self.schedule_for(at, delay, ProcessEvent::Shot(while_it));
     }
 
     /// The node works on a snapshot until `until`.

@@ -69,7 +69,7 @@ impl World {
             self.start(at);
         }
         let last = self.checks.matching.last_index();
-        self.schedule(rejoins.silence + OUTAGE, Event::Volumes(VolumeEvent::EndOutage { last }));
+        self.schedule(rejoins.silence + OUTAGE, Event::Volumes(VolumeEvent::EndOutage(last)));
         self.heal();
         Ok(())
     }

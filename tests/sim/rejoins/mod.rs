@@ -30,23 +30,17 @@ pub enum VolumeEvent {
         leader: usize,
         rejoiner: usize,
     },
-    /// The node in slot `at` gets another directory during its rejoin.
-    Exchange {
-        at: usize,
-    },
-    /// The node loses power, and starts again at once.
-    Crash {
-        at: usize,
-    },
+    /// The node in this slot gets another directory during its rejoin.
+    Exchange(usize),
+    /// The node in this slot loses power, and starts again at once.
+    Crash(usize),
     EndSecondProcess,
     /// The machine of a hung process is turned off.
     TurnOff(ProcessId),
     /// The last moment at which directories return.
     Settle,
-    /// The cluster has been without a majority since its longest log ended at `last`.
-    EndOutage {
-        last: LogIndex,
-    },
+    /// The cluster has been without a majority since its longest log ended at this entry.
+    EndOutage(LogIndex),
 }
 
 pub struct VolumeOperator {
@@ -85,14 +79,14 @@ impl World {
 
     pub fn on_volume_event(&mut self, event: VolumeEvent) -> Verdict {
         match event {
-            VolumeEvent::EndOutage { last } => return self.end_outage(last),
+            VolumeEvent::EndOutage(last) => return self.end_outage(last),
             VolumeEvent::EndSecondProcess => self.end_second_process(),
             VolumeEvent::TurnOff(process) => self.turn_off(process),
             _ if self.volumes.rests => {}
             VolumeEvent::Act => self.change_a_volume(),
             VolumeEvent::Strike { leader, rejoiner } => self.strike_rejoin(leader, rejoiner),
-            VolumeEvent::Exchange { at } => self.exchange_rejoiner(at),
-            VolumeEvent::Crash { at } => {
+            VolumeEvent::Exchange(at) => self.exchange_rejoiner(at),
+            VolumeEvent::Crash(at) => {
                 self.leave_down(at, MILLI);
                 self.nodes[at].disk.lose_power();
             }

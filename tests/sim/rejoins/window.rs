@@ -45,7 +45,7 @@ impl World {
         }
         let delay = if self.volumes.one_in(2) { 0 } else { self.volumes.random.skewed(MILLI, lasts) };
         if !self.volumes.one_in(3) {
-            self.schedule(delay, Event::Volumes(VolumeEvent::Exchange { at: rejoiner }));
+            self.schedule(delay, Event::Volumes(VolumeEvent::Exchange(rejoiner)));
         }
     }
 
@@ -53,7 +53,7 @@ impl World {
     fn leave_entry_with_rejoiner(&mut self, leader: usize, rejoiner: usize, election: Time) {
         let sent = self.plan.delays.wake.high + self.plan.network.delay.high;
         self.cut_off(&[leader, rejoiner], sent + election / 4);
-        self.schedule(sent, Event::Volumes(VolumeEvent::Crash { at: leader }));
+        self.schedule(sent, Event::Volumes(VolumeEvent::Crash(leader)));
     }
 
     /// The leader, the rejoiner, and so many other voters that they are a majority only if the rejoiner counts.

@@ -78,7 +78,7 @@ impl EtcdAgent {
             EtcdJob::Finishing(_) => 20 * MILLI,
             _ => world.random.within(10 * MILLI, 400 * MILLI),
         };
-        world.schedule(pause, Event::AgentWake { agent: self.who, wake: 0 });
+        world.set_timer(Timer::Agent(self.who), pause);
     }
 
     fn hang_up(&mut self, world: &mut World) {

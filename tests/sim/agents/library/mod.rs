@@ -18,7 +18,7 @@ pub use self::calls::read_and_write;
 use self::dialer::Sockets;
 pub use self::leases::{hold_lease, hold_lock};
 pub use self::watches::{watch_one, watch_several};
-use super::{Alarm, EventHandler};
+use super::EventHandler;
 use crate::nemesis::DRIFT_PPM;
 use crate::prelude::*;
 use crate::threads::{self, SimThread};
@@ -28,7 +28,7 @@ pub type Program = fn(&mut Client) -> Result<(), Error>;
 
 pub struct Process {
     program: Program,
-    alarm: Alarm,
+    who: usize,
     /// The main thread comes first. A dead process has no thread.
     threads: Vec<SimThread>,
     stalled_until: Time,
@@ -147,10 +147,10 @@ fn main_thread(program: Program) {
 }
 
 impl Process {
-    pub fn new(alarm: Alarm, program: Program) -> Process {
+    pub fn new(who: usize, program: Program) -> Process {
         let spawn = |main| with_process(|_, state| state.spawned.push(SimThread::new(main)));
         Scheduler { spawn, park, unpark_all }.install();
-        Process { program, alarm, threads: Vec::new(), stalled_until: 0, state: ProcessContext::default() }
+        Process { program, who, threads: Vec::new(), stalled_until: 0, state: ProcessContext::default() }
     }
 
     fn run(&mut self, world: &mut World) -> Verdict {
@@ -165,7 +165,7 @@ impl Process {
             self.stalled_until = world.now + world.plan.agent_idle_pause;
         }
         if world.now < self.stalled_until {
-            self.alarm.set(world, self.stalled_until - world.now);
+            world.set_timer(Timer::Agent(self.who), self.stalled_until - world.now);
             return Ok(());
         }
         self.run_threads(world);
@@ -173,7 +173,7 @@ impl Process {
             self.kill(world);
         } else {
             self.threads.retain(|thread| !thread.has_ended());
-            self.alarm.set(world, self.state.wake_at - world.now);
+            world.set_timer(Timer::Agent(self.who), self.state.wake_at - world.now);
         }
         self.state.violation.take().map_or(Ok(()), Err)
     }
@@ -196,22 +196,22 @@ impl Process {
         self.threads.clear();
         self.state.sockets.close_all(world);
         let pause = world.random.below(4 * SECOND);
-        self.alarm.set(world, pause);
+        world.set_timer(Timer::Agent(self.who), pause);
     }
 }
 
 impl EventHandler for Process {
-    fn on_wake(&mut self, world: &mut World, wake: u64) -> Verdict {
-        if !self.alarm.is_current(wake) || (self.threads.is_empty() && !world.faults_are_on) {
+    fn on_wake(&mut self, world: &mut World) -> Verdict {
+        if self.threads.is_empty() && !world.faults_are_on {
             return Ok(());
         }
         if !world.has_its_users() {
-            self.alarm.set(world, world.plan.agent_idle_pause);
+            world.set_timer(Timer::Agent(self.who), world.plan.agent_idle_pause);
             return Ok(());
         }
         if self.threads.is_empty() {
             let program = self.program;
-            self.state = ProcessContext { who: self.alarm.who, ..ProcessContext::default() };
+            self.state = ProcessContext { who: self.who, ..ProcessContext::default() };
             self.threads.push(SimThread::new(move || main_thread(program)));
         }
         self.run(world)
