@@ -259,12 +259,10 @@ impl World {
         if let MemberChange::Remove { id } | MemberChange::Demote { id } = change {
             self.operator.leaving.insert(id);
         }
-        let mut bytes = BytesMut::new();
         let request = Request::ChangeMembers { change: change.clone(), force: false };
-        raftkv_wire::encode_request(0, &request, IfNotLeading::Forward, &mut bytes);
         let conn = self.open_connection(self.clients.len() + who, at);
         self.operator.askers[who].asked = Some((conn, change));
-        self.send_to_server(conn, Parcel::Bytes(bytes.freeze()));
+        self.send_frame(conn, 0, &request, IfNotLeading::Forward);
         self.set_timer(Timer::Asker(who), WAIT_MAX);
     }
 
@@ -280,20 +278,12 @@ impl World {
     pub fn on_parcel_for_asker(&mut self, who: usize, conn: u32, parcel: &Parcel) {
         let asker = &mut self.operator.askers[who];
         let Some((_, change)) = asker.asked.clone().filter(|(open, _)| *open == conn) else { return };
-        let pause = if who == OPERATOR {
-            self.plan.changes.map_or(SECOND, |changes| changes.every.min(SECOND))
-        } else {
-            SECOND
-        };
-        let reply = match parcel {
-            Parcel::Closed => return self.set_timer(Timer::Asker(who), pause),
-            Parcel::Bytes(bytes) => {
-                asker.input.extend_from_slice(bytes);
-                raftkv_wire::take_reply(&mut asker.input, &mut None).expect("a node sends intact answers")
-            }
-        };
-        let Some((_, reply)) = reply else { return };
-        let refusal = reply.result.err();
+        let changes = self.plan.changes.filter(|_| who == OPERATOR);
+        let pause = changes.map_or(SECOND, |changes| changes.every.min(SECOND));
+        let Parcel::Bytes(bytes) = parcel else { return self.set_timer(Timer::Asker(who), pause) };
+        asker.input.extend_from_slice(bytes);
+        let Some((_, answer)) = take_frame(&mut asker.input) else { return };
+        let refusal = answer.err();
         let shown = refusal.as_ref().map_or("done".to_string(), ToString::to_string);
         self.trace.note(self.now, 0, Kind::Answer, who as u64, format_args!("to {change:?}: {shown}"));
         self.end_question(who);

@@ -21,7 +21,7 @@ pub use crate::chance::Chance;
 pub use crate::checkers::members::is_quorum;
 pub use crate::checkers::{Verdict, Violation, ensure, excuse};
 pub use crate::checks::Checks;
-pub use crate::client::Parcel;
+pub use crate::client::{Parcel, take_frame};
 pub use crate::drills::Drill;
 pub use crate::faults::Fault;
 pub use crate::features::Feature;

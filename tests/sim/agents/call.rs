@@ -39,8 +39,8 @@ pub enum AnswerKind {
 }
 
 pub fn note(world: &mut World, conn: u32, kind: Kind, what: &dyn std::fmt::Debug) {
-    let who = world.conns[conn as usize].client - FIRST_AGENT;
-    let node = world.conns[conn as usize].at + 1;
+    let who = world.conns[conn].client - FIRST_AGENT;
+    let node = world.conns[conn].at + 1;
     world.trace.note(world.now, 0, kind, who as u64, format_args!("agent {who} at n{node}: {what:?}"));
 }
 
@@ -49,7 +49,7 @@ impl Call {
         note(world, conn, Kind::Ask, &request);
         world.asked += 1;
         Call {
-            applied: world.applied_by(world.conns[conn as usize].at),
+            applied: world.applied_by(world.conns[conn].at),
             promised_until: if let Request::LeaseTimeLeft(id) = request {
                 world.checks.early.promised_until(id)
             } else {
@@ -58,7 +58,7 @@ impl Call {
             request,
             sender: UNLIMITED,
             conn,
-            route: Route { at: world.conns[conn as usize].at, sent_at: world.now },
+            route: Route { at: world.conns[conn].at, sent_at: world.now },
             floor: world.checks.linear.floor(),
             committed: world.checks.commit.last(),
             acknowledged: world.checks.transactions.acknowledged(),

@@ -121,7 +121,7 @@ impl FrameAgent {
 
     fn connect(&mut self, world: &mut World) -> u32 {
         let wanted = self.behaviour.wanted_node(world);
-        let is_misplaced = self.conn.zip(wanted).is_some_and(|(conn, at)| world.conns[conn as usize].at != at);
+        let is_misplaced = self.conn.zip(wanted).is_some_and(|(conn, at)| world.conns[conn].at != at);
         if self.call.is_some() || is_misplaced || world.random.below(16) == 0 {
             self.hang_up(world);
         }
@@ -143,14 +143,8 @@ impl FrameAgent {
             return world.set_timer(Timer::Agent(self.who), world.plan.agent_idle_pause);
         }
         let (conn, request) = (self.connect(world), self.behaviour.request(world));
-        let mut out = BytesMut::new();
-        raftkv_wire::encode_request(
-            world.timers[&Timer::Agent(self.who)],
-            &request,
-            ReadBy::Any.if_not_leading(&request),
-            &mut out,
-        );
-        world.send_to_server(conn, Parcel::Bytes(out.freeze()));
+        let number = world.timers[&Timer::Agent(self.who)];
+        world.send_frame(conn, number, &request, ReadBy::Any.if_not_leading(&request));
         let wait = if let Request::Changes(poll) = &request { poll.wait.as_nanos() as Time } else { 0 };
         world.set_timer(Timer::Agent(self.who), wait + world.plan.agent_timeout);
         let mut call = Call::begin(world, conn, request);
@@ -195,15 +189,11 @@ impl EventHandler for FrameAgent {
             _ if self.call.is_some() => self.retry_later(world),
             _ => self.hang_up(world),
         }
-        match raftkv_wire::take_reply(&mut self.input, &mut None).expect("a node sends intact answers") {
-            Some((_, mut reply)) => {
-                if let Ok(outcome) = &mut reply.result {
-                    self.behaviour.complete_outcome(outcome);
-                }
-                self.on_answer(world, &reply.result.map_err(|error| error.code))
-            }
-            None => Ok(()),
+        let Some((_, mut answer)) = take_frame(&mut self.input) else { return Ok(()) };
+        if let Ok(outcome) = &mut answer {
+            self.behaviour.complete_outcome(outcome);
         }
+        self.on_answer(world, &answer.map_err(|error| error.code))
     }
 
     fn on_node_started(&mut self, world: &mut World, at: usize) {

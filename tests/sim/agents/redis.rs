@@ -203,7 +203,7 @@ impl EventHandler for RedisClient {
         }
         let cut = 1 + world.random.index(connection.output.len() - 1);
         for part in [connection.output.split_to(cut), connection.output.split()] {
-            world.send_to_server(connection.conn, Parcel::Bytes(part.freeze()));
+            world.send_to_server(connection.conn, &part);
         }
         Ok(())
     }

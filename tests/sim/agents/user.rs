@@ -86,7 +86,7 @@ impl UserAgent {
             // A node that knows no users yet ignores a login.
             Ok(Outcome::LoggedIn(identity)) if identity.user.is_empty() => Ok(()),
             Ok(_) => {
-                let caller = world.conns[call.conn as usize].caller;
+                let caller = world.conns[call.conn].caller;
                 let home = world.checks.logins.on_accepted(&self.secret, caller)?;
                 if home != self.home {
                     *self = UserAgent { home, ..UserAgent::new(self.name, self.job) };

@@ -22,16 +22,14 @@ impl World {
         let is_due = sent_at.max(self.availability.gap.written_at) + PROBE_INTERVAL <= self.now;
         let Some(leader) = self.leader_slot().filter(|_| is_due && !self.is_silent_phase()) else { return };
         if let Some(conn) = conn {
-            if self.conns[conn as usize].at == leader && self.now < sent_at + ANSWER_WITHIN {
+            if self.conns[conn].at == leader && self.now < sent_at + ANSWER_WITHIN {
                 return;
             }
             self.close_to_server(conn);
         }
         let request = Request::Write(Operation::Delete { key: Bytes::from_static(b"probe") });
-        let mut bytes = BytesMut::new();
-        raftkv_wire::encode_request(0, &request, IfNotLeading::Refuse, &mut bytes);
         let conn = self.open_connection(MONITOR, leader);
-        self.send_to_server(conn, Parcel::Bytes(bytes.freeze()));
+        self.send_frame(conn, 0, &request, IfNotLeading::Refuse);
         self.availability.probe = Probe { conn: Some(conn), sent_at: self.now, input: BytesMut::new() };
     }
 
@@ -42,11 +40,10 @@ impl World {
         }
         if let Parcel::Bytes(bytes) = parcel {
             probe.input.extend_from_slice(bytes);
-            let answer = raftkv_wire::take_reply(&mut probe.input, &mut None).expect("a node sends intact answers");
-            let Some((_, reply)) = answer else { return };
-            if reply.result.is_ok() {
+            let Some((_, answer)) = take_frame(&mut probe.input) else { return };
+            if answer.is_ok() {
                 self.availability.gap.written_at = self.now;
-            } else if reply.result.is_err_and(|error| error.code == ErrorCode::NoSpace)
+            } else if answer.is_err_and(|error| error.code == ErrorCode::NoSpace)
                 && let Err(violation) =
                     self.availability.full_disks.on_probe_refused(probe.sent_at, self.now, self.checks.commit.last())
             {

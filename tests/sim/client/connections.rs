@@ -1,6 +1,6 @@
 //! The clients' ends of their connections: simulated sockets, with TLS in some runs.
 //!
-//! A client sends and gets [`Parcel`]s, and never waits for its socket. Chance decides how it closes a connection.
+//! A client sends bytes, gets [`Parcel`]s, and never waits for its socket. Chance decides how it closes a connection.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,7 +20,7 @@ use crate::prelude::*;
 /// No process listens here.
 const VACANT_PORT: u16 = 9;
 
-/// What a client sends or gets.
+/// The input of a client.
 #[derive(Debug)]
 pub enum Parcel {
     Bytes(Bytes),
@@ -32,7 +32,7 @@ pub struct Connections {
     all: Vec<Conn>,
     by_address: BTreeMap<SocketAddr, u32>,
     poller: Box<dyn Poller>,
-    poll_id: PollId,
+    pub poll_id: PollId,
     chunk: Vec<u8>,
 }
 
@@ -125,26 +125,22 @@ impl Connections {
         Connections { all: Vec::new(), by_address: BTreeMap::new(), poller, poll_id, chunk: vec![0; 64 * 1024] }
     }
 
-    pub fn poll_id(&self) -> PollId {
-        self.poll_id
-    }
-
     pub fn with_address(&self, address: SocketAddr) -> Option<u32> {
         self.by_address.get(&address).copied()
     }
 }
 
-impl Index<usize> for Connections {
+impl Index<u32> for Connections {
     type Output = Conn;
 
-    fn index(&self, conn: usize) -> &Conn {
-        &self.all[conn]
+    fn index(&self, conn: u32) -> &Conn {
+        &self.all[conn as usize]
     }
 }
 
-impl IndexMut<usize> for Connections {
-    fn index_mut(&mut self, conn: usize) -> &mut Conn {
-        &mut self.all[conn]
+impl IndexMut<u32> for Connections {
+    fn index_mut(&mut self, conn: u32) -> &mut Conn {
+        &mut self.all[conn as usize]
     }
 }
 
@@ -170,10 +166,8 @@ impl World {
         let source = if client == GREEDY_CLIENT { GREEDY_ADDRESS } else { Ipv4Addr::LOCALHOST.into() };
         let address = SocketAddr::new(self.network.dialing.ip_of(&self.nodes[at].address()), self.port_for(client, at));
         let socket = self.network.client_host(source).connect(address).unwrap();
-        self.conns
-            .poller
-            .register(socket.descriptor(), Token(conn as usize), Interest::READABLE | Interest::WRITABLE)
-            .unwrap();
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        self.conns.poller.register(socket.descriptor(), Token(conn as usize), interest).unwrap();
         let local = self.network.kernel.lock().local_address(socket.descriptor()).unwrap();
         self.conns.by_address.insert(local, conn);
         self.network.vouch_for(local, certificate);
@@ -203,19 +197,24 @@ impl World {
         Some(Box::new(self.network.authority.as_mut()?.dial(certificate, self.nodes[at].id)))
     }
 
-    pub fn send_to_server(&mut self, conn: u32, parcel: Parcel) {
-        let Parcel::Bytes(bytes) = parcel else { return self.close_to_server(conn) };
-        if let Some(end) = &mut self.conns[conn as usize].end {
-            end.unsent.extend_from_slice(&bytes);
+    pub fn send_to_server(&mut self, conn: u32, bytes: &[u8]) {
+        if let Some(end) = &mut self.conns[conn].end {
+            end.unsent.extend_from_slice(bytes);
             end.flush();
         }
+    }
+
+    pub fn send_frame(&mut self, conn: u32, number: u64, request: &Request, if_not_leading: IfNotLeading) {
+        let mut frame = BytesMut::new();
+        raftkv_wire::encode_request(number, request, if_not_leading, &mut frame);
+        self.send_to_server(conn, &frame);
     }
 
     /// The client gets no further parcel from this connection.
     pub fn close_to_server(&mut self, conn: u32) {
         let close = [Close::Whole, Close::Reset, Close::Half][self.random.index(3)];
-        self.conns[conn as usize].closed.get_or_insert((self.now, close));
-        self.conns[conn as usize].flush();
+        self.conns[conn].closed.get_or_insert((self.now, close));
+        self.conns[conn].flush();
     }
 
     pub fn serve_client_sockets(&mut self) -> Verdict {
@@ -230,7 +229,7 @@ impl World {
 
     /// The checkers of the other clients judge the times of their answers.
     fn maybe_stall_client(&mut self, conn: u32) {
-        let Conn { client, end: Some(end), .. } = &mut self.conns[conn as usize] else { return };
+        let Conn { client, end: Some(end), .. } = &mut self.conns[conn] else { return };
         let may_stall = (*client < self.plan.clients || *client == GREEDY_CLIENT) && self.plan.drill.is_none();
         if may_stall && self.faults_are_on && !end.is_stalled && self.random.below(64) == 0 {
             end.is_stalled = true;
@@ -241,7 +240,7 @@ impl World {
     }
 
     pub fn end_client_stall(&mut self, conn: u32) -> Verdict {
-        self.conns[conn as usize].end.iter_mut().for_each(|end| end.is_stalled = false);
+        self.conns[conn].end.iter_mut().for_each(|end| end.is_stalled = false);
         self.serve_client_socket(conn)
     }
 
@@ -260,7 +259,7 @@ impl World {
         open.flush();
         let parcels = [(!input.is_empty()).then(|| Parcel::Bytes(input.freeze())), has_ended.then_some(Parcel::Closed)];
         for parcel in parcels.into_iter().flatten() {
-            if self.conns[conn as usize].closed.is_none() {
+            if self.conns[conn].closed.is_none() {
                 self.on_parcel_for_client(conn, parcel)?;
             }
         }
@@ -286,7 +285,7 @@ impl World {
     pub fn leaked_connection(&self, at: usize, time: Time) -> Option<usize> {
         let kernel = self.network.kernel.lock();
         let open = kernel.remote_addresses(self.process_in(at)).filter_map(|address| self.conns.with_address(address));
-        let mut conns = open.map(|conn| &self.conns[conn as usize]);
+        let mut conns = open.map(|conn| &self.conns[conn]);
         conns.find(|conn| conn.closed.is_some_and(|(closed_at, _)| closed_at <= time)).map(|conn| conn.client)
     }
 }

@@ -3,6 +3,12 @@
 use super::{Client, Speech};
 use crate::prelude::*;
 
+/// Takes the next complete answer from `input`, with the number of its request.
+pub fn take_frame(input: &mut BytesMut) -> Option<(u64, raftkv_api::Answer)> {
+    let (number, reply) = raftkv_wire::take_reply(input, &mut None).expect("a node sends intact answers")?;
+    Some((number, reply.result))
+}
+
 impl Client {
     pub(super) fn encode(&self, number: u64, request: &Request, if_not_leading: IfNotLeading, out: &mut BytesMut) {
         match self.speech {
@@ -20,9 +26,8 @@ impl Client {
     pub(super) fn take_answer(&mut self) -> Option<(Option<u64>, Answer)> {
         match self.speech {
             Speech::Frames => {
-                let answer = raftkv_wire::take_reply(&mut self.input, &mut None).expect("a node sends intact answers");
-                let (number, reply) = answer?;
-                Some((Some(number), reply.result.map_err(|error| error.code)))
+                let (number, answer) = take_frame(&mut self.input)?;
+                Some((Some(number), answer.map_err(|error| error.code)))
             }
             Speech::Lines => self.take_line_answer().map(|answer| (None, answer)),
         }
@@ -61,8 +66,8 @@ impl Client {
     }
 }
 
-fn found(value: Bytes) -> raftkv_api::Found {
-    raftkv_api::Found { value: value.into(), create_revision: Revision::ZERO, mod_revision: Revision::ZERO, version: 0 }
+fn found(value: Bytes) -> Found {
+    Found { value: value.into(), create_revision: Revision::ZERO, mod_revision: Revision::ZERO, version: 0 }
 }
 
 /// Writes the request as a line. The simulator's keys and values need no quotes.

@@ -84,7 +84,7 @@ impl World {
     fn on_past_read(&mut self, who: usize, asked: &Asked, revision: Revision, answer: &Answer) -> Verdict {
         let floor = asked.floor.max(self.clients[who].order.revision());
         let conn = self.clients[who].conn.expect("the answer has come through the open connection");
-        let route = Route { at: self.conns[conn as usize].at, sent_at: asked.at };
+        let route = Route { at: self.conns[conn].at, sent_at: asked.at };
         self.checks.past.on_answer(&self.checks.model, &asked.request, route, floor, answer)?;
         self.tally.add(Fault::PastRead, u64::from(answer.is_ok() && revision < floor));
         self.tally.add(Fault::PastTrimmed, u64::from(*answer == Err(ErrorCode::RevisionCompacted)));

@@ -4,7 +4,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use raftkv_api::{Answer, Applied, ReadBy};
+use raftkv_api::{Applied, ReadBy};
 
 use crate::agents::FIRST_AGENT;
 use crate::checkers::order::Order;
@@ -83,8 +83,7 @@ impl World {
     }
 
     fn send_pipeline(&mut self, at: usize) {
-        let open =
-            Vec::from_iter(self.greedy.connections.keys().copied().filter(|conn| self.conns[*conn as usize].at == at));
+        let open = Vec::from_iter(self.greedy.connections.keys().copied().filter(|conn| self.conns[*conn].at == at));
         let conn = if open.len() < BURST_CONNECTIONS {
             self.open_connection(GREEDY_CLIENT, at)
         } else {
@@ -100,7 +99,7 @@ impl World {
             raftkv_wire::encode_request(number, &request, ReadBy::Any.if_not_leading(&request), &mut out);
             connection.unanswered.push_back((number, request, self.checks.linear.floor()));
             if left == 0 || self.random.below(3) == 0 {
-                self.send_to_server(conn, Parcel::Bytes(out.split().freeze()));
+                self.send_to_server(conn, &out.split());
             }
         }
         if self.faults_are_on && self.random.below(8) == 0 {
@@ -129,18 +128,16 @@ impl World {
             return Ok(());
         };
         connection.input.extend_from_slice(bytes);
-        while let Some((number, reply)) =
-            raftkv_wire::take_reply(&mut connection.input, &mut None).expect("a node sends intact answers")
-        {
+        while let Some((number, answer)) = take_frame(&mut connection.input) {
             connection.order.on_answer(connection.unanswered.front().map(|(wanted, ..)| *wanted), number)?;
-            self.on_greedy_answer(&mut connection, reply.result)?;
+            self.on_greedy_answer(&mut connection, answer)?;
         }
         self.greedy.connections.insert(conn, connection);
         self.close_idle_connections();
         Ok(())
     }
 
-    fn on_greedy_answer(&mut self, connection: &mut GreedyConnection, answer: Answer) -> Verdict {
+    fn on_greedy_answer(&mut self, connection: &mut GreedyConnection, answer: raftkv_api::Answer) -> Verdict {
         let (_, request, floor) = connection.unanswered.pop_front().expect("the caller has checked the number");
         match (request, answer) {
             (Request::Write(Operation::Put { value, .. }), Err(error)) if error.code.applied() == Applied::No => {

@@ -16,6 +16,7 @@ use linearizability::{self as history, Id};
 use raftkv_api::{Applied, ReadBy, Written};
 
 pub use self::connections::{Connections, Parcel};
+pub use self::encoding::take_frame;
 use self::extended::is_extended;
 pub use self::refusals::is_about_cluster;
 use self::resends::Resends;
@@ -220,7 +221,7 @@ impl World {
         if !has_faults {
             ensure(ANSWERS, !overdue, || format!("client {who} still waits; {}", self.describe_nodes()))?;
         }
-        let is_elsewhere = self.clients[who].reads_from.is_some_and(|at| at != self.conns[conn as usize].at);
+        let is_elsewhere = self.clients[who].reads_from.is_some_and(|at| at != self.conns[conn].at);
         if overdue || is_elsewhere {
             return self.hang_up(who);
         }
@@ -292,17 +293,10 @@ impl World {
                 format_args!("client {who} #{number}: {}", Brief(&request)),
             );
             self.asked += 1;
-            self.clients[who].asked.push_back(Asked {
-                number,
-                request,
-                if_not_leading,
-                ids,
-                floor,
-                committed,
-                at: now,
-            });
+            let asked = Asked { number, request, if_not_leading, ids, floor, committed, at: now };
+            self.clients[who].asked.push_back(asked);
         }
-        self.send_to_server(conn, Parcel::Bytes(out.freeze()));
+        self.send_to_server(conn, &out);
     }
 
     /// The connection is gone, or an answer is late. The client's requests stay open.
@@ -321,7 +315,7 @@ impl World {
     }
 
     pub fn on_parcel_for_client(&mut self, conn: u32, parcel: Parcel) -> Verdict {
-        let who = self.conns[conn as usize].client;
+        let who = self.conns[conn].client;
         if who == greedy::GREEDY_CLIENT {
             return self.on_parcel_for_greedy(conn, &parcel);
         }
@@ -357,10 +351,8 @@ impl World {
         let wanted = client.asked.front().map(|asked| asked.number);
         client.order.on_answer(wanted, number.or(wanted).unwrap_or_default())?;
         let Some(mut asked) = client.asked.pop_front() else {
-            return Err(Violation {
-                property: "order within a connection",
-                what: format!("client {who} got an answer without a request"),
-            });
+            let what = format!("client {who} got an answer without a request");
+            return Err(Violation { property: "order within a connection", what });
         };
         self.trace.note(
             self.now,
@@ -402,7 +394,7 @@ impl World {
         match answer {
             Ok(outcome) => {
                 self.answered += 1;
-                let leads = self.clients[who].conn.is_some_and(|conn| self.nodes[self.conns[conn as usize].at].leads());
+                let leads = self.clients[who].conn.is_some_and(|conn| self.nodes[self.conns[conn].at].leads());
                 if asked.if_not_leading == IfNotLeading::Read && !leads {
                     self.tally.count(Fault::ReadByFollower);
                 }
@@ -416,18 +408,16 @@ impl World {
                     self.on_outcome(who, id, asked.floor, part, outcome)?;
                 }
             }
-            Err(code) => match code.applied() {
-                Applied::Maybe => {}
-                Applied::No => {
-                    self.refused += 1;
-                    for (id, part) in asked.ids.into_iter().zip(parts) {
-                        self.checks.history.fail(id, self.now);
-                        if let Request::Write(Operation::Put { value, .. }) = part {
-                            self.checks.refused.push(value);
-                        }
+            Err(code) if code.applied() == Applied::Maybe => {}
+            Err(_) => {
+                self.refused += 1;
+                for (id, part) in asked.ids.into_iter().zip(parts) {
+                    self.checks.history.fail(id, self.now);
+                    if let Request::Write(Operation::Put { value, .. }) = part {
+                        self.checks.refused.push(value);
                     }
                 }
-            },
+            }
         }
         Ok(())
     }

@@ -33,8 +33,9 @@ pub struct Monitor {
     without_vote: Vec<ProcessId>,
 }
 
+#[derive(Default)]
 struct NodeAnswers {
-    id: NodeId,
+    id: Option<NodeId>,
     conn: u32,
     input: BytesMut,
     unanswered: usize,
@@ -56,11 +57,9 @@ pub struct Findings {
 
 impl NodeAnswers {
     fn take_answers(&mut self) {
-        while let Some((_, reply)) =
-            raftkv_wire::take_reply(&mut self.input, &mut None).expect("a node sends intact answers")
-        {
+        while let Some((_, answer)) = take_frame(&mut self.input) {
             self.unanswered -= 1;
-            match reply.result {
+            match answer {
                 Ok(Outcome::Status(status)) => self.status = Some(status),
                 Ok(Outcome::Storage(storage)) => self.storage = Some(*storage),
                 Ok(Outcome::Members(members)) => self.members = Some(members),
@@ -72,7 +71,7 @@ impl NodeAnswers {
     fn asked(&self) -> AskedNode<'_> {
         let no_answer = || "no answer".to_string();
         AskedNode {
-            id: Some(self.id),
+            id: self.id,
             address: "",
             status: self.status.as_deref().ok_or_else(no_answer),
             storage: self.storage.as_ref().map_or_else(|| StorageAnswer::Failed(no_answer()), StorageAnswer::Report),
@@ -87,7 +86,7 @@ fn findings_of(nodes: &[NodeAnswers], goal: LogIndex) -> Findings {
     let mut members = leader.and_then(|leader| leader.members.clone());
     let answers = Answers {
         nodes: nodes.iter().map(NodeAnswers::asked).collect(),
-        leader: leader.map(|leader| leader.id),
+        leader: leader.and_then(|leader| leader.id),
         members: members.as_deref(),
     };
     let faults = answers.faults(goal);
@@ -97,7 +96,7 @@ fn findings_of(nodes: &[NodeAnswers], goal: LogIndex) -> Findings {
         }
     }
     let statuses = nodes.iter().filter_map(|node| node.status.as_deref().cloned()).collect();
-    Findings { faults, goal, leader: leader.map(|leader| leader.id), statuses, members }
+    Findings { faults, goal, leader: leader.and_then(|leader| leader.id), statuses, members }
 }
 
 impl World {
@@ -130,17 +129,9 @@ impl World {
             for (number, question) in (0..).zip(&QUESTIONS) {
                 raftkv_wire::encode_request(number, question, IfNotLeading::Refuse, &mut out);
             }
-            self.send_to_server(conn, Parcel::Bytes(out.freeze()));
-            let (id, input, unanswered) = (self.nodes[at].id, BytesMut::new(), QUESTIONS.len());
-            self.monitor.nodes.push(NodeAnswers {
-                id,
-                conn,
-                input,
-                unanswered,
-                status: None,
-                storage: None,
-                members: None,
-            });
+            self.send_to_server(conn, &out);
+            let id = Some(self.nodes[at].id);
+            self.monitor.nodes.push(NodeAnswers { id, conn, unanswered: QUESTIONS.len(), ..NodeAnswers::default() });
         }
         self.set_timer(Timer::Monitor, ANSWERS_WITHIN);
         Ok(())

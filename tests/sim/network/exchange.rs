@@ -82,7 +82,7 @@ impl World {
         match &reply.result {
             Ok(Outcome::LoggedIn(identity)) => {
                 if let Some(&conn) = self.observed(at).conns.get(&address) {
-                    self.conns[conn as usize].caller = identity.caller;
+                    self.conns[conn].caller = identity.caller;
                 }
             }
             Err(error) if is_of_http(address) && is_about_cluster(error.code) && error.code != ErrorCode::NoSpace => {
@@ -252,7 +252,7 @@ impl World {
 
     /// The ports that serve `conn`, while no fault touches the connection.
     fn ports_of(&self, conn: u32) -> Option<&NodeNet> {
-        let conn = &self.conns[conn as usize];
+        let conn = &self.conns[conn];
         self.ports(conn.at).filter(|_| conn.reaches(self.process_in(conn.at)))
     }
 
@@ -265,7 +265,7 @@ impl World {
     /// The start of the present time without a leader, by the clock of the node of `conn`. It is `None` unless that node works, has a
     /// readable state, and reports each of `conditions`.
     pub fn leaderless_since(&self, conn: u32, conditions: &[NodeCondition]) -> Option<Moment> {
-        let node = &self.nodes[self.conns[conn as usize].at];
+        let node = &self.nodes[self.conns[conn].at];
         let shared = &self.ports_of(conn).filter(|_| node.consensus_paused_until + SECOND < self.now)?.shared;
         shared.served.intact_revision()?;
         shared

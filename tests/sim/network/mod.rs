@@ -119,7 +119,7 @@ impl World {
     pub fn serve_polls(&mut self) -> Verdict {
         loop {
             let Some(poll) = self.network.kernel.lock().next_woken() else { return Ok(()) };
-            if poll == self.conns.poll_id() { self.serve_client_sockets()? } else { self.on_loop_woken(poll)? }
+            if poll == self.conns.poll_id { self.serve_client_sockets()? } else { self.on_loop_woken(poll)? }
         }
     }
 }

@@ -117,7 +117,7 @@ impl Channel {
         if let Transport::Gateway(last_path) = &mut self.transport {
             *last_path = path;
             let request = gateway::request(path, self.token.as_deref(), &messages[0]);
-            world.send_to_server(self.conn, Parcel::Bytes(request.into()));
+            world.send_to_server(self.conn, request.as_bytes());
             return self.last_stream;
         }
         let stream = self.begin(path, CallMetadata { timeout_ms, requires_leader: world.random.below(3) == 0 });
@@ -144,7 +144,7 @@ impl Channel {
     pub fn flush(&mut self, world: &mut World) {
         let output = self.grpc().output.split().freeze();
         if !output.is_empty() {
-            world.send_to_server(self.conn, Parcel::Bytes(output));
+            world.send_to_server(self.conn, &output);
         }
     }
 

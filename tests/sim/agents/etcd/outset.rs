@@ -30,7 +30,7 @@ pub struct Outset {
 
 impl Outset {
     pub fn now(world: &World, conn: u32, caller: Caller) -> Outset {
-        let node = world.conns[conn as usize].at;
+        let node = world.conns[conn].at;
         Outset {
             at: world.now,
             node,

@@ -120,7 +120,7 @@ impl Channel for SimChannel {
         let mut bytes = self.pipeline.outgoing().split().freeze();
         let breaks = has_fault(100);
         bytes.truncate(bytes.len() - usize::from(breaks));
-        with_world(|world| world.send_to_server(self.conn, Parcel::Bytes(bytes)));
+        with_world(|world| world.send_to_server(self.conn, &bytes));
         if breaks { Err(ErrorKind::BrokenPipe.into()) } else { Ok(()) }
     }
 
