@@ -8,12 +8,16 @@ pub type PerMillion = u32;
 
 pub trait Chance {
     fn happens(&mut self, rate: PerMillion) -> bool;
+    fn one_in(&mut self, times: u64) -> bool;
     /// Uniform in `low..=high`.
     fn within(&mut self, low: u64, high: u64) -> u64;
     /// A number in `low..=high`, mostly near `low`: the upper bound is drawn first, and each doubling of `low` is
     /// equally likely.
     fn skewed(&mut self, low: u64, high: u64) -> u64;
     fn index(&mut self, length: usize) -> usize;
+    fn pick<T: Clone>(&mut self, choices: &[T]) -> T;
+    fn try_pick<T: Clone>(&mut self, choices: &[T]) -> Option<T>;
+    fn shuffle<T>(&mut self, items: &mut [T]);
     /// A separate generator for a part of the world. So the draws of one part do not change those of another.
     fn split(&mut self) -> Random;
 }
@@ -21,6 +25,10 @@ pub trait Chance {
 impl Chance for Random {
     fn happens(&mut self, rate: PerMillion) -> bool {
         rate > 0 && self.below(1_000_000) < u64::from(rate)
+    }
+
+    fn one_in(&mut self, times: u64) -> bool {
+        self.below(times) == 0
     }
 
     fn within(&mut self, low: u64, high: u64) -> u64 {
@@ -38,6 +46,20 @@ impl Chance for Random {
 
     fn index(&mut self, length: usize) -> usize {
         self.below(length as u64) as usize
+    }
+
+    fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
+        choices[self.index(choices.len())].clone()
+    }
+
+    fn try_pick<T: Clone>(&mut self, choices: &[T]) -> Option<T> {
+        (!choices.is_empty()).then(|| self.pick(choices))
+    }
+
+    fn shuffle<T>(&mut self, items: &mut [T]) {
+        for at in (1..items.len()).rev() {
+            items.swap(at, self.index(at + 1));
+        }
     }
 
     fn split(&mut self) -> Random {

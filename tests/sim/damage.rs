@@ -38,23 +38,23 @@ impl Held {
 impl World {
     /// Changes a value in the memory of one node. The digest of its state either matches the wrong value, or does not.
     pub fn spoil_memory(&mut self, at: usize) {
-        let is_intact = |node: &mut Node| {
-            let is_known = node.running().is_none_or(|running| running.replica().is_intact());
+        let is_intact = |node: &Node| {
+            let is_known = node.replica().is_none_or(|replica| replica.is_intact());
             let was_wrong = node.kept.iter().any(|directory| directory.is_wrong);
             is_known && !node.is_wrong && !was_wrong && !node.spoils_snapshot
         };
         let voters = self.checks.roster.members().map_or(self.plan.founders(), |members| members.voters.len());
-        if voters < 3 || !self.nodes.iter_mut().all(is_intact) {
+        if voters < 3 || !self.nodes.iter().all(is_intact) {
             return; // a majority must be right
         }
         if self.nodes.iter().any(|node| node.program.level < SNAPSHOTS_LEVEL) {
             return; // without snapshots, only a restart replaces a wrong state
         }
-        if self.random.below(2) == 0 {
+        if self.random.one_in(2) {
             self.nodes[at].spoils_snapshot = true;
             return;
         }
-        let Some(running) = self.nodes[at].running() else { return };
+        let Some(running) = self.nodes[at].running_mut() else { return };
         let mut state = running.actors.net.shared.served.write();
         if !state.store.is_settled() {
             return;
@@ -78,8 +78,8 @@ impl World {
         state.store = builder.finish();
         drop(state);
         self.nodes[at].is_wrong = is_wrong;
-        self.tally.add(Fault::StateWrong, u64::from(is_wrong));
-        self.trace.note(self.now, at + 1, Kind::Nemesis, u64::from(is_wrong), format_args!("wrong value in memory"));
+        self.tally.count_if(Fault::StateWrong, is_wrong);
+        note!(self, at + 1, Kind::Nemesis, u64::from(is_wrong), "wrong value in memory");
     }
 
     /// Damages a random location of a disk, if another disk has everything that this destroys.

@@ -75,7 +75,7 @@ impl World {
     pub fn note_damage(&mut self, at: usize, what: &str) {
         self.nodes[at].is_damaged = true;
         self.tally.count(Fault::Damaged);
-        self.trace.note(self.now, at + 1, Kind::Nemesis, 0, format_args!("{what}"));
+        note!(self, at + 1, Kind::Nemesis, 0, "{what}");
         let damaged = self.nodes.iter().filter(|node| node.is_damaged).count();
         if 2 * damaged > self.plan.nodes && self.tally.times(Fault::MajorityDamaged) == 0 {
             self.tally.count(Fault::MajorityDamaged);
@@ -87,19 +87,19 @@ impl World {
         self.kill(at);
         self.restart_after(at, MILLI, SECOND);
         let locations = Location::draw_in_snapshots(&self.nodes[at].disk, &mut self.random);
-        let [first, second] = [(); 2].map(|()| [Nemesis::BitFlip, Nemesis::BadSector][self.random.index(2)]);
-        let count = if self.random.below(4) == 0 { locations.len() } else { 1 };
+        let [first, second] = [(); 2].map(|()| self.random.pick(&[Nemesis::BitFlip, Nemesis::BadSector]));
+        let count = if self.random.one_in(4) { locations.len() } else { 1 };
         for location in locations.iter().rev().take(count) {
             let is_damaged = self.damage_if_held(at, first, location);
-            self.tally.add(Fault::SnapshotDamaged, u64::from(is_damaged));
+            self.tally.count_if(Fault::SnapshotDamaged, is_damaged);
         }
         if let Some(location) = Location::draw_in_history(&self.nodes[at].disk, &mut self.random)
             && self.random.below(3) > 0
         {
             let is_damaged = self.damage_if_held(at, second, &location);
-            self.tally.add(Fault::HistoryDamaged, u64::from(is_damaged));
+            self.tally.count_if(Fault::HistoryDamaged, is_damaged);
         }
-        if self.random.below(2) == 0 {
+        if self.random.one_in(2) {
             self.damage_location(at, second);
         }
     }
@@ -115,8 +115,8 @@ impl World {
     pub fn empty(&mut self, at: usize) {
         self.kill(at);
         self.nodes[at].disk.wipe();
-        if matches!(self.nodes[at].process_state, super::node::ProcessState::Refused) {
-            self.nodes[at].process_state = super::node::ProcessState::Down;
+        if self.nodes[at].has_refused() {
+            self.nodes[at].process_state = ProcessState::Down;
         }
         self.checks.shadows[at].on_wiped();
     }

@@ -221,6 +221,10 @@ impl Tally {
         self.add(fault, 1);
     }
 
+    pub fn count_if(&mut self, fault: Fault, has_occurred: bool) {
+        self.add(fault, u64::from(has_occurred));
+    }
+
     pub fn add(&mut self, fault: Fault, times: u64) {
         self.0[fault as usize] += times;
     }

@@ -72,7 +72,7 @@ impl Features {
     }
 
     pub fn draw(random: &mut Random) -> Features {
-        let percent = DENSITIES_PERCENT[random.index(DENSITIES_PERCENT.len())];
+        let percent = random.pick(&DENSITIES_PERCENT);
         Features::of(Feature::ALL.iter().copied().filter(|_| random.below(100) < percent))
     }
 

@@ -79,7 +79,7 @@ pub type Limits = Vec<(&'static str, u64)>;
 
 pub fn draw(plan: &Plan, random: &mut Random) -> Limits {
     let mut limits = Limits::new();
-    let percent = if plan.drill.is_some() { 0 } else { [0, 20, 50, 90][random.index(4)] };
+    let percent = if plan.drill.is_some() { 0 } else { random.pick(&[0, 20, 50, 90]) };
     for &(name, low, high) in LIMITS {
         if random.below(100) < percent {
             limits.push((name, random.skewed(low, high)));

@@ -28,21 +28,21 @@ impl World {
             (0..self.random.skewed(1, (nodes as u64 - 1) / 2))
                 .map(|_| images.remove(self.random.index(images.len())).0),
         );
-        if self.random.below(4) == 0 {
-            self.transfer();
+        if self.random.one_in(4) {
+            self.transfer_to(None);
         }
         let age = self.random.skewed(2 * STEP, 4 * SECOND);
         self.write_beside(&[], age)?;
 
         let witnesses = Vec::from_iter(kept.iter().filter_map(|&at| {
-            let (replica, installed) = (self.replica_in(at)?, self.nodes[at].installed);
+            let (replica, installed) = (self.nodes[at].replica()?, self.nodes[at].installed);
             let index = replica.view().commit;
             Some(Witness { at, index, term: replica.term_at(index), installed })
         }));
         self.network.paths.block(&across(&kept, &Vec::from_iter(images.iter().map(|(at, _)| *at))));
         for (at, image) in images {
             self.tally.count(Fault::OldImage);
-            self.trace.note(self.now, at + 1, Kind::Kill, 3, format_args!("returns to an old image"));
+            note!(self, at + 1, Kind::Kill, 3, "returns to an old image");
             self.kill(at);
             self.nodes[at].disk = image;
             self.start(at);
@@ -52,7 +52,8 @@ impl World {
         self.heal();
         self.write_beside(&witnesses, 4 * SECOND)?;
         // A node that has not met the other history would forget its commit index.
-        let knows_conflict = |world: &World, at: usize| world.replica_in(at).is_some_and(Replica::has_history_conflict);
+        let knows_conflict =
+            |world: &World, at: usize| world.nodes[at].replica().is_some_and(Replica::has_history_conflict);
         let marked = Vec::from_iter(kept.into_iter().filter(|at| knows_conflict(self, *at)));
         self.write_beside(&witnesses, SECOND)?;
         self.tally.add(Fault::TwoHistories, marked.len() as u64);
@@ -79,7 +80,7 @@ impl World {
 
     /// If one node has led the same term in both histories, the terms are equal, and so the check passes.
     fn check_witness(&self, &Witness { at, index, term, installed }: &Witness) -> Verdict {
-        let Some(replica) = self.replica_in(at) else { return Ok(()) };
+        let Some(replica) = self.nodes[at].replica() else { return Ok(()) };
         if index < replica.log_start().index || self.nodes[at].installed != installed {
             return excuse(PROPERTY); // a snapshot has replaced the log
         }

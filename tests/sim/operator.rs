@@ -71,10 +71,6 @@ impl Operator {
         let askers = (0..=nodes).map(|_| Asker::default()).collect();
         Operator { random: Random::new(seed), askers, leaving: BTreeSet::new(), ordered: None }
     }
-
-    fn pick<T: Copy>(&mut self, some: &[T]) -> Option<T> {
-        (!some.is_empty()).then(|| some[self.random.index(some.len())])
-    }
 }
 
 impl World {
@@ -134,22 +130,20 @@ impl World {
         self.tally.count(fault);
         let ids = |set: &[Member]| set.iter().map(|member| member.id.get()).collect::<Vec<_>>();
         let (voters, learners) = (ids(&change.after.voters), ids(&change.after.learners));
-        self.trace.note(
-            self.now,
+        note!(
+            self,
             0,
             Kind::Members,
             voters.len() as u64,
-            format_args!("{}: voters {voters:?}, learners {learners:?}", fault.name()),
+            "{}: voters {voters:?}, learners {learners:?}",
+            fault.name()
         );
         let is_voter = |id: &NodeId| change.after.voters.iter().any(|voter| voter.id == *id);
         self.operator.leaving.retain(is_voter);
-        self.tally
-            .add(Fault::MemberNamed, u64::from(change.after.profiles.values().any(|profile| !profile.name.is_empty())));
+        self.tally.count_if(Fault::MemberNamed, change.after.profiles.values().any(|profile| !profile.name.is_empty()));
         if let Some(id) = self.plan.unstarted.map(|at| self.nodes[at].id) {
-            self.tally.add(
-                Fault::UnstartedAdded,
-                u64::from(change.before.get(id).is_none() && change.after.get(id).is_some()),
-            );
+            self.tally
+                .count_if(Fault::UnstartedAdded, change.before.get(id).is_none() && change.after.get(id).is_some());
         }
         for member in change.before.all().filter(|member| change.after.get(member.id).is_none()) {
             let at = slot_of(member.id);
@@ -174,7 +168,7 @@ impl World {
         if shadow.queued.is_empty() {
             return self.ask_to_join(at); // it never got any data
         }
-        self.trace.note(self.now, at + 1, Kind::Members, 0, format_args!("its directory is deleted"));
+        note!(self, at + 1, Kind::Members, 0, "its directory is deleted");
         self.tally.count(Fault::Returned);
         self.clear_slot(at);
         self.leave_absent(at, 50 * MILLI, 5 * SECOND);
@@ -198,7 +192,7 @@ impl World {
     /// A node with an empty directory has started. It asks until the cluster takes it in, like `node::start::joining`.
     /// Some nodes wait for the operator.
     pub fn ask_to_join(&mut self, at: usize) {
-        let is_listed = self.checks.roster.members().is_some_and(|members| members.get(self.nodes[at].id).is_some());
+        let is_listed = self.checks.roster.member(self.nodes[at].id).is_some();
         if self.operator.random.below(4) > 0 || is_listed || self.phase == Phase::Healing {
             self.set_timer(Timer::Asker(1 + at), MILLI);
         }
@@ -220,7 +214,7 @@ impl World {
             MemberChange::AddByUrls {
                 id,
                 peer_urls: [url_of(&address)].into(),
-                stays_learner: self.operator.random.below(2) == 0,
+                stays_learner: self.operator.random.one_in(2),
             }
         } else {
             MemberChange::Add { id, address }
@@ -234,9 +228,7 @@ impl World {
             None if self.faults_are_on => self.draw_change(),
             None => return,
             Some(at) if self.plan.unstarted == Some(at) => {
-                if !self.faults_are_on
-                    || self.checks.roster.members().is_some_and(|members| members.get(self.nodes[at].id).is_some())
-                {
+                if !self.faults_are_on || self.checks.roster.member(self.nodes[at].id).is_some() {
                     return;
                 }
                 Some(self.addition_of_unstarted(at))
@@ -252,10 +244,10 @@ impl World {
             }
         };
         let others: Vec<usize> = (0..self.plan.nodes).filter(|at| self.nodes[*at].is_up() && at + 1 != who).collect();
-        let Some((change, at)) = change.zip(self.operator.pick(&others)) else {
+        let Some((change, at)) = change.zip(self.operator.random.try_pick(&others)) else {
             return self.set_timer(Timer::Asker(who), SECOND / 10);
         };
-        self.trace.note(self.now, 0, Kind::Ask, who as u64, format_args!("n{} for {change:?}", at + 1));
+        note!(self, 0, Kind::Ask, who as u64, "n{} for {change:?}", at + 1);
         if let MemberChange::Remove { id } | MemberChange::Demote { id } = change {
             self.operator.leaving.insert(id);
         }
@@ -285,7 +277,7 @@ impl World {
         let Some((_, answer)) = take_frame(&mut asker.input) else { return };
         let refusal = answer.err();
         let shown = refusal.as_ref().map_or("done".to_string(), ToString::to_string);
-        self.trace.note(self.now, 0, Kind::Answer, who as u64, format_args!("to {change:?}: {shown}"));
+        note!(self, 0, Kind::Answer, who as u64, "to {change:?}: {shown}");
         self.end_question(who);
         if let MemberChange::Remove { id } | MemberChange::Demote { id } = change
             && refusal.as_ref().is_some_and(|error| error.code.applied() == Applied::No)
@@ -315,18 +307,18 @@ impl World {
 
     /// A change that the leader should refuse: it takes the vote of a needed voter, or gives a vote to a faulty learner.
     fn draw_dangerous_change(&mut self, members: &Members) -> Option<MemberChange> {
-        let leader = self.leader_slot().filter(|_| self.operator.random.below(2) == 0)?;
+        let leader = self.leader_slot().filter(|_| self.operator.random.one_in(2))?;
         let live = members.voters.iter().filter(|voter| !self.is_missing(leader, voter, self.now));
         let live = Vec::from_iter(live.map(|voter| voter.id));
         if members.voters.len() >= 3 && 2 * live.len() == members.voters.len() + 1 && self.operator.leaving.is_empty() {
             self.tally.count(Fault::AskedToLoseQuorum);
-            let id = self.operator.pick(&live)?;
-            let removes = self.operator.random.below(2) == 0;
+            let id = self.operator.random.try_pick(&live)?;
+            let removes = self.operator.random.one_in(2);
             return Some(if removes { MemberChange::Remove { id } } else { MemberChange::Demote { id } });
         }
         let started = members.learners.iter().filter(|learner| learner.instance.is_some()).map(|learner| learner.id);
         let unfit = Vec::from_iter(started.filter(|id| !self.availability.conditions[slot_of(*id)].is_fit));
-        let id = self.operator.pick(&unfit).filter(|_| self.operator.random.below(2) == 0)?;
+        let id = self.operator.random.try_pick(&unfit).filter(|_| self.operator.random.one_in(2))?;
         self.tally.count(Fault::AskedToPromoteUnfit);
         Some(MemberChange::Promote { id })
     }
@@ -337,12 +329,12 @@ impl World {
         let members = self.checks.roster.members()?.clone();
         let is_lost = |member: &&Member| {
             let at = slot_of(member.id);
-            let is_refused = matches!(self.nodes[at].process_state, ProcessState::Refused);
+            let is_refused = self.nodes[at].has_refused();
             is_refused || (member.instance.is_some() && !self.has_seat(at, &members))
         };
         let lost: Vec<NodeId> = members.all().filter(is_lost).map(|member| member.id).collect();
-        if !lost.is_empty() && (self.plan.rejoins.is_none() || self.operator.random.below(16) == 0) {
-            return self.operator.pick(&lost).map(|id| MemberChange::Remove { id });
+        if !lost.is_empty() && (self.plan.rejoins.is_none() || self.operator.random.one_in(16)) {
+            return self.operator.random.try_pick(&lost).map(|id| MemberChange::Remove { id });
         }
         self.maybe_strike_by_role();
         if let Some(change) = self.draw_dangerous_change(&members) {
@@ -355,16 +347,16 @@ impl World {
         let (operator, address) = (&mut self.operator, |at: usize| self.nodes[at].address());
         let may_lose_voter = voters.len() > changes.voters_min + operator.leaving.len();
         match operator.random.below(12) {
-            0..2 => operator.pick(&spare).map(|id| MemberChange::Add { id, address: address(slot_of(id)) }),
-            2..6 if may_lose_voter => operator.pick(&voters).map(|id| MemberChange::Remove { id }),
-            6 => operator.pick(&learners).map(|id| MemberChange::Remove { id }),
+            0..2 => operator.random.try_pick(&spare).map(|id| MemberChange::Add { id, address: address(slot_of(id)) }),
+            2..6 if may_lose_voter => operator.random.try_pick(&voters).map(|id| MemberChange::Remove { id }),
+            6 => operator.random.try_pick(&learners).map(|id| MemberChange::Remove { id }),
             7..9 => {
-                let new = operator.pick(&[&spare[..], &learners].concat())?;
+                let new = operator.random.try_pick(&[&spare[..], &learners].concat())?;
                 let address = spare.contains(&new).then(|| address(slot_of(new)));
-                operator.pick(&voters).map(|old| MemberChange::Replace { old, new, address })
+                operator.random.try_pick(&voters).map(|old| MemberChange::Replace { old, new, address })
             }
-            9 if may_lose_voter => operator.pick(&voters).map(|id| MemberChange::Demote { id }),
-            _ => operator.pick(&learners).map(|id| MemberChange::Promote { id }),
+            9 if may_lose_voter => operator.random.try_pick(&voters).map(|id| MemberChange::Demote { id }),
+            _ => operator.random.try_pick(&learners).map(|id| MemberChange::Promote { id }),
         }
     }
 }

@@ -30,6 +30,6 @@ pub use crate::network::ProcessId;
 pub use crate::node::{Actor, Node, ProcessState};
 pub use crate::operator::slot_of;
 pub use crate::plan::{MICRO, MILLI, NEVER, Nemesis, Plan, SECOND};
-pub use crate::trace::Kind;
+pub(crate) use crate::trace::{Kind, note};
 pub use crate::workload::Workload;
 pub use crate::world::{Event, Phase, ProcessEvent, Time, Timer, World};

@@ -43,18 +43,18 @@ impl World {
     pub fn begin_slow_election(&mut self) {
         let fsyncs = self.draw_fsyncs();
         let (usual_delay, distant) = (self.plan.network.delay, self.plan.distant.take());
-        if self.random.below(2) == 0 {
+        if self.random.one_in(2) {
             let high = self.random.within(20 * MILLI, LINK_DELAY_MAX);
             self.plan.network.delay = Delay { low: high * 9 / 10, high, tail_rate: 0, tail_high: 0 };
         }
         self.network.follow_plan(&self.plan);
         let link = self.plan.network.delay.high;
-        self.trace.note(self.now, 0, Kind::Phase, 2, format_args!("fsyncs take {fsyncs:?} ns, links {link} ns"));
+        note!(self, 0, Kind::Phase, 2, "fsyncs take {fsyncs:?} ns, links {link} ns");
         self.tally.count(Fault::SlowElection);
         self.liveness.slow_election =
             Some(SlowElection { fsyncs, deadline: self.now + SLOW_ELECTION_MAX, leader: None, usual_delay, distant });
 
-        let restarts_all = self.random.below(2) == 0;
+        let restarts_all = self.random.one_in(2);
         for at in self.liveness.majority.clone() {
             if self.nodes[at].is_up() && (restarts_all || self.term_led_by(at).is_some()) {
                 self.kill(at);
@@ -67,16 +67,16 @@ impl World {
     /// All disks are equally slow, or each is slow or fast by itself.
     fn draw_fsyncs(&mut self) -> Vec<Time> {
         let random = &mut self.random;
-        if random.below(2) == 0 {
+        if random.one_in(2) {
             return vec![random.within(FSYNC_MIN, FSYNC_MAX); self.plan.nodes];
         }
-        let draw = |_| if random.below(3) == 0 { 0 } else { random.within(FSYNC_MIN, FSYNC_MAX) };
+        let draw = |_| if random.one_in(3) { 0 } else { random.within(FSYNC_MIN, FSYNC_MAX) };
         (0..self.plan.nodes).map(draw).collect()
     }
 
     /// The node's term, if it leads and has committed an entry of this term.
     fn term_led_by(&mut self, at: usize) -> Option<Term> {
-        let replica = self.nodes[at].running()?.replica();
+        let replica = self.nodes[at].replica()?;
         let view = replica.view();
         (view.role == Role::Leader && replica.term_at(view.commit) == Some(view.term)).then_some(view.term)
     }

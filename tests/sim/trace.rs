@@ -5,6 +5,14 @@
 
 use crate::prelude::*;
 
+/// Adds an event to the trace of `$world`, at its present time. `$node` counts from 1, and 0 means no node.
+macro_rules! note {
+    ($world:expr, $node:expr, $kind:expr, $number:expr, $($text:tt)+) => {
+        $world.trace.note($world.now, $node, $kind, $number, format_args!($($text)+))
+    };
+}
+pub(crate) use note;
+
 /// Number of lines that are kept for a failure.
 const LINES_KEPT: usize = 120;
 

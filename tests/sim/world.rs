@@ -340,8 +340,8 @@ impl World {
 
     fn finish(&mut self) -> Verdict {
         self.checks.finish()?;
-        for running in self.nodes.iter_mut().filter_map(Node::running) {
-            self.checks.compare_contents(running.replica())?;
+        for replica in self.nodes.iter().filter_map(Node::replica) {
+            self.checks.compare_contents(replica)?;
         }
         let digest = self.checks.model.revision().0;
         self.trace.mix(digest);
@@ -353,9 +353,9 @@ impl World {
             violation.iter().map(ToString::to_string).collect()
         })?;
         self.tally.add(Fault::SessionEvicted, self.checks.model.sessions.evictions);
-        self.tally.add(Fault::Compacted, u64::from(self.checks.model.latest.compacted.is_some()));
+        self.tally.count_if(Fault::Compacted, self.checks.model.latest.compacted.is_some());
         self.tally.add(Fault::Trimmed, self.checks.model.trims());
-        self.tally.add(Fault::HistoryLost, u64::from(self.checks.past.has_loss()));
+        self.tally.count_if(Fault::HistoryLost, self.checks.past.has_loss());
         self.tally.add(Fault::ExpiredAfterPromise, self.checks.early.ends_checked());
         self.tally.add(Fault::MarkRemoved, self.checks.keep_alives.removals);
         self.tally.add(Fault::MarksInherited, self.checks.keep_alives.inheritances);

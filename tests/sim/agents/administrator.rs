@@ -64,7 +64,7 @@ fn can_log_in(user: &User) -> bool {
 /// A token, or sometimes a password.
 fn issue(world: &mut World, user: &'static str) -> AccessChange {
     let issued = &mut world.checks.logins.issued;
-    if world.random.below(4) == 0 {
+    if world.random.one_in(4) {
         let password = format!("password {}", issued.iter().filter(|issued| !issued.login.user.is_empty()).count());
         let secret = passwords::hash_of(&password);
         issued.push(Issued { user, secret: secret.clone(), login: Credentials::password(user, password) });
@@ -78,7 +78,7 @@ fn issue(world: &mut World, user: &'static str) -> AccessChange {
 
 /// The prefix `t` contains two others, so the store refuses some of these changes. The filler's quota only counts.
 fn draw_quota(random: &mut Random) -> AccessChange {
-    let (prefix, keys_max) = [(HOME, 2), (HOME, 2), ("t1", 1), ("t", 8), (BULK_PREFIX, 0)][random.index(5)];
+    let (prefix, keys_max) = random.pick(&[(HOME, 2), (HOME, 2), ("t1", 1), ("t", 8), (BULK_PREFIX, 0)]);
     let quota = match random.below(4) {
         0 => return RemoveQuota { prefix: prefix.into() },
         _ if prefix == BULK_PREFIX => Quota { bytes: 0, keys: 1_000_000 },
@@ -93,12 +93,12 @@ fn draw_change(world: &mut World) -> AccessChange {
     if let Some(user) = NAMES.into_iter().find(|name| !can_log_in(&users.users[*name])) {
         return issue(world, user);
     }
-    if world.plan.has(Feature::Quotas) && (users.quotas.is_empty() || random.below(10) == 0) {
+    if world.plan.has(Feature::Quotas) && (users.quotas.is_empty() || random.one_in(10)) {
         return draw_quota(&mut random);
     }
-    let (name, role) = (NAMES[random.index(NAMES.len())], ROLES[random.index(ROLES.len())].to_string());
+    let (name, role) = (random.pick(&NAMES), random.pick(&ROLES).to_string());
     let (user, model, rules) = (name.to_string(), &users.users[name], &users.roles[&role]);
-    let held = HELD_ROLES[random.index(HELD_ROLES.len())].to_string();
+    let held = random.pick(&HELD_ROLES).to_string();
     match (random.below(32), model.credentials.keys().next_back()) {
         (0, _) => RemoveUser { user },
         (1, _) => RemoveRole { role },
@@ -110,7 +110,7 @@ fn draw_change(world: &mut World) -> AccessChange {
         (5..7, Some(CredentialKind::Token(label))) => RemoveToken { user, label: label.clone() },
         (7..10, _) => RevokeRole { user, role: held },
         (10..16, _) => GrantRole { user, role: held },
-        (16..22, _) if !rules.is_empty() => RemoveRule { range: rules[random.index(rules.len())].range.clone(), role },
+        (16..22, _) if !rules.is_empty() => RemoveRule { range: random.pick(rules).range, role },
         _ => {
             let permission = Permission::ALL[random.index(5).min(2)];
             AddRule {

@@ -33,7 +33,7 @@ impl Behaviour for Backup {
     fn request(&mut self, world: &mut World) -> Request {
         match self {
             Backup::Beginning => match world.random.below(6) {
-                0 => Request::Image { prefix: ["k", "t", "t1"][world.random.index(3)].into() },
+                0 => Request::Image { prefix: world.random.pick(&["k", "t", "t1"]).into() },
                 1 => Request::Image { prefix: "".into() },
                 2 => stale_image(),
                 3 => Request::EtcdImage { taken_ms: 0, cluster_name: String::new(), may_be_stale: false },
@@ -44,9 +44,7 @@ impl Behaviour for Backup {
                 stale_image()
             }
             Backup::Reading { image, .. } => image.next_request(),
-            Backup::Following { after, .. } if world.random.below(8) == 0 => {
-                Request::Snapshot { at_least: after.index }
-            }
+            Backup::Following { after, .. } if world.random.one_in(8) => Request::Snapshot { at_least: after.index },
             Backup::Following { after, .. } => Request::Log(Box::new(LogPoll { after: *after, ..LogPoll::default() })),
         }
     }
@@ -58,7 +56,7 @@ impl Behaviour for Backup {
     fn on_node_started(&mut self, world: &mut World, at: usize) -> bool {
         // A node without a snapshot has no state that it could send.
         let has_snapshot = world.applied_by(at) > LogIndex::ZERO;
-        let asks = has_snapshot && world.reachable().contains(&at) && world.random.below(2) == 0;
+        let asks = has_snapshot && world.reachable().contains(&at) && world.random.one_in(2);
         if asks {
             *self = Backup::AfterStart { at };
         }
@@ -100,7 +98,7 @@ impl Behaviour for Backup {
                 self.on_chunk(world, call, chunk)?;
                 return Ok(world.random.within(MILLI, 50 * MILLI));
             }
-            Ok(Outcome::Log(page)) if page.is_gone || world.random.below(8) == 0 => *self = Backup::Beginning,
+            Ok(Outcome::Log(page)) if page.is_gone || world.random.one_in(8) => *self = Backup::Beginning,
             Ok(Outcome::Log(page)) => {
                 if let (Some(last), Backup::Following { after, store }) = (page.entries.last(), self) {
                     replay(&world.checks, store, page)?;

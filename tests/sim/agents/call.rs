@@ -41,7 +41,7 @@ pub enum AnswerKind {
 pub fn note(world: &mut World, conn: u32, kind: Kind, what: &dyn std::fmt::Debug) {
     let who = world.conns[conn].client - FIRST_AGENT;
     let node = world.conns[conn].at + 1;
-    world.trace.note(world.now, 0, kind, who as u64, format_args!("agent {who} at n{node}: {what:?}"));
+    note!(world, 0, kind, who as u64, "agent {who} at n{node}: {what:?}");
 }
 
 impl Call {
@@ -181,8 +181,8 @@ impl Call {
             Ok(effects) => checks.linear.on_answer(self.floor, effects[0].revision, effects[0].made_revision)?,
             Err(violation) => self.check_without_entry(world, answer, violation)?,
         }
-        world.tally.add(Fault::EndedLeaseRefused, u64::from(*answer == Err(ErrorCode::LeaseExpired)));
-        world.tally.add(Fault::QuotaReached, u64::from(*answer == Err(ErrorCode::QuotaExceeded)));
+        world.tally.count_if(Fault::EndedLeaseRefused, *answer == Err(ErrorCode::LeaseExpired));
+        world.tally.count_if(Fault::QuotaReached, *answer == Err(ErrorCode::QuotaExceeded));
         self.note_promise(world, answer)
     }
 

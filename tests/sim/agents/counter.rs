@@ -26,7 +26,7 @@ impl Behaviour for Counter {
                 let then = vec![workload.writing_instruction(), Instruction::Add { key: COUNTER, amount: 1 }];
                 Instruction::when(vec![RoutineCondition::Unchanged { key: COUNTER, since }], then).into()
             }
-            None if workload.random.below(6) == 0 => read_counter(),
+            None if workload.random.one_in(6) => read_counter(),
             None => workload.routine(),
         }
     }

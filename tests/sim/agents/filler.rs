@@ -53,18 +53,14 @@ fn has_work_in_drill(world: &World) -> bool {
 fn is_store_reported_full(world: &mut World) -> bool {
     use ProblemKind::{DataNearLimit, HistoryNearLimit, MemoryNearlyFull, NoSpace};
     let mut problems =
-        world.nodes.iter_mut().filter_map(Node::running).flat_map(|running| running.replica().known_problems());
+        world.nodes.iter_mut().filter_map(Node::running_mut).flat_map(|running| running.replica().known_problems());
     problems.any(|problem| matches!(problem.kind(), NoSpace | DataNearLimit | HistoryNearLimit | MemoryNearlyFull))
 }
 
 /// Then no node can fetch that part, and only a trim ends the problem.
 fn have_all_lost_history(world: &mut World) -> bool {
     let is_loss = |problem: &Problem| problem.kind() == ProblemKind::HistoryLost;
-    world
-        .nodes
-        .iter_mut()
-        .filter_map(Node::running)
-        .all(|running| running.replica().known_problems().iter().any(is_loss))
+    world.nodes.iter().filter_map(Node::replica).all(|replica| replica.known_problems().iter().any(is_loss))
 }
 
 impl Behaviour for Filler {
@@ -93,7 +89,7 @@ impl Behaviour for Filler {
                 world.random.below(100 * MILLI)
             }
             Request::Transaction(_) => {
-                *self = Filler { refusals: 0, stays_full: world.random.below(3) == 0, has_deleted: true };
+                *self = Filler { refusals: 0, stays_full: world.random.one_in(3), has_deleted: true };
                 world.random.below(if world.faults_are_on { 4 * SECOND } else { MILLI })
             }
             _ => world.random.below(2 * SECOND),

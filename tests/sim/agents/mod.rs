@@ -122,13 +122,12 @@ impl FrameAgent {
     fn connect(&mut self, world: &mut World) -> u32 {
         let wanted = self.behaviour.wanted_node(world);
         let is_misplaced = self.conn.zip(wanted).is_some_and(|(conn, at)| world.conns[conn].at != at);
-        if self.call.is_some() || is_misplaced || world.random.below(16) == 0 {
+        if self.call.is_some() || is_misplaced || world.random.one_in(16) {
             self.hang_up(world);
         }
         *self.conn.get_or_insert_with(|| {
             self.behaviour.on_connected();
-            let allowed = world.reachable();
-            let at = wanted.unwrap_or_else(|| allowed[world.random.index(allowed.len())]);
+            let at = wanted.unwrap_or_else(|| world.random.pick(&world.reachable()));
             let certificate = world.root_certificate().and(self.behaviour.certificate());
             world.open_connection_as(FIRST_AGENT + self.who, at, certificate)
         })

@@ -184,7 +184,7 @@ impl EventHandler for RedisClient {
     fn on_wake(&mut self, world: &mut World) -> Verdict {
         world.set_timer(Timer::Agent(self.who), PERIOD - world.now % PERIOD);
         let has_work = world.faults_are_on && world.has_its_users();
-        let leaves = !has_work || world.random.below(12) == 0;
+        let leaves = !has_work || world.random.one_in(12);
         if let Some(connection) = self.connection.take_if(|connection| leaves || connection.awaited.len() > 8) {
             world.close_to_server(connection.conn);
         }
@@ -192,8 +192,7 @@ impl EventHandler for RedisClient {
             return Ok(());
         }
         let connection = self.connection.get_or_insert_with(|| {
-            let allowed = world.reachable();
-            let at = allowed[world.random.index(allowed.len())];
+            let at = world.random.pick(&world.reachable());
             let certificate = world.root_certificate().and(Some(AGENTS_USER));
             let conn = world.open_connection_as(FIRST_AGENT + self.who, at, certificate);
             RedisConnection { conn, ..RedisConnection::default() }

@@ -25,7 +25,7 @@ impl Behaviour for SteadyHolder {
             self.lease.take().map_or(Ok(()), |(id, kept_at)| holders.on_lost(now, id, kept_at))?;
             return Ok(0);
         };
-        world.tally.add(Fault::SteadyHolderKept, u64::from(holders.is_steady(now.saturating_sub(ttl), now)));
+        world.tally.count_if(Fault::SteadyHolderKept, holders.is_steady(now.saturating_sub(ttl), now));
         self.lease = Some((id, call.by_fastest_clock));
         Ok((call.by_fastest_clock + ttl / 3).saturating_sub(now))
     }

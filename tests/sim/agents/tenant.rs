@@ -18,7 +18,7 @@ pub struct Tenant {
 
 fn puts(world: &mut World, lifetime: Lifetime, keys: u64) -> Request {
     let add_put = |transaction: Transaction, _| {
-        let key = SHARED_KEYS[world.random.index(SHARED_KEYS.len())];
+        let key = world.random.pick(&SHARED_KEYS);
         transaction.then(Action::PutExpiring {
             key: key.into(),
             value: format!("#agent-{}", world.asked).into(),
@@ -50,7 +50,7 @@ impl Behaviour for Tenant {
         }
         Ok(match call.promise(answer) {
             // The next request races with the leader's entry for the expiry.
-            Some((Mortal::Lease(_), ttl)) if world.random.below(4) == 0 => {
+            Some((Mortal::Lease(_), ttl)) if world.random.one_in(4) => {
                 let due = call.by_fastest_clock + ttl.as_nanos() as Time + world.random.below(10 * MILLI);
                 due.saturating_sub(world.clocks.fastest(world.now))
             }

@@ -76,7 +76,7 @@ impl UserAgent {
         if !live.is_empty() && world.random.below(8) > 0 {
             own.retain(|issued| live.contains(&&issued.secret));
         }
-        let issued = own[world.random.index(own.len())];
+        let issued = world.random.pick(&own);
         self.secret = issued.secret.clone();
         Request::Login(Box::new(issued.login.clone()))
     }
@@ -93,7 +93,7 @@ impl UserAgent {
                 }
                 self.caller = Some(caller);
                 let by_password = matches!(&call.request, Request::Login(credentials) if !credentials.user.is_empty());
-                world.tally.add(Fault::PasswordAccepted, by_password.into());
+                world.tally.count_if(Fault::PasswordAccepted, by_password);
                 Ok(())
             }
             Err(_) => rights::on_login_failed(&world.checks.model, call.acknowledged, &self.secret),
@@ -109,7 +109,7 @@ impl UserAgent {
     }
 
     fn poll(&mut self, world: &mut World, caller: Caller) -> (Request, Request) {
-        if self.watch.is_none() || world.random.below(16) == 0 {
+        if self.watch.is_none() || world.random.one_in(16) {
             let (named, whole): (Watch, Watch) = self.draw_twice(world, caller, |workload| workload.watch());
             let (cursor, range) = (WatchCursor::new(named), whole.range.clone());
             self.watch =
@@ -149,10 +149,10 @@ impl Behaviour for UserAgent {
         let Some(caller) = self.caller else { return self.log_in(world) };
         let next = match self.last.take() {
             _ if self.job == Job::Watches => self.poll(world, caller),
-            _ if self.job == Job::WithoutLogin && world.random.below(8) == 0 => self.poll(world, caller),
+            _ if self.job == Job::WithoutLogin && world.random.one_in(8) => self.poll(world, caller),
             _ if self.job == Job::Set => self.draw_twice(world, caller, |workload| self.set.draw_call(workload)),
             // The kept answer must not outlive the user's right.
-            Some(last @ (Request::Once { .. }, _)) if world.random.below(3) == 0 => last,
+            Some(last @ (Request::Once { .. }, _)) if world.random.one_in(3) => last,
             _ => self.draw_twice(world, caller, |workload| workload.any_request()),
         };
         self.last.insert(next).0.clone()

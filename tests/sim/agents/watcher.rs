@@ -36,7 +36,7 @@ impl Behaviour for LaggardWatcher {
     }
 
     fn wanted_node(&self, world: &mut World) -> Option<usize> {
-        let applied = |at: usize| Some((world.nodes[at].running()?.replica().applied(), at));
+        let applied = |at: usize| Some((world.nodes[at].replica()?.applied(), at));
         (0..world.plan.nodes).filter_map(applied).min().map(|(_, at)| at)
     }
 }

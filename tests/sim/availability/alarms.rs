@@ -10,7 +10,7 @@ impl World {
     /// The node's term, and whether it shows the alarm. `None`: the node does not work under a leader, or its version is older.
     fn alarm_of(&self, at: usize) -> Option<(Term, bool)> {
         let node = &self.nodes[at];
-        let ProcessState::Up(running) = &node.process_state else { return None };
+        let running = node.running()?;
         let view = running.replica().view();
         let works = view.leader.is_some() && node.paused_until <= self.now && node.program == Program::NEWEST;
         works.then(|| (view.term, running.actors.net.shared.status.conditions.has(NodeCondition::Full)))

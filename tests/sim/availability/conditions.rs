@@ -44,18 +44,13 @@ impl NodeFitness {
 }
 
 impl World {
-    pub fn replica_in(&self, at: usize) -> Option<&Replica> {
-        let ProcessState::Up(running) = &self.nodes[at].process_state else { return None };
-        Some(running.replica())
-    }
-
     /// The last entry that the process in slot `at` has applied.
     pub fn applied_by(&self, at: usize) -> LogIndex {
-        self.replica_in(at).map_or(LogIndex::ZERO, Replica::applied)
+        self.nodes[at].replica().map_or(LogIndex::ZERO, Replica::applied)
     }
 
     pub fn led_term(&self, at: usize) -> Option<Term> {
-        self.replica_in(at).filter(|replica| replica.role() == Role::Leader).map(|replica| replica.view().term)
+        self.nodes[at].replica().filter(|replica| replica.role() == Role::Leader).map(|replica| replica.view().term)
     }
 
     pub(super) fn is_awake(&self, at: usize) -> bool {
@@ -63,7 +58,7 @@ impl World {
     }
 
     pub(super) fn sample_conditions(&mut self) {
-        let starts = (0..self.nodes.len()).filter_map(|at| Some(self.replica_in(at)?.log_start().index));
+        let starts = (0..self.nodes.len()).filter_map(|at| Some(self.nodes[at].replica()?.log_start().index));
         // A node without this entry may need a snapshot, whose transfer has no bound.
         let needed = starts.fold(LogIndex(1), LogIndex::max);
         for at in 0..self.nodes.len() {
@@ -111,7 +106,7 @@ impl World {
             node.is_damaged || self.tally.times(Fault::StateSpoiled) + self.tally.times(Fault::StateWrong) > 0;
         self.availability.conditions[at].short_until > self.now
             || node.is_wrong
-            || (may_need_repair && self.replica_in(at).is_some_and(|replica| !replica.is_intact()))
+            || (may_need_repair && self.nodes[at].replica().is_some_and(|replica| !replica.is_intact()))
             || self.second_process_of() == Some(slot_of(node.id))
     }
 

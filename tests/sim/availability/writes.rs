@@ -141,7 +141,7 @@ impl World {
             let term = self.led_term(at).filter(|_| {
                 self.is_awake(at)
                     && !self.is_impaired(at)
-                    && self.replica_in(at).is_some_and(|replica| replica.view().leader.is_none())
+                    && self.nodes[at].replica().is_some_and(|replica| replica.view().leader.is_none())
             });
             let hand_over = &mut self.availability.conditions[at].hands_over_since;
             if hand_over.map(|(term, _)| term) != term {

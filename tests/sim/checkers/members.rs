@@ -114,6 +114,14 @@ impl Roster {
         self.committed.as_ref()
     }
 
+    pub fn member(&self, id: NodeId) -> Option<&Member> {
+        self.members()?.get(id)
+    }
+
+    pub fn voters(&self) -> &[Member] {
+        self.members().map_or(&[], |members| &members.voters)
+    }
+
     /// Call this at each start of a node, and when it learns the id of its cluster.
     pub fn on_directory(&mut self, instance: InstanceId, knows_cluster: bool) {
         if knows_cluster {

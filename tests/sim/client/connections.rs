@@ -212,7 +212,7 @@ impl World {
 
     /// The client gets no further parcel from this connection.
     pub fn close_to_server(&mut self, conn: u32) {
-        let close = [Close::Whole, Close::Reset, Close::Half][self.random.index(3)];
+        let close = self.random.pick(&[Close::Whole, Close::Reset, Close::Half]);
         self.conns[conn].closed.get_or_insert((self.now, close));
         self.conns[conn].flush();
     }
@@ -231,7 +231,7 @@ impl World {
     fn maybe_stall_client(&mut self, conn: u32) {
         let Conn { client, end: Some(end), .. } = &mut self.conns[conn] else { return };
         let may_stall = (*client < self.plan.clients || *client == GREEDY_CLIENT) && self.plan.drill.is_none();
-        if may_stall && self.faults_are_on && !end.is_stalled && self.random.below(64) == 0 {
+        if may_stall && self.faults_are_on && !end.is_stalled && self.random.one_in(64) {
             end.is_stalled = true;
             self.tally.count(Fault::ClientStalled);
             let lasts = self.random.skewed(10 * MILLI, SECOND);
@@ -270,10 +270,10 @@ impl World {
     pub fn break_client_connections(&mut self, at: usize) {
         let mut kernel = self.network.kernel.lock();
         for conn in self.conns.all.iter_mut().filter(|conn| conn.at == at && conn.client != super::monitor::MONITOR) {
-            let Some(end) = conn.end.as_ref().filter(|_| self.random.below(2) == 0) else { continue };
+            let Some(end) = conn.end.as_ref().filter(|_| self.random.one_in(2)) else { continue };
             self.tally.count(Fault::ClientConnectionBroken);
             conn.dialed = None;
-            if self.random.below(2) == 0 {
+            if self.random.one_in(2) {
                 kernel.reset(end.socket.descriptor())
             } else {
                 kernel.lose(end.socket.descriptor())

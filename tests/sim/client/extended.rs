@@ -32,7 +32,7 @@ impl World {
             return None;
         }
         let mut random = client.random.split();
-        if client.only_reads || wants == Wants::Reads || random.below(5) == 0 {
+        if client.only_reads || wants == Wants::Reads || random.one_in(5) {
             return Some(Workload::new(self, &mut random).read());
         }
         let mut resends = std::mem::take(&mut client.resends);
@@ -47,7 +47,7 @@ impl World {
             Err(ErrorCode::OutcomeUnknown) => {}
             Err(code) if self.is_about_cluster_with_certificate(code) => {
                 self.refused += 1;
-                self.tally.add(Fault::UpgradeNeeded, u64::from(code == ErrorCode::UpgradeNeeded));
+                self.tally.count_if(Fault::UpgradeNeeded, code == ErrorCode::UpgradeNeeded);
                 if asked.request.is_write() {
                     self.checks.transactions.on_refused(UNLIMITED, &asked.request)?;
                 }
@@ -86,8 +86,8 @@ impl World {
         let conn = self.clients[who].conn.expect("the answer has come through the open connection");
         let route = Route { at: self.conns[conn].at, sent_at: asked.at };
         self.checks.past.on_answer(&self.checks.model, &asked.request, route, floor, answer)?;
-        self.tally.add(Fault::PastRead, u64::from(answer.is_ok() && revision < floor));
-        self.tally.add(Fault::PastTrimmed, u64::from(*answer == Err(ErrorCode::RevisionCompacted)));
+        self.tally.count_if(Fault::PastRead, answer.is_ok() && revision < floor);
+        self.tally.count_if(Fault::PastTrimmed, *answer == Err(ErrorCode::RevisionCompacted));
         // The client now knows that this revision exists.
         if answer.is_ok() { self.checks.linear.on_answer(Revision::ZERO, revision, false) } else { Ok(()) }
     }

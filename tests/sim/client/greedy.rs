@@ -87,7 +87,7 @@ impl World {
         let conn = if open.len() < BURST_CONNECTIONS {
             self.open_connection(GREEDY_CLIENT, at)
         } else {
-            open[self.random.index(open.len())]
+            self.random.pick(&open)
         };
         let mut connection = self.greedy.connections.remove(&conn).unwrap_or_default();
         let requests = if self.faults_are_on { self.random.within(1, 4) } else { 1 };
@@ -98,11 +98,11 @@ impl World {
             let request = self.draw_greedy_request(number);
             raftkv_wire::encode_request(number, &request, ReadBy::Any.if_not_leading(&request), &mut out);
             connection.unanswered.push_back((number, request, self.checks.linear.floor()));
-            if left == 0 || self.random.below(3) == 0 {
+            if left == 0 || self.random.one_in(3) {
                 self.send_to_server(conn, &out.split());
             }
         }
-        if self.faults_are_on && self.random.below(8) == 0 {
+        if self.faults_are_on && self.random.one_in(8) {
             self.close_to_server(conn);
         } else {
             self.greedy.connections.insert(conn, connection);

@@ -82,9 +82,9 @@ struct Asked {
 impl Client {
     /// One client in `readers` sends only reads.
     pub fn new(mut random: Random, readers: u64) -> Client {
-        let only_reads = random.below(readers) == 0;
-        let speech = if random.below(4) == 0 { Speech::Lines } else { Speech::Frames };
-        let reads_anywhere = random.below(2) == 0;
+        let only_reads = random.one_in(readers);
+        let speech = if random.one_in(4) { Speech::Lines } else { Speech::Frames };
+        let reads_anywhere = random.one_in(2);
         Client {
             random,
             speech,
@@ -134,7 +134,7 @@ impl Client {
 
     /// About a third of the requests are reads. Each value is unique.
     fn draw_one(&mut self, who: usize, keys: &[Bytes], value_bytes_max: usize, wants: Wants) -> Request {
-        let key = keys[self.random.index(keys.len())].clone();
+        let key = self.random.pick(keys);
         let only_reads = self.only_reads || wants == Wants::Reads;
         match self.random.below(100) {
             _ if wants == Wants::Writes => self.draw_put(who, key, value_bytes_max),
@@ -142,7 +142,7 @@ impl Client {
             64..80 if !only_reads => Request::Write(Operation::Delete { key }),
             0..94 => Request::Get { key, revision: None },
             _ => {
-                let after = (self.random.below(2) == 0).then_some(key);
+                let after = (self.random.one_in(2)).then_some(key);
                 let limit = self.random.within(1, 3) as usize;
                 Request::List { prefix: Bytes::from_static(b"k"), after, limit, revision: None }
             }
@@ -150,7 +150,7 @@ impl Client {
     }
 
     fn draw_put(&mut self, who: usize, key: Bytes, value_bytes_max: usize) -> Request {
-        let key = if self.random.below(16) == 0 { Bytes::from_static(UNREAD) } else { key };
+        let key = if self.random.one_in(16) { Bytes::from_static(UNREAD) } else { key };
         let mut value = format!("c{who}-{}.", self.next).into_bytes();
         let length = self.random.skewed(16, value_bytes_max as u64) as usize;
         value.resize(length.max(value.len()), b'.');
@@ -245,11 +245,11 @@ impl World {
     pub fn connect(&mut self, who: usize) {
         let allowed = self.reachable();
         let client = &mut self.clients[who];
-        let at = client.reads_from.unwrap_or_else(|| allowed[client.random.index(allowed.len())]);
+        let at = client.reads_from.unwrap_or_else(|| client.random.pick(&allowed));
         client.input.clear();
         client.listed.clear();
         client.order = Order::default();
-        self.trace.note(self.now, 0, Kind::Connect, who as u64, format_args!("client {who} to n{}", at + 1));
+        note!(self, 0, Kind::Connect, who as u64, "client {who} to n{}", at + 1);
         self.clients[who].conn = Some(self.open_connection(who, at));
         let think = self.plan.think.draw(&mut self.clients[who].random);
         self.set_timer(Timer::Client(who), think);
@@ -285,13 +285,7 @@ impl World {
             let (floor, committed) = (self.checks.linear.floor(), self.checks.commit.last());
             let parts = parts_of(&request);
             let ids = parts.iter().map(|part| self.checks.history.invoke(who as u64, now, recorded(part))).collect();
-            self.trace.note(
-                now,
-                0,
-                Kind::Ask,
-                (who as u64) << 48 | number,
-                format_args!("client {who} #{number}: {}", Brief(&request)),
-            );
+            note!(self, 0, Kind::Ask, (who as u64) << 48 | number, "client {who} #{number}: {}", Brief(&request));
             self.asked += 1;
             let asked = Asked { number, request, if_not_leading, ids, floor, committed, at: now };
             self.clients[who].asked.push_back(asked);
@@ -305,7 +299,7 @@ impl World {
         let asked = client.asked.len();
         client.asked.drain(..).for_each(|asked| client.resends.on_failed(asked.request));
         if let Some(conn) = client.conn.take() {
-            self.trace.note(self.now, 0, Kind::GiveUp, who as u64, format_args!("client {who}, {asked} unanswered"));
+            note!(self, 0, Kind::GiveUp, who as u64, "client {who}, {asked} unanswered");
             self.tally.count(Fault::ClientLost);
             self.close_to_server(conn);
         }
@@ -354,13 +348,9 @@ impl World {
             let what = format!("client {who} got an answer without a request");
             return Err(Violation { property: "order within a connection", what });
         };
-        self.trace.note(
-            self.now,
-            0,
-            Kind::Answer,
-            (who as u64) << 48 | asked.number,
-            format_args!("client {who} #{}: {}: {answer:?}", asked.number, Brief(&asked.request)),
-        );
+        let Asked { number, request, .. } = &asked;
+        let hashed = (who as u64) << 48 | number;
+        note!(self, 0, Kind::Answer, hashed, "client {who} #{number}: {}: {answer:?}", Brief(request));
         // This node may be no member. The client goes to another one.
         let is_last = self.clients[who].asked.is_empty();
         let is_lost = answer == Err(ErrorCode::NoLeader) && is_last && self.may_change_members();
@@ -395,15 +385,13 @@ impl World {
             Ok(outcome) => {
                 self.answered += 1;
                 let leads = self.clients[who].conn.is_some_and(|conn| self.nodes[self.conns[conn].at].leads());
-                if asked.if_not_leading == IfNotLeading::Read && !leads {
-                    self.tally.count(Fault::ReadByFollower);
-                }
+                self.tally.count_if(Fault::ReadByFollower, asked.if_not_leading == IfNotLeading::Read && !leads);
                 let answers = answers_of(outcome);
                 if answers.len() != parts.len() {
                     let what = format!("client {who} asked {} things at once, and got {answers:?}", parts.len());
                     return Err(Violation { property: "one answer to each write of a list", what });
                 }
-                self.tally.add(Fault::ListDone, u64::from(parts.len() > 1));
+                self.tally.count_if(Fault::ListDone, parts.len() > 1);
                 for ((id, part), outcome) in asked.ids.into_iter().zip(&parts).zip(answers) {
                     self.on_outcome(who, id, asked.floor, part, outcome)?;
                 }

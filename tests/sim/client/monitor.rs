@@ -139,7 +139,7 @@ impl World {
 
     /// A second process may have the voter's directory.
     fn processes_without_vote(&self) -> Vec<ProcessId> {
-        let voters = self.checks.roster.members().map_or(&[][..], |members| &members.voters);
+        let voters = self.checks.roster.voters();
         let slots = voters.iter().filter(|voter| !self.is_mounted(voter)).map(|voter| slot_of(voter.id));
         slots.filter(|at| self.second_process_of() != Some(*at)).map(|at| self.process_in(at)).collect()
     }
@@ -161,13 +161,7 @@ impl World {
     fn end_monitor_round(&mut self) -> Verdict {
         let findings = findings_of(&self.monitor.nodes, self.monitor.goal);
         let faults = &findings.faults;
-        self.trace.note(
-            self.now,
-            0,
-            Kind::Answer,
-            faults.len() as u64,
-            format_args!("status --check: {}", describe(faults)),
-        );
+        note!(self, 0, Kind::Answer, faults.len() as u64, "status --check: {}", describe(faults));
         if let Some(process) =
             self.processes_without_vote().iter().find(|process| self.monitor.without_vote.contains(process))
         {
@@ -182,7 +176,7 @@ impl World {
             self.monitor_after(PAUSE_WHILE_HEALING);
             return self.on_findings(&findings);
         }
-        let voters = self.checks.roster.members().map_or(&[][..], |members| &members.voters);
+        let voters = self.checks.roster.voters();
         let are_fit = voters.iter().all(|voter| self.availability.conditions[slot_of(voter.id)].is_fit);
         self.monitor_after(if are_fit { PAUSE_DURING_FAULTS } else { PAUSE_WITH_UNFIT_VOTER });
         Ok(())

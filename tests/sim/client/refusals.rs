@@ -39,8 +39,8 @@ impl World {
 
     /// The leader's problems tell which limit has refused a write.
     fn count_reached_limits(&mut self) {
-        for running in self.nodes.iter_mut().filter(|node| node.leads()).filter_map(|node| node.running()) {
-            for problem in running.replica().known_problems() {
+        for leader in self.nodes.iter().filter(|node| node.leads()).filter_map(Node::replica) {
+            for problem in leader.known_problems() {
                 match problem {
                     Problem::QuotaNearlyFull(QuotaUse::Quota { .. }) => self.tally.count(Fault::EtcdQuotaReached),
                     Problem::QuotaNearlyFull(_) | Problem::DataNearLimit { .. } => self.tally.count(Fault::StoreFull),

@@ -44,7 +44,7 @@ impl Resends {
         let id = self.last.as_mut()?;
         id.number += 1;
         self.unsettled.insert((id.session, id.number));
-        if workload.random.below(3) == 0 {
+        if workload.random.one_in(3) {
             let (_, lowest) = self.unsettled.range((id.session, 0)..).next().expect("the new write is unsettled");
             id.confirmed = lowest - 1;
         }

@@ -13,37 +13,31 @@ use crate::prelude::*;
 const CUT_MAX: Time = 6 * SECOND;
 
 impl World {
-    /// The leader, the node that lags, and the third one.
-    fn of_laggard(&self) -> (usize, usize, usize) {
-        let [leader, laggard, third] = self.course.cast[..] else { unreachable!("a drill of three nodes") };
-        (leader, laggard, third)
-    }
-
     /// The change must never be committed. So the other two nodes must be able to elect a leader before the faults end.
-    fn may_supersede_change(&mut self) -> bool {
+    fn may_supersede_change(&self) -> bool {
         let last = self.checks.commit.last();
-        let is_current = |node: &mut Node| node.running().is_some_and(|running| running.replica().view().last >= last);
-        self.now + 2 * CUT_MAX < self.plan.faults_end() && self.nodes[..self.plan.nodes].iter_mut().all(is_current)
+        let is_current = |node: &Node| node.replica().is_some_and(|replica| replica.view().last >= last);
+        self.now + 2 * CUT_MAX < self.plan.faults_end() && self.nodes[..self.plan.nodes].iter().all(is_current)
     }
 
     pub(super) fn leave_laggard_behind(&mut self) {
         let mut delay = self.random.within(2 * SECOND, CUT_MAX);
-        if self.random.below(3) == 0 && self.may_supersede_change() {
-            let (leader, _, third) = self.of_laggard();
+        if self.random.one_in(3) && self.may_supersede_change() {
+            let [leader, _, third] = self.cast();
             let change = MemberChange::Demote { id: self.nodes[third].id };
             self.order_directly(leader, Request::ChangeMembers { change, force: false });
             self.course.cast.swap(0, 1);
             // After a short cut, entries replace the change in place of a snapshot.
-            delay = [delay, 100 * MILLI][self.random.index(2)];
+            delay = self.random.pick(&[delay, 100 * MILLI]);
         }
-        let (leader, laggard, third) = self.of_laggard();
+        let [leader, laggard, third] = self.cast();
         self.cut(across(&[laggard], &[leader, third]));
         self.stage_in(1, delay);
     }
 
     /// Stage 2 waits for the first part of a snapshot. If the log goes back far enough, there is none.
     pub(super) fn let_laggard_in(&mut self) {
-        let (_, laggard, _) = self.of_laggard();
+        let [_, laggard, _] = self.cast();
         let led_term = self.checks.shadows[laggard].queued.last().copied();
         let has_change = self.checks.members_in_log_of(laggard).is_some_and(|members| members.is_joint());
         if has_change && self.checks.commit.term(self.checks.commit.last()) <= led_term {
@@ -67,7 +61,7 @@ impl World {
     }
 
     pub(super) fn disturb_laggard(&mut self) {
-        let (leader, laggard, third) = self.of_laggard();
+        let [leader, laggard, third] = self.cast();
         // In the last round, the sender never returns, and the other two nodes must serve alone.
         if self.now + 2 * CUT_MAX > self.plan.faults_end() {
             let sender = self.leader_slot().filter(|at| *at != laggard).unwrap_or(leader);

@@ -64,16 +64,11 @@ const HANDS_OVER_BEFORE: Time = 200 * MILLI;
 const SLEEPS: Time = 1080 * MILLI;
 
 impl World {
-    /// The leader, and the two other nodes in random order.
-    fn lease_cast(&self) -> [usize; 3] {
-        self.course.cast[..].try_into().expect("a drill of three nodes")
-    }
-
     pub(super) fn begin_with_lease(&mut self) {
-        let round = ROUNDS[self.random.index(ROUNDS.len())];
+        let round = self.random.pick(&ROUNDS);
         self.course.lease_round = Some(round);
-        self.trace.note(self.now, 0, Kind::Nemesis, round as u64, format_args!("{round:?}"));
-        let [leader, first, second] = self.lease_cast();
+        note!(self, 0, Kind::Nemesis, round as u64, "{round:?}");
+        let [leader, first, second] = self.cast();
         for (at, drift) in [(leader, -DRIFT_PPM), (first, DRIFT_PPM), (second, DRIFT_PPM)] {
             self.nodes[at].clock.drift(self.now, drift);
             self.rearm(at);
@@ -83,11 +78,10 @@ impl World {
             Round::Stale => {
                 self.network.paths.clog(first, leader, 0);
                 self.network.paths.clog(second, leader, 0);
-                let delay = self.random.within(20 * MILLI, 120 * MILLI);
-                self.stage_in(1, delay);
+                self.stage_within(1, 20 * MILLI, 120 * MILLI);
             }
             Round::Forgotten => {
-                self.cut(across(&[leader], &[first, second]));
+                self.cut_off_leader();
                 self.leave_down(first, MILLI);
                 self.leave_down(second, MILLI);
                 self.stage_in(1, SECOND);
@@ -95,11 +89,10 @@ impl World {
             Round::Asked => {
                 // After its start, each node first keeps the longest promise.
                 self.start_with_promise(PROMISES_LITTLE);
-                let delay = self.random.within(700 * MILLI, 900 * MILLI);
-                self.stage_in(1, delay);
+                self.stage_within(1, 700 * MILLI, 900 * MILLI);
             }
             Round::Still => {
-                self.cut(across(&[leader], &[first, second]));
+                self.cut_off_leader();
                 let lasts = self.random.within(SECOND, 2 * SECOND);
                 self.stand_still_in_drill(leader, lasts);
                 self.stage_in(1, lasts + SECOND / 5);
@@ -110,9 +103,7 @@ impl World {
                 self.stage_in(1, 4 * self.plan.election_time());
             }
             Round::Helped => {
-                let until = self.now + HANGS;
-                self.nodes[leader].stalled_until = until;
-                self.stall(leader, until);
+                self.stall_disk_in_drill(leader, HANGS);
                 self.stage_in(1, HANGS - SLEEPS - 100 * MILLI);
             }
             Round::Late => {
@@ -141,13 +132,12 @@ impl World {
             }
             (Some(Round::Helped), 2) => self.let_helped_sleep(),
             (Some(Round::Helped), 3) => {
-                self.transfer();
+                self.transfer_to(None);
                 self.stage_in(4, HANDS_OVER_BEFORE - 5 * MILLI);
             }
             (Some(Round::Helped), 4) => self.wake_helped(),
             (Some(Round::Late | Round::Asked), 1) => {
-                let [leader, first, second] = self.lease_cast();
-                self.cut(across(&[leader], &[first, second]));
+                self.cut_off_leader();
                 self.stage_in(2, 600 * MILLI);
             }
             (Some(Round::Asked), 2) => {
@@ -163,35 +153,37 @@ impl World {
     }
 
     pub(super) fn on_lease_drill_leader(&mut self, at: usize) {
-        let others: Vec<usize> = (0..self.plan.nodes).filter(|other| *other != at).collect();
+        let others = self.plan.nodes_except(&[at]);
         match (self.course.lease_round, self.course.stage) {
             (Some(Round::Fresh), 1) => {
                 for other in others {
-                    let until = self.now + 600 * MILLI;
-                    self.nodes[other].stalled_until = until;
-                    self.stall(other, until);
+                    self.stall_disk_in_drill(other, 600 * MILLI);
                 }
                 self.stage_in(2, 700 * MILLI);
             }
             (Some(Round::Helped), 5) => {
                 // The node that has helped does not learn what is written from now on.
-                let [leader, first, second] = self.lease_cast();
                 self.course.nobody_writes = false;
-                self.cut(across(&[leader], &[first, second]));
+                self.cut_off_leader();
                 self.stage_in(6, 600 * MILLI);
             }
             _ => {}
         }
     }
 
+    fn cut_off_leader(&mut self) {
+        let [leader, first, second] = self.cast();
+        self.cut(across(&[leader], &[first, second]));
+    }
+
     fn stand_still_in_drill(&mut self, at: usize, lasts: Time) {
         let stands = self.stand_still(at, lasts);
-        self.tally.add(Fault::Paused, u64::from(stands));
+        self.tally.count_if(Fault::Paused, stands);
     }
 
     /// Restarts the two other nodes. From now on, they promise at most `promise`.
     fn start_with_promise(&mut self, promise: Duration) {
-        let [_, first, second] = self.lease_cast();
+        let [_, first, second] = self.cast();
         for at in [first, second] {
             self.plan.leases[at] = Some(LeaderLeaseConfig { promise, drift_percent: LEASE_DRIFT_PERCENT });
             self.leave_down(at, MILLI);
@@ -213,14 +205,14 @@ impl World {
 
     /// The other nodes no longer hear the leader, so they give it no new promises.
     fn let_nothing_from_leader(&mut self) {
-        let [leader, first, second] = self.lease_cast();
+        let [leader, first, second] = self.cast();
         self.cut(vec![(leader, first), (leader, second)]);
         let delay = self.random.skewed(MILLI, 300 * MILLI);
         self.stage_in(2, delay);
     }
 
     fn let_late_promises_through(&mut self) {
-        let [leader, first, second] = self.lease_cast();
+        let [leader, first, second] = self.cast();
         for from in [first, second] {
             self.schedule(0, Event::Heal(Box::new(FaultEnd::Unclog { from, to: leader })));
         }
@@ -229,17 +221,15 @@ impl World {
 
     /// Cuts off the leader. Its clients stay and continue to ask it.
     fn leave_leader_alone(&mut self) {
-        let [leader, first, second] = self.lease_cast();
-        self.cut(across(&[leader], &[first, second]));
-        let delay = self.random.within(SECOND, 5 * SECOND / 2);
-        self.stage_in(4, delay);
+        self.cut_off_leader();
+        self.stage_within(4, SECOND, 5 * SECOND / 2);
     }
 
     // ---- helped --------------------------------------------------------------------------------------------
 
     /// By now, all nodes have everything that the leader has logged. One of them no longer hears the leader.
     fn let_helped_sleep(&mut self) {
-        let [leader, first, _] = self.lease_cast();
+        let [leader, first, _] = self.cast();
         self.cut(vec![(leader, first)]);
         self.stand_still_in_drill(first, SLEEPS);
         self.stage_in(3, SLEEPS - HANDS_OVER_BEFORE);

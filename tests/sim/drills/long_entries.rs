@@ -103,8 +103,8 @@ impl World {
         if self.checks.bulk_keys() < DELETED_KEYS {
             return self.end_round();
         }
-        let kind = ROUNDS[self.random.index(ROUNDS.len())];
-        self.trace.note(self.now, 0, Kind::Nemesis, kind as u64, format_args!("{kind:?}"));
+        let kind = self.random.pick(&ROUNDS);
+        note!(self, 0, Kind::Nemesis, kind as u64, "{kind:?}");
         let (slice_time_min, slice_time_max) = kind.slice_time_range();
         // The bug of `Ended` needs the mark to have the newest timestamp, so no other client writes.
         self.course.nobody_writes = kind == RoundKind::Ended;

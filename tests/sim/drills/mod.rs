@@ -103,7 +103,7 @@ impl World {
         let Some(drill) = self.plan.drill.filter(|_| self.faults_are_on) else {
             return Ok(());
         };
-        self.trace.note(self.now, 0, Kind::Nemesis, u64::from(self.course.stage), format_args!("{drill:?}"));
+        note!(self, 0, Kind::Nemesis, u64::from(self.course.stage), "{drill:?}");
         match (drill, self.course.stage) {
             (_, 0) => self.begin_round(drill),
             (Drill::HastyForwarder, 1..LIVES) => self.restart_forwarder(),
@@ -134,6 +134,20 @@ impl World {
         self.set_timer(Timer::Drill, delay);
     }
 
+    fn stage_within(&mut self, stage: u32, low: Time, high: Time) {
+        let delay = self.random.within(low, high);
+        self.stage_in(stage, delay);
+    }
+
+    fn cast(&self) -> [usize; 3] {
+        self.course.cast[..].try_into().expect("a drill of three nodes")
+    }
+
+    fn stall_disk_in_drill(&mut self, at: usize, lasts: Time) {
+        self.nodes[at].stalled_until = self.now + lasts;
+        self.stall(at, self.now + lasts);
+    }
+
     /// From now on, the drill blocks these paths and no others.
     fn cut(&mut self, pairs: Pairs) {
         let before = std::mem::replace(&mut self.course.cut, pairs.clone());
@@ -153,22 +167,20 @@ impl World {
         self.send_held_forwards();
         self.course.nobody_writes = false;
         self.course.long_entry = None;
-        let rest = self.random.within(self.plan.election_time(), 3 * self.plan.election_time());
-        self.stage_in(0, rest);
+        self.stage_within(0, self.plan.election_time(), 3 * self.plan.election_time());
     }
 
     fn begin_round(&mut self, drill: Drill) {
         let Some(leader) = self.leader_slot() else { return self.end_round() };
-        let mut others: Vec<usize> = (0..self.plan.nodes).filter(|at| *at != leader).collect();
-        for at in (1..others.len()).rev() {
-            others.swap(at, self.random.index(at + 1));
-        }
+        let mut others = self.plan.nodes_except(&[leader]);
+        self.random.shuffle(&mut others);
         let short = self.random.within(20 * MILLI, 300 * MILLI);
         match drill {
             Drill::DoubleVote => {
                 self.course.cast = others;
                 self.course.cast.insert(self.random.index(self.plan.nodes), leader);
-                let (between, seen, unseen) = self.rivals();
+                // The node in the middle reaches `seen` first, and `unseen` later.
+                let [between, seen, unseen] = self.cast();
                 self.cut(across(&[between, seen], &[unseen]));
                 self.leave_down(leader, MILLI);
                 self.stage_in(1, 4 * self.plan.election_time());
@@ -190,9 +202,7 @@ impl World {
                 self.course.cast = vec![leader, others[0]];
                 let stalled = self.stall_in_drill();
                 for at in (0..self.plan.nodes).filter(|at| *at != others[0]) {
-                    let until = self.now + stalled;
-                    self.nodes[at].stalled_until = until;
-                    self.stall(at, until);
+                    self.stall_disk_in_drill(at, stalled);
                 }
                 self.leave_down(others[0], MILLI);
                 self.stage_in(1, stalled / u64::from(LIVES));
@@ -225,22 +235,19 @@ impl World {
         match (drill, self.course.stage) {
             // This happens before the new leader has sent anything: it reaches only the first leader.
             (Drill::FigureEight, 2) if !cast[..2].contains(&at) => {
-                let others: Vec<usize> =
-                    (0..self.plan.nodes).filter(|other| *other != at && *other != cast[0]).collect();
+                let others = self.plan.nodes_except(&[at, cast[0]]);
                 let helper = cast[1];
                 let rest: Vec<usize> = others.iter().copied().filter(|other| *other != helper).collect();
                 let mut cut = across(&[at, self.course.cast[0]], &others);
                 cut.extend(across(&[helper], &rest));
                 self.course.cast.push(at);
                 self.cut(cut);
-                let delay = self.random.within(100 * MILLI, SECOND);
-                self.stage_in(3, delay);
+                self.stage_within(3, 100 * MILLI, SECOND);
             }
             (Drill::LateForward, 2) if !cast.contains(&at) => {
                 self.course.cast.push(at);
                 self.cut(Vec::new());
-                let delay = self.random.within(20 * MILLI, SECOND / 2);
-                self.stage_in(3, delay);
+                self.stage_within(3, 20 * MILLI, SECOND / 2);
             }
             (Drill::LateForward, 4) if cast[0] == at => {
                 // The delayed writes arrive when the first leader leads again. It does not expect them.
@@ -255,12 +262,6 @@ impl World {
 
     // ---- rivals --------------------------------------------------------------------------------------------
 
-    /// The node in the middle, the node that it reaches first, and the node that it reaches later.
-    fn rivals(&self) -> (usize, usize, usize) {
-        let [between, seen, unseen] = self.course.cast[..] else { unreachable!("a drill of three nodes") };
-        (between, seen, unseen)
-    }
-
     /// If node `at` must die while it makes its current vote durable, this returns how much longer that write takes.
     pub fn dies_voting_in_drill(&self, at: usize) -> Option<Time> {
         let is_due = self.plan.drill == Some(Drill::DoubleVote) && self.course.stage == 1 && self.faults_are_on;
@@ -273,7 +274,7 @@ impl World {
         if self.dies_voting_in_drill(at).is_none() {
             return false;
         }
-        let (between, seen, unseen) = self.rivals();
+        let [between, seen, unseen] = self.cast();
         self.cut(across(&[seen], &[between, unseen]));
         self.tally.count(Fault::Drilled);
         self.stage_in(2, 4 * self.plan.election_time());
@@ -284,19 +285,14 @@ impl World {
 
     fn cut_off_first_leader(&mut self) {
         let (leader, helper) = (self.course.cast[0], self.course.cast[1]);
-        let rest = self.course.cast[2..].to_vec();
-        let mut cut = across(&[leader, helper], &rest);
-        cut.extend(across(&[leader], &[helper]));
-        self.cut(cut);
+        self.cut([across(&[leader, helper], &self.course.cast[2..]), across(&[leader], &[helper])].concat());
         self.stage_in(2, 4 * self.plan.election_time());
     }
 
     fn let_third_lead(&mut self) {
         let (first, second) = (self.course.cast[0], *self.course.cast.last().expect("it has just led"));
-        let rest: Vec<usize> = (0..self.plan.nodes).filter(|at| *at != first && *at != second).collect();
-        let mut cut = across(&[first, second], &rest);
-        cut.extend(across(&[first], &[second]));
-        self.cut(cut);
+        let rest = self.plan.nodes_except(&[first, second]);
+        self.cut([across(&[first, second], &rest), across(&[first], &[second])].concat());
         self.stage_in(4, 5 * self.plan.election_time());
     }
 
@@ -304,7 +300,7 @@ impl World {
 
     fn depose_first_leader(&mut self) {
         let leader = self.course.cast[0];
-        let others: Vec<usize> = (0..self.plan.nodes).filter(|at| *at != leader).collect();
+        let others = self.plan.nodes_except(&[leader]);
         self.cut(across(&[leader], &others));
         self.hurry(others.into_iter().find(|at| *at != self.course.cast[1]));
         self.stage_in(2, 4 * self.plan.election_time());
@@ -312,7 +308,7 @@ impl World {
 
     fn depose_second_leader(&mut self) {
         let second = *self.course.cast.last().expect("it has just led");
-        let others: Vec<usize> = (0..self.plan.nodes).filter(|at| *at != second).collect();
+        let others = self.plan.nodes_except(&[second]);
         self.cut(across(&[second], &others));
         self.hurry(Some(self.course.cast[0]));
         self.stage_in(4, 4 * self.plan.election_time());
@@ -357,17 +353,16 @@ impl World {
             self.damage_if_held(at, Nemesis::BitFlip, &location);
         }
         // No other node helps it while it starts twice.
-        let others: Vec<usize> = (0..self.plan.nodes).filter(|other| *other != at).collect();
+        let others = self.plan.nodes_except(&[at]);
         let mut cut = across(&[at], &others);
         cut.extend(across(&[self.course.cast[0]], &[self.course.cast[2]]));
         self.cut(cut);
         self.schedule_for(at, MILLI, ProcessEvent::Restart);
-        let delay = self.random.within(SECOND / 4, SECOND / 2);
-        self.stage_in(2, delay);
+        self.stage_within(2, SECOND / 4, SECOND / 2);
     }
 
     fn leave_alone_with_laggard(&mut self) {
-        let [leader, at, laggard] = self.course.cast[..] else { unreachable!("a drill of three nodes") };
+        let [leader, at, laggard] = self.cast();
         self.leave_down(at, MILLI);
         self.cut(across(&[leader], &[at, laggard]));
         self.stage_in(3, 6 * self.plan.election_time());

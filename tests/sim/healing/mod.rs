@@ -43,7 +43,7 @@ pub struct HealingState {
 impl World {
     pub fn begin_healing(&mut self) -> Verdict {
         self.phase = Phase::Healing;
-        self.trace.note(self.now, 0, Kind::Phase, 4, format_args!("all members run again"));
+        note!(self, 0, Kind::Phase, 4, "all members run again");
         self.healing = HealingState { began_at: self.now, stepped_at: self.now, ..HealingState::default() };
         self.liveness.majority.clear();
         // With the smallest parts and appends, a slow disk would send them more slowly than the clients write.
@@ -119,7 +119,7 @@ impl World {
     }
 
     /// Why the cluster is not whole. The facts come from the simulated world, and not from the nodes' reports.
-    fn describe_shortfall(&mut self, goal: LogIndex) -> Option<String> {
+    fn describe_shortfall(&self, goal: LogIndex) -> Option<String> {
         let (members, slots) = (self.committed_members().clone(), self.started_members());
         if members.is_joint() || !self.healing.adding.is_empty() {
             return Some("a change of the members is not complete".to_string());
@@ -129,7 +129,7 @@ impl World {
         }
         for &at in &slots {
             let (id, has_seat, is_wrong) = (self.nodes[at].id, self.has_seat(at, &members), self.nodes[at].is_wrong);
-            let why = match self.nodes[at].running().map(|running| running.replica()) {
+            let why = match self.nodes[at].replica() {
                 None => "does not run",
                 Some(replica) if !has_seat || replica.role() == Role::Uncounted => "does not count",
                 Some(_) if members.joining.iter().any(|joining| joining.id == id) => "has no vote yet",

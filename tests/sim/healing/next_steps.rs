@@ -52,7 +52,7 @@ impl World {
             if !self.healing.removing.contains(&at)
                 && let Some(step) = self.choose_step(at, kind)
             {
-                self.trace.note(self.now, at + 1, Kind::Members, step as u64, format_args!("next step: {step:?}"));
+                note!(self, at + 1, Kind::Members, step as u64, "next step: {step:?}");
                 self.healing.stepped_at = self.now;
                 return self.take_step(at, step);
             }
@@ -64,9 +64,7 @@ impl World {
         match kind {
             ProblemKind::NoMember => (!self.healing.adding.contains(&at)).then_some(NextStep::Stop),
             _ if !is_member => None,
-            ProblemKind::Unreachable if matches!(self.nodes[at].process_state, ProcessState::Refused) => {
-                Some(NextStep::Replace)
-            }
+            ProblemKind::Unreachable if self.nodes[at].has_refused() => Some(NextStep::Replace),
             ProblemKind::Unreachable if !self.healing.started.contains(&at) && !self.nodes[at].is_up() => {
                 Some(NextStep::Start)
             }
@@ -85,8 +83,7 @@ impl World {
         let Some(leader) = (0..self.plan.nodes).find(|other| self.nodes[*other].leads()) else { return false };
         let leader = self.nodes[leader].id;
         let relies_on_options = !self.nodes[at].joins && self.checks.shadows[at].queued.is_empty();
-        relies_on_options
-            && self.nodes[at].running().is_some_and(|running| running.replica().peer_address(leader).is_none())
+        relies_on_options && self.nodes[at].replica().is_some_and(|replica| replica.peer_address(leader).is_none())
     }
 
     /// Whether the node tells its operator to wait.
@@ -94,7 +91,7 @@ impl World {
         let waits = |problem: &Problem| {
             matches!(problem, Problem::ForeignDirectory { advice: DirectoryAdvice::Rejoins { .. }, .. })
         };
-        self.nodes[at].running().is_some_and(|running| running.replica().known_problems().iter().any(waits))
+        self.nodes[at].replica().is_some_and(|replica| replica.known_problems().iter().any(waits))
     }
 
     fn step_for_new_member(&self, at: usize) -> Option<NextStep> {

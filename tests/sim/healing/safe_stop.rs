@@ -32,7 +32,7 @@ impl World {
     /// Returns whether a node is stopped.
     pub(super) fn continue_safe_stop(&mut self, findings: &Findings) -> Result<bool, Violation> {
         self.healing.safe_stop = match self.healing.safe_stop {
-            SafeStop::Undecided if self.random.below(2) == 0 => SafeStop::Over,
+            SafeStop::Undecided if self.random.one_in(2) => SafeStop::Over,
             SafeStop::Undecided | SafeStop::Wanted => self.maybe_stop(findings),
             SafeStop::Stopping { at, deadline } if !self.nodes[at].is_up() || self.now >= deadline => {
                 ensure("a clean stop ends", !self.nodes[at].is_up(), || {
@@ -67,11 +67,8 @@ impl World {
         let safe = voters
             .filter(|voter| matches!(assess(list, &findings.statuses, voter.id, list.commit), StopSafety::Safe(_)));
         let slots = Vec::from_iter(safe.map(|voter| slot_of(voter.id)).filter(|at| self.nodes[*at].is_up()));
-        if slots.is_empty() {
-            return SafeStop::Wanted;
-        }
-        let at = slots[self.random.index(slots.len())];
-        self.trace.note(self.now, at + 1, Kind::Kill, 3, format_args!("is safe to stop"));
+        let Some(at) = self.random.try_pick(&slots) else { return SafeStop::Wanted };
+        note!(self, at + 1, Kind::Kill, 3, "is safe to stop");
         self.nodes[at].is_absent = true;
         self.ask_to_stop(at);
         SafeStop::Stopping { at, deadline: self.now + STOP_WITHIN }

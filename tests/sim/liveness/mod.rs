@@ -54,7 +54,7 @@ impl World {
         let intact = self.intact_slots();
         let may_run = |at: &usize| {
             let node = &self.nodes[*at];
-            !self.is_given_up(*at) && !node.is_absent && !matches!(node.process_state, ProcessState::Refused)
+            !self.is_given_up(*at) && !node.is_absent && !node.has_refused()
         };
         let rejoining: Vec<usize> = (0..self.plan.nodes).filter(|at| self.awaits_rejoin(*at) && may_run(at)).collect();
         let is_damaged = self.nodes.iter().any(|node| node.is_damaged);
@@ -71,7 +71,7 @@ impl World {
         // What one disk has lost may exist on only one other disk, so all intact nodes take part.
         let mut majority = intact;
         majority.retain(|at| Some(*at) != stays_down);
-        while !is_damaged && !is_any_wrong && self.may_lose_any(&majority) && self.random.below(2) == 0 {
+        while !is_damaged && !is_any_wrong && self.may_lose_any(&majority) && self.random.one_in(2) {
             let gone = self.random.index(majority.len());
             // Nodes that have moved find each other only through the node that stays.
             if majority[gone] != 0 || !self.plan.first_node_stays {
@@ -80,7 +80,7 @@ impl World {
         }
         self.tally.add(Fault::RejoinAfterFaults, rejoining.len() as u64);
         majority.extend(rejoining);
-        self.trace.note(self.now, 0, Kind::Phase, majority.len() as u64, format_args!("faults end for {majority:?}"));
+        note!(self, 0, Kind::Phase, majority.len() as u64, "faults end for {majority:?}");
         for at in 0..self.plan.nodes {
             // A replaced directory must not keep the majority from its work.
             let disturbs = self.plan.rejoins.is_some() && self.standing(at) == Standing::Replaced;
@@ -106,18 +106,18 @@ impl World {
             let members = self.checks.roster.members().filter(|_| self.plan.has_operator());
             let has_slot = members.map_or(*at < self.plan.founders(), |members| self.has_seat(*at, members));
             let is_wiped = node.is_wiped && self.plan.changes.is_none();
-            is_wiped || !has_slot || self.is_given_up(*at) || matches!(node.process_state, ProcessState::Refused)
+            is_wiped || !has_slot || self.is_given_up(*at) || node.has_refused()
         };
         (0..self.plan.nodes).filter(|at| !is_gone(at)).collect()
     }
 
     /// Such a node gets another state only if a majority of the others agrees on it.
-    fn needs_right_state(&mut self, at: usize) -> bool {
-        let node = &mut self.nodes[at];
+    fn needs_right_state(&self, at: usize) -> bool {
+        let node = &self.nodes[at];
         let differs = |problem: &Problem| matches!(problem, Problem::StateDiffers { .. });
         node.is_wrong
             || node.spoils_snapshot
-            || node.running().is_some_and(|running| running.replica().known_problems().iter().any(differs))
+            || node.replica().is_some_and(|replica| replica.known_problems().iter().any(differs))
     }
 
     /// Whether a majority is left without any one of these nodes.
@@ -163,7 +163,7 @@ impl World {
     /// the majority has lost a node.
     fn drop_refused_nodes(&mut self) -> bool {
         let count = self.liveness.majority.len();
-        self.liveness.majority.retain(|at| !matches!(self.nodes[*at].process_state, ProcessState::Refused));
+        self.liveness.majority.retain(|at| !self.nodes[*at].has_refused());
         self.liveness.majority.len() < count
     }
 
@@ -186,7 +186,7 @@ impl World {
         let has_rejoin = self.liveness.majority.iter().any(|at| self.awaits_rejoin(*at));
         if self.phase == Phase::Liveness && unanswered == 0 && !has_rejoin {
             self.phase = Phase::Quiet;
-            self.trace.note(self.now, 0, Kind::Phase, 1, format_args!("every client was served"));
+            note!(self, 0, Kind::Phase, 1, "every client was served");
         }
         let backlog = if self.phase == Phase::Quiet { self.describe_backlog() } else { None };
         let has_converged = self.phase == Phase::Quiet && backlog.is_none() && self.are_equal();
@@ -219,7 +219,7 @@ impl World {
             let nodes = self.describe_nodes();
             format!("{LIVENESS_TICKS} ticks after the faults, {unanswered} clients have written nothing; {nodes}")
         })?;
-        if self.random.below(2) == 0 {
+        if self.random.one_in(2) {
             self.begin_slow_election();
             return Ok(());
         }
@@ -237,8 +237,8 @@ impl World {
     }
 
     /// The end of the shortest log among the running nodes without faults.
-    fn shortest_log(&mut self) -> Option<LogIndex> {
-        let last = |at: &usize| self.nodes[*at].running().map(|running| running.replica().view().last);
+    fn shortest_log(&self) -> Option<LogIndex> {
+        let last = |at: &usize| self.nodes[*at].replica().map(|replica| replica.view().last);
         self.liveness.majority.iter().filter_map(last).min()
     }
 
@@ -257,7 +257,7 @@ impl World {
         backlog
     }
 
-    fn are_equal(&mut self) -> bool {
+    fn are_equal(&self) -> bool {
         let last = self.checks.commit.last();
         let mut digests = Vec::new();
         let members = self.checks.roster.members().cloned().filter(|_| self.plan.has_operator());
@@ -269,8 +269,7 @@ impl World {
                 continue; // a change that was in progress has removed it
             }
             let keys = self.keys.iter().map(|key| &key[..]);
-            let Some(running) = self.nodes[at].running() else { return false };
-            let replica = running.replica();
+            let Some(replica) = self.nodes[at].replica() else { return false };
             // The leader may still report the full disk of a node that is down.
             let is_in = |id: NodeId| self.liveness.majority.iter().any(|at| *at as u32 + 1 == id.get());
             let has_space = !replica.short_of_space().any(|(id, _)| is_in(id));
@@ -289,27 +288,18 @@ impl World {
         digests.windows(2).all(|pair| pair[0] == pair[1])
     }
 
-    pub fn describe_nodes(&mut self) -> String {
-        let mut words = Vec::new();
-        for at in 0..self.plan.nodes {
-            let is_in = self.liveness.majority.contains(&at);
-            let word = match self.nodes[at].running() {
-                None => "down".to_string(),
-                Some(running) => {
-                    let (view, applied) = (running.replica().view(), running.replica().applied());
-                    format!(
-                        "{} term {} commit {} last {} durable {} applied {applied} {:?}",
-                        view.role.as_str(),
-                        view.term,
-                        view.commit,
-                        view.last,
-                        view.durable,
-                        running.replica().known_problems()
-                    )
-                }
-            };
-            words.push(format!("n{}{}: {word}", at + 1, if is_in { "" } else { " (out)" }));
-        }
-        words.join("; ")
+    pub fn describe_nodes(&self) -> String {
+        let describe = |at: usize| {
+            let out = if self.liveness.majority.contains(&at) { "" } else { " (out)" };
+            format!("n{}{out}: {}", at + 1, self.nodes[at].replica().map_or("down".to_string(), describe_replica))
+        };
+        Vec::from_iter((0..self.plan.nodes).map(describe)).join("; ")
     }
+}
+
+fn describe_replica(replica: &Replica) -> String {
+    let view = replica.view();
+    let log =
+        format!("commit {} last {} durable {} applied {}", view.commit, view.last, view.durable, replica.applied());
+    format!("{} term {} {log} {:?}", view.role.as_str(), view.term, replica.known_problems())
 }

@@ -115,7 +115,7 @@ impl World {
         self.run_for(SECOND)?;
         let (Some(at), elections) = (self.leader_slot(), self.checks.leaders.count()) else { return excuse(QUICK) };
         let mut interval = bound / 4;
-        if bound < 2 * WRITE_DELAY_MAX && self.random.below(4) == 0 {
+        if bound < 2 * WRITE_DELAY_MAX && self.random.one_in(4) {
             self.begin_burst(Burst { at, pipelines: 60, interval: THROTTLE_PERIOD / 10 });
             for _ in 0..6 {
                 (0..self.plan.nodes).for_each(|at| self.stall_disk(at, self.now + THROTTLE_PERIOD * 2 / 3));

@@ -68,19 +68,19 @@ impl fmt::Display for UnhealedCounts {
 
 impl World {
     pub fn end_unhealed(&mut self, reason: Unhealed) -> Verdict {
-        self.trace.note(self.now, 0, Kind::Phase, 0, format_args!("{reason}"));
+        note!(self, 0, Kind::Phase, 0, "{reason}");
         self.liveness.unhealed = Some(reason);
         self.phase = Phase::Over;
         excuse(HEALS)
     }
 
     /// A loss that a node reports, and that the damage in the simulated world confirms.
-    pub fn confirmed_loss(&mut self) -> Option<Unhealed> {
+    pub fn confirmed_loss(&self) -> Option<Unhealed> {
         (0..self.plan.nodes).find_map(|at| self.confirmed_loss_of(at))
     }
 
-    fn confirmed_loss_of(&mut self, at: usize) -> Option<Unhealed> {
-        let health = self.nodes[at].running()?.replica().health();
+    fn confirmed_loss_of(&self, at: usize) -> Option<Unhealed> {
+        let health = self.nodes[at].replica()?.health();
         if !self.nodes[at].is_damaged {
             return None;
         }

@@ -51,18 +51,12 @@ impl World {
             6 => slots.retain(|other| *other != leader),
             _ => {}
         }
-        let others = Vec::from_iter((0..self.plan.nodes).filter(|other| !slots.contains(other)));
+        let others = self.plan.nodes_except(&slots);
         let lasts = if self.are_enough(&others) { self.random.within(HANG_MIN, HANG_MAX) } else { SHARED_HANG };
-        self.tally.add(Fault::LeaderDiskHung, u64::from(slots == [leader]));
+        self.tally.count_if(Fault::LeaderDiskHung, slots == [leader]);
         for at in slots {
             self.tally.count(Fault::DiskHung);
-            self.trace.note(
-                self.now,
-                at + 1,
-                Kind::Nemesis,
-                lasts,
-                format_args!("disk hangs for {} ms", lasts / MILLI),
-            );
+            note!(self, at + 1, Kind::Nemesis, lasts, "disk hangs for {} ms", lasts / MILLI);
             self.stall_disk(at, (self.now + lasts).min(self.plan.faults_end()));
         }
     }
@@ -95,7 +89,7 @@ impl World {
     /// Some transfers name node `at`, which may lag, be down, or have no vote.
     pub(super) fn transfer_at_random(&mut self, at: usize) {
         match self.random.below(5) {
-            0 | 1 => self.transfer(),
+            0 | 1 => self.transfer_to(None),
             2 => self.transfer_to(Some(self.nodes[at].id)),
             _ => self.transfer_to_failing_node(),
         }
@@ -103,11 +97,7 @@ impl World {
 
     /// The successor fails before the leader can know, so the leader must give up the hand-over.
     fn transfer_to_failing_node(&mut self) {
-        let followers = self.fit_followers();
-        if followers.is_empty() {
-            return self.transfer();
-        }
-        let at = followers[self.random.index(followers.len())];
+        let Some(at) = self.random.try_pick(&self.fit_followers()) else { return self.transfer_to(None) };
         let lasts = self.random.within(2, 5) * self.plan.election_time();
         self.tally.count(Fault::SuccessorFailed);
         self.take_out(at, lasts);
@@ -123,7 +113,7 @@ impl World {
     }
 
     fn take_out(&mut self, at: usize, lasts: Time) {
-        self.trace.note(self.now, at + 1, Kind::Nemesis, lasts, format_args!("is out for {} ms", lasts / MILLI));
+        note!(self, at + 1, Kind::Nemesis, lasts, "is out for {} ms", lasts / MILLI);
         match self.random.below(5) {
             0 | 1 => self.leave_down(at, lasts),
             2 => self.cut_off(&[at], lasts),
@@ -134,7 +124,7 @@ impl World {
 
     /// Takes out followers until the cluster needs each remaining voter.
     pub fn leave_bare_quorum(&mut self) {
-        let voters = self.checks.roster.members().map_or(0, |members| members.voters.len());
+        let voters = self.checks.roster.voters().len();
         let mut followers = self.fit_followers();
         let lasts = self.plan.election_time() + self.random.within(SECOND, 3 * SECOND);
         while followers.len() > voters / 2 {
@@ -155,7 +145,7 @@ impl World {
             return;
         }
         self.tally.count(Fault::LeaderWithLearners);
-        self.trace.note(self.now, leader + 1, Kind::Nemesis, 0, format_args!("reaches only its learners"));
+        note!(self, leader + 1, Kind::Nemesis, 0, "reaches only its learners");
         for (who, at) in (0..self.plan.clients / 2).zip([leader, side[0], leader]) {
             self.clients[who].reads_from = Some(at);
         }

@@ -57,9 +57,7 @@ pub fn across(left: &[usize], right: &[usize]) -> Pairs {
 
 /// Splits `nodes` into two parts. Neither of them is empty.
 fn halves(mut nodes: Vec<usize>, random: &mut Random) -> (Vec<usize>, Vec<usize>) {
-    for at in (1..nodes.len()).rev() {
-        nodes.swap(at, random.index(at + 1));
-    }
+    random.shuffle(&mut nodes);
     let cut = 1 + random.index(nodes.len() - 1);
     let right = nodes.split_off(cut);
     (nodes, right)
@@ -76,7 +74,7 @@ impl World {
 
     /// Causes one of the faults in the plan.
     pub fn strike_at_random(&mut self) {
-        let nemesis = self.plan.nemeses[self.random.index(self.plan.nemeses.len())];
+        let nemesis = self.random.pick(&self.plan.nemeses);
         self.strike(nemesis);
     }
 
@@ -98,7 +96,7 @@ impl World {
             return;
         }
         let number = nemesis as u64;
-        self.trace.note(self.now, 0, Kind::Nemesis, number, format_args!("{nemesis:?}"));
+        note!(self, 0, Kind::Nemesis, number, "{nemesis:?}");
         let at = self.random.index(self.plan.nodes);
         match nemesis {
             Nemesis::Split | Nemesis::OneWay | Nemesis::Bridge | Nemesis::Rolling => self.partition(nemesis),
@@ -111,9 +109,9 @@ impl World {
                     _ => self.break_link(at, to),
                 }
             }
-            Nemesis::Kill => self.kill_for_a_while(at),
+            Nemesis::Kill => self.kill_for_a_while(at, Fault::Killed, MILLI, self.plan.lasts_max),
             Nemesis::Stop => {
-                self.tally.add(Fault::Stopped, u64::from(self.nodes[at].leads()));
+                self.tally.count_if(Fault::Stopped, self.nodes[at].leads());
                 self.ask_to_stop(at);
             }
             Nemesis::Transfer => self.transfer_at_random(at),
@@ -121,7 +119,7 @@ impl World {
             Nemesis::SilentPeer => self.silence_listener(at),
             Nemesis::DiskHang => self.hang_disks(at),
             Nemesis::BareQuorum => self.leave_bare_quorum(),
-            Nemesis::Absence => self.leave_for_long(at),
+            Nemesis::Absence => self.kill_for_a_while(at, Fault::Absent, 5 * SECOND, ABSENCE_MAX),
             Nemesis::Move => self.move_some(),
             Nemesis::SecondProcess => self.start_second_process(at),
             Nemesis::Hang => self.hang_any_process(),
@@ -139,8 +137,8 @@ impl World {
             }
             Nemesis::Jump => self.jump(at),
             Nemesis::PowerSome => {
-                let some: Vec<usize> = (0..self.plan.nodes).filter(|_| self.random.below(2) == 0).collect();
-                self.tally.add(Fault::PowerSome, u64::from(!some.is_empty()));
+                let some: Vec<usize> = (0..self.plan.nodes).filter(|_| self.random.one_in(2)).collect();
+                self.tally.count_if(Fault::PowerSome, !some.is_empty());
                 self.lose_power(&some);
             }
             Nemesis::PowerAll => {
@@ -151,14 +149,14 @@ impl World {
                 let rate = self.random.skewed(20_000, 500_000) as u32;
                 self.disk_fails(at, DiskRates { sync_error: rate, ..DiskRates::default() });
             }
-            Nemesis::Stall if self.random.below(3) == 0 => self.throttle_disks(),
+            Nemesis::Stall if self.random.one_in(3) => self.throttle_disks(),
             Nemesis::Stall => {
                 let until = self.now + self.random.skewed(50 * MILLI, 4 * SECOND);
                 self.stall_disk(at, until);
             }
             Nemesis::Full => {
                 // Sometimes not even a small file, such as an identity or a mark, has space.
-                let most = if self.random.below(2) == 0 { SMALL_FILE_BYTES } else { 2 * self.plan.segment_bytes };
+                let most = if self.random.one_in(2) { SMALL_FILE_BYTES } else { 2 * self.plan.segment_bytes };
                 let free = self.random.below(most);
                 let lasts = self.random.skewed(SECOND, 10 * SECOND);
                 self.fill_disk(at, free, lasts);
@@ -236,8 +234,7 @@ impl World {
 
     /// For a while, the nodes of `side` reach only each other.
     pub fn cut_off(&mut self, side: &[usize], lasts: Time) {
-        let others: Vec<usize> = (0..self.plan.nodes).filter(|other| !side.contains(other)).collect();
-        let pairs = across(side, &others);
+        let pairs = across(side, &self.plan.nodes_except(side));
         self.network.paths.block(&pairs);
         self.heal_after(lasts, FaultEnd::Unblock(pairs));
     }
@@ -275,11 +272,7 @@ impl World {
     }
 
     /// An operator's request to each node that believes that it leads. The answer goes nowhere.
-    pub fn transfer(&mut self) {
-        self.transfer_to(None);
-    }
-
-    fn transfer_to(&mut self, to: Option<NodeId>) {
+    pub fn transfer_to(&mut self, to: Option<NodeId>) {
         for at in 0..self.plan.nodes {
             if self.nodes[at].leads() {
                 self.tally.count(Fault::Transferred);
@@ -324,26 +317,19 @@ impl World {
     pub fn on_shot(&mut self, at: usize, while_it: Fault) {
         let in_drill = while_it == Fault::KilledVoting && self.on_drill_shot(at);
         self.tally.count(while_it);
-        self.trace.note(self.now, at + 1, Kind::Kill, 1, format_args!("{}", while_it.name()));
+        note!(self, at + 1, Kind::Kill, 1, "{}", while_it.name());
         self.kill(at);
-        if in_drill || self.random.below(2) == 0 {
+        if in_drill || self.random.one_in(2) {
             self.nodes[at].disk.lose_power();
         }
         self.restart_after(at, MILLI / 10, 20 * MILLI);
     }
 
-    fn kill_for_a_while(&mut self, at: usize) {
-        self.tally.count(Fault::Killed);
-        self.trace.note(self.now, at + 1, Kind::Kill, 0, format_args!("killed"));
+    fn kill_for_a_while(&mut self, at: usize, fault: Fault, low: Time, high: Time) {
+        self.tally.count(fault);
+        note!(self, at + 1, Kind::Kill, 0, "killed");
         self.kill(at);
-        self.restart_after(at, MILLI, self.plan.lasts_max);
-    }
-
-    fn leave_for_long(&mut self, at: usize) {
-        self.tally.count(Fault::Absent);
-        self.trace.note(self.now, at + 1, Kind::Kill, 0, format_args!("killed"));
-        self.kill(at);
-        self.restart_after(at, 5 * SECOND, ABSENCE_MAX);
+        self.restart_after(at, low, high);
     }
 
     fn jump(&mut self, at: usize) {
@@ -382,10 +368,10 @@ impl World {
         node.paused_until = self.now + lasts;
         node.consensus_paused_until = node.paused_until + self.random.below(MILLI);
         let shown = node.clock.now(self.now);
-        if let Some(running) = node.running() {
+        if let Some(running) = node.running_mut() {
             running.actors.stood_since = Some(shown);
         }
-        self.trace.note(self.now, at + 1, Kind::Pause, lasts, format_args!("for {} ms", lasts / MILLI));
+        note!(self, at + 1, Kind::Pause, lasts, "for {} ms", lasts / MILLI);
         // After all events that came during the pause.
         self.schedule_for(at, lasts + MILLI, ProcessEvent::Resume);
         true
@@ -397,7 +383,7 @@ impl World {
         if node.paused_until > self.now {
             return; // the node is paused again
         }
-        if let Some(running) = node.running() {
+        if let Some(running) = node.running_mut() {
             running.actors.stood_since = None;
         }
         self.arm(at);
@@ -405,7 +391,7 @@ impl World {
 
     pub fn lose_power(&mut self, some: &[usize]) {
         for &at in some {
-            self.trace.note(self.now, at + 1, Kind::Power, 0, format_args!("lost"));
+            note!(self, at + 1, Kind::Power, 0, "lost");
             self.network.kernel.lock().power_off(at);
             self.kill(at);
             self.nodes[at].disk.lose_power();

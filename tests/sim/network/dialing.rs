@@ -78,7 +78,7 @@ impl World {
     /// The fault hits the name of one node, the resolver of that node, or all names. That node's links break, so they need the names.
     pub fn fail_names(&mut self, at: usize) {
         use DialFault::*;
-        let fault = [UnknownName, NoAddress, SlowLookUp, SlowLookUp, StaleAddress][self.random.index(5)];
+        let fault = self.random.pick(&[UnknownName, NoAddress, SlowLookUp, SlowLookUp, StaleAddress]);
         match self.random.below(3) {
             0 => self.begin_dial_fault(fault, at, |_, to| to == at),
             1 => self.begin_dial_fault(fault, at, |from, _| from == at),
@@ -124,14 +124,14 @@ impl World {
         let resolved = self.network.dialing.ip_of(&look_up.address);
         let hosts = match self.fault_of(look_up) {
             Some(DialFault::UnknownName) => Err("its name is not known".to_string()),
-            Some(DialFault::SlowLookUp) if self.random.below(2) == 0 => Err("no name server answers".to_string()),
+            Some(DialFault::SlowLookUp) if self.random.one_in(2) => Err("no name server answers".to_string()),
             Some(DialFault::NoAddress) => Ok(Vec::new()),
             Some(DialFault::StaleAddress) => Ok(vec![VACANT, resolved]),
             Some(DialFault::SilentListener) => Ok(vec![SILENT]),
             _ => Ok(vec![resolved]),
         };
-        self.tally.add(Fault::LookUpFailed, u64::from(hosts.is_err()));
-        self.tally.add(Fault::AcceptedSilently, u64::from(hosts == Ok(vec![SILENT])));
+        self.tally.count_if(Fault::LookUpFailed, hosts.is_err());
+        self.tally.count_if(Fault::AcceptedSilently, hosts == Ok(vec![SILENT]));
         (look_up.on_resolved)(hosts.map(|hosts| hosts.into_iter().map(|ip| SocketAddr::new(ip, OWN_PORT)).collect()));
     }
 }

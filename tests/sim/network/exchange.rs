@@ -173,13 +173,7 @@ impl World {
                 self.observed(at).shares.on_write_admitted(origin)?;
             }
         } else {
-            self.trace.note(
-                self.now,
-                at + 1,
-                Kind::Receive,
-                event.credit_bytes() as u64,
-                format_args!("{}", Shown(&event)),
-            );
+            note!(self, at + 1, Kind::Receive, event.credit_bytes() as u64, "{}", Shown(&event));
             self.observe_peers(at, &event);
         }
         let (_, mut exits) = self.turn(at, Actor::Net).expect("the process runs");
@@ -210,8 +204,7 @@ impl World {
             FromNet::InboundDown { peer } => _ = self.observed(at).inbound.remove(&peer),
             FromNet::DuplicateId { .. } => self.tally.count(Fault::DuplicateReported),
             FromNet::Moved { peer, ref address, .. } => {
-                self.tally
-                    .add(Fault::MoveFollowed, u64::from(self.nodes[slot_of(peer)].addresses[1..].contains(address)));
+                self.tally.count_if(Fault::MoveFollowed, self.nodes[slot_of(peer)].addresses[1..].contains(address));
             }
             _ => {}
         }
@@ -220,7 +213,7 @@ impl World {
     // ---- for the checkers ----------------------------------------------------------------------------------
 
     pub fn ports(&self, at: usize) -> Option<&NodeNet> {
-        if let ProcessState::Up(running) = &self.nodes[at].process_state { Some(&running.actors.net) } else { None }
+        self.nodes[at].running().map(|running| &running.actors.net)
     }
 
     /// The peers to which the node has a link, as far as it can know.

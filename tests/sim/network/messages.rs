@@ -64,7 +64,7 @@ impl World {
         let is_cut = self.plan.ports.partitions_lose_messages && self.network.paths.is_blocked(from, to);
         if is_cut || self.random.happens(rates.lose) {
             self.tally.count(Fault::Lost);
-            self.trace.note(self.now, from + 1, Kind::Lose, to as u64, format_args!("a message to n{}", to + 1));
+            note!(self, from + 1, Kind::Lose, to as u64, "a message to n{}", to + 1);
             return false;
         }
         if self.random.happens(rates.repeat) {
@@ -84,7 +84,7 @@ impl World {
         for (sender, stale) in self.network.held.take_stale(message) {
             self.send_late(sender, &stale, 1, Fault::HeldAcrossTerm);
         }
-        if is_of_election(&message.body) || self.random.below(16) == 0 {
+        if is_of_election(&message.body) || self.random.one_in(16) {
             self.network.held.keep_copy(sender, message);
         }
     }

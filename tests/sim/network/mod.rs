@@ -102,7 +102,7 @@ impl World {
     }
 
     fn net(&mut self, at: usize) -> Option<&mut NodeNet> {
-        self.nodes[at].running().map(|running| &mut running.actors.net)
+        self.nodes[at].running_mut().map(|running| &mut running.actors.net)
     }
 
     pub fn on_network_event(&mut self, event: NetworkEvent) -> Verdict {

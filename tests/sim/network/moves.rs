@@ -22,18 +22,18 @@ impl World {
         some.retain(|_| self.random.below(3) > 0);
         let mut swapped: Vec<Arc<str>> = some.iter().map(|at| self.nodes[*at].address()).collect();
         swapped.reverse();
-        let is_swap = self.random.below(2) == 0;
+        let is_swap = self.random.one_in(2);
         // Peers refuse a node that returns to an address without knowing that it had left: it looks like an old copy.
         let is_new = |(at, address): (&usize, &Arc<str>)| !self.nodes[*at].addresses.contains(address);
         let is_swap = is_swap && some.iter().zip(&swapped).all(is_new);
-        self.tally.add(Fault::MovedTogether, u64::from(some.len() > 1));
-        self.tally.add(Fault::AddressesSwapped, u64::from(some.len() > 1 && is_swap));
+        self.tally.count_if(Fault::MovedTogether, some.len() > 1);
+        self.tally.count_if(Fault::AddressesSwapped, some.len() > 1 && is_swap);
         for (at, other) in some.into_iter().zip(swapped) {
             self.kill(at);
             let node = &mut self.nodes[at];
             let address = if is_swap { other } else { node.unused_address() };
             node.addresses.push(Arc::clone(&address));
-            self.trace.note(self.now, at + 1, Kind::Kill, 0, format_args!("moves to {address}"));
+            note!(self, at + 1, Kind::Kill, 0, "moves to {address}");
             self.restart_after(at, MILLI, self.plan.lasts_max);
         }
     }

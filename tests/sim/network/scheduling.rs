@@ -104,7 +104,7 @@ impl World {
         else {
             return Ok(());
         };
-        let delay = if self.random.below(8) == 0 { self.plan.delays.wake.draw(&mut self.random) } else { 0 };
+        let delay = if self.random.one_in(8) { self.plan.delays.wake.draw(&mut self.random) } else { 0 };
         *state = LoopState::Runnable { from: self.now + delay };
         self.run_or_schedule(poll)
     }
@@ -161,7 +161,7 @@ impl World {
                 scheduled.state = LoopState::Runnable { from: self.now + self.plan.delays.wake.draw(&mut self.random) };
             }
             Blocked::Polling(Some(Duration::ZERO)) => {
-                let is_slow = scheduled.port == HTTP_PORT && self.random.below(4) == 0;
+                let is_slow = scheduled.port == HTTP_PORT && self.random.one_in(4);
                 let gap = if is_slow { self.random.skewed(100 * MICRO, HTTP_TURN_GAP_MAX) } else { 10 * MICRO };
                 scheduled.state = LoopState::Runnable { from: self.now + gap };
                 scheduled.busy_turns += 1;

@@ -28,13 +28,13 @@ impl PortSettings {
     pub fn draw(plan: &Plan, random: &mut Random) -> PortSettings {
         let tls_mode = if plan.has(Feature::Users) { TlsMode::Login } else { TlsMode::Required };
         PortSettings {
-            tls: (random.below(SEEDS_PER_TLS) == 0).then_some(tls_mode),
+            tls: (random.one_in(SEEDS_PER_TLS)).then_some(tls_mode),
             // A drill depends on exact times.
-            buffer_bytes: if plan.drill.is_some() || random.below(2) == 0 { 256 * 1024 } else { 0 },
+            buffer_bytes: if plan.drill.is_some() || random.one_in(2) { 256 * 1024 } else { 0 },
             bytes_per_second: random.skewed(10_000_000, 1_000_000_000),
             writes_per_cut: random.skewed(8, 256),
             turns_per_preemption: random.skewed(4, 64),
-            partitions_lose_messages: plan.drill.is_some() || random.below(2) == 0,
+            partitions_lose_messages: plan.drill.is_some() || random.one_in(2),
         }
     }
 }

@@ -116,7 +116,7 @@ impl SimEventSink<'_> {
 
     /// One script in eight is slow enough to outlast a fence, or the lead.
     fn due_with_script(&mut self) -> Time {
-        let longest = if self.random.below(8) == 0 { 300 * MILLI } else { MILLI };
+        let longest = if self.random.one_in(8) { 300 * MILLI } else { MILLI };
         self.due() + self.random.below(longest)
     }
 }

@@ -18,12 +18,8 @@ impl World {
             ProcessState::Down | ProcessState::Refused => {}
         }
         let node = &mut self.nodes[at];
-        node.disk.kill();
-        node.epoch += 1;
+        node.end_process(if node.has_refused() { ProcessState::Refused } else { ProcessState::Down });
         node.end_pause();
-        if !matches!(node.process_state, ProcessState::Refused) {
-            node.process_state = ProcessState::Down;
-        }
     }
 
     /// The threads that use the disk do a part of their current work, up to one of its operations.
@@ -57,18 +53,15 @@ impl World {
 
     /// All threads end, except the event loops.
     pub(super) fn end_core(&mut self, at: usize, why: &str) {
-        self.trace.note(self.now, at + 1, Kind::End, 0, format_args!("{why}"));
-        let node = &mut self.nodes[at];
-        node.process_state = ProcessState::Down;
-        node.disk.kill();
-        node.epoch += 1;
+        note!(self, at + 1, Kind::End, 0, "{why}");
+        self.nodes[at].end_process(ProcessState::Down);
         let delay = self.random.within(SECOND / 20, 2 * SECOND);
         self.schedule_for(at, delay, ProcessEvent::Restart);
     }
 
     /// The disk completes no operation before `until`.
     pub fn stall(&mut self, at: usize, until: Time) {
-        let ProcessState::Up(running) = &mut self.nodes[at].process_state else { return };
+        let Some(running) = self.nodes[at].running_mut() else { return };
         self.tally.count(Fault::Stalled);
         if let Some(busy) = &mut running.actors.wal_busy_until {
             *busy = until.max(*busy);

@@ -76,7 +76,7 @@ impl World {
             return Ok(());
         }
         let may_lose_until = self.history_at_risk(at);
-        let ProcessState::Up(running) = &self.nodes[at].process_state else { return Ok(()) };
+        let Some(running) = self.nodes[at].running() else { return Ok(()) };
         let oldest = running.replica().store().view().oldest_revision();
         let history = NodeHistory { at, oldest, leads: running.seen.role == Role::Leader };
         self.checks.past.on_state(self.now, &self.checks.model, history, may_lose_until)?;
@@ -99,13 +99,13 @@ impl World {
         }
     }
 
-    fn is_load_tight(&mut self, at: usize) -> bool {
+    fn is_load_tight(&self, at: usize) -> bool {
         if self.plan.memory_bytes_min.is_none() {
             return false;
         }
         let model = &self.checks.model;
         let history_bytes = model.sizes.history_memory_bytes(&model.latest, model.oldest());
-        let data_bytes = self.nodes[at].running().map_or(0, |running| running.replica().store().view().bytes());
+        let data_bytes = self.nodes[at].replica().map_or(0, |replica| replica.store().view().bytes());
         data_bytes + history_bytes >= self.nodes[at].memory.limits().memory_bytes / 100 * LOADED_PERCENT_MIN
     }
 

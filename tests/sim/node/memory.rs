@@ -69,7 +69,7 @@ impl World {
     pub fn resize_memory(&mut self, at: usize) {
         let Some(least_bytes) = self.plan.memory_bytes_min else { return };
         let limit_bytes = least_bytes * self.random.within(100, MEMORY_PERCENT_MAX) / 100;
-        let resized = if self.random.below(3) == 0 { at..at + 1 } else { 0..self.nodes.len() };
+        let resized = if self.random.one_in(3) { at..at + 1 } else { 0..self.nodes.len() };
         for node in &self.nodes[resized] {
             node.memory.change(|figures| figures.limit_bytes = limit_bytes);
         }

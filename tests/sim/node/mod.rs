@@ -198,11 +198,26 @@ impl Node {
         format!("sim{}:{}", self.addresses.len(), self.id).into()
     }
 
-    pub fn running(&mut self) -> Option<&mut Running> {
-        match &mut self.process_state {
-            ProcessState::Up(running) => Some(running),
-            _ => None,
-        }
+    pub fn running(&self) -> Option<&Running> {
+        if let ProcessState::Up(running) = &self.process_state { Some(running) } else { None }
+    }
+
+    pub fn running_mut(&mut self) -> Option<&mut Running> {
+        if let ProcessState::Up(running) = &mut self.process_state { Some(running) } else { None }
+    }
+
+    pub fn replica(&self) -> Option<&Replica> {
+        self.running().map(Running::replica)
+    }
+
+    pub fn has_refused(&self) -> bool {
+        matches!(self.process_state, ProcessState::Refused)
+    }
+
+    fn end_process(&mut self, next: ProcessState) {
+        self.disk.kill();
+        self.epoch += 1;
+        self.process_state = next;
     }
 
     /// When this actor's pause ends, if there is one.
@@ -227,7 +242,7 @@ impl Node {
     }
 
     pub fn leads(&self) -> bool {
-        matches!(&self.process_state, ProcessState::Up(running) if running.replica().view().role == Role::Leader)
+        self.replica().is_some_and(|replica| replica.view().role == Role::Leader)
     }
 }
 
@@ -246,8 +261,7 @@ pub fn log_terms(log: &raftkv_raft::LogTail, commit: &Commit) -> Vec<Term> {
 impl World {
     /// The process of node `at`, if it runs, and the exits for a turn of its actor `from`.
     pub fn turn(&mut self, at: usize, from: Actor) -> Option<(&mut Actors, SimEventSink<'_>)> {
-        let ProcessState::Up(running) = &mut self.nodes[at].process_state else { return None };
-        let Running { actors, channels, .. } = &mut **running;
+        let Running { actors, channels, .. } = self.nodes[at].running_mut()?;
         let (now, wake) = (self.now, self.plan.delays.wake);
         Some((actors, SimEventSink { channels, from, now, wake, random: &mut self.random }))
     }

@@ -18,7 +18,7 @@ const EVICTION_PERCENT_MIN: u64 = 75;
 impl World {
     /// Checks the entries that consensus has just handed to the wal. Adds the trims and compactions of new entries to `decisions`.
     pub(super) fn observe_queued(&mut self, at: usize, decisions: &mut Vec<Decision>) -> Verdict {
-        let ProcessState::Up(running) = &self.nodes[at].process_state else { return Ok(()) };
+        let Some(running) = self.nodes[at].running() else { return Ok(()) };
         let Some(WalEvent::Persist { persists }) = running.channels.wal[0].newest() else { return Ok(()) };
         let last = persists.last().map(|persist| persist.seq);
         if last <= self.checks.queued_seq[at] {
@@ -79,7 +79,7 @@ impl World {
         running.seen = Seen { role: view.role, term: view.term, commit: view.commit, applied, members_checked_at };
         let is_elected = view.role == Role::Leader && (seen.role, seen.term) != (Role::Leader, view.term);
         if is_elected {
-            self.trace.note(self.now, at + 1, Kind::Lead, view.term.0, format_args!("term {}", view.term));
+            note!(self, at + 1, Kind::Lead, view.term.0, "term {}", view.term);
             let instance = self.checks.shadows[at].instance.expect("a running node has a directory");
             self.checks.leaders.on_leader(id, instance, view.term)?;
             members::on_leader(id, view.term, &view.members)?;
@@ -90,10 +90,9 @@ impl World {
         if view.commit != seen.commit {
             let moved = (seen.commit, view.commit);
             let new = self.checks.commit.on_commit(id, view.term, moved, start, |index| replica.term_at(index))?;
-            self.trace.note(self.now, at + 1, Kind::Commit, view.commit.0, format_args!("up to {}", view.commit));
-            self.tally.add(Fault::OlderVersionCommitted, u64::from(node.program.level < PEER_PROTOCOL_LEVEL));
-            self.tally
-                .add(Fault::DistantNodeCommitted, u64::from(self.plan.distant.is_some_and(|distant| distant.at == at)));
+            note!(self, at + 1, Kind::Commit, view.commit.0, "up to {}", view.commit);
+            self.tally.count_if(Fault::OlderVersionCommitted, node.program.level < PEER_PROTOCOL_LEVEL);
+            self.tally.count_if(Fault::DistantNodeCommitted, self.plan.distant.is_some_and(|distant| distant.at == at));
             let new = view.commit.0 + 1 - new..=view.commit.0;
             let deciding = if new.is_empty() { Vec::new() } else { self.checks.deciding(new.clone(), &view.members) };
             for index in new.map(LogIndex) {
@@ -123,7 +122,7 @@ impl World {
                 let is_right = was_right && !states.wrong_snapshots.contains(&applied);
                 node.is_wrong = !is_right && !states.is_known(applied, digest);
                 node.doubted_state = node.is_wrong.then_some((applied, digest));
-                self.tally.add(Fault::StateRepaired, u64::from(was_wrong && !node.is_wrong));
+                self.tally.count_if(Fault::StateRepaired, was_wrong && !node.is_wrong);
             } else {
                 self.checks.states.on_applied(id, applied, digest)?;
             }
@@ -166,7 +165,7 @@ impl World {
         for node in started.map(|member| &self.nodes[slot_of(member.id)]) {
             let Some(hold) = node.program.hold else { continue };
             levels::on_raised(self.checks.level, node.id, hold)?;
-            self.tally.add(Fault::LevelHeld, u64::from(self.checks.level == hold.level));
+            self.tally.count_if(Fault::LevelHeld, self.checks.level == hold.level);
         }
         Ok(())
     }
@@ -175,7 +174,7 @@ impl World {
     /// each turn within a long command, so the growth counts in such turns too.
     fn observe_memory(&mut self, at: usize) -> Verdict {
         let node = &self.nodes[at];
-        let ProcessState::Up(running) = &node.process_state else { return Ok(()) };
+        let Some(running) = node.running() else { return Ok(()) };
         let replica = running.replica();
         let store = replica.store();
         let (data_bytes, history) = (store.view().bytes(), store.view().history());
@@ -202,8 +201,7 @@ impl World {
 
     fn check_shown_state(&mut self, at: usize) -> Verdict {
         let node = &self.nodes[at];
-        let (ProcessState::Up(running), Some(directory)) = (&node.process_state, self.checks.shadows[at].instance)
-        else {
+        let Some((running, directory)) = node.running().zip(self.checks.shadows[at].instance) else {
             return Ok(());
         };
         let (restarts, applied) = (&mut self.checks.restarts, running.replica().applied());
@@ -222,7 +220,7 @@ impl World {
 
     fn check_lease(&self, at: usize) -> Verdict {
         let node = &self.nodes[at];
-        let ProcessState::Up(running) = &node.process_state else { return Ok(()) };
+        let Some(running) = node.running() else { return Ok(()) };
         let until = running.actors.net.shared.served.until();
         let Some(lease) = Lease::of(running.replica(), until, node.clock.now(self.now)) else { return Ok(()) };
         lease.check_intact()?;

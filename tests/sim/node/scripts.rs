@@ -37,6 +37,6 @@ impl World {
         let Some(job) = jobs.pop() else { return };
         let has_time = exits.random.below(4) > 0;
         exits.to_consensus(ConsensusEvent::ScriptResults(actors.scripts.run(&job, 0, || has_time)));
-        self.tally.add(Fault::ScriptSawPending, u64::from(job.settled_before < job.scripts[0].number));
+        self.tally.count_if(Fault::ScriptSawPending, job.settled_before < job.scripts[0].number);
     }
 }

@@ -33,7 +33,7 @@ impl World {
     /// Gives the node the newest program, without a hold, at one restart in three.
     pub fn on_restart(&mut self, at: usize) {
         self.tally.count(Fault::Restarted);
-        if self.faults_are_on && self.nodes[at].program != Program::NEWEST && self.random.below(3) == 0 {
+        if self.faults_are_on && self.nodes[at].program != Program::NEWEST && self.random.one_in(3) {
             self.upgrade(at);
         }
         self.start(at);
@@ -41,7 +41,7 @@ impl World {
 
     /// Two processes with one id keep the same program, because their peers can't tell their announcements apart.
     pub fn upgrade(&mut self, at: usize) {
-        if self.second_process_of() != Some(crate::operator::slot_of(self.nodes[at].id)) {
+        if self.second_process_of() != Some(slot_of(self.nodes[at].id)) {
             self.nodes[at].program = Program::NEWEST;
             self.tally.count(Fault::Upgraded);
         }
@@ -150,13 +150,8 @@ impl World {
         self.checks.shadows[at].restart(instance, recovered.hard_state, log);
         self.checks.queued_seq[at] = None;
         self.checks.roster.on_directory(instance, data_dir.cluster_id().is_some());
-        self.trace.note(
-            self.now,
-            at + 1,
-            Kind::Start,
-            recovered.log.last_index.0,
-            format_args!("with {} entries, {:?}", recovered.log.last_index, recovered.hard_state),
-        );
+        let last = recovered.log.last_index;
+        note!(self, at + 1, Kind::Start, last.0, "with {last} entries, {:?}", recovered.hard_state);
         Ok(())
     }
 
@@ -181,25 +176,22 @@ impl World {
     /// Counts the damage to snapshots that a start has found.
     fn count_found(&mut self, recovered: &raftkv_raft::Recovered, report: &RecoveryReport) {
         let lacks_state = recovered.lacks_state();
-        self.tally.add(Fault::StateLost, u64::from(lacks_state));
+        self.tally.count_if(Fault::StateLost, lacks_state);
         let is_damaged = report.warnings.iter().any(|warning| warning.starts_with("a snapshot is damaged"));
-        self.tally.add(Fault::OlderSnapshotUsed, u64::from(is_damaged && !lacks_state));
+        self.tally.count_if(Fault::OlderSnapshotUsed, is_damaged && !lacks_state);
     }
 
     fn on_start_failed(&mut self, at: usize, error: OpenError) -> Verdict {
         let is_disk_limited = self.nodes[at].shortages.disk.lasts_at(self.now);
         self.causes_after(at, DiskStep::Other).check_failed_start(&error, is_disk_limited)?;
-        let node = &mut self.nodes[at];
-        node.disk.kill();
-        node.epoch += 1;
-        self.trace.note(self.now, at + 1, Kind::Refuse, 0, format_args!("{error}"));
+        note!(self, at + 1, Kind::Refuse, 0, "{error}");
         if matches!(error, OpenError::Io(_)) {
-            node.process_state = ProcessState::Down;
+            self.nodes[at].end_process(ProcessState::Down);
             let delay = self.random.within(SECOND / 10, 2 * SECOND);
             self.schedule_for(at, delay, ProcessEvent::Restart);
         } else {
             // The disk has lost so much that recovery can't tell what. The node stays down.
-            node.process_state = ProcessState::Refused;
+            self.nodes[at].end_process(ProcessState::Refused);
             self.tally.count(Fault::StartRefused);
         }
         Ok(())
@@ -207,11 +199,8 @@ impl World {
 
     /// The damage leaves the node without a way to go on.
     fn refuse_start(&mut self, at: usize, why: &str) -> Verdict {
-        self.trace.note(self.now, at + 1, Kind::Refuse, 1, format_args!("{why}"));
-        let node = &mut self.nodes[at];
-        node.disk.kill();
-        node.epoch += 1;
-        node.process_state = ProcessState::Refused;
+        note!(self, at + 1, Kind::Refuse, 1, "{why}");
+        self.nodes[at].end_process(ProcessState::Refused);
         self.tally.count(Fault::StartRefused);
         self.causes_after(at, DiskStep::Other).check_start_without_members()
     }

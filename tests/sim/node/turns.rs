@@ -112,7 +112,7 @@ impl World {
         let mut events = Vec::new();
         let Some((actors, mut exits)) = self.turn(at, Actor::Consensus) else { return Ok(()) };
         // Sometimes the actor reads its inbox while more events arrive.
-        let most = if exits.random.below(16) == 0 { 1 + exits.random.index(4) } else { 4096 };
+        let most = if exits.random.one_in(16) { 1 + exits.random.index(4) } else { 4096 };
         take_due(&mut exits.channels.consensus, exits.now, exits.random, &mut events, most);
         let count = events.len();
         let kept = Vec::from_iter(events.iter().filter_map(kept_lease));
@@ -128,8 +128,8 @@ impl World {
         let after = actors.consensus.turn(clock, taken, &mut exits);
         let audited = std::mem::take(&mut exits.channels.audit);
         let is_collecting = actors.consensus.replica().collects_writes_until().is_some();
-        self.tally.add(Fault::WritesCollected, u64::from(is_collecting));
-        self.trace.note(self.now, at + 1, Kind::Turn, count as u64, format_args!("of {count} events"));
+        self.tally.count_if(Fault::WritesCollected, is_collecting);
+        note!(self, at + 1, Kind::Turn, count as u64, "of {count} events");
         if self.checks.has_two_histories {
             return self.after_consensus(at, after);
         }
@@ -250,7 +250,7 @@ impl World {
                 if !self.checks.has_two_histories {
                     self.checks.shadows[at].on_persisted(entries, hard_state);
                 }
-                self.trace.note(self.now, at + 1, Kind::Persist, seq, format_args!("{seq}, {entries} entries"));
+                note!(self, at + 1, Kind::Persist, seq, "{seq}, {entries} entries");
                 Ok(true)
             }
             Err(error) => {
@@ -359,7 +359,7 @@ impl World {
         }
         if is_spoiled {
             self.nodes[at].spoils_snapshot = false;
-            self.trace.note(self.now, at + 1, Kind::Nemesis, 1, format_args!("the state of a snapshot has changed"));
+            note!(self, at + 1, Kind::Nemesis, 1, "the state of a snapshot has changed");
             self.tally.count(Fault::StateSpoiled);
         }
         let SnapshotPlan { dies_saving, dies_installing, .. } = self.plan.snapshots;

@@ -68,7 +68,7 @@ impl Plan {
             ),
             _ if self.has_old_images => Features::default(),
             // Kubernetes' clusters keep their history as etcd does.
-            None if random.below(6) == 0 => Features::of(drawn.iter().chain([EtcdClients, EtcdCompaction])),
+            None if random.one_in(6) => Features::of(drawn.iter().chain([EtcdClients, EtcdCompaction])),
             None => drawn,
             Some(Drill::Laggard) => drawn.only(|feature| {
                 matches!(feature, Transactions | Routines | KeptLeases | Locks | Watches | EtcdClients)
@@ -92,7 +92,7 @@ impl Plan {
         }
         let nemesis = match self.damages {
             Damages::Wipes(_) => Nemesis::Wipe,
-            _ => [Nemesis::BitFlip, Nemesis::BadSector, Nemesis::Rot][random.index(3)],
+            _ => random.pick(&[Nemesis::BitFlip, Nemesis::BadSector, Nemesis::Rot]),
         };
         self.recurring(nemesis)
     }
@@ -118,7 +118,7 @@ impl Plan {
         if self.nodes < 2 || matches!(self.damages, Damages::Wipes(_)) {
             return self;
         }
-        let silence = [0, 0, 200 * MILLI, SECOND][random.index(4)];
+        let silence = random.pick(&[0, 0, 200 * MILLI, SECOND]);
         let every = silence + random.skewed(SECOND / 2, 4 * SECOND);
         Plan { rejoins: Some(RejoinPlan { every, silence }), ..self }
     }
@@ -152,8 +152,8 @@ impl Plan {
 
     /// Only an operator changes the URLs of a named member. So some nodes stay without a name if the nodes move.
     fn with_names(self, random: &mut Random) -> Plan {
-        let are_all_named = !self.has(Moves) && random.below(2) == 0;
-        Plan { named: (0..self.nodes).map(|at| are_all_named || at == 0 || random.below(3) == 0).collect(), ..self }
+        let are_all_named = !self.has(Moves) && random.one_in(2);
+        Plan { named: (0..self.nodes).map(|at| are_all_named || at == 0 || random.one_in(3)).collect(), ..self }
     }
 
     fn with_moves(self, _: &mut Random) -> Plan {
@@ -174,9 +174,9 @@ impl Plan {
         };
         let first = random.index(self.founders());
         let mut draw = |at: usize| {
-            let is_older = at == first || (at < self.founders() && random.below(3) == 0);
+            let is_older = at == first || (at < self.founders() && random.one_in(3));
             // The first levels differ most from each other.
-            let highest = [oldest + 2, PEER_PROTOCOL_LEVEL - 1][random.index(2)];
+            let highest = random.pick(&[oldest + 2, PEER_PROTOCOL_LEVEL - 1]);
             if is_older {
                 Program { level: random.within(oldest.into(), highest.into()) as u32, hold: None }
             } else {
@@ -188,8 +188,8 @@ impl Plan {
 
     fn with_holds(mut self, random: &mut Random) -> Plan {
         self.programs.resize(self.nodes, Program::NEWEST);
-        let hold = ["0.3.1", "0.3.2"][random.index(2)].parse().expect("a hold may name these releases");
-        let (founders, are_all_held) = (self.founders(), random.below(2) == 0);
+        let hold = random.pick(&["0.3.1", "0.3.2"]).parse().expect("a hold may name these releases");
+        let (founders, are_all_held) = (self.founders(), random.one_in(2));
         let newest = self.programs[..founders].iter_mut().filter(|program| **program == Program::NEWEST);
         newest.take(if are_all_held { founders } else { 1 }).for_each(|program| program.hold = Some(hold));
         self
@@ -207,7 +207,7 @@ impl Plan {
     fn with_little_memory(self, random: &mut Random) -> Plan {
         let plan = self.with_small_log().recurring(Nemesis::ResizeMemory);
         // Full buffers are a reason for nearly any refusal, so the other seeds test whether a write clearly fits.
-        let plan = if random.below(2) == 0 { plan.recurring(Nemesis::FillMemory) } else { plan };
+        let plan = if random.one_in(2) { plan.recurring(Nemesis::FillMemory) } else { plan };
         let window_bytes_max = plan.window_bytes_max.min(SMALL_WINDOW_BYTES);
         Plan { memory_bytes_min: Some(random.within(256, 384) * KIB), window_bytes_max, ..plan }
     }
@@ -220,14 +220,14 @@ impl Plan {
     fn with_progress_interval(self, random: &mut Random) -> Plan {
         let etcd = EtcdPlan {
             // Each notification wakes the stream, so a short interval hides a lost signal.
-            progress_interval: Duration::from_millis([200, 5000, 5000][random.index(3)]),
+            progress_interval: Duration::from_millis(random.pick(&[200, 5000, 5000])),
         };
         Plan { etcd, ..self }
     }
 
     /// In a third of these plans, only a client compacts.
     fn with_compactions(self, random: &mut Random) -> Plan {
-        if random.below(3) == 0 {
+        if random.one_in(3) {
             return self;
         }
         let auto_compaction = Some(match random.below(3) {

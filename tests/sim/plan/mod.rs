@@ -339,7 +339,7 @@ impl Plan {
         let mut random = Random::new(seed ^ 0x6472_696c_6c73);
         let plan = match random.below(20) {
             _ if load == Load::Users => plan,
-            0..4 => plan.for_drill(Drill::ALL[random.index(Drill::ALL.len())]),
+            0..4 => plan.for_drill(random.pick(&Drill::ALL)),
             4 => plan.for_drill(Drill::Lease),
             5 => plan.for_drill(Drill::Laggard),
             6 => Plan {
@@ -382,6 +382,10 @@ impl Plan {
     /// The nodes, and one further slot for a second process with the id of a node.
     pub fn slots(&self) -> usize {
         self.nodes + 1
+    }
+
+    pub fn nodes_except(&self, some: &[usize]) -> Vec<usize> {
+        (0..self.nodes).filter(|at| !some.contains(at)).collect()
     }
 
     /// Whether a slot may hold a node that is no member, by the operator's will.

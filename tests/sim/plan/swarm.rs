@@ -14,11 +14,11 @@ use crate::prelude::*;
 
 impl Plan {
     pub(super) fn draw_swarm(random: &mut Random, load: Load) -> Plan {
-        let nodes = [1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7][random.index(13)];
-        let heartbeat_ms = [50, 100, 150, 200][random.index(4)];
+        let nodes = random.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7]);
+        let heartbeat_ms = random.pick(&[50, 100, 150, 200]);
         let election_ms = heartbeat_ms * random.within(3, 5);
         // If the timeouts are close together, votes are often split.
-        let election_max_ms = if random.below(4) == 0 { election_ms * 11 / 10 } else { 2 * election_ms };
+        let election_max_ms = if random.one_in(4) { election_ms * 11 / 10 } else { 2 * election_ms };
         let clients = random.within(5, 8) as usize;
         let think_mean = clients as u64 * SECOND / random.within(20, 30);
         let think_mean = if load == Load::Busy { think_mean * 2 / 5 } else { think_mean };
@@ -36,7 +36,7 @@ impl Plan {
             pipelined_max: random.skewed(1, 8) as usize,
             reads_pipelined_max: None,
             think: Delay { low: think_mean / 2, high: think_mean * 3 / 2, tail_rate: 0, tail_high: 0 },
-            value_bytes_max: [40, 200, 2000][random.index(3)],
+            value_bytes_max: random.pick(&[40, 200, 2000]),
             client_timeout: random.within(500, 4000) * MILLI,
             agent_timeout: SECOND,
             agent_idle_pause: 250 * MILLI,
@@ -45,7 +45,7 @@ impl Plan {
             election_timeout_max: Duration::from_millis(election_max_ms),
             persist_stall: Duration::from_millis(random.within(800, 2000)),
             request_timeout: Duration::from_millis(random.within(400, 3000)),
-            segment_bytes: [64, 64, 128][random.index(3)] * 1024,
+            segment_bytes: random.pick(&[64, 64, 128]) * 1024,
             snapshots: SnapshotPlan::default(),
             log_memory_bytes_max: random.skewed(16 * 1024, 512 * 1024) as usize,
             uncommitted_bytes_max: random.skewed(4 * 1024, 1024 * 1024) as usize,
@@ -58,7 +58,7 @@ impl Plan {
             // In some seeds, the next fault comes before the cluster has recovered.
             nemesis_every: random.skewed(SECOND / 4, 6 * SECOND),
             lasts_max: random.skewed(SECOND / 4, 8 * SECOND),
-            dies_voting: if nemeses.is_empty() { 0 } else { [0, 0, 50_000, 300_000][random.index(4)] },
+            dies_voting: if nemeses.is_empty() { 0 } else { random.pick(&[0, 0, 50_000, 300_000]) },
             damages: if damages { draw_damages(random, nodes) } else { Damages::None },
             scrub_interval: Duration::from_millis(random.skewed(2000, 60_000)),
             leases: Vec::new(),
@@ -161,13 +161,13 @@ impl Plan {
         }
         if self.work_bytes_min.is_some() {
             self.recurring.extend([Nemesis::Burst; 2]);
-        } else if random.below(4) == 0 {
+        } else if random.one_in(4) {
             self.recurring.push(Nemesis::Burst);
         }
-        if random.below(3) == 0 {
+        if random.one_in(3) {
             self.recurring.push(Nemesis::Silence);
         }
-        if random.below(2) == 0 {
+        if random.one_in(2) {
             // The jobs then take more and smaller steps.
             self.pace = Pace::WithRests;
             self.delays.background.high /= 4;
@@ -181,9 +181,9 @@ impl Plan {
             leases: draw_leases(&self, random),
             snapshots: draw_snapshots(&self, random),
             histories: (0..self.nodes).map(|_| draw_history(random)).collect(),
-            net_threads: [1, 1, 2, 4][random.index(4)],
+            net_threads: random.pick(&[1, 1, 2, 4]),
             ports: PortSettings::draw(&self, random),
-            has_priorities: self.drill.is_none() && random.below(4) == 0,
+            has_priorities: self.drill.is_none() && random.one_in(4),
             work_bytes_min: draw_work_min(random).filter(|_| self.drill.is_none()),
             limits: limits::draw(&self, &mut random.split()),
             ..self
@@ -228,7 +228,7 @@ fn draw_leases(plan: &Plan, random: &mut Random) -> Vec<Option<LeaderLeaseConfig
 /// A history at its limit of bytes needs a trim for nearly every write, which slows the run. So on most nodes, the limit on
 /// the age comes first.
 fn draw_history(random: &mut Random) -> HistoryBudget {
-    let bytes_max = if random.below(6) == 0 { random.below(8) * 1024 } else { 64 * 1024 };
+    let bytes_max = if random.one_in(6) { random.below(8) * 1024 } else { 64 * 1024 };
     let mut budget = HistoryBudget::default();
     (budget.bytes_max, budget.age_max) = (bytes_max, Duration::from_millis(random.skewed(500, 10_000)));
     budget
@@ -237,9 +237,9 @@ fn draw_history(random: &mut Random) -> HistoryBudget {
 fn draw_snapshots(plan: &Plan, random: &mut Random) -> SnapshotPlan {
     let in_drill = plan.drill == Some(Drill::Laggard);
     let is_mild = plan.nemeses.is_empty() && !in_drill;
-    let dies_saving = if is_mild { 0 } else { [0, 2_000, 20_000][random.index(3)] };
+    let dies_saving = if is_mild { 0 } else { random.pick(&[0, 2_000, 20_000]) };
     SnapshotPlan {
-        log_bytes_min: if in_drill { 0 } else { [0, 0, 0, 256 * 1024][random.index(4)] },
+        log_bytes_min: if in_drill { 0 } else { random.pick(&[0, 0, 0, 256 * 1024]) },
         // With one small part in each long round trip, a snapshot would travel more slowly than the log grows.
         part_bytes: [SNAPSHOT_PART_BYTES, 4096, 8192][random.index(if plan.has(Feature::DistantNode) { 1 } else { 3 })],
         dies_saving,

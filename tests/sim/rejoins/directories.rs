@@ -57,7 +57,7 @@ impl World {
 
     /// The committed member with the id of this slot, if it has a directory.
     fn seat(&self, at: usize) -> Option<&Member> {
-        self.checks.roster.members()?.get(self.nodes[at].id).filter(|member| member.instance.is_some())
+        self.checks.roster.member(self.nodes[at].id).filter(|member| member.instance.is_some())
     }
 
     /// Whether the member's directory is the one in its slot.
@@ -131,13 +131,13 @@ impl World {
     /// Whether an empty node starts with `--join`, or with the voters as its peers. Only the latter dials, so a node that has moved
     /// needs it.
     fn draw_joins(&mut self, at: usize) -> bool {
-        self.nodes[at].addresses.len() == 1 && !self.plan.has(Feature::Moves) && self.volumes.one_in(2)
+        self.nodes[at].addresses.len() == 1 && !self.plan.has(Feature::Moves) && self.volumes.random.one_in(2)
     }
 
     fn note_mount(&mut self, at: usize, fault: Fault) {
         self.tally.count(fault);
         let instance = self.checks.shadows[at].instance;
-        self.trace.note(self.now, at + 1, Kind::Members, fault as u64, format_args!("{}: {instance:?}", fault.name()));
+        note!(self, at + 1, Kind::Members, fault as u64, "{}: {instance:?}", fault.name());
     }
 
     /// Kills the node, keeps its directory, and restarts it with `directory`.
@@ -159,7 +159,7 @@ impl World {
         self.kill(at);
         let node = &mut self.nodes[at];
         node.mend_disk();
-        if self.volumes.one_in(2) {
+        if self.volumes.random.one_in(2) {
             node.disk.lose_power();
         }
         node.process_state = ProcessState::Down;

@@ -16,11 +16,11 @@ impl World {
     pub(super) fn settle_volumes(&mut self) {
         self.volumes.rests = true;
         for at in self.slots_where(|world, at| world.standing(at) == Standing::Replaced) {
-            if !self.volumes.one_in(4) {
+            if !self.volumes.random.one_in(4) {
                 self.return_seat(at);
             }
         }
-        if self.volumes.one_in(2) {
+        if self.volumes.random.one_in(2) {
             self.return_replaced_directory();
         }
     }
@@ -32,7 +32,7 @@ impl World {
                 && world.has_majority_without(Some(at))
                 && world.replaced_position(at).is_some()
         });
-        if let Some(at) = self.volumes.pick(&slots)
+        if let Some(at) = self.volumes.random.try_pick(&slots)
             && let Some(position) = self.replaced_position(at)
         {
             self.return_directory(at, position);
@@ -49,10 +49,10 @@ impl World {
     pub fn end_faults_with_rejoins(&mut self) -> Verdict {
         let Some(rejoins) = self.plan.rejoins.filter(|_| self.wipes_volumes()) else { return self.end_faults() };
         // A leader may be about to promote a learner, and could not know that its volume has just gone.
-        let losses = if self.plan.changes.is_some() { 0 } else { [0, 0, 0, 1, 1, 2][self.volumes.random.index(6)] };
+        let losses = if self.plan.changes.is_some() { 0 } else { self.volumes.random.pick(&[0, 0, 0, 1, 1, 2]) };
         for _ in 0..losses {
             let seated = self.slots_where(|world, at| world.standing(at) == Standing::Seated);
-            match self.volumes.pick(&seated) {
+            match self.volumes.random.try_pick(&seated) {
                 Some(at) if self.plan.has(Feature::TwoProcesses) && self.may_hang(at) => self.replace_hung_process(at),
                 Some(at) => self.lose_volume(at),
                 None => {}
@@ -63,7 +63,7 @@ impl World {
         }
         self.faults_are_on = false;
         self.tally.count(Fault::MajorityLost);
-        self.trace.note(self.now, 0, Kind::Phase, 3, format_args!("faults end, but no majority has its directories"));
+        note!(self, 0, Kind::Phase, 3, "faults end, but no majority has its directories");
         for at in 0..self.plan.nodes {
             self.nodes[at].mend_disk();
             self.start(at);

@@ -55,14 +55,6 @@ impl VolumeOperator {
     pub fn new(seed: u64) -> VolumeOperator {
         VolumeOperator { random: Random::new(seed), rests: false, rejoiner: None }
     }
-
-    fn one_in(&mut self, times: u64) -> bool {
-        self.random.below(times) == 0
-    }
-
-    fn pick(&mut self, some: &[usize]) -> Option<usize> {
-        (!some.is_empty()).then(|| some[self.random.index(some.len())])
-    }
 }
 
 impl World {
@@ -104,11 +96,11 @@ impl World {
         }
         let replaced = self.slots_where(|world, at| world.standing(at) == Standing::Replaced);
         let absent = self.slots_where(World::is_seat_kept);
-        if !self.has_majority_without(None) && !self.volumes.one_in(4) {
-            return self.volumes.pick(&absent).into_iter().for_each(|at| self.return_seat(at));
+        if !self.has_majority_without(None) && !self.volumes.random.one_in(4) {
+            return self.volumes.random.try_pick(&absent).into_iter().for_each(|at| self.return_seat(at));
         }
-        if let Some(at) = self.volumes.pick(&replaced).filter(|_| !self.volumes.one_in(3)) {
-            return if self.volumes.one_in(3) { self.lose_volume(at) } else { self.return_seat(at) };
+        if let Some(at) = self.volumes.random.try_pick(&replaced).filter(|_| !self.volumes.random.one_in(3)) {
+            return if self.volumes.random.one_in(3) { self.lose_volume(at) } else { self.return_seat(at) };
         }
         match self.volumes.random.below(12) {
             0..3 => self.return_any_directory(),
@@ -129,17 +121,17 @@ impl World {
 
     /// Mostly, a majority keeps its directories. In a large cluster, another member often misses the rejoin.
     fn lose_any_volume(&mut self) {
-        let is_careless = self.volumes.one_in(8);
+        let is_careless = self.volumes.random.one_in(8);
         let slots = self.slots_where(|world, at| {
             let is_expendable = world.standing(at) == Standing::Seated && world.has_majority_without(Some(at));
             is_expendable || is_careless
         });
-        let Some(at) = self.volumes.pick(&slots) else { return };
+        let Some(at) = self.volumes.random.try_pick(&slots) else { return };
         self.lose_volume(at);
         let others = self.slots_where(|world, other| other != at && world.standing(other) == Standing::Seated);
         if others.len() >= 4
-            && self.volumes.one_in(3)
-            && let Some(unaware) = self.volumes.pick(&others)
+            && self.volumes.random.one_in(3)
+            && let Some(unaware) = self.volumes.random.try_pick(&others)
         {
             let lasts = self.volumes.random.within(2 * SECOND, 8 * SECOND);
             self.leave_down(unaware, lasts);
@@ -148,7 +140,7 @@ impl World {
 
     fn return_any_directory(&mut self) {
         let slots = self.slots_where(|world, at| !world.nodes[at].kept.is_empty());
-        let Some(at) = self.volumes.pick(&slots) else { return };
+        let Some(at) = self.volumes.random.try_pick(&slots) else { return };
         let kept = self.nodes[at].kept.len();
         let position = kept - 1 - self.volumes.random.index(kept.min(3));
         self.return_directory(at, position);
@@ -163,7 +155,7 @@ impl World {
     /// A member has missed a rejoin. The directories that its log names return, and they reach only that member.
     fn return_to_unaware_member(&mut self) {
         let slots = self.slots_where(|world, at| !world.replaced_voters_known_to(at).is_empty());
-        let Some(unaware) = self.volumes.pick(&slots) else { return self.lose_any_volume() };
+        let Some(unaware) = self.volumes.random.try_pick(&slots) else { return self.lose_any_volume() };
         let mut side = vec![unaware];
         for voter in self.replaced_voters_known_to(unaware) {
             side.push(slot_of(voter.id));

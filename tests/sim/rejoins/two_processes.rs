@@ -34,7 +34,7 @@ impl World {
             return;
         }
         let kept = self.nodes[at].kept.len();
-        let directory = if kept > 0 && self.volumes.one_in(2) {
+        let directory = if kept > 0 && self.volumes.random.one_in(2) {
             self.nodes[at].kept.remove(self.volumes.random.index(kept))
         } else {
             self.empty_directory()
@@ -46,7 +46,7 @@ impl World {
         second.program = program;
         second.is_absent = false;
         self.tally.count(Fault::SecondProcess);
-        self.trace.note(self.now, slot + 1, Kind::Members, at as u64, format_args!("runs as node {id}"));
+        note!(self, slot + 1, Kind::Members, at as u64, "runs as node {id}");
         self.start(slot);
         self.schedule(lasts, Event::Volumes(VolumeEvent::EndSecondProcess));
     }
@@ -73,7 +73,7 @@ impl World {
 
     pub fn hang_any_process(&mut self) {
         let slots = self.slots_where(World::may_hang);
-        if let Some(at) = self.volumes.pick(&slots).filter(|_| !self.volumes.rests) {
+        if let Some(at) = self.volumes.random.try_pick(&slots).filter(|_| !self.volumes.rests) {
             self.replace_hung_process(at);
         }
     }
@@ -83,7 +83,7 @@ impl World {
         self.hang_ports(at);
         self.kill(at);
         self.tally.count(Fault::ProcessHung);
-        self.trace.note(self.now, at + 1, Kind::Kill, 2, format_args!("hangs; its successor runs at {successor}"));
+        note!(self, at + 1, Kind::Kill, 2, "hangs; its successor runs at {successor}");
         self.nodes[at].addresses.push(successor);
         self.lose_volume(at);
         let lasts = self.volumes.random.skewed(SECOND, HANG_MAX);

@@ -13,13 +13,13 @@ impl World {
         // The entry after a joint entry ends its change.
         let Some(rejoiner) = joint.or(std::mem::replace(&mut self.volumes.rejoiner, joint)) else { return };
         let is_late = self.now + UNAWARE_BEFORE_END >= self.plan.faults_end();
-        if joint.is_some() && is_late && !self.volumes.rests && self.volumes.one_in(2) {
+        if joint.is_some() && is_late && !self.volumes.rests && self.volumes.random.one_in(2) {
             self.volumes.rests = true;
             return self.cut_off(&[rejoiner], UNAWARE_BEFORE_END);
         }
-        if self.volumes.one_in(if joint.is_some() { 2 } else { 4 }) {
+        if self.volumes.random.one_in(if joint.is_some() { 2 } else { 4 }) {
             let round_trip = 2 * self.plan.network.delay.high + self.plan.delays.persist.high;
-            let delay = if self.volumes.one_in(2) { 0 } else { self.volumes.random.within(MICRO, round_trip) };
+            let delay = if self.volumes.random.one_in(2) { 0 } else { self.volumes.random.within(MICRO, round_trip) };
             self.schedule(delay, Event::Volumes(VolumeEvent::Strike { leader, rejoiner }));
         }
     }
@@ -29,7 +29,7 @@ impl World {
         self.tally.count(Fault::RejoinStruck);
         let election = self.plan.election_time();
         let lasts = self.volumes.random.within(election / 2, 4 * election);
-        if self.volumes.one_in(4) {
+        if self.volumes.random.one_in(4) {
             return self.leave_entry_with_rejoiner(leader, rejoiner, election);
         }
         match self.volumes.random.below(8) {
@@ -43,8 +43,8 @@ impl World {
             6 if !self.plan.nemeses.is_empty() => self.strike_at_random(),
             _ => {}
         }
-        let delay = if self.volumes.one_in(2) { 0 } else { self.volumes.random.skewed(MILLI, lasts) };
-        if !self.volumes.one_in(3) {
+        let delay = if self.volumes.random.one_in(2) { 0 } else { self.volumes.random.skewed(MILLI, lasts) };
+        if !self.volumes.random.one_in(3) {
             self.schedule(delay, Event::Volumes(VolumeEvent::Exchange(rejoiner)));
         }
     }
@@ -58,13 +58,13 @@ impl World {
 
     /// The leader, the rejoiner, and so many other voters that they are a majority only if the rejoiner counts.
     fn minority_with(&mut self, leader: usize, rejoiner: usize) -> Vec<usize> {
-        let voters = self.checks.roster.members().map_or(&[][..], |members| &members.voters);
+        let voters = self.checks.roster.voters();
         let mut others: Vec<usize> = voters.iter().map(|voter| slot_of(voter.id)).collect();
         let majority = others.len() / 2 + 1;
         let mut side = vec![leader, rejoiner];
         while side.len() < majority {
             others.retain(|at| !side.contains(at));
-            side.extend(self.volumes.pick(&others));
+            side.extend(self.volumes.random.try_pick(&others));
         }
         side
     }
@@ -73,7 +73,7 @@ impl World {
     pub(super) fn exchange_rejoiner(&mut self, at: usize) {
         let Some(last) = self.nodes[at].kept.len().checked_sub(1) else { return };
         match self.standing(at) {
-            _ if self.volumes.one_in(6) => self.lose_volume(at),
+            _ if self.volumes.random.one_in(6) => self.lose_volume(at),
             Standing::New => self.return_seat(at),
             _ => self.return_directory(at, last),
         }

@@ -45,7 +45,7 @@ impl Workload<'_> {
     /// A quarter of these writes may take the session of another user.
     fn numbered_write(&mut self) -> Request {
         let model = &self.checks.model;
-        let (own, takes_any) = (model.latest.users.id_of(self.caller), self.random.below(4) == 0);
+        let (own, takes_any) = (model.latest.users.id_of(self.caller), self.random.one_in(4));
         let sessions = Vec::from_iter(model.sessions.all().filter(|(_, user)| takes_any || *user == own));
         if sessions.is_empty() {
             return Request::OpenSession;

@@ -89,7 +89,7 @@ impl<'a> Workload<'a> {
     pub fn unique_write(&mut self) -> Request {
         let key = self.shared_key_that(|key| !holds_numbers(key));
         let put = Operation::Put { key, value: format!("#unique-{}", self.number).into() };
-        if self.random.below(2) == 0 { Request::Write(put) } else { self.transaction().then(put.into()).into() }
+        if self.random.one_in(2) { Request::Write(put) } else { self.transaction().then(put.into()).into() }
     }
 
     pub fn read(&mut self) -> Request {
@@ -101,7 +101,7 @@ impl<'a> Workload<'a> {
             6 => Request::Get { key, revision: Some(revision) },
             _ => {
                 let (prefix, limit) = (self.prefix_of(&key).start, self.random.index(4));
-                let after = (self.random.below(2) == 0).then_some(key);
+                let after = (self.random.one_in(2)).then_some(key);
                 Request::List { prefix, after, limit, revision: Some(revision) }
             }
         }
@@ -109,8 +109,8 @@ impl<'a> Workload<'a> {
 
     pub fn watch(&mut self) -> Watch {
         let range = self.range(Self::any_key);
-        let from = (self.random.below(2) == 0).then(|| self.revision());
-        Watch::new(range, from, self.random.below(2) == 0)
+        let from = (self.random.one_in(2)).then(|| self.revision());
+        Watch::new(range, from, self.random.one_in(2))
     }
 
     pub fn write_for_session(&mut self) -> Request {
@@ -199,7 +199,7 @@ impl<'a> Workload<'a> {
 
     fn operation(&mut self) -> Operation {
         let key = self.shared_key_that(|key| !holds_numbers(key));
-        if self.random.below(5) == 0 {
+        if self.random.one_in(5) {
             return Operation::Delete { key };
         }
         let mut value = format!("#{}.{}", self.number, self.random.below(100)).into_bytes();
@@ -214,7 +214,7 @@ impl<'a> Workload<'a> {
 
     /// Some additions meet text, and some overflow.
     fn add(&mut self) -> Action {
-        let key = if self.random.below(6) == 0 { self.shared_key() } else { self.shared_key_that(holds_numbers) };
+        let key = if self.random.one_in(6) { self.shared_key() } else { self.shared_key_that(holds_numbers) };
         Action::Add { key, amount: self.amount() }
     }
 
@@ -223,13 +223,13 @@ impl<'a> Workload<'a> {
     }
 
     fn scan(&mut self) -> Scan {
-        let scan = if self.random.below(16) == 0 {
+        let scan = if self.random.one_in(16) {
             Scan::keys(self.prefix(BULK_PREFIX.as_bytes())).limit(2)
         } else {
             let of_range = self.one_of(&[Scan::pairs, Scan::pairs, Scan::keys, Scan::count]);
             of_range(self.range(Self::any_key)).limit(self.one_of(&[0, 0, 1, 2, 4]))
         };
-        if self.random.below(2) == 0 { scan.descending() } else { scan }
+        if self.random.one_in(2) { scan.descending() } else { scan }
     }
 
     /// Some ranges end before their start, and some have no end. The rules of roles have the same bounds, so a range often ends at the
@@ -285,12 +285,12 @@ impl<'a> Workload<'a> {
     }
 
     pub fn any_key(&mut self) -> Bytes {
-        let is_plain = self.names.home().is_empty() && self.random.below(4) == 0;
+        let is_plain = self.names.home().is_empty() && self.random.one_in(4);
         if is_plain { self.one_of(self.plain_keys) } else { self.shared_key() }
     }
 
     fn one_of<T: Clone>(&mut self, choices: &[T]) -> T {
-        choices[self.random.index(choices.len())].clone()
+        self.random.pick(choices)
     }
 
     fn several<T>(&mut self, least: u64, most: u64, draw: fn(&mut Self) -> T) -> Vec<T> {

@@ -24,7 +24,7 @@ impl Workload<'_> {
     fn list_part(&mut self) -> ListPart {
         let staged = self.checks.model.latest.lists.iter().map(|((_, list), staged)| (*list, staged.parts));
         let (list, number) = self.one_of(&Vec::from_iter(staged.chain([(self.number, 0)])));
-        ListPart { list, number, is_last: self.random.below(3) == 0, keys: self.several(1, 3, Self::shared_key) }
+        ListPart { list, number, is_last: self.random.one_in(3), keys: self.several(1, 3, Self::shared_key) }
     }
 
     fn question_about_lifetime(&mut self) -> Request {

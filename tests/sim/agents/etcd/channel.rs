@@ -61,7 +61,7 @@ impl Channel {
         let at = allowed[if world.faults_are_on { world.random.index(allowed.len()) } else { who % allowed.len() }];
         let certificate = world.root_certificate().filter(|_| user.is_root());
         // Such a window lets a byte pass in each 4 µs.
-        let small_window_bytes = (world.random.below(4) == 0).then_some((world.plan.network.delay.high / 2000) as u32);
+        let small_window_bytes = (world.random.one_in(4)).then_some((world.plan.network.delay.high / 2000) as u32);
         let transport = match dialect {
             Dialect::Grpc => Transport::Grpc(Http2Client::open(small_window_bytes)),
             Dialect::Gateway => Transport::Gateway(""),
@@ -120,7 +120,7 @@ impl Channel {
             world.send_to_server(self.conn, request.as_bytes());
             return self.last_stream;
         }
-        let stream = self.begin(path, CallMetadata { timeout_ms, requires_leader: world.random.below(3) == 0 });
+        let stream = self.begin(path, CallMetadata { timeout_ms, requires_leader: world.random.one_in(3) });
         let (first, later) = messages.split_at(1 + world.random.index(messages.len()));
         first.iter().for_each(|message| self.grpc().send(stream, message));
         if later.is_empty() {

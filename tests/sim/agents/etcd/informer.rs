@@ -89,7 +89,7 @@ impl Cache {
             revision: self.revision,
             ..RangeRequest::default()
         });
-        if world.random.below(4) == 0 { EtcdRequest::RangeStream(page.into()) } else { page.into() }
+        if world.random.one_in(4) { EtcdRequest::RangeStream(page.into()) } else { page.into() }
     }
 
     fn on_page(&mut self, world: &World, page: RangeResponse) -> Verdict {
@@ -139,7 +139,7 @@ impl Cache {
 
 impl OpenStream {
     fn open(world: &mut World, session: &mut EtcdSession) -> OpenStream {
-        let requires_leader = world.random.below(3) == 0;
+        let requires_leader = world.random.one_in(3);
         OpenStream {
             id: session.channel.begin("/etcdserverpb.Watch/Watch", CallMetadata { timeout_ms: None, requires_leader }),
             checker: WatchChecker::default(),

@@ -73,7 +73,7 @@ impl EtcdAgent {
 
     fn rest(&self, world: &mut World) {
         let pause = match self.job {
-            EtcdJob::Writer if world.random.below(3) == 0 => world.random.below(10 * MILLI),
+            EtcdJob::Writer if world.random.one_in(3) => world.random.below(10 * MILLI),
             EtcdJob::Burst(_) => world.random.skewed(MILLI / 2, 30 * MILLI),
             EtcdJob::Finishing(_) => 20 * MILLI,
             _ => world.random.within(10 * MILLI, 400 * MILLI),
@@ -92,7 +92,7 @@ impl EtcdAgent {
 
     fn connect(&self, world: &mut World) -> EtcdSession {
         let (dialect, lifetime_max) = match self.job {
-            EtcdJob::Writer if world.random.below(4) == 0 => (Dialect::Gateway, 3 * SECOND),
+            EtcdJob::Writer if world.random.one_in(4) => (Dialect::Gateway, 3 * SECOND),
             EtcdJob::Writer => (Dialect::Grpc, 4 * SECOND),
             _ => (Dialect::Grpc, 15 * SECOND),
         };
@@ -183,12 +183,12 @@ fn begins_burst(world: &mut World, session: &EtcdSession) -> bool {
     session.channel.dialect() == Dialect::Grpc
         && session.open_calls() == 0
         && session.written > 0
-        && world.random.below(one_in) == 0
+        && world.random.one_in(one_in)
 }
 
 /// One step of a burst. It may cancel the list of the previous step, while that list runs or waits for memory.
 fn put_and_list(world: &mut World, session: &mut EtcdSession) {
-    if world.random.below(4) == 0 {
+    if world.random.one_in(4) {
         session.cancel_last_call(world);
     }
     for request in EtcdWorkload::of(world, &session.user).put_and_list() {
@@ -200,13 +200,13 @@ fn put_and_list(world: &mut World, session: &mut EtcdSession) {
 fn write(world: &mut World, session: &mut EtcdSession) {
     session.end_calls(world);
     let dialect = session.channel.dialect();
-    if dialect == Dialect::Grpc && world.random.below(16) == 0 {
+    if dialect == Dialect::Grpc && world.random.one_in(16) {
         session.cancel_last_call(world);
     }
     let calls_max = if dialect == Dialect::Grpc { OPEN_CALLS_MAX } else { 1 };
     if session.open_calls() < calls_max {
         let request = EtcdWorkload::of(world, &session.user).request(dialect);
-        let timeout_ms = (world.random.below(4) == 0).then(|| world.random.skewed(1, 2000));
+        let timeout_ms = (world.random.one_in(4)).then(|| world.random.skewed(1, 2000));
         session.call(world, request, timeout_ms);
     }
 }

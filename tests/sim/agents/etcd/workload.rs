@@ -57,7 +57,7 @@ impl<'a> EtcdWorkload<'a> {
 
     fn key(&mut self) -> Bytes {
         let keys = Vec::from_iter(SHARED_KEYS.into_iter().filter(|key| key.starts_with(&self.user.home)));
-        Bytes::from_static(keys[self.world.random.index(keys.len())])
+        Bytes::from_static(self.world.random.pick(&keys))
     }
 
     fn end_of_keys(&self) -> Bytes {

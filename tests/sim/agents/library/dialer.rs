@@ -72,7 +72,7 @@ struct SimDialer {
 fn resolve(world: &mut World, address: &str) -> Option<usize> {
     let reachable = world.reachable();
     if address == LOAD_BALANCER {
-        return Some(reachable[world.random.index(reachable.len())]);
+        return Some(world.random.pick(&reachable));
     }
     reachable.into_iter().find(|at| *world.nodes[*at].address() == *address)
 }

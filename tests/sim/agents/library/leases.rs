@@ -23,7 +23,7 @@ pub fn hold_lock(client: &mut Client) -> Result<(), Error> {
     let until = trusted_until(lock.lease()).unwrap_or(0);
     judge(|world| {
         world.tally.count(Fault::LockAcquired);
-        world.tally.add(Fault::LockInherited, u64::from(world.checks.locks.is_unreleased()));
+        world.tally.count_if(Fault::LockInherited, world.checks.locks.is_unreleased());
         world.checks.locks.on_acquired(world.clocks.slowest(world.now), id, until, Revision(lock.fencing()))
     });
     let held = hold(lock.lease(), draw_below(3));

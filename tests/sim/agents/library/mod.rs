@@ -158,7 +158,7 @@ impl Process {
             self.kill(world);
             return Ok(());
         }
-        if world.now > self.stalled_until && world.faults_are_on && world.random.below(64) == 0 {
+        if world.now > self.stalled_until && world.faults_are_on && world.random.one_in(64) {
             self.stalled_until = world.now + world.random.skewed(20 * MILLI, 5 * SECOND);
         }
         if world.is_silent_phase() {
@@ -222,7 +222,7 @@ impl EventHandler for Process {
             return Ok(());
         }
         // The holder reads this answer just too late.
-        if world.faults_are_on && world.random.below(32) == 0 {
+        if world.faults_are_on && world.random.one_in(32) {
             self.stalled_until = self.stalled_until.max(self.state.lease_ends_at);
         }
         self.run(world)

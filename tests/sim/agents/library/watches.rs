@@ -19,7 +19,7 @@ fn check_compacted(delivery: &Delivery) {
 
 pub fn watch_one(client: &mut Client) -> Result<(), Error> {
     let (watch, floor) = draw_watch();
-    with_world(|world| world.tally.add(Fault::WatchFromNow, u64::from(watch.from.is_none())));
+    with_world(|world| world.tally.count_if(Fault::WatchFromNow, watch.from.is_none()));
     let mut delivery = Delivery::new(watch.clone());
     let result = follow(client, watch, floor, &mut delivery);
     if result.as_ref().is_err_and(|error| error.is(ErrorCode::RevisionCompacted)) {
