@@ -68,7 +68,7 @@ impl Chance for Random {
 }
 
 /// How long something takes: mostly between `low` and `high`, and sometimes much longer.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Delay {
     pub low: Time,
     pub high: Time,

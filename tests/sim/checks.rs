@@ -7,28 +7,16 @@ use raftkv_base::PersistSeq;
 
 use crate::agents::EtcdLedger;
 use crate::checkers::audit::{Audit, ModelledWrite};
-use crate::checkers::commit::Commit;
-use crate::checkers::contents::Contents;
 use crate::checkers::durable::{self, Shadow};
-use crate::checkers::early::Early;
-use crate::checkers::holders::Holders;
-use crate::checkers::keep_alives::KeepAliveHistory;
-use crate::checkers::late::Late;
-use crate::checkers::leaders::Leaders;
-use crate::checkers::levels;
-use crate::checkers::linear::Linear;
-use crate::checkers::locks::Locks;
-use crate::checkers::matching::Matching;
-use crate::checkers::members::Roster;
-use crate::checkers::past::Past;
-use crate::checkers::refusals::Refusals;
 use crate::checkers::replies::{Replies, revision_of};
-use crate::checkers::restarts::Restarts;
 use crate::checkers::retention::{Retention, check_client_trim};
 use crate::checkers::rights::{Logins, UNLIMITED};
 use crate::checkers::scripts::{Scripts, effects_of};
-use crate::checkers::state::States;
 use crate::checkers::transactions::{CommitPosition, Effect, Transactions};
+use crate::checkers::{
+    commit, contents, early, holders, keep_alives, late, leaders, levels, linear, locks, matching, members, past,
+    refusals, restarts, state,
+};
 use crate::keys::BULK_PREFIX;
 use crate::prelude::*;
 
@@ -38,34 +26,34 @@ const ENTRIES_BETWEEN_COMPARISONS: u64 = 4;
 
 #[derive(Default)]
 pub struct Checks {
-    pub leaders: Leaders,
-    pub matching: Matching,
-    pub commit: Commit,
-    pub roster: Roster,
+    pub leaders: leaders::Leaders,
+    pub matching: matching::Matching,
+    pub commit: commit::Commit,
+    pub roster: members::Roster,
     /// The highest committed feature level.
     pub level: u32,
     /// For each node.
     pub shadows: Vec<Shadow>,
     /// For each node: the number of the last request that consensus has handed to the wal.
     pub queued_seq: Vec<Option<PersistSeq>>,
-    pub states: States,
+    pub states: state::States,
     /// The store after all committed entries.
     pub model: Model,
     pub replies: Replies,
-    pub restarts: Restarts,
+    pub restarts: restarts::Restarts,
     pub transactions: Transactions,
     pub scripts: Scripts,
-    pub past: Past,
+    pub past: past::Past,
     pub retention: Retention,
     pub etcd: EtcdLedger,
-    pub linear: Linear,
+    pub linear: linear::Linear,
     pub history: linearizability::History,
-    pub early: Early,
-    pub late: Late,
-    pub keep_alives: KeepAliveHistory,
-    pub locks: Locks,
-    pub holders: Holders,
-    pub refusals: Refusals,
+    pub early: early::Early,
+    pub late: late::Late,
+    pub keep_alives: keep_alives::KeepAliveHistory,
+    pub locks: locks::Locks,
+    pub holders: holders::Holders,
+    pub refusals: refusals::Refusals,
     pub audit: Audit,
     has_audit_log: bool,
     /// Old images have returned. Most checkers know only one history, so they get no further facts.
@@ -95,9 +83,9 @@ impl Checks {
         Checks {
             shadows: vec![Shadow::default(); plan.slots()],
             queued_seq: vec![None; plan.slots()],
-            roster: Roster::new(plan.changes.is_none()),
+            roster: members::Roster::new(plan.changes.is_none()),
             model: Model::new(plan.sessions_max),
-            refusals: Refusals::new(plan),
+            refusals: refusals::Refusals::new(plan),
             has_audit_log: plan.has(Feature::AuditLog),
             ..Checks::default()
         }
@@ -291,7 +279,7 @@ impl Checks {
             return excuse(property); // the node is in the middle of a long command
         }
         let (name, state) = (&format!("node {} after entry {applied}", replica.id()), self.model.after(applied));
-        Contents { property, name, store: store.view(), model: &self.model, state }.compare_all()
+        contents::Contents { property, name, store: store.view(), model: &self.model, state }.compare_all()
     }
 
     /// Call this when the run is over.

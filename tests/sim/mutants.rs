@@ -5,12 +5,10 @@
 //! guards the simulator must notice. Its figures come from here.
 
 use std::process::ExitCode;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use raftkv_base::guard;
-use raftkv_base::guard::Guard;
-use raftkv_disk::Pace;
+use parking_lot::Mutex;
+use raftkv_base::guard::{self, Guard};
 
 use crate::plan::{Damages, Load};
 use crate::prelude::*;
@@ -80,23 +78,16 @@ pub fn run(wanted: &Wanted) -> ExitCode {
     runs::keep_panics();
     let guards = wanted.guards();
     println!("{:<28} {:<18} {:<20} first failure", "removed guard", "seeds needed", "without assertions");
-    let starts: Vec<(Guard, u64)> =
-        guards.iter().flat_map(|guard| (0..wanted.starts).map(|start| (*guard, start))).collect();
-    let (next, missed) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let starts = guards.iter().flat_map(|guard| (0..wanted.starts).map(|start| (*guard, start)));
+    let missed = AtomicUsize::new(0);
     let done: Mutex<BTreeMap<String, Vec<Caught>>> = Mutex::default();
-    std::thread::scope(|scope| {
-        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(|| {
-                while let Some((guard, start)) = starts.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let caught = catch(wanted, *guard, wanted.from + start * SEEDS_APART);
-                    let mut done = done.lock().expect("no thread has panicked");
-                    let of_guard = done.entry(format!("{guard:?}")).or_default();
-                    of_guard.push(caught);
-                    if of_guard.len() as u64 == wanted.starts && !report(*guard, of_guard, wanted) {
-                        missed.fetch_add(1, Ordering::Relaxed);
-                    }
-                }
-            });
+    runs::on_all_cores(starts, |(guard, start)| {
+        let caught = catch(wanted, guard, wanted.from + start * SEEDS_APART);
+        let mut done = done.lock();
+        let of_guard = done.entry(format!("{guard:?}")).or_default();
+        of_guard.push(caught);
+        if of_guard.len() as u64 == wanted.starts && !report(guard, of_guard, wanted) {
+            missed.fetch_add(1, Ordering::Relaxed);
         }
     });
     let missed = missed.into_inner();
@@ -161,7 +152,7 @@ fn may_notice(guard: Guard, wanted: &Wanted, seed: u64) -> bool {
         Guard::VoteAfterDurable => plan.drill == Some(Drill::DoubleVote),
         Guard::MarkFirst | Guard::SuspectVoteApart | Guard::MissingAskedFor => plan.damages != Damages::None,
         Guard::ConflictMarked | Guard::CommittedKept => plan.has_old_images,
-        Guard::RestCapped => plan.pace == Pace::WithRests && plan.nemeses.contains(&Nemesis::DiskHang),
+        Guard::RestCapped => plan.has_rests && plan.nemeses.contains(&Nemesis::DiskHang),
         Guard::DistanceAllowed => plan.has(Feature::DistantNode),
         Guard::SharesFair => plan.work_bytes_min.is_some(),
         Guard::LeaseFromSending => plan.has(Feature::Locks),

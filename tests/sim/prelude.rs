@@ -33,3 +33,17 @@ pub use crate::plan::{MICRO, MILLI, NEVER, Nemesis, Plan, SECOND};
 pub(crate) use crate::trace::{Kind, note};
 pub use crate::workload::Workload;
 pub use crate::world::{Event, Phase, ProcessEvent, Time, Timer, World};
+
+/// Defines an enum without fields, and the constant `ALL` with its variants in their order.
+macro_rules! listed_enum {
+    ($(#[$meta:meta])* pub enum $name:ident { $($variant:ident,)* }) => {
+        $(#[$meta])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum $name { $($variant,)* }
+
+        impl $name {
+            pub const ALL: [$name; [$($name::$variant),*].len()] = [$($name::$variant),*];
+        }
+    };
+}
+pub(crate) use listed_enum;

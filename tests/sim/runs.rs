@@ -2,9 +2,9 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
+
+use parking_lot::Mutex;
 
 use crate::checkers::judgements::Judgements;
 use crate::faults::Tally;
@@ -40,9 +40,7 @@ thread_local! {
 
 /// Keeps the message of each panic. A failed assertion of production code fails the seed, not the simulator.
 pub fn keep_panics() {
-    std::panic::set_hook(Box::new(|panic| {
-        PANIC.with(|kept| *kept.borrow_mut() = panic.to_string());
-    }));
+    std::panic::set_hook(Box::new(|panic| PANIC.set(panic.to_string())));
 }
 
 pub fn run(seed: u64, load: Load, readers: Readers) -> Ran {
@@ -52,10 +50,7 @@ pub fn run(seed: u64, load: Load, readers: Readers) -> Ran {
 fn run_with_less(seed: u64, load: Load, readers: Readers, cuts: &Cuts) -> Ran {
     let mut world = World::new(seed, load, readers, cuts);
     let ran = catch_unwind(AssertUnwindSafe(|| world.run()));
-    let verdict = ran.unwrap_or_else(|_| {
-        let what = PANIC.with(|kept| kept.borrow().clone());
-        Err(Violation { property: ASSERTIONS, what })
-    });
+    let verdict = ran.unwrap_or_else(|_| Err(Violation { property: ASSERTIONS, what: PANIC.take() }));
     Ran { world, verdict, judgements: Judgements::take() }
 }
 
@@ -105,26 +100,25 @@ pub enum Mode {
 pub fn many(seeds: u64, from: u64, load: Load, mode: Mode) -> ExitCode {
     keep_panics();
     let begun = Instant::now();
-    let next = AtomicU64::new(from);
     let unreached_limits = if seeds >= SEEDS_FOR_LIMITS { limits::names().collect() } else { Vec::new() };
     let total = Mutex::new(Total { unreached_limits, ..Total::default() });
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     println!("running seeds {from} to {}; each takes a core for a second or two", from + seeds - 1);
+    on_all_cores(from..from + seeds, |seed| run_seed(seed, load, mode, &total));
+    report(&total.into_inner(), begun.elapsed(), cores(), load, mode == Mode::Test)
+}
+
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Each core takes the next job when it has finished its last one.
+pub fn on_all_cores<T>(jobs: impl Iterator<Item = T> + Send, run: impl Fn(T) + Sync) {
+    let jobs = Mutex::new(jobs);
     std::thread::scope(|scope| {
-        for _ in 0..cores {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= from + seeds {
-                        return;
-                    }
-                    run_seed(seed, load, mode, &total);
-                }
-            });
+        for _ in 0..cores() {
+            scope.spawn(|| std::iter::from_fn(|| jobs.lock().next()).for_each(&run));
         }
     });
-    let total = total.into_inner().expect("no thread has panicked");
-    report(&total, begun.elapsed(), cores, load, mode == Mode::Test)
 }
 
 fn run_seed(seed: u64, load: Load, mode: Mode, total: &Mutex<Total>) {
@@ -138,14 +132,14 @@ fn run_seed(seed: u64, load: Load, mode: Mode, total: &Mutex<Total>) {
         }
     }
     if let Err(violation) = &verdict {
-        let is_shrunk = mode != Mode::Brief && total.lock().expect("no thread has panicked").failed.len() < SHRUNK_MAX;
+        let is_shrunk = mode != Mode::Brief && total.lock().failed.len() < SHRUNK_MAX;
         show_failure(seed, load, violation, is_shrunk);
     }
-    let mut tried = total.lock().expect("no thread has panicked").unreached_limits.clone();
+    let mut tried = total.lock().unreached_limits.clone();
     tried.retain(|name| ran.world.plan.limits.iter().any(|(lowered, _)| lowered == name));
     let reached =
         if seed.is_multiple_of(REPEATED_EVERY) { reached_limits(seed, &ran.world, &tried) } else { Vec::new() };
-    let mut total = total.lock().expect("no thread has panicked");
+    let mut total = total.lock();
     total.unreached_limits.retain(|name| !reached.contains(name));
     total.seeds += 1;
     total.simulated += Duration::from_nanos(ran.world.now);

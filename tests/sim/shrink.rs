@@ -39,7 +39,7 @@ impl Part {
         ];
         let features = Feature::ALL.iter().rev().copied().map(Part::Feature);
         features
-            .chain(Nemesis::ALL.into_iter().map(Part::Nemesis))
+            .chain(Nemesis::RANDOM.iter().copied().map(Part::Nemesis))
             .chain(others)
             .chain(limits::names().map(Part::Limit))
     }

@@ -24,14 +24,16 @@ pub const ALL: [(&str, Job); 7] = [
     ("homed", Job::Watches),
 ];
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum Job {
+    #[default]
     Keys,
     Watches,
     Set,
     WithoutLogin,
 }
 
+#[derive(Default)]
 pub struct UserAgent {
     name: &'static str,
     job: Job,
@@ -57,16 +59,7 @@ struct UserWatch {
 
 impl UserAgent {
     pub fn new(name: &'static str, job: Job) -> UserAgent {
-        UserAgent {
-            name,
-            job,
-            secret: Secret::default(),
-            caller: None,
-            home: Bytes::new(),
-            last: None,
-            watch: None,
-            set: CheckedSet::default(),
-        }
+        UserAgent { name, job, ..UserAgent::default() }
     }
 
     fn log_in(&mut self, world: &mut World) -> Request {
@@ -265,16 +258,13 @@ fn keys_in(outcome: &mut Outcome) -> Vec<&mut Bytes> {
         Outcome::Changes { page, .. } => page.changes.iter_mut().map(|change| &mut change.key).collect(),
         Outcome::WatchSet { page, .. } => page.events.iter_mut().map(|(change, _)| &mut change.key).collect(),
         Outcome::Routine(result) => keys_in_result(&mut result.returned),
-        Outcome::Transaction(result) => {
-            let results = result.results.iter_mut();
-            results
-                .flat_map(
-                    |result| if let ActionResult::Scanned(page) = result { keys_in_page(page) } else { Vec::new() },
-                )
-                .collect()
-        }
+        Outcome::Transaction(result) => result.results.iter_mut().flat_map(keys_in_action).collect(),
         _ => Vec::new(),
     }
+}
+
+fn keys_in_action(result: &mut ActionResult) -> Vec<&mut Bytes> {
+    if let ActionResult::Scanned(page) = result { keys_in_page(page) } else { Vec::new() }
 }
 
 fn keys_in_page(page: &mut ScanPage) -> Vec<&mut Bytes> {

@@ -30,6 +30,7 @@ use crate::prelude::*;
 
 const SAMPLE_INTERVAL: Time = 50 * MILLI;
 
+#[derive(Default)]
 pub struct Availability {
     /// By slot.
     lacks_alarm_since: BTreeMap<usize, Time>,
@@ -52,13 +53,7 @@ impl Availability {
         Availability {
             conditions: vec![NodeFitness::default(); slots],
             contacts: vec![Contacts::default(); slots],
-            full_disks: FullDisks::default(),
-            gap: WriteGap::default(),
-            lacks_alarm_since: BTreeMap::new(),
-            probe: Probe::default(),
-            commits: Vec::new(),
-            was_quorum_damaged: false,
-            violation: None,
+            ..Availability::default()
         }
     }
 }

@@ -30,28 +30,19 @@ use raftkv_workers::event_sink::EventSink;
 use crate::nemesis::{DRIFT_PPM, FaultEnd, across};
 use crate::prelude::*;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Round {
-    Stale,
-    Forgotten,
-    Asked,
-    Still,
-    Fresh,
-    Helped,
-    Late,
-    Suspect,
+listed_enum! {
+    pub enum Round {
+        Stale,
+        Forgotten,
+        Asked,
+        Still,
+        Fresh,
+        Helped,
+        Late,
+        Suspect,
+    }
 }
 
-const ROUNDS: [Round; 8] = [
-    Round::Stale,
-    Round::Forgotten,
-    Round::Asked,
-    Round::Still,
-    Round::Fresh,
-    Round::Helped,
-    Round::Late,
-    Round::Suspect,
-];
 /// Short enough for two nodes to elect a leader before the promise that the third node asked for has ended.
 const PROMISES_LITTLE: Duration = Duration::from_millis(100);
 
@@ -65,7 +56,7 @@ const SLEEPS: Time = 1080 * MILLI;
 
 impl World {
     pub(super) fn begin_with_lease(&mut self) {
-        let round = self.random.pick(&ROUNDS);
+        let round = self.random.pick(&Round::ALL);
         self.course.lease_round = Some(round);
         note!(self, 0, Kind::Nemesis, round as u64, "{round:?}");
         let [leader, first, second] = self.cast();

@@ -39,32 +39,21 @@ use crate::prelude::*;
 /// How often the forwarder runs in a round.
 const LIVES: u32 = 4;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Drill {
-    DoubleVote,
-    FigureEight,
-    LateForward,
-    HastyForwarder,
-    BlindPair,
-    Lease,
-    Laggard,
-    LongEntry,
-    NarrowLinks,
+listed_enum! {
+    pub enum Drill {
+        DoubleVote,
+        FigureEight,
+        LateForward,
+        HastyForwarder,
+        BlindPair,
+        Lease,
+        Laggard,
+        LongEntry,
+        NarrowLinks,
+    }
 }
 
 impl Drill {
-    pub const ALL: [Drill; 9] = [
-        Drill::DoubleVote,
-        Drill::FigureEight,
-        Drill::LateForward,
-        Drill::HastyForwarder,
-        Drill::BlindPair,
-        Drill::Lease,
-        Drill::Laggard,
-        Drill::LongEntry,
-        Drill::NarrowLinks,
-    ];
-
     /// Number of nodes in this drill.
     pub fn nodes(self) -> usize {
         if self == Drill::FigureEight { 5 } else { 3 }
@@ -83,19 +72,13 @@ pub struct Course {
     term: Option<Term>,
     cut: Pairs,
     /// Forwarded requests wait on this path.
-    held: Option<(usize, usize)>,
+    pub held: Option<(usize, usize)>,
     /// The clients send only reads.
     pub nobody_writes: bool,
     /// The kind of round, in a drill about leases.
     lease_round: Option<leases::Round>,
     /// The current round, in the drill about long entries.
     pub long_entry: Option<long_entries::LongEntryRound>,
-}
-
-impl Course {
-    pub fn held_path(&self) -> Option<(usize, usize)> {
-        self.held
-    }
 }
 
 impl World {

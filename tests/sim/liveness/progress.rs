@@ -3,7 +3,6 @@
 //! The rule knows no job's code. A job shows as an unfinished file, or as a log that has outgrown its snapshot.
 
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
-use raftkv_disk::Pace;
 
 use crate::bounds::{ANSWER_MAX, JOB_PAUSE_MAX, JOBS_END_MAX, WRITE_DELAY_MAX};
 use crate::client::greedy::Burst;
@@ -82,7 +81,7 @@ impl World {
     /// Call this when the cluster has healed. No job may need further requests for its end.
     pub fn check_progress(&mut self) -> Verdict {
         self.begin_silent_phase(NEVER);
-        if self.plan.pace == Pace::WithRests && self.plan.nemeses.contains(&Nemesis::DiskHang) {
+        if self.plan.has_rests && self.plan.nemeses.contains(&Nemesis::DiskHang) {
             self.hang_disk_within_job()?;
         }
         let healed_at = self.now;

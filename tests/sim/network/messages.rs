@@ -46,7 +46,7 @@ impl World {
     /// Takes the messages out of `events` that are lost or late.
     pub(super) fn disturb_messages(&mut self, at: usize, events: &mut Vec<ToNet>) {
         let sender = self.process_in(at);
-        if let Some((_, to)) = self.course.held_path().filter(|(from, _)| *from == at) {
+        if let Some((_, to)) = self.course.held.filter(|(from, _)| *from == at) {
             let peer = self.nodes[to].id;
             let held = events.extract_if(.., |event| matches!(event, ToNet::Forward { to, .. } if *to == peer));
             self.network.held.forwards.extend(held.map(|event| (sender, peer, event)));

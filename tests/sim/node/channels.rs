@@ -19,11 +19,13 @@ pub struct Channel<T> {
     last_due: Time,
 }
 
-impl<T> Channel<T> {
-    fn new() -> Channel<T> {
+impl<T> Default for Channel<T> {
+    fn default() -> Channel<T> {
         Channel { queue: VecDeque::new(), last_due: 0 }
     }
+}
 
+impl<T> Channel<T> {
     fn push(&mut self, due: Time, item: T) {
         self.last_due = self.last_due.max(due);
         self.queue.push_back((self.last_due, item));
@@ -43,6 +45,7 @@ impl<T> Channel<T> {
     }
 }
 
+#[derive(Default)]
 pub struct Channels {
     pub consensus: [Channel<ConsensusEvent>; 5],
     pub wal: [Channel<WalEvent>; 2],
@@ -54,17 +57,6 @@ pub struct Channels {
 }
 
 impl Channels {
-    pub fn new() -> Channels {
-        Channels {
-            consensus: std::array::from_fn(|_| Channel::new()),
-            wal: std::array::from_fn(|_| Channel::new()),
-            background: std::array::from_fn(|_| Channel::new()),
-            net: std::array::from_fn(|_| Channel::new()),
-            scripts: [Channel::new()],
-            audit: Vec::new(),
-        }
-    }
-
     pub fn due(&self, actor: Actor) -> Option<Time> {
         fn first<T>(channels: &[Channel<T>]) -> Option<Time> {
             channels.iter().filter_map(Channel::due).min()
@@ -89,13 +81,7 @@ pub fn take_due<T>(channels: &mut [Channel<T>], now: Time, random: &mut Random, 
             _ => random.index(ready),
         };
         let channel = channels.iter_mut().filter(|channel| channel.is_due(now)).nth(chosen).expect("so many are ready");
-        if ready == 1 {
-            while into.len() < most && channel.is_due(now) {
-                into.extend(channel.queue.pop_front().map(|(_, item)| item));
-            }
-        } else {
-            into.extend(channel.queue.pop_front().map(|(_, item)| item));
-        }
+        into.extend(channel.queue.pop_front().map(|(_, item)| item));
     }
 }
 

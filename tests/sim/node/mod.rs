@@ -44,17 +44,14 @@ use crate::rejoins::Directory;
 
 pub const CLUSTER_NAME: &str = "sim";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Actor {
-    Net,
-    Consensus,
-    Wal,
-    Background,
-    Scripts,
-}
-
-impl Actor {
-    const ALL: [Actor; 5] = [Actor::Net, Actor::Consensus, Actor::Wal, Actor::Background, Actor::Scripts];
+listed_enum! {
+    pub enum Actor {
+        Net,
+        Consensus,
+        Wal,
+        Background,
+        Scripts,
+    }
 }
 
 pub struct Node {

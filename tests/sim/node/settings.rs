@@ -5,7 +5,7 @@ use raftkv_api::release::UpgradeHold;
 use raftkv_base::limits::{CHANGE_METADATA_LEVEL, CLUSTER_MEMBERS_MAX, PROMISE_MAX};
 use raftkv_base::url::{Scheme, Url};
 use raftkv_base::{ClusterId, MemberProfile, OptionNames};
-use raftkv_disk::DataDir;
+use raftkv_disk::{DataDir, Pace};
 use raftkv_interthread::audit::AuditScope;
 use raftkv_replica::limits::REJOIN_SILENCE_MIN;
 use raftkv_replica::{AccessSettings, MemberSettings, PEERS_AWAITED};
@@ -53,7 +53,7 @@ impl World {
             is_volatile: false,
             scrub_interval: Some(self.plan.scrub_interval),
             snapshot_log_bytes_min: Some(self.plan.snapshots.log_bytes_min),
-            pace: self.plan.pace,
+            pace: if self.plan.has_rests { Pace::WithRests } else { Pace::AtOnce },
             stages: None,
             slow_threshold: None,
             memory_watch,

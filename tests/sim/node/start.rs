@@ -114,7 +114,7 @@ impl World {
             net,
             stood_since: None,
         };
-        let running = Running { actors, channels: Channels::new(), wakes: Default::default(), seen };
+        let running = Running { actors, channels: Channels::default(), wakes: Default::default(), seen };
         self.nodes[at].process_state = ProcessState::Up(Box::new(running));
         self.nodes[at].history.origin = StateOrigin::Start;
         self.check_history(at)?;
@@ -169,7 +169,7 @@ impl World {
             hold: self.hold_of(at, data_dir),
         };
         let mut shared = SharedState::default();
-        shared.call_limits.progress_interval = self.plan.etcd.progress_interval;
+        shared.call_limits.progress_interval = self.plan.etcd_progress_interval;
         self.open_ports(at, me, Arc::new(shared))
     }
 

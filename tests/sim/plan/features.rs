@@ -7,7 +7,7 @@ use raftkv_base::limits::{
 use raftkv_replica::{AutoCompaction, RetentionPolicy};
 
 use super::swarm::draw_damages;
-use super::{ChangePlan, Damages, DistantNode, EtcdPlan, Load, Program, RejoinPlan};
+use super::{ChangePlan, Damages, DistantNode, Load, Program, RejoinPlan};
 use crate::features::Feature::{self, *};
 use crate::features::Features;
 use crate::prelude::*;
@@ -217,12 +217,9 @@ impl Plan {
         Plan { retention: Some(retention), ..self.with_small_log() }
     }
 
+    /// Each notification wakes the stream, so a short interval hides a lost signal.
     fn with_progress_interval(self, random: &mut Random) -> Plan {
-        let etcd = EtcdPlan {
-            // Each notification wakes the stream, so a short interval hides a lost signal.
-            progress_interval: Duration::from_millis(random.pick(&[200, 5000, 5000])),
-        };
-        Plan { etcd, ..self }
+        Plan { etcd_progress_interval: Duration::from_millis(random.pick(&[200, 5000, 5000])), ..self }
     }
 
     /// In a third of these plans, only a client compacts.

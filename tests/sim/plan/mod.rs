@@ -14,7 +14,6 @@ mod swarm;
 
 use raftkv_api::release::UpgradeHold;
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
-use raftkv_disk::Pace;
 use raftkv_raft::LeaderLeaseConfig;
 use raftkv_replica::{HistoryBudget, RetentionPolicy};
 
@@ -39,80 +38,52 @@ const MANY_FEATURES: usize = 5;
 /// The same before old images return, and under [`Load::Users`]. The users ask twice as often as the other clients.
 const SHORT_SAFETY_PHASE: Time = 20 * SECOND;
 
-/// A kind of fault that happens to the world from outside.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Nemesis {
-    Split,
-    OneWay,
-    Bridge,
-    Rolling,
-    Clog,
-    BreakLink,
-    Kill,
-    Stop,
-    Transfer,
-    Absence,
-    Pause,
-    Drift,
-    Jump,
-    PowerSome,
-    PowerAll,
-    SyncErrors,
-    Stall,
-    Full,
-    BitFlip,
-    BadSector,
-    Rot,
-    Astray,
-    ReadErrors,
-    Wipe,
-    Memory,
-    Names,
-    SilentPeer,
-    DiskHang,
-    BareQuorum,
-    // The faults from here on are only in `Plan::recurring`.
-    Move,
-    SecondProcess,
-    Hang,
-    ResizeMemory,
-    FillMemory,
-    Burst,
-    Silence,
+listed_enum! {
+    /// A kind of fault that happens to the world from outside.
+    pub enum Nemesis {
+        Split,
+        OneWay,
+        Bridge,
+        Rolling,
+        Clog,
+        BreakLink,
+        Kill,
+        Stop,
+        Transfer,
+        Absence,
+        Pause,
+        Drift,
+        Jump,
+        PowerSome,
+        PowerAll,
+        SyncErrors,
+        Stall,
+        Full,
+        BitFlip,
+        BadSector,
+        Rot,
+        Astray,
+        ReadErrors,
+        Wipe,
+        Memory,
+        Names,
+        SilentPeer,
+        DiskHang,
+        BareQuorum,
+        // The faults from here on are only in `Plan::recurring`.
+        Move,
+        SecondProcess,
+        Hang,
+        ResizeMemory,
+        FillMemory,
+        Burst,
+        Silence,
+    }
 }
 
 impl Nemesis {
-    pub const ALL: [Nemesis; 29] = [
-        Nemesis::Split,
-        Nemesis::OneWay,
-        Nemesis::Bridge,
-        Nemesis::Rolling,
-        Nemesis::Clog,
-        Nemesis::BreakLink,
-        Nemesis::Kill,
-        Nemesis::Stop,
-        Nemesis::Transfer,
-        Nemesis::Absence,
-        Nemesis::Pause,
-        Nemesis::Drift,
-        Nemesis::Jump,
-        Nemesis::PowerSome,
-        Nemesis::PowerAll,
-        Nemesis::SyncErrors,
-        Nemesis::Stall,
-        Nemesis::Full,
-        Nemesis::BitFlip,
-        Nemesis::BadSector,
-        Nemesis::Rot,
-        Nemesis::Astray,
-        Nemesis::ReadErrors,
-        Nemesis::Wipe,
-        Nemesis::Memory,
-        Nemesis::Names,
-        Nemesis::SilentPeer,
-        Nemesis::DiskHang,
-        Nemesis::BareQuorum,
-    ];
+    /// The faults that [`Plan::nemeses`] may hold.
+    pub const RANDOM: &[Nemesis] = Nemesis::ALL.split_at(Nemesis::Move as usize).0;
 
     /// Whether this fault may destroy acknowledged data in a directory.
     pub fn damages(self) -> bool {
@@ -120,7 +91,7 @@ impl Nemesis {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct NetworkPlan {
     pub delay: Delay,
     pub lose: PerMillion,
@@ -136,7 +107,7 @@ impl NetworkPlan {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Delays {
     /// From the arrival of an event in an inbox until the thread has woken up.
     pub wake: Delay,
@@ -159,14 +130,10 @@ pub struct SnapshotPlan {
     pub dies_installing: PerMillion,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-pub struct EtcdPlan {
-    pub progress_interval: Duration,
-}
-
 /// Which disks lose durable data. In each case, an intact copy of everything that may have been acknowledged remains.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Damages {
+    #[default]
     None,
     /// The disk of one node may have any fault, even one whose effect nobody can predict: reads that fail, and writes
     /// that go to the wrong location.
@@ -198,8 +165,9 @@ pub struct RejoinPlan {
 }
 
 /// How much the clients ask: about 25 or 60 requests per simulated second, all clients together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Load {
+    #[default]
     Light,
     Busy,
     /// Mostly users with limited rights ask, while root changes these rights.
@@ -242,7 +210,7 @@ pub struct DistantNode {
     pub delay: Time,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Plan {
     pub features: Features,
     pub load: Load,
@@ -307,7 +275,7 @@ pub struct Plan {
     pub memory_bytes_min: Option<u64>,
     /// `Some`: the history stays until a compaction, as in etcd.
     pub retention: Option<RetentionPolicy>,
-    pub etcd: EtcdPlan,
+    pub etcd_progress_interval: Duration,
     pub limits: Limits,
     /// `None`: the usual limit, which no run reaches.
     pub sessions_max: Option<u64>,
@@ -323,7 +291,7 @@ pub struct Plan {
     /// Each request counts as this much work, so that few requests fill the windows.
     pub work_bytes_min: Option<usize>,
     /// Whether the background jobs rest between their steps.
-    pub pace: Pace,
+    pub has_rests: bool,
     /// At the end of the run, nodes start on old copies of their directories.
     pub has_old_images: bool,
     /// A known sequence of faults that replaces the random ones.

@@ -1,13 +1,11 @@
 //! Draws the cluster of a seed, its settings, and the kinds of its faults.
 
 use raftkv_base::limits::{LEASE_DRIFT_PERCENT, PROMISE_MAX, SNAPSHOT_PART_BYTES};
-use raftkv_disk::Pace;
 use raftkv_raft::LeaderLeaseConfig;
 use raftkv_replica::HistoryBudget;
 
-use super::{Damages, Delays, EtcdPlan, Load, NetworkPlan, SnapshotPlan};
+use super::{Damages, Delays, Load, NetworkPlan, SnapshotPlan};
 use crate::chance::{Delay, PerMillion};
-use crate::features::Features;
 use crate::limits;
 use crate::network::PortSettings;
 use crate::prelude::*;
@@ -25,16 +23,12 @@ impl Plan {
         let nemeses = draw_nemeses(random);
         let damages = nemeses.iter().any(|nemesis| nemesis.damages());
         Plan {
-            features: Features::default(),
             load,
             nodes,
-            changes: None,
-            rejoins: None,
             clients,
             readers: 4,
             keys: random.within(2, 5) as usize,
             pipelined_max: random.skewed(1, 8) as usize,
-            reads_pipelined_max: None,
             think: Delay { low: think_mean / 2, high: think_mean * 3 / 2, tail_rate: 0, tail_high: 0 },
             value_bytes_max: random.pick(&[40, 200, 2000]),
             client_timeout: random.within(500, 4000) * MILLI,
@@ -46,7 +40,6 @@ impl Plan {
             persist_stall: Duration::from_millis(random.within(800, 2000)),
             request_timeout: Duration::from_millis(random.within(400, 3000)),
             segment_bytes: random.pick(&[64, 64, 128]) * 1024,
-            snapshots: SnapshotPlan::default(),
             log_memory_bytes_max: random.skewed(16 * 1024, 512 * 1024) as usize,
             uncommitted_bytes_max: random.skewed(4 * 1024, 1024 * 1024) as usize,
             append_bytes_max: random.skewed(1024, 128 * 1024) as usize,
@@ -61,28 +54,9 @@ impl Plan {
             dies_voting: if nemeses.is_empty() { 0 } else { random.pick(&[0, 0, 50_000, 300_000]) },
             damages: if damages { draw_damages(random, nodes) } else { Damages::None },
             scrub_interval: Duration::from_millis(random.skewed(2000, 60_000)),
-            leases: Vec::new(),
-            recurring: Vec::new(),
-            programs: Vec::new(),
-            named: Vec::new(),
-            unstarted: None,
-            distant: None,
-            first_node_stays: false,
-            memory_bytes_min: None,
-            retention: None,
-            etcd: EtcdPlan::default(),
-            limits: Vec::new(),
-            sessions_max: None,
-            requests_per_second: None,
-            histories: Vec::new(),
-            ports: PortSettings::default(),
             net_threads: 1,
-            has_priorities: false,
-            work_bytes_min: None,
-            pace: Pace::AtOnce,
-            has_old_images: false,
-            drill: None,
             nemeses,
+            ..Plan::default()
         }
     }
 
@@ -169,7 +143,7 @@ impl Plan {
         }
         if random.one_in(2) {
             // The jobs then take more and smaller steps.
-            self.pace = Pace::WithRests;
+            self.has_rests = true;
             self.delays.background.high /= 4;
         }
         self
@@ -250,13 +224,13 @@ fn draw_snapshots(plan: &Plan, random: &mut Random) -> SnapshotPlan {
 fn draw_nemeses(random: &mut Random) -> Vec<Nemesis> {
     match random.below(16) {
         0 => Vec::new(),
-        1..=4 => Nemesis::ALL.to_vec(),
+        1..=4 => Nemesis::RANDOM.to_vec(),
         // Only faults that often change the leader.
         5..=7 => {
             use Nemesis::*;
             vec![Split, OneWay, Bridge, Clog, Kill, Stop, Transfer, Transfer, Pause, DiskHang]
         }
-        _ => Nemesis::ALL.into_iter().filter(|_| random.below(5) < 2).collect(),
+        _ => Nemesis::RANDOM.iter().copied().filter(|_| random.below(5) < 2).collect(),
     }
 }
 

@@ -207,7 +207,7 @@ impl OpenStream {
         self.probes.push_back((world.now, revision));
         let due = self.probes.partition_point(|(at, _)| at + DELIVERY_MAX < world.now);
         let Some((then, revision)) = self.probes.drain(..due).next_back() else { return Ok(()) };
-        self.checker.check_notified(world.now, world.plan.etcd.progress_interval, revision)?;
+        self.checker.check_notified(world.now, world.plan.etcd_progress_interval, revision)?;
         self.checker.check_delivered(&world.checks, then, revision)
     }
 }
