@@ -139,13 +139,11 @@ impl Checks {
     ) -> Result<EntryKind, Violation> {
         let index = position.index;
         let term = self.commit.term(index).expect("it was just committed");
+        let wrong = |what| Violation { property: "log matching", what };
         let Some(entry) = self.matching.entry(index, term) else {
-            return Err(Violation {
-                property: "log matching",
-                what: format!("entry {index} of term {term} is committed, and no node ever persisted it"),
-            });
+            return Err(wrong(format!("entry {index} of term {term} is committed, and no node ever persisted it")));
         };
-        let (kind, wrong) = (entry.kind, |what| Violation { property: "log matching", what });
+        let kind = entry.kind;
         if kind == EntryKind::Members {
             self.roster.on_committed(Members::decode(&entry.data).map_err(wrong)?)?;
         }
@@ -178,11 +176,10 @@ impl Checks {
     fn on_commands(&mut self, commands: Vec<Command>, position: CommitPosition) -> Verdict {
         let mut caller = Caller::ANONYMOUS;
         for command in commands {
-            ensure(
-                "a new kind of command follows its feature level",
-                is_plain(&command) || self.model.has_history(),
-                || format!("entry {} has {command:?}", position.index),
-            )?;
+            let is_allowed = is_plain(&command) || self.model.has_history();
+            ensure("a new kind of command follows its feature level", is_allowed, || {
+                format!("entry {} has {command:?}", position.index)
+            })?;
             match command.kind {
                 CommandKind::Caller(named) => caller = named,
                 CommandKind::Trim { oldest } => self.model.trim(oldest),

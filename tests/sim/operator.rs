@@ -211,11 +211,8 @@ impl World {
     fn addition_of_unstarted(&mut self, at: usize) -> MemberChange {
         let (id, address) = (self.nodes[at].id, self.nodes[at].address());
         if self.plan.has(Feature::EtcdNames) {
-            MemberChange::AddByUrls {
-                id,
-                peer_urls: [url_of(&address)].into(),
-                stays_learner: self.operator.random.one_in(2),
-            }
+            let stays_learner = self.operator.random.one_in(2);
+            MemberChange::AddByUrls { id, peer_urls: [url_of(&address)].into(), stays_learner }
         } else {
             MemberChange::Add { id, address }
         }
@@ -235,12 +232,8 @@ impl World {
             }
             Some(at) if !self.nodes[at].is_up() => return, // its next start asks again
             Some(at) => {
-                let join = |instance| MemberChange::Join {
-                    id: self.nodes[at].id,
-                    address: self.nodes[at].address(),
-                    instance,
-                };
-                self.checks.shadows[at].instance.map(join)
+                let (id, address) = (self.nodes[at].id, self.nodes[at].address());
+                self.checks.shadows[at].instance.map(|instance| MemberChange::Join { id, address, instance })
             }
         };
         let others: Vec<usize> = (0..self.plan.nodes).filter(|at| self.nodes[*at].is_up() && at + 1 != who).collect();

@@ -27,21 +27,11 @@ enum Part {
 
 impl Part {
     fn all() -> impl Iterator<Item = Part> {
-        let others = [
-            Part::Lose,
-            Part::Overtake,
-            Part::Repeat,
-            Part::DelayLong,
-            Part::DieVoting,
-            Part::DieSaving,
-            Part::ChangeMembers,
-            Part::LoseVolumes,
-        ];
+        use Part::{ChangeMembers, DelayLong, DieSaving, DieVoting, Lose, LoseVolumes, Overtake, Repeat};
         let features = Feature::ALL.iter().rev().copied().map(Part::Feature);
-        features
-            .chain(Nemesis::RANDOM.iter().copied().map(Part::Nemesis))
-            .chain(others)
-            .chain(limits::names().map(Part::Limit))
+        let nemeses = Nemesis::RANDOM.iter().copied().map(Part::Nemesis);
+        let others = [Lose, Overtake, Repeat, DelayLong, DieVoting, DieSaving, ChangeMembers, LoseVolumes];
+        features.chain(nemeses).chain(others).chain(limits::names().map(Part::Limit))
     }
 
     fn is_in(self, plan: &Plan) -> bool {
@@ -113,11 +103,7 @@ impl Cuts {
     }
 
     pub fn features(&self) -> Features {
-        Features::of(
-            self.without
-                .iter()
-                .filter_map(|part| if let Part::Feature(feature) = part { Some(*feature) } else { None }),
-        )
+        Features::of(Feature::ALL.iter().copied().filter(|feature| self.without.contains(&Part::Feature(*feature))))
     }
 
     pub fn apply(&self, plan: &mut Plan) {

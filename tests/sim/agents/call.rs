@@ -162,11 +162,8 @@ impl Call {
                     early::check_time_left(world.clocks.fastest(world.now), left.time, self.promised_until)?;
                 }
                 let oldest = checks.past.oldest_on(&checks.model, self.route);
-                reads::ReadChecker { model: &checks.model, caller: self.sender, oldest }.on_answer(
-                    self.acknowledged,
-                    request,
-                    outcome,
-                )?
+                let checker = reads::ReadChecker { model: &checks.model, caller: self.sender, oldest };
+                checker.on_answer(self.acknowledged, request, outcome)?
             }
             (request, Err(code)) => {
                 ensure("an answer fits its request", false, || format!("{request:?} got {code:?}"))?

@@ -19,11 +19,8 @@ pub struct Tenant {
 fn puts(world: &mut World, lifetime: Lifetime, keys: u64) -> Request {
     let add_put = |transaction: Transaction, _| {
         let key = world.random.pick(&SHARED_KEYS);
-        transaction.then(Action::PutExpiring {
-            key: key.into(),
-            value: format!("#agent-{}", world.asked).into(),
-            lifetime,
-        })
+        let value = format!("#agent-{}", world.asked).into();
+        transaction.then(Action::PutExpiring { key: key.into(), value, lifetime })
     };
     (0..keys).fold(Transaction::new(), add_put).into()
 }

@@ -148,18 +148,10 @@ impl World {
                 *hand_over = term.map(|term| (term, self.now));
             }
             if let Some((_, since)) = *hand_over {
-                ensure(
-                    "a hand-over ends",
-                    self.now <= since + self.plan.election_time() * 11 / 10 + SECOND / 4,
-                    || {
-                        format!(
-                            "node {} has refused writes since {} ms; {}",
-                            at + 1,
-                            since / MILLI,
-                            self.describe_nodes()
-                        )
-                    },
-                )?;
+                let is_in_time = self.now <= since + self.plan.election_time() * 11 / 10 + SECOND / 4;
+                ensure("a hand-over ends", is_in_time, || {
+                    format!("node {} has refused writes since {} ms; {}", at + 1, since / MILLI, self.describe_nodes())
+                })?;
             }
         }
         Ok(())

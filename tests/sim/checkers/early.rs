@@ -16,11 +16,10 @@ pub fn check_time_left(now: Time, left: Duration, promised_until: Time) -> Verdi
     if promised_until == 0 {
         return Ok(());
     }
-    ensure(
-        "a lease reports at least its promised time",
-        now + left.as_nanos() as Time + 2 * ROUNDING >= promised_until,
-        || format!("at {now} ns, it reports {left:?}, and was promised until {promised_until} ns"),
-    )
+    let is_kept = now + left.as_nanos() as Time + 2 * ROUNDING >= promised_until;
+    ensure("a lease reports at least its promised time", is_kept, || {
+        format!("at {now} ns, it reports {left:?}, and was promised until {promised_until} ns")
+    })
 }
 
 #[derive(Default)]
@@ -45,11 +44,8 @@ impl Early {
 
     /// The time until which the answers so far have promised the lease. It is 0 if that is unknown.
     pub fn promised_until(&self, id: LeaseId) -> Time {
-        self.promised
-            .get(&Mortal::Lease(id))
-            .copied()
-            .filter(|_| !self.reused_ids.contains(&id.0.cast_signed()))
-            .unwrap_or(0)
+        let is_reused = self.reused_ids.contains(&id.0.cast_signed());
+        if is_reused { 0 } else { self.promised.get(&Mortal::Lease(id)).copied().unwrap_or(0) }
     }
 
     /// Call this after each commit of a stamp.

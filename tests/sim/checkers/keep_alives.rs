@@ -21,10 +21,8 @@ fn answer_in(state: &State, id: LeaseId, revision: Revision) -> Option<Answer> {
 /// The first revision at which a keep-alive for `id` can get `answer` without an entry. `states` begin with the last committed
 /// one when the client sent the request.
 pub fn explain(states: &[State], id: LeaseId, answer: &Answer) -> Option<Revision> {
-    states
-        .iter()
-        .find(|state| answer_in(state, id, state.revision).as_ref() == Some(answer))
-        .map(|state| state.revision)
+    let explains = |state: &&State| answer_in(state, id, state.revision).as_ref() == Some(answer);
+    states.iter().find(explains).map(|state| state.revision)
 }
 
 #[derive(Default)]

@@ -65,9 +65,8 @@ fn level_of_envelope(entry: &Entry) -> u32 {
 /// Node `id` starts on a directory of this format. `entries` are the last ones of its log.
 pub fn on_start(id: NodeId, format: u32, entries: &[Entry]) -> Verdict {
     let level = entries.iter().filter(|entry| entry.kind == EntryKind::Level).map(announced_by).max();
-    ensure(
-        "an older version refuses a log that it can't read",
-        level.is_none_or(|level| format >= data_format_of(level)),
-        || format!("the log of node {id} has a feature level, and the directory has format {format}"),
-    )
+    let is_marked = level.is_none_or(|level| format >= data_format_of(level));
+    ensure("an older version refuses a log that it can't read", is_marked, || {
+        format!("the log of node {id} has a feature level, and the directory has format {format}")
+    })
 }

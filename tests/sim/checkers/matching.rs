@@ -26,14 +26,11 @@ impl Matching {
         }
         match self.entries[position].iter().find(|known| known.entry.term == entry.term) {
             Some(known) => ensure("log matching", known.before == before && known.entry == *entry, || {
-                format!(
-                    "entry {} of term {} exists twice: after term {} ({} bytes) and after term {before} ({} bytes)",
-                    entry.index,
-                    entry.term,
-                    known.before,
-                    known.entry.data.len(),
-                    entry.data.len()
-                )
+                let Entry { index, term, .. } = entry;
+                let describe =
+                    |before: Term, entry: &Entry| format!("after term {before} ({} bytes)", entry.data.len());
+                let (first, second) = (describe(known.before, &known.entry), describe(before, entry));
+                format!("entry {index} of term {term} exists twice: {first} and {second}")
             }),
             None => {
                 self.entries[position].push(Known { before, entry: entry.clone() });

@@ -179,10 +179,8 @@ impl Roster {
                 .instance
                 .is_some_and(|instance| shadows.iter().any(|shadow| shadow.holds_term(instance, entry.term)));
             ensure("a new voter has got the log", has_log, || {
-                format!(
-                    "entry {} makes node {} a voter, and its log has no entry of term {}",
-                    entry.index, voter.id, entry.term
-                )
+                let Entry { index, term, .. } = entry;
+                format!("entry {index} makes node {} a voter, and its log has no entry of term {term}", voter.id)
             })
         })
     }

@@ -81,11 +81,8 @@ impl ReadChecker<'_> {
                 let kept =
                     changes.iter().filter(|change| change.revision > self.oldest).take(PAGE_VERSIONS_MIN).count();
                 let count = page.versions.len().max(kept).max(self.model.get(key, state.revision).iter().len());
-                let newest = changes
-                    .into_iter()
-                    .rev()
-                    .take(count)
-                    .map(|change| (change.revision, change.current.map(|found| found.value)));
+                let newest = changes.into_iter().rev().take(count);
+                let newest = newest.map(|change| (change.revision, change.current.map(|found| found.value)));
                 newest.eq(page.versions.iter().map(|version| (version.revision, version.value.clone())))
             }
             (PastQuery::Differences { range, from: None, to: None }, PastAnswer::Differences(page)) => {

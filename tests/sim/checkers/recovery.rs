@@ -44,10 +44,8 @@ impl Start<'_> {
         }
         shadow.forgotten.take_if(|(index, term)| term_at(self.log, *index) == Some(*term));
         ensure(SUSPECT, shadow.forgotten.is_none() || self.doubts_end(), || {
-            format!(
-                "node {id} still lacks the committed entry {:?}, and finds {:?}",
-                shadow.forgotten, recovered.damage
-            )
+            let forgotten = shadow.forgotten;
+            format!("node {id} still lacks the committed entry {forgotten:?}, and finds {:?}", recovered.damage)
         })
     }
 
@@ -65,11 +63,10 @@ impl Start<'_> {
         let mut next = log.start.index.next();
         while next <= last {
             let entries = read(next, last);
-            ensure(
-                PROPERTY,
-                !entries.is_empty() || damage.missing.iter().any(|missing| missing.index == next),
-                || format!("node {} can't read entry {next}, and does not report it as missing", self.id),
-            )?;
+            let is_accounted_for = !entries.is_empty() || damage.missing.iter().any(|missing| missing.index == next);
+            ensure(PROPERTY, is_accounted_for, || {
+                format!("node {} can't read entry {next}, and does not report it as missing", self.id)
+            })?;
             self.check_content(&entries, matching)?;
             next = entries.last().map_or(next, |entry| entry.index).next();
         }

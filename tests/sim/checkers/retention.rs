@@ -147,11 +147,9 @@ impl Retention {
             None => false,
         };
         ensure(COMPACTION, is_due, || {
-            format!(
-                "node {} compacts revision {revision} of {}, at the age of {age:?} ns, with {mode:?}",
-                leader.id,
-                model.revision()
-            )
+            let id = leader.id;
+            let newest = model.revision();
+            format!("node {id} compacts revision {revision} of {newest}, at the age of {age:?} ns, with {mode:?}")
         })
     }
 

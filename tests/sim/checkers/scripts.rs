@@ -58,10 +58,8 @@ impl Scripts {
         if number != counter_at(model, model.revision()) + 1 {
             return Ok(());
         }
-        model
-            .run(UNLIMITED, &Instruction::all(effects.to_vec()).into(), SessionId(0))
-            .1
-            .expect("no quota covers the counter");
+        let (_, answer) = model.run(UNLIMITED, &Instruction::all(effects.to_vec()).into(), SessionId(0));
+        answer.expect("no quota covers the counter");
         let before = self.fates.insert(tag.clone(), Fate::Applied { number, revision: model.revision() });
         ensure(ONCE, before == Some(Fate::Open), || format!("the script {tag:?} takes effect, and was {before:?}"))
     }

@@ -155,11 +155,8 @@ fn comparable(request: &Request, answer: &Answer) -> Answer {
     match (in_common_form(request).unnumbered(), &result.returned) {
         (Request::Transaction(_), InstructionResult::Number(count)) => {
             let results = vec![ActionResult::DeletedRange { count: *count as u64 }];
-            return Ok(Outcome::Transaction(Box::new(TransactionResult {
-                revision: result.revision,
-                unmet: None,
-                results,
-            })));
+            let result = TransactionResult { revision: result.revision, unmet: None, results };
+            return Ok(Outcome::Transaction(Box::new(result)));
         }
         (_, InstructionResult::Access(report)) if matches!(**report, AccessReport::Refused(_)) => {
             result.returned = InstructionResult::Nothing;

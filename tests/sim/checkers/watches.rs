@@ -57,10 +57,8 @@ impl Delivery {
         })?;
         let right = model.changes(&self.rest, from..next);
         ensure(PROPERTY, changes == right, || {
-            format!(
-                "a watch at {from} got {changes:?} before {next}; for {:?}, the model has {right:?}",
-                self.rest.range
-            )
+            let range = &self.rest.range;
+            format!("a watch at {from} got {changes:?} before {next}; for {range:?}, the model has {right:?}")
         })
     }
 

@@ -41,11 +41,10 @@ impl World {
                 SafeStop::Stopped { at, last: self.checks.matching.last_index(), deadline: self.now + COMMIT_WITHIN }
             }
             SafeStop::Stopped { at, last, deadline } if self.checks.commit.last() > last || self.now >= deadline => {
-                ensure(
-                    "a stop to which --safe-to-stop agrees costs no quorum",
-                    self.checks.commit.last() > last,
-                    || format!("nothing is committed without node {}; {}", at + 1, self.describe_nodes()),
-                )?;
+                let has_committed = self.checks.commit.last() > last;
+                ensure("a stop to which --safe-to-stop agrees costs no quorum", has_committed, || {
+                    format!("nothing is committed without node {}; {}", at + 1, self.describe_nodes())
+                })?;
                 self.tally.count(Fault::SafeStop);
                 self.healing.stepped_at = self.now;
                 self.nodes[at].is_absent = false;

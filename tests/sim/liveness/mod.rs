@@ -205,11 +205,8 @@ impl World {
                 excuse(SERVES)?;
                 return self.begin_healing();
             }
-            if self.liveness.catch_up.extends_deadline(
-                self.now,
-                self.checks.commit.last(),
-                self.plan.delays.background.high,
-            ) {
+            let task_time_max = self.plan.delays.background.high;
+            if self.liveness.catch_up.extends_deadline(self.now, self.checks.commit.last(), task_time_max) {
                 self.schedule(100 * MILLI, Event::Converged);
                 return Ok(());
             }
@@ -275,12 +272,8 @@ impl World {
             let has_space = !replica.short_of_space().any(|(id, _)| is_in(id));
             // Without new entries, a leader does not learn that another node's state was replaced.
             let is_intact = replica.is_intact() || replica.view().role == Role::Leader && !replica.health().suspect;
-            if replica.applied() != last
-                || !replica.store().is_settled()
-                || replica.view().commit != last
-                || !is_intact
-                || !has_space
-            {
+            let is_current = replica.applied() == last && replica.store().is_settled() && replica.view().commit == last;
+            if !is_current || !is_intact || !has_space {
                 return false;
             }
             digests.push(state::digest(replica, keys));

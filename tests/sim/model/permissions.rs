@@ -15,10 +15,8 @@ impl State {
     /// The live leases that `caller` may list.
     pub fn leases_of(&self, caller: Caller) -> impl Iterator<Item = LeaseId> {
         let confined = self.users.confined(caller);
-        self.lifetimes
-            .live_leases()
-            .filter(move |(_, lease)| confined.is_none_or(|user| user == lease.user))
-            .map(|(id, _)| id)
+        let leases = self.lifetimes.live_leases();
+        leases.filter(move |(_, lease)| confined.is_none_or(|user| user == lease.user)).map(|(id, _)| id)
     }
 
     /// The keys of `request` are whole: they begin with the caller's home.

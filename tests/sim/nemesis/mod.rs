@@ -170,9 +170,7 @@ impl World {
             | Nemesis::Rot
             | Nemesis::Astray
             | Nemesis::ReadErrors
-            | Nemesis::Wipe => {
-                self.damage(nemesis);
-            }
+            | Nemesis::Wipe => self.damage(nemesis),
         }
     }
 
@@ -288,10 +286,8 @@ impl World {
             Origin::new(ReplyAddress::Multiplexed(LoopId::FIRST, RequestHandle { slot: u32::MAX, generation: 0 }), 0);
         let origin = Origin { requester: Requester::local(caller), ..origin };
         let (if_not_leading, handed_on) = (IfNotLeading::Refuse, Moment::ZERO);
-        self.tell_consensus(
-            at,
-            ConsensusEvent::FromNet(FromNet::Request { origin, request, if_not_leading, handed_on }),
-        );
+        let event = FromNet::Request { origin, request, if_not_leading, handed_on };
+        self.tell_consensus(at, ConsensusEvent::FromNet(event));
     }
 
     /// Each node sees its memory grow far beyond its data, and so defragments it. Such holes need ample memory.

@@ -261,9 +261,7 @@ impl World {
         let node = &self.nodes[self.conns[conn].at];
         let shared = &self.ports_of(conn).filter(|_| node.consensus_paused_until + SECOND < self.now)?.shared;
         shared.served.intact_revision()?;
-        shared
-            .status
-            .leaderless_since()
-            .filter(|_| conditions.iter().all(|condition| shared.status.conditions.has(*condition)))
+        let reports_all = conditions.iter().all(|condition| shared.status.conditions.has(*condition));
+        shared.status.leaderless_since().filter(|_| reports_all)
     }
 }

@@ -90,16 +90,8 @@ impl World {
         let config = NetConfig { limits: lowered_limits(port_limits(config.limits.connections_max)), ..config };
         let open = Arc::new(move |_, now| open_connection(&site, now));
         let after_drain = Arc::new(|| loop_thread::put_out(Output::PortDrained));
-        Net::multiplexed(
-            host,
-            config,
-            vec![listener],
-            open,
-            (own.roster(), Arc::default()),
-            Box::new(ToWorld),
-            after_drain,
-        )
-        .unwrap()
+        let shared = (own.roster(), Arc::default());
+        Net::multiplexed(host, config, vec![listener], open, shared, Box::new(ToWorld), after_drain).unwrap()
     }
 
     fn with_further_loops(&self, mut first: (Net, Mailbox)) -> (Vec<Net>, Vec<Mailbox>) {

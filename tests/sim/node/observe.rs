@@ -37,10 +37,11 @@ impl World {
                 if self.plan.has_expiry() {
                     self.checks.early.on_queued(self.clocks.fastest(self.now), entry);
                 }
-                if entry.kind == EntryKind::Members && self.checks.matching.entry(entry.index, entry.term).is_none() {
+                let is_new = self.checks.matching.entry(entry.index, entry.term).is_none();
+                if is_new && entry.kind == EntryKind::Members {
                     appended.extend(Members::decode(&entry.data));
                 }
-                if self.checks.matching.entry(entry.index, entry.term).is_none() {
+                if is_new {
                     decisions.extend(decisions_in(entry));
                 }
                 let before = self.checks.shadows[at].term_before(entry.index);

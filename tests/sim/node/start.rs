@@ -95,13 +95,8 @@ impl World {
 
         let replica = consensus.replica();
         let view = replica.view();
-        let seen = Seen {
-            role: view.role,
-            term: view.term,
-            commit: view.commit,
-            applied: replica.applied(),
-            members_checked_at: None,
-        };
+        let applied = replica.applied();
+        let seen = Seen { role: view.role, term: view.term, commit: view.commit, applied, members_checked_at: None };
         let scripts = ScriptWork::new(Arc::clone(&net.shared), Arc::clone(&net.redis), Box::new(NoLua));
         let actors = Actors {
             consensus,

@@ -197,11 +197,8 @@ impl Plan {
 
     /// The log in memory and the unapplied writes must be small beside the limit, as in production.
     fn with_small_log(self) -> Plan {
-        Plan {
-            log_memory_bytes_max: 16 * 1024,
-            uncommitted_bytes_max: self.uncommitted_bytes_max.min(16 * 1024),
-            ..self
-        }
+        let uncommitted_bytes_max = self.uncommitted_bytes_max.min(16 * 1024);
+        Plan { log_memory_bytes_max: 16 * 1024, uncommitted_bytes_max, ..self }
     }
 
     fn with_little_memory(self, random: &mut Random) -> Plan {

@@ -310,13 +310,7 @@ impl Plan {
             0..4 => plan.for_drill(random.pick(&Drill::ALL)),
             4 => plan.for_drill(Drill::Lease),
             5 => plan.for_drill(Drill::Laggard),
-            6 => Plan {
-                has_old_images: true,
-                nemeses: Vec::new(),
-                damages: Damages::None,
-                nodes: plan.nodes.max(3),
-                ..plan
-            },
+            6 => plan.for_old_images(),
             _ => plan,
         };
         plan.with_features(seed, without).with_node_settings(&mut random).with_loads(&mut random)

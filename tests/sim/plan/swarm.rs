@@ -60,6 +60,10 @@ impl Plan {
         }
     }
 
+    pub(super) fn for_old_images(self) -> Plan {
+        Plan { has_old_images: true, nemeses: Vec::new(), damages: Damages::None, nodes: self.nodes.max(3), ..self }
+    }
+
     /// The plan of a drill has no other faults that could disturb it, and its clients ask all the time.
     pub(super) fn for_drill(self, drill: Drill) -> Plan {
         let ms = Duration::from_millis;

@@ -113,11 +113,8 @@ impl EtcdCall {
             return Ok(());
         }
         // The node rounds down.
-        check_time_left(
-            now,
-            Duration::from_secs(response.ttl.unsigned_abs() + 1),
-            self.promised_until(lease_id(request.id)),
-        )
+        let left_max = Duration::from_secs(response.ttl.unsigned_abs() + 1);
+        check_time_left(now, left_max, self.promised_until(lease_id(request.id)))
     }
 
     fn left_s_max(&self, checks: &Checks, id: i64) -> i64 {

@@ -48,11 +48,10 @@ pub struct EtcdLedger {
 /// The model must have the keys that `execution` has left.
 pub fn check_effect(model: &Model, request: &KvRequest, execution: &Execution<'_>, revision: i64) -> Verdict {
     let stored = pairs_at(model, revision);
-    ensure(
-        "etcd: a write has the effect that its request demands",
-        execution.after == stored && !execution.lacks_key,
-        || format!("{request:?} must leave {:?} at revision {revision}, and has left {stored:?}", execution.after),
-    )
+    let has_effect = execution.after == stored && !execution.lacks_key;
+    ensure("etcd: a write has the effect that its request demands", has_effect, || {
+        format!("{request:?} must leave {:?} at revision {revision}, and has left {stored:?}", execution.after)
+    })
 }
 
 impl EtcdLedger {

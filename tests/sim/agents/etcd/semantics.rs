@@ -209,11 +209,8 @@ impl<'a> Execution<'a> {
             self.changed.push(pair.key.clone());
         }
         let deleted = pairs.len() as i64;
-        DeleteRangeResponse {
-            header: self.header(),
-            deleted,
-            prev_kvs: if request.prev_kv { pairs } else { Vec::new() },
-        }
+        let prev_kvs = if request.prev_kv { pairs } else { Vec::new() };
+        DeleteRangeResponse { header: self.header(), deleted, prev_kvs }
     }
 
     /// Even a nested comparison sees the keys as they were before the whole request.
