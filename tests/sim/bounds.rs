@@ -25,15 +25,29 @@ pub const QUICK_WRITE_MAX: Time = 250 * MILLI;
 pub const SLOW_WRITE_MAX: Time = SECOND;
 /// A longer wait for a turn or a commit is a disturbance.
 pub const STEADY_DELAY_MAX: Time = 60 * MILLI;
+/// The same bound for a leader that may be idle. Such a leader has a turn at each heartbeat.
+pub const IDLE_DELAY_MAX: Time = 400 * MILLI;
 /// The end of a lease takes a tick, the commit that removes its mark, and the commit of the expiry.
 pub const EXPIRY_DELAY_MAX: Time = 5 * STEADY_DELAY_MAX;
 /// A loop retries a read after this time, so it may miss a state that is readable for a shorter time.
 pub const READABLE_MIN: Time = 10 * MILLI;
 /// The longest time without a readable state beside a long entry. It is longer than the slowest delete.
 pub const UNREADABLE_MAX: Time = 2000 * MILLI;
+/// A stream of etcd's watches delivers an event within this time. A stream that waits for a leader looks for it twice a second.
+pub const DELIVERY_MAX: Time = SECOND;
+/// A node without a leader ends such a stream within this time. It keeps a new stream for a second, and checks twice a second.
+pub const ABANDONED_STREAM_MAX: Time = 1750 * MILLI;
+/// A quiet watch gets its periodic progress within this time, beside the intervals.
+pub const PROGRESS_DELAY_MAX: Time = 300 * MILLI;
 
 // ---- excuses ----------------------------------------------------------------------------------------------
 
+/// A slower probe of an informer is a disturbance.
+pub const ETCD_PROBE_MAX: Time = 300 * MILLI;
+/// A look-up or a handshake that has met a fault ends within this time.
+pub const DIAL_ATTEMPT_MAX: Time = 5500 * MILLI;
+/// A node may act on outdated facts for this long after a pause.
+pub const PAUSE_AFTERMATH: Time = SECOND;
 /// A disk counts as quick if it has completed a write this long after the node's last fault.
 pub const QUICK_AFTER: Time = SECOND;
 /// A node needs this time to notice that it has space again.

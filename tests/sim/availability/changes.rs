@@ -2,7 +2,7 @@
 //!
 //! The operator never uses `--force`.
 
-use crate::bounds::{QUICK_WRITE_MAX, SLOW_WRITE_MAX};
+use crate::bounds::{PAUSE_AFTERMATH, QUICK_WRITE_MAX, SLOW_WRITE_MAX};
 use crate::prelude::*;
 
 const LIVE_QUORUM: &str = "an accepted change of the members keeps a live quorum";
@@ -41,7 +41,8 @@ impl World {
             format!("node {} gives a vote to node {}, which is silent", leader + 1, voter.id)
         })?;
         // A leader that was paused or deposed acts on its last measurement.
-        if self.leader_slot() != Some(leader) || self.nodes[leader].consensus_paused_until + SECOND > self.now {
+        if self.leader_slot() != Some(leader) || self.nodes[leader].consensus_paused_until + PAUSE_AFTERMATH > self.now
+        {
             return excuse(KEEPS_UP);
         }
         let was_quick = self.faults_are_on

@@ -4,14 +4,12 @@
 //! `clock::ClockBounds::fastest`.
 
 use super::steadiness::Steadiness;
+use crate::bounds::IDLE_DELAY_MAX;
 use crate::prelude::*;
-
-/// An idle leader has a turn at each heartbeat.
-const DELAY_MAX: Time = 400 * MILLI;
 
 #[derive(Default)]
 pub struct Holders {
-    steadiness: Steadiness<DELAY_MAX>,
+    steadiness: Steadiness<IDLE_DELAY_MAX>,
     /// The slot of the latest leader.
     pub leader: Option<usize>,
 }

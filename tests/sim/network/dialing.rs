@@ -8,13 +8,12 @@ use raftkv_net::network::{Acceptor, OnResolved};
 use simulated_sockets::{Host, SharedKernel};
 
 use super::{NetworkEvent, OWN_PORT};
+use crate::bounds::DIAL_ATTEMPT_MAX;
 use crate::prelude::*;
 
 const VACANT: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1));
 const SILENT: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 2));
 const LOOK_UP_MAX: Time = 5 * SECOND;
-/// A look-up or a handshake that has met a fault ends within this time.
-const ATTEMPT_MAX: Time = 5500 * MILLI;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DialFault {
@@ -70,7 +69,7 @@ impl Dialing {
 
     /// Whether an attempt to connect may still suffer from a fault.
     pub fn is_disturbed(&self, now: Time, from: usize, to: usize) -> bool {
-        self.fault(now.saturating_sub(ATTEMPT_MAX), from, to).is_some()
+        self.fault(now.saturating_sub(DIAL_ATTEMPT_MAX), from, to).is_some()
     }
 }
 
@@ -92,7 +91,7 @@ impl World {
 
     /// These faults have a long aftermath. If they overlapped, a run with many faults would have no links at all.
     fn begin_dial_fault(&mut self, fault: DialFault, at: usize, hits: impl Fn(usize, usize) -> bool) {
-        if self.network.dialing.outages.last().is_some_and(|last| self.now < last.until + 2 * ATTEMPT_MAX) {
+        if self.network.dialing.outages.last().is_some_and(|last| self.now < last.until + 2 * DIAL_ATTEMPT_MAX) {
             return;
         }
         let nodes = self.plan.nodes;

@@ -12,6 +12,7 @@ use super::loop_thread::Output;
 use super::shown::Shown;
 use super::stale_images::restore_staleness;
 use super::{NodeNet, OWN_PORT};
+use crate::bounds::PAUSE_AFTERMATH;
 use crate::checkers::memory;
 use crate::checkers::shares::Shares;
 use crate::client::is_about_cluster;
@@ -259,7 +260,7 @@ impl World {
     /// readable state, and reports each of `conditions`.
     pub fn leaderless_since(&self, conn: u32, conditions: &[NodeCondition]) -> Option<Moment> {
         let node = &self.nodes[self.conns[conn].at];
-        let shared = &self.ports_of(conn).filter(|_| node.consensus_paused_until + SECOND < self.now)?.shared;
+        let shared = &self.ports_of(conn).filter(|_| node.consensus_paused_until + PAUSE_AFTERMATH < self.now)?.shared;
         shared.served.intact_revision()?;
         let reports_all = conditions.iter().all(|condition| shared.status.conditions.has(*condition));
         shared.status.leaderless_since().filter(|_| reports_all)

@@ -22,6 +22,7 @@ use super::session::{EndedCall, EtcdSession};
 use super::users::EtcdUser;
 use super::watches::{ALL_WATCHES, TIMELY, WatchChecker, revision_of};
 use super::workload::EtcdWorkload;
+use crate::bounds::{ABANDONED_STREAM_MAX, DELIVERY_MAX, ETCD_PROBE_MAX};
 use crate::prelude::*;
 
 /// The id of the cache's watch. No other watch reaches it.
@@ -29,12 +30,6 @@ const CACHE_WATCH: i64 = 1 << 20;
 const WATCHES_MAX: usize = 6;
 /// A stream with such a backlog only has to advance. With short slices, it needs a turn of the loop for each revision.
 const BACKLOG_REVISIONS_MIN: i64 = 32;
-/// A slower probe is a disturbance.
-const PROBE_MAX: Time = 300 * MILLI;
-/// A stream that waits for a leader looks for it twice a second.
-const DELIVERY_MAX: Time = SECOND;
-/// A node keeps a new stream for a second, and checks its streams twice a second.
-const ABANDONED_MAX: Time = 1750 * MILLI;
 
 #[derive(Default, PartialEq)]
 enum CacheState {
@@ -187,7 +182,7 @@ impl OpenStream {
         self.abandoned.take_if(|(since, _)| Some(*since) != leaderless_since);
         let Some(since) = leaderless_since else { return Ok(()) };
         let (_, noticed_at) = *self.abandoned.get_or_insert((since, world.now));
-        let deadline = noticed_at + ABANDONED_MAX;
+        let deadline = noticed_at + ABANDONED_STREAM_MAX;
         ensure("etcd: a node that is cut off ends its streams", world.now <= deadline, || {
             format!("the node of {:?} has {conditions:?} since {noticed_at} ns", self.opened)
         })
@@ -283,7 +278,7 @@ impl Informer {
             .complete(response.events.iter_mut().flat_map(|event| event.kv.iter_mut().chain(&mut event.prev_kv)));
         session.note(world, Kind::Answer, &response);
         let has_new_trouble = troubled_at >= stream.opened.at && Some(troubled_at) > stream.disturbed_at;
-        if has_new_trouble || session.longest_wait(world.now) > PROBE_MAX {
+        if has_new_trouble || session.longest_wait(world.now) > ETCD_PROBE_MAX {
             stream.checker.on_disturbance();
         }
         if let Some((event, (_, probed))) = response.events.last().zip(stream.probes.front())
@@ -308,7 +303,7 @@ impl Informer {
     fn on_read(&mut self, world: &mut World, conn: u32, EndedCall { call, result }: EndedCall) -> Verdict {
         let Some(KvResponse::ResponseRange(page)) = call.kv_response() else { unreachable!("an informer only reads") };
         if let Some(stream) = &mut self.stream {
-            let is_quick = result.is_ok() && world.now <= call.outset.at + PROBE_MAX;
+            let is_quick = result.is_ok() && world.now <= call.outset.at + ETCD_PROBE_MAX;
             stream.on_probe(world, conn, page.header.filter(|_| is_quick).map(|header| header.revision))?;
         }
         match result {

@@ -11,6 +11,7 @@ use super::calls::{HIDDEN, REFUSAL};
 use super::outset::Outset;
 use super::semantics::{NO_END, key_range, pair_at, signed, unsigned};
 use super::users::reading;
+use crate::bounds::PROGRESS_DELAY_MAX;
 use crate::prelude::*;
 
 const EVENTS: &str = "etcd: a watch has no gap, repetition or reordering";
@@ -276,7 +277,7 @@ impl WatchChecker {
                 && watch.request.start_revision.max(watch.created) <= revision
             {
                 let deadline =
-                    *watch.quiet_since.get_or_insert(now) + 5 * interval.as_nanos() as Time / 2 + 300 * MILLI;
+                    *watch.quiet_since.get_or_insert(now) + 5 * interval.as_nanos() as Time / 2 + PROGRESS_DELAY_MAX;
                 ensure("etcd: a quiet watch gets periodic progress", now <= deadline, || {
                     format!("{watch:?} gets none")
                 })?;
