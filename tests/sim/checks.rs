@@ -8,16 +8,15 @@ use raftkv_base::PersistSeq;
 use crate::agents::EtcdLedger;
 use crate::checkers::audit::{Audit, ModelledWrite};
 use crate::checkers::durable::{self, Shadow};
-use crate::checkers::replies::{Replies, revision_of};
+use crate::checkers::replies::Replies;
 use crate::checkers::retention::{Retention, check_client_trim};
-use crate::checkers::rights::{Logins, UNLIMITED};
+use crate::checkers::rights::Logins;
 use crate::checkers::scripts::{Scripts, effects_of};
 use crate::checkers::transactions::{CommitPosition, Effect, Transactions};
 use crate::checkers::{
     commit, contents, early, holders, keep_alives, late, leaders, levels, linear, locks, matching, members, past,
     refusals, restarts, state,
 };
-use crate::keys::BULK_PREFIX;
 use crate::prelude::*;
 
 /// A comparison with the model takes time for each key. So a node applies this many entries, and one more for each key, between two

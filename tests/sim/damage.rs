@@ -14,7 +14,6 @@ use raftkv_disk::{MemoryDisk, Wal};
 use raftkv_kv::{AuxiliaryCursor, StoreBuilder};
 
 use crate::disk::{Location, reliable_copy};
-use crate::keys::UNREAD;
 use crate::node::log_terms;
 use crate::plan::Damages;
 use crate::prelude::*;

@@ -4,7 +4,6 @@
 //! it knows to be committed. The manual names the exceptions, under "Two histories".
 
 use crate::disk::reliable_copy;
-use crate::keys::UNREAD;
 use crate::nemesis::across;
 use crate::prelude::*;
 

@@ -8,8 +8,8 @@ pub use std::time::Duration;
 pub use bytes::{Bytes, BytesMut};
 pub use raftkv_api::access::Caller;
 pub use raftkv_api::{
-    Action, ErrorCode, Found, IfNotLeading, Instruction, InstructionResult, KeyRange, LeaseCommand, Operation, Outcome,
-    Request, Watch,
+    Action, ErrorCode, Expiry, Found, IfNotLeading, Instruction, InstructionResult, KeyRange, LeaseCommand,
+    LeaseResult, Lifetime, Operation, Outcome, Request, RoutineCondition, Transaction, Watch,
 };
 pub use raftkv_base::{
     Entry, EntryKind, InstanceId, LeaseId, LogIndex, Member, Members, Moment, NodeId, Random, Revision, Role,
@@ -19,13 +19,17 @@ pub use raftkv_replica::Replica;
 
 pub use crate::chance::Chance;
 pub use crate::checkers::members::is_quorum;
+pub use crate::checkers::replies::revision_of;
+pub use crate::checkers::rights::UNLIMITED;
 pub use crate::checkers::{Verdict, Violation, ensure, excuse};
 pub use crate::checks::Checks;
 pub use crate::client::{Parcel, take_frame};
 pub use crate::drills::Drill;
 pub use crate::faults::Fault;
 pub use crate::features::Feature;
-pub use crate::model::{Answer, Model};
+pub use crate::keys::{BULK_PREFIX, SHARED_KEYS, UNREAD};
+pub use crate::model::lifetimes::Mortal;
+pub use crate::model::{Answer, Model, State, range_of_prefix};
 pub use crate::network::ProcessId;
 pub use crate::node::{Actor, Node, ProcessState};
 pub use crate::operator::slot_of;

@@ -9,7 +9,7 @@ use raftkv_auth::{ROOT, secrets};
 use super::user::NAMES;
 use super::{AGENTS_USER, Behaviour, Call};
 use crate::checkers::rights::Issued;
-use crate::keys::{BULK_PREFIX, HOME};
+use crate::keys::HOME;
 use crate::model::users::{CredentialKind, User, Users};
 use crate::passwords;
 use crate::prelude::*;

@@ -1,14 +1,12 @@
 //! Passes a request of an agent, and its answer, to the checkers.
 
-use raftkv_api::{Command, LeaseResult, Lifetime};
+use raftkv_api::Command;
 
 use super::{AGENTS_USER, FIRST_AGENT};
 use crate::checkers::past::{Route, asked_revision};
-use crate::checkers::replies::revision_of;
-use crate::checkers::rights::{self, UNLIMITED};
+use crate::checkers::rights;
 use crate::checkers::{early, keep_alives, reads};
 use crate::client::is_about_cluster;
-use crate::model::lifetimes::Mortal;
 use crate::prelude::*;
 
 /// A request, and the state of the world when the agent sent it.

@@ -1,8 +1,6 @@
 //! An agent that sends routines like a client of Redis. It raises a shared counter: it reads, and then writes if the key is unchanged.
 //! Its other routines use the shared keys in every way.
 
-use raftkv_api::RoutineCondition;
-
 use super::{Behaviour, Call};
 use crate::checkers::scripts::COUNTER;
 use crate::prelude::*;

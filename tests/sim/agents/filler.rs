@@ -3,12 +3,10 @@
 //!
 //! After the faults, it takes the next step for a store that is reported as full: it deletes its keys, and compacts the history.
 
-use raftkv_api::Transaction;
 use raftkv_health::{Problem, ProblemKind};
 
 use super::{Behaviour, Call};
 use crate::drills::long_entries;
-use crate::keys::BULK_PREFIX;
 use crate::prelude::*;
 
 /// With this many small keys, a delete takes several turns.

@@ -3,11 +3,10 @@
 //! Like etcd's clients, it waits for the answer to a keep-alive before it sends the next one. A repeated keep-alive would renew
 //! the lease, and so hide an answer that comes too late.
 
-use raftkv_api::{Attribute, Comparison, LeaseResult, RoutineCondition};
+use raftkv_api::{Attribute, Comparison};
 
 use super::{Behaviour, Call};
 use crate::drills::long_entries::{LongEntryTask, TTL};
-use crate::keys::BULK_PREFIX;
 use crate::prelude::*;
 
 /// With this many conditions, a routine takes about 15 turns.

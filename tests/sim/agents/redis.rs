@@ -4,12 +4,9 @@
 //! previous command. These agents send at the same moments. So their scripts see each other's pending effects, and their plain writes
 //! make scripts fail.
 
-use raftkv_api::Expiry;
-
 use super::{AGENTS_USER, AnswerKind, Call, EventHandler, FIRST_AGENT};
 use crate::checkers::order::Order;
 use crate::checkers::scripts::{COUNTER, LAST_TAG};
-use crate::model::State;
 use crate::prelude::*;
 use crate::workload::redis::{RedisCommand, array_reply, plain_reply};
 

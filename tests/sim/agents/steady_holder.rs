@@ -1,7 +1,6 @@
 //! An agent that keeps its lease alive at the leader for as long as it can. `checkers::holders` says when it must succeed.
 
 use super::{Behaviour, Call};
-use crate::model::lifetimes::Mortal;
 use crate::prelude::*;
 
 /// After the first keep-alive, it leaves the time for several further attempts.

@@ -2,11 +2,7 @@
 //!
 //! It writes the shared keys, so a key can move from one lease to another.
 
-use raftkv_api::{LeaseResult, Lifetime, Transaction};
-
 use super::{Behaviour, Call};
-use crate::keys::SHARED_KEYS;
-use crate::model::lifetimes::Mortal;
 use crate::prelude::*;
 use crate::workload::draw_ttl;
 

@@ -18,7 +18,6 @@ use raftkv_kv::apply::{Results, apply};
 use raftkv_kv::{LoadedState, SnapshotAbout, Store};
 
 use super::contents::{Contents, comparable};
-use crate::model::range_of_prefix;
 use crate::prelude::*;
 
 const IMAGE: &str = "an image equals one committed state";

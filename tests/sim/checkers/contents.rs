@@ -7,8 +7,6 @@ use std::fmt::Debug;
 use raftkv_api::access::{AccessMode, AccessQuery, AccessReport, QuotaInfo, RoleInfo, UserInfo};
 use raftkv_kv::View;
 
-use crate::keys::UNREAD;
-use crate::model::State;
 use crate::model::lifetimes::CountdownState;
 use crate::model::users::{CredentialKind, User};
 use crate::prelude::*;

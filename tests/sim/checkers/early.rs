@@ -3,7 +3,7 @@
 //! Few lifetimes end just after a change of the leader. So this checker also compares all pairs of committed stamps, as if
 //! a lifetime lay between them. All times here come from `clock::ClockBounds::fastest`.
 
-use crate::model::lifetimes::{Lifetimes, Mortal};
+use crate::model::lifetimes::Lifetimes;
 use crate::prelude::*;
 
 const PROPERTY: &str = "no key or lease ends early";

@@ -5,9 +5,6 @@
 //!
 //! `early` checks the time that such an answer promises.
 
-use raftkv_api::LeaseResult;
-
-use crate::model::State;
 use crate::model::lifetimes::CountdownState;
 use crate::prelude::*;
 

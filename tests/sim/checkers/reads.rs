@@ -8,7 +8,6 @@ use raftkv_api::TimeLeft;
 use raftkv_api::lease_list::ListedLease;
 use raftkv_api::past::{PastAnswer, PastQuery};
 
-use crate::model::State;
 use crate::model::lifetimes::{Countdown, CountdownState};
 use crate::prelude::*;
 

@@ -2,7 +2,6 @@
 //!
 //! The model ignores the conditions that the leader has logged. It takes the effects only if they raise the counter by exactly one.
 
-use super::rights::UNLIMITED;
 use crate::prelude::*;
 
 const ONCE: &str = "a script takes effect at most once, and a refused script never";

@@ -1,7 +1,6 @@
 //! Nodes with the same applied index have the same state: the same keys, values, revisions, history, sessions and
 //! feature level.
 
-use crate::keys::{SHARED_KEYS, UNREAD};
 use crate::prelude::*;
 
 #[derive(Default)]

@@ -5,9 +5,8 @@
 //! real time. For a call of etcd, the request is the node's translation, which `agents::etcd` judges.
 
 use raftkv_api::access::{AccessChange, AccessReport};
-use raftkv_api::{ActionResult, Transaction, TransactionResult};
+use raftkv_api::{ActionResult, TransactionResult};
 
-use super::rights::UNLIMITED;
 use crate::model::sessions::Handling;
 use crate::prelude::*;
 

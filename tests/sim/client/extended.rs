@@ -3,8 +3,6 @@
 
 use super::{Asked, Speech, Wants};
 use crate::checkers::past::{Route, asked_revision};
-use crate::checkers::replies::revision_of;
-use crate::checkers::rights::UNLIMITED;
 use crate::checkers::transactions::Effect;
 use crate::model::sessions::Handling;
 use crate::prelude::*;

@@ -8,8 +8,6 @@ use raftkv_api::{Applied, ReadBy};
 
 use crate::agents::FIRST_AGENT;
 use crate::checkers::order::Order;
-use crate::checkers::replies::revision_of;
-use crate::checkers::rights::UNLIMITED;
 use crate::prelude::*;
 
 /// Its number among the owners of connections.

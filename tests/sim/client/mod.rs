@@ -23,8 +23,6 @@ use self::resends::Resends;
 use crate::agents::FIRST_AGENT;
 use crate::bounds::ANSWER_MAX;
 use crate::checkers::order::Order;
-use crate::checkers::replies::revision_of;
-use crate::keys::UNREAD;
 use crate::limits::{cuts_pages, fit_to_page};
 use crate::liveness::ANSWERS;
 use crate::network::Brief;

@@ -1,6 +1,5 @@
 //! The drill with narrow links: one value takes several election timeouts to arrive, and no heartbeat can overtake it.
 
-use crate::keys::UNREAD;
 use crate::prelude::*;
 
 /// The share of each of four followers in 1 Mbit/s, which is the least rate that the manual promises to bear.

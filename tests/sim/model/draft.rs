@@ -6,7 +6,6 @@ use raftkv_api::access::Quota;
 use raftkv_api::{ActionResult, Comparison, Condition, Expected, Order, Scan, ScanContent, ScanPage, Unmet, Written};
 use raftkv_base::limits::UNMET_VALUE_BYTES_MAX;
 
-use super::State;
 use super::versions::{Versions, is_in};
 use crate::prelude::*;
 

@@ -3,7 +3,6 @@
 //! The model refuses every use of a lease after its deadline. So an ended lease that comes back causes a wrong answer.
 //! A marked lease is the exception: it outlives its deadline until an entry removes the mark.
 
-use raftkv_api::Lifetime;
 use raftkv_api::access::UserId;
 use raftkv_api::routine::Renewal;
 

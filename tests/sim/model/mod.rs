@@ -27,11 +27,11 @@ mod versions;
 
 use std::rc::Rc;
 
-use raftkv_api::{LeaseResult, RoutineResult, TransactionResult, Written};
+use raftkv_api::{RoutineResult, TransactionResult, Written};
 use raftkv_base::limits::{KEPT_GRACE_LEVEL, MARKED_LEASES_LEVEL, TRANSACTIONS_LEVEL};
 
 use self::draft::Draft;
-use self::lifetimes::{Lifetimes, Mortal};
+use self::lifetimes::Lifetimes;
 use self::lists::StagedLists;
 pub use self::permissions::reads_figures;
 use self::sessions::{Handling, SessionModel};

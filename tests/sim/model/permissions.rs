@@ -2,13 +2,13 @@
 //!
 //! A request needs the rights of all its branches. A write whose result shows a stored value needs both permissions.
 
+use raftkv_api::SlowCommand;
 use raftkv_api::access::Permission::{self, Read, ReadWrite, Write};
 use raftkv_api::access::{AccessQuery, Rule, UserId};
 use raftkv_api::past::PastQuery;
-use raftkv_api::{Expiry, Lifetime, RoutineCondition, SlowCommand};
 
+use super::is_in;
 use super::users::User;
-use super::{State, is_in, range_of_prefix};
 use crate::prelude::*;
 
 impl State {

@@ -6,7 +6,6 @@ use raftkv_api::Change;
 use raftkv_api::access::Quota;
 
 use super::draft::{Draft, keys_max, page, use_of};
-use super::{State, range_of_prefix};
 use crate::prelude::*;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,12 +4,11 @@ use std::rc::Rc;
 
 use raftkv_api::InstructionResult::{self, Branch, Done, Fault, Nothing, Number};
 use raftkv_api::access::AccessChange;
-use raftkv_api::{Attribute, Comparison, Expiry, InstructionFault, Lifetime, RoutineCondition};
+use raftkv_api::{Attribute, Comparison, InstructionFault};
 use raftkv_base::limits::ROUTINE_TRIMMED_MAX;
 
 use super::draft::{Draft, compare, page};
 use super::is_in;
-use super::lifetimes::Mortal;
 use crate::prelude::*;
 
 impl Draft<'_> {

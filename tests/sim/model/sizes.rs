@@ -5,7 +5,6 @@
 use raftkv_base::limits::EXPIRY_OVERHEAD_BYTES;
 use raftkv_kv::record_bytes;
 
-use super::State;
 use crate::prelude::*;
 
 /// Upper bounds on the memory that the history needs beside keys and values: for a revision, for each of its changes, and for the

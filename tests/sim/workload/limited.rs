@@ -3,7 +3,7 @@
 use raftkv_api::access::{AccessChange, AccessMode, AccessQuery, Permission, Rule};
 use raftkv_api::past::PastQuery;
 use raftkv_api::redis::ScriptCall;
-use raftkv_api::{MemberChange, RunAdmission, SlowCommand, Transaction, WriteId, WriteRun};
+use raftkv_api::{MemberChange, RunAdmission, SlowCommand, WriteId, WriteRun};
 
 use super::draw_ttl;
 use crate::keys::HOME;

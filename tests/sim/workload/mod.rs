@@ -6,12 +6,8 @@ mod limited;
 pub mod redis;
 mod routines;
 
-use raftkv_api::{Comparison, Condition, Expected, Lifetime, Scan, Transaction};
+use raftkv_api::{Comparison, Condition, Expected, Scan};
 
-use crate::checkers::rights::UNLIMITED;
-use crate::keys::{BULK_PREFIX, SHARED_KEYS};
-use crate::model::lifetimes::Mortal;
-use crate::model::range_of_prefix;
 use crate::prelude::*;
 
 /// Draws one request.

@@ -1,6 +1,6 @@
 //! Draws the commands of Redis's clients. Each command states its meaning as an instruction, which the log and the model must confirm.
 
-use raftkv_api::{Expiry, InstructionFault, RoutineCondition};
+use raftkv_api::InstructionFault;
 
 use super::draw_ttl;
 use crate::prelude::*;

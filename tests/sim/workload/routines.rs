@@ -1,10 +1,9 @@
 //! Draws routines, like those into which a node translates the commands of Redis.
 
+use raftkv_api::Attribute;
 use raftkv_api::routine::ListPart;
-use raftkv_api::{Attribute, Expiry, RoutineCondition};
 
 use super::draw_ttl;
-use crate::keys::BULK_PREFIX;
 use crate::prelude::*;
 
 impl Workload<'_> {

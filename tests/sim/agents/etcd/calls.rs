@@ -3,17 +3,12 @@
 use prost::Message;
 use raftkv_etcd::messages::etcdserverpb::{CompactionResponse, RangeStreamResponse, ResponseHeader};
 
-use super::channel::Status;
 use super::ledger::check_effect;
-use super::outset::Outset;
-use super::requests::EtcdRequest;
-use super::semantics::{
-    Execution, KvRequest, KvResponse, has_duplicate_key, is_serializable, puts_of, signed, unsigned,
-};
-use super::users::{EtcdUser, equal_in_rights};
+use super::prelude::*;
+use super::semantics::{Execution, has_duplicate_key, is_serializable, puts_of};
+use super::users::equal_in_rights;
 use crate::checkers::refusals::Refused;
 use crate::checkers::rights;
-use crate::prelude::*;
 
 const ANSWER: &str = "etcd: an answer shows the state of its revision";
 pub const REFUSAL: &str = "etcd: the model has the reason for a refusal";

@@ -1,12 +1,9 @@
 //! A connection to the HTTP port of some node, in gRPC or through the JSON gateway. It carries encoded messages.
 
-use raftkv_etcd::Dialect;
-
 use super::gateway;
 use super::http2::Http2Client;
-use super::users::EtcdUser;
+use super::prelude::*;
 use crate::agents::FIRST_AGENT;
-use crate::prelude::*;
 
 pub type StreamId = u32;
 

@@ -5,8 +5,7 @@
 
 use bytes::{Buf, BufMut};
 
-use super::channel::{Received, Status, StreamId};
-use crate::prelude::*;
+use super::prelude::*;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEAD_BYTES: usize = 9;

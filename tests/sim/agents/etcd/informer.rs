@@ -14,16 +14,13 @@ use raftkv_etcd::messages::mvccpb::event::EventType;
 use raftkv_interthread::status::NodeCondition;
 
 use super::calls::{REFUSAL, decode};
-use super::channel::{CallMetadata, Received, StreamId};
-use super::outset::Outset;
-use super::requests::EtcdRequest;
-use super::semantics::{KvRequest, KvResponse, Pairs, pairs_at, select};
+use super::channel::CallMetadata;
+use super::prelude::*;
+use super::semantics::{Pairs, pairs_at, select};
 use super::session::{EndedCall, EtcdSession};
-use super::users::EtcdUser;
 use super::watches::{ALL_WATCHES, TIMELY, WatchChecker, revision_of};
 use super::workload::EtcdWorkload;
 use crate::bounds::{ABANDONED_STREAM_MAX, DELIVERY_MAX, ETCD_PROBE_MAX};
-use crate::prelude::*;
 
 /// The id of the cache's watch. No other watch reaches it.
 const CACHE_WATCH: i64 = 1 << 20;

@@ -6,15 +6,13 @@ use raftkv_etcd::messages::etcdserverpb::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 
-use super::calls::{EtcdCall, decode};
+use super::calls::decode;
 use super::ledger::GrantedLease;
-use super::requests::EtcdRequest;
+use super::prelude::*;
 use super::semantics::pairs_at;
 use super::users::lease_id;
 use crate::checkers::early::check_time_left;
 use crate::checkers::reads::left_ms_max;
-use crate::model::lifetimes::Mortal;
-use crate::prelude::*;
 
 const PROPERTY: &str = "etcd: an answer about a lease fits the model";
 

@@ -2,13 +2,10 @@
 //!
 //! Each put has a unique value, so the ledger finds its revision in the model. It thus judges a write whose answer is lost, too.
 
-use super::outset::Outset;
-use super::requests::EtcdRequest;
-use super::semantics::{Execution, KvRequest, pairs_at, puts_of, signed, unsigned};
-use super::users::{EtcdUser, equal_in_rights};
+use super::prelude::*;
+use super::semantics::{Execution, pairs_at, puts_of};
+use super::users::equal_in_rights;
 use crate::checkers::rights;
-use crate::keys::SHARED_KEYS;
-use crate::prelude::*;
 
 const ONCE: &str = "etcd: a write happens once, and only as its answer says";
 

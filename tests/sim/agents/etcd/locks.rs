@@ -2,10 +2,7 @@
 
 use raftkv_etcd::messages::v3lockpb::{LockResponse, UnlockResponse};
 
-use super::calls::EtcdCall;
-use super::semantics::unsigned;
-use crate::model::range_of_prefix;
-use crate::prelude::*;
+use super::prelude::*;
 
 const PROPERTY: &str = "etcd: a lock belongs to the oldest contender";
 

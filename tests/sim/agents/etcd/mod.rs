@@ -23,6 +23,7 @@ mod leases;
 mod ledger;
 mod locks;
 mod outset;
+mod prelude;
 mod requests;
 mod semantics;
 mod session;
@@ -31,16 +32,12 @@ mod watches;
 mod workload;
 
 use raftkv_base::limits::ETCD_LEVEL;
-use raftkv_etcd::Dialect;
 
 use self::informer::Informer;
 pub use self::ledger::EtcdLedger;
-use self::semantics::signed;
+use self::prelude::*;
 use self::session::EtcdSession;
-use self::users::EtcdUser;
 use self::workload::{ESSENTIAL_METHODS, EtcdWorkload};
-use crate::keys::SHARED_KEYS;
-use crate::prelude::*;
 
 /// The agents from this number on are of this kind.
 pub const FIRST_ETCD_AGENT: usize = 50;

@@ -2,10 +2,9 @@
 
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
 
-use super::semantics::{signed, unsigned};
+use super::prelude::*;
 use crate::checkers::past::Route;
-use crate::checkers::rights::{self, UNLIMITED};
-use crate::prelude::*;
+use crate::checkers::rights;
 
 const COMMITTED: &str = "etcd: a header names a committed revision, and never 0";
 

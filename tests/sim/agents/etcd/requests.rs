@@ -8,10 +8,8 @@ use raftkv_etcd::messages::etcdserverpb::{
 use raftkv_etcd::messages::v3lockpb::{LockRequest, UnlockRequest};
 
 use super::locks::LOCK_NAME;
-use super::semantics::KvRequest;
-use super::users::EtcdUser;
+use super::prelude::*;
 use crate::checkers::rights::Issued;
-use crate::prelude::*;
 
 #[derive(Debug)]
 pub enum EtcdRequest {

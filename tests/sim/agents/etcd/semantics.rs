@@ -12,10 +12,9 @@ use raftkv_etcd::messages::etcdserverpb::{
     Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
     ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
-use raftkv_etcd::messages::mvccpb::KeyValue;
 
+use super::prelude::*;
 use crate::model::is_in;
-use crate::prelude::*;
 
 /// The agents may read all values from this key on.
 pub const FIRST_KEY: &str = "k";

@@ -1,16 +1,11 @@
 //! One connection of an agent, with its open calls. The session has each answer judged before its agent sees it.
 
 use raftkv_base::limits::WRITE_ORDER_LEVEL;
-use raftkv_etcd::Dialect;
 
-use super::calls::EtcdCall;
-use super::channel::{Channel, Received, Status, StreamId};
-use super::outset::Outset;
-use super::requests::EtcdRequest;
+use super::channel::Channel;
+use super::prelude::*;
 use super::semantics::is_serializable;
-use super::users::EtcdUser;
 use crate::agents::call::note;
-use crate::prelude::*;
 
 pub struct EndedCall {
     pub call: EtcdCall,

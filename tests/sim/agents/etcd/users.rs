@@ -2,15 +2,11 @@
 //!
 //! All other files see whole keys. A session takes the home off each key that it sends, and puts it before each key that it gets.
 
-use raftkv_api::Expiry;
 use raftkv_etcd::messages::etcdserverpb::AuthenticateResponse;
-use raftkv_etcd::messages::mvccpb::KeyValue;
 
-use super::calls::EtcdCall;
-use super::requests::EtcdRequest;
-use super::semantics::{KvRequest, KvResponse, NO_END, key_range, parts_of, unsigned};
-use crate::checkers::rights::{Issued, UNLIMITED};
-use crate::prelude::*;
+use super::prelude::*;
+use super::semantics::{NO_END, key_range, parts_of};
+use crate::checkers::rights::Issued;
 
 #[derive(Clone, Debug)]
 pub struct EtcdUser {

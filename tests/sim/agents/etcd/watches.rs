@@ -4,15 +4,14 @@
 use raftkv_etcd::messages::etcdserverpb::watch_create_request::FilterType;
 use raftkv_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use raftkv_etcd::messages::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use raftkv_etcd::messages::mvccpb::Event;
 use raftkv_etcd::messages::mvccpb::event::EventType;
-use raftkv_etcd::messages::mvccpb::{Event, KeyValue};
 
 use super::calls::{HIDDEN, REFUSAL};
-use super::outset::Outset;
-use super::semantics::{NO_END, key_range, pair_at, signed, unsigned};
+use super::prelude::*;
+use super::semantics::{NO_END, key_range, pair_at};
 use super::users::reading;
 use crate::bounds::PROGRESS_DELAY_MAX;
-use crate::prelude::*;
 
 const EVENTS: &str = "etcd: a watch has no gap, repetition or reordering";
 const PROGRESS: &str = "etcd: progress neither overtakes an event nor goes back";

@@ -1,21 +1,15 @@
 //! Draws the requests of etcd's agents. It looks at the model, so that comparisons and revisions often lie at an edge.
 
-use raftkv_etcd::Dialect;
 use raftkv_etcd::messages::etcdserverpb::compare::CompareTarget;
 use raftkv_etcd::messages::etcdserverpb::watch_create_request::FilterType;
 use raftkv_etcd::messages::etcdserverpb::{
     Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp,
     TxnRequest, WatchCreateRequest,
 };
-use raftkv_etcd::messages::mvccpb::KeyValue;
 
 use super::locks::queue_at;
-use super::requests::EtcdRequest;
-use super::semantics::{FIRST_KEY, KvRequest, NO_END, has_duplicate_key, pair_at, signed};
-use super::users::EtcdUser;
-use crate::keys::{BULK_PREFIX, SHARED_KEYS};
-use crate::model::range_of_prefix;
-use crate::prelude::*;
+use super::prelude::*;
+use super::semantics::{FIRST_KEY, NO_END, has_duplicate_key, pair_at};
 
 /// The ids that clients choose lie far from those that the cluster chooses.
 const FIRST_CHOSEN_ID: i64 = 1 << 40;

@@ -7,8 +7,6 @@ use raftkv_client::{Client, Error, ScriptWriter};
 
 use super::{draw_below, judge, with_world, within};
 use crate::checkers::past::asked_revision;
-use crate::checkers::replies::revision_of;
-use crate::keys::BULK_PREFIX;
 use crate::prelude::*;
 
 const ONCE: &str = "library: a write applies once, and only as its result says";

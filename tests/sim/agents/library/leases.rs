@@ -1,6 +1,5 @@
 //! Programs that hold a lease or the lock for a while. Then they release it, or die.
 
-use raftkv_api::Transaction;
 use raftkv_client::{Client, Error, HeldLease};
 
 use super::{die, draw_below, draw_ms, has_faults, judge, pause, simulated_time, with_process, with_world, within};
