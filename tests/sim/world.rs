@@ -7,7 +7,7 @@
 use linearizability::Limits;
 use raftkv_base::lowered_limits::lower;
 
-use crate::agents::{Agent, EtcdAgent};
+use crate::agents::Agent;
 use crate::availability::Availability;
 use crate::client::greedy::{Burst, GreedyClient};
 use crate::client::monitor::Monitor;
@@ -129,8 +129,7 @@ pub struct World {
     pub clients: Vec<Client>,
     pub greedy: GreedyClient,
     pub monitor: Monitor,
-    pub agents: Vec<Agent>,
-    pub etcd_agents: Vec<EtcdAgent>,
+    pub agents: BTreeMap<usize, Agent>,
     pub clocks: ClockBounds,
     pub conns: Connections,
     pub keys: Vec<Bytes>,
@@ -174,8 +173,7 @@ impl World {
             liveness: Liveness::default(),
             healing: HealingState::default(),
             availability: Availability::new(plan.slots()),
-            agents: Vec::new(),
-            etcd_agents: Vec::new(),
+            agents: BTreeMap::new(),
             clocks: ClockBounds::default(),
             keys: (0..plan.keys).map(|key| format!("k{key}").into()).collect(),
             checks: Checks::new(&plan),
@@ -315,7 +313,7 @@ impl World {
             },
             Event::Timer(timer, setting) if setting != self.timers[&timer] => {}
             Event::Timer(Timer::Client(who), _) => self.on_client_wake(who)?,
-            Event::Timer(Timer::Agent(who), _) => self.on_agent_wake(who)?,
+            Event::Timer(Timer::Agent(who), _) => self.with_agent(who, |agent, world| agent.on_wake(world))?,
             Event::Timer(Timer::Monitor, _) => self.on_monitor_wake()?,
             Event::Timer(Timer::Asker(who), _) => self.on_ask(who),
             Event::Timer(Timer::Drill, _) => self.on_drill()?,

@@ -219,7 +219,7 @@ impl World {
             }
         }
         if self.plan.has(Feature::EtcdClients) {
-            self.etcd_agents = EtcdAgent::start_all(self);
+            EtcdAgent::start_all(self);
         }
         if self.plan.has(Feature::KeptLeases) {
             self.add_agents([Tenant::default(), Tenant::default()]);
@@ -264,43 +264,22 @@ impl World {
     }
 
     fn add_agent<A: EventHandler + 'static>(&mut self, new: impl FnOnce(usize) -> A) {
-        let who = self.agents.len();
+        let who = self.agents.range(..FIRST_ETCD_AGENT).count();
         let pause = self.random.within(20 * MILLI, 400 * MILLI);
         self.set_timer(Timer::Agent(who), pause);
-        self.agents.push(Box::new(new(who)));
+        self.agents.insert(who, Box::new(new(who)));
     }
 
     /// A node mostly replays its log within milliseconds, so a request at a random time would hardly meet that state.
     pub fn tell_agents_of_start(&mut self, at: usize) {
-        for who in 0..self.agents.len() {
+        for who in Vec::from_iter(self.agents.keys().copied()) {
             self.with_agent(who, |agent, world| agent.on_node_started(world, at));
         }
     }
 
-    pub fn on_agent_wake(&mut self, who: usize) -> Verdict {
-        if who >= FIRST_ETCD_AGENT {
-            return self.with_etcd_agent(who, EtcdAgent::on_wake);
-        }
-        self.with_agent(who, |agent, world| agent.on_wake(world))
-    }
-
-    pub fn on_parcel_for_agent(&mut self, who: usize, conn: u32, parcel: &Parcel) -> Verdict {
-        if who >= FIRST_ETCD_AGENT {
-            return self.with_etcd_agent(who, |agent, world| agent.on_parcel(world, conn, parcel));
-        }
-        self.with_agent(who, |agent, world| agent.on_parcel(world, conn, parcel))
-    }
-
-    fn with_etcd_agent<T>(&mut self, who: usize, act: impl FnOnce(&mut EtcdAgent, &mut World) -> T) -> T {
-        let mut agents = std::mem::take(&mut self.etcd_agents);
-        let result = act(&mut agents[who - FIRST_ETCD_AGENT], self);
-        self.etcd_agents = agents;
-        result
-    }
-
-    fn with_agent<T>(&mut self, who: usize, act: impl FnOnce(&mut Agent, &mut World) -> T) -> T {
+    pub fn with_agent<T>(&mut self, who: usize, act: impl FnOnce(&mut Agent, &mut World) -> T) -> T {
         let mut agents = std::mem::take(&mut self.agents);
-        let result = act(&mut agents[who], self);
+        let result = act(agents.get_mut(&who).expect("no agent is ever removed"), self);
         self.agents = agents;
         result
     }

@@ -315,7 +315,7 @@ impl World {
             return self.on_parcel_for_monitor(conn, &parcel);
         }
         if let Some(agent) = who.checked_sub(FIRST_AGENT) {
-            return self.on_parcel_for_agent(agent, conn, &parcel);
+            return self.with_agent(agent, |agent, world| agent.on_parcel(world, conn, &parcel));
         }
         if let Some(asker) = who.checked_sub(self.clients.len()) {
             self.on_parcel_for_asker(asker, conn, &parcel);

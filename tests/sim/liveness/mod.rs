@@ -180,8 +180,7 @@ impl World {
         let tick = self.plan.heartbeat.as_nanos() as Time / 5;
         let late = self.now >= self.liveness.faults_ended_at + LIVENESS_MIN.max(LIVENESS_TICKS * tick);
         let unanswered = self.clients.iter().filter(|client| !client.is_content).count()
-            + self.agents.iter().filter(|agent| !agent.is_content()).count()
-            + self.etcd_agents.iter().filter(|agent| !agent.is_content()).count();
+            + self.agents.values().filter(|agent| !agent.is_content()).count();
         // A rejoin must not need a pause in the writes.
         let has_rejoin = self.liveness.majority.iter().any(|at| self.awaits_rejoin(*at));
         if self.phase == Phase::Liveness && unanswered == 0 && !has_rejoin {

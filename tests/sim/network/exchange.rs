@@ -160,7 +160,7 @@ impl World {
         // The polls, keep-alives and logins of the agents may exceed the limit. A login also counts after its agent has given up, and a
         // node without a leader holds it for a while.
         let abandoned_logins = if self.plan.has(Feature::Users) { ABANDONED_LOGINS_MAX } else { 0 };
-        let reserve = 2 * (self.agents.len() + self.etcd_agents.len()) + abandoned_logins;
+        let reserve = 2 * self.agents.len() + abandoned_logins;
         memory::on_held(self.nodes[at].id, "requests under way", requests, 2 * self.plan.requests_max + reserve)
     }
 

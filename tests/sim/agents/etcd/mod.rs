@@ -38,6 +38,7 @@ pub use self::ledger::EtcdLedger;
 use self::prelude::*;
 use self::session::EtcdSession;
 use self::workload::{ESSENTIAL_METHODS, EtcdWorkload};
+use super::EventHandler;
 
 /// The agents from this number on are of this kind.
 pub const FIRST_ETCD_AGENT: usize = 50;
@@ -61,11 +62,14 @@ pub struct EtcdAgent {
 }
 
 impl EtcdAgent {
-    pub fn start_all(world: &mut World) -> Vec<EtcdAgent> {
+    pub fn start_all(world: &mut World) {
         let informer = || EtcdJob::Informer(Box::default());
         let jobs = [EtcdJob::Writer, EtcdJob::Writer, informer(), informer()];
-        let agents = (FIRST_ETCD_AGENT..).zip(jobs).map(|(who, job)| EtcdAgent { who, job, session: None });
-        agents.inspect(|agent| agent.rest(world)).collect()
+        for (who, job) in (FIRST_ETCD_AGENT..).zip(jobs) {
+            let agent = EtcdAgent { who, job, session: None };
+            agent.rest(world);
+            world.agents.insert(who, Box::new(agent));
+        }
     }
 
     fn rest(&self, world: &mut World) {
@@ -98,10 +102,6 @@ impl EtcdAgent {
         EtcdSession::open(world, self.who, user, dialect, lifetime)
     }
 
-    pub fn is_content(&self) -> bool {
-        matches!(self.job, EtcdJob::Done)
-    }
-
     fn choose_job_after_faults(&mut self, world: &mut World) {
         self.job = match self.job {
             EtcdJob::Writer | EtcdJob::Burst(_) if world.checks.etcd.first_revision.is_some() => EtcdJob::Finishing(0),
@@ -110,8 +110,14 @@ impl EtcdAgent {
         };
         self.hang_up(world);
     }
+}
 
-    pub fn on_wake(&mut self, world: &mut World) -> Verdict {
+impl EventHandler for EtcdAgent {
+    fn is_content(&self) -> bool {
+        matches!(self.job, EtcdJob::Done)
+    }
+
+    fn on_wake(&mut self, world: &mut World) -> Verdict {
         if !world.faults_are_on {
             self.choose_job_after_faults(world);
         }
@@ -147,7 +153,7 @@ impl EtcdAgent {
         Ok(())
     }
 
-    pub fn on_parcel(&mut self, world: &mut World, conn: u32, parcel: &Parcel) -> Verdict {
+    fn on_parcel(&mut self, world: &mut World, conn: u32, parcel: &Parcel) -> Verdict {
         let Some(session) = self.session.as_mut().filter(|session| session.channel.conn == conn) else { return Ok(()) };
         let Parcel::Bytes(bytes) = parcel else {
             self.hang_up(world);
