@@ -6,16 +6,10 @@ use raftkv_api::{Command, CommandKind};
 use raftkv_base::PersistSeq;
 
 use crate::agents::EtcdLedger;
-use crate::checkers::audit::{Audit, ModelledWrite};
-use crate::checkers::durable::{self, Shadow};
-use crate::checkers::replies::Replies;
-use crate::checkers::retention::{Retention, check_client_trim};
-use crate::checkers::rights::Logins;
-use crate::checkers::scripts::{Scripts, effects_of};
 use crate::checkers::transactions::{CommitPosition, Effect, Transactions};
 use crate::checkers::{
-    commit, contents, early, holders, keep_alives, late, leaders, levels, linear, locks, matching, members, past,
-    refusals, restarts, state,
+    audit, commit, contents, durable, early, holders, keep_alives, late, leaders, levels, linear, locks, matching,
+    members, past, refusals, replies, restarts, retention, rights, scripts, state,
 };
 use crate::prelude::*;
 
@@ -32,18 +26,18 @@ pub struct Checks {
     /// The highest committed feature level.
     pub level: u32,
     /// For each node.
-    pub shadows: Vec<Shadow>,
+    pub shadows: Vec<durable::Shadow>,
     /// For each node: the number of the last request that consensus has handed to the wal.
     pub queued_seq: Vec<Option<PersistSeq>>,
     pub states: state::States,
     /// The store after all committed entries.
     pub model: Model,
-    pub replies: Replies,
+    pub replies: replies::Replies,
     pub restarts: restarts::Restarts,
     pub transactions: Transactions,
-    pub scripts: Scripts,
+    pub scripts: scripts::Scripts,
     pub past: past::Past,
-    pub retention: Retention,
+    pub retention: retention::Retention,
     pub etcd: EtcdLedger,
     pub linear: linear::Linear,
     pub history: linearizability::History,
@@ -53,11 +47,11 @@ pub struct Checks {
     pub locks: locks::Locks,
     pub holders: holders::Holders,
     pub refusals: refusals::Refusals,
-    pub audit: Audit,
+    pub audit: audit::Audit,
     has_audit_log: bool,
     /// Old images have returned. Most checkers know only one history, so they get no further facts.
     pub has_two_histories: bool,
-    pub logins: Logins,
+    pub logins: rights::Logins,
     /// Values of puts that were certainly not applied, according to the answers.
     pub refused: Vec<Bytes>,
 }
@@ -80,7 +74,7 @@ fn revision_of_write(outcome: &Outcome) -> Revision {
 impl Checks {
     pub fn new(plan: &Plan) -> Checks {
         Checks {
-            shadows: vec![Shadow::default(); plan.slots()],
+            shadows: vec![durable::Shadow::default(); plan.slots()],
             queued_seq: vec![None; plan.slots()],
             roster: members::Roster::new(plan.changes.is_none()),
             model: Model::new(plan.sessions_max),
@@ -194,7 +188,7 @@ impl Checks {
 
     fn on_write(&mut self, caller: Caller, command: &Command, position: CommitPosition) -> Verdict {
         let (before, root) = (self.model.revision(), command.routine().map(|routine| routine.root()));
-        let succeeded_at = match root.and_then(effects_of) {
+        let succeeded_at = match root.and_then(scripts::effects_of) {
             Some(effects) => {
                 self.scripts.on_committed(&mut self.model, effects)?;
                 Some(self.model.revision()).filter(|revision| *revision > before)
@@ -203,13 +197,13 @@ impl Checks {
         };
         root.into_iter().for_each(|root| self.keep_alives.on_routine(root));
         if let Some(Instruction::Trim(oldest)) = root {
-            check_client_trim(&self.model, *oldest)?;
+            retention::check_client_trim(&self.model, *oldest)?;
         }
         if let Some(Instruction::ChangeAccess(_)) = root {
             self.logins.on_users(&self.model.latest.users);
         }
         if self.has_audit_log {
-            let write = succeeded_at.map(|revision| ModelledWrite::last_of(&self.model, caller, revision, root));
+            let write = succeeded_at.map(|revision| audit::ModelledWrite::last_of(&self.model, caller, revision, root));
             self.audit.on_command(position.index, write);
         }
         Ok(())

@@ -75,7 +75,7 @@ impl World {
     }
 
     /// The node's term, if it leads and has committed an entry of this term.
-    fn term_led_by(&mut self, at: usize) -> Option<Term> {
+    fn term_led_by(&self, at: usize) -> Option<Term> {
         let replica = self.nodes[at].replica()?;
         let view = replica.view();
         (view.role == Role::Leader && replica.term_at(view.commit) == Some(view.term)).then_some(view.term)

@@ -42,26 +42,21 @@ impl Commit {
         Some((LogIndex(count as u64), self.entries.get(count.checked_sub(1)?)?.term))
     }
 
-    /// The commit index of a node moved from `before` to `now`. Returns how many of these commits no node knew before. The
-    /// node's log begins after `start`, and a snapshot stands for the entries up to there.
-    pub fn on_commit(
-        &mut self,
-        id: NodeId,
-        in_term: Term,
-        (before, now): (LogIndex, LogIndex),
-        start: LogIndex,
-        term_at: impl Fn(LogIndex) -> Option<Term>,
-    ) -> Result<u64, Violation> {
+    /// The commit index of a node has moved on from `before`. Returns how many of these commits no node knew before. A
+    /// snapshot stands for the entries before the start of the node's log.
+    pub fn on_commit(&mut self, replica: &Replica, before: LogIndex) -> Result<u64, Violation> {
+        let (id, view) = (replica.id(), replica.view());
+        let now = view.commit;
         ensure(PROPERTY, now >= before, || format!("the commit index of node {id} went from {before} to {now}"))?;
         let known = self.last();
         for index in (before.0 + 1..=now.0).map(LogIndex) {
-            let found = term_at(index);
+            let found = replica.term_at(index);
             match (self.term(index), found) {
-                (Some(_), None) if index < start => {}
+                (Some(_), None) if index < replica.log_start().index => {}
                 (Some(committed), _) => ensure(PROPERTY, found == Some(committed), || {
                     format!("entry {index} of term {committed} was committed; node {id} has term {found:?} there")
                 })?,
-                (None, Some(term)) => self.entries.push(Committed { term, in_term }),
+                (None, Some(term)) => self.entries.push(Committed { term, in_term: view.term }),
                 (None, None) => ensure(PROPERTY, false, || format!("node {id} commits entry {index} but lacks it"))?,
             }
         }

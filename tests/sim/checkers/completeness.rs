@@ -4,19 +4,16 @@
 use super::commit::Commit;
 use crate::prelude::*;
 
-/// The leader's log begins after `start`, and a snapshot stands for the entries up to there.
-pub fn on_leader(
-    id: NodeId,
-    term: Term,
-    commit: &Commit,
-    start: LogIndex,
-    term_at: impl Fn(LogIndex) -> Option<Term>,
-) -> Verdict {
+/// A snapshot stands for the entries before the start of the leader's log.
+pub fn on_leader(leader: &Replica, term: Term, commit: &Commit) -> Verdict {
     // By log matching, one entry stands for all entries before it. A node may learn late that it was elected long ago.
     // It need not have the entries that its successors committed.
     let Some((index, committed)) = commit.last_before(term) else { return Ok(()) };
-    let found = term_at(index).or((index < start).then_some(committed));
+    let found = leader.term_at(index).or((index < leader.log_start().index).then_some(committed));
     ensure("leader completeness", found == Some(committed), || {
-        format!("node {id} leads term {term} without entry {index} of term {committed}: it has {found:?} there")
+        format!(
+            "node {} leads term {term} without entry {index} of term {committed}: it has {found:?} there",
+            leader.id()
+        )
     })
 }

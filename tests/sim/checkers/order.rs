@@ -7,7 +7,6 @@ const PROPERTY: &str = "order within a connection";
 /// The client's observations on one connection.
 #[derive(Clone, Debug, Default)]
 pub struct Order {
-    answered: u64,
     revision: Revision,
     last_was_write: bool,
 }
@@ -19,8 +18,7 @@ impl Order {
     }
 
     /// `wanted` is the request whose answer is due.
-    pub fn on_answer(&mut self, wanted: Option<u64>, found: u64) -> Verdict {
-        self.answered += 1;
+    pub fn on_answer(&self, wanted: Option<u64>, found: u64) -> Verdict {
         ensure(PROPERTY, wanted == Some(found), || {
             format!("the answer to request {found} came when the answer to {wanted:?} was due")
         })

@@ -1,7 +1,6 @@
 //! Each client gets its own answer: the log has, at the revision of the answer, what the answer says. A write that was
 //! certainly refused never happens, and no write happens twice.
 
-use ::raftkv_api as api;
 use raftkv_api::Written;
 
 use crate::prelude::*;
@@ -19,11 +18,11 @@ pub struct Replies {
 
 impl Replies {
     /// The model has run a plain write, or a list of them.
-    pub fn on_committed(&mut self, operations: &[Operation], outcome: &api::Outcome) -> Verdict {
+    pub fn on_committed(&mut self, operations: &[Operation], outcome: &Outcome) -> Verdict {
         let (last, written) = match outcome {
-            api::Outcome::Put { revision } => (revision, vec![Written::Put]),
-            api::Outcome::Deleted { revision, existed } => (revision, vec![Written::Deleted { existed: *existed }]),
-            api::Outcome::Writes { revision, written } => (revision, written.clone()),
+            Outcome::Put { revision } => (revision, vec![Written::Put]),
+            Outcome::Deleted { revision, existed } => (revision, vec![Written::Deleted { existed: *existed }]),
+            Outcome::Writes { revision, written } => (revision, written.clone()),
             other => unreachable!("{other:?} answers no plain write"),
         };
         let revisions = (last.0 + 1 - operations.len() as u64..).map(Revision);
@@ -52,40 +51,35 @@ impl Replies {
     }
 
     /// Compares the answer to `asked` with the log, at the revision that the answer names.
-    pub fn on_answer(&self, model: &Model, asked: &api::Request, outcome: &api::Outcome) -> Verdict {
+    pub fn on_answer(&self, model: &Model, asked: &Request, outcome: &Outcome) -> Verdict {
         let revision = revision_of(outcome).unwrap_or_default();
         ensure(PROPERTY, revision <= model.revision(), || {
             format!("{outcome:?} is of a revision that is not committed")
         })?;
+        let logged = self.writes.get(&revision);
         let holds = match (asked, outcome) {
-            (api::Request::Write(operation), api::Outcome::Put { .. }) => {
-                self.write_at(revision).is_some_and(|(found, _)| found == operation)
+            (Request::Write(operation), Outcome::Put { .. }) => logged.is_some_and(|(found, _)| found == operation),
+            (Request::Write(operation), Outcome::Deleted { existed, .. }) => {
+                logged.is_some_and(|found| *found == (operation.clone(), Written::Deleted { existed: *existed }))
             }
-            (api::Request::Write(operation), api::Outcome::Deleted { existed, .. }) => self
-                .write_at(revision)
-                .is_some_and(|found| *found == (operation.clone(), Written::Deleted { existed: *existed })),
-            (api::Request::Write(_), _) => false,
+            (Request::Write(_), _) => false,
             (read, _) => *outcome == model.read(read, revision),
         };
         ensure(PROPERTY, holds, || {
-            format!("{asked:?} was answered {outcome:?}; at that revision the log has {:?}", self.write_at(revision))
+            format!("{asked:?} was answered {outcome:?}; at that revision the log has {logged:?}")
         })
-    }
-
-    fn write_at(&self, revision: Revision) -> Option<&(Operation, Written)> {
-        self.writes.get(&revision)
     }
 }
 
-pub fn revision_of(outcome: &api::Outcome) -> Option<Revision> {
+pub fn revision_of(outcome: &Outcome) -> Option<Revision> {
     match outcome {
-        api::Outcome::Put { revision }
-        | api::Outcome::Deleted { revision, .. }
-        | api::Outcome::Value { revision, .. }
-        | api::Outcome::Scanned { revision, .. }
-        | api::Outcome::TimeLeft { revision, .. }
-        | api::Outcome::Keys { revision, .. } => Some(*revision),
-        api::Outcome::Routine(result) => Some(result.revision),
+        Outcome::Put { revision }
+        | Outcome::Deleted { revision, .. }
+        | Outcome::Value { revision, .. }
+        | Outcome::Scanned { revision, .. }
+        | Outcome::TimeLeft { revision, .. }
+        | Outcome::Keys { revision, .. } => Some(*revision),
+        Outcome::Routine(result) => Some(result.revision),
         // The writes of a list are checked one by one. Other answers do not depend on the stored data.
         _ => None,
     }

@@ -140,7 +140,7 @@ impl Client {
             64..80 if !only_reads => Request::Write(Operation::Delete { key }),
             0..94 => Request::Get { key, revision: None },
             _ => {
-                let after = (self.random.one_in(2)).then_some(key);
+                let after = self.random.one_in(2).then_some(key);
                 let limit = self.random.within(1, 3) as usize;
                 Request::List { prefix: Bytes::from_static(b"k"), after, limit, revision: None }
             }

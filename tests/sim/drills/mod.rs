@@ -83,9 +83,7 @@ pub struct Course {
 
 impl World {
     pub fn on_drill(&mut self) -> Verdict {
-        let Some(drill) = self.plan.drill.filter(|_| self.faults_are_on) else {
-            return Ok(());
-        };
+        let Some(drill) = self.plan.drill.filter(|_| self.faults_are_on) else { return Ok(()) };
         note!(self, 0, Kind::Nemesis, u64::from(self.course.stage), "{drill:?}");
         match (drill, self.course.stage) {
             (_, 0) => self.begin_round(drill),

@@ -59,7 +59,7 @@ impl World {
         }
     }
 
-    fn choose_step(&mut self, at: usize, kind: ProblemKind) -> Option<NextStep> {
+    fn choose_step(&self, at: usize, kind: ProblemKind) -> Option<NextStep> {
         let is_member = self.started_members().contains(&at);
         match kind {
             ProblemKind::NoMember => (!self.healing.adding.contains(&at)).then_some(NextStep::Stop),
@@ -79,7 +79,7 @@ impl World {
     }
 
     /// Without a log and without `--join`, a node can't tell a later member from a node of another cluster.
-    fn lacks_leader_in_options(&mut self, at: usize) -> bool {
+    fn lacks_leader_in_options(&self, at: usize) -> bool {
         let Some(leader) = (0..self.plan.nodes).find(|other| self.nodes[*other].leads()) else { return false };
         let leader = self.nodes[leader].id;
         let relies_on_options = !self.nodes[at].joins && self.checks.shadows[at].queued.is_empty();
@@ -87,7 +87,7 @@ impl World {
     }
 
     /// Whether the node tells its operator to wait.
-    fn will_rejoin(&mut self, at: usize) -> bool {
+    fn will_rejoin(&self, at: usize) -> bool {
         let waits = |problem: &Problem| {
             matches!(problem, Problem::ForeignDirectory { advice: DirectoryAdvice::Rejoins { .. }, .. })
         };

@@ -28,7 +28,7 @@ impl PortSettings {
     pub fn draw(plan: &Plan, random: &mut Random) -> PortSettings {
         let tls_mode = if plan.has(Feature::Users) { TlsMode::Login } else { TlsMode::Required };
         PortSettings {
-            tls: (random.one_in(SEEDS_PER_TLS)).then_some(tls_mode),
+            tls: random.one_in(SEEDS_PER_TLS).then_some(tls_mode),
             // A drill depends on exact times.
             buffer_bytes: if plan.drill.is_some() || random.one_in(2) { 256 * 1024 } else { 0 },
             bytes_per_second: random.skewed(10_000_000, 1_000_000_000),

@@ -6,10 +6,9 @@ use raftkv_workers::background::BackgroundEvent;
 use raftkv_workers::wal::WalEvent;
 
 use super::Seen;
-use crate::checkers::lease::Lease;
 use crate::checkers::retention::{Decision, decisions_in};
 use crate::checkers::transactions::CommitPosition;
-use crate::checkers::{completeness, levels, members, memory, state};
+use crate::checkers::{completeness, lease, levels, members, memory, state};
 use crate::prelude::*;
 
 /// A node evicts no history if it would stay below this share of its memory, even with a delete that copies all data into the history.
@@ -84,13 +83,11 @@ impl World {
             let instance = self.checks.shadows[at].instance.expect("a running node has a directory");
             self.checks.leaders.on_leader(id, instance, view.term)?;
             members::on_leader(id, view.term, &view.members)?;
-            let term_at = |index| replica.term_at(index);
-            completeness::on_leader(id, view.term, &self.checks.commit, start, term_at)?;
+            completeness::on_leader(replica, view.term, &self.checks.commit)?;
         }
         let mut has_raised_level = false;
         if view.commit != seen.commit {
-            let moved = (seen.commit, view.commit);
-            let new = self.checks.commit.on_commit(id, view.term, moved, start, |index| replica.term_at(index))?;
+            let new = self.checks.commit.on_commit(replica, seen.commit)?;
             note!(self, at + 1, Kind::Commit, view.commit.0, "up to {}", view.commit);
             self.tally.count_if(Fault::OlderVersionCommitted, node.program.level < PEER_PROTOCOL_LEVEL);
             self.tally.count_if(Fault::DistantNodeCommitted, self.plan.distant.is_some_and(|distant| distant.at == at));
@@ -202,9 +199,7 @@ impl World {
 
     fn check_shown_state(&mut self, at: usize) -> Verdict {
         let node = &self.nodes[at];
-        let Some((running, directory)) = node.running().zip(self.checks.shadows[at].instance) else {
-            return Ok(());
-        };
+        let Some((running, directory)) = node.running().zip(self.checks.shadows[at].instance) else { return Ok(()) };
         let (restarts, applied) = (&mut self.checks.restarts, running.replica().applied());
         if node.is_damaged || node.is_wrong || !running.replica().is_intact() {
             return restarts.on_fault(directory);
@@ -223,9 +218,6 @@ impl World {
         let node = &self.nodes[at];
         let Some(running) = node.running() else { return Ok(()) };
         let until = running.actors.net.shared.served.until();
-        let Some(lease) = Lease::of(running.replica(), until, node.clock.now(self.now)) else { return Ok(()) };
-        lease.check_intact()?;
-        lease.check_alone(self.checks.leaders.latest())?;
-        lease.check_current(self.checks.linear.floor())
+        if node.clock.now(self.now) < until { lease::check_holder(&self.checks, running.replica()) } else { Ok(()) }
     }
 }

@@ -97,7 +97,7 @@ impl<'a> Workload<'a> {
             6 => Request::Get { key, revision: Some(revision) },
             _ => {
                 let (prefix, limit) = (self.prefix_of(&key).start, self.random.index(4));
-                let after = (self.random.one_in(2)).then_some(key);
+                let after = self.random.one_in(2).then_some(key);
                 Request::List { prefix, after, limit, revision: Some(revision) }
             }
         }
@@ -105,7 +105,7 @@ impl<'a> Workload<'a> {
 
     pub fn watch(&mut self) -> Watch {
         let range = self.range(Self::any_key);
-        let from = (self.random.one_in(2)).then(|| self.revision());
+        let from = self.random.one_in(2).then(|| self.revision());
         Watch::new(range, from, self.random.one_in(2))
     }
 

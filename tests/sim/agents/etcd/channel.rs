@@ -58,7 +58,7 @@ impl Channel {
         let at = allowed[if world.faults_are_on { world.random.index(allowed.len()) } else { who % allowed.len() }];
         let certificate = world.root_certificate().filter(|_| user.is_root());
         // Such a window lets a byte pass in each 4 µs.
-        let small_window_bytes = (world.random.one_in(4)).then_some((world.plan.network.delay.high / 2000) as u32);
+        let small_window_bytes = world.random.one_in(4).then_some((world.plan.network.delay.high / 2000) as u32);
         let transport = match dialect {
             Dialect::Grpc => Transport::Grpc(Http2Client::open(small_window_bytes)),
             Dialect::Gateway => Transport::Gateway(""),

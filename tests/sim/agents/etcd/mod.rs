@@ -209,7 +209,7 @@ fn write(world: &mut World, session: &mut EtcdSession) {
     let calls_max = if dialect == Dialect::Grpc { OPEN_CALLS_MAX } else { 1 };
     if session.open_calls() < calls_max {
         let request = EtcdWorkload::of(world, &session.user).request(dialect);
-        let timeout_ms = (world.random.one_in(4)).then(|| world.random.skewed(1, 2000));
+        let timeout_ms = world.random.one_in(4).then(|| world.random.skewed(1, 2000));
         session.call(world, request, timeout_ms);
     }
 }

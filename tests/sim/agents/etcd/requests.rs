@@ -55,10 +55,8 @@ impl EtcdRequest {
             }
             EtcdRequest::Authenticate(ref issued) => {
                 let password = String::from_utf8_lossy(issued.login.secret.expose()).into_owned();
-                (
-                    "/etcdserverpb.Auth/Authenticate",
-                    AuthenticateRequest { name: issued.user.into(), password }.encode_to_vec(),
-                )
+                let request = AuthenticateRequest { name: issued.user.into(), password };
+                ("/etcdserverpb.Auth/Authenticate", request.encode_to_vec())
             }
             EtcdRequest::KeepAlive(ref ids) => {
                 let messages = ids.iter().map(|&id| LeaseKeepAliveRequest { id }.encode_to_vec());

@@ -73,17 +73,9 @@ impl EtcdSession {
             let live = world.checks.model.latest.lifetimes.live_leases();
             promises.extend(live.map(|(id, _)| (id, world.checks.early.promised_until(id))));
         }
-        self.calls.insert(
-            stream,
-            EtcdCall {
-                request,
-                user: self.user.clone(),
-                outset,
-                has_timeout: timeout_ms.is_some(),
-                promises,
-                messages: Vec::new(),
-            },
-        );
+        let has_timeout = timeout_ms.is_some();
+        let call = EtcdCall { request, user: self.user.clone(), outset, has_timeout, promises, messages: Vec::new() };
+        self.calls.insert(stream, call);
     }
 
     pub fn end_calls(&mut self, world: &mut World) {
