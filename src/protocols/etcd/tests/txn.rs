@@ -4,8 +4,10 @@ use raftkv_api::{ErrorCode, Request};
 
 use super::{Follower, put};
 use crate::messages::etcdserverpb::compare::{CompareResult, CompareTarget};
-use crate::messages::etcdserverpb::request_op::Request::{RequestPut, RequestRange};
-use crate::messages::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse};
+use crate::messages::etcdserverpb::request_op::Request::{RequestDeleteRange, RequestPut, RequestRange};
+use crate::messages::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
+};
 
 /// Runs Kubernetes' update on a new node. Returns the answer, and the write that the node has got.
 fn update(compare: Vec<Compare>) -> (TxnResponse, Request) {
@@ -48,10 +50,15 @@ fn a_compare_and_swap_needs_no_routine_and_gets_the_same_answer() {
     }
 }
 
-/// Runs a Txn that puts these keys. Returns whether its last write has asked the store to keep their order.
+/// Runs a Txn that puts these keys, and deletes each range `a..b`. Returns whether its last write has asked the store to keep their order.
 fn keeps_order(node: &mut Follower, keys: &[&'static str]) -> bool {
-    let put = |key: &&'static str| RequestPut(PutRequest { key: (*key).into(), ..Default::default() });
-    let success = keys.iter().map(|key| RequestOp { request: Some(put(key)) }).collect();
+    let operation = |key: &'static str| match key.split_once("..") {
+        Some((key, end)) => {
+            RequestDeleteRange(DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv: false })
+        }
+        None => RequestPut(PutRequest { key: key.into(), ..Default::default() }),
+    };
+    let success = keys.iter().map(|key| RequestOp { request: Some(operation(key)) }).collect();
     let answer: TxnResponse = node.call("/etcdserverpb.KV/Txn", &TxnRequest { success, ..Default::default() });
     assert_eq!(answer.responses.len(), keys.len());
     matches!(&node.last_write, Some(Request::Routine(routine)) if routine.demands().keeps_write_order)
@@ -64,4 +71,9 @@ fn only_a_txn_with_unsorted_writes_asks_for_its_order_and_it_also_runs_in_an_old
     assert!(keeps_order(&mut node, &["a", "c", "b"]));
     node.failures.push(ErrorCode::UpgradeNeeded);
     assert!(!keeps_order(&mut node, &["a", "c", "b"]));
+}
+
+#[test]
+fn the_delete_of_an_inverted_range_hides_no_unsorted_writes() {
+    assert!(keeps_order(&mut Follower::new(), &["c", "d..a", "b"]));
 }

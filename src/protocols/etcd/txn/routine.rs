@@ -54,6 +54,8 @@ fn are_writes_sorted<'a>(operations: &'a [TxnOperation], previous: &mut Option<&
                 return are_writes_sorted(success, previous) && are_writes_sorted(failure, previous);
             }
             TxnOperation::Put(put) => &put.key,
+            // An inverted range has no key, and its end must not count as the last written key.
+            TxnOperation::Delete { range, .. } if !range.contains(&range.start) => return true,
             TxnOperation::Delete { range, .. } => &range.start,
         };
         match previous.replace(operation) {
