@@ -68,7 +68,7 @@ impl Net {
     }
 
     /// Time until the next deadline. The loop may sleep slightly longer, since epoll counts in milliseconds.
-    fn until_deadline(&self) -> Option<Duration> {
+    pub(crate) fn until_deadline(&self) -> Option<Duration> {
         let now = self.table.now();
         let deadlines = [
             self.table.deadline(),

@@ -450,3 +450,16 @@ fn a_loop_sleeps_again_after_its_last_peer_has_left_within_a_frame() {
         stepped.net.links().deadline().is_none()
     });
 }
+
+#[test]
+fn a_stopping_loop_does_not_wake_for_the_deadline_of_a_link() {
+    let mut stepped = Stepped::start(NetLimits { linger_deadline: DEADLINE, ..NetLimits::default() });
+    let mut frame = BytesMut::new();
+    raftkv_wire::encode_peer(&PeerFrame::Raft(append(2, 1, 4000)), &mut frame);
+    let _peer = stepped.inbound_link(&frame[..2000]);
+    crate::send_all(&stepped.mailbox, &mut vec![ToNet::Stop]);
+    stepped.net.turn().unwrap();
+    let link_due = stepped.net.links().deadline().expect("the arriving frame has a deadline");
+    let until_link_is_due = link_due.since(raftkv_clock::now());
+    assert!(stepped.net.until_deadline().unwrap() > until_link_is_due);
+}
