@@ -29,8 +29,8 @@
 //! | `arguments`, `runs`, `shrink`, `mutants` | the command line; runs seeds; reduces a failing seed; runs seeds without a guard |
 //!
 //! As a test, the simulator runs a fixed number of seeds, some of them twice. It fails if a seed breaks a property, if
-//! two runs of one seed differ, or if some fault never occurred. `tools/sim` runs one seed, or any number. Sockets,
-//! threads and system calls are not simulated; tests with real processes cover them.
+//! two runs of one seed differ, or if some fault never occurred. `tools/sim` runs one seed, or any number. `tests/README.md`
+//! lists the parts that it leaves out.
 
 mod agents;
 mod arguments;
@@ -48,6 +48,8 @@ mod drills;
 mod faults;
 mod features;
 mod healing;
+#[path = "../interfaces/foreign/grpc/inflater.rs"]
+mod inflater;
 mod keys;
 mod limits;
 mod liveness;

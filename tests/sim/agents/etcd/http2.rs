@@ -1,18 +1,18 @@
 //! The client's side of gRPC over HTTP/2, as far as the agents need it. Bytes go in, and bytes come out.
 //!
-//! The client turns the server's table of headers off. It reopens the window of a stream as it reads. Its own
-//! messages are too small to fill a window.
+//! The client reopens the window of a stream as it reads. Its own messages are too small to fill a window.
 
 use bytes::{Buf, BufMut};
 
 use super::prelude::*;
+use crate::inflater::Inflater;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEAD_BYTES: usize = 9;
 const MESSAGE_HEAD_BYTES: usize = 5;
 const WINDOW_BYTES: u32 = 1 << 30;
 
-// The types of frames, their flags, two settings, and two error codes.
+// The types of frames, their flags, a setting, and two error codes.
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
@@ -23,23 +23,15 @@ const WINDOW_UPDATE: u8 = 8;
 const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
-const HEADER_TABLE_SIZE: u16 = 1;
 const INITIAL_WINDOW_SIZE: u16 = 4;
 const REFUSED_STREAM: u32 = 7;
 const CANCEL: u32 = 8;
-
-/// The printable characters by the length of their Huffman codes, from 5 bits on. The code is canonical (RFC 7541, appendix B).
-#[rustfmt::skip]
-const SYMBOLS_BY_LENGTH: [&str; 15] = [
-    "012aceiost", " %-./3456789=A_bdfghlmnpru", ":BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz", "&*,;XZ", "",
-    "!\"()?", "'+|", "#>", "\0$@[]~", "^}", "<`{", "", "", "", "\\",
-];
-const CODE_BITS_MIN: usize = 5;
 
 pub struct Http2Client {
     pub output: BytesMut,
     pub has_gone_away: bool,
     has_small_windows: bool,
+    inflater: Inflater,
     /// The incomplete message of each stream.
     bodies: BTreeMap<StreamId, BytesMut>,
 }
@@ -51,15 +43,12 @@ impl Http2Client {
             output: PREFACE.into(),
             has_gone_away: false,
             has_small_windows: small_window_bytes.is_some(),
+            inflater: Inflater::new(),
             bodies: BTreeMap::new(),
         };
         let mut settings = Vec::new();
-        for (setting, value) in
-            [(HEADER_TABLE_SIZE, 0), (INITIAL_WINDOW_SIZE, small_window_bytes.unwrap_or(WINDOW_BYTES))]
-        {
-            settings.put_u16(setting);
-            settings.put_u32(value);
-        }
+        settings.put_u16(INITIAL_WINDOW_SIZE);
+        settings.put_u32(small_window_bytes.unwrap_or(WINDOW_BYTES));
         client.put_frame(SETTINGS, 0, 0, &settings);
         client.put_frame(WINDOW_UPDATE, 0, 0, &WINDOW_BYTES.to_be_bytes());
         client
@@ -119,8 +108,10 @@ impl Http2Client {
                 }
                 HEADERS if flags & END_STREAM != 0 => {
                     self.bodies.remove(&stream);
-                    received.push((stream, Received::End(status_in(&payload))));
+                    received.push((stream, Received::End(status_in(self.inflater.headers(&payload)))));
                 }
+                // Later headers refer to these.
+                HEADERS => drop(self.inflater.headers(&payload)),
                 RST_STREAM => {
                     let may_repeat = matches!((&payload[..]).get_u32(), REFUSED_STREAM | CANCEL);
                     received.push((stream, Received::Reset { may_repeat }));
@@ -140,8 +131,7 @@ fn take_message(body: &mut BytesMut) -> Option<Bytes> {
     (body.len() >= bytes).then(|| body.split_to(bytes).freeze().slice(MESSAGE_HEAD_BYTES..))
 }
 
-fn status_in(block: &[u8]) -> Result<(), Status> {
-    let mut trailers = literal_headers(block);
+fn status_in(mut trailers: BTreeMap<String, String>) -> Result<(), Status> {
     let code = trailers["grpc-status"].parse().expect("a status is a number");
     if code == 0 {
         return Ok(());
@@ -152,57 +142,4 @@ fn status_in(block: &[u8]) -> Result<(), Status> {
         cause: trailers.remove("raftkv-cause").unwrap_or_default(),
         is_in_doubt: trailers.contains_key("grpc-retry-pushback-ms"),
     })
-}
-
-/// Leaves out the names from HPACK's static table, because gRPC's trailers use none of them.
-fn literal_headers(mut block: &[u8]) -> BTreeMap<String, String> {
-    let mut headers = BTreeMap::new();
-    while let Some(first) = block.first() {
-        let (prefix_bits, has_value) = match first.leading_zeros() {
-            0 => (7, false),
-            1 => (6, true),
-            2 => (5, false),
-            _ => (4, true),
-        };
-        let index = take_integer(&mut block, prefix_bits);
-        if has_value {
-            let name = (index == 0).then(|| take_text(&mut block));
-            headers.extend(name.zip(Some(take_text(&mut block))));
-        }
-    }
-    headers
-}
-
-fn take_integer(block: &mut &[u8], prefix_bits: u32) -> usize {
-    let mask = (1 << prefix_bits) - 1;
-    let prefix = usize::from(block.get_u8()) & mask;
-    if prefix < mask {
-        return prefix;
-    }
-    prefix + prost::encoding::decode_varint(block).expect("the block is complete") as usize
-}
-
-fn take_text(block: &mut &[u8]) -> String {
-    let is_coded = block[0] & 0x80 != 0;
-    let length = take_integer(block, 7);
-    let bytes = block.copy_to_bytes(length);
-    if is_coded { decode_huffman(&bytes) } else { String::from_utf8_lossy(&bytes).into_owned() }
-}
-
-fn decode_huffman(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    // `rank` counts from the first code that has `length` bits.
-    let (mut rank, mut length) = (0, 0_usize);
-    for bit in bytes.iter().flat_map(|byte| (0..8).rev().map(move |position| byte >> position & 1)) {
-        rank = 2 * rank + usize::from(bit);
-        length += 1;
-        let symbols = length.checked_sub(CODE_BITS_MIN).map_or("", |row| SYMBOLS_BY_LENGTH[row]);
-        if let Some(symbol) = symbols.as_bytes().get(rank) {
-            text.push(char::from(*symbol));
-            (rank, length) = (0, 0);
-        } else {
-            rank -= symbols.len();
-        }
-    }
-    text
 }
