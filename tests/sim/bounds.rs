@@ -39,6 +39,18 @@ pub const DELIVERY_MAX: Time = SECOND;
 pub const ABANDONED_STREAM_MAX: Time = 1750 * MILLI;
 /// A quiet watch gets its periodic progress within this time, beside the intervals.
 pub const PROGRESS_DELAY_MAX: Time = 300 * MILLI;
+/// A check that begins this long after the start of an outage must notice it.
+pub const OUTAGE_NOTICED_AFTER: Time = SECOND;
+/// The probe and the monitor count a node as silent after these times.
+pub const PROBE_ANSWER_MAX: Time = 4 * SECOND;
+pub const STATUS_ANSWER_MAX: Time = 2 * SECOND;
+/// Stamps are whole milliseconds, and the simulated clocks round too.
+pub const STAMP_ROUNDING: Time = MILLI + MICRO;
+
+/// The longest time for a node's timer of this length: its clock may be slow by a tenth, and it acts only in its next tick.
+pub fn timer_max(length: Time) -> Time {
+    length * 11 / 10 + SECOND / 4
+}
 
 // ---- excuses ----------------------------------------------------------------------------------------------
 
@@ -86,9 +98,16 @@ pub const STOP_WITHIN: Time = 30 * SECOND;
 pub const COMMIT_WITHIN: Time = 30 * SECOND;
 /// A node answers each request within this time, if only with its own timeout.
 pub const ANSWER_MAX: Time = 15 * SECOND;
+/// The operator leaves the nodes this time after each step, so that it acts on no passing state.
+pub const STEP_SETTLES_WITHIN: Time = 4 * SECOND;
 /// A healed cluster writes within this time, beside its trips and its syncs.
 pub const WRITE_DELAY_MAX: Time = 100 * MILLI;
 /// A job on a fit node advances within this time. It is shorter than the hang of a disk, so no job may rest as long as a hang took.
 pub const JOB_PAUSE_MAX: Time = 8 * SECOND;
 /// The jobs of a healed cluster end within this time. A node waits for 20 s if the sender of its snapshot is gone.
 pub const JOBS_END_MAX: Time = 40 * SECOND;
+
+/// A write takes four trips and a sync. It may first wait for the window, and for the batches before it.
+pub fn write_max(trip: Time, sync: Time) -> Time {
+    WRITE_DELAY_MAX + 12 * trip + 4 * sync
+}

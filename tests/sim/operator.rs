@@ -260,12 +260,12 @@ impl World {
     }
 
     /// Something has arrived on a connection of the operator or of a new node.
-    pub fn on_parcel_for_asker(&mut self, who: usize, conn: u32, parcel: &Parcel) {
+    pub fn on_input_for_asker(&mut self, who: usize, conn: u32, received: &SocketInput) {
         let asker = &mut self.operator.askers[who];
         let Some((_, change)) = asker.asked.clone().filter(|(open, _)| *open == conn) else { return };
         let changes = self.plan.changes.filter(|_| who == OPERATOR);
         let pause = changes.map_or(SECOND, |changes| changes.every.min(SECOND));
-        let Parcel::Bytes(bytes) = parcel else { return self.set_timer(Timer::Asker(who), pause) };
+        let SocketInput::Bytes(bytes) = received else { return self.set_timer(Timer::Asker(who), pause) };
         asker.input.extend_from_slice(bytes);
         let Some((_, answer)) = take_frame(&mut asker.input) else { return };
         let refusal = answer.err();
@@ -291,7 +291,7 @@ impl World {
     /// These faults matter only while the members change, and chance would seldom bring them at the right time.
     fn maybe_strike_by_role(&mut self) {
         match self.operator.random.below(32) {
-            _ if self.plan.nemeses.is_empty() || self.is_in_lull() => {}
+            _ if self.plan.nemeses.is_empty() || self.has_write_gap() => {}
             0 => self.leave_bare_quorum(),
             1..5 => self.maybe_leave_leader_with_learners(),
             _ => {}

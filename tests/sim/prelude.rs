@@ -23,7 +23,7 @@ pub use crate::checkers::replies::revision_of;
 pub use crate::checkers::rights::UNLIMITED;
 pub use crate::checkers::{Verdict, Violation, ensure, excuse};
 pub use crate::checks::Checks;
-pub use crate::client::{Parcel, take_frame};
+pub use crate::client::{SocketInput, take_frame};
 pub use crate::drills::Drill;
 pub use crate::faults::Fault;
 pub use crate::features::Feature;

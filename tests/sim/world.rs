@@ -308,7 +308,7 @@ impl World {
                 ProcessEvent::Started => self.on_started(at)?,
                 ProcessEvent::Restart => self.on_restart(at),
                 ProcessEvent::Resume => self.go_on(at),
-                ProcessEvent::Shot(_) if !self.faults_are_on || self.is_in_lull() => {}
+                ProcessEvent::Shot(_) if !self.faults_are_on || self.has_write_gap() => {}
                 ProcessEvent::Shot(while_it) => self.on_shot(at, while_it),
             },
             Event::Timer(timer, setting) if setting != self.timers[&timer] => {}

@@ -59,7 +59,7 @@ pub struct Endpoint {
     pub limit_bytes: Option<usize>,
     pub input: BytesMut,
     pub has_input_ended: bool,
-    pub output: Output,
+    pub output: SendBuffer,
     pub resets_at_close: bool,
     /// The network drops all segments of this connection.
     pub is_lost: bool,
@@ -67,7 +67,7 @@ pub struct Endpoint {
 
 /// The segments that have not reached the other end yet.
 #[derive(Default)]
-pub struct Output {
+pub struct SendBuffer {
     /// Each with the earliest time of its arrival.
     pub segments: VecDeque<(Time, Segment)>,
     pub bytes: usize,
@@ -96,7 +96,7 @@ impl Endpoint {
             limit_bytes: None,
             input: BytesMut::new(),
             has_input_ended: false,
-            output: Output { silence_max: SILENCE_MAX, ..Output::default() },
+            output: SendBuffer { silence_max: SILENCE_MAX, ..SendBuffer::default() },
             resets_at_close: false,
             is_lost: false,
         }
@@ -163,7 +163,7 @@ impl Endpoint {
     }
 
     pub fn discard_output(&mut self) {
-        self.output = Output { silence_max: self.output.silence_max, ..Output::default() };
+        self.output = SendBuffer { silence_max: self.output.silence_max, ..SendBuffer::default() };
     }
 
     pub fn event(&mut self, token: Token) -> SocketEvent {

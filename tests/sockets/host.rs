@@ -15,7 +15,7 @@ use crate::endpoint::{Endpoint, State};
 use crate::{PollId, ProcessId, SharedKernel, Time};
 
 /// A call that the owner of the kernel takes part in.
-pub enum Call {
+pub enum SystemCall {
     /// Comes before a read, a write or an accept. The owner may let time pass, so that input arrives in the middle of a turn.
     Socket,
     /// The owner must return when this poll is woken, or after the timeout. The timeout is zero if the poll has events already.
@@ -31,7 +31,7 @@ pub struct Host {
     /// The source address of its connections.
     pub ip: IpAddr,
     /// The kernel is not locked during this call.
-    pub on_call: fn(Call),
+    pub on_call: fn(SystemCall),
 }
 
 impl fmt::Debug for Host {
@@ -62,10 +62,10 @@ impl Network for Host {
     }
 
     fn look_up(&self, address: &Arc<str>, on_resolved: OnResolved) {
-        (self.on_call)(Call::LookUp(Arc::clone(address), on_resolved));
+        (self.on_call)(SystemCall::LookUp(Arc::clone(address), on_resolved));
     }
 
-    fn draw_process_id(&self) -> u64 {
+    fn draw_process_nonce(&self) -> u64 {
         self.kernel.lock().random.next()
     }
 }
@@ -117,7 +117,7 @@ impl Poller for SimPoller {
         // epoll counts in milliseconds, and mio rounds up.
         let rounded = timeout.map(|timeout| Duration::from_millis(timeout.as_nanos().div_ceil(1_000_000) as u64));
         let has_events = self.host.kernel.lock().polls.has_events(self.id);
-        (self.host.on_call)(Call::Wait(if has_events { Some(Duration::ZERO) } else { rounded }));
+        (self.host.on_call)(SystemCall::Wait(if has_events { Some(Duration::ZERO) } else { rounded }));
         let mut kernel = self.host.kernel.lock();
         events.clear();
         events.extend(
@@ -142,7 +142,7 @@ impl Acceptor for SimListener {
     fn fit_buffers(&self, _: usize) {}
 
     fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
-        (self.host.on_call)(Call::Socket);
+        (self.host.on_call)(SystemCall::Socket);
         let (descriptor, remote) = self.host.kernel.lock().accept(self.descriptor)?;
         Ok((Box::new(SimSocket { host: self.host.clone(), descriptor }), remote))
     }
@@ -215,7 +215,7 @@ impl Stream for SimSocket {
 
 impl Read for SimSocket {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        (self.host.on_call)(Call::Socket);
+        (self.host.on_call)(SystemCall::Socket);
         self.host.kernel.lock().read(self.descriptor, into)
     }
 }
@@ -226,7 +226,7 @@ impl Write for SimSocket {
     }
 
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        (self.host.on_call)(Call::Socket);
+        (self.host.on_call)(SystemCall::Socket);
         self.host.kernel.lock().write(self.descriptor, slices)
     }
 

@@ -21,7 +21,7 @@ mod polls;
 #[cfg(test)]
 mod tests;
 
-pub use host::{Call, Host};
+pub use host::{Host, SystemCall};
 pub use kernel::{Kernel, Settings, SharedKernel};
 pub use polls::PollId;
 

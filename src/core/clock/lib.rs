@@ -1,7 +1,8 @@
 //! The clock of nodes and lease holders. It counts suspended time and never goes back. The loops of the threads read it, and pass the
 //! time to pure code.
 //!
-//! The event loops and the client library read every clock through this crate, so that the simulator can set the time.
+//! The event loops and the client library read the time through this crate, so that the simulator can set it. Only the probes, the
+//! metrics and the live page read the system's clock, and the simulator does not run them.
 
 #[cfg(feature = "mutants")]
 pub mod simulated;

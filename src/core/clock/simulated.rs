@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use raftkv_base::Moment;
 
 /// The date at which a simulated clock shows 0.
-const ZERO_SINCE_1970: Duration = Duration::from_secs(1_700_000_000);
+pub const ZERO_MS_SINCE_1970: u64 = 1_700_000_000_000;
 
 thread_local! {
     static NOW: Cell<Option<Moment>> = const { Cell::new(None) };
@@ -32,12 +32,12 @@ pub(crate) fn now() -> Option<Moment> {
     NOW.get()
 }
 
-/// Only the differences of instants have a meaning, so the real origin changes no run.
+/// An `Instant` needs an origin from the real clock. Callers can only subtract and compare instants, so that origin changes no run.
 pub(crate) fn instant_of(moment: Moment) -> Instant {
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
     *ORIGIN + Duration::from_nanos(moment.0)
 }
 
 pub fn date_of(moment: Moment) -> SystemTime {
-    UNIX_EPOCH + ZERO_SINCE_1970 + Duration::from_nanos(moment.0)
+    UNIX_EPOCH + Duration::from_millis(ZERO_MS_SINCE_1970) + Duration::from_nanos(moment.0)
 }

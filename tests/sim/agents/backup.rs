@@ -7,7 +7,7 @@ use raftkv_kv::Store;
 
 use super::{Behaviour, Call};
 use crate::checkers::backups::{Image, check_log_page, replay};
-use crate::network::stale_images::stale_image;
+use crate::network::stale_image_requests::stale_image;
 use crate::prelude::*;
 
 #[derive(Default)]

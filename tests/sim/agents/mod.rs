@@ -88,7 +88,7 @@ pub type Agent = Box<dyn EventHandler>;
 pub trait EventHandler {
     fn on_wake(&mut self, world: &mut World) -> Verdict;
 
-    fn on_parcel(&mut self, world: &mut World, conn: u32, parcel: &Parcel) -> Verdict;
+    fn on_input(&mut self, world: &mut World, conn: u32, received: &SocketInput) -> Verdict;
 
     fn on_node_started(&mut self, _world: &mut World, _at: usize) {}
 
@@ -179,12 +179,12 @@ impl EventHandler for FrameAgent {
         Ok(())
     }
 
-    fn on_parcel(&mut self, world: &mut World, conn: u32, parcel: &Parcel) -> Verdict {
+    fn on_input(&mut self, world: &mut World, conn: u32, received: &SocketInput) -> Verdict {
         if self.conn != Some(conn) {
             return Ok(());
         }
-        match parcel {
-            Parcel::Bytes(bytes) => self.input.extend_from_slice(bytes),
+        match received {
+            SocketInput::Bytes(bytes) => self.input.extend_from_slice(bytes),
             _ if self.call.is_some() => self.retry_later(world),
             _ => self.hang_up(world),
         }

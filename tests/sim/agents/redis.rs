@@ -2,7 +2,7 @@
 //!
 //! A reply names no revision. So the agent looks for the earliest revision at which the model gives that reply, after the connection's
 //! previous command. These agents send at the same moments. So their scripts see each other's pending effects, and their plain writes
-//! make scripts fail.
+//! make scripts fail. The scripts are no Lua, but lists of commands for `node::scripts::NoLua`.
 
 use super::{AGENTS_USER, AnswerKind, Call, EventHandler, FIRST_AGENT};
 use crate::checkers::order::Order;
@@ -204,9 +204,9 @@ impl EventHandler for RedisClient {
         Ok(())
     }
 
-    fn on_parcel(&mut self, world: &mut World, conn: u32, parcel: &Parcel) -> Verdict {
+    fn on_input(&mut self, world: &mut World, conn: u32, received: &SocketInput) -> Verdict {
         let Some(connection) = self.connection.as_mut().filter(|open| open.conn == conn) else { return Ok(()) };
-        let Parcel::Bytes(bytes) = parcel else {
+        let SocketInput::Bytes(bytes) = received else {
             world.close_to_server(conn);
             self.connection = None;
             return Ok(());

@@ -1,4 +1,5 @@
 //! An agent that keeps its lease alive at the leader for as long as it can. `checkers::holders` says when it must succeed.
+//! It sends single frames, because that checker needs each keep-alive's node and time, which `HeldLease` hides.
 
 use super::{Behaviour, Call};
 use crate::prelude::*;

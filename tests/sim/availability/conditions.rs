@@ -2,7 +2,7 @@
 //!
 //! The facts come from the simulated world. A node's own report counts only after damage, where it tells whether the repair is complete.
 
-use crate::bounds::{QUICK_AFTER, SHORTAGE_AFTERMATH, SLOW_DISK_STALL};
+use crate::bounds::{QUICK_AFTER, SHORTAGE_AFTERMATH, SLOW_DISK_STALL, timer_max};
 use crate::prelude::*;
 
 #[derive(Clone, Default)]
@@ -39,7 +39,7 @@ impl NodeFitness {
     /// Whether the node must have noticed the stall of its disk at `time`. With a quick disk, that takes `usual` on its clock.
     pub(super) fn has_noticed_stall(&self, time: Time, usual: Time) -> bool {
         let threshold = if self.is_disk_quick { usual } else { SLOW_DISK_STALL };
-        self.stalled_since.is_some_and(|since| since + threshold * 11 / 10 + SECOND / 4 < time)
+        self.stalled_since.is_some_and(|since| since + timer_max(threshold) < time)
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A disk with a little space may take some writes, so the simulator can't predict whether the cluster can write. It asks the probe.
 
-use crate::bounds::{REPORT_LIFETIME, SHORTAGE_AFTERMATH};
+use crate::bounds::{OUTAGE_NOTICED_AFTER, REPORT_LIFETIME, SHORTAGE_AFTERMATH};
 use crate::prelude::*;
 
 #[derive(Default)]
@@ -27,7 +27,7 @@ impl FullDisks {
     }
 
     pub(super) fn on_check(&mut self, began_at: Time, now: Time, has_failed: bool) {
-        if let Some(outage) = self.outage.as_mut().filter(|outage| outage.began_at + SECOND < began_at) {
+        if let Some(outage) = self.outage.as_mut().filter(|outage| outage.began_at + OUTAGE_NOTICED_AFTER < began_at) {
             outage.check.get_or_insert((now, has_failed));
         }
     }

@@ -2,11 +2,11 @@
 //!
 //! The write deletes a key that never exists. Each version knows that request, and no limit on the data refuses it.
 
+use crate::bounds::PROBE_ANSWER_MAX;
 use crate::client::monitor::MONITOR;
 use crate::prelude::*;
 
 const PROBE_INTERVAL: Time = 500 * MILLI;
-const ANSWER_WITHIN: Time = 4 * SECOND;
 
 #[derive(Default)]
 pub struct Probe {
@@ -22,7 +22,7 @@ impl World {
         let is_due = sent_at.max(self.availability.gap.written_at) + PROBE_INTERVAL <= self.now;
         let Some(leader) = self.leader_slot().filter(|_| is_due && !self.is_silent_phase()) else { return };
         if let Some(conn) = conn {
-            if self.conns[conn].at == leader && self.now < sent_at + ANSWER_WITHIN {
+            if self.conns[conn].at == leader && self.now < sent_at + PROBE_ANSWER_MAX {
                 return;
             }
             self.close_to_server(conn);
@@ -33,12 +33,12 @@ impl World {
         self.availability.probe = Probe { conn: Some(conn), sent_at: self.now, input: BytesMut::new() };
     }
 
-    pub fn on_parcel_for_probe(&mut self, conn: u32, parcel: &Parcel) {
+    pub fn on_input_for_probe(&mut self, conn: u32, received: &SocketInput) {
         let probe = &mut self.availability.probe;
         if probe.conn != Some(conn) {
             return;
         }
-        if let Parcel::Bytes(bytes) = parcel {
+        if let SocketInput::Bytes(bytes) = received {
             probe.input.extend_from_slice(bytes);
             let Some((_, answer)) = take_frame(&mut probe.input) else { return };
             if answer.is_ok() {

@@ -3,7 +3,7 @@
 //! Each new fault starts the time again, and could also end a stuck state by chance. So a *lull* begins when such a quorum has not written
 //! for longer than a usual election: the present faults go on, but no further fault begins until the next write.
 
-use crate::bounds::{ELECTIONS_MAX, QUICK_DISK_STALL, RECOVERY_MAX, REPLICATION_MAX};
+use crate::bounds::{ELECTIONS_MAX, QUICK_DISK_STALL, RECOVERY_MAX, REPLICATION_MAX, timer_max};
 use crate::prelude::*;
 
 const PROPERTY: &str = "a quorum without faults writes within a bound";
@@ -34,7 +34,7 @@ pub struct WriteGap {
 }
 
 impl World {
-    pub fn is_in_lull(&self) -> bool {
+    pub fn has_write_gap(&self) -> bool {
         let gap = &self.availability.gap;
         self.plan.drill.is_none() && gap.written_at.max(gap.able_since) + self.plan.election_time() + SECOND < self.now
     }
@@ -148,7 +148,7 @@ impl World {
                 *hand_over = term.map(|term| (term, self.now));
             }
             if let Some((_, since)) = *hand_over {
-                let is_in_time = self.now <= since + self.plan.election_time() * 11 / 10 + SECOND / 4;
+                let is_in_time = self.now <= since + timer_max(self.plan.election_time());
                 ensure("a hand-over ends", is_in_time, || {
                     format!("node {} has refused writes since {} ms; {}", at + 1, since / MILLI, self.describe_nodes())
                 })?;

@@ -3,20 +3,18 @@
 //! Few lifetimes end just after a change of the leader. So this checker also compares all pairs of committed stamps, as if
 //! a lifetime lay between them. All times here come from `clock::ClockBounds::fastest`.
 
+use crate::bounds::STAMP_ROUNDING;
 use crate::model::lifetimes::Lifetimes;
 use crate::prelude::*;
 
 const PROPERTY: &str = "no key or lease ends early";
-
-/// Stamps are whole milliseconds, and the simulated clocks round too.
-const ROUNDING: Time = MILLI + MICRO;
 
 /// An answer says that a lease has the time `left`. The promise is older than the question.
 pub fn check_time_left(now: Time, left: Duration, promised_until: Time) -> Verdict {
     if promised_until == 0 {
         return Ok(());
     }
-    let is_kept = now + left.as_nanos() as Time + 2 * ROUNDING >= promised_until;
+    let is_kept = now + left.as_nanos() as Time + 2 * STAMP_ROUNDING >= promised_until;
     ensure("a lease reports at least its promised time", is_kept, || {
         format!("at {now} ns, it reports {left:?}, and was promised until {promised_until} ns")
     })
@@ -81,7 +79,7 @@ impl Early {
             self.slowest = Some((stamp, proposed));
         }
         self.stamps_checked += 1;
-        ensure("cluster time runs no faster than the fastest clock", stamp <= allowed + ROUNDING, || {
+        ensure("cluster time runs no faster than the fastest clock", stamp <= allowed + STAMP_ROUNDING, || {
             format!("the stamp {stamp_ms} of entry {index} is {} us ahead", (stamp - allowed) / MICRO)
         })
     }

@@ -1,6 +1,6 @@
 //! The clients' ends of their connections: simulated sockets, with TLS in some runs.
 //!
-//! A client sends bytes, gets [`Parcel`]s, and never waits for its socket. Chance decides how it closes a connection.
+//! A client sends bytes, gets [`SocketInput`]s, and never waits for its socket. Chance decides how it closes a connection.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -22,7 +22,7 @@ const VACANT_PORT: u16 = 9;
 
 /// The input of a client.
 #[derive(Debug)]
-pub enum Parcel {
+pub enum SocketInput {
     Bytes(Bytes),
     Closed,
 }
@@ -210,7 +210,7 @@ impl World {
         self.send_to_server(conn, &frame);
     }
 
-    /// The client gets no further parcel from this connection.
+    /// The client gets no further input from this connection.
     pub fn close_to_server(&mut self, conn: u32) {
         let close = self.random.pick(&[Close::Whole, Close::Reset, Close::Half]);
         self.conns[conn].closed.get_or_insert((self.now, close));
@@ -257,10 +257,11 @@ impl World {
             open.end = None;
         }
         open.flush();
-        let parcels = [(!input.is_empty()).then(|| Parcel::Bytes(input.freeze())), has_ended.then_some(Parcel::Closed)];
-        for parcel in parcels.into_iter().flatten() {
+        let inputs =
+            [(!input.is_empty()).then(|| SocketInput::Bytes(input.freeze())), has_ended.then_some(SocketInput::Closed)];
+        for received in inputs.into_iter().flatten() {
             if self.conns[conn].closed.is_none() {
-                self.on_parcel_for_client(conn, parcel)?;
+                self.on_input_for_client(conn, received)?;
             }
         }
         Ok(())

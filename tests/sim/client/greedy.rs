@@ -121,8 +121,9 @@ impl World {
         }
     }
 
-    pub(super) fn on_parcel_for_greedy(&mut self, conn: u32, parcel: &Parcel) -> Verdict {
-        let (Some(mut connection), Parcel::Bytes(bytes)) = (self.greedy.connections.remove(&conn), parcel) else {
+    pub(super) fn on_input_for_greedy(&mut self, conn: u32, received: &SocketInput) -> Verdict {
+        let (Some(mut connection), SocketInput::Bytes(bytes)) = (self.greedy.connections.remove(&conn), received)
+        else {
             return Ok(());
         };
         connection.input.extend_from_slice(bytes);

@@ -15,7 +15,7 @@ mod resends;
 use linearizability::{self as history, Id};
 use raftkv_api::{Applied, ReadBy, Written};
 
-pub use self::connections::{Connections, Parcel};
+pub use self::connections::{Connections, SocketInput};
 pub use self::encoding::take_frame;
 use self::extended::is_extended;
 pub use self::refusals::is_about_cluster;
@@ -306,27 +306,27 @@ impl World {
         Ok(())
     }
 
-    pub fn on_parcel_for_client(&mut self, conn: u32, parcel: Parcel) -> Verdict {
+    pub fn on_input_for_client(&mut self, conn: u32, received: SocketInput) -> Verdict {
         let who = self.conns[conn].client;
         if who == greedy::GREEDY_CLIENT {
-            return self.on_parcel_for_greedy(conn, &parcel);
+            return self.on_input_for_greedy(conn, &received);
         }
         if who == monitor::MONITOR {
-            return self.on_parcel_for_monitor(conn, &parcel);
+            return self.on_input_for_monitor(conn, &received);
         }
         if let Some(agent) = who.checked_sub(FIRST_AGENT) {
-            return self.with_agent(agent, |agent, world| agent.on_parcel(world, conn, &parcel));
+            return self.with_agent(agent, |agent, world| agent.on_input(world, conn, &received));
         }
         if let Some(asker) = who.checked_sub(self.clients.len()) {
-            self.on_parcel_for_asker(asker, conn, &parcel);
+            self.on_input_for_asker(asker, conn, &received);
             return Ok(());
         }
         if self.clients[who].conn != Some(conn) {
             return Ok(());
         }
-        match parcel {
-            Parcel::Closed => self.hang_up(who),
-            Parcel::Bytes(bytes) => {
+        match received {
+            SocketInput::Closed => self.hang_up(who),
+            SocketInput::Bytes(bytes) => {
                 self.clients[who].input.extend_from_slice(&bytes);
                 while self.clients[who].conn == Some(conn)
                     && let Some((number, answer)) = self.clients[who].take_answer()

@@ -8,6 +8,7 @@ use raftkv_health::stop_safety::add_own_problem;
 
 use crate::agents::FIRST_AGENT;
 use crate::availability::RoundStart;
+use crate::bounds::STATUS_ANSWER_MAX;
 use crate::prelude::*;
 
 /// Its number among the owners of connections.
@@ -15,7 +16,6 @@ pub const MONITOR: usize = FIRST_AGENT - 2;
 
 /// The answers keep this order, and the last one may wait for a hanging disk.
 const QUESTIONS: [Request; 3] = [Request::Status, Request::Members, Request::Storage];
-const ANSWERS_WITHIN: Time = 2 * SECOND;
 const PAUSE_DURING_FAULTS: Time = 4 * SECOND;
 /// The verdicts matter most while a voter has a fault.
 const PAUSE_WITH_UNFIT_VOTER: Time = 1500 * MILLI;
@@ -133,7 +133,7 @@ impl World {
             let id = Some(self.nodes[at].id);
             self.monitor.nodes.push(NodeAnswers { id, conn, unanswered: QUESTIONS.len(), ..NodeAnswers::default() });
         }
-        self.set_timer(Timer::Monitor, ANSWERS_WITHIN);
+        self.set_timer(Timer::Monitor, STATUS_ANSWER_MAX);
         Ok(())
     }
 
@@ -144,12 +144,12 @@ impl World {
         slots.filter(|at| self.second_process_of() != Some(*at)).map(|at| self.process_in(at)).collect()
     }
 
-    pub(super) fn on_parcel_for_monitor(&mut self, conn: u32, parcel: &Parcel) -> Verdict {
+    pub(super) fn on_input_for_monitor(&mut self, conn: u32, received: &SocketInput) -> Verdict {
         let Some(node) = self.monitor.nodes.iter_mut().find(|node| node.conn == conn && node.unanswered > 0) else {
-            self.on_parcel_for_probe(conn, parcel);
+            self.on_input_for_probe(conn, received);
             return Ok(());
         };
-        if let Parcel::Bytes(bytes) = parcel {
+        if let SocketInput::Bytes(bytes) = received {
             node.input.extend_from_slice(bytes);
             node.take_answers();
         } else {

@@ -21,12 +21,10 @@ use raftkv_api::MemberChange;
 use raftkv_base::limits::{CLUSTER_MEMBERS_MAX, MEMBER_CHANGES_LEVEL};
 use raftkv_health::{DirectoryAdvice, Problem, ProblemKind};
 
+use crate::bounds::STEP_SETTLES_WITHIN;
 use crate::client::monitor::Findings;
 use crate::prelude::*;
 use crate::rejoins::Standing;
-
-/// The operator leaves the nodes this time after each step, so that it acts on no passing state.
-const PATIENCE: Time = 4 * SECOND;
 
 #[derive(Clone, Copy, Debug)]
 enum NextStep {
@@ -43,7 +41,7 @@ enum NextStep {
 impl World {
     pub(super) fn take_next_steps(&mut self, findings: &Findings) {
         self.continue_replacements();
-        if self.now < self.healing.stepped_at + PATIENCE {
+        if self.now < self.healing.stepped_at + STEP_SETTLES_WITHIN {
             return;
         }
         for fault in &findings.faults {

@@ -4,7 +4,7 @@
 
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
 
-use crate::bounds::{ANSWER_MAX, JOB_PAUSE_MAX, JOBS_END_MAX, WRITE_DELAY_MAX};
+use crate::bounds::{ANSWER_MAX, JOB_PAUSE_MAX, JOBS_END_MAX, WRITE_DELAY_MAX, write_max};
 use crate::client::greedy::Burst;
 use crate::prelude::*;
 
@@ -110,7 +110,7 @@ impl World {
         }
         self.network.follow_plan(plan);
         let trip = plan.network.delay.high + plan.distant.map_or(0, |distant| distant.delay);
-        let bound = WRITE_DELAY_MAX + 12 * trip + 4 * plan.delays.persist.high;
+        let bound = write_max(trip, plan.delays.persist.high);
         self.run_for(SECOND)?;
         let (Some(at), elections) = (self.leader_slot(), self.checks.leaders.count()) else { return excuse(QUICK) };
         let mut interval = bound / 4;

@@ -92,7 +92,7 @@ impl World {
     }
 
     fn strike(&mut self, nemesis: Nemesis) {
-        if self.is_in_lull() {
+        if self.has_write_gap() {
             return;
         }
         let number = nemesis as u64;

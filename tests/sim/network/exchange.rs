@@ -8,9 +8,9 @@ use raftkv_workers::consensus::ConsensusEvent;
 use raftkv_workers::event_sink::EventSink;
 
 use super::dialing::LookUp;
-use super::loop_thread::Output;
+use super::loop_thread::FromLoop;
 use super::shown::Shown;
-use super::stale_images::restore_staleness;
+use super::stale_image_requests::restore_staleness;
 use super::{NodeNet, OWN_PORT};
 use crate::bounds::PAUSE_AFTERMATH;
 use crate::checkers::memory;
@@ -75,7 +75,9 @@ impl World {
             }
         }
         self.disturb_messages(at, events);
-        self.net(at).into_iter().for_each(|net| net.mailboxes.send_all(events));
+        if let Some(net) = self.net(at) {
+            net.mailboxes.send_all(events);
+        }
         Ok(())
     }
 
@@ -117,27 +119,29 @@ impl World {
 
     // ---- from the loops ------------------------------------------------------------------------------------
 
-    pub(super) fn take_outputs(&mut self, process: ProcessId, outputs: &mut Vec<Output>) -> Verdict {
+    pub(super) fn take_outputs(&mut self, process: ProcessId, outputs: &mut Vec<FromLoop>) -> Verdict {
         let at = process.at;
-        let has_delivered = outputs.iter().any(|output| matches!(output, Output::Delivered(_)));
+        let has_delivered = outputs.iter().any(|output| matches!(output, FromLoop::Delivered(_)));
         for output in outputs.drain(..) {
             match output {
-                Output::Failed(violation) => return Err(violation),
+                FromLoop::Failed(violation) => return Err(violation),
                 // After a clean stop, the loops outlive consensus.
                 _ if process != self.process_in(at) => {}
-                Output::Delivered(event) => self.deliver(at, event)?,
-                Output::LookUp(address, on_resolved) => self.begin_look_up(LookUp { at, address, on_resolved }),
-                Output::Accepted(remote, address) => {
+                FromLoop::Delivered(event) => self.deliver(at, event)?,
+                FromLoop::LookUp(address, on_resolved) => self.begin_look_up(LookUp { at, address, on_resolved }),
+                FromLoop::Accepted(remote, address) => {
                     let conn = self.conns.with_address(remote);
                     self.observed(at).conns.extend(conn.map(|conn| (address, conn)));
                 }
-                Output::WriteSubmitted(address, sequence) => self.observed(at).shares.on_submitted(address, sequence),
-                Output::Counted(fault) => self.tally.count(fault),
-                Output::PortDrained => self.on_port_drained(at),
-                Output::TurnEnded(load) if load.requests > self.plan.requests_max / self.plan.net_threads as usize => {
+                FromLoop::WriteSubmitted(address, sequence) => self.observed(at).shares.on_submitted(address, sequence),
+                FromLoop::Counted(fault) => self.tally.count(fault),
+                FromLoop::PortDrained => self.on_port_drained(at),
+                FromLoop::TurnEnded(load)
+                    if load.requests > self.plan.requests_max / self.plan.net_threads as usize =>
+                {
                     self.check_requests(at)?
                 }
-                Output::TurnEnded(_) | Output::ConsensusWoken => {}
+                FromLoop::TurnEnded(_) | FromLoop::ConsensusWoken => {}
             }
         }
         if has_delivered {

@@ -1,7 +1,7 @@
 //! One production event loop on a simulated thread.
 //!
 //! The thread returns to the world when it waits in its poll, or when it is preempted before a call on a socket or a reading of the
-//! clock. It can't reach the world, so it leaves its [`Output`]s in a thread-local list.
+//! clock. It can't reach the world, so it leaves its [`FromLoop`]s in a thread-local list.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use raftkv_interthread::events::{Deliver, FromNet, ReplyAddress};
 use raftkv_net::inspection::{LoopStep, observe_with};
 use raftkv_net::network::OnResolved;
 use raftkv_net::{Net, NetLimits};
-use simulated_sockets::{Call, SharedKernel};
+use simulated_sockets::{SharedKernel, SystemCall};
 
 use crate::checkers::memory;
 use crate::prelude::*;
@@ -21,7 +21,7 @@ use crate::threads::{self, SimThread};
 /// A look at all connections costs about as much as a turn.
 const TURNS_PER_CHECK: u64 = 4;
 
-pub enum Output {
+pub enum FromLoop {
     Delivered(FromNet),
     ConsensusWoken,
     LookUp(Arc<str>, OnResolved),
@@ -63,7 +63,7 @@ pub struct Context {
     accepted_users: BTreeMap<RawFd, &'static str>,
     /// The working links that this turn has closed. A new list of members may need them again.
     dropped_links: Vec<(NodeId, String)>,
-    pub outputs: Vec<Output>,
+    pub outputs: Vec<FromLoop>,
     pub blocked: Blocked,
 }
 
@@ -71,12 +71,14 @@ thread_local! {
     static CONTEXT: RefCell<Context> = RefCell::default();
 }
 
-pub fn put_out(output: Output) {
+pub fn emit(output: FromLoop) {
     CONTEXT.with_borrow_mut(|context| context.outputs.push(output));
 }
 
 fn judge(verdict: Verdict) {
-    verdict.err().map(Output::Failed).into_iter().for_each(put_out);
+    if let Err(violation) = verdict {
+        emit(FromLoop::Failed(violation));
+    }
 }
 
 fn block(reason: Blocked) {
@@ -94,11 +96,11 @@ fn maybe_preempt() {
     }
 }
 
-pub fn on_call(call: Call) {
+pub fn on_call(call: SystemCall) {
     match call {
-        Call::Socket => maybe_preempt(),
-        Call::Wait(timeout) => block(Blocked::Polling(timeout)),
-        Call::LookUp(address, on_resolved) => put_out(Output::LookUp(address, on_resolved)),
+        SystemCall::Socket => maybe_preempt(),
+        SystemCall::Wait(timeout) => block(Blocked::Polling(timeout)),
+        SystemCall::LookUp(address, on_resolved) => emit(FromLoop::LookUp(address, on_resolved)),
     }
 }
 
@@ -112,18 +114,18 @@ pub struct ToWorld;
 
 impl Deliver for ToWorld {
     fn deliver(&mut self, event: FromNet) {
-        put_out(Output::Delivered(event));
+        emit(FromLoop::Delivered(event));
     }
 
     fn turn_ends(&mut self) {
-        put_out(Output::ConsensusWoken);
+        emit(FromLoop::ConsensusWoken);
     }
 }
 
 fn on_step(step: LoopStep<'_>) {
     match step {
         LoopStep::Accepted { remote, socket, address } => CONTEXT.with_borrow_mut(|context| {
-            context.outputs.push(Output::Accepted(remote, address));
+            context.outputs.push(FromLoop::Accepted(remote, address));
             context.accepted_users.extend(context.dialing_users.remove(&remote).map(|user| (socket, user)));
         }),
         LoopStep::UserAsked(socket, name) => {
@@ -131,11 +133,11 @@ fn on_step(step: LoopStep<'_>) {
         }
         LoopStep::Submitted(loop_id, id, pending) => {
             for write in pending.iter().filter(|pending| pending.request.is_write()) {
-                put_out(Output::WriteSubmitted(ReplyAddress::Connection(loop_id, id), write.sequence));
+                emit(FromLoop::WriteSubmitted(ReplyAddress::Connection(loop_id, id), write.sequence));
             }
         }
-        LoopStep::ReadByLease { is_confirmed: true } => put_out(Output::Counted(Fault::LeaseRead)),
-        LoopStep::ReadByLease { is_confirmed: false } => put_out(Output::Counted(Fault::LeaseRanOut)),
+        LoopStep::ReadByLease { is_confirmed: true } => emit(FromLoop::Counted(Fault::LeaseRead)),
+        LoopStep::ReadByLease { is_confirmed: false } => emit(FromLoop::Counted(Fault::LeaseRanOut)),
         LoopStep::MembersSet => CONTEXT.with_borrow_mut(|context| context.dropped_links.clear()),
         LoopStep::LinkDropped(peer, address) => {
             CONTEXT.with_borrow_mut(|context| context.dropped_links.push((peer, address.into())))
@@ -145,8 +147,8 @@ fn on_step(step: LoopStep<'_>) {
             let is_needless = CONTEXT.with_borrow(|context| context.dropped_links.contains(&(peer, address.into())));
             judge(ensure("a working link is not closed only to dial it again", !is_needless, || address.into()));
         }
-        LoopStep::ReadInRound => put_out(Output::Counted(Fault::ReadByLoop)),
-        LoopStep::ClosedWhileWaiting => put_out(Output::Counted(Fault::ClosedWhileWaiting)),
+        LoopStep::ReadInRound => emit(FromLoop::Counted(Fault::ReadByLoop)),
+        LoopStep::ClosedWhileWaiting => emit(FromLoop::Counted(Fault::ClosedWhileWaiting)),
         // All nodes run today's code. An older program would announce its own level, and would take a hold for the peer's level.
         LoopStep::HelloAnswered(reply) => CONTEXT.with_borrow(|context| {
             let hold = reply.from.hold.take_if(|_| context.own_level < PEER_PROTOCOL_LEVEL);
@@ -172,11 +174,11 @@ impl LoopThread {
                 }
                 let dispatcher = net.dispatcher();
                 if dispatcher.waiting().count() > 0 {
-                    put_out(Output::Counted(Fault::RequestWaited));
+                    emit(FromLoop::Counted(Fault::RequestWaited));
                 }
                 let load =
                     LoopLoad { requests: dispatcher.admission().requests(), has_backlog: !dispatcher.is_drained() };
-                put_out(Output::TurnEnded(load));
+                emit(FromLoop::TurnEnded(load));
             }
         }))
     }

@@ -56,7 +56,7 @@ impl World {
 
     fn passes(&mut self, sender: ProcessId, message: &Message) -> bool {
         let (from, to) = (sender.at, slot_of(message.to));
-        let has_faults = self.faults_are_on && !self.is_in_lull();
+        let has_faults = self.faults_are_on && !self.has_write_gap();
         let rates = if has_faults { self.plan.network } else { self.plan.network.without_faults() };
         if rates.repeat > 0 {
             self.repeat_across_terms(sender, message);

@@ -7,7 +7,7 @@
 //! | `loop_thread`, `scheduling` | one loop on a simulated thread; when it runs, and where it is preempted |
 //! | `exchange` | the events between the loops and the other threads, and what the checkers learn from them |
 //! | `paths`, `messages`, `dialing`, `moves` | the faults of paths and connections; of single messages; of names; of addresses |
-//! | `shown`, `stale_images` | events as lines of the trace; a request that no frame can express |
+//! | `shown`, `stale_image_requests` | events as lines of the trace; a request that no frame can express |
 
 mod certificates;
 mod dialing;
@@ -20,7 +20,7 @@ mod ports;
 mod scheduling;
 mod settings;
 mod shown;
-pub mod stale_images;
+pub mod stale_image_requests;
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -34,7 +34,7 @@ use self::dialing::{Dialing, LookUp};
 use self::messages::HeldMessages;
 use self::paths::Paths;
 pub use self::ports::{HTTP_PORT, NodeNet, OWN_PORT};
-use self::scheduling::Scheduler;
+use self::scheduling::LoopScheduler;
 pub use self::settings::PortSettings;
 pub use self::shown::Brief;
 use crate::prelude::*;
@@ -57,7 +57,7 @@ pub struct Network {
     pub dialing: Dialing,
     /// `None`: the run has no TLS.
     pub authority: Option<Authority>,
-    scheduler: Scheduler,
+    scheduler: LoopScheduler,
     held: HeldMessages,
     clients: ProcessId,
 }
@@ -70,7 +70,7 @@ impl Network {
             paths: Paths::new(kernel.clone(), plan.slots()),
             dialing: Dialing::new(&kernel, clients),
             authority: plan.ports.tls.map(|_| Authority::new()),
-            scheduler: Scheduler::default(),
+            scheduler: LoopScheduler::default(),
             held: HeldMessages::default(),
             clients,
             kernel,

@@ -10,7 +10,7 @@ use raftkv_threads::Spin;
 use simulated_sockets::Host;
 
 use super::exchange::Observed;
-use super::loop_thread::{self, LoopThread, Output, ToWorld};
+use super::loop_thread::{self, FromLoop, LoopThread, ToWorld};
 use super::settings::{lowered_limits, own_limits};
 use crate::prelude::*;
 
@@ -89,7 +89,7 @@ impl World {
             ListenerSettings { socket: host.listen(HTTP_PORT), tls: config.tls.clone(), pool: ConnectionPool::Clients };
         let config = NetConfig { limits: lowered_limits(port_limits(config.limits.connections_max)), ..config };
         let open = Arc::new(move |_, now| open_connection(&site, now));
-        let after_drain = Arc::new(|| loop_thread::put_out(Output::PortDrained));
+        let after_drain = Arc::new(|| loop_thread::emit(FromLoop::PortDrained));
         let shared = (own.roster(), Arc::default());
         Net::multiplexed(host, config, vec![listener], open, shared, Box::new(ToWorld), after_drain).unwrap()
     }
@@ -108,7 +108,9 @@ impl World {
 
     /// Consensus has ended. The loops write their last output, and then end too.
     pub fn stop_ports(&mut self, at: usize) {
-        self.net(at).into_iter().for_each(|net| net.mailboxes.stop_all());
+        if let Some(net) = self.net(at) {
+            net.mailboxes.stop_all();
+        }
     }
 
     /// The loops vanish, and the kernel closes their sockets.

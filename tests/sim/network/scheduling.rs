@@ -5,7 +5,7 @@
 
 use simulated_sockets::PollId;
 
-use super::loop_thread::{Blocked, Context, LoopLoad, LoopThread, Output};
+use super::loop_thread::{Blocked, Context, FromLoop, LoopLoad, LoopThread};
 use super::{HTTP_PORT, NetworkEvent};
 use crate::prelude::*;
 
@@ -18,7 +18,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
 /// The loops of all processes, by their polls.
 #[derive(Default)]
-pub struct Scheduler {
+pub struct LoopScheduler {
     loops: BTreeMap<PollId, ScheduledLoop>,
     pub(super) context: Context,
 }
@@ -46,7 +46,7 @@ enum LoopState {
     Asleep { until: Moment },
 }
 
-impl Scheduler {
+impl LoopScheduler {
     pub(super) fn add(&mut self, poll: PollId, thread: LoopThread, process: ProcessId, port: u16) {
         let added = ScheduledLoop {
             thread,
@@ -93,8 +93,9 @@ impl World {
 
     pub(super) fn on_loop_timer(&mut self, poll: PollId) -> Verdict {
         let scheduled = self.network.scheduler.loops.get_mut(&poll);
-        let is_due = scheduled.is_some_and(|scheduled| scheduled.timer.take_if(|timer| *timer == self.now).is_some());
-        if is_due { self.run_or_schedule(poll) } else { Ok(()) }
+        let Some(due) = scheduled.filter(|scheduled| scheduled.timer == Some(self.now)) else { return Ok(()) };
+        due.timer = None;
+        self.run_or_schedule(poll)
     }
 
     /// Most wakes take no time, which saves an event. The others let several sockets become ready for one turn.
@@ -130,7 +131,7 @@ impl World {
     }
 
     fn run_loop(&mut self, poll: PollId) -> Verdict {
-        let Scheduler { loops, context } = &mut self.network.scheduler;
+        let LoopScheduler { loops, context } = &mut self.network.scheduler;
         let scheduled = loops.get_mut(&poll).expect("the caller has seen the loop");
         let (process, node) = (scheduled.process, &self.nodes[scheduled.process.at]);
         let is_preempted = node.paused_until > self.now || self.random.below(self.plan.ports.turns_per_preemption) == 0;
@@ -140,7 +141,7 @@ impl World {
         context.levels.clear();
         context.levels.extend(self.nodes.iter().map(|node| node.program.level));
         let now = node.clock.now(self.now);
-        // The planted bug keeps this time in a thread-local, which all loops of the seed share.
+        // Without the guard `ClockAfterRequest`, a loop keeps this time in a thread-local, which all loops of the seed share.
         raftkv_net::mutants::begin_turn(|| *scheduled.turn_began.get_or_insert(now));
         scheduled.thread.resume(now, context);
 
@@ -187,11 +188,11 @@ impl World {
 }
 
 impl ScheduledLoop {
-    fn on_output(&mut self, output: &Output) {
+    fn on_output(&mut self, output: &FromLoop) {
         match output {
-            Output::Delivered(_) => self.owes_wake = true,
-            Output::ConsensusWoken => self.owes_wake = false,
-            Output::TurnEnded(load) => {
+            FromLoop::Delivered(_) => self.owes_wake = true,
+            FromLoop::ConsensusWoken => self.owes_wake = false,
+            FromLoop::TurnEnded(load) => {
                 self.load = *load;
                 self.turn_began = None;
             }

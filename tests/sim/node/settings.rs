@@ -15,9 +15,6 @@ use raftkv_workers::host::memory_watch::MemoryWatch;
 
 use crate::prelude::*;
 
-/// The date at which the nodes' clocks show 0, in ms since 1970.
-const CLOCK_ZERO_MS: u64 = 1_700_000_000_000;
-
 pub fn url_of(address: &str) -> Url {
     format!("http://{address}").parse().expect("each address has a host and a port")
 }
@@ -69,7 +66,7 @@ impl World {
             level: node.program.level,
             hold: self.hold_of(at, data_dir),
             request_timeout: plan.request_timeout,
-            wall_clock: |now| CLOCK_ZERO_MS + now.0 / 1_000_000,
+            wall_clock: |now| raftkv_clock::simulated::ZERO_MS_SINCE_1970 + now.0 / MILLI,
             data_bytes_max: Some(node.memory.limits().data_bytes),
             history: plan.histories[slot_of(node.id)],
             retention: plan.retention,

@@ -91,7 +91,7 @@ impl World {
         let every = self.plan.rejoins.expect("only this plan has the event").every;
         let pause = self.volumes.random.within(every / 4, 2 * every);
         self.schedule(pause, Event::Volumes(VolumeEvent::Act));
-        if self.is_in_lull() {
+        if self.has_write_gap() {
             return;
         }
         let replaced = self.slots_where(|world, at| world.standing(at) == Standing::Replaced);

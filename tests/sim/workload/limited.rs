@@ -7,7 +7,7 @@ use raftkv_api::{MemberChange, RunAdmission, SlowCommand, WriteId, WriteRun};
 
 use super::draw_ttl;
 use crate::keys::HOME;
-use crate::network::stale_images::stale_image;
+use crate::network::stale_image_requests::stale_image;
 use crate::prelude::*;
 
 impl Workload<'_> {

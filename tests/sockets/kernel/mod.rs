@@ -32,7 +32,7 @@ pub struct Settings {
     /// The size of the send buffer and of the receive buffer of a new connection.
     pub buffer_bytes: usize,
     /// One write in so many is cut at a random byte, and its parts arrive separately.
-    pub writes_per_cut: u64,
+    pub writes_per_short_write: u64,
 }
 
 /// The way from one machine to another.

@@ -1,5 +1,7 @@
-//! Shows the simulator's checkers the inside of a loop, which no socket and no channel reveals. Only the feature `mutants` compiles
-//! this file.
+//! Shows the simulator's checkers the inside of a loop, which no socket and no channel reveals.
+//!
+//! In two steps, the simulator also changes the loop's course: it names a client's user, and it rewrites the reply to a peer's handshake.
+//! So no node of a user may contain this file. Only the feature `mutants` compiles it.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -24,12 +26,15 @@ pub enum LoopStep<'a> {
     UserAsked(RawFd, &'a mut Option<String>),
     /// The requests go to the scheduler.
     Submitted(LoopId, ConnectionId, &'a [PendingRequest]),
+    /// The loop has read under the leader lease, and has then checked the clock.
     ReadByLease {
         is_confirmed: bool,
     },
+    /// The loop has answered the reads of a confirmed read round.
     ReadInRound,
     /// A connection has closed while its requests were in the fair queue.
     ClosedWhileWaiting,
+    /// Consensus has sent a new list of members.
     MembersSet,
     /// The node has chosen to close its working link to this peer, at this address.
     LinkDropped(NodeId, &'a str),

@@ -1,4 +1,5 @@
-//! The seam between the event loops and the operating system: sockets, their poll, and the look-up of names.
+//! The seam between the event loops and the operating system: sockets, their poll, the look-up of names, and the
+//! random number of a handshake.
 //!
 //! A loop reaches the network only through these traits, as storage goes only through `Disk`. A node runs on [`SystemNetwork`]. The
 //! simulator runs the same loops on `tests/sockets`, whose tests hold both implementations to the rules below.
@@ -44,7 +45,7 @@ pub trait Network: Send + Sync {
     fn look_up(&self, address: &Arc<str>, on_resolved: OnResolved);
 
     /// A number by which peers can tell this process from all others, even from one with the same settings.
-    fn draw_process_id(&self) -> u64;
+    fn draw_process_nonce(&self) -> u64;
 }
 
 /// Reports the events of the sockets of one loop. Closing a socket ends its registration.

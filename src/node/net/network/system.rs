@@ -46,7 +46,7 @@ impl Network for SystemNetwork {
     }
 
     /// The standard library gives each `RandomState` other keys, which stem from the system's entropy.
-    fn draw_process_id(&self) -> u64 {
+    fn draw_process_nonce(&self) -> u64 {
         RandomState::new().hash_one(())
     }
 }

@@ -70,7 +70,7 @@ impl Peers {
             shared: Arc::clone(&port.shared),
             redis: Arc::clone(&port.redis),
             roster: port.roster.clone(),
-            process: NonZeroU64::MIN | port.network.draw_process_id(),
+            process: NonZeroU64::MIN | port.network.draw_process_nonce(),
             seed,
         };
         Peers {

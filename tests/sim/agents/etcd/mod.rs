@@ -153,9 +153,9 @@ impl EventHandler for EtcdAgent {
         Ok(())
     }
 
-    fn on_parcel(&mut self, world: &mut World, conn: u32, parcel: &Parcel) -> Verdict {
+    fn on_input(&mut self, world: &mut World, conn: u32, received: &SocketInput) -> Verdict {
         let Some(session) = self.session.as_mut().filter(|session| session.channel.conn == conn) else { return Ok(()) };
-        let Parcel::Bytes(bytes) = parcel else {
+        let SocketInput::Bytes(bytes) = received else {
             self.hang_up(world);
             return Ok(());
         };

@@ -15,7 +15,7 @@ use crate::threads;
 const LOAD_BALANCER: &str = "any:1";
 
 #[derive(Default)]
-struct SocketInput {
+struct ReceiveBuffer {
     bytes: BytesMut,
     is_closed: bool,
 }
@@ -23,7 +23,7 @@ struct SocketInput {
 /// The connections of one process.
 #[derive(Default)]
 pub struct Sockets {
-    open: BTreeMap<u32, SocketInput>,
+    open: BTreeMap<u32, ReceiveBuffer>,
     /// When each numbered write was first sent, by the fastest clock. Its time to live counts from then.
     first_sent: BTreeMap<(SessionId, u64), Time>,
     /// The last answered request, apart from greetings.
@@ -32,10 +32,10 @@ pub struct Sockets {
 
 impl Sockets {
     /// Returns whether the process still has the connection.
-    pub fn on_parcel(&mut self, conn: u32, parcel: &Parcel) -> bool {
+    pub fn on_input(&mut self, conn: u32, received: &SocketInput) -> bool {
         let Some(input) = self.open.get_mut(&conn) else { return false };
-        match parcel {
-            Parcel::Bytes(bytes) => input.bytes.extend_from_slice(bytes),
+        match received {
+            SocketInput::Bytes(bytes) => input.bytes.extend_from_slice(bytes),
             _ => input.is_closed = true,
         }
         true
@@ -84,8 +84,11 @@ impl Dialer for SimDialer {
             return Err(ErrorKind::NetworkDown.into());
         }
         let at = with_world(|world| resolve(world, address)).ok_or(ErrorKind::ConnectionRefused)?;
-        let conn = with_process(|world, state| world.open_connection_as(FIRST_AGENT + state.who, at, self.certificate));
-        with_process(|_, state| state.sockets.open.insert(conn, SocketInput::default()));
+        let conn = with_process(|world, state| {
+            let conn = world.open_connection_as(FIRST_AGENT + state.who, at, self.certificate);
+            state.sockets.open.insert(conn, ReceiveBuffer::default());
+            conn
+        });
         Ok(Box::new(SimChannel { conn, pipeline: Pipeline::default(), calls: VecDeque::new() }))
     }
 }
@@ -97,7 +100,7 @@ struct SimChannel {
     calls: VecDeque<Call>,
 }
 
-fn has_fault(one_in: u64) -> bool {
+fn draws_fault(one_in: u64) -> bool {
     has_faults() && draw_below(one_in) == 0
 }
 
@@ -118,7 +121,7 @@ impl Channel for SimChannel {
     fn flush(&mut self, deadline: Deadline<'_>) -> io::Result<()> {
         deadline.slice()?;
         let mut bytes = self.pipeline.outgoing().split().freeze();
-        let breaks = has_fault(100);
+        let breaks = draws_fault(100);
         bytes.truncate(bytes.len() - usize::from(breaks));
         with_world(|world| world.send_to_server(self.conn, &bytes));
         if breaks { Err(ErrorKind::BrokenPipe.into()) } else { Ok(()) }
@@ -127,7 +130,7 @@ impl Channel for SimChannel {
     fn receive(&mut self, deadline: Deadline<'_>) -> io::Result<(u64, Reply)> {
         let call = self.calls.pop_front().expect("the library awaits only the answers to its requests");
         // The path drops all packets.
-        let is_silent = has_fault(if call.request.is_write() { 30 } else { 100 });
+        let is_silent = draws_fault(if call.request.is_write() { 30 } else { 100 });
         loop {
             let is_closed = with_process(|_, state| {
                 let input = state.sockets.open.get_mut(&self.conn).expect("only a drop closes the socket");
@@ -135,7 +138,7 @@ impl Channel for SimChannel {
                 input.is_closed
             });
             if !is_silent && let Some((id, reply)) = self.pipeline.take_reply().expect("a node sends intact answers") {
-                if has_fault(if call.request.is_write() { 8 } else { 30 }) {
+                if draws_fault(if call.request.is_write() { 8 } else { 30 }) {
                     return Err(ErrorKind::ConnectionReset.into());
                 }
                 if !matches!(call.request, Request::Status | Request::Login(_)) {
@@ -152,7 +155,7 @@ impl Channel for SimChannel {
     }
 
     fn is_quiet(&self) -> bool {
-        let is_quiet = |input: &SocketInput| input.bytes.is_empty() && !input.is_closed;
+        let is_quiet = |input: &ReceiveBuffer| input.bytes.is_empty() && !input.is_closed;
         threads::is_inside() && with_process(|_, state| is_quiet(&state.sockets.open[&self.conn]))
     }
 }

@@ -54,16 +54,17 @@ struct ProcessContext {
 
 thread_local! {
     /// It is set while a process resumes one of its threads.
-    static LENT: Cell<Option<(NonNull<World>, NonNull<ProcessContext>)>> = const { Cell::new(None) };
+    static RUNNING_PROCESS: Cell<Option<(NonNull<World>, NonNull<ProcessContext>)>> = const { Cell::new(None) };
 }
 
 /// Gives the running thread the world and its process. `act` must not call the library.
 #[allow(unsafe_code)]
 fn with_process<T>(act: impl FnOnce(&mut World, &mut ProcessContext) -> T) -> T {
-    let (mut world, mut state) = LENT.take().expect("a thread of a process runs, and has not borrowed the world yet");
+    let (mut world, mut state) =
+        RUNNING_PROCESS.take().expect("a thread of a process runs, and has not borrowed the world yet");
     // SAFETY: `Process::run_threads` uses neither value until the thread blocks. The empty cell prevents a second borrow, and `park`.
     let result = unsafe { act(world.as_mut(), state.as_mut()) };
-    LENT.set(Some((world, state)));
+    RUNNING_PROCESS.set(Some((world, state)));
     result
 }
 
@@ -184,9 +185,9 @@ impl Process {
         let mut position = 0;
         while let Some(thread) = self.threads.get_mut(position) {
             self.state.runs_main_thread = position == 0;
-            LENT.set(Some((NonNull::from(&mut *world), NonNull::from(&mut self.state))));
+            RUNNING_PROCESS.set(Some((NonNull::from(&mut *world), NonNull::from(&mut self.state))));
             thread.resume(now);
-            LENT.set(None);
+            RUNNING_PROCESS.set(None);
             self.threads.append(&mut self.state.spawned);
             position += 1;
         }
@@ -217,8 +218,8 @@ impl EventHandler for Process {
         self.run(world)
     }
 
-    fn on_parcel(&mut self, world: &mut World, conn: u32, parcel: &Parcel) -> Verdict {
-        if !self.state.sockets.on_parcel(conn, parcel) {
+    fn on_input(&mut self, world: &mut World, conn: u32, received: &SocketInput) -> Verdict {
+        if !self.state.sockets.on_input(conn, received) {
             return Ok(());
         }
         // The holder reads this answer just too late.
