@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use raftkv_api as api;
 use raftkv_api::{Change, ErrorCode, Outcome, Request, Watch, WatchSetCall, WatchSetPage};
-use raftkv_base::Revision;
 use raftkv_base::limits::WATCH_SET_CALL_WATCHES_MAX;
+use raftkv_base::{Revision, lowered};
 
 use super::settings::TIMEOUT_MAX;
 use super::watcher::{Backlog, POLL_WAIT};
@@ -249,7 +249,7 @@ impl WatchSet {
     /// then refuses the whole update. This function halves the update until it has found the refused watch, and ends
     /// only that watch. If the node refuses a watch that the caller is adding now, this function returns the error.
     fn send_updates(&mut self) -> Result<(), Error> {
-        let mut additions_max = WATCH_SET_CALL_WATCHES_MAX;
+        let mut additions_max = lowered!(WATCH_SET_CALL_WATCHES_MAX);
         loop {
             let update = self.next_update(additions_max);
             if update.is_poll() {
@@ -258,7 +258,7 @@ impl WatchSet {
             }
             let first_old_id = update.add.first().map(|(id, _)| *id).filter(|id| *id <= self.last_returned_id);
             match (self.send_update(&update), first_old_id) {
-                (Ok(()), _) => additions_max = WATCH_SET_CALL_WATCHES_MAX.min(2 * additions_max),
+                (Ok(()), _) => additions_max = lowered!(WATCH_SET_CALL_WATCHES_MAX).min(2 * additions_max),
                 (Err(Error::Refused(error)), Some(id)) if error.code == ErrorCode::PermissionDenied => {
                     additions_max = update.add.len().div_ceil(2);
                     if update.add.len() == 1 {
@@ -274,7 +274,7 @@ impl WatchSet {
     fn next_update(&self, additions_max: usize) -> WatchSetCall {
         let NodeCopy { request_count, last_sent_id, pending_removals, .. } = &self.node_copy;
         let unsent = self.watches.range(last_sent_id + 1..).filter(|(id, _)| !self.ended.contains(id));
-        let first_removal = pending_removals.len().saturating_sub(WATCH_SET_CALL_WATCHES_MAX);
+        let first_removal = pending_removals.len().saturating_sub(lowered!(WATCH_SET_CALL_WATCHES_MAX));
         WatchSetCall {
             number: *request_count,
             add: unsent.take(additions_max).map(|(id, watch)| (*id, watch.clone())).collect(),

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use raftkv::guard;
 
 use crate::crates::crate_folder;
+use crate::layers::files_below;
 
 const TABLE: &str = include_str!("../MUTANTS.md");
 
@@ -105,4 +106,25 @@ fn module_source(folder: &str, module: &str) -> Option<String> {
     }
     let (parent, name) = module.rsplit_once("::")?;
     module_source(folder, parent).filter(|source| source.contains(&format!("mod {name} {{")))
+}
+
+/// The first argument of each call of `lowered!` or `lowered` in `source`.
+fn lowered_names(source: &str) -> impl Iterator<Item = &str> {
+    let calls = source.split("lowered!(").skip(1).chain(source.split("lowered(").skip(1));
+    calls.filter_map(|call| call.split([',', ')']).next()).map(|name| name.trim().trim_matches('"'))
+}
+
+/// Without its row, no seed lowers a limit, and no series reports that.
+#[test]
+fn each_limit_that_the_code_lets_a_seed_lower_has_its_row() {
+    let table = include_str!("../sim/limits.rs");
+    let is_product = |file: &PathBuf| file.extension() == Some("rs".as_ref()) && !file.ends_with("lowered_limits.rs");
+    let mut names = 0;
+    for file in files_below("src".into()).into_iter().filter(is_product) {
+        for name in lowered_names(&fs::read_to_string(&file).unwrap()) {
+            assert!(table.contains(&format!("(\"{name}\",")), "{}: tests/sim/limits.rs lacks {name}", file.display());
+            names += 1;
+        }
+    }
+    assert!(names > 100, "{names}");
 }

@@ -1,6 +1,12 @@
 //! The limits that a seed may lower. A run has few keys and requests, so it would reach none of their usual values.
 //!
 //! A seed has *reached* a limit if it takes another course with the usual value. So the product needs no code that reports it.
+//!
+//! The plan draws the limits that are settings of a node. `work_bytes_min` stands in for a lower admission window, and `node::turns` ends
+//! turns of consensus early. These limits keep their values:
+//! formats, the sizes at which a node refuses a request or a peer's frame, and the windows that HTTP/2 and TCP announce.
+
+use raftkv_base::lowered_limits::lowered;
 
 use crate::prelude::*;
 
@@ -11,6 +17,9 @@ const LIMITS: &[(&str, u64, u64)] = &[
     ("SCAN_PAGE_BYTES_MAX", 64, 2000),
     ("SCAN_VISITS_MAX", 8, 64),
     ("PAST_GETS_MAX", 1, 2),
+    ("CHANGE_PAGE_BYTES_MAX", 1, 512),
+    ("range_chunk_bytes", 16, 1024),
+    ("GATHERED_BYTES_MAX", 64, 2048),
     // the work of one turn
     ("TURN_REQUESTS_MAX", 1, 8),
     ("RUN_WRITES_MAX", 2, 4),
@@ -26,6 +35,14 @@ const LIMITS: &[(&str, u64, u64)] = &[
     ("STEP_ITEMS", 8, 64),
     ("STEP_KEYS", 1, 4),
     ("DEFRAGMENTATION_STEP_RECORDS", 2, 16),
+    ("TICK_TRIMS_MAX", 1, 2),
+    ("EVICTED_VERSIONS_MAX", 64, 512),
+    ("EXPIRED_KEYS_MAX", 1, 2),
+    ("PROPOSED_BYTES_MAX", 1, 512),
+    ("JOB_SCRIPTS_MAX", 1, 4),
+    ("JOB_EFFECTS_BYTES_MAX", 1, 512),
+    ("REFILL_ENTRIES_MAX", 8, 32),
+    ("REFILL_WAITING_MAX", 8, 32),
     // the background thread
     ("FETCH_BYTES_MAX", 8192, 32_768),
     ("SNAPSHOT_CHUNK_BYTES", 4096, 16_384),
@@ -33,9 +50,24 @@ const LIMITS: &[(&str, u64, u64)] = &[
     ("SCRUB_STEP_BYTES", 16_384, 65_536),
     ("FREED_NODES_MAX", 1, 8),
     ("FREED_VERSIONS_MAX", 64, 512),
+    ("FREED_STEP_BYTES", 16_384, 65_536),
+    ("SMALL_FILES_MAX", 2, 8),
+    ("POINT_BYTES", 512, 8192),
+    ("disk_window_bytes", 4096, 16_384),
     // the memory of a port
     ("port_buffers_bytes", 1 << 20, 4 << 20),
     ("port_sockets_bytes", 65_536, 1 << 20),
+    ("UNCOUNTED_BYTES", 64, 4096),
+    ("EXPECTED_BYTES", 1024, 65_536),
+    ("SHARED_BYTES_MIN", 128, 2048),
+    ("SHARED_WEIGHT", 16_384, 262_144),
+    ("LARGE_MESSAGES_BYTES", 2048, 65_536),
+    ("CALLS_BYTES_MAX", 8192, 262_144),
+    ("CLIENT_RESERVE_BYTES", 32_768, 131_072),
+    ("UNAPPLIED_COPIES_BYTES_MAX", 1, 4096),
+    ("HTTP_ANSWER_ROOM_BYTES", 4096, 262_144),
+    ("GRPC_CONNECTION_BYTES_MAX", 512, 16_384),
+    ("SCARCE_UNSENT_BYTES_MAX", 256, 4096),
     // the ports
     ("read_chunk_bytes", 64, 1024),
     ("encoded_bytes_target", 16, 1024),
@@ -54,6 +86,21 @@ const LIMITS: &[(&str, u64, u64)] = &[
     ("MODERATE_ANSWER_BYTES", 8192, 16_384),
     ("SMALL_CLIENT_BYTES", 1024, 8192),
     ("SMALL_REQUESTS_BYTES_MIN", 512, 2048),
+    ("link_chunk_bytes", 256, 4096),
+    ("WINDOW_MAX", 262_144, 524_288),
+    ("CALLS_QUANTUM", 1024, 16_384),
+    ("waiting_quantum", 256, 4096),
+    ("BACKLOG_WEIGHT", 2048, 8192),
+    ("KNOWN_CALLERS_MAX", 1, 2),
+    // Redis
+    ("RESP_MERGED_SETS_MAX", 1, 4),
+    ("STRICT_WRITING_BYTES_MAX", 1, 512),
+    ("PERIOD_WORK_BYTES_MAX", 1, 1024),
+    ("PART_KEYS_MAX", 1, 2),
+    ("RESP_CURSORS_BYTES_MAX", 256, 1024),
+    ("RESP_SCRIPTS_BYTES_MAX", 256, 1024),
+    ("WAITING_BYTES_MAX", 256, 4096),
+    ("UNREAD_BYTES_MAX", 256, 4096),
     // watches
     ("shared_pages_bytes", 1, 4096),
     ("TURN_WATCHES_MAX", 1, 2),
@@ -61,6 +108,14 @@ const LIMITS: &[(&str, u64, u64)] = &[
     ("KEEPING_CHANGES_MAX", 1, 4),
     ("KEPT_MATCHES_MAX", 1, 2),
     ("RESTORED_RANGES_MAX", 1, 2),
+    ("COMPARED_RANGES_MAX", 1, 2),
+    ("FEW_MAX", 1, 2),
+    ("RESUMED_POLLS_MAX", 1, 2),
+    ("IDLE_SETS_MAX", 1, 2),
+    ("LAGGING_GROUPS_MAX", 2, 4),
+    ("watch_quantum_bytes", 1, 4096),
+    ("watch_sets_bytes", 65_536, 262_144),
+    ("WATCH_SET_CALL_WATCHES_MAX", 1, 2),
     // HTTP and etcd
     ("slice_visits_max", 2, 32),
     ("SMALL_LIST_BYTES", 1, 16),
@@ -73,6 +128,12 @@ const LIMITS: &[(&str, u64, u64)] = &[
     ("RUN_STEPS_MAX", 1, 4),
     ("TURN_STEPS_MAX", 1, 2),
     ("TURN_CALLS_MAX", 1, 2),
+    ("TURN_BYTES_MAX", 256, 8192),
+    ("QUEUED_FRAMES_MAX", 4, 16),
+    ("stream_quantum_bytes", 1, 1024),
+    ("KEEP_ALIVES_AT_ONCE_MAX", 1, 2),
+    ("UNRESPONDED_MAX", 8, 16),
+    ("returning_calls_max", 1, 2),
 ];
 
 pub type Limits = Vec<(&'static str, u64)>;
@@ -97,15 +158,17 @@ pub fn names() -> impl Iterator<Item = &'static str> {
     LIMITS.iter().map(|(name, ..)| *name)
 }
 
-pub fn cuts_pages(name: &str) -> bool {
-    matches!(name, "listing_bytes_max" | "SCAN_PAGE_BYTES_MAX")
+/// Whether the running seed lets a page end before its number of keys.
+pub fn cuts_pages() -> bool {
+    ["listing_bytes_max", "SCAN_PAGE_BYTES_MAX"].iter().any(|name| lowered(name, u64::MAX) < u64::MAX)
 }
 
-/// A page may end early, if it has a key and says that more follow. Lowers the limit of `request` to such a page, so that the model
-/// can judge it. Returns whether the page has ended early.
-pub fn fit_to_page(request: &mut Request, outcome: &Outcome) -> bool {
+/// In such a seed, a page may end early if it has a key and says that more follow. Returns the read that asks for just this page, so that
+/// the model can judge it. `None`: the page has not ended early.
+pub fn read_of_cut_page(read: &Request, outcome: &Outcome) -> Option<Request> {
     let is_early = |count: u64, limit: u64| count > 0 && (limit == 0 || count < limit);
-    match (request, outcome) {
+    let mut read = read.clone();
+    match (&mut read, outcome) {
         (Request::List { limit, .. }, Outcome::Keys { keys, more: true, .. }) if (1..*limit).contains(&keys.len()) => {
             *limit = keys.len()
         }
@@ -114,7 +177,12 @@ pub fn fit_to_page(request: &mut Request, outcome: &Outcome) -> bool {
         {
             scan.limit = page.count
         }
-        _ => return false,
+        _ => return None,
     }
-    true
+    cuts_pages().then_some(read)
+}
+
+/// In such a seed, a listing without a limit may not fit into its answer.
+pub fn is_too_large(read: &Request, answer: &Answer) -> bool {
+    *answer == Err(ErrorCode::ResultTooLarge) && matches!(read, Request::List { limit: 0, .. }) && cuts_pages()
 }

@@ -139,7 +139,7 @@ impl<'a> View<'a> {
                 return Ok(ChangePage::new(changes, revision, Bytes::new()));
             }
             // Clients and peers of all versions refuse a page with more changes.
-            if bytes >= CHANGE_PAGE_BYTES_MAX || changes.len() == CHANGE_PAGE_CHANGES_MAX {
+            if bytes >= lowered!(CHANGE_PAGE_BYTES_MAX) || changes.len() == CHANGE_PAGE_CHANGES_MAX {
                 return Ok(ChangePage::new(changes, revision, Bytes::copy_from_slice(key)));
             }
             let previous = previous.filter(|_| watch.with_previous);

@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use raftkv_api::KeyRange;
-use raftkv_base::Revision;
+use raftkv_base::{Revision, lowered};
 
 /// [`RangeIndex::take_matching`] compares this many ranges, and takes all further ones. Comparing each with every changed key could stall
 /// consensus, and the later search of the history is bounded for each turn.
@@ -69,7 +69,7 @@ impl<Id: Copy + Ord> Filed<Id> {
     fn shrink(&mut self, stem: &[u8]) {
         let Filed::Many(ranges) = self else { return };
         let pairs = || ranges.iter().flat_map(|(range, ids)| ids.iter().map(move |(id, times)| (range, *id, *times)));
-        if pairs().nth(FEW_MAX).is_some() {
+        if pairs().nth(lowered!(FEW_MAX)).is_some() {
             return;
         }
         let few: Box<[_]> = pairs().map(|(range, id, times)| (range.clone(), id, times)).collect();
@@ -199,7 +199,7 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
         self.stems_of(key).any(|stem| {
             let filed = &self.stems[stem];
             compared += filed.len();
-            compared > COMPARED_RANGES_MAX || filed.holds(stem, key)
+            compared > lowered!(COMPARED_RANGES_MAX) || filed.holds(stem, key)
         })
     }
 
@@ -231,7 +231,7 @@ impl<Id: Copy + Ord> RangeIndex<Id> {
         for stem in self.stems_of(key).collect::<Vec<_>>() {
             let filed = self.stems.get_mut(stem).expect("the stem was found");
             compared += filed.len();
-            let takes_all = compared > COMPARED_RANGES_MAX;
+            let takes_all = compared > lowered!(COMPARED_RANGES_MAX);
             if !takes_all && !filed.holds(stem, key) {
                 continue;
             }

@@ -244,7 +244,7 @@ impl SetIndex {
     fn on_change(&mut self, key: &[u8], revision: Revision) -> bool {
         let mut matches = SmallVec::<[SetId; KEPT_MATCHES_MAX]>::new();
         let compared = self.ranges.for_each_matching(key, |id| matches.push(id));
-        if matches.len() > lowered!(KEPT_MATCHES_MAX) || compared > COMPARED_RANGES_MAX {
+        if matches.len() > lowered!(KEPT_MATCHES_MAX) || compared > lowered!(COMPARED_RANGES_MAX) {
             return self.take_ranges(key, revision);
         }
         for id in matches {

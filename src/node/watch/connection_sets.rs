@@ -265,7 +265,7 @@ impl OpenSet {
 
     fn check_limits(&self, call: &WatchSetCall, view: View<'_>) -> Result<(), Error> {
         let is_old = |(_, watch): &(u64, Watch)| watch.from.is_some_and(|from| from <= view.revision());
-        if self.set.lagging_groups() >= LAGGING_GROUPS_MAX && call.add.iter().any(is_old) {
+        if self.set.lagging_groups() >= lowered!(LAGGING_GROUPS_MAX) && call.add.iter().any(is_old) {
             let message =
                 "too many watches of this set still catch up; read their events before you add another old one";
             return Err(Error::new(ErrorCode::Busy, message));

@@ -279,7 +279,7 @@ impl WatchEngine {
         self.retry_at = None;
         self.polls.end_overdue(now);
         if budget.page_bytes_max == usize::MAX && self.awaits_memory() {
-            self.polls.resume_postponed(RESUMED_POLLS_MAX);
+            self.polls.resume_postponed(lowered!(RESUMED_POLLS_MAX));
         }
         self.free_memory(now);
         if self.needs_state() {

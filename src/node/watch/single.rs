@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::{KeyRange, SetId};
-use raftkv_base::Moment;
+use raftkv_base::{Moment, lowered};
 use raftkv_interthread::watch_index::{RegisteredSet, WatchIndex};
 
 /// The longest time for which an idle set stays registered.
@@ -85,7 +85,9 @@ impl SingleWatches {
     /// Drops the idle sets whose time is over. Also drops the oldest idle sets while their number exceeds
     /// [`IDLE_SETS_MAX`].
     pub fn free_idle(&mut self, now: Moment) {
-        while let Some(&(_, id)) = self.idle.front().filter(|(at, _)| *at <= now || self.idle.len() > IDLE_SETS_MAX) {
+        while let Some(&(_, id)) =
+            self.idle.front().filter(|(at, _)| *at <= now || self.idle.len() > lowered!(IDLE_SETS_MAX))
+        {
             self.idle.pop_front();
             let set = self.sets.get_mut(&id).expect("only this function removes sets");
             set.is_listed_as_idle = false;

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use raftkv_api::access::UserId;
+use raftkv_base::lowered;
 use raftkv_interthread::events::Requester;
 use raftkv_interthread::fair_queue::{FairQueue, Flow};
 use raftkv_kv::View;
@@ -106,7 +107,7 @@ impl<T> WorkQueue<T> {
 
     fn pop_from_backlog(&mut self) -> Option<T> {
         if let Some(quantum) = &mut self.current
-            && (quantum.cost_bytes < QUANTUM_BYTES || self.clients.is_empty())
+            && (quantum.cost_bytes < lowered!("watch_quantum_bytes", QUANTUM_BYTES) || self.clients.is_empty())
             && let Some(item) = quantum.items.pop_front()
         {
             return Some(item);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftkv_api::access::Caller;
 use raftkv_api::{ErrorCode, Instruction, InstructionResult, LeaseCommand, LeaseResult, Outcome, Request};
 use raftkv_base::limits::TTL_MAX;
-use raftkv_base::{LeaseId, Revision, whole_ms};
+use raftkv_base::{LeaseId, Revision, lowered, whole_ms};
 use raftkv_kv::View;
 
 use crate::access::ReadNeeds;
@@ -84,7 +84,7 @@ fn on_revoked(answer: Answer, cx: &mut Context<'_>) -> StepResult {
 /// Serves a stream of keep-alives. The call sends the waiting keep-alives to the node together, so that they share a
 /// confirmation or a log entry.
 pub(crate) fn keep_alive(cx: &mut Context<'_>) -> StepResult {
-    let requests = take_keep_alives(KEEP_ALIVES_AT_ONCE_MAX, cx)?;
+    let requests = take_keep_alives(lowered!(KEEP_ALIVES_AT_ONCE_MAX), cx)?;
     if requests.is_empty() {
         return if cx.call.has_input_ended { Ok(HandlerStep::Done) } else { wait(WakeOn::Input, keep_alive) };
     }

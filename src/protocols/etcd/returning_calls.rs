@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_base::Moment;
+use raftkv_base::{Moment, lowered};
 
 use crate::methods::Method;
 
@@ -77,7 +77,7 @@ impl ReturningCalls {
         let own_key = CallKey { connection, method: method.index(), fingerprint, deadline };
         let (key, first) = match self.find(own_key, now) {
             Some((key, sightings)) => (key, sightings.first),
-            None if self.calls.len() >= CALLS_MAX => return false,
+            None if self.calls.len() >= lowered!("returning_calls_max", CALLS_MAX) => return false,
             None => (own_key, now),
         };
         let age = now.since(first);

@@ -295,7 +295,7 @@ impl HttpExchange {
         let others_bytes = site.reserved_answer_bytes.load(Relaxed);
         let is_only_write = others_bytes == 0;
         let fits = is_only_write
-            || others_bytes + wanted_bytes <= HTTP_ANSWER_ROOM_BYTES.min(context.port.memory.budget_bytes);
+            || others_bytes + wanted_bytes <= lowered!(HTTP_ANSWER_ROOM_BYTES).min(context.port.memory.budget_bytes);
         // Most answers are far below their bound, so the write does not wait behind large reads.
         if wanted_bytes > lowered!(SMALL_ANSWER_BYTES)
             && !(fits && context.request_memory(AnswerKind::Read, wanted_bytes.min(lowered!(MODERATE_ANSWER_BYTES))))

@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use raftkv_base::lowered;
 use raftkv_interthread::subscribers::SubscriberInterest;
 
 use crate::pubsub::channels::Channels;
@@ -37,7 +38,7 @@ impl SharedRedis {
             *counting = (unix_ms / PERIOD_MS, 0);
         }
         counting.1 += channels.counting_bytes(channel);
-        if counting.1 <= PERIOD_WORK_BYTES_MAX {
+        if counting.1 <= lowered!(PERIOD_WORK_BYTES_MAX) {
             channels.receivers(channel)
         } else {
             channels.receivers_by_name(channel)

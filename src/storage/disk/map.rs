@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_base::{EntryId, LogIndex, Term};
+use raftkv_base::{EntryId, LogIndex, Term, lowered};
 use raftkv_raft::MissingEntry;
 
 use super::record::{BatchSummary, EntryRange};
@@ -279,7 +279,7 @@ impl LogMap {
         let new_segment = self.extend(&location, written, location.batch);
         self.end = EntryId { index: written.run.last(), term: written.run.term };
         self.bytes_since_point += location.extent;
-        if replaces || new_segment || self.points.is_empty() || self.bytes_since_point >= POINT_BYTES {
+        if replaces || new_segment || self.points.is_empty() || self.bytes_since_point >= lowered!(POINT_BYTES) {
             self.points.push(Point { location, lowest });
             self.bytes_since_point = 0;
         }

@@ -12,6 +12,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
+use raftkv_base::lowered;
+
 use super::disk::{Disk, is_full, remove_if_there};
 use super::reuse::{Spare, SpareSegments};
 use super::segment::sequence_of_path;
@@ -88,7 +90,7 @@ impl ObsoleteFiles {
         if !self.has_space()? {
             return self.remove_all();
         }
-        if self.disk.shrink(name, FREED_STEP_BYTES)? { Ok(()) } else { self.remove_first() }
+        if self.disk.shrink(name, lowered!(FREED_STEP_BYTES))? { Ok(()) } else { self.remove_first() }
     }
 
     /// Frees all space at once.

@@ -5,6 +5,8 @@
 
 use std::io;
 
+use raftkv_base::lowered;
+
 use super::disk::DiskFile;
 use super::sector::SECTOR_BYTES;
 use super::segment::Segment;
@@ -62,7 +64,7 @@ impl Window {
     pub fn get(&mut self, offset: u64, length: usize) -> io::Result<&[u8]> {
         assert!(offset + length as u64 <= self.end, "{length} bytes at {offset} pass the end at {}", self.end);
         if offset < self.start || offset + length as u64 > self.start + self.bytes.len() as u64 {
-            let wanted = (length.max(WINDOW_BYTES) as u64).min(self.end - offset);
+            let wanted = (length.max(lowered!("disk_window_bytes", WINDOW_BYTES)) as u64).min(self.end - offset);
             // The old content is overwritten, so nothing needs to be zeroed first.
             self.bytes.resize(usize::try_from(wanted).expect("a window is bounded"), 0);
             self.start = offset;

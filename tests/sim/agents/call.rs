@@ -137,16 +137,11 @@ impl Call {
     fn check_read(&self, world: &mut World, answer: &Answer) -> Verdict {
         let revision = answer.as_ref().ok().and_then(revision_of).unwrap_or_default();
         self.check_allowed(world, revision)?;
-        let mut request = self.request.clone();
-        if world.plan.limits.iter().any(|(name, _)| crate::limits::cuts_pages(name)) {
-            if let Ok(outcome) = answer {
-                crate::limits::fit_to_page(&mut request, outcome);
-            } else if *answer == Err(ErrorCode::ResultTooLarge) && matches!(request, Request::List { limit: 0, .. }) {
-                return Ok(());
-            }
+        if crate::limits::is_too_large(&self.request, answer) {
+            return Ok(());
         }
         let checks = &mut world.checks;
-        match (&request, answer) {
+        match (&self.request, answer) {
             // The agent checks the pages of its watch.
             (Request::Changes(_), Ok(Outcome::Changes { .. }) | Err(ErrorCode::RevisionCompacted)) => return Ok(()),
             (request, _) if asked_revision(request).is_some() => {

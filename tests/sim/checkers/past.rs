@@ -103,7 +103,7 @@ impl Past {
                 // A plain get needs no history for a value that has not changed since.
                 let is_kept = matches!(request, Request::Get { .. })
                     || at >= model.oldest_at(Revision(floor.0.saturating_sub(1)));
-                is_kept && at <= model.revision() && *outcome == model.read(request, at)
+                is_kept && at <= model.revision() && model.gives(request, at, outcome)
             }
             Err(ErrorCode::RevisionCompacted) if (oldest..self.oldest_on(model, route)).contains(&at) => {
                 return excuse(PROPERTY);

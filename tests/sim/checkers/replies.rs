@@ -63,7 +63,7 @@ impl Replies {
                 logged.is_some_and(|found| *found == (operation.clone(), Written::Deleted { existed: *existed }))
             }
             (Request::Write(_), _) => false,
-            (read, _) => *outcome == model.read(read, revision),
+            (read, _) => model.gives(read, revision, outcome),
         };
         ensure(PROPERTY, holds, || {
             format!("{asked:?} was answered {outcome:?}; at that revision the log has {logged:?}")

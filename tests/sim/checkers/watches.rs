@@ -16,18 +16,20 @@ pub struct Delivery {
     rest: Watch,
     /// A set does not tell where a watch from now has begun. It may have skipped the revisions before this one.
     latest_start: Revision,
+    /// The first changes of a revision within which the last page has ended.
+    unfinished: Vec<Change>,
 }
 
 impl Delivery {
     pub fn new(watch: Watch) -> Delivery {
-        Delivery { rest: watch, latest_start: Revision::ZERO }
+        Delivery { rest: watch, latest_start: Revision::ZERO, unfinished: Vec::new() }
     }
 
     /// For a watch that a set has just added. `floor`: the highest revision that any client knew before.
     pub fn begun_after(mut watch: Watch, floor: Revision, model: &Model) -> Delivery {
         let latest_start = watch.from.unwrap_or(model.revision().next());
         watch.from.get_or_insert(floor.next());
-        Delivery { rest: watch, latest_start }
+        Delivery { latest_start, ..Delivery::new(watch) }
     }
 
     /// A set has delivered the changes of one revision.
@@ -39,9 +41,11 @@ impl Delivery {
 
     /// `floor`: the highest revision that any client knew when the poll was sent.
     pub fn on_page(&mut self, model: &Model, floor: Revision, page: &ChangePage) -> Verdict {
-        // No revision of the simulator fills a page.
-        ensure(PROPERTY, page.next_key.is_empty(), || format!("{page:?} ends within a revision"))?;
-        self.on_changes(model, floor, &page.changes, page.next)
+        let mut changes = [std::mem::take(&mut self.unfinished), page.changes.clone()].concat();
+        if !page.next_key.is_empty() {
+            self.unfinished = changes.split_off(changes.partition_point(|change| change.revision < page.next));
+        }
+        self.on_changes(model, floor, &changes, page.next)
     }
 
     /// The watcher claims to have all changes before the revision `next`.

@@ -23,7 +23,7 @@ use self::resends::Resends;
 use crate::agents::FIRST_AGENT;
 use crate::bounds::ANSWER_MAX;
 use crate::checkers::order::Order;
-use crate::limits::{cuts_pages, fit_to_page};
+use crate::limits::{is_too_large, read_of_cut_page};
 use crate::liveness::ANSWERS;
 use crate::network::Brief;
 use crate::prelude::*;
@@ -342,7 +342,7 @@ impl World {
         let client = &mut self.clients[who];
         let wanted = client.asked.front().map(|asked| asked.number);
         client.order.on_answer(wanted, number.or(wanted).unwrap_or_default())?;
-        let Some(mut asked) = client.asked.pop_front() else {
+        let Some(asked) = client.asked.pop_front() else {
             let what = format!("client {who} got an answer without a request");
             return Err(Violation { property: "order within a connection", what });
         };
@@ -355,19 +355,16 @@ impl World {
         if answer == Err(ErrorCode::NoSpace) {
             self.on_no_space(&asked.request, asked.at)?;
         }
-        if self.clients[who].speech == Speech::Frames && self.plan.limits.iter().any(|(name, _)| cuts_pages(name)) {
-            if answer == Err(ErrorCode::ResultTooLarge) && matches!(asked.request, Request::List { limit: 0, .. }) {
-                return Ok(());
-            }
-            if let Ok(outcome) = &answer
-                && fit_to_page(&mut asked.request, outcome)
-                && let [id] = asked.ids[..]
-            {
-                self.trace.mix(asked.number);
-                // The search for an order knows only whole pages.
-                self.checks.history.fail(id, self.now);
-                return self.checks.replies.on_answer(&self.checks.model, &asked.request, outcome);
-            }
+        if is_too_large(&asked.request, &answer) {
+            return Ok(());
+        }
+        if let (Ok(outcome), &[id]) = (&answer, &asked.ids[..])
+            && self.clients[who].speech == Speech::Frames
+            && read_of_cut_page(&asked.request, outcome).is_some()
+        {
+            // The search for an order knows only whole pages.
+            self.checks.history.fail(id, self.now);
+            return self.checks.replies.on_answer(&self.checks.model, &asked.request, outcome);
         }
         if is_extended(&asked.request) {
             self.on_extended_answer(who, asked, &answer)?;

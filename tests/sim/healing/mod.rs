@@ -113,6 +113,8 @@ impl World {
             Some(ProblemKind::Unreachable) => fault.node.is_some_and(|id| Some(slot_of(id)) == self.plan.unstarted),
             // A leader reports this until its term ends.
             Some(ProblemKind::WritesMayBeLost) => fault.node == findings.leader && self.availability.was_quorum_damaged,
+            // The faults may keep root from its first steps.
+            Some(ProblemKind::AuthenticationOff) => !self.checks.model.latest.users.is_on,
             _ => false,
         };
         findings.faults.iter().filter(|fault| !is_expected(fault)).collect()

@@ -6,6 +6,7 @@ use raftkv_api::Change;
 use raftkv_api::access::Quota;
 
 use super::draft::{Draft, keys_max, page, use_of};
+use crate::limits::read_of_cut_page;
 use crate::prelude::*;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +23,11 @@ impl Model {
     /// The keys of `range` that exist at `revision`, in ascending order.
     pub fn pairs<'a>(&'a self, range: &KeyRange, revision: Revision) -> impl Iterator<Item = (&'a Bytes, &'a Found)> {
         self.versions.pairs(range, revision)
+    }
+
+    /// Whether `outcome` is a right answer to `read` at `revision`.
+    pub fn gives(&self, read: &Request, revision: Revision, outcome: &Outcome) -> bool {
+        *outcome == self.read(read_of_cut_page(read, outcome).as_ref().unwrap_or(read), revision)
     }
 
     /// All keys that have ever existed.

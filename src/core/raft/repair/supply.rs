@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::REFILL_ENTRIES_MAX;
-use raftkv_base::{Entry, EntryId, LogIndex, NodeId};
+use raftkv_base::{Entry, EntryId, LogIndex, NodeId, lowered};
 
 use super::{Absence, CatchUpTarget};
 use crate::limits::REFILL_WAITING_MAX;
@@ -15,12 +15,12 @@ impl Raft {
     /// A peer asks for entries that it has lost. The answer promises nothing, so the peer's term does not matter.
     pub(crate) fn on_refill(&mut self, from: NodeId, wanted: Vec<EntryId>, nonce: u64, out: &mut Outputs) {
         let (mut entries, mut absent) = (Vec::new(), Vec::new());
-        for id in wanted.into_iter().take(REFILL_ENTRIES_MAX) {
+        for id in wanted.into_iter().take(lowered!(REFILL_ENTRIES_MAX)) {
             match self.absence(id) {
                 Some(absence) => absent.push((id, absence)),
                 None => match self.log.get(id.index) {
                     Some(entry) => entries.push(entry.clone()),
-                    None if self.repair.waiting.len() >= REFILL_WAITING_MAX => {}
+                    None if self.repair.waiting.len() >= lowered!(REFILL_WAITING_MAX) => {}
                     None if self.delivery.fetch(id.index, id.index, out) => {
                         self.repair.waiting.entry(id).or_default().insert(from);
                     }

@@ -52,7 +52,7 @@ impl NotificationQueue {
     /// Appends notifications. If the queue is over its limit, drops the old and the new notifications, and queues a
     /// `Notification::Gap` instead. Delivering the gap ends the subscribers' connections.
     pub fn add(&mut self, mut notifications: Vec<Notification>, budget_bytes: usize) {
-        if self.bytes > WAITING_BYTES_MAX.min(budget_bytes) {
+        if self.bytes > lowered!(WAITING_BYTES_MAX).min(budget_bytes) {
             *self = NotificationQueue::default();
             notifications = vec![Notification::Gap];
         }
@@ -147,8 +147,11 @@ fn push(
     notification: &Notification,
     delivery: &Delivery<'_>,
 ) -> Result<(), CloseReason> {
-    let bytes_max =
-        if table.memory_pressure() == MemoryPressure::Critical { SMALL_CLIENT_BYTES } else { UNREAD_BYTES_MAX };
+    let bytes_max = if table.memory_pressure() == MemoryPressure::Critical {
+        SMALL_CLIENT_BYTES
+    } else {
+        lowered!(UNREAD_BYTES_MAX)
+    };
     let Some(OrderedClient { pipeline, .. }) = table.get_mut(id).and_then(OpenConnection::ordered) else {
         return Ok(());
     };

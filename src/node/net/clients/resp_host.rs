@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use raftkv_api::access::{Caller, Need, Right};
 use raftkv_api::redis::Cursor;
 use raftkv_api::{KeyRange, Request};
-use raftkv_base::Random;
+use raftkv_base::{Random, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_kv::View;
 use raftkv_metrics::NetCounters;
@@ -43,8 +43,8 @@ pub fn resp_host(parts: HostParts, unix_ms: fn() -> u64) -> Arc<dyn RespHost> {
         random: Random::new(parts.seed),
         clients: 0,
         last_client: 0,
-        cursors: BoundedCache::new(RESP_CURSORS_BYTES_MAX),
-        scripts: BoundedCache::new(RESP_SCRIPTS_BYTES_MAX),
+        cursors: BoundedCache::new(lowered!(RESP_CURSORS_BYTES_MAX)),
+        scripts: BoundedCache::new(lowered!(RESP_SCRIPTS_BYTES_MAX)),
     };
     Arc::new(NetHost { parts, unix_ms, state: Mutex::new(state) })
 }
@@ -140,7 +140,7 @@ impl RespHost for NetHost {
     }
 
     fn forget_scripts(&self) {
-        self.state.lock().scripts = BoundedCache::new(RESP_SCRIPTS_BYTES_MAX);
+        self.state.lock().scripts = BoundedCache::new(lowered!(RESP_SCRIPTS_BYTES_MAX));
     }
 
     fn with_channels(&self, work: &mut dyn FnMut(&mut Channels)) {

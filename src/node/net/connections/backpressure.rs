@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use raftkv_base::guard::{Guard, holds};
+use raftkv_base::lowered;
 use raftkv_interthread::events::ConnectionId;
 use raftkv_interthread::memory_shares::PublishedMemory;
 
@@ -97,7 +98,7 @@ impl Backpressure {
         let bytes = connection.buffered_bytes();
         let bytes_before = std::mem::replace(&mut connection.memory.buffered_bytes, bytes);
         self.buffered_bytes = self.buffered_bytes - bytes_before + bytes;
-        if bytes.max(bytes_before) > UNCOUNTED_BYTES || connection.memory.upload.is_some() {
+        if bytes.max(bytes_before) > lowered!(UNCOUNTED_BYTES) || connection.memory.upload.is_some() {
             self.recount_large(id, connection);
         }
     }
@@ -111,8 +112,8 @@ impl Backpressure {
         let pending = connection.pending_input();
         let memory = &mut connection.memory;
         let counted = CountedMemory {
-            request_bytes: memory.buffered_bytes.saturating_sub(answer_bytes + UNCOUNTED_BYTES),
-            answer_bytes: answer_bytes.saturating_sub(UNCOUNTED_BYTES),
+            request_bytes: memory.buffered_bytes.saturating_sub(answer_bytes + lowered!(UNCOUNTED_BYTES)),
+            answer_bytes: answer_bytes.saturating_sub(lowered!(UNCOUNTED_BYTES)),
             ..memory.counted
         };
         self.ledger.replace(&mut memory.counted, counted);
@@ -151,7 +152,7 @@ impl Backpressure {
         memory.measured_written_bytes = connection.output_deadline.written;
         memory.kernel = kernel;
         // A limited socket holds this much too, and no limit can free it.
-        let socket_bytes = kernel.bytes().saturating_sub(UNCOUNTED_BYTES);
+        let socket_bytes = kernel.bytes().saturating_sub(lowered!(UNCOUNTED_BYTES));
         let counted = CountedMemory { socket_bytes, ..memory.counted };
         self.ledger.replace(&mut memory.counted, counted);
     }

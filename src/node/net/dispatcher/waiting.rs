@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use raftkv_api::Request;
 use raftkv_api::access::{Caller, UserId};
-use raftkv_base::Moment;
+use raftkv_base::{Moment, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{CLEAN_UP_PART, ConnectionId, Requester};
 use raftkv_interthread::fair_queue::Flow;
@@ -128,7 +128,11 @@ impl OrderedQueue {
         let mut requests = 1;
         for next in self.requests.iter().skip(1) {
             match next.demand {
-                Some(next) if next.class != first.class || cost + next.cost() > QUANTUM => break,
+                Some(next)
+                    if next.class != first.class || cost + next.cost() > lowered!("waiting_quantum", QUANTUM) =>
+                {
+                    break;
+                }
                 next => cost += next.map_or(0, Demand::cost),
             }
             requests += 1;
@@ -147,9 +151,9 @@ struct WaitingLimits {
 impl WaitingLimits {
     fn within(budget_bytes: usize) -> WaitingLimits {
         WaitingLimits {
-            shared_weight: SHARED_WEIGHT.min(budget_bytes / 4),
-            large_messages_bytes: LARGE_MESSAGES_BYTES.min(budget_bytes / 8),
-            calls_bytes: CALLS_BYTES_MAX.min(budget_bytes),
+            shared_weight: lowered!(SHARED_WEIGHT).min(budget_bytes / 4),
+            large_messages_bytes: lowered!(LARGE_MESSAGES_BYTES).min(budget_bytes / 8),
+            calls_bytes: lowered!(CALLS_BYTES_MAX).min(budget_bytes),
         }
     }
 }
@@ -193,7 +197,7 @@ impl WaitingRequests {
     }
 
     pub(super) fn flow_of(&mut self, shared: &SharedState, requester: Requester, id: ConnectionId) -> Flow {
-        if self.users.len() >= KNOWN_CALLERS_MAX {
+        if self.users.len() >= lowered!(KNOWN_CALLERS_MAX) {
             self.users.clear();
         }
         let user = *self.users.entry(requester.caller).or_insert_with(|| shared.served.user_of(requester.caller));
@@ -271,7 +275,10 @@ impl WaitingRequests {
     fn fits_reserve(&self, queued: &QueuedCall) -> bool {
         queued.is_small()
             && self.bytes < self.limits.calls_bytes + RESERVE_BYTES
-            && self.small_call_bytes.get(&queued.call.requester).is_none_or(|bytes| *bytes < CLIENT_RESERVE_BYTES)
+            && self
+                .small_call_bytes
+                .get(&queued.call.requester)
+                .is_none_or(|bytes| *bytes < lowered!(CLIENT_RESERVE_BYTES))
     }
 
     pub(super) fn push_call(&mut self, flow: Flow, queued: QueuedCall, scheduler: &mut Scheduler<QueuedWork>) {
@@ -319,7 +326,7 @@ impl WaitingRequests {
 
     #[inline]
     pub(super) fn has_backlog(&self, id: ConnectionId) -> bool {
-        self.connection_weights.get(&id).is_some_and(|weight| *weight > BACKLOG_WEIGHT)
+        self.connection_weights.get(&id).is_some_and(|weight| *weight > lowered!(BACKLOG_WEIGHT))
     }
 
     #[inline]

@@ -16,6 +16,8 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
+use raftkv_base::lowered;
+
 const BLOCK_BYTES: usize = 8 * 1024;
 /// Less output stays in its buffer.
 const SHARED_BYTES_MIN: usize = 2 * BLOCK_BYTES;
@@ -104,7 +106,7 @@ impl SharedOutput {
 
     /// Moves a large `output` into the pool, except for its last bytes. It frees the buffer's spare capacity in any case.
     pub fn take_from(&mut self, output: &mut BytesMut, pool: &OutputPool) {
-        let moved_bytes = if output.len() >= SHARED_BYTES_MIN { output.len() - TAIL_BYTES } else { 0 };
+        let moved_bytes = if output.len() >= lowered!(SHARED_BYTES_MIN) { output.len() - TAIL_BYTES } else { 0 };
         let (moved, tail) = output.split_at(moved_bytes);
         self.blocks.extend(moved.rchunks(BLOCK_BYTES).rev().map(|content| pool.block_of(content)));
         self.unsent_bytes += moved_bytes;

@@ -14,6 +14,7 @@
 
 use std::collections::BTreeSet;
 
+use raftkv_base::lowered;
 use raftkv_interthread::events::ConnectionId;
 
 use crate::PortMemory;
@@ -91,7 +92,7 @@ impl UploadQueue {
 
     /// Notes how much of the upload has arrived.
     pub fn on_growth(&mut self, id: ConnectionId, upload: &mut UploadTicket, arrived_bytes: usize) {
-        if arrived_bytes > EXPECTED_BYTES && upload.ticket != FIRST_TICKET {
+        if arrived_bytes > lowered!(EXPECTED_BYTES) && upload.ticket != FIRST_TICKET {
             self.end(id, *upload);
             *upload = UploadTicket { ticket: FIRST_TICKET, is_slow: false, ..*upload };
             self.queued.insert((FIRST_TICKET, id));
@@ -100,7 +101,7 @@ impl UploadQueue {
 
     /// The first upload, and the further ones that fit into the memory.
     pub fn front(&self, memory: &PortMemory) -> impl Iterator<Item = ConnectionId> + use<'_> {
-        let count = 1 + memory.free_request_bytes() / EXPECTED_BYTES;
+        let count = 1 + memory.free_request_bytes() / lowered!(EXPECTED_BYTES);
         self.queued.iter().take(count).map(|(_, id)| *id)
     }
 }

@@ -13,6 +13,7 @@ use std::io::{self, IoSlice};
 
 use bytes::{Buf, BytesMut};
 use raftkv_base::guard::{Guard, holds};
+use raftkv_base::lowered;
 use raftkv_raft::{Body, Message};
 
 /// Approximate size of the chunks into which frames are gathered. Control messages overtake whole chunks only.
@@ -70,7 +71,7 @@ impl LinkQueue {
 
     /// Whether a whole chunk of data or more waits, and the socket has got none of it.
     pub fn begins_burst(&self) -> bool {
-        self.bytes >= CHUNK_BYTES && self.sending.is_empty()
+        self.bytes >= lowered!("link_chunk_bytes", CHUNK_BYTES) && self.sending.is_empty()
     }
 
     /// Queues the frames that `encode` appends. After `QueueFull`, the caller must close the connection to the peer, so
@@ -79,7 +80,7 @@ impl LinkQueue {
         let chunk = match urgency {
             Urgency::Control if holds(Guard::HeartbeatFirst) => &mut self.control,
             Urgency::Control | Urgency::Data => {
-                if self.data.back().is_none_or(|chunk| chunk.len() >= CHUNK_BYTES) {
+                if self.data.back().is_none_or(|chunk| chunk.len() >= lowered!("link_chunk_bytes", CHUNK_BYTES)) {
                     self.data.push_back(BytesMut::new());
                 }
                 self.data.back_mut().expect("pushed above if there was none")

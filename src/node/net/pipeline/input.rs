@@ -1,6 +1,7 @@
 //! The received bytes of an ordered connection that are not decoded yet. The connection's event loop runs this pure code.
 
 use bytes::BytesMut;
+use raftkv_base::lowered;
 use raftkv_wire::input;
 
 use crate::memory::ledger::UNCOUNTED_BYTES;
@@ -62,7 +63,7 @@ impl InputBuffer {
     /// Frees the memory of the decoded bytes.
     #[inline]
     pub(super) fn shrink(&mut self) {
-        if self.peak_bytes > UNCOUNTED_BYTES && self.bytes.len() < self.peak_bytes / 2 {
+        if self.peak_bytes > lowered!(UNCOUNTED_BYTES) && self.bytes.len() < self.peak_bytes / 2 {
             self.peak_bytes = self.bytes.len();
             self.bytes = BytesMut::from(&self.bytes[..]);
         }

@@ -39,7 +39,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use raftkv_api::access::Caller;
 use raftkv_api::{CloseReason, Error, ErrorCode, Reply};
-use raftkv_base::NodeId;
+use raftkv_base::{NodeId, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_redis::{Delivery, RespHost};
 use raftkv_wire::Hello;
@@ -266,7 +266,7 @@ impl RequestPipeline {
             _ => None,
         };
         let incomplete_bytes = self.input.bytes.len() + transaction_bytes.unwrap_or(0);
-        let lasting_bytes = self.protocol.held_bytes().saturating_sub(UNCOUNTED_BYTES);
+        let lasting_bytes = self.protocol.held_bytes().saturating_sub(lowered!(UNCOUNTED_BYTES));
         PendingInput {
             // The constant number makes all commands of an open transaction count as one request.
             request_number: if transaction_bytes.is_some() { u64::MAX } else { self.decoded_requests },

@@ -14,8 +14,8 @@
 //! The log can add hundreds of MiB between two samples of the memory. So each tick predicts the resident memory from the estimated
 //! size of the state.
 
-use raftkv_base::Revision;
 use raftkv_base::limits::LEAN_STORAGE_LEVEL;
+use raftkv_base::{Revision, lowered};
 use raftkv_kv::History;
 
 use crate::context::TurnContext;
@@ -168,5 +168,5 @@ fn evict(state: &StateMachine, estimate: Estimate, limits: MemoryLimits, residen
         bytes_max = bytes_max.max(limits.assured_history_bytes(estimate.data_bytes));
     }
     estimate.evictable_bytes > bytes_max
-        && state.shared().served.write().store.evict_history(bytes_max, EVICTED_VERSIONS_MAX)
+        && state.shared().served.write().store.evict_history(bytes_max, lowered!(EVICTED_VERSIONS_MAX))
 }

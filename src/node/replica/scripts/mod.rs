@@ -247,7 +247,8 @@ impl Scripts {
     fn maybe_begin_job(&mut self, turn: &mut TurnContext, keep_alives: &KeepAlives, effects: &mut Effects) {
         let has_state =
             turn.state.has_applied_own_entry(&turn.cluster) && turn.may_timestamp() && turn.state.is_settled();
-        let has_capacity = self.proposed.len() < lowered!(PROPOSED_MAX) && self.proposed_bytes < PROPOSED_BYTES_MAX;
+        let has_capacity =
+            self.proposed.len() < lowered!(PROPOSED_MAX) && self.proposed_bytes < lowered!(PROPOSED_BYTES_MAX);
         if self.has_void_effects || !has_capacity || !has_state {
             return;
         }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use raftkv_api::redis::{ScriptCall, ScriptClient};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{LogIndex, Moment, Term};
+use raftkv_base::{LogIndex, Moment, Term, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::Requester;
 use raftkv_interthread::fair_queue::{FairQueue, Flow, QueuePosition};
@@ -85,7 +85,7 @@ impl Default for ScriptQueue {
             backlog: BTreeMap::new(),
             turns: FairQueue::default(),
             arrivals: VecDeque::new(),
-            job_scripts_max: JOB_SCRIPTS_MAX,
+            job_scripts_max: lowered!(JOB_SCRIPTS_MAX),
             backlog_jobs: 0,
         }
     }
@@ -141,11 +141,11 @@ impl ScriptQueue {
 
     /// The most failures of a script that [`ScriptQueue::take_retries`] would return.
     pub fn failures_max(&self) -> u32 {
-        self.retries.iter().take(JOB_SCRIPTS_MAX).map(|script| script.failures).max().unwrap_or(0)
+        self.retries.iter().take(lowered!(JOB_SCRIPTS_MAX)).map(|script| script.failures).max().unwrap_or(0)
     }
 
     pub fn take_retries(&mut self) -> Vec<OpenScript> {
-        self.retries.drain(..self.retries.len().min(JOB_SCRIPTS_MAX)).collect()
+        self.retries.drain(..self.retries.len().min(lowered!(JOB_SCRIPTS_MAX))).collect()
     }
 
     /// The retries, and then the next scripts for which the `applied` state is new enough. A script has aged if its deadline comes
@@ -187,7 +187,7 @@ impl ScriptQueue {
     pub fn resize_jobs(&mut self, results: &[ScriptResult]) {
         let time_ns: u64 = results.iter().map(|result| result.time.as_nanos() as u64).sum();
         let fitting = (JOB_TIME.as_nanos() as u64 * results.len() as u64).checked_div(time_ns).unwrap_or(u64::MAX);
-        let largest = JOB_SCRIPTS_MAX.min(JOB_GROWTH_MAX * self.job_scripts_max);
+        let largest = lowered!(JOB_SCRIPTS_MAX).min(JOB_GROWTH_MAX * self.job_scripts_max);
         self.job_scripts_max = fitting.clamp(1, largest as u64) as usize;
     }
 }

@@ -151,7 +151,7 @@ impl HistoryTrimmer {
             self.update_compaction_wait(term, turn.state.store().view(), turn.now);
         }
         self.maybe_warn(turn, budget);
-        for _ in 0..TICK_TRIMS_MAX {
+        for _ in 0..lowered!(TICK_TRIMS_MAX) {
             let Some(oldest) = self.next_trim(turn, budget) else { return };
             #[cfg(feature = "mutants")]
             if crate::mutants::trim_without_entry(&turn.state, oldest) {

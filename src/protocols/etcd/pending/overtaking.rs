@@ -118,7 +118,7 @@ impl PendingRequests {
         if !is_due || cx.call.out.len() >= lowered!(OUTPUT_BYTES_TARGET) {
             return Ok(0);
         }
-        let requests = take_keep_alives(UNRESPONDED_MAX - (self.parts.len() - batch.responded.len()), cx)?;
+        let requests = take_keep_alives(lowered!(UNRESPONDED_MAX) - (self.parts.len() - batch.responded.len()), cx)?;
         let added = requests.len() as u32;
         for request in requests {
             let part = batch.responded.pop_first().unwrap_or(self.parts.len());

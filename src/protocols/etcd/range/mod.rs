@@ -32,7 +32,7 @@ pub(crate) mod written;
 
 use raftkv_api::access::Home;
 use raftkv_api::{KeyRange, ListingRestarts};
-use raftkv_base::Revision;
+use raftkv_base::{Revision, lowered};
 
 use self::get::KeyRead;
 use self::read::{KVS_FIELD, RangeRead};
@@ -174,7 +174,7 @@ pub(crate) fn range_stream(cx: &mut Context<'_>) -> StepResult {
     if !is_by_key && request.sort_order() != SortOrder::None {
         return Err(CallError::new(Code::Unimplemented, "RangeStream does not support custom sort orders"));
     }
-    let read = read.in_chunks_of(CHUNK_BYTES)?;
+    let read = read.in_chunks_of(lowered!("range_chunk_bytes", CHUNK_BYTES))?;
     find_needed_revision(&request, read, cx, read_chunk)
 }
 

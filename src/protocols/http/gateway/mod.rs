@@ -18,8 +18,8 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use answers::JsonWriter;
-use raftkv_base::Moment;
 use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX};
+use raftkv_base::{Moment, lowered};
 use raftkv_etcd::schema::SCHEMA;
 use raftkv_etcd::{
     Answer, Call, CallError, CallHost, CallOptions, CallProgress, CallShape, ClientLibrary, Dialect, ETCD_VERSION,
@@ -204,7 +204,7 @@ impl GatewayCall {
         // Text without a reservation must leave before the call waits for memory, or else calls could wait for each other.
         let may_gather = self.reserved_text_bytes > 0
             && (self.text.len() <= self.reserved_text_bytes
-                || (self.text.len() <= GATHERED_BYTES_MAX
+                || (self.text.len() <= lowered!(GATHERED_BYTES_MAX)
                     && node.context.port.memory.has_memory_for(AnswerKind::Read)));
         if !self.text.is_empty() && self.writer.is_within_message() && !may_gather && !self.shape.has_output_stream() {
             self.reserved_text_bytes = 0;
@@ -247,7 +247,7 @@ impl GatewayCall {
     /// must wait. After the node's timeout, the call continues without a reservation, and sends its answer in chunks.
     fn must_await_memory(&mut self, node: &EtcdNode<'_, '_>) -> bool {
         let text_bytes = self.writer.next_bytes(self.call.output()).map_or(0, |bytes| bytes / 2 * 3);
-        let bytes_max = GATHERED_BYTES_MAX.min(node.context.port.memory.answer_bytes_max(AnswerKind::Read));
+        let bytes_max = lowered!(GATHERED_BYTES_MAX).min(node.context.port.memory.answer_bytes_max(AnswerKind::Read));
         // A short answer needs a reservation only if the call has written nothing but its length.
         let is_complete = text_bytes < ENCODED_BYTES_TARGET && self.call.output().len() != PREFIX_BYTES;
         if self.shape.has_output_stream()

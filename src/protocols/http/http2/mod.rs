@@ -216,7 +216,7 @@ impl Http2Connection {
     /// Runs the ready streams within the budget of one turn. The budget counts both the produced bytes and the visited
     /// keys, because a read such as a count can visit many keys and produce almost no output.
     fn run_ready(&mut self, context: &mut RequestContext<'_>) {
-        let work_bytes_max = context.work_bytes() + TURN_BYTES_MAX;
+        let work_bytes_max = context.work_bytes() + lowered!(TURN_BYTES_MAX);
         let mut produced_bytes = 0;
         let at_start = context.port.memory;
         let reserved_bytes = self.streams.reserved_bytes();
@@ -341,7 +341,8 @@ impl MultiplexedProtocol for Http2Connection {
         }
         let memory = &context.port.memory;
         // Frames can't be shared with other connections, so the connection makes only one at a time while memory is short.
-        let bytes_target = if memory.should_share_output() { DATA_FRAME_BYTES_MAX / 2 } else { TURN_BYTES_MAX };
+        let bytes_target =
+            if memory.should_share_output() { DATA_FRAME_BYTES_MAX / 2 } else { lowered!(TURN_BYTES_MAX) };
         if self.send(out, bytes_target).is_err() {
             self.end = Some(ConnectionPhase::Broken(CloseReason::Broken));
         } else if self.http2.is_over() {
@@ -387,7 +388,10 @@ impl MultiplexedProtocol for Http2Connection {
 
     fn wants_input(&self) -> bool {
         let is_behind = self.streams.ready_count() + self.streams.canceled.len() > GRPC_STREAMS_MAX as usize;
-        self.end.is_none() && !self.is_input_paused && !is_behind && self.http2.queued_frames() < QUEUED_FRAMES_MAX
+        self.end.is_none()
+            && !self.is_input_paused
+            && !is_behind
+            && self.http2.queued_frames() < lowered!(QUEUED_FRAMES_MAX)
     }
 
     fn held_bytes(&self) -> usize {

@@ -9,6 +9,7 @@
 //! The library's own "incremental" priority is no alternative, because it puts each new stream first. On a saturated
 //! link, short calls would then starve a watch.
 
+use raftkv_base::lowered;
 use raftkv_http2::StreamId;
 
 const QUANTUM_BYTES: usize = 32 * 1024;
@@ -43,7 +44,7 @@ impl Round {
     /// Returns whether the stream may send a frame. If not, the stream has yielded until [`Round::end`].
     pub fn admit(&mut self, id: StreamId, quantum: &mut Quantum) -> bool {
         self.is_complete |= id > self.last_member;
-        if quantum.sent_bytes < QUANTUM_BYTES {
+        if quantum.sent_bytes < lowered!("stream_quantum_bytes", QUANTUM_BYTES) {
             return true;
         }
         if self.yielded.is_empty() {

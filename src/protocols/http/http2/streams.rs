@@ -217,11 +217,11 @@ impl OpenStreams {
     pub fn backpressure(&self, port: &PortState) -> [bool; 2] {
         let [bulk, interactive] = &self.totals;
         let bulk_bytes_max = if port.memory.has_memory_for(AnswerKind::Read) {
-            GRPC_CONNECTION_BYTES_MAX
+            lowered!(GRPC_CONNECTION_BYTES_MAX)
         } else {
-            SCARCE_UNSENT_BYTES_MAX
+            lowered!(SCARCE_UNSENT_BYTES_MAX)
         };
-        [bulk.unsent_bytes >= bulk_bytes_max, interactive.unsent_bytes >= GRPC_CONNECTION_BYTES_MAX]
+        [bulk.unsent_bytes >= bulk_bytes_max, interactive.unsent_bytes >= lowered!(GRPC_CONNECTION_BYTES_MAX)]
     }
 
     /// Counts a stream as long-lived after it was opened. A plain request turns out to be a watch only when it is

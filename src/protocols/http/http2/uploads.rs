@@ -10,6 +10,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use raftkv_api::{CapacityLimit, Error, ErrorCode};
+use raftkv_base::lowered;
 use raftkv_http2::StreamId;
 
 use crate::etcd_node::EtcdNode;
@@ -47,7 +48,7 @@ impl UploadAdmission {
         let memory = &node.context.port.memory;
         let may_overtake = bytes <= MODERATE_BYTES_MAX && memory.admits_moderate_uploads();
         let has_turn = self.older_waiter.is_none()
-            && self.reserved_bytes < GRPC_CONNECTION_BYTES_MAX
+            && self.reserved_bytes < lowered!(GRPC_CONNECTION_BYTES_MAX)
             && node.context.may_receive_large()
             && (memory.free_request_bytes() > 0 || (self.is_only_upload(node) && memory.admits_only_upload()));
         let is_admitted = may_overtake || has_turn;

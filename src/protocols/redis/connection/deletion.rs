@@ -10,6 +10,7 @@ use raftkv_api::{Error, ErrorCode, Instruction, InstructionResult, Outcome, Requ
 use raftkv_base::limits::{
     KEY_LISTS_LEVEL, ROUTINE_PARTS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_REPLACED_BYTES_MAX, VALUE_BYTES_MAX,
 };
+use raftkv_base::lowered;
 
 use super::{HandlerResult, PendingCommand, Resp};
 use crate::commands::plan::AnswerShape;
@@ -109,7 +110,7 @@ impl Deletion {
     fn next_part(&mut self) -> Request {
         let mut keys = Vec::new();
         let mut bytes = 0;
-        for mut key in self.keys[self.attempt.sent_keys..].iter().take(PART_KEYS_MAX).cloned() {
+        for mut key in self.keys[self.attempt.sent_keys..].iter().take(lowered!(PART_KEYS_MAX)).cloned() {
             bytes += self.prefix_bytes + key.len();
             self.prefix.enter_key(&mut key);
             keys.push(key);

@@ -13,7 +13,7 @@ use raftkv_api::access::{Caller, Need, Needs};
 use raftkv_api::redis::Cursor;
 use raftkv_api::{Error, ErrorCode, Instruction, InstructionResult};
 use raftkv_base::limits::REDIS_LEVEL;
-use raftkv_base::{Moment, Random};
+use raftkv_base::{Moment, Random, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::lease_ends::KnownEnds;
 use raftkv_interthread::reads::routine_error;
@@ -64,7 +64,7 @@ impl ScriptWork {
             began = ended;
             effects_bytes += result.effects_bytes();
             results.push(result);
-            if effects_bytes >= JOB_EFFECTS_BYTES_MAX || !has_time() {
+            if effects_bytes >= lowered!(JOB_EFFECTS_BYTES_MAX) || !has_time() {
                 break;
             }
         }

@@ -20,8 +20,8 @@
 
 use std::time::Duration;
 
-use raftkv_base::Moment;
 use raftkv_base::limits::UNCOMMITTED_BYTES_MAX;
+use raftkv_base::{Moment, lowered};
 
 /// The size of the smallest window, and of the window during a calibration. This size holds about 600 small writes, so
 /// ordinary loads never wait.
@@ -246,7 +246,7 @@ impl DelayControl {
         let percent = (100 * target.as_micros() / delay.as_micros().max(1)) as u64;
         if std::mem::take(&mut self.was_full) || percent < 100 {
             let scaled = self.window * percent.clamp(SCALE_PERCENT_MIN, SCALE_PERCENT_MAX) / 100;
-            self.window = (scaled + WINDOW_INCREMENT).clamp(WINDOW_MIN, WINDOW_MAX);
+            self.window = (scaled + WINDOW_INCREMENT).clamp(WINDOW_MIN, lowered!(WINDOW_MAX));
         }
     }
 }

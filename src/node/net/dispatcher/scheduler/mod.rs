@@ -27,7 +27,7 @@ mod window;
 use std::time::Duration;
 
 use raftkv_api::{Answer, ErrorCode};
-use raftkv_base::Moment;
+use raftkv_base::{Moment, lowered};
 use raftkv_interthread::events::{Charge, RequestClass};
 use raftkv_interthread::fair_queue::{FairQueue, Flow, QueuePosition};
 
@@ -86,7 +86,7 @@ impl<W> Default for Scheduler<W> {
     fn default() -> Scheduler<W> {
         let classes = RequestClass::ALL.map(|class| ClassState {
             window: AdmissionWindow::new(class),
-            queue: FairQueue::with_quantum(CALLS_QUANTUM),
+            queue: FairQueue::with_quantum(lowered!(CALLS_QUANTUM)),
             recent_answers: RecentAnswers::Nothing,
             served_at: Moment::ZERO,
             is_stalled: false,

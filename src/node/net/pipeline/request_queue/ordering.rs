@@ -182,9 +182,9 @@ impl RequestQueue {
         let returns_no_data = largest_bytes == self.reserved_answer_bytes;
         self.reads_in_flight == 0
             && (self.writes_in_flight == 0 || self.may_follow_open_writes(request))
-            && (self.copying_bytes as u64) < UNAPPLIED_COPIES_BYTES_MAX
+            && (self.copying_bytes as u64) < lowered!(UNAPPLIED_COPIES_BYTES_MAX)
             && (returns_no_data || self.answers_fit(largest_bytes, pressure))
-            && (self.pacing == Pacing::Eager || self.writing_bytes < STRICT_WRITING_BYTES_MAX)
+            && (self.pacing == Pacing::Eager || self.writing_bytes < lowered!(STRICT_WRITING_BYTES_MAX))
     }
 
     #[inline(always)]

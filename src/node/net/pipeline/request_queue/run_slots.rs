@@ -14,7 +14,7 @@
 use bytes::BytesMut;
 use raftkv_api::protobuf::BorrowedWrite;
 use raftkv_api::{IfNotLeading, Operation, Reply, Request, WriteRun};
-use raftkv_base::Step;
+use raftkv_base::{Step, lowered};
 use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Protocol};
 
 use super::{Pacing, RequestState, Slot};
@@ -64,7 +64,7 @@ impl RequestQueue {
         let last = self.slots.back().map(|slot| &slot.state);
         let is_exempt =
             self.exempt_puts_left > 0 && matches!(last, Some(RequestState::Waiting { request, .. }) if is_put(request));
-        self.exempt_puts_left = if is_exempt { self.exempt_puts_left - 1 } else { RESP_MERGED_SETS_MAX - 1 };
+        self.exempt_puts_left = if is_exempt { self.exempt_puts_left - 1 } else { lowered!(RESP_MERGED_SETS_MAX) - 1 };
         is_exempt
     }
 
@@ -96,7 +96,7 @@ impl RequestQueue {
         }
         let Slot { run_writes, admitted, .. } = self.slots.back_mut().expect("the open run has the last slot");
         self.requests += 1;
-        if self.pacing == Pacing::Eager || (*run_writes as usize).is_multiple_of(RESP_MERGED_SETS_MAX) {
+        if self.pacing == Pacing::Eager || (*run_writes as usize).is_multiple_of(lowered!(RESP_MERGED_SETS_MAX)) {
             admission.take();
             *admitted += 1;
         }

@@ -34,7 +34,7 @@ use raftkv_api::routine::Renewal;
 use raftkv_api::{CommandKind, Instruction, Routine};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{EXPIRED_KEYS_MAX, LOGGED_RENEWALS_LEVEL, MARKED_LEASES_LEVEL};
-use raftkv_base::{LeaseId, LogIndex, Moment, Role, Term};
+use raftkv_base::{LeaseId, LogIndex, Moment, Role, Term, lowered};
 use raftkv_interthread::lease_ends::KnownEnds;
 use raftkv_kv::{LeaseHead, TransactionError, View};
 use raftkv_raft::ProposeRefused;
@@ -178,7 +178,7 @@ impl KeepAlives {
         if turn.cluster.level() < LOGGED_RENEWALS_LEVEL || !self.is_renewing(turn) {
             return Ok(());
         }
-        for renewals in self.unlogged_renewals(keys, &turn.state).chunks(EXPIRED_KEYS_MAX) {
+        for renewals in self.unlogged_renewals(keys, &turn.state).chunks(lowered!(EXPIRED_KEYS_MAX)) {
             let note = as_command(Instruction::NoteRenewals(renewals.to_vec()));
             let proposed = turn.propose_with_timestamp(note, effects)?;
             self.delayed.on_renewals_proposed(proposed.index, renewals);
@@ -246,7 +246,7 @@ impl KeepAlives {
         let ended_by_ms = if self.delayed.may_follow(self.noted) { self.noted_ms.min(now_ms) } else { now_ms };
         let mut has_proposed = false;
         for _ in 0..TICK_REMOVALS_MAX {
-            let ended = Vec::from_iter(self.ends.ended(ended_by_ms).take(EXPIRED_KEYS_MAX));
+            let ended = Vec::from_iter(self.ends.ended(ended_by_ms).take(lowered!(EXPIRED_KEYS_MAX)));
             if ended.is_empty() {
                 break;
             }

@@ -37,7 +37,7 @@ use std::collections::BTreeMap;
 use raftkv_api::{Command, ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::WATCH_SETS_BYTES_MIN;
-use raftkv_base::{LogIndex, Members, NodeId, Space};
+use raftkv_base::{LogIndex, Members, NodeId, Space, lowered};
 use raftkv_health::DataLimit;
 use raftkv_interthread::status::NodeCondition;
 
@@ -221,7 +221,7 @@ impl DataBudget {
     /// The memory for all sets of watches. A small node gives them less, because it needs its memory for the data.
     pub fn watch_sets_bytes_max(&self) -> usize {
         let share = self.own.map_or(u64::MAX, |data| data / 100 * WATCH_SETS_DATA_PERCENT);
-        share.clamp(WATCH_SETS_BYTES_MIN as u64, WATCH_SETS_BYTES_MAX as u64) as usize
+        lowered!("watch_sets_bytes", share.clamp(WATCH_SETS_BYTES_MIN as u64, WATCH_SETS_BYTES_MAX as u64) as usize)
     }
 
     /// This node's memory is nearly full, or no longer.

@@ -35,7 +35,7 @@ use std::io;
 pub(super) use load::HistoryLoading;
 pub use load::LoadedHistory;
 pub(super) use pending::PendingHistory;
-use raftkv_base::{EntryId, Revision};
+use raftkv_base::{EntryId, Revision, lowered};
 pub use read::ExaminedHistory;
 pub(super) use read::{HistoryReader, check_block, read_blocks};
 pub use write::HISTORY_FILE_BYTES;
@@ -207,7 +207,7 @@ impl HistoryFiles {
             }
             reused.push(*file);
         }
-        if reused.len() >= SMALL_FILES_MAX {
+        if reused.len() >= lowered!(SMALL_FILES_MAX) {
             reused.pop_if(|last| last.bytes < SMALL_FILE_BYTES);
         }
         reused
