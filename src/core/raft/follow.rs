@@ -75,6 +75,7 @@ impl Raft {
             self.delays.learn(now, silence.saturating_sub(self.config.heartbeat));
         }
         (self.leader_heard_at, self.leader_is_gone) = (now, false);
+        self.deferred_term = Term::ZERO;
         self.connected_leader = Some((self.hard_state.term, from));
         self.reset_election_deadline(now);
         if self.leader.is_none() {
