@@ -125,16 +125,13 @@ impl Client {
             Ok(outcome) => outcome,
             Err(failure) => return Err(self.on_failed_write(write, pending, failure)),
         };
-        // A run is a request with several writes, and a node may refuse each of them. Such a refusal says nothing about an earlier
-        // attempt. So it must fail the whole run, and `write_at_most_once` then reports the unknown outcome. An expired session also
-        // fails the whole run, so that the caller opens another one.
-        let fails_run = |error: &Error| {
-            error.is(ErrorCode::SessionExpired) || (pending.unknown_outcome.is_some() && !is_result_of_write(error))
-        };
-        let failure = errors_in_run(&outcome).find(fails_run);
-        match failure {
-            Some(error) => Err(Failure::Final(error)),
-            None => Ok(outcome),
+        // A run is a request with several writes, and a node may refuse each of them. An expired session fails the whole run, so that
+        // the caller opens another one.
+        let expiry = errors_in_run(&outcome).find(|error| error.is(ErrorCode::SessionExpired));
+        match (expiry, &pending.unknown_outcome) {
+            (Some(error), _) => Err(Failure::Final(error)),
+            (None, Some(_)) => Ok(with_unknown_refusals(outcome)),
+            (None, None) => Ok(outcome),
         }
     }
 
@@ -219,6 +216,18 @@ fn is_result_of_write(error: &Error) -> bool {
     [NotANumber, Overflow, ResultTooLarge, TooManyKeys, TransactionTooLarge, LeaseExpired, TooManyLeases]
         .into_iter()
         .any(|code| error.is(code))
+}
+
+/// The refusal of a write in a repeated run says nothing about the earlier attempt, so the outcome of that write stays unknown.
+fn with_unknown_refusals(mut outcome: Outcome) -> Outcome {
+    let Outcome::Run(results) = &mut outcome else { return outcome };
+    for refusal in results.iter_mut().filter_map(|result| result.as_mut().err()) {
+        if !is_result_of_write(&Error::Refused(refusal.clone())) {
+            let why = format!("the first answer was lost, so the write may have been applied; its retry got {refusal}");
+            *refusal = raftkv_api::Error::new(ErrorCode::OutcomeUnknown, why);
+        }
+    }
+    outcome
 }
 
 fn errors_in_run(outcome: &Outcome) -> impl Iterator<Item = Error> {

@@ -14,6 +14,8 @@ enum Fault {
     ForgetSession,
     /// The run's answer is lost, and the node refuses each write of the next run.
     RunAndRefuseEach(ErrorCode),
+    /// The run's answer is lost, and the node refuses the first write of the next run.
+    RunAndRefuseFirst(ErrorCode),
     RefuseAll(ErrorCode),
     /// The node has no space for a run with this write.
     NoSpaceWith(u8),
@@ -23,6 +25,7 @@ enum Fault {
 /// number of requests.
 fn run(mut fault: Option<Fault>) -> (Vec<&'static str>, Vec<u8>, usize) {
     let (mut kept, mut next_refusal) = (BTreeSet::new(), None);
+    let mut first_refusal = None;
     let ((to_test, ran), (count, requests)) = (mpsc::channel(), mpsc::channel());
     let server = Server::start(1, move |_, request| {
         count.send(()).unwrap();
@@ -51,8 +54,15 @@ fn run(mut fault: Option<Fault>) -> (Vec<&'static str>, Vec<u8>, usize) {
             Some(Fault::RunAndRefuseEach(code)) => next_refusal = Some(code),
             _ => {}
         }
-        let results = run.commands().into_iter().map(apply).collect();
+        let mut results = Vec::from_iter(run.commands().into_iter().map(apply));
+        if let Some(code) = first_refusal.take() {
+            results[0] = Err(raftkv_api::Error::new(code, "refused"));
+        }
         match fault {
+            Some(Fault::RunAndRefuseFirst(code)) => {
+                first_refusal = Some(code);
+                refused(ErrorCode::OutcomeUnknown)
+            }
             Some(Fault::LoseAnswer | Fault::RunAndRefuseEach(_)) => refused(ErrorCode::OutcomeUnknown),
             Some(Fault::RunAndClose) => Act::Close,
             _ => answer(results),
@@ -93,6 +103,12 @@ fn a_run_whose_writes_are_refused_after_a_lost_answer_has_an_unknown_outcome() {
         assert_eq!((codes[0], &codes[1..]), ("ok", &["outcome_unknown"; 14][..]));
         assert_eq!(ran, (0..15).collect::<Vec<u8>>());
     }
+}
+
+#[test]
+fn one_refusal_after_a_lost_answer_leaves_the_other_writes_of_the_run_known() {
+    let (codes, ..) = run(Some(Fault::RunAndRefuseFirst(ErrorCode::PermissionDenied)));
+    assert_eq!((&codes[..2], &codes[2..]), (&["ok", "outcome_unknown"][..], &["ok"; 13][..]));
 }
 
 /// A repeated run would hold up each line before the one without space for the whole timeout.
