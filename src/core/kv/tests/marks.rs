@@ -68,6 +68,16 @@ fn a_revocation_ends_a_marked_lease() {
 }
 
 #[test]
+fn a_revocation_ends_a_marked_lease_whose_keys_take_several_pieces() {
+    let (mut store, _) = store_with_kept_lease(MARKED_LEASES_LEVEL);
+    let id = lease_with_keys(&mut store, 10_000, "many", raftkv_base::limits::EXPIRED_KEYS_MAX + 1);
+    run(&mut store, LeaseCommand::Keep(id)).unwrap();
+    run(&mut store, LeaseCommand::End(id)).unwrap();
+    assert_eq!(run(&mut store, LeaseCommand::Keep(id)), Err(TransactionError::LeaseExpired(id)));
+    assert_eq!(expire_at(&mut store, 1), 1);
+}
+
+#[test]
 fn a_new_leader_gives_each_marked_lease_its_full_ttl_once() {
     let (mut store, _) = store_with_kept_lease(MARKED_LEASES_LEVEL);
     lease_with_keys(&mut store, 55_000, "never kept", 1);
