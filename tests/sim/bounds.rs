@@ -39,6 +39,8 @@ pub const DELIVERY_MAX: Time = SECOND;
 pub const ABANDONED_STREAM_MAX: Time = 1750 * MILLI;
 /// A quiet watch gets its periodic progress within this time, beside the intervals.
 pub const PROGRESS_DELAY_MAX: Time = 300 * MILLI;
+/// The HTTP port ends a call after 8 s without an answer of the node.
+pub const HTTP_ANSWER_MAX: Time = 10 * SECOND;
 /// A check that begins this long after the start of an outage must notice it.
 pub const OUTAGE_NOTICED_AFTER: Time = SECOND;
 /// The probe and the monitor count a node as silent after these times.

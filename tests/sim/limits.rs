@@ -4,7 +4,7 @@
 //!
 //! The plan draws the limits that are settings of a node. `work_bytes_min` stands in for a lower admission window, and `node::turns` ends
 //! turns of consensus early. These limits keep their values:
-//! formats, the sizes at which a node refuses a request or a peer's frame, and the windows that HTTP/2 and TCP announce.
+//! formats, the sizes at which a node refuses a request or a peer's frame, and the windows of HTTP/2's connections.
 
 use raftkv_base::lowered_limits::lowered;
 
@@ -87,6 +87,8 @@ const LIMITS: &[(&str, u64, u64)] = &[
     ("SMALL_CLIENT_BYTES", 1024, 8192),
     ("SMALL_REQUESTS_BYTES_MIN", 512, 2048),
     ("link_chunk_bytes", 256, 4096),
+    ("forwarded_bytes_max", 16, 1024),
+    ("COUNTED_AT_ONCE_BYTES", 1, 64),
     ("WINDOW_MAX", 262_144, 524_288),
     ("CALLS_QUANTUM", 1024, 16_384),
     ("waiting_quantum", 256, 4096),
@@ -128,6 +130,7 @@ const LIMITS: &[(&str, u64, u64)] = &[
     ("RUN_STEPS_MAX", 1, 4),
     ("TURN_STEPS_MAX", 1, 2),
     ("TURN_CALLS_MAX", 1, 2),
+    ("stream_window_bytes", 16, 128),
     ("TURN_BYTES_MAX", 256, 8192),
     ("QUEUED_FRAMES_MAX", 4, 16),
     ("stream_quantum_bytes", 1, 1024),

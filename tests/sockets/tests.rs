@@ -42,7 +42,7 @@ impl Rig {
             delay: Box::new(|_, _, _| DELAY),
             bytes_per_second: 1 << 30,
             buffer_bytes: 64 * 1024,
-            writes_per_short_write: u64::MAX,
+            segments_per_split: u64::MAX,
         };
         let kernel = Kernel::new(2, settings, Random::new(1));
         let server = Host { kernel: kernel.clone(), process: SERVER, ip: Ipv4Addr::LOCALHOST.into(), on_call: drop };

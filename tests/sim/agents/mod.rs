@@ -215,7 +215,7 @@ impl World {
         if self.plan.has(Feature::Routines) {
             self.add_agents([Counter::default(), Counter::default()]);
             for _ in 0..2 {
-                self.add_agent(|who| RedisClient { who, connection: None });
+                self.add_agent(|who| RedisClient { who, connection: None, is_content: false });
             }
         }
         if self.plan.has(Feature::EtcdClients) {

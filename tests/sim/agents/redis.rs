@@ -15,6 +15,7 @@ const PERIOD: Time = 400 * MILLI;
 
 enum AwaitedReply {
     Fixed(&'static str),
+    Watched,
     /// The function writes the model's result in RESP.
     Modelled(Call, Box<dyn Fn(&InstructionResult) -> String>),
     /// A script raises the counter, and leaves this tag.
@@ -24,6 +25,8 @@ enum AwaitedReply {
 pub struct RedisClient {
     pub(super) who: usize,
     pub connection: Option<RedisConnection>,
+    /// After the faults, a pipeline has got all its replies.
+    pub is_content: bool,
 }
 
 #[derive(Default)]
@@ -33,6 +36,9 @@ pub struct RedisConnection {
     output: BytesMut,
     awaited: VecDeque<AwaitedReply>,
     order: Order,
+    /// The node must then refuse the next `EXEC`.
+    is_watch_refused: bool,
+    began_after_faults: bool,
 }
 
 /// The length of the first reply in `input`. `None`: the reply is incomplete.
@@ -102,11 +108,22 @@ impl RedisConnection {
 
     fn queue_transaction(&mut self, world: &mut World) {
         let commands = Workload::draw(world, |workload| workload.redis_transaction());
+        let mut conditions = Vec::new();
+        if world.random.one_in(2) {
+            let key = Workload::draw(world, |workload| workload.shared_key());
+            self.queue(&[b"WATCH ", &key[..]].concat(), AwaitedReply::Watched);
+            conditions.push(RoutineCondition::Unchanged { key, since: Revision::ZERO });
+        }
         self.queue(b"MULTI", AwaitedReply::Fixed("+OK\r\n"));
         commands.iter().for_each(|command| self.queue(&command.line, AwaitedReply::Fixed("+QUEUED\r\n")));
-        let call =
-            self.begin(world, Instruction::all(commands.iter().map(|command| command.meaning.clone()).collect()));
-        let reply = move |result: &InstructionResult| array_reply(result, commands.iter().map(|command| command.reply));
+        let call = self.begin(
+            world,
+            Instruction::when(conditions, commands.iter().map(|command| command.meaning.clone()).collect()),
+        );
+        let reply = move |result: &InstructionResult| match result {
+            InstructionResult::Branch { held: false, .. } => "*-1\r\n".into(),
+            _ => array_reply(result, commands.iter().map(|command| command.reply)),
+        };
         self.queue(b"EXEC", AwaitedReply::Modelled(call, Box::new(reply)));
     }
 
@@ -116,8 +133,18 @@ impl RedisConnection {
             AwaitedReply::Fixed(right) => {
                 return ensure(PROPERTY, reply == *right, || format!("{reply:?} for {right:?}"));
             }
+            AwaitedReply::Watched => {
+                self.is_watch_refused = code_of(reply).is_some();
+                return ensure(PROPERTY, self.is_watch_refused || reply == "+OK\r\n", || {
+                    format!("{reply:?} for WATCH")
+                });
+            }
             AwaitedReply::Modelled(call, _) | AwaitedReply::Raised(call, _) => call,
         };
+        if std::mem::take(&mut self.is_watch_refused) {
+            ensure(PROPERTY, reply.starts_with("-EXECABORT"), || format!("{reply:?} follows a refused WATCH"))?;
+            return world.checks.transactions.on_refused(call.sender, &call.request);
+        }
         let answer = code_of(reply).map_or_else(|| Ok(Outcome::Script(reply.to_string().into())), Err);
         let revisions = match (call.classify(world, &answer, Some(AGENTS_USER))?, &awaited) {
             (AnswerKind::Unknown, _) => return Ok(()),
@@ -180,8 +207,12 @@ fn explain(world: &mut World, call: &Call, fits: impl Fn(&InstructionResult) -> 
 impl EventHandler for RedisClient {
     fn on_wake(&mut self, world: &mut World) -> Verdict {
         world.set_timer(Timer::Agent(self.who), PERIOD - world.now % PERIOD);
-        let has_work = world.faults_are_on && world.has_its_users();
-        let leaves = !has_work || world.random.one_in(12);
+        if self.connection.as_ref().is_some_and(|open| open.began_after_faults && !open.awaited.is_empty()) {
+            return Ok(());
+        }
+        let has_work =
+            !self.is_content && matches!(world.phase, Phase::Safety | Phase::Liveness) && world.has_its_users();
+        let leaves = !world.faults_are_on || world.random.one_in(12);
         if let Some(connection) = self.connection.take_if(|connection| leaves || connection.awaited.len() > 8) {
             world.close_to_server(connection.conn);
         }
@@ -192,7 +223,7 @@ impl EventHandler for RedisClient {
             let at = world.random.pick(&world.reachable());
             let certificate = world.root_certificate().and(Some(AGENTS_USER));
             let conn = world.open_connection_as(FIRST_AGENT + self.who, at, certificate);
-            RedisConnection { conn, ..RedisConnection::default() }
+            RedisConnection { conn, began_after_faults: !world.faults_are_on, ..RedisConnection::default() }
         });
         for _ in 0..world.random.within(1, 5) {
             connection.queue_any(world);
@@ -216,6 +247,11 @@ impl EventHandler for RedisClient {
             let reply = connection.input.split_to(bytes);
             connection.on_reply(world, &String::from_utf8_lossy(&reply))?;
         }
+        self.is_content = connection.began_after_faults && connection.awaited.is_empty();
         Ok(())
+    }
+
+    fn is_content(&self) -> bool {
+        self.is_content
     }
 }

@@ -137,11 +137,20 @@ fn writes_in(request: &Request) -> Vec<Request> {
 }
 
 /// The leader may log a transaction with a lone range delete as a routine. Both count as the transaction.
+///
+/// A Redis client does not learn the revision of its `WATCH`, so that revision counts as 0.
 fn in_common_form(request: &Request) -> Request {
     match request {
         Request::Once { id, write } => Request::Once { id: *id, write: Box::new(in_common_form(write)) },
         Request::Routine(routine) => match routine.root() {
             Instruction::Clear(range) => Transaction::new().then(Action::DeleteRange(range.clone())).into(),
+            Instruction::If { conditions, then, otherwise } if otherwise.is_empty() => match &conditions[..] {
+                [RoutineCondition::Unchanged { key, .. }] => {
+                    let watched = RoutineCondition::Unchanged { key: key.clone(), since: Revision::ZERO };
+                    Instruction::when(vec![watched], then.clone()).into()
+                }
+                _ => request.clone(),
+            },
             _ => request.clone(),
         },
         _ => request.clone(),

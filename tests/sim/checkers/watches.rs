@@ -66,6 +66,12 @@ impl Delivery {
         })
     }
 
+    /// Whether the watcher still lacks a change up to `revision`.
+    pub fn lags(&self, model: &Model, revision: Revision) -> bool {
+        let from = self.rest.from.unwrap_or_default().max(self.latest_start);
+        from <= revision && !model.changes(&self.rest, from..revision.next()).is_empty()
+    }
+
     pub fn on_compacted(&self, model: &Model, past: &Past, route: Route) -> Verdict {
         let oldest = model.oldest();
         if self.rest.from.is_some_and(|from| from > oldest && from <= past.oldest_on(model, route)) {

@@ -53,10 +53,10 @@ impl Client {
                     let value = (&line[..] != b"(nil)").then_some(line);
                     Outcome::Value { revision, found: value.map(found) }
                 }
-                Request::List { .. } if &line[..] == b"END" => {
+                Request::List { .. } | Request::Scan { .. } if &line[..] == b"END" => {
                     Outcome::Keys { revision, keys: std::mem::take(&mut self.listed), more: true }
                 }
-                Request::List { .. } => {
+                Request::List { .. } | Request::Scan { .. } => {
                     self.listed.push(line);
                     continue;
                 }
@@ -78,6 +78,7 @@ fn write_line(request: &Request, out: &mut BytesMut) {
         Request::Write(Operation::Put { key, value }) => words.extend([&b"PUT"[..], key, value]),
         Request::Write(Operation::Delete { key }) => words.extend([&b"DELETE"[..], key]),
         Request::Get { key, .. } => words.extend([&b"GET"[..], key]),
+        Request::Scan { scan, .. } => words.extend([&b"SCAN"[..], &scan.range.start]),
         Request::List { prefix, after, limit: most, .. } => {
             limit = most.to_string();
             words.extend([&b"LIST"[..], prefix, b"LIMIT", limit.as_bytes()]);

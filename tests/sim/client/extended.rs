@@ -1,5 +1,7 @@
 //! Passes the *extended* requests and their answers to the checkers: transactions, sessions, scans and reads of past
-//! revisions. These requests travel in frames, and stay out of the history for the search.
+//! revisions. These requests stay out of the history for the search. Only scans also travel in lines.
+
+use raftkv_api::{Reply, Scan};
 
 use super::{Asked, Speech, Wants};
 use crate::checkers::past::{Route, asked_revision};
@@ -21,8 +23,12 @@ impl World {
     /// `None`: the client sends a plain request.
     pub(super) fn draw_extended(&mut self, who: usize, wants: Wants) -> Option<Request> {
         let client = &mut self.clients[who];
-        if !self.plan.has(Feature::Transactions) || client.speech == Speech::Lines || wants == Wants::Writes {
+        if !self.plan.has(Feature::Transactions) || wants == Wants::Writes {
             return None;
+        }
+        if client.speech == Speech::Lines {
+            let scan = Box::new(Scan::pairs(KeyRange::prefix("k")));
+            return client.random.one_in(3).then_some(Request::Scan { scan, revision: None });
         }
         // A cluster with an older member refuses most extended requests, and needs plain writes for its log.
         let percent = if self.checks.model.has_history() { 60 } else { 15 };
@@ -62,9 +68,26 @@ impl World {
             self.on_extended_write(who, asked, answer)
         } else if let Some(revision) = asked_revision(&asked.request) {
             self.on_past_read(who, asked, revision, answer)
+        } else if self.clients[who].speech == Speech::Lines {
+            self.on_line_scan(asked, answer)
         } else {
             self.on_scan(who, asked, answer)
         }
+    }
+
+    /// The lines name no revision. They may come from several pages, and must still show one state.
+    fn on_line_scan(&self, asked: &Asked, answer: &Answer) -> Verdict {
+        // A trim may pass the revision of the first page.
+        let Ok(Outcome::Keys { keys: lines, .. }) = answer else { return Ok(()) };
+        let (model, text) =
+            (&self.checks.model, BytesMut::from_iter(lines.iter().flat_map(|line| line.iter().chain(b"\n"))));
+        let is_state = (asked.floor.0..=model.revision().0).any(|revision| {
+            let mut right = BytesMut::new();
+            let result = Ok(model.read(&asked.request, Revision(revision)));
+            raftkv_wire::write_reply(&Reply { result, leader: None }, &mut right);
+            right == text
+        });
+        ensure("a scan on a line shows one state", is_state, || format!("{text:?} after revision {}", asked.floor))
     }
 
     fn on_extended_write(&mut self, who: usize, asked: &Asked, answer: &Answer) -> Verdict {

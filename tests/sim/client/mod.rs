@@ -59,7 +59,7 @@ pub struct Client {
     input: BytesMut,
     order: Order,
     resends: Resends,
-    /// For a client that speaks lines: the keys of a listing that is not complete yet.
+    /// For a client that speaks lines: the lines of a listing that is not complete yet.
     listed: Vec<Bytes>,
     /// After the faults: the client's write has succeeded.
     pub is_content: bool,

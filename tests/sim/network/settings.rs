@@ -17,7 +17,7 @@ pub struct PortSettings {
     pub tls: Option<TlsMode>,
     buffer_bytes: u64,
     bytes_per_second: u64,
-    writes_per_short_write: u64,
+    segments_per_split: u64,
     /// One turn in so many is preempted.
     pub(super) turns_per_preemption: u64,
     /// Otherwise TCP delivers the messages of consensus when a partition ends.
@@ -32,7 +32,7 @@ impl PortSettings {
             // A drill depends on exact times.
             buffer_bytes: if plan.drill.is_some() || random.one_in(2) { 256 * 1024 } else { 0 },
             bytes_per_second: random.skewed(10_000_000, 1_000_000_000),
-            writes_per_short_write: random.skewed(8, 256),
+            segments_per_split: random.skewed(8, 256),
             turns_per_preemption: random.skewed(4, 64),
             partitions_lose_messages: plan.drill.is_some() || random.one_in(2),
         }
@@ -71,6 +71,6 @@ pub(super) fn kernel_settings(plan: &Plan) -> simulated_sockets::Settings {
         }),
         bytes_per_second: plan.ports.bytes_per_second,
         buffer_bytes: plan.ports.buffer_bytes.max(longest * BUFFERED_BYTES_PER_SECOND / SECOND) as usize,
-        writes_per_short_write: plan.ports.writes_per_short_write,
+        segments_per_split: plan.ports.segments_per_split,
     }
 }

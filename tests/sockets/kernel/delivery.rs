@@ -51,7 +51,7 @@ impl Kernel {
         let segment_bytes = PACKET_BYTES.max(self.bandwidth(path) as usize / 1000);
         while !bytes.is_empty() {
             let mut length = bytes.len().min(segment_bytes);
-            if self.random.below(self.settings.writes_per_short_write) == 0 {
+            if self.random.below(self.settings.segments_per_split) == 0 {
                 length = 1 + self.random.below(length as u64) as usize;
             }
             self.send(socket, Segment::Data(bytes.split_to(length)));

@@ -31,8 +31,8 @@ pub struct Settings {
     pub bytes_per_second: u64,
     /// The size of the send buffer and of the receive buffer of a new connection.
     pub buffer_bytes: usize,
-    /// One write in so many is cut at a random byte, and its parts arrive separately.
-    pub writes_per_short_write: u64,
+    /// One segment in so many is split at a random byte, and its parts arrive separately.
+    pub segments_per_split: u64,
 }
 
 /// The way from one machine to another.

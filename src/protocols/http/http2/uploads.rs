@@ -46,9 +46,10 @@ impl UploadAdmission {
     #[cold]
     pub fn try_admit(&mut self, bytes: usize, node: &EtcdNode<'_, '_>) -> Result<bool, Error> {
         let memory = &node.context.port.memory;
-        let may_overtake = bytes <= MODERATE_BYTES_MAX && memory.admits_moderate_uploads();
+        let may_overtake =
+            bytes <= lowered!("stream_window_bytes", MODERATE_BYTES_MAX) && memory.admits_moderate_uploads();
         let has_turn = self.older_waiter.is_none()
-            && self.reserved_bytes < lowered!(GRPC_CONNECTION_BYTES_MAX)
+            && self.reserved_bytes < lowered!("stream_window_bytes", GRPC_CONNECTION_BYTES_MAX)
             && node.context.may_receive_large()
             && (memory.free_request_bytes() > 0 || (self.is_only_upload(node) && memory.admits_only_upload()));
         let is_admitted = may_overtake || has_turn;

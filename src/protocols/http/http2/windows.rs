@@ -19,7 +19,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use raftkv_base::Moment;
+use raftkv_base::{Moment, lowered};
 use raftkv_net::{PortMemory, PortState};
 
 use crate::limits::{GRPC_CONNECTION_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
@@ -106,8 +106,10 @@ impl ReceiveWindows {
             CONNECTION_STREAMS * stream_bytes
         };
         let wide_connection_bytes = (CONNECTION_WIDENING * connection_bytes).min(GRPC_CONNECTION_BYTES_MAX);
+        let [small_bytes, wide_bytes] =
+            [stream_bytes, GRPC_STREAM_WINDOW_BYTES].map(|bytes| lowered!("stream_window_bytes", bytes));
         ReceiveWindows {
-            stream: Window::small(stream_bytes, GRPC_STREAM_WINDOW_BYTES, offered.stream_bytes),
+            stream: Window::small(small_bytes, wide_bytes, offered.stream_bytes),
             connection: Window::small(connection_bytes, wide_connection_bytes, offered.connection_bytes),
             received_bytes: 0,
             has_had_review: false,

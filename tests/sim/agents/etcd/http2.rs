@@ -1,6 +1,6 @@
 //! The client's side of gRPC over HTTP/2, as far as the agents need it. Bytes go in, and bytes come out.
 //!
-//! The client reopens the window of a stream as it reads. Its own messages are too small to fill a window.
+//! The client reopens the window of a stream as it reads. It obeys the windows of its own streams, and never fills that of the connection.
 
 use bytes::{Buf, BufMut};
 
@@ -34,6 +34,18 @@ pub struct Http2Client {
     inflater: Inflater,
     /// The incomplete message of each stream.
     bodies: BTreeMap<StreamId, BytesMut>,
+    uploads: BTreeMap<StreamId, Upload>,
+    /// The server's initial window of a stream.
+    initial_window_bytes: i64,
+}
+
+/// The sending side of a stream.
+#[derive(Default)]
+struct Upload {
+    unsent: BytesMut,
+    /// The increments of the window, less the sent bytes.
+    credit_bytes: i64,
+    has_ended: bool,
 }
 
 impl Http2Client {
@@ -45,6 +57,8 @@ impl Http2Client {
             has_small_windows: small_window_bytes.is_some(),
             inflater: Inflater::new(),
             bodies: BTreeMap::new(),
+            uploads: BTreeMap::new(),
+            initial_window_bytes: 65_535,
         };
         let mut settings = Vec::new();
         settings.put_u16(INITIAL_WINDOW_SIZE);
@@ -76,15 +90,43 @@ impl Http2Client {
     }
 
     pub fn send(&mut self, stream: StreamId, message: &[u8]) {
-        self.put_frame(DATA, 0, stream, &[&[0][..], &(message.len() as u32).to_be_bytes(), message].concat());
+        let framed = [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat();
+        self.uploads.entry(stream).or_default().unsent.extend(framed);
+        self.send_within_window(stream);
     }
 
     pub fn end(&mut self, stream: StreamId) {
-        self.put_frame(DATA, END_STREAM, stream, &[]);
+        self.uploads.entry(stream).or_default().has_ended = true;
+        self.send_within_window(stream);
+    }
+
+    fn send_within_window(&mut self, stream: StreamId) {
+        let Some(mut upload) = self.uploads.remove(&stream) else { return };
+        let window_bytes = (self.initial_window_bytes + upload.credit_bytes).max(0) as usize;
+        let data = upload.unsent.split_to(upload.unsent.len().min(window_bytes));
+        upload.credit_bytes -= data.len() as i64;
+        if upload.has_ended && upload.unsent.is_empty() {
+            return self.put_frame(DATA, END_STREAM, stream, &data);
+        }
+        if !data.is_empty() {
+            self.put_frame(DATA, 0, stream, &data);
+        }
+        self.uploads.insert(stream, upload);
     }
 
     pub fn cancel(&mut self, stream: StreamId) {
+        self.uploads.remove(&stream);
         self.put_frame(RST_STREAM, 0, stream, &CANCEL.to_be_bytes());
+    }
+
+    fn on_settings(&mut self, mut settings: &[u8]) {
+        while !settings.is_empty() {
+            if let (INITIAL_WINDOW_SIZE, bytes) = (settings.get_u16(), settings.get_u32()) {
+                self.initial_window_bytes = bytes.into();
+            }
+        }
+        self.put_frame(SETTINGS, ACK, 0, &[]);
+        Vec::from_iter(self.uploads.keys().copied()).into_iter().for_each(|stream| self.send_within_window(stream));
     }
 
     /// Takes the complete frames off `input`.
@@ -116,7 +158,13 @@ impl Http2Client {
                     let may_repeat = matches!((&payload[..]).get_u32(), REFUSED_STREAM | CANCEL);
                     received.push((stream, Received::Reset { may_repeat }));
                 }
-                SETTINGS if flags & ACK == 0 => self.put_frame(SETTINGS, ACK, 0, &[]),
+                SETTINGS if flags & ACK == 0 => self.on_settings(&payload),
+                WINDOW_UPDATE => {
+                    self.uploads
+                        .entry(stream)
+                        .and_modify(|upload| upload.credit_bytes += i64::from((&payload[..]).get_u32()));
+                    self.send_within_window(stream);
+                }
                 PING if flags & ACK == 0 => self.put_frame(PING, ACK, 0, &payload),
                 GOAWAY => self.has_gone_away = true,
                 _ => {}

@@ -32,6 +32,7 @@ mod watches;
 mod workload;
 
 use raftkv_base::limits::ETCD_LEVEL;
+use raftkv_base::lowered;
 
 use self::informer::Informer;
 pub use self::ledger::EtcdLedger;
@@ -125,6 +126,7 @@ impl EventHandler for EtcdAgent {
             return Ok(());
         }
         self.rest(world);
+        self.session.as_mut().map_or(Ok(()), |session| session.check_waits(world))?;
         if world.is_silent_phase() || !world.has_its_users() || world.checks.level < ETCD_LEVEL {
             return Ok(());
         }
@@ -182,19 +184,21 @@ impl EventHandler for EtcdAgent {
 
 /// Only a connection that has written before is worth a burst.
 fn begins_burst(world: &mut World, session: &EtcdSession) -> bool {
-    let one_in = if raftkv_base::lowered!("slice_visits_max", usize::MAX) <= SHARED_KEYS.len() { 2 } else { 32 };
+    let has_small_steps =
+        lowered!("slice_visits_max", usize::MAX) <= SHARED_KEYS.len() || lowered!("stream_window_bytes", 64) < 64;
+    let one_in = if has_small_steps { 2 } else { 32 };
     session.channel.dialect() == Dialect::Grpc
         && session.open_calls() == 0
         && session.written > 0
         && world.random.one_in(one_in)
 }
 
-/// One step of a burst. It may cancel the list of the previous step, while that list runs or waits for memory.
+/// One step of a burst. It may cancel its previous call, while that call runs or waits for memory.
 fn put_and_list(world: &mut World, session: &mut EtcdSession) {
-    if world.random.one_in(4) {
-        session.cancel_last_call(world);
-    }
     for request in EtcdWorkload::of(world, &session.user).put_and_list() {
+        if world.random.one_in(6) {
+            session.cancel_last_call(world);
+        }
         session.call(world, request, None);
     }
 }

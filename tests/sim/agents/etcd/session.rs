@@ -6,6 +6,7 @@ use super::channel::Channel;
 use super::prelude::*;
 use super::semantics::is_serializable;
 use crate::agents::call::note;
+use crate::bounds::HTTP_ANSWER_MAX;
 
 pub struct EndedCall {
     pub call: EtcdCall,
@@ -21,6 +22,8 @@ pub struct EtcdSession {
     /// The agent moves to another node at this time, or when a call takes longer than its patience.
     ends_at: Time,
     patience: Time,
+    /// The last time at which a fault of the node, or a silent phase, may have delayed the calls.
+    disturbed_at: Time,
 }
 
 impl EtcdSession {
@@ -32,6 +35,7 @@ impl EtcdSession {
             written: 0,
             ends_at: world.now + lifetime,
             patience: world.random.skewed(SECOND / 2, 9 * SECOND),
+            disturbed_at: 0,
         }
     }
 
@@ -43,9 +47,26 @@ impl EtcdSession {
         self.calls.values().next().map_or(0, |oldest| now - oldest.outset.at)
     }
 
+    /// The oldest call that the node must answer, if only with its own timeout. A lock may take any time.
+    fn undisturbed_call(&self) -> Option<&EtcdCall> {
+        self.calls
+            .values()
+            .find(|call| call.outset.at > self.disturbed_at && !matches!(call.request, EtcdRequest::Lock(_)))
+    }
+
+    pub fn check_waits(&mut self, world: &World) -> Verdict {
+        let conn = self.channel.conn;
+        let is_disturbed = world.is_silent_phase() || !world.availability.conditions[world.conns[conn].at].is_fit;
+        self.disturbed_at = if is_disturbed { world.now } else { self.disturbed_at.max(world.http_troubled_at(conn)) };
+        let Some(call) = self.undisturbed_call() else { return Ok(()) };
+        ensure("a node without a fault answers each call", world.now < call.outset.at + HTTP_ANSWER_MAX, || {
+            format!("{:?} has waited since {:?}", call.request, call.outset)
+        })
+    }
+
     pub fn is_over(&self, now: Time) -> bool {
         match self.calls.values().next() {
-            Some(oldest) => now > oldest.outset.at + self.patience,
+            Some(oldest) => now > oldest.outset.at + self.patience && self.undisturbed_call().is_none(),
             None => now > self.ends_at || self.channel.has_gone_away(),
         }
     }

@@ -87,14 +87,16 @@ fn read_pipelined(client: &mut Client) {
 /// Each page of a listing has its own revision, and all pages of a scan share one.
 fn read_pages(client: &mut Client) -> Result<(), Error> {
     let prefix = Bytes::from(if draw_below(2) == 0 { BULK_PREFIX } else { "t" });
-    let mut after = None;
+    let (mut after, mut has_more) = (None, true);
     for page in client.list_all(prefix.clone(), None, None) {
         let raftkv_client::Page { revision, keys, more } = page?;
         let read = Request::List { prefix: prefix.clone(), after, limit: keys.len(), revision: None };
         after = keys.last().cloned();
+        has_more = more;
         let outcome = Outcome::Keys { revision, keys, more };
         judge(|world| world.checks.replies.on_answer(&world.checks.model, &read, &outcome));
     }
+    judge(|_| ensure(READ, !has_more, || format!("the listing ends after {after:?}")));
     let range = KeyRange::prefix("t");
     let pages = client.scan(Scan::pairs(range.clone()), None).collect::<Result<Vec<_>, _>>()?;
     let pairs = pages.iter().flat_map(|(_, page)| page.pairs.clone());

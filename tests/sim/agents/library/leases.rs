@@ -17,7 +17,8 @@ pub fn hold_lease(client: &mut Client) -> Result<(), Error> {
 
 pub fn hold_lock(client: &mut Client) -> Result<(), Error> {
     let ttl = draw_ttl();
-    let Some(lock) = client.try_lock("a", ttl, draw_ms(500, 4000))? else { return Ok(()) };
+    let is_taken = || Error::Refused(raftkv_api::Error::new(ErrorCode::Busy, "another program holds the lock"));
+    let lock = client.try_lock("a", ttl, draw_ms(500, 4000))?.ok_or_else(is_taken)?;
     let id = lock.lease().id();
     let until = trusted_until(lock.lease()).unwrap_or(0);
     judge(|world| {

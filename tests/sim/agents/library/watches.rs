@@ -48,12 +48,17 @@ fn follow(client: &Client, watch: Watch, floor: Revision, delivery: &mut Deliver
     }
 }
 
+/// Ends after the faults, when each watch has the changes that were known during them.
 pub fn watch_several(client: &mut Client) -> Result<(), Error> {
     let mut set = client.watch_set();
-    let mut deliveries = BTreeMap::new();
+    let (mut deliveries, mut known) = (BTreeMap::new(), Revision::ZERO);
     loop {
+        if has_faults() {
+            known = with_world(|world| world.checks.linear.floor());
+        }
         let result = step_set(&mut set, &mut deliveries);
-        if !has_faults() && result.as_ref().err().is_none_or(|error| error.is(ErrorCode::UpgradeNeeded)) {
+        let lags = with_world(|world| deliveries.values().any(|delivery| delivery.lags(&world.checks.model, known)));
+        if !has_faults() && result.as_ref().map_or_else(|error| error.is(ErrorCode::UpgradeNeeded), |()| !lags) {
             return result;
         }
         pause(draw_ms(100, 600));
@@ -66,7 +71,7 @@ fn step_set(set: &mut WatchSet, deliveries: &mut BTreeMap<WatchId, Delivery>) ->
         let (watch, floor) = draw_watch();
         let id = set.add(watch.clone())?;
         deliveries.insert(id, with_world(|world| Delivery::begun_after(watch, floor, &world.checks.model)));
-    } else if draw_below(4) == 0 {
+    } else if has_faults() && draw_below(4) == 0 {
         let (oldest, _) = deliveries.pop_first().expect("the set has watches");
         assert!(set.remove(oldest), "only an event ends a watch");
     }
@@ -80,7 +85,7 @@ fn step_set(set: &mut WatchSet, deliveries: &mut BTreeMap<WatchId, Delivery>) ->
             WatchEvent::Ended { watch, .. } => check_compacted(&deliveries.remove(&watch).expect("a watch ends once")),
             other => unreachable!("{other:?} is a new kind of event"),
         }
-        if !has_faults() {
+        if !has_faults() && raftkv_clock::now() > until {
             break;
         }
     }

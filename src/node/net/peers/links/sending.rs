@@ -9,7 +9,7 @@ use raftkv_api::{CapacityLimit, CloseReason, ErrorCode, LeaseResult, Outcome, Re
 use raftkv_base::limits::{
     CHANGE_METADATA_LEVEL, COUNTED_AT_ONCE_BYTES, MEMBER_CHANGES_LEVEL, SUBSCRIBER_COUNTS_LEVEL, WRITE_LISTS_LEVEL,
 };
-use raftkv_base::{Moment, NodeId, Term};
+use raftkv_base::{Moment, NodeId, Term, lowered};
 use raftkv_interthread::events::{FromNet, no_link_to_leader, reply_cost_bytes};
 use raftkv_raft::limits::ADAPTIVE_TIMEOUT_MAX;
 use raftkv_raft::{Body, Message};
@@ -93,9 +93,7 @@ impl Links {
     fn why_not_forwarded(&self, to: NodeId, request: &Request) -> Option<(ErrorCode, String)> {
         match self.links.get(&to).filter(|link| link.is_up()) {
             None => Some(no_link_to_leader(to)),
-            Some(link)
-                if link.queue.bytes() > self.limits.link_queue_bytes_max / 2 && !request.is_unnumbered_keep_alive() =>
-            {
+            Some(link) if link.queue.bytes() > self.forwarded_bytes_max() && !request.is_unnumbered_keep_alive() => {
                 self.shared.refusals.count(CapacityLimit::Queues);
                 let queued = link.queue.bytes();
                 Some((ErrorCode::Busy, format!("{queued} bytes wait to be sent to node {to}, which leads; try again")))
@@ -118,6 +116,11 @@ impl Links {
         }
     }
 
+    /// The part of a link's queue that forwarded requests and their answers may fill.
+    fn forwarded_bytes_max(&self) -> usize {
+        lowered!("forwarded_bytes_max", self.limits.link_queue_bytes_max / 2)
+    }
+
     /// Sends the answer to a forwarded request. Large answers must not overload the link, because heartbeats need it
     /// too. So if the result of a read would take the queue above half of its limit, the client gets `busy` instead. A
     /// transaction or command may also return much data. If such a result would exceed the same bound, the client gets
@@ -133,16 +136,16 @@ impl Links {
             Ok(Outcome::Value { .. } | Outcome::Keys { .. } | Outcome::Scanned { .. } | Outcome::Changes { .. }) => {
                 Some((ErrorCode::Busy, "try again, or ask the leader"))
             }
-            Ok(Outcome::Transaction(result)) if result.read_bytes() >= COUNTED_AT_ONCE_BYTES => {
+            Ok(Outcome::Transaction(result)) if result.read_bytes() >= lowered!(COUNTED_AT_ONCE_BYTES) => {
                 Some((ErrorCode::OutcomeUnknown, "the transaction has run, and its answer was dropped"))
             }
-            Ok(Outcome::Routine(result)) if result.returned.read_bytes() >= COUNTED_AT_ONCE_BYTES => {
+            Ok(Outcome::Routine(result)) if result.returned.read_bytes() >= lowered!(COUNTED_AT_ONCE_BYTES) => {
                 Some((ErrorCode::OutcomeUnknown, "the command has run, and its answer was dropped"))
             }
             _ => None,
         };
         if let Some((code, way_out)) =
-            refusal.filter(|_| queued > 0 && queued + reply_cost_bytes(&reply) > self.limits.link_queue_bytes_max / 2)
+            refusal.filter(|_| queued > 0 && queued + reply_cost_bytes(&reply) > self.forwarded_bytes_max())
         {
             self.shared.refusals.count(CapacityLimit::Queues);
             let message = format!("{queued} bytes wait to be sent from the leader to node {to}; {way_out}");
