@@ -12,6 +12,7 @@ use raftkv_api::RecordParts;
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
 use raftkv_disk::{MemoryDisk, Wal};
 use raftkv_kv::{AuxiliaryCursor, StoreBuilder};
+use raftkv_raft::Recovered;
 
 use crate::disk::{Location, reliable_copy};
 use crate::node::log_terms;
@@ -19,20 +20,8 @@ use crate::plan::Damages;
 use crate::prelude::*;
 use crate::rejoins::Standing;
 
-/// The entries that a start on a disk would find: the term for each index from 1 on, or `None` for a missing entry.
-pub struct Held {
-    entries: Vec<Option<Term>>,
-}
-
-impl Held {
-    pub fn has(&self, index: LogIndex, term: Term) -> bool {
-        self.entries.get(index.0 as usize - 1) == Some(&Some(term))
-    }
-
-    fn entries(&self) -> impl Iterator<Item = (LogIndex, Term)> {
-        (1..).map(LogIndex).zip(&self.entries).filter_map(|(index, term)| Some((index, (*term)?)))
-    }
-}
+/// The entries that a start on a disk would find.
+type Held = BTreeSet<(LogIndex, Term)>;
 
 impl World {
     /// Changes a value in the memory of one node. The digest of its state either matches the wrong value, or does not.
@@ -98,7 +87,7 @@ impl World {
             let damaged = reliable_copy(&self.nodes[at].disk);
             apply(&damaged);
             let (Some(before), Some(after)) = (self.held_before(at), self.held_by(&damaged)) else { return false };
-            let lost: Vec<_> = before.entries().filter(|(index, term)| !after.has(*index, *term)).collect();
+            let lost = &before - &after;
             if !self.are_held_by_others(at, &lost) {
                 return false;
             }
@@ -114,12 +103,12 @@ impl World {
     fn held_before(&self, at: usize) -> Option<Held> {
         if self.nodes[at].is_up() {
             let durable = &self.checks.shadows[at].durable;
-            return Some(Held { entries: durable.iter().copied().map(Some).collect() });
+            return Some((1..).map(LogIndex).zip(durable.iter().copied()).collect());
         }
         self.held_by(&reliable_copy(&self.nodes[at].disk))
     }
 
-    fn are_held_by_others(&self, at: usize, entries: &[(LogIndex, Term)]) -> bool {
+    fn are_held_by_others(&self, at: usize, entries: &Held) -> bool {
         // An election by all voters knows nothing of the copies in other directories.
         let counts = |other: usize| self.plan.rejoins.is_none() || self.standing(other) == Standing::Seated;
         let others = || (0..self.plan.nodes).filter(|other| *other != at && counts(*other));
@@ -128,9 +117,9 @@ impl World {
         if unknown.is_empty() {
             return true;
         }
-        let others: Vec<Held> =
-            others().filter_map(|other| self.held_by(&reliable_copy(&self.nodes[other].disk))).collect();
-        unknown.into_iter().all(|(index, term)| others.iter().any(|held| held.has(*index, *term)))
+        let held_by = |other: usize| self.held_by(&reliable_copy(&self.nodes[other].disk));
+        let held: Held = others().filter_map(held_by).flatten().collect();
+        unknown.into_iter().all(|entry| held.contains(entry))
     }
 
     /// Whether a running node's disk certainly has the entry, as far as the simulator knows without reading the disk.
@@ -143,15 +132,12 @@ impl World {
     /// The entries that a start on this disk would find, or `None` if the start would be refused.
     pub fn held_by(&self, disk: &MemoryDisk) -> Option<Held> {
         let opened = Wal::open(disk.attach(), self.wal_settings(), None).ok()?;
-        let mut entries: Vec<_> = log_terms(&opened.recovered.log, &self.checks.commit).into_iter().map(Some).collect();
-        let start = opened.recovered.log.start.index;
-        let has_lost_state = opened.state.is_none() && start > LogIndex::ZERO;
-        if has_lost_state {
-            entries[..start.0 as usize].fill(None);
-        }
-        for missing in &opened.recovered.damage.missing {
-            entries[missing.index.0 as usize - 1] = None;
-        }
-        Some(Held { entries })
+        let Recovered { log, damage, .. } = &opened.recovered;
+        let is_lost = |index: LogIndex| {
+            let is_in_lost_state = opened.state.is_none() && index <= log.start.index;
+            is_in_lost_state || damage.missing.iter().any(|missing| missing.index == index)
+        };
+        let entries = (1..).map(LogIndex).zip(log_terms(log, &self.checks.commit));
+        Some(entries.filter(|(index, _)| !is_lost(*index)).collect())
     }
 }

@@ -264,7 +264,6 @@ impl World {
             if members.as_ref().is_some_and(|members| !self.has_seat(at, members)) {
                 continue; // a change that was in progress has removed it
             }
-            let keys = self.keys.iter().map(|key| &key[..]);
             let Some(replica) = self.nodes[at].replica() else { return false };
             // The leader may still report the full disk of a node that is down.
             let is_in = |id: NodeId| self.liveness.majority.iter().any(|at| *at as u32 + 1 == id.get());
@@ -275,7 +274,7 @@ impl World {
             if !is_current || !is_intact || !has_space {
                 return false;
             }
-            digests.push(state::digest(replica, keys));
+            digests.push(state::digest(replica, &self.keys));
         }
         digests.windows(2).all(|pair| pair[0] == pair[1])
     }

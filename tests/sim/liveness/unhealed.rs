@@ -95,6 +95,6 @@ impl World {
         }
         let lost = health.lost?;
         let mut disks = self.nodes.iter().filter_map(|node| self.held_by(&reliable_copy(&node.disk)));
-        (!disks.any(|held| held.has(lost.index, lost.term))).then_some(Unhealed::EntryLost)
+        (!disks.any(|held| held.contains(&(lost.index, lost.term)))).then_some(Unhealed::EntryLost)
     }
 }

@@ -13,36 +13,13 @@ use raftkv_workers::wal::WalEvent;
 use crate::chance::Delay;
 use crate::prelude::*;
 
-/// The events that one actor has sent to another.
-pub struct Channel<T> {
-    queue: VecDeque<(Time, T)>,
-    last_due: Time,
-}
+/// The events that one actor has sent to another, each with the time at which it is due.
+pub type Channel<T> = VecDeque<(Time, T)>;
 
-impl<T> Default for Channel<T> {
-    fn default() -> Channel<T> {
-        Channel { queue: VecDeque::new(), last_due: 0 }
-    }
-}
-
-impl<T> Channel<T> {
-    fn push(&mut self, due: Time, item: T) {
-        self.last_due = self.last_due.max(due);
-        self.queue.push_back((self.last_due, item));
-    }
-
-    /// The item that was added last.
-    pub fn newest(&self) -> Option<&T> {
-        self.queue.back().map(|(_, item)| item)
-    }
-
-    fn due(&self) -> Option<Time> {
-        self.queue.front().map(|(due, _)| *due)
-    }
-
-    fn is_due(&self, now: Time) -> bool {
-        self.due().is_some_and(|due| due <= now)
-    }
+/// An event never overtakes an earlier one in its channel.
+fn push<T>(channel: &mut Channel<T>, due: Time, event: T) {
+    let last_due = channel.back().map_or(0, |(due, _)| *due);
+    channel.push_back((due.max(last_due), event));
 }
 
 #[derive(Default)]
@@ -59,7 +36,7 @@ pub struct Channels {
 impl Channels {
     pub fn due(&self, actor: Actor) -> Option<Time> {
         fn first<T>(channels: &[Channel<T>]) -> Option<Time> {
-            channels.iter().filter_map(Channel::due).min()
+            channels.iter().filter_map(Channel::front).map(|(due, _)| *due).min()
         }
         match actor {
             Actor::Net => first(&self.net),
@@ -72,17 +49,15 @@ impl Channels {
 }
 
 /// Takes the items that are due from all `channels`. The items of one channel keep their order, and chance mixes the channels.
-pub fn take_due<T>(channels: &mut [Channel<T>], now: Time, random: &mut Random, into: &mut Vec<T>, most: usize) {
-    while into.len() < most {
-        let ready = channels.iter().filter(|channel| channel.is_due(now)).count();
-        let chosen = match ready {
-            0 => return,
-            1 => 0,
-            _ => random.index(ready),
-        };
-        let channel = channels.iter_mut().filter(|channel| channel.is_due(now)).nth(chosen).expect("so many are ready");
-        into.extend(channel.queue.pop_front().map(|(_, item)| item));
-    }
+pub fn take_due<T>(channels: &mut [Channel<T>], now: Time, random: &mut Random, most: usize) -> Vec<T> {
+    let is_due = |channel: &Channel<T>| channel.front().is_some_and(|(due, _)| *due <= now);
+    let take_next = || {
+        let ready = channels.iter().filter(|channel| is_due(channel)).count();
+        let chosen = if ready > 1 { random.index(ready) } else { 0 };
+        let channel = channels.iter_mut().filter(|channel| is_due(channel)).nth(chosen)?;
+        channel.pop_front().map(|(_, item)| item)
+    };
+    std::iter::from_fn(take_next).take(most).collect()
 }
 
 /// The exits for one turn of an actor. The type also gives access to the actor's inbox, since both are channels.
@@ -116,18 +91,18 @@ impl EventSink for SimEventSink<'_> {
             Actor::Wal => 1,
             _ => 2,
         };
-        self.channels.consensus[channel].push(due, event);
+        push(&mut self.channels.consensus[channel], due, event);
     }
 
     fn to_passwords(&mut self, job: PasswordJob) {
         let result = crate::passwords::run(&job);
         let due = self.due() + self.random.within(MILLI, 100 * MILLI);
-        self.channels.consensus[3].push(due, ConsensusEvent::PasswordResult(result));
+        push(&mut self.channels.consensus[3], due, ConsensusEvent::PasswordResult(result));
     }
 
     fn to_scripts(&mut self, job: ScriptJob) {
         let due = self.due_with_script();
-        self.channels.scripts[0].push(due, job);
+        push(&mut self.channels.scripts[0], due, job);
     }
 
     fn to_audit(&mut self, events: Vec<AuditEvent>) {
@@ -136,17 +111,17 @@ impl EventSink for SimEventSink<'_> {
 
     fn to_wal(&mut self, event: WalEvent) {
         let due = self.due();
-        self.channels.wal[usize::from(self.from == Actor::Background)].push(due, event);
+        push(&mut self.channels.wal[usize::from(self.from == Actor::Background)], due, event);
     }
 
     fn to_background(&mut self, event: BackgroundEvent) {
         let due = self.due();
-        self.channels.background[usize::from(self.from == Actor::Wal)].push(due, event);
+        push(&mut self.channels.background[usize::from(self.from == Actor::Wal)], due, event);
     }
 
     fn to_net(&mut self, events: &mut Vec<ToNet>) {
         let due = self.due();
         let channel = &mut self.channels.net[usize::from(self.from == Actor::Wal)];
-        events.drain(..).for_each(|event| channel.push(due, event));
+        events.drain(..).for_each(|event| push(channel, due, event));
     }
 }

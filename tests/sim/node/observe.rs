@@ -18,7 +18,7 @@ impl World {
     /// Checks the entries that consensus has just handed to the wal. Adds the trims and compactions of new entries to `decisions`.
     pub(super) fn observe_queued(&mut self, at: usize, decisions: &mut Vec<Decision>) -> Verdict {
         let Some(running) = self.nodes[at].running() else { return Ok(()) };
-        let Some(WalEvent::Persist { persists }) = running.channels.wal[0].newest() else { return Ok(()) };
+        let Some((_, WalEvent::Persist { persists })) = running.channels.wal[0].back() else { return Ok(()) };
         let last = persists.last().map(|persist| persist.seq);
         if last <= self.checks.queued_seq[at] {
             return Ok(());
@@ -109,8 +109,7 @@ impl World {
         }
         if applied != seen.applied {
             self.checks.on_applied(seen.applied, replica)?;
-            let keys = self.keys.iter().map(|key| &key[..]);
-            let digest = state::digest(replica, keys);
+            let digest = state::digest(replica, &self.keys);
             // A node that has applied its way here has loaded no wrong snapshot. If all nodes were doubted, none would set the digests.
             let has_loaded = seen.applied == LogIndex::ZERO;
             if node.is_wrong || (has_loaded && self.checks.states.wrong_snapshots.contains(&applied)) {
@@ -204,9 +203,8 @@ impl World {
         if node.is_damaged || node.is_wrong || !running.replica().is_intact() {
             return restarts.on_fault(directory);
         }
-        let is_image =
-            |event: &BackgroundEvent| matches!(event, BackgroundEvent::Request { request: NodeRequest::Image(_), .. });
-        let begins_image = running.channels.background[0].newest().is_some_and(is_image);
+        let newest_task = running.channels.background[0].back().map(|(_, event)| event);
+        let begins_image = matches!(newest_task, Some(BackgroundEvent::Request { request: NodeRequest::Image(_), .. }));
         if begins_image || running.actors.net.shared.served.intact_revision().is_some() {
             restarts.on_shown(directory, applied)?;
         }

@@ -109,11 +109,10 @@ impl World {
     fn run_consensus(&mut self, at: usize) -> Verdict {
         self.observe_leaderless(at);
         let now = self.nodes[at].clock.now(self.now);
-        let mut events = Vec::new();
         let Some((actors, mut exits)) = self.turn(at, Actor::Consensus) else { return Ok(()) };
         // Sometimes the actor reads its inbox while more events arrive.
         let most = if exits.random.one_in(16) { 1 + exits.random.index(4) } else { 4096 };
-        take_due(&mut exits.channels.consensus, exits.now, exits.random, &mut events, most);
+        let events = take_due(&mut exits.channels.consensus, exits.now, exits.random, most);
         let count = events.len();
         let kept = Vec::from_iter(events.iter().filter_map(kept_lease));
         let compactions = Vec::from_iter(events.iter().filter_map(request_of).flat_map(requested_compactions));
@@ -190,9 +189,7 @@ impl World {
         let slow_fsync =
             self.liveness.slow_election.as_ref().map_or(self.fsync_delay_in_drill(), |election| election.fsync_of(at));
         let Some((actors, mut exits)) = self.turn(at, Actor::Wal) else { return Ok(()) };
-        let mut events = Vec::new();
-        take_due(&mut exits.channels.wal, now, exits.random, &mut events, usize::MAX);
-        for event in events {
+        for event in take_due(&mut exits.channels.wal, now, exits.random, usize::MAX) {
             assert!(actors.wal.take(event), "a simulated wal is never abandoned");
         }
         if actors.wal.persists().is_empty() {
@@ -328,13 +325,11 @@ impl World {
         let (now, moment, disk_due) = (self.now, node.clock.now(self.now), node.stalled_until.max(self.now));
         let (work, spoils, is_wrong) = (self.plan.delays.background, node.spoils_snapshot, node.is_wrong);
         let Some((actors, exits)) = self.turn(at, Actor::Background) else { return };
-        let mut events = Vec::new();
-        take_due(&mut exits.channels.background, now, exits.random, &mut events, 1);
+        let mut event = take_due(&mut exits.channels.background, now, exits.random, 1).pop();
         let is_time = actors.background.sleeps_until().is_some_and(|at| at <= moment);
-        if events.is_empty() && !is_time {
+        if event.is_none() && !is_time {
             return;
         }
-        let mut event = events.pop();
         // A notice of a trim needs no disk. Each tick may send one, so with the time of a task they would queue up without end.
         let is_notice = matches!(event, Some(BackgroundEvent::HistoryTrimmed { .. }));
         let until = if is_notice { now } else { disk_due + work.draw(exits.random) };
@@ -371,9 +366,8 @@ impl World {
     }
 
     fn post_due(&mut self, at: usize, until: Time) -> Verdict {
-        let mut events = Vec::new();
         let Some((_, exits)) = self.turn(at, Actor::Net) else { return Ok(()) };
-        take_due(&mut exits.channels.net, until, exits.random, &mut events, usize::MAX);
+        let mut events = take_due(&mut exits.channels.net, until, exits.random, usize::MAX);
         self.post(at, &mut events)
     }
 }
