@@ -14,7 +14,7 @@ use raftkv_disk::{MemoryDisk, Wal};
 use raftkv_kv::{AuxiliaryCursor, StoreBuilder};
 use raftkv_raft::Recovered;
 
-use crate::disk::{Location, reliable_copy};
+use crate::disk::{Location, holds_acknowledged_data, reliable_copy};
 use crate::node::log_terms;
 use crate::plan::Damages;
 use crate::prelude::*;
@@ -72,8 +72,9 @@ impl World {
 
     /// Damages a random location of a disk, if another disk has everything that this destroys.
     pub fn damage_location(&mut self, at: usize, nemesis: Nemesis) {
-        let Some(location) = Location::draw(&self.nodes[at].disk, &mut self.random) else { return };
-        self.damage_if_held(at, nemesis, &location);
+        if let Some(location) = Location::draw(&self.nodes[at].disk, holds_acknowledged_data, &mut self.random) {
+            self.damage_if_held(at, nemesis, &location);
+        }
     }
 
     /// Returns false without any damage if it would destroy the last copy of something.

@@ -32,29 +32,17 @@ pub enum Content {
 }
 
 impl Location {
-    /// A random location in the log, a snapshot, a history file or the term file that was written and is durable.
-    pub fn draw(disk: &MemoryDisk, random: &mut Random) -> Option<Location> {
-        Location::draw_among(disk, holds_acknowledged_data, random)
-    }
-
-    fn draw_among(disk: &MemoryDisk, is_selected: fn(&str) -> bool, random: &mut Random) -> Option<Location> {
+    /// A random location in a selected file that was written and is durable.
+    pub fn draw(disk: &MemoryDisk, is_selected: fn(&str) -> bool, random: &mut Random) -> Option<Location> {
         let mut names = disk.files();
         names.retain(|name| is_selected(name) && disk.file_bytes(name) > 0);
-        if names.is_empty() {
-            return None;
-        }
-        (0..DRAWS_MAX).find_map(|_| Location::draw_in(disk, &names[random.index(names.len())], random))
+        (0..DRAWS_MAX).find_map(|_| Location::draw_in(disk, &random.try_pick(&names)?, random))
     }
 
     /// A random location in each snapshot, the newest last.
     pub fn draw_in_snapshots(disk: &MemoryDisk, random: &mut Random) -> Vec<Location> {
         let snapshots = disk.files().into_iter().filter(|name| name.ends_with(".snap"));
         snapshots.filter_map(|name| (0..DRAWS_MAX).find_map(|_| Location::draw_in(disk, &name, random))).collect()
-    }
-
-    /// A random location in a history file.
-    pub fn draw_in_history(disk: &MemoryDisk, random: &mut Random) -> Option<Location> {
-        Location::draw_among(disk, is_history, random)
     }
 
     fn draw_in(disk: &MemoryDisk, name: &str, random: &mut Random) -> Option<Location> {
@@ -110,11 +98,6 @@ pub fn reliable_copy(disk: &MemoryDisk) -> MemoryDisk {
     copy
 }
 
-/// A file with acknowledged data that still awaits a sync. After an acknowledgement, there must be none.
-pub fn unsynced_log(disk: &MemoryDisk) -> Option<String> {
-    disk.awaiting_sync(holds_acknowledged_data)
-}
-
 /// Whether a snapshot is being written or received.
 pub fn has_unfinished_snapshot(disk: &MemoryDisk) -> bool {
     disk.files().iter().any(|name| is_snapshot_being_written(name) || is_snapshot_being_received(name))
@@ -143,7 +126,7 @@ pub fn fault_counts(disk: &MemoryDisk) -> impl IntoIterator<Item = (Fault, u64)>
     ]
 }
 
-fn holds_acknowledged_data(name: &str) -> bool {
+pub fn holds_acknowledged_data(name: &str) -> bool {
     is_log(name) || name.ends_with(".snap") || is_history(name)
 }
 
@@ -152,7 +135,7 @@ pub fn is_log(name: &str) -> bool {
     name == TERM_FILE || name.ends_with(".seg")
 }
 
-fn is_history(name: &str) -> bool {
+pub fn is_history(name: &str) -> bool {
     name.ends_with(".history")
 }
 

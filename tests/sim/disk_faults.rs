@@ -4,7 +4,7 @@ use raftkv_disk::DiskRates;
 
 use crate::checkers::disk_record::{DiskStep, Newest};
 use crate::checkers::ends::Causes;
-use crate::disk::Location;
+use crate::disk::{Location, is_history};
 use crate::nemesis::FaultEnd;
 use crate::plan::Damages;
 use crate::prelude::*;
@@ -48,17 +48,13 @@ impl World {
             Damages::None => return,
             Damages::One(at) => *at,
             Damages::Many => self.random.index(self.plan.nodes),
-            Damages::Wipes(some) => match some.iter().nth(self.random.index(some.len())) {
-                Some(at) => *at,
-                None => return,
-            },
+            Damages::Wipes(some) => *self.random.pick(&Vec::from_iter(some)),
         };
-        let can_be_foreseen = matches!(nemesis, Nemesis::BitFlip | Nemesis::BadSector);
         match (&self.plan.damages, nemesis) {
             (Damages::Wipes(_), Nemesis::Wipe) => self.wipe(at),
             (Damages::Wipes(_), _) | (_, Nemesis::Wipe) => {}
-            (Damages::One(_) | Damages::Many, Nemesis::Rot) => self.rot(at),
-            (Damages::One(_) | Damages::Many, _) if can_be_foreseen => self.damage_location(at, nemesis),
+            (_, Nemesis::Rot) => self.rot(at),
+            (_, Nemesis::BitFlip | Nemesis::BadSector) => self.damage_location(at, nemesis),
             (Damages::One(_), Nemesis::Astray) => {
                 self.note_damage(at, "writes go to the wrong place");
                 self.disk_fails(at, DiskRates { misdirected_write: 200_000, ..DiskRates::default() });
@@ -93,7 +89,7 @@ impl World {
             let is_damaged = self.damage_if_held(at, first, location);
             self.tally.count_if(Fault::SnapshotDamaged, is_damaged);
         }
-        if let Some(location) = Location::draw_in_history(&self.nodes[at].disk, &mut self.random)
+        if let Some(location) = Location::draw(&self.nodes[at].disk, is_history, &mut self.random)
             && self.random.below(3) > 0
         {
             let is_damaged = self.damage_if_held(at, second, &location);

@@ -324,7 +324,8 @@ impl World {
             Event::Nemesis => self.on_nemesis(),
             Event::Arrive(at) => self.on_arrive(at),
             Event::Retire(at) => self.on_retire(at),
-            Event::Hurry { at, by } => self.on_hurry(at, by),
+            Event::Hurry { .. } if !self.faults_are_on => {}
+            Event::Hurry { at, by } => self.advance_clock(at, by),
             Event::Heal(healing) => self.on_heal(*healing),
             Event::Volumes(event) => self.on_volume_event(event)?,
             Event::FaultsEnd => self.end_faults_with_rejoins()?,

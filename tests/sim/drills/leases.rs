@@ -85,7 +85,7 @@ impl World {
             Round::Still => {
                 self.cut_off_leader();
                 let lasts = self.random.within(SECOND, 2 * SECOND);
-                self.stand_still_in_drill(leader, lasts);
+                self.stand_still(leader, lasts, Fault::Paused);
                 self.stage_in(1, lasts + SECOND / 5);
             }
             Round::Fresh => {
@@ -100,9 +100,9 @@ impl World {
             Round::Late => {
                 self.cut(across(&[leader], &[second]));
                 let lasts = self.random.within(550 * MILLI, 800 * MILLI);
-                self.stand_still_in_drill(first, lasts);
+                self.stand_still(first, lasts, Fault::Paused);
                 let later = self.random.within(8 * MILLI, 20 * MILLI);
-                self.stand_still_in_drill(second, lasts + later);
+                self.stand_still(second, lasts + later, Fault::Paused);
                 self.stage_in(1, lasts + 5 * MILLI);
             }
             Round::Suspect => {
@@ -113,41 +113,41 @@ impl World {
     }
 
     pub(super) fn go_on_with_lease(&mut self, stage: u32) {
-        match (self.course.lease_round, stage) {
-            (Some(Round::Stale), 1) => self.let_nothing_from_leader(),
-            (Some(Round::Stale), 2) => self.let_late_promises_through(),
-            (Some(Round::Stale), 3) => self.leave_leader_alone(),
-            (Some(Round::Helped), 1) => {
+        match (self.course.lease_round.expect("the round has begun"), stage) {
+            (Round::Stale, 1) => self.let_nothing_from_leader(),
+            (Round::Stale, 2) => self.let_late_promises_through(),
+            (Round::Stale, 3) => self.leave_leader_alone(),
+            (Round::Helped, 1) => {
                 self.course.nobody_writes = true;
                 self.stage_in(2, 100 * MILLI);
             }
-            (Some(Round::Helped), 2) => self.let_helped_sleep(),
-            (Some(Round::Helped), 3) => {
+            (Round::Helped, 2) => self.let_helped_sleep(),
+            (Round::Helped, 3) => {
                 self.transfer_to(None);
                 self.stage_in(4, HANDS_OVER_BEFORE - 5 * MILLI);
             }
-            (Some(Round::Helped), 4) => self.wake_helped(),
-            (Some(Round::Late | Round::Asked), 1) => {
+            (Round::Helped, 4) => {
+                self.cut(Vec::new());
+                self.stage_in(5, SECOND / 2);
+            }
+            (Round::Late | Round::Asked, 1) => {
                 self.cut_off_leader();
                 self.stage_in(2, 600 * MILLI);
             }
-            (Some(Round::Asked), 2) => {
+            (Round::Asked, 2) => {
                 self.start_with_promise(PROMISE_MAX);
                 self.carry_out();
             }
-            (Some(Round::Forgotten | Round::Still | Round::Suspect), 1) | (Some(Round::Fresh | Round::Late), 2) => {
-                self.carry_out()
-            }
-            (Some(Round::Stale), 4) | (Some(Round::Helped), 6) => self.carry_out(),
+            (Round::Forgotten | Round::Still | Round::Suspect, 1) => self.carry_out(),
+            (Round::Fresh | Round::Late, 2) | (Round::Stale, 4) | (Round::Helped, 6) => self.carry_out(),
             _ => self.end_round(),
         }
     }
 
     pub(super) fn on_lease_drill_leader(&mut self, at: usize) {
-        let others = self.plan.nodes_except(&[at]);
         match (self.course.lease_round, self.course.stage) {
             (Some(Round::Fresh), 1) => {
-                for other in others {
+                for other in self.plan.nodes_except(&[at]) {
                     self.stall_disk_in_drill(other, 600 * MILLI);
                 }
                 self.stage_in(2, 700 * MILLI);
@@ -167,11 +167,6 @@ impl World {
         self.cut(across(&[leader], &[first, second]));
     }
 
-    fn stand_still_in_drill(&mut self, at: usize, lasts: Time) {
-        let stands = self.stand_still(at, lasts);
-        self.tally.count_if(Fault::Paused, stands);
-    }
-
     /// Restarts the two other nodes. From now on, they promise at most `promise`.
     fn start_with_promise(&mut self, promise: Duration) {
         let [_, first, second] = self.cast();
@@ -183,9 +178,7 @@ impl World {
 
     /// Damages the last write, and starts a scrub as an operator would.
     fn damage_and_scrub(&mut self, at: usize) {
-        if let Some(location) = self.last_written(at) {
-            self.damage_if_held(at, Nemesis::BitFlip, &location);
-        }
+        self.damage_last_write(at);
         if let Some((_, mut exits)) = self.turn(at, Actor::Consensus) {
             exits.to_background(BackgroundEvent::Scrub);
         }
@@ -222,12 +215,7 @@ impl World {
     fn let_helped_sleep(&mut self) {
         let [leader, first, _] = self.cast();
         self.cut(vec![(leader, first)]);
-        self.stand_still_in_drill(first, SLEEPS);
+        self.stand_still(first, SLEEPS, Fault::Paused);
         self.stage_in(3, SLEEPS - HANDS_OVER_BEFORE);
-    }
-
-    fn wake_helped(&mut self) {
-        self.cut(Vec::new());
-        self.stage_in(5, SECOND / 2);
     }
 }

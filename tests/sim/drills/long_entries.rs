@@ -20,17 +20,15 @@ use crate::prelude::*;
 pub const DELETED_KEYS: usize = 1500;
 pub const TTL: Duration = Duration::from_millis(600);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RoundKind {
-    Marked,
-    Unmarked,
-    Revoked,
-    Ended,
-    Series,
+listed_enum! {
+    pub enum RoundKind {
+        Marked,
+        Unmarked,
+        Revoked,
+        Ended,
+        Series,
+    }
 }
-
-const ROUNDS: [RoundKind; 5] =
-    [RoundKind::Marked, RoundKind::Unmarked, RoundKind::Revoked, RoundKind::Ended, RoundKind::Series];
 
 /// The steps that need a lease use the one of the last grant.
 #[derive(Clone, Copy, Debug)]
@@ -103,7 +101,7 @@ impl World {
         if self.checks.bulk_keys() < DELETED_KEYS {
             return self.end_round();
         }
-        let kind = self.random.pick(&ROUNDS);
+        let kind = self.random.pick(&RoundKind::ALL);
         note!(self, 0, Kind::Nemesis, kind as u64, "{kind:?}");
         let (slice_time_min, slice_time_max) = kind.slice_time_range();
         // The bug of `Ended` needs the mark to have the newest timestamp, so no other client writes.

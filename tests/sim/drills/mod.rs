@@ -156,6 +156,11 @@ impl World {
         let mut others = self.plan.nodes_except(&[leader]);
         self.random.shuffle(&mut others);
         let short = self.random.within(20 * MILLI, 300 * MILLI);
+        self.course.cast = match drill {
+            Drill::LongEntry => Vec::new(),
+            Drill::LateForward => vec![leader, others[0]],
+            _ => [&[leader][..], &others].concat(),
+        };
         match drill {
             Drill::DoubleVote => {
                 self.course.cast = others;
@@ -167,20 +172,15 @@ impl World {
                 self.stage_in(1, 4 * self.plan.election_time());
             }
             Drill::FigureEight => {
-                self.course.cast = [&[leader][..], &others].concat();
                 let (helper, rest) = (others[0], &others[1..]);
-                let mut cut = across(&[leader, helper], rest);
-                cut.push((helper, leader));
-                self.cut(cut);
+                self.cut([across(&[leader, helper], rest), vec![(helper, leader)]].concat());
                 self.stage_in(1, short);
             }
             Drill::LateForward => {
-                self.course.cast = vec![leader, others[0]];
                 self.course.held = Some((others[0], leader));
                 self.stage_in(1, short);
             }
             Drill::HastyForwarder => {
-                self.course.cast = vec![leader, others[0]];
                 let stalled = self.stall_in_drill();
                 for at in (0..self.plan.nodes).filter(|at| *at != others[0]) {
                     self.stall_disk_in_drill(at, stalled);
@@ -189,18 +189,11 @@ impl World {
                 self.stage_in(1, stalled / u64::from(LIVES));
             }
             Drill::BlindPair => {
-                self.course.cast = vec![leader, others[0], others[1]];
                 self.cut(across(&[others[1]], &[leader, others[0]]));
                 self.stage_in(1, 100 * MILLI + short);
             }
-            Drill::Laggard => {
-                self.course.cast = vec![leader, others[0], others[1]];
-                self.leave_laggard_behind();
-            }
-            Drill::Lease => {
-                self.course.cast = [&[leader][..], &others].concat();
-                self.begin_with_lease();
-            }
+            Drill::Laggard => self.leave_laggard_behind(),
+            Drill::Lease => self.begin_with_lease(),
             Drill::NarrowLinks => self.send_large_value(leader),
             Drill::LongEntry => self.begin_long_entry_round(),
         }
@@ -216,13 +209,10 @@ impl World {
         match (drill, self.course.stage) {
             // This happens before the new leader has sent anything: it reaches only the first leader.
             (Drill::FigureEight, 2) if !cast[..2].contains(&at) => {
-                let others = self.plan.nodes_except(&[at, cast[0]]);
-                let helper = cast[1];
-                let rest: Vec<usize> = others.iter().copied().filter(|other| *other != helper).collect();
-                let mut cut = across(&[at, self.course.cast[0]], &others);
-                cut.extend(across(&[helper], &rest));
+                let (leaders, helper) = ([at, cast[0]], cast[1]);
+                let rest = self.plan.nodes_except(&[at, cast[0], helper]);
                 self.course.cast.push(at);
-                self.cut(cut);
+                self.cut([across(&leaders, &self.plan.nodes_except(&leaders)), across(&[helper], &rest)].concat());
                 self.stage_within(3, 100 * MILLI, SECOND);
             }
             (Drill::LateForward, 2) if !cast.contains(&at) => {
@@ -281,34 +271,23 @@ impl World {
 
     fn depose_first_leader(&mut self) {
         let leader = self.course.cast[0];
-        let others = self.plan.nodes_except(&[leader]);
-        self.cut(across(&[leader], &others));
-        self.hurry(others.into_iter().find(|at| *at != self.course.cast[1]));
+        self.cut(across(&[leader], &self.plan.nodes_except(&[leader])));
+        self.hurry(self.plan.nodes_except(&self.course.cast)[0]);
         self.stage_in(2, 4 * self.plan.election_time());
     }
 
     fn depose_second_leader(&mut self) {
         let second = *self.course.cast.last().expect("it has just led");
-        let others = self.plan.nodes_except(&[second]);
-        self.cut(across(&[second], &others));
-        self.hurry(Some(self.course.cast[0]));
+        self.cut(across(&[second], &self.plan.nodes_except(&[second])));
+        self.hurry(self.course.cast[0]);
         self.stage_in(4, 4 * self.plan.election_time());
     }
 
     /// Makes this node the first to miss the leader that was just cut off. Its clock jumps as soon as the others would
     /// vote for it.
-    fn hurry(&mut self, at: Option<usize>) {
-        let Some(at) = at else { return };
+    fn hurry(&mut self, at: usize) {
         let wait_max = self.plan.election_timeout_min.as_nanos() as Time;
         self.schedule(wait_max, Event::Hurry { at, by: wait_max });
-    }
-
-    pub fn on_hurry(&mut self, at: usize, by: Time) {
-        if self.faults_are_on {
-            self.nodes[at].clock.jump(self.now, by);
-            self.tally.count(Fault::ClockJumped);
-            self.rearm(at);
-        }
     }
 
     // ---- a forwarder in haste ------------------------------------------------------------------------------
@@ -328,16 +307,11 @@ impl World {
     // ---- a pair that knows too little ----------------------------------------------------------------------
 
     fn lose_end_of_log(&mut self) {
-        let at = self.course.cast[1];
+        let [leader, at, laggard] = self.cast();
         self.kill(at);
-        if let Some(location) = self.last_written(at) {
-            self.damage_if_held(at, Nemesis::BitFlip, &location);
-        }
+        self.damage_last_write(at);
         // No other node helps it while it starts twice.
-        let others = self.plan.nodes_except(&[at]);
-        let mut cut = across(&[at], &others);
-        cut.extend(across(&[self.course.cast[0]], &[self.course.cast[2]]));
-        self.cut(cut);
+        self.cut([across(&[at], &self.plan.nodes_except(&[at])), across(&[leader], &[laggard])].concat());
         self.schedule_for(at, MILLI, ProcessEvent::Restart);
         self.stage_within(2, SECOND / 4, SECOND / 2);
     }
@@ -347,6 +321,12 @@ impl World {
         self.leave_down(at, MILLI);
         self.cut(across(&[leader], &[at, laggard]));
         self.stage_in(3, 6 * self.plan.election_time());
+    }
+
+    fn damage_last_write(&mut self, at: usize) {
+        if let Some(location) = self.last_written(at) {
+            self.damage_if_held(at, Nemesis::BitFlip, &location);
+        }
     }
 
     /// A location at the end of a node's log, if that is durable.

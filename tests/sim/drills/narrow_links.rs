@@ -9,7 +9,6 @@ const VALUE_BYTES: usize = 28_000;
 
 impl World {
     pub(super) fn send_large_value(&mut self, leader: usize) {
-        self.course.cast = vec![leader];
         self.course.term = self.led_term(leader);
         (0..self.plan.nodes).for_each(|to| self.network.paths.clog(leader, to, BYTES_PER_SECOND));
         let value = format!("{:.<VALUE_BYTES$}", format!("large-{}", self.now)).into();

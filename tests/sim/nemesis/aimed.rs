@@ -117,7 +117,7 @@ impl World {
         match self.random.below(5) {
             0 | 1 => self.leave_down(at, lasts),
             2 => self.cut_off(&[at], lasts),
-            3 => self.suspend(at, lasts),
+            3 => self.stand_still(at, lasts, Fault::Suspended),
             _ => self.stall_disk(at, self.now + lasts),
         }
     }

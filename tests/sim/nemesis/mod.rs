@@ -333,10 +333,14 @@ impl World {
         if self.plan.has_leases() {
             // With leases, the operator guarantees that no clock jumps. So this node stalls instead while its clock goes on,
             // which looks like a jump to the node.
-            return self.suspend(at, by);
+            return self.stand_still(at, by, Fault::Suspended);
         }
-        self.nodes[at].clock.jump(self.now, by);
         self.availability.conditions[at].on_clock_jump(self.now);
+        self.advance_clock(at, by);
+    }
+
+    pub fn advance_clock(&mut self, at: usize, by: Time) {
+        self.nodes[at].clock.jump(self.now, by);
         self.tally.count(Fault::ClockJumped);
         self.rearm(at);
     }
@@ -344,23 +348,16 @@ impl World {
     fn pause(&mut self, at: usize) {
         let election = self.plan.election_time();
         let lasts = self.random.within(election + election / 4, 4 * election + SECOND);
-        if self.stand_still(at, lasts) {
-            self.tally.count(Fault::Paused);
-        }
+        self.stand_still(at, lasts, Fault::Paused);
     }
 
-    fn suspend(&mut self, at: usize, lasts: Time) {
-        if self.stand_still(at, lasts) {
-            self.tally.count(Fault::Suspended);
-        }
-    }
-
-    /// Stalls all threads of a node. Returns false if the node is already stalled or does not run.
-    pub fn stand_still(&mut self, at: usize, lasts: Time) -> bool {
+    /// Stalls all threads of a node. Does nothing if the node is already stalled or does not run.
+    pub fn stand_still(&mut self, at: usize, lasts: Time, fault: Fault) {
         let node = &mut self.nodes[at];
         if !node.is_up() || node.paused_until > self.now {
-            return false;
+            return;
         }
+        self.tally.count(fault);
         node.paused_until = self.now + lasts;
         node.consensus_paused_until = node.paused_until + self.random.below(MILLI);
         let shown = node.clock.now(self.now);
@@ -370,7 +367,6 @@ impl World {
         note!(self, at + 1, Kind::Pause, lasts, "for {} ms", lasts / MILLI);
         // After all events that came during the pause.
         self.schedule_for(at, lasts + MILLI, ProcessEvent::Resume);
-        true
     }
 
     /// The node has handled the events that waited for the end of its pause.

@@ -14,7 +14,7 @@ use crate::chance::PerMillion;
 use crate::checkers::disk_record::DiskStep;
 use crate::checkers::retention::compaction_of;
 use crate::checkers::{durable, recovery};
-use crate::disk::{has_unfinished_snapshot, unsynced_log};
+use crate::disk::{has_unfinished_snapshot, holds_acknowledged_data};
 use crate::plan::SnapshotPlan;
 use crate::prelude::*;
 
@@ -243,7 +243,7 @@ impl World {
                 let entries = persists.iter().map(|(_, entries, _)| entries).sum();
                 self.causes_after(at, DiskStep::Append).check_wal_success()?;
                 let node = &self.nodes[at];
-                durable::on_persisted(node.id, unsynced_log(&node.disk))?;
+                durable::on_persisted(node.id, node.disk.awaiting_sync(holds_acknowledged_data))?;
                 if !self.checks.has_two_histories {
                     self.checks.shadows[at].on_persisted(entries, hard_state);
                 }

@@ -4,6 +4,7 @@ use std::mem::replace;
 
 use raftkv_disk::MemoryDisk;
 
+use super::VolumeOperator;
 use crate::checkers::durable::Shadow;
 use crate::prelude::*;
 
@@ -18,16 +19,16 @@ pub struct Directory {
     joins: bool,
 }
 
-impl Directory {
-    pub(super) fn empty(disk: MemoryDisk, joins: bool) -> Directory {
+impl VolumeOperator {
+    pub(super) fn empty_directory(&mut self) -> Directory {
         Directory {
-            disk,
+            disk: MemoryDisk::seeded(self.random.split()),
             shadow: Shadow::default(),
             installed: LogIndex::ZERO,
             is_damaged: false,
             lost: BTreeSet::new(),
             is_wrong: false,
-            joins,
+            joins: false,
         }
     }
 }
@@ -112,7 +113,8 @@ impl World {
         if !self.may_lose_volume(at) {
             return;
         }
-        let directory = Directory::empty(MemoryDisk::seeded(self.volumes.random.split()), self.draw_joins(at));
+        let mut directory = self.volumes.empty_directory();
+        directory.joins = self.draw_joins(at);
         self.mount(at, directory);
         self.note_mount(at, Fault::VolumeLost);
     }

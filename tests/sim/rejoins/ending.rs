@@ -27,11 +27,7 @@ impl World {
 
     /// Chance seldom leaves a node on a replaced directory, and only that state makes the operator bring the right one back.
     fn return_replaced_directory(&mut self) {
-        let slots = self.slots_where(|world, at| {
-            world.standing(at) == Standing::Seated
-                && world.has_majority_without(Some(at))
-                && world.replaced_position(at).is_some()
-        });
+        let slots = self.slots_where(|world, at| world.is_expendable(at) && world.replaced_position(at).is_some());
         if let Some(at) = self.volumes.random.try_pick(&slots)
             && let Some(position) = self.replaced_position(at)
         {

@@ -73,7 +73,7 @@ impl World {
         match event {
             VolumeEvent::EndOutage(last) => return self.end_outage(last),
             VolumeEvent::EndSecondProcess => self.end_second_process(),
-            VolumeEvent::TurnOff(process) => self.turn_off(process),
+            VolumeEvent::TurnOff(process) => self.network.kernel.lock().kill(process),
             _ if self.volumes.rests => {}
             VolumeEvent::Act => self.change_a_volume(),
             VolumeEvent::Strike { leader, rejoiner } => self.strike_rejoin(leader, rejoiner),
@@ -119,13 +119,15 @@ impl World {
         is_quorum(members, |member| Some(slot_of(member.id)) != lost && self.is_mounted(member))
     }
 
+    /// Whether the node has its seat, and a majority of the voters would keep its directories without it.
+    fn is_expendable(&self, at: usize) -> bool {
+        self.standing(at) == Standing::Seated && self.has_majority_without(Some(at))
+    }
+
     /// Mostly, a majority keeps its directories. In a large cluster, another member often misses the rejoin.
     fn lose_any_volume(&mut self) {
         let is_careless = self.volumes.random.one_in(8);
-        let slots = self.slots_where(|world, at| {
-            let is_expendable = world.standing(at) == Standing::Seated && world.has_majority_without(Some(at));
-            is_expendable || is_careless
-        });
+        let slots = self.slots_where(|world, at| world.is_expendable(at) || is_careless);
         let Some(at) = self.volumes.random.try_pick(&slots) else { return };
         self.lose_volume(at);
         let others = self.slots_where(|world, other| other != at && world.standing(other) == Standing::Seated);

@@ -7,9 +7,7 @@
 //!
 //! No run has two processes on copies of one directory, because no cluster can be safe from that.
 
-use raftkv_disk::MemoryDisk;
-
-use super::{Directory, LAST_RETURN_BEFORE_END, Standing, VolumeEvent};
+use super::{LAST_RETURN_BEFORE_END, Standing, VolumeEvent};
 use crate::prelude::*;
 
 const SECOND_PROCESS_MAX: Time = 6 * SECOND;
@@ -37,7 +35,7 @@ impl World {
         let directory = if kept > 0 && self.volumes.random.one_in(2) {
             self.nodes[at].kept.remove(self.volumes.random.index(kept))
         } else {
-            self.empty_directory()
+            self.volumes.empty_directory()
         };
         let (slot, id, program) = (self.second_slot(), self.nodes[at].id, self.nodes[at].program);
         self.exchange_directory(slot, directory);
@@ -51,14 +49,10 @@ impl World {
         self.schedule(lasts, Event::Volumes(VolumeEvent::EndSecondProcess));
     }
 
-    fn empty_directory(&mut self) -> Directory {
-        Directory::empty(MemoryDisk::seeded(self.volumes.random.split()), false)
-    }
-
     /// The operator keeps its directory, which the cluster may have taken in.
     pub(super) fn end_second_process(&mut self) {
         let (slot, at) = (self.second_slot(), self.second_process_of().expect("only one event ends it"));
-        let empty = self.empty_directory();
+        let empty = self.volumes.empty_directory();
         let mut directory = self.exchange_directory(slot, empty);
         directory.shadow = self.checks.shadows[at].take_back(directory.shadow);
         self.keep(at, directory);
@@ -67,8 +61,7 @@ impl World {
 
     /// Whether the process in this slot may hang, and get a successor.
     pub(super) fn may_hang(&self, at: usize) -> bool {
-        let is_expendable = self.standing(at) == Standing::Seated && self.has_majority_without(Some(at));
-        is_expendable && self.nodes[at].is_up() && self.may_move(at) && self.may_lose_volume(at)
+        self.is_expendable(at) && self.nodes[at].is_up() && self.may_move(at) && self.may_lose_volume(at)
     }
 
     pub fn hang_any_process(&mut self) {
@@ -88,9 +81,5 @@ impl World {
         self.lose_volume(at);
         let lasts = self.volumes.random.skewed(SECOND, HANG_MAX);
         self.schedule(lasts, Event::Volumes(VolumeEvent::TurnOff(process)));
-    }
-
-    pub(super) fn turn_off(&mut self, process: ProcessId) {
-        self.network.kernel.lock().kill(process);
     }
 }
