@@ -6,6 +6,7 @@ use raftkv_api::{Command, CommandKind};
 use raftkv_base::PersistSeq;
 
 use crate::agents::EtcdLedger;
+use crate::checkers::durable::term_at;
 use crate::checkers::transactions::{CommitPosition, Effect, Transactions};
 use crate::checkers::{
     audit, commit, contents, durable, early, holders, keep_alives, late, leaders, levels, linear, locks, matching,
@@ -106,10 +107,8 @@ impl Checks {
     /// The members without which no entry may be committed any more: the committed ones, and those in later entries of some
     /// log.
     pub fn needed(&self) -> Vec<Members> {
-        let is_in_a_log = |entry: &&Entry| {
-            let position = entry.index.0 as usize - 1;
-            self.shadows.iter().any(|shadow| shadow.queued.get(position) == Some(&entry.term))
-        };
+        let is_in_a_log =
+            |entry: &&Entry| self.shadows.iter().any(|shadow| term_at(&shadow.queued, entry.index) == Some(entry.term));
         let later = self.matching.after(self.commit.last()).filter(|entry| entry.kind == EntryKind::Members);
         let later = later.filter(is_in_a_log).filter_map(|entry| Members::decode(&entry.data).ok());
         self.roster.members().map(|members| Members::clone(members)).into_iter().chain(later).collect()
@@ -270,10 +269,5 @@ impl Checks {
         }
         let (name, state) = (&format!("node {} after entry {applied}", replica.id()), self.model.after(applied));
         contents::Contents { property, name, store: store.view(), model: &self.model, state }.compare_all()
-    }
-
-    /// Call this when the run is over.
-    pub fn finish(&self) -> Verdict {
-        self.refused.iter().try_for_each(|value| self.replies.check_refused(value))
     }
 }

@@ -13,7 +13,7 @@
 use raftkv_api::{Applied, MemberChange};
 use raftkv_disk::DiskRates;
 
-use crate::checkers::members::Change;
+use crate::checkers::members::{Change, ids};
 use crate::node::url_of;
 use crate::plan::Program;
 use crate::prelude::*;
@@ -47,10 +47,9 @@ pub fn slot_of(id: NodeId) -> usize {
 
 /// How the totals of a run count a change.
 fn counted(change: &Change) -> Fault {
-    let ids = |set: &[Member]| set.iter().map(|member| member.id).collect::<BTreeSet<_>>();
     let Change { before, after } = change;
-    let (old, new) = (ids(&before.voters), ids(&after.voters));
-    let (old_learners, new_learners) = (ids(&before.learners), ids(&after.learners));
+    let sets = [&before.voters, &after.voters, &before.learners, &after.learners];
+    let [old, new, old_learners, new_learners] = sets.map(|set| BTreeSet::from_iter(ids(set)));
     if change.rejoiner().is_some_and(|id| new.contains(&id)) {
         return Fault::VoterRejoined;
     }
@@ -128,18 +127,9 @@ impl World {
     pub fn on_members_changed(&mut self, change: &Change) {
         let fault = counted(change);
         self.tally.count(fault);
-        let ids = |set: &[Member]| set.iter().map(|member| member.id.get()).collect::<Vec<_>>();
-        let (voters, learners) = (ids(&change.after.voters), ids(&change.after.learners));
-        note!(
-            self,
-            0,
-            Kind::Members,
-            voters.len() as u64,
-            "{}: voters {voters:?}, learners {learners:?}",
-            fault.name()
-        );
-        let is_voter = |id: &NodeId| change.after.voters.iter().any(|voter| voter.id == *id);
-        self.operator.leaving.retain(is_voter);
+        let (name, voters, learners) = (fault.name(), ids(&change.after.voters), ids(&change.after.learners));
+        note!(self, 0, Kind::Members, voters.len() as u64, "{name}: voters {voters:?}, learners {learners:?}");
+        self.operator.leaving.retain(|id| voters.contains(id));
         self.tally.count_if(Fault::MemberNamed, change.after.profiles.values().any(|profile| !profile.name.is_empty()));
         if let Some(id) = self.plan.unstarted.map(|at| self.nodes[at].id) {
             self.tally
@@ -333,7 +323,6 @@ impl World {
         if let Some(change) = self.draw_dangerous_change(&members) {
             return Some(change);
         }
-        let ids = |set: &[Member]| set.iter().map(|member| member.id).collect::<Vec<_>>();
         let (voters, learners) = (ids(&members.voters), ids(&members.learners));
         let is_spare = |at: &usize| self.nodes[*at].is_up() && members.get(self.nodes[*at].id).is_none();
         let spare: Vec<NodeId> = (0..self.plan.nodes).filter(is_spare).map(|at| self.nodes[at].id).collect();

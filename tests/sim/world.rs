@@ -338,12 +338,11 @@ impl World {
     // ---- the end -------------------------------------------------------------------------------------------
 
     fn finish(&mut self) -> Verdict {
-        self.checks.finish()?;
+        self.checks.refused.iter().try_for_each(|value| self.checks.replies.check_refused(value))?;
         for replica in self.nodes.iter().filter_map(Node::replica) {
             self.checks.compare_contents(replica)?;
         }
-        let digest = self.checks.model.revision().0;
-        self.trace.mix(digest);
+        self.trace.mix(self.checks.model.revision().0);
         for record in self.checks.history.records() {
             self.trace.mix(record.completed_ns.unwrap_or(0));
         }
@@ -361,14 +360,10 @@ impl World {
         self.tally.add(Fault::StampChecked, self.checks.early.stamps_checked);
         self.tally.add(Fault::ExpiredUndisturbed, self.checks.late.ends_checked);
         self.tally.add(Fault::DeniedAtApply, self.checks.transactions.denials);
-        self.count_disk_faults();
-        Ok(())
-    }
-
-    fn count_disk_faults(&mut self) {
         let kept = self.nodes.iter().flat_map(|node| &node.kept).map(|directory| &directory.disk);
         for (fault, times) in self.nodes.iter().map(|node| &node.disk).chain(kept).flat_map(fault_counts) {
             self.tally.add(fault, times);
         }
+        Ok(())
     }
 }

@@ -11,9 +11,7 @@ pub fn on_leader(leader: &Replica, term: Term, commit: &Commit) -> Verdict {
     let Some((index, committed)) = commit.last_before(term) else { return Ok(()) };
     let found = leader.term_at(index).or((index < leader.log_start().index).then_some(committed));
     ensure("leader completeness", found == Some(committed), || {
-        format!(
-            "node {} leads term {term} without entry {index} of term {committed}: it has {found:?} there",
-            leader.id()
-        )
+        let id = leader.id();
+        format!("node {id} leads term {term} without entry {index} of term {committed}: it has {found:?} there")
     })
 }

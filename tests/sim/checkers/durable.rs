@@ -69,15 +69,6 @@ impl Shadow {
         other
     }
 
-    /// The term of the entry before `index`, in the log that the wal got.
-    pub fn term_before(&self, index: LogIndex) -> Option<Term> {
-        match index.0 as usize {
-            0 => None,
-            1 => Some(Term::ZERO),
-            index => self.queued.get(index - 2).copied(),
-        }
-    }
-
     pub fn on_queued(&mut self, index: LogIndex, term: Term) {
         replace_from(&mut self.queued, index, term);
         self.pending.push((index, term));
@@ -107,13 +98,18 @@ impl Shadow {
 
     /// Whether the entry is durable in the directory `instance`, or once was.
     fn holds(&self, instance: InstanceId, index: LogIndex, term: Term) -> bool {
-        self.of(instance).any(|durable| durable.get(index.0 as usize - 1) == Some(&term))
+        self.of(instance).any(|durable| term_at(durable, index) == Some(term))
     }
 
     /// Whether an entry of this term is durable in the directory `instance`, or once was.
     pub fn holds_term(&self, instance: InstanceId, term: Term) -> bool {
         self.of(instance).any(|durable| durable.contains(&term))
     }
+}
+
+/// `log` has the term of each index from 1 on.
+pub fn term_at(log: &[Term], index: LogIndex) -> Option<Term> {
+    log.get((index.0 as usize).checked_sub(1)?).copied()
 }
 
 pub fn replace_from(log: &mut Vec<Term>, index: LogIndex, term: Term) {

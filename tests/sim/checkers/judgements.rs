@@ -32,26 +32,24 @@ impl Judgements {
     /// Takes the counts of the run that this thread has just ended.
     pub fn take() -> Judgements {
         let mut taken = Judgements::default();
-        for (property, counts) in OF_RUN.take().into_values() {
-            taken.add(property, counts);
-        }
+        taken.add(OF_RUN.take().into_values());
         taken
     }
 
     pub fn merge(&mut self, other: &Judgements) {
-        for (property, counts) in &other.0 {
-            self.add(property, *counts);
-        }
+        self.add(other.0.clone());
     }
 
     pub fn always_excused(&self) -> Vec<&'static str> {
         self.0.iter().filter(|(_, counts)| counts.judged == 0).map(|(property, _)| *property).collect()
     }
 
-    fn add(&mut self, property: &'static str, counts: Counts) {
-        let sum = self.0.entry(property).or_default();
-        sum.judged += counts.judged;
-        sum.excused += counts.excused;
+    fn add(&mut self, more: impl IntoIterator<Item = (&'static str, Counts)>) {
+        for (property, counts) in more {
+            let sum = self.0.entry(property).or_default();
+            sum.judged += counts.judged;
+            sum.excused += counts.excused;
+        }
     }
 }
 

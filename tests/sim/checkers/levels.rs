@@ -17,11 +17,12 @@ pub fn on_entry(id: NodeId, level: u32, entry: &Entry) -> Verdict {
     let needed = match entry.kind {
         EntryKind::Level => announced_by(entry).max(SNAPSHOTS_LEVEL),
         EntryKind::Commands if level < LOGGED_RENEWALS_LEVEL => level_of_envelope(entry),
-        EntryKind::Members if Members::decode(&entry.data).is_ok_and(|members| is_rejoin(&members)) => REJOIN_LEVEL,
-        // Older programs can read the entry if it names no joining nodes.
-        EntryKind::Members if Members::decode(&entry.data).is_ok_and(|members| !members.joining.is_empty()) => {
-            MEMBER_CHANGES_LEVEL
-        }
+        EntryKind::Members => match Members::decode(&entry.data) {
+            Ok(members) if members.voters.iter().any(|voter| members.is_rejoining(voter.id)) => REJOIN_LEVEL,
+            // Older programs can read the entry if it names no joining nodes.
+            Ok(members) if !members.joining.is_empty() => MEMBER_CHANGES_LEVEL,
+            _ => 0,
+        },
         _ => 0,
     };
     ensure("every member can read what is in the log", level >= needed, || {
@@ -34,10 +35,6 @@ pub fn on_raised(level: u32, id: NodeId, hold: UpgradeHold) -> Verdict {
     ensure("a hold keeps the feature level down", level <= hold.level, || {
         format!("level {level} is committed, and node {id} holds the upgrade at {}", hold.release)
     })
-}
-
-fn is_rejoin(members: &Members) -> bool {
-    members.voters.iter().any(|voter| members.is_rejoining(voter.id))
 }
 
 /// The level in an entry of kind `Level`.

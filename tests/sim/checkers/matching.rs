@@ -24,19 +24,15 @@ impl Matching {
         if self.entries.len() <= position {
             self.entries.resize_with(position + 1, Vec::new);
         }
-        match self.entries[position].iter().find(|known| known.entry.term == entry.term) {
-            Some(known) => ensure("log matching", known.before == before && known.entry == *entry, || {
-                let Entry { index, term, .. } = entry;
-                let describe =
-                    |before: Term, entry: &Entry| format!("after term {before} ({} bytes)", entry.data.len());
-                let (first, second) = (describe(known.before, &known.entry), describe(before, entry));
-                format!("entry {index} of term {term} exists twice: {first} and {second}")
-            }),
-            None => {
-                self.entries[position].push(Known { before, entry: entry.clone() });
-                Ok(())
-            }
-        }
+        let Some(known) = self.entries[position].iter().find(|known| known.entry.term == entry.term) else {
+            self.entries[position].push(Known { before, entry: entry.clone() });
+            return Ok(());
+        };
+        ensure("log matching", known.before == before && known.entry == *entry, || {
+            let describe = |before: Term, entry: &Entry| format!("after term {before} ({} bytes)", entry.data.len());
+            let (first, second) = (describe(known.before, &known.entry), describe(before, entry));
+            format!("entry {} of term {} exists twice: {first} and {second}", entry.index, entry.term)
+        })
     }
 
     /// The highest index that any log has had.

@@ -58,7 +58,7 @@ fn votes(set: &[Member]) -> Vec<(u32, Option<InstanceId>)> {
     set.iter().map(|member| (member.id.get(), member.instance)).collect()
 }
 
-fn ids(set: &[Member]) -> Vec<NodeId> {
+pub fn ids(set: &[Member]) -> Vec<NodeId> {
     set.iter().map(|member| member.id).collect()
 }
 

@@ -80,10 +80,9 @@ impl Past {
             return excuse(LOSS);
         }
         ensure(LOSS, oldest <= known, || {
-            format!(
-                "the history of node {} begins at {oldest}, and that of the cluster at {trimmed}; faults explain a loss up to {may_lose_until}",
-                at + 1
-            )
+            let starts =
+                format!("the history of node {} begins at {oldest}, and that of the cluster at {trimmed}", at + 1);
+            format!("{starts}; faults explain a loss up to {may_lose_until}")
         })
     }
 

@@ -6,7 +6,7 @@
 use raftkv_raft::Recovered;
 
 use super::commit::Commit;
-use super::durable::{Shadow, replace_from};
+use super::durable::{Shadow, replace_from, term_at};
 use super::matching::Matching;
 use crate::prelude::*;
 
@@ -101,15 +101,10 @@ impl Start<'_> {
         let common = self.log.iter().zip(&shadow.durable).take_while(|(found, durable)| found == durable).count();
         let lost: Vec<_> = (1..).map(LogIndex).zip(shadow.durable.iter().copied()).skip(common).collect();
         let describe = || {
-            format!(
-                "node {} had {} durable entries and {} unfinished ones; it finds {}, of which {common} are unchanged, and {:?}; its faults: {:?}",
-                self.id,
-                shadow.durable.len(),
-                shadow.pending.len(),
-                self.log.len(),
-                self.recovered.damage,
-                shadow.disk,
-            )
+            let (id, durable, unfinished) = (self.id, shadow.durable.len(), shadow.pending.len());
+            let had = format!("node {id} had {durable} durable entries and {unfinished} unfinished ones");
+            let finds = format!("it finds {}, of which {common} are unchanged", self.log.len());
+            format!("{had}; {finds}, and {:?}; its faults: {:?}", self.recovered.damage, shadow.disk)
         };
         let are_all_hit = !lost.is_empty() && lost.iter().all(|(index, term)| shadow.disk.may_lack(*index, *term));
         ensure(PROPERTY, are_all_hit, describe)?;
@@ -134,8 +129,4 @@ pub fn on_mark_cleared(id: NodeId, shadow: &mut Shadow) -> Verdict {
     ensure(SUSPECT, term_at(&shadow.durable, index) == Some(term), || {
         format!("node {id} removes its mark of damage before it has the committed entry {index} again")
     })
-}
-
-fn term_at(log: &[Term], index: LogIndex) -> Option<Term> {
-    log.get(index.0 as usize - 1).copied()
 }

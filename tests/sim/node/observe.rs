@@ -8,7 +8,7 @@ use raftkv_workers::wal::WalEvent;
 use super::Seen;
 use crate::checkers::retention::{Decision, decisions_in};
 use crate::checkers::transactions::CommitPosition;
-use crate::checkers::{completeness, lease, levels, members, memory, state};
+use crate::checkers::{completeness, durable, lease, levels, members, memory, state};
 use crate::prelude::*;
 
 /// A node evicts no history if it would stay below this share of its memory, even with a delete that copies all data into the history.
@@ -43,7 +43,7 @@ impl World {
                 if is_new {
                     decisions.extend(decisions_in(entry));
                 }
-                let before = self.checks.shadows[at].term_before(entry.index);
+                let before = durable::term_at(&self.checks.shadows[at].queued, entry.index.prev());
                 self.checks.on_queued(entry, before.unwrap_or_default())?;
                 self.checks.shadows[at].on_queued(entry.index, entry.term);
             }
