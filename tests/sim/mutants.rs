@@ -55,14 +55,9 @@ const SAMPLE_SEEDS: u64 = 30;
 
 /// Removes each guard of the sample for a few seeds.
 pub fn sample() -> ExitCode {
-    for guard in SAMPLE {
-        let wanted =
-            Wanted { only: Some(guard), starts: 1, seeds: SAMPLE_SEEDS, from: 0, asserting: true, load: Load::Light };
-        if run(&wanted) != ExitCode::SUCCESS {
-            return ExitCode::FAILURE;
-        }
-    }
-    ExitCode::SUCCESS
+    let wanted = Wanted { only: None, starts: 1, seeds: SAMPLE_SEEDS, from: 0, asserting: true, load: Load::Light };
+    let mut results = SAMPLE.into_iter().map(|guard| run(&Wanted { only: Some(guard), ..wanted }));
+    results.find(|result| *result != ExitCode::SUCCESS).unwrap_or(ExitCode::SUCCESS)
 }
 
 /// How many seeds it took from one starting seed until the missing guard was noticed. `None`: no seed noticed.
@@ -76,7 +71,7 @@ struct Caught {
 /// Removes each wanted guard in turn, and reports how many seeds it took to notice, and which property broke.
 pub fn run(wanted: &Wanted) -> ExitCode {
     runs::keep_panics();
-    let guards = wanted.guards();
+    let guards = wanted.only.map_or_else(|| guard::ALL.iter().copied().filter(is_ours).collect(), |only| vec![only]);
     println!("{:<28} {:<18} {:<20} first failure", "removed guard", "seeds needed", "without assertions");
     let starts = guards.iter().flat_map(|guard| (0..wanted.starts).map(|start| (*guard, start)));
     let missed = AtomicUsize::new(0);
@@ -95,18 +90,8 @@ pub fn run(wanted: &Wanted) -> ExitCode {
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-impl Wanted {
-    fn guards(&self) -> Vec<Guard> {
-        let is_wanted = |guard: &&Guard| match &self.only {
-            Some(only) => *guard == only,
-            None => is_ours(**guard),
-        };
-        guard::ALL.iter().filter(is_wanted).copied().collect()
-    }
-}
-
 /// Whether the table names the simulator for this guard.
-fn is_ours(guard: Guard) -> bool {
+fn is_ours(guard: &Guard) -> bool {
     let name = format!("`{guard:?}`");
     TABLE.lines().any(|line| line.contains(&name) && line.contains("`tools/sim`"))
 }

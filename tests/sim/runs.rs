@@ -104,7 +104,7 @@ pub fn many(seeds: u64, from: u64, load: Load, mode: Mode) -> ExitCode {
     let total = Mutex::new(Total { unreached_limits, ..Total::default() });
     println!("running seeds {from} to {}; each takes a core for a second or two", from + seeds - 1);
     on_all_cores(from..from + seeds, |seed| run_seed(seed, load, mode, &total));
-    report(&total.into_inner(), begun.elapsed(), cores(), load, mode == Mode::Test)
+    report(&total.into_inner(), begun.elapsed(), load, mode == Mode::Test)
 }
 
 fn cores() -> usize {
@@ -182,37 +182,24 @@ fn show_failure(seed: u64, load: Load, violation: &Violation, is_shrunk: bool) {
         let fails = |cuts: &Cuts| is_it(&run_with_less(seed, load, Readers::None, cuts));
         let cuts = shrink(&again.world.plan, fails);
         again = run_with_less(seed, load, Readers::OfAFailure, &cuts);
-        let plan = &again.world.plan;
+        let Plan { nodes, clients, features, nemeses, network, .. } = &again.world.plan;
         text += &format!("with fewer faults: tools/sim --seed {seed}{option}{cuts}\n");
-        text += &format!(
-            "what is left: {} nodes, {} clients, {:?}, {:?}, {:?}\n",
-            plan.nodes, plan.clients, plan.features, plan.nemeses, plan.network
-        );
-        text +=
-            &again.verdict.as_ref().map_or_else(|violation| format!("it fails with: {violation}\n"), |_| String::new());
+        text += &format!("what is left: {nodes} nodes, {clients} clients, {features:?}, {nemeses:?}, {network:?}\n");
+        text.extend(again.verdict.as_ref().err().map(|violation| format!("it fails with: {violation}\n")));
     }
     text += "the last events:\n";
-    for line in again.world.trace.lines() {
-        text.push_str(line);
-        text.push('\n');
-    }
+    text.extend(again.world.trace.lines().flat_map(|line| [line, "\n"]));
     print!("{text}");
 }
 
-fn report(total: &Total, elapsed: Duration, cores: usize, load: Load, is_test: bool) -> ExitCode {
-    let simulated = total.simulated;
-    let ratio = simulated.as_secs_f64() / elapsed.as_secs_f64();
+fn report(total: &Total, elapsed: Duration, load: Load, is_test: bool) -> ExitCode {
+    let Total { seeds, asked, answered, elections, events, .. } = *total;
+    let simulated_s = total.simulated.as_secs_f64();
+    let (hours, rate) = (simulated_s / 3600.0, answered as f64 / simulated_s);
     println!("faults and other events:\n{}\n{}\n{}", total.tally, total.judgements, total.pairs);
     println!(
-        "{} seeds, {:.1} simulated hours, {} of {} operations answered ({:.1} a simulated second), \
-         {} elections, {} events",
-        total.seeds,
-        total.simulated.as_secs_f64() / 3600.0,
-        total.answered,
-        total.asked,
-        total.answered as f64 / total.simulated.as_secs_f64(),
-        total.elections,
-        total.events
+        "{seeds} seeds, {hours:.1} simulated hours, {answered} of {asked} operations answered \
+         ({rate:.1} a simulated second), {elections} elections, {events} events"
     );
     print!("{}", total.unhealed);
     if total.seeds >= SEEDS_FOR_LIMITS {
@@ -222,14 +209,10 @@ fn report(total: &Total, elapsed: Duration, cores: usize, load: Load, is_test: b
     println!("{changes} changes of the members, {of_voters} of them change the voters");
     let (lost, rejoins, returns) = total.tally.rejoins();
     println!("{lost} volumes lost, {rejoins} rejoins of voters, {returns} directories returned");
+    let (cores, elapsed_s, spent_s) = (cores(), elapsed.as_secs_f64(), processor_seconds());
+    print!("{elapsed_s:.1} s on {cores} cores: {:.0} times real time; ", simulated_s / elapsed_s);
     // Processor time gives the same figure on a machine that is busy with other work.
-    let spent = processor_seconds();
-    println!(
-        "{:.1} s on {cores} cores: {ratio:.0} times real time; {spent:.1} s of a processor: \
-         {:.0} times real time a core",
-        elapsed.as_secs_f64(),
-        simulated.as_secs_f64() / spent
-    );
+    println!("{spent_s:.1} s of a processor: {:.0} times real time a core", simulated_s / spent_s);
     let failures = failures_of(total, load, is_test);
     for failure in &failures {
         println!("{failure}");
@@ -244,9 +227,8 @@ fn failures_of(total: &Total, load: Load, is_test: bool) -> Vec<String> {
     let mut failures = Vec::new();
     if is_test && load != Load::Users {
         failures.extend(total.tally.never().iter().map(|fault| format!("FAILED: never happened: {}", fault.name())));
-        failures.extend(
-            total.judgements.always_excused().iter().map(|property| format!("FAILED: always excused: {property}")),
-        );
+        let excused = total.judgements.always_excused();
+        failures.extend(excused.iter().map(|property| format!("FAILED: always excused: {property}")));
     }
     if load != Load::Users && !total.pairs.are_enough() {
         failures.push("FAILED: a pair of features has acted in too few seeds".into());

@@ -5,6 +5,8 @@
 //! that are left out draw no random numbers. So the result is not the smallest failing plan, but mostly much smaller
 //! than the original one.
 
+use std::mem::{replace, take};
+
 use crate::features::Features;
 use crate::limits;
 use crate::prelude::*;
@@ -34,35 +36,20 @@ impl Part {
         features.chain(nemeses).chain(others).chain(limits::names().map(Part::Limit))
     }
 
-    fn is_in(self, plan: &Plan) -> bool {
+    /// Returns whether the plan had this part.
+    fn take_from(self, plan: &mut Plan) -> bool {
         match self {
-            Part::Feature(feature) => plan.has(feature),
-            Part::Nemesis(nemesis) => plan.nemeses.contains(&nemesis),
-            Part::Limit(name) => plan.limits.iter().any(|(lowered, _)| *lowered == name),
-            Part::Lose => plan.network.lose > 0,
-            Part::Overtake => plan.network.overtake > 0,
-            Part::Repeat => plan.network.repeat > 0,
-            Part::DelayLong => plan.network.delay_long > 0,
-            Part::DieVoting => plan.dies_voting > 0,
-            Part::DieSaving => plan.snapshots.dies_saving > 0,
-            Part::ChangeMembers => plan.changes.is_some_and(|changes| changes.every < NEVER),
-            Part::LoseVolumes => plan.rejoins.is_some_and(|rejoins| rejoins.every < NEVER),
-        }
-    }
-
-    fn take_from(self, plan: &mut Plan) {
-        match self {
-            Part::Feature(_) => {} // the plan was drawn without it
-            Part::Nemesis(nemesis) => plan.nemeses.retain(|other| *other != nemesis),
-            Part::Limit(name) => plan.limits.retain(|(lowered, _)| *lowered != name),
-            Part::Lose => plan.network.lose = 0,
-            Part::Overtake => plan.network.overtake = 0,
-            Part::Repeat => plan.network.repeat = 0,
-            Part::DelayLong => plan.network.delay_long = 0,
-            Part::DieVoting => plan.dies_voting = 0,
-            Part::DieSaving => (plan.snapshots.dies_saving, plan.snapshots.dies_installing) = (0, 0),
-            Part::ChangeMembers => plan.changes.iter_mut().for_each(|changes| changes.every = NEVER),
-            Part::LoseVolumes => plan.rejoins.iter_mut().for_each(|rejoins| rejoins.every = NEVER),
+            Part::Feature(feature) => plan.has(feature), // a plan with cuts is drawn without it
+            Part::Nemesis(nemesis) => plan.nemeses.extract_if(.., |other| *other == nemesis).count() > 0,
+            Part::Limit(name) => plan.limits.extract_if(.., |(lowered, _)| *lowered == name).count() > 0,
+            Part::Lose => take(&mut plan.network.lose) > 0,
+            Part::Overtake => take(&mut plan.network.overtake) > 0,
+            Part::Repeat => take(&mut plan.network.repeat) > 0,
+            Part::DelayLong => take(&mut plan.network.delay_long) > 0,
+            Part::DieVoting => take(&mut plan.dies_voting) > 0,
+            Part::DieSaving => take(&mut plan.snapshots.dies_saving) + take(&mut plan.snapshots.dies_installing) > 0,
+            Part::ChangeMembers => plan.changes.as_mut().is_some_and(|plan| replace(&mut plan.every, NEVER) < NEVER),
+            Part::LoseVolumes => plan.rejoins.as_mut().is_some_and(|plan| replace(&mut plan.every, NEVER) < NEVER),
         }
     }
 }
@@ -107,12 +94,8 @@ impl Cuts {
     }
 
     pub fn apply(&self, plan: &mut Plan) {
-        self.without.iter().for_each(|part| part.take_from(plan));
+        self.without.iter().for_each(|part| _ = part.take_from(plan));
         plan.clients = self.clients.unwrap_or(plan.clients).max(1).min(plan.clients);
-    }
-
-    fn and(&self, part: Part) -> Cuts {
-        Cuts { without: [&self.without[..], &[part]].concat(), ..self.clone() }
     }
 }
 
@@ -131,10 +114,10 @@ impl fmt::Display for Cuts {
 /// cuts breaks the same property.
 pub fn shrink(plan: &Plan, still_fails: impl Fn(&Cuts) -> bool) -> Cuts {
     let mut cuts = Cuts::default();
-    for part in Part::all().filter(|part| part.is_in(plan)) {
-        let fewer = cuts.and(part);
-        if still_fails(&fewer) {
-            cuts = fewer;
+    for part in Part::all().filter(|part| part.take_from(&mut plan.clone())) {
+        cuts.without.push(part);
+        if !still_fails(&cuts) {
+            cuts.without.pop();
         }
     }
     let mut clients = plan.clients;
