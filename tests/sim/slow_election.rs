@@ -17,19 +17,13 @@ const CHECK_INTERVAL: Time = 100 * MILLI;
 
 pub struct SlowElection {
     /// The further time of each fsync, for each node.
-    fsyncs: Vec<Time>,
+    pub fsyncs: Vec<Time>,
     deadline: Time,
     /// The term of the working leader, and since when it works.
     leader: Option<(Term, Time)>,
     /// The delays of the links before this phase.
     usual_delay: Delay,
     distant: Option<DistantNode>,
-}
-
-impl SlowElection {
-    pub fn fsync_of(&self, at: usize) -> Time {
-        self.fsyncs[at]
-    }
 }
 
 /// The wal syncs both slots of the term, and then the entries.
@@ -87,20 +81,16 @@ impl World {
         if election.leader.map(|(term, _)| term) != term {
             election.leader = term.map(|term| (term, self.now));
         }
-        match election.leader {
-            Some((_, since)) if self.now >= since + LEAD_MIN => {
-                self.plan.network.delay = election.usual_delay;
-                self.plan.distant = election.distant;
-                self.liveness.slow_election = None;
-                self.network.follow_plan(&self.plan);
-                return self.begin_healing();
-            }
-            leader => {
-                let is_in_time = leader.is_some() || self.now < election.deadline;
-                ensure("a majority with slow disks and links elects a leader", is_in_time, || self.describe_nodes())?;
-                self.schedule(CHECK_INTERVAL, Event::SlowElection);
-            }
+        if election.leader.is_some_and(|(_, since)| self.now >= since + LEAD_MIN) {
+            self.plan.network.delay = election.usual_delay;
+            self.plan.distant = election.distant;
+            self.liveness.slow_election = None;
+            self.network.follow_plan(&self.plan);
+            return self.begin_healing();
         }
+        let is_in_time = term.is_some() || self.now < election.deadline;
+        ensure("a majority with slow disks and links elects a leader", is_in_time, || self.describe_nodes())?;
+        self.schedule(CHECK_INTERVAL, Event::SlowElection);
         Ok(())
     }
 }

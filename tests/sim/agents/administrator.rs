@@ -113,10 +113,8 @@ fn draw_change(world: &mut World) -> AccessChange {
         (16..22, _) if !rules.is_empty() => RemoveRule { range: random.pick(rules).range, role },
         _ => {
             let permission = Permission::ALL[random.index(5).min(2)];
-            AddRule {
-                role,
-                rule: Rule { permission, range: Workload::new(world, &mut random).range(Workload::any_key) },
-            }
+            let range = Workload::new(world, &mut random).range(Workload::any_key);
+            AddRule { role, rule: Rule { permission, range } }
         }
     }
 }

@@ -26,6 +26,12 @@ impl NodeFitness {
         self.short_until = self.short_until.max(until + SHORTAGE_AFTERMATH);
     }
 
+    /// The disk stalls from now on. An earlier stall may have ended since the last sample.
+    pub fn on_stall_begun(&mut self) {
+        self.stalled_since = None;
+        self.is_disk_quick &= self.is_fit;
+    }
+
     /// The write in flight seems slow to the node.
     pub fn on_clock_jump(&mut self, now: Time) {
         self.disturbed_at = now;
@@ -90,13 +96,6 @@ impl World {
             self.availability.was_quorum_damaged =
                 self.checks.needed().iter().any(|members| !is_quorum(members, is_undamaged));
         }
-    }
-
-    /// The disk of this node stalls from now on. An earlier stall may have ended since the last sample.
-    pub fn on_stall_begun(&mut self, at: usize) {
-        let condition = &mut self.availability.conditions[at];
-        condition.stalled_since = None;
-        condition.is_disk_quick &= condition.is_fit;
     }
 
     /// Whether the node lacks space or memory, has unrepaired damage, or shares its id with another process.

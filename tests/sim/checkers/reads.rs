@@ -85,10 +85,8 @@ impl ReadChecker<'_> {
                 newest.eq(page.versions.iter().map(|version| (version.revision, version.value.clone())))
             }
             (PastQuery::Differences { range, from: None, to: None }, PastAnswer::Differences(page)) => {
-                let answered = page
-                    .differences
-                    .iter()
-                    .map(|difference| (&difference.key, difference.new.as_ref().map(|new| &new.value)));
+                let differences = page.differences.iter();
+                let answered = differences.map(|one| (&one.key, one.new.as_ref().map(|new| &new.value)));
                 answered.eq(self.model.pairs(range, state.revision).map(|(key, found)| (key, Some(&found.value))))
             }
             _ => false,

@@ -15,7 +15,6 @@ use self::progress::NodeJobs;
 pub use self::unhealed::{Unhealed, UnhealedCounts};
 use crate::bounds::{LIVENESS_MIN, LIVENESS_TICKS};
 use crate::checkers::state;
-use crate::drills::Course;
 use crate::plan::Damages;
 use crate::prelude::*;
 use crate::rejoins::Standing;
@@ -45,7 +44,7 @@ impl World {
     pub fn end_faults(&mut self) -> Verdict {
         self.faults_are_on = false;
         self.liveness.faults_ended_at = self.now;
-        let Course { stays_down, .. } = std::mem::take(&mut self.course);
+        let stays_down = std::mem::take(&mut self.course).stays_down;
         self.phase = Phase::Liveness;
         self.free_readers();
         if self.plan.rejoins.is_some() && !self.are_enough(&self.intact_slots()) {
@@ -140,8 +139,7 @@ impl World {
         if self.depends_on_options(at) {
             self.kill(at);
         }
-        let node = &self.nodes[at];
-        if node.is_up() { self.arm(at) } else { self.start(at) }
+        if self.nodes[at].is_up() { self.arm(at) } else { self.start(at) }
     }
 
     /// A node without a log accepts only the peers in its options, so the operator restarts it with the present members.
@@ -174,7 +172,8 @@ impl World {
         if self.now == self.liveness.faults_ended_at + OPTIONS_RENEWED_AFTER {
             self.renew_options();
         }
-        if let Some(shortest_log) = self.shortest_log() {
+        let running = self.liveness.majority.iter().filter_map(|at| self.nodes[*at].replica());
+        if let Some(shortest_log) = running.map(|replica| replica.view().last).min() {
             self.liveness.catch_up.observe(self.now, shortest_log);
         }
         let tick = self.plan.heartbeat.as_nanos() as Time / 5;
@@ -230,12 +229,6 @@ impl World {
             let members = self.checks.members_in_log_of(*at);
             members.is_some_and(|members| !members.all().any(|member| is_running_peer(slot_of(member.id))))
         })
-    }
-
-    /// The end of the shortest log among the running nodes without faults.
-    fn shortest_log(&self) -> Option<LogIndex> {
-        let last = |at: &usize| self.nodes[*at].replica().map(|replica| replica.view().last);
-        self.liveness.majority.iter().filter_map(last).min()
     }
 
     fn describe_backlog(&mut self) -> Option<String> {

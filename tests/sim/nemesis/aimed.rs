@@ -19,7 +19,7 @@ fn slots_of(members: &[Member]) -> Vec<usize> {
 impl World {
     pub fn stall_disk(&mut self, at: usize, until: Time) {
         if self.nodes[at].stalled_until <= self.now {
-            self.on_stall_begun(at);
+            self.availability.conditions[at].on_stall_begun();
         }
         self.nodes[at].stalled_until = until.max(self.nodes[at].stalled_until);
         self.stall(at, until);

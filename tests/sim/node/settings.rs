@@ -106,11 +106,8 @@ impl World {
     /// The addresses of the other nodes in the options.
     pub fn peers_in_options(&self, at: usize) -> Vec<(NodeId, Arc<str>)> {
         let others = self.nodes[..self.plan.nodes].iter().filter(|other| other.id != self.nodes[at].id);
-        others
-            .map(|other| {
-                (other.id, if self.plan.first_node_stays { other.addresses[0].clone() } else { other.address() })
-            })
-            .collect()
+        let stays = self.plan.first_node_stays;
+        others.map(|other| (other.id, if stays { other.addresses[0].clone() } else { other.address() })).collect()
     }
 
     /// The members according to the options. A node that joins a cluster has no vote before that (`node::start`).

@@ -1,7 +1,7 @@
 //! How a process starts. The production code recovers the log, and the actors are built around the result. The checkers
 //! compare the result with what was durable.
 
-use raftkv_disk::{DataDir, OpenError, OpenedLog, RecoveryReport, WalSettings, Wanted};
+use raftkv_disk::{DataDir, OpenError, OpenedLog, WalSettings, Wanted};
 use raftkv_interthread::SharedState;
 use raftkv_net::Me;
 use raftkv_redis::ScriptWork;
@@ -77,7 +77,11 @@ impl World {
         };
         self.causes_after(at, DiskStep::Other);
         if log.recovered.lacks_state() && log.recovered.members.is_empty() && self.nodes[at].joins {
-            return self.refuse_start(at, "it knows no other node that could send it the data");
+            // The damage leaves the node without a way to go on.
+            note!(self, at + 1, Kind::Refuse, 1, "it knows no other node that could send it the data");
+            self.nodes[at].end_process(ProcessState::Refused);
+            self.tally.count(Fault::StartRefused);
+            return self.causes_after(at, DiskStep::Other).check_start_without_members();
         }
         log.snapshots.part_bytes = self.plan.snapshots.part_bytes;
         if !self.checks.has_two_histories {
@@ -129,7 +133,9 @@ impl World {
     /// Compares the recovered log with what was durable.
     fn check_recovery(&mut self, at: usize, data_dir: &DataDir, opened: &OpenedLog) -> Verdict {
         let (recovered, instance) = (&opened.recovered, data_dir.instance());
-        self.count_found(recovered, &opened.report);
+        let met_damage = opened.report.warnings.iter().any(|warning| warning.starts_with("a snapshot is damaged"));
+        self.tally.count_if(Fault::StateLost, recovered.lacks_state());
+        self.tally.count_if(Fault::OlderSnapshotUsed, met_damage && !recovered.lacks_state());
         let (id, is_damaged) = (self.nodes[at].id, self.nodes[at].is_damaged);
         let log = log_terms(&recovered.log, &self.checks.commit);
         levels::on_start(id, data_dir.format(), &recovered.log.entries)?;
@@ -168,14 +174,6 @@ impl World {
         self.open_ports(at, me, Arc::new(shared))
     }
 
-    /// Counts the damage to snapshots that a start has found.
-    fn count_found(&mut self, recovered: &raftkv_raft::Recovered, report: &RecoveryReport) {
-        let lacks_state = recovered.lacks_state();
-        self.tally.count_if(Fault::StateLost, lacks_state);
-        let is_damaged = report.warnings.iter().any(|warning| warning.starts_with("a snapshot is damaged"));
-        self.tally.count_if(Fault::OlderSnapshotUsed, is_damaged && !lacks_state);
-    }
-
     fn on_start_failed(&mut self, at: usize, error: OpenError) -> Verdict {
         let is_disk_limited = self.nodes[at].shortages.disk.lasts_at(self.now);
         self.causes_after(at, DiskStep::Other).check_failed_start(&error, is_disk_limited)?;
@@ -190,13 +188,5 @@ impl World {
             self.tally.count(Fault::StartRefused);
         }
         Ok(())
-    }
-
-    /// The damage leaves the node without a way to go on.
-    fn refuse_start(&mut self, at: usize, why: &str) -> Verdict {
-        note!(self, at + 1, Kind::Refuse, 1, "{why}");
-        self.nodes[at].end_process(ProcessState::Refused);
-        self.tally.count(Fault::StartRefused);
-        self.causes_after(at, DiskStep::Other).check_start_without_members()
     }
 }

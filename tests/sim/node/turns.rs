@@ -187,7 +187,7 @@ impl World {
         }
         let (persist, dies_voting) = (self.plan.delays.persist, self.plan.dies_voting);
         let slow_fsync =
-            self.liveness.slow_election.as_ref().map_or(self.fsync_delay_in_drill(), |election| election.fsync_of(at));
+            self.liveness.slow_election.as_ref().map_or(self.fsync_delay_in_drill(), |election| election.fsyncs[at]);
         let Some((actors, mut exits)) = self.turn(at, Actor::Wal) else { return Ok(()) };
         for event in take_due(&mut exits.channels.wal, now, exits.random, usize::MAX) {
             assert!(actors.wal.take(event), "a simulated wal is never abandoned");
@@ -333,18 +333,13 @@ impl World {
         // A notice of a trim needs no disk. Each tick may send one, so with the time of a task they would queue up without end.
         let is_notice = matches!(event, Some(BackgroundEvent::HistoryTrimmed { .. }));
         let until = if is_notice { now } else { disk_due + work.draw(exits.random) };
-        let mut is_spoiled = false;
-        if let Some(BackgroundEvent::WriteSnapshot(state)) = &mut event
-            && spoils
-        {
-            state.about.digest ^= 1;
-            is_spoiled = true;
-        }
         let begun = event.as_ref().and_then(counted);
-        let wrong = match &event {
-            Some(BackgroundEvent::WriteSnapshot(state)) if is_wrong => Some(state.about.last.index),
-            _ => None,
-        };
+        let is_spoiled = spoils && begun == Some(Fault::SnapshotBegun);
+        let mut wrong = None;
+        if let Some(BackgroundEvent::WriteSnapshot(state)) = &mut event {
+            state.about.digest ^= u64::from(is_spoiled);
+            wrong = is_wrong.then_some(state.about.last.index);
+        }
         let drops_snapshots = matches!(event, Some(BackgroundEvent::StateIsWrong { .. }));
         actors.background_busy = Some((until, event));
         actors.task_begun_at = moment;

@@ -177,11 +177,9 @@ impl Plan {
             let is_older = at == first || (at < self.founders() && random.one_in(3));
             // The first levels differ most from each other.
             let highest = random.pick(&[oldest + 2, PEER_PROTOCOL_LEVEL - 1]);
-            if is_older {
-                Program { level: random.within(oldest.into(), highest.into()) as u32, hold: None }
-            } else {
-                Program::NEWEST
-            }
+            let level =
+                if is_older { random.within(oldest.into(), highest.into()) as u32 } else { PEER_PROTOCOL_LEVEL };
+            Program { level, hold: None }
         };
         Plan { programs: (0..self.nodes).map(&mut draw).collect(), ..self }
     }

@@ -29,7 +29,7 @@ impl Plan {
             readers: 4,
             keys: random.within(2, 5) as usize,
             pipelined_max: random.skewed(1, 8) as usize,
-            think: Delay { low: think_mean / 2, high: think_mean * 3 / 2, tail_rate: 0, tail_high: 0 },
+            think: uniform(think_mean / 2, think_mean * 3 / 2),
             value_bytes_max: random.pick(&[40, 200, 2000]),
             client_timeout: random.within(500, 4000) * MILLI,
             agent_timeout: SECOND,
@@ -73,7 +73,7 @@ impl Plan {
             // In most drills, writes wait for a long time, so clients send fewer of them. The search for a linearizable
             // order has to try all orders of the requests that are open at the same time.
             pipelined_max: if drill == Drill::LateForward { 12 } else { 4 },
-            think: Delay { low: 40 * MILLI, high: 160 * MILLI, tail_rate: 0, tail_high: 0 },
+            think: uniform(40 * MILLI, 160 * MILLI),
             client_timeout: 4 * SECOND,
             heartbeat: ms(50),
             election_timeout_min: ms(200),
@@ -81,15 +81,12 @@ impl Plan {
             persist_stall: ms(1500),
             request_timeout: ms(3000),
             requests_max: 1024,
-            network: NetworkPlan {
-                delay: Delay { low: 50 * MICRO, high: 500 * MICRO, tail_rate: 0, tail_high: 0 },
-                ..self.network.without_faults()
-            },
+            network: NetworkPlan { delay: uniform(50 * MICRO, 500 * MICRO), ..NetworkPlan::default() },
             delays: Delays {
-                wake: Delay { low: 10 * MICRO, high: 100 * MICRO, tail_rate: 0, tail_high: 0 },
-                persist: Delay { low: MILLI, high: 4 * MILLI, tail_rate: 0, tail_high: 0 },
-                background: Delay { low: MILLI, high: 20 * MILLI, tail_rate: 0, tail_high: 0 },
-                start: Delay { low: MILLI, high: 2 * MILLI, tail_rate: 0, tail_high: 0 },
+                wake: uniform(10 * MICRO, 100 * MICRO),
+                persist: uniform(MILLI, 4 * MILLI),
+                background: uniform(MILLI, 20 * MILLI),
+                start: uniform(MILLI, 2 * MILLI),
             },
             nemeses: Vec::new(),
             dies_voting: 0,
@@ -125,7 +122,7 @@ impl Plan {
         Plan {
             election_timeout_min: ms(150),
             election_timeout_max: ms(1000),
-            think: Delay { low: 80 * MILLI, high: 320 * MILLI, tail_rate: 0, tail_high: 0 },
+            think: uniform(80 * MILLI, 320 * MILLI),
             reads_pipelined_max: Some(14),
             readers: 2,
             ..self
@@ -167,6 +164,10 @@ impl Plan {
             ..self
         }
     }
+}
+
+fn uniform(low: Time, high: Time) -> Delay {
+    Delay { low, high, ..Delay::default() }
 }
 
 /// A third of the seeds get one of these sizes. The first fits the express allowance, and two of the second share a turn. The third
@@ -240,13 +241,7 @@ fn draw_nemeses(random: &mut Random) -> Vec<Nemesis> {
 
 fn draw_network(random: &mut Random, faults: bool) -> NetworkPlan {
     let low = random.skewed(50 * MICRO, 5 * MILLI);
-    let mut rate = |max: u64| -> PerMillion {
-        match random.below(3) {
-            _ if !faults => 0,
-            0 => 0,
-            _ => random.skewed(100, max) as PerMillion,
-        }
-    };
+    let mut rate = |max: u64| if random.below(3) > 0 && faults { random.skewed(100, max) as PerMillion } else { 0 };
     let (lose, overtake, repeat, delay_long) = (rate(100_000), rate(100_000), rate(50_000), rate(50_000));
     let high = low * random.within(2, 4);
     let delay = Delay { low, high, tail_rate: 5_000, tail_high: high * 10 };
@@ -260,7 +255,7 @@ fn draw_delays(random: &mut Random) -> Delays {
         wake: Delay { low: 10 * MICRO, high: 200 * MICRO, tail_rate, tail_high: 20 * MILLI },
         persist: Delay { low: persist, high: 4 * persist, tail_rate, tail_high: 100 * MILLI },
         background: Delay { low: persist, high: 20 * persist, tail_rate, tail_high: 500 * MILLI },
-        start: Delay { low: MILLI, high: random.skewed(2 * MILLI, 200 * MILLI), tail_rate: 0, tail_high: 0 },
+        start: uniform(MILLI, random.skewed(2 * MILLI, 200 * MILLI)),
     }
 }
 

@@ -270,9 +270,8 @@ impl Informer {
             }
             Received::Reset { .. } => return ensure(REFUSAL, false, || "a stream of watches is reset".into()),
         };
-        session
-            .user
-            .complete(response.events.iter_mut().flat_map(|event| event.kv.iter_mut().chain(&mut event.prev_kv)));
+        let pairs = response.events.iter_mut().flat_map(|event| event.kv.iter_mut().chain(&mut event.prev_kv));
+        session.user.complete(pairs);
         session.note(world, Kind::Answer, &response);
         let has_new_trouble = troubled_at >= stream.opened.at && Some(troubled_at) > stream.disturbed_at;
         if has_new_trouble || session.longest_wait(world.now) > ETCD_PROBE_MAX {

@@ -77,9 +77,8 @@ pub fn parts_of(request: &KvRequest) -> Vec<&KvRequest> {
 }
 
 pub fn puts_of(request: &KvRequest) -> impl Iterator<Item = &PutRequest> {
-    parts_of(request)
-        .into_iter()
-        .filter_map(|part| if let KvRequest::RequestPut(put) = part { Some(put) } else { None })
+    let parts = parts_of(request).into_iter();
+    parts.filter_map(|part| if let KvRequest::RequestPut(put) = part { Some(put) } else { None })
 }
 
 /// Whether any path through the branches puts a key that it also puts or deletes elsewhere.

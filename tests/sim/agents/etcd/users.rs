@@ -37,13 +37,13 @@ impl EtcdUser {
     /// A limited user with a token that is valid now.
     fn draw_with_token(world: &mut World) -> Option<EtcdUser> {
         let tokens = world.checks.logins.issued.iter().filter(|issued| issued.login.user.is_empty());
-        let mut valid = Vec::from_iter(tokens.filter_map(|issued| {
+        let valid = Vec::from_iter(tokens.filter_map(|issued| {
             let user = world.checks.model.latest.users.users.get(issued.user)?;
             let credential = user.credentials.values().find(|known| known.secret.as_ref() == Some(&issued.secret))?;
             let token = String::from_utf8_lossy(issued.login.secret.expose()).into_owned();
             Some(EtcdUser { caller: credential.caller, home: user.home.clone(), token: Some(token) })
         }));
-        (!valid.is_empty()).then(|| valid.swap_remove(world.random.index(valid.len())))
+        world.random.try_pick(&valid)
     }
 
     /// A key outside the home must be the end of the home.

@@ -74,9 +74,7 @@ impl OpenWatch {
             let prev_kv = pair_at(&checks.model, &key, mod_revision - 1).filter(|_| self.request.prev_kv);
             let (kind, filter, kv) = match pair_at(&checks.model, &key, mod_revision) {
                 Some(pair) => (EventType::Put, FilterType::Noput, pair),
-                None => {
-                    (EventType::Delete, FilterType::Nodelete, KeyValue { key, mod_revision, ..KeyValue::default() })
-                }
+                None => (EventType::Delete, FilterType::Nodelete, KeyValue { key, mod_revision, ..Default::default() }),
             };
             if !self.request.filters.contains(&filter.into()) {
                 events.push(Event { r#type: kind.into(), kv: Some(kv), prev_kv });
@@ -229,10 +227,9 @@ impl WatchChecker {
             ensure(CURRENT, revision >= outset.floor, told)?;
         }
         let next = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
-        self.watches.insert(
-            response.watch_id,
-            OpenWatch { request, outset, created: revision, next, searched: 0, canceled_at: None, quiet_since: None },
-        );
+        let watch =
+            OpenWatch { request, outset, created: revision, next, searched: 0, canceled_at: None, quiet_since: None };
+        self.watches.insert(response.watch_id, watch);
         Ok(())
     }
 
