@@ -16,6 +16,7 @@ use raftkv_base::limits::SCAN_VISITS_MAX;
 use raftkv_kv::{RangeWalk, View};
 
 use super::revision::ReadAt;
+use crate::state::slice_visits_max;
 
 /// Finding both ends of a range in the tree costs as much as this many visits.
 const SEARCH_VISITS: usize = 16;
@@ -48,7 +49,8 @@ impl Counting {
     /// Does one slice. Returns the count after the last slice. The caller has checked that the history still holds
     /// `at`.
     pub fn count_some(&mut self, view: View<'_>, range: &KeyRange, at: &ReadAt, visits: &mut usize) -> Option<usize> {
-        *visits += SEARCH_VISITS;
+        // The simulator shortens the slices, and each must still make progress.
+        *visits += SEARCH_VISITS.min(slice_visits_max() / 2);
         let count = &mut self.count;
         match &mut self.strategy {
             CountStrategy::Walking(rest) => {
