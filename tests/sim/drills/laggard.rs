@@ -54,7 +54,11 @@ impl World {
 
     /// A node has stored a part of a snapshot.
     pub fn on_drill_part(&mut self, at: usize) {
-        if self.plan.drill == Some(Drill::Laggard) && self.course.stage == 2 && self.course.cast.get(1) == Some(&at) && self.faults_are_on {
+        if self.plan.drill == Some(Drill::Laggard)
+            && self.course.stage == 2
+            && self.course.cast.get(1) == Some(&at)
+            && self.faults_are_on
+        {
             let delay = self.random.skewed(MILLI / 10, 40 * MILLI);
             self.stage_in(3, delay);
         }

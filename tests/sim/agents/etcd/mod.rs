@@ -175,7 +175,8 @@ impl EventHandler for EtcdAgent {
                 EtcdJob::Informer(informer) => informer.on_received(world, session, stream, received)?,
             }
         }
-        if session.channel.dialect() == Dialect::Grpc {
+        // Within a burst, an upload continues only with the next step. So later uploads wait for their admission meanwhile.
+        if session.channel.dialect() == Dialect::Grpc && !matches!(self.job, EtcdJob::Burst(1..)) {
             session.channel.flush(world);
         }
         Ok(())
@@ -193,13 +194,15 @@ fn begins_burst(world: &mut World, session: &EtcdSession) -> bool {
         && world.random.one_in(one_in)
 }
 
-/// One step of a burst. It may cancel its previous call, while that call runs or waits for memory.
+/// One step of a burst. It may cancel an earlier call, while that call runs or waits for memory.
 fn put_and_list(world: &mut World, session: &mut EtcdSession) {
-    for request in EtcdWorkload::of(world, &session.user).put_and_list() {
-        if world.random.one_in(6) {
-            session.cancel_last_call(world);
+    if world.random.one_in(3) {
+        session.cancel_any_call(world);
+    }
+    for _ in 0..world.random.skewed(1, 2) {
+        for request in EtcdWorkload::of(world, &session.user).put_and_list() {
+            session.call(world, request, None);
         }
-        session.call(world, request, None);
     }
 }
 
@@ -208,7 +211,7 @@ fn write(world: &mut World, session: &mut EtcdSession) {
     session.end_calls(world);
     let dialect = session.channel.dialect();
     if dialect == Dialect::Grpc && world.random.one_in(16) {
-        session.cancel_last_call(world);
+        session.cancel_any_call(world);
     }
     let calls_max = if dialect == Dialect::Grpc { OPEN_CALLS_MAX } else { 1 };
     if session.open_calls() < calls_max {

@@ -103,8 +103,9 @@ impl EtcdSession {
         self.channel.end_calls(world, |stream| self.calls.contains_key(&stream));
     }
 
-    pub fn cancel_last_call(&mut self, world: &mut World) {
-        if let Some((stream, _)) = self.calls.pop_last() {
+    pub fn cancel_any_call(&mut self, world: &mut World) {
+        if let Some(stream) = world.random.try_pick(&Vec::from_iter(self.calls.keys().copied())) {
+            self.calls.remove(&stream);
             self.channel.grpc().cancel(stream);
             self.channel.flush(world);
         }

@@ -127,6 +127,7 @@ impl Links {
     /// `outcome_unknown`. The result of any other write is always sent.
     pub fn on_forward_reply(&mut self, io: &mut impl LinkIo, to: NodeId, id: u64, mut reply: Reply) {
         let queued = self.links.get(&to).map_or(0, |link| link.queue.bytes());
+        let large_bytes = lowered!("forwarded_bytes_max", COUNTED_AT_ONCE_BYTES);
         let mut urgency = Urgency::Data;
         let refusal = match &reply.result {
             Ok(Outcome::Lease { result: LeaseResult::Kept { .. }, .. }) => {
@@ -136,10 +137,10 @@ impl Links {
             Ok(Outcome::Value { .. } | Outcome::Keys { .. } | Outcome::Scanned { .. } | Outcome::Changes { .. }) => {
                 Some((ErrorCode::Busy, "try again, or ask the leader"))
             }
-            Ok(Outcome::Transaction(result)) if result.read_bytes() >= lowered!(COUNTED_AT_ONCE_BYTES) => {
+            Ok(Outcome::Transaction(result)) if result.read_bytes() >= large_bytes => {
                 Some((ErrorCode::OutcomeUnknown, "the transaction has run, and its answer was dropped"))
             }
-            Ok(Outcome::Routine(result)) if result.returned.read_bytes() >= lowered!(COUNTED_AT_ONCE_BYTES) => {
+            Ok(Outcome::Routine(result)) if result.returned.read_bytes() >= large_bytes => {
                 Some((ErrorCode::OutcomeUnknown, "the command has run, and its answer was dropped"))
             }
             _ => None,
