@@ -252,6 +252,8 @@ impl Informer {
             return ended.map_or(Ok(()), |ended| self.on_read(world, session.channel.conn, ended));
         };
         let troubled_at = world.http_troubled_at(session.channel.conn);
+        // A new leader confirms no read while its first entry waits for disk space.
+        let has_full_disk = world.checks.refusals.has_full_disk(stream.opened.at);
         let mut response: WatchResponse = match received {
             Received::Message(message) => decode(&message),
             Received::End(result) => {
@@ -261,8 +263,6 @@ impl Informer {
                 if result.as_ref().is_err_and(|status| status.is_denial()) {
                     return opened.on_denied(&world.checks, &Instruction::nothing().into());
                 }
-                // A new leader confirms no read while its first entry waits for disk space.
-                let has_full_disk = world.checks.refusals.has_full_disk(opened.at);
                 let has_reason = result.as_ref().is_err_and(|status| {
                     status.is_about_cluster(world) || (has_full_disk && status.cause.starts_with("no_space"))
                 });
@@ -284,7 +284,7 @@ impl Informer {
             stream.checker.on_disturbance();
         }
         let Some(response) = stream.checker.join_fragments(response)? else { return Ok(()) };
-        stream.checker.on_response(&world.checks, &response, troubled_at)?;
+        stream.checker.on_response(&world.checks, &response, if has_full_disk { world.now } else { troubled_at })?;
         let is_open = stream.checker.ids().any(|id| id == CACHE_WATCH);
         if is_open && !response.created && [CACHE_WATCH, ALL_WATCHES].contains(&response.watch_id) {
             return self.cache.on_response(world, response);
