@@ -3,8 +3,8 @@
 //! A seed has *reached* a limit if it takes another course with the usual value. So the product needs no code that reports it.
 //!
 //! The plan draws the limits that are settings of a node. `work_bytes_min` stands in for a lower admission window, and `node::turns` ends
-//! turns of consensus early. These limits keep their values:
-//! formats, the sizes at which a node refuses a request or a peer's frame, and the windows of HTTP/2's connections.
+//! turns of consensus early. These limits keep their values: formats, the sizes at which a node refuses a request or a peer's frame,
+//! and the window of a whole connection of HTTP/2.
 
 use raftkv_base::lowered_limits::lowered;
 
