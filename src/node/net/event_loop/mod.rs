@@ -310,8 +310,13 @@ impl Net {
         }
     }
 
+    #[inline]
     pub fn is_stopped(&self) -> bool {
-        let Some(by) = self.stopping else { return false };
+        self.stopping.is_some_and(|by| self.has_finished_stop(by))
+    }
+
+    #[cold]
+    fn has_finished_stop(&self, by: Instant) -> bool {
         let writing =
             self.table.iter().any(|(_, connection)| connection.delays_stop()) || self.peers.links.has_output();
         by <= self.table.now() || (!writing && self.inbox.is_empty() && self.table.is_idle())

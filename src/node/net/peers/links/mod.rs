@@ -217,6 +217,11 @@ impl Links {
     /// The next time at which the caller must call [`Links::handle_due`].
     #[inline]
     pub fn deadline(&self) -> Option<Moment> {
+        // The loops of the HTTP port, further loops and a single node have no links, and ask before each sleep.
+        if self.links.is_empty() { self.arrivals_due } else { self.deadline_with_links() }
+    }
+
+    fn deadline_with_links(&self) -> Option<Moment> {
         let Some(of_links) = self.links.values().filter_map(|link| link.deadline(&self.limits)).min() else {
             return self.arrivals_due;
         };
