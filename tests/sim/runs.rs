@@ -20,7 +20,7 @@ use crate::trace::{Readers, show_log};
 const SHRUNK_MAX: usize = 1;
 /// The test command repeats one seed in so many. A cause of chance outside the seed would show in nearly every run.
 const REPEATED_EVERY: u64 = 4;
-/// A series of this length finds out which limits its seeds reach. That takes a few hundred further runs.
+/// A series of this length finds out which limits its seeds reach. That takes about five further runs for each limit.
 const SEEDS_FOR_LIMITS: u64 = 500;
 
 /// The result of one run.
