@@ -156,7 +156,8 @@ impl Counter {
 
     /// The instructions for one request of `load`, on new nodes.
     fn count(&self, load: &Load) -> io::Result<u64> {
-        let profile = self.profile(load).map_err(|error| io::Error::other(format!("{}: {error}", load.name)))?;
+        let with_context = |error| io::Error::other(format!("{} on {}: {error}", load.name, self.program.display()));
+        let profile = self.profile(load).map_err(with_context)?;
         if let Some(folder) = &self.profiles {
             let words: Vec<&str> = load.name.split([' ', '.', '\'']).filter(|word| !word.is_empty()).collect();
             fs::write(folder.join(words.join("-")), &profile)?;
