@@ -18,7 +18,7 @@ pub struct Arguments {
     /// Runs one seed, and prints all its events
     #[arg(long, value_name = "S", value_parser = from_to(0, SEED_MAX))]
     pub seed: Option<u64>,
-    /// Leaves these faults and features out of the seed's plan
+    /// Leaves these faults, features and lowered limits out of the seed's plan; a feature stays if another one needs it
     #[arg(long, value_name = "NAME,...", requires = "seed", conflicts_with = "series")]
     pub without: Vec<String>,
     /// Runs the seed with at most so many clients

@@ -81,7 +81,8 @@ impl Trace {
         let who = if node == 0 { "  ".to_string() } else { format!("n{node}") };
         let line = format!("{seconds:3}.{micros:06} {who} {:<8} {text}", format!("{kind:?}"));
         if self.readers == Readers::Console {
-            println!("{line}");
+            // grep takes a file with a NUL byte for binary, and hides its lines.
+            println!("{}", line.replace('\0', "\\0"));
         }
         if self.lines.len() == LINES_KEPT {
             self.lines.pop_front();
