@@ -161,6 +161,7 @@ fn a_failed_segment_means_a_full_disk_only_if_the_disk_is_full() {
 fn the_rest_of_a_segments_preparation_ends_when_the_log_needs_the_segment() {
     let (mut background, mut wal) = background(&MemoryDisk::new());
     background.pace = Pace::WithRests;
+    background.preparation_pace = Pace::WithRests;
     let job = wal.wants_segment().expect("none is ready");
     background.on_event(Moment::ZERO, BackgroundEvent::PrepareSegment(job), &mut Told::default()).unwrap();
     let rests_until = Moment::ZERO + Duration::from_secs(60);
