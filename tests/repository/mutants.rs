@@ -108,9 +108,9 @@ fn module_source(folder: &str, module: &str) -> Option<String> {
     module_source(folder, parent).filter(|source| source.contains(&format!("mod {name} {{")))
 }
 
-/// The first argument of each call of `lowered!` or `lowered` in `source`.
+/// The first argument of each call of `lowered!` in `source`.
 fn lowered_names(source: &str) -> impl Iterator<Item = &str> {
-    let calls = source.split("lowered!(").skip(1).chain(source.split("lowered(").skip(1));
+    let calls = source.split("lowered!(").skip(1);
     calls.filter_map(|call| call.split([',', ')']).next()).map(|name| name.trim().trim_matches('"'))
 }
 
