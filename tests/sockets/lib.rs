@@ -12,8 +12,8 @@
 //! | `tests` | one set of tests for this model and for the real kernel; the tests of the faults |
 //!
 //! The model has no acknowledgements: a sender learns at once that a segment has arrived. So a path that is blocked in one direction
-//! still carries the other one. It also lacks congestion control, the growth of buffers, the loss of packets in a buffer that shrinks, the
-//! back-off of retransmissions, and calls that fail for a signal or for lack of descriptors.
+//! still carries the other one. The model also lacks congestion control and the back-off of retransmissions. Its buffers never grow,
+//! and a buffer that shrinks loses no packets. No call fails for a signal or for lack of descriptors.
 
 mod endpoint;
 mod host;
