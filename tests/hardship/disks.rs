@@ -305,16 +305,16 @@ fn only_the_node_whose_disk_stalls_is_unhealthy_and_safe_to_stop() {
 
 // ---- rotten ----------------------------------------------------------------------------------------------------
 
-const BLOCK: u64 = 4096;
 const WRITTEN_BEFORE: usize = 40;
 
-/// Flips a bit of the batch in `block` of the first segment.
-fn flip(data_dir: &Path, block: usize) {
+/// Flips a bit in the first segment, where `text` first stands. An entry lies in another block on each node, because each node forms
+/// its own batches.
+fn flip(data_dir: &Path, text: &str) {
     let segment = data_dir.join("wal/0000000000000001.seg");
-    let file = OpenOptions::new().read(true).write(true).open(segment).expect("a node has a first segment");
-    let (at, mut byte) = (block as u64 * BLOCK + 100, [0]);
-    file.read_exact_at(&mut byte, at).unwrap();
-    file.write_all_at(&[byte[0] ^ 0x40], at).unwrap();
+    let bytes = fs::read(&segment).expect("a node has a first segment");
+    let at = bytes.windows(text.len()).position(|window| window == text.as_bytes()).expect("the segment has the text");
+    let file = OpenOptions::new().write(true).open(segment).unwrap();
+    file.write_all_at(&[bytes[at] ^ 0x40], at as u64).unwrap();
 }
 
 fn await_health(cluster: &Processes) {
@@ -339,17 +339,19 @@ fn command(cluster: &Processes, name: &str) -> (Option<i32>, String) {
 /// clients.
 fn rot() -> Figures {
     let mut cluster = Processes::start(3);
-    // Each write waits for the answer to the one before. So each has its own batch on every node.
     let mut client = cluster.client();
     for number in 0..WRITTEN_BEFORE {
         client.put(format!("before/{number}"), format!("value {number}")).unwrap();
+        // A flipped bit damages its whole batch. A follower that lags would put several of these writes into one.
+        cluster.converge();
     }
-    cluster.converge();
     under_load(Load::default(), cluster, |cluster, progress| {
         progress.await_acknowledged(300);
         (1..=3).for_each(|node| cluster.kill(node));
         for node in 1..=3 {
-            [4, 14, 24].into_iter().for_each(|block| flip(&cluster.data_dir(node), block + node));
+            for number in [node, 10 + node, 20 + node] {
+                flip(&cluster.data_dir(node), &format!("before/{number}"));
+            }
         }
         cluster.start_all();
         progress.await_acknowledged(100);
