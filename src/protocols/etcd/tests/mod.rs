@@ -118,6 +118,24 @@ fn a_progress_request_is_answered_at_a_revision_that_changes_no_key() {
 }
 
 #[test]
+fn events_do_not_wait_until_the_client_stops_sending_messages() {
+    const OTHER_WATCHES: usize = 3000;
+    let mut node = node_with_lease();
+    let mut caller = node.begin(WATCH, &create_request());
+    node.meanwhile(|node| _ = put(node, "a"));
+    let other = WatchCreateRequest { key: "b".into(), ..Default::default() };
+    let message = prost::Message::encode_to_vec(&watch_request(RequestUnion::CreateRequest(other)));
+    (0..OTHER_WATCHES).for_each(|_| caller.call.on_message(message.clone().into()));
+    let responses = Vec::from_iter(std::iter::from_fn(|| {
+        node.run(&mut caller);
+        caller.receive::<WatchResponse>()
+    }));
+    assert_eq!(responses.iter().filter(|response| response.created).count(), 1 + OTHER_WATCHES);
+    let event_position = responses.iter().position(|response| !response.events.is_empty()).unwrap();
+    assert!(event_position < OTHER_WATCHES / 2, "{event_position}");
+}
+
+#[test]
 fn a_watch_ends_if_its_node_stays_unreadable() {
     let mut node = node_with_lease();
     node.is_readable = false;

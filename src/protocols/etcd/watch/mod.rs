@@ -9,6 +9,8 @@
 //! 4. Search the history for further events.
 //! 5. Send progress notifications, and wait for a change in the watched ranges.
 //!
+//! One slice of the later jobs follows each job 2. Otherwise a client that keeps sending messages would get no events.
+//!
 //! After a broken connection, a client resumes after the last revision that it has seen. That revision may come from a
 //! progress notification. So the stream sends progress only in job 5, when it has sent all events up to that revision.
 //!
@@ -72,11 +74,12 @@ const STEP_MESSAGES_MAX: usize = 1024;
 ///
 /// | step | waits for | next step |
 /// |---|---|---|
-/// | `advance` | the next turn, while events are left | itself; `confirm_messages`; `on_caught_up`; `await_memory` |
+/// | `advance` | nothing | `confirm_messages`; else `send_slice` |
+/// | `send_slice` | the next turn, while events are left | `advance`; `on_caught_up`; `await_memory` |
 /// | `await_memory` | memory for large events, or a message of the client | `advance` |
 /// | `confirm_messages` | a confirmation, or the authorization of a new watch | `take_messages` |
-/// | `take_messages` | the next turn | `advance` |
-/// | `on_caught_up` | the next turn, if it has sent progress | `advance`; else `await_events`; `send_elsewhere` if this member is cut off |
+/// | `take_messages` | the next turn | `send_slice` |
+/// | `on_caught_up` | the next turn, if it has sent progress or has messages | `advance`; else `await_events`; `send_elsewhere` if this member is cut off |
 /// | `await_events` | a change, a message of the client, or a timeout | `on_signal` |
 /// | `on_signal` | a confirmation, if the node has been idle for long | `advance` |
 struct WatchStream {
@@ -151,10 +154,14 @@ impl Drop for WatchStream {
 }
 
 impl WatchStream {
-    fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> StepResult {
+    fn advance(self: Box<Self>, cx: &mut Context<'_>) -> StepResult {
         if !cx.call.inbox.is_empty() && !self.deliveries.front().is_some_and(Delivery::is_within_revision) {
             return self.confirm_messages(cx);
         }
+        self.send_slice(cx)
+    }
+
+    fn send_slice(mut self: Box<Self>, cx: &mut Context<'_>) -> StepResult {
         if self.is_finished(cx) {
             return Ok(HandlerStep::Done);
         }
@@ -197,7 +204,7 @@ impl WatchStream {
 
     /// A client of the gateway sends all its messages at the start. So its stream ends with its last watch.
     fn is_finished(&self, cx: &Context<'_>) -> bool {
-        self.set.watches().is_empty() && cx.is_gateway()
+        self.set.watches().is_empty() && cx.is_gateway() && cx.call.inbox.is_empty()
     }
 
     /// The node's state is unreadable. Calls `then` after a pause, or ends the stream after [`STALL_MAX`].
@@ -301,7 +308,7 @@ impl WatchStream {
             self.cancel_compacted(id, compacted.unwrap_or_default(), &mut writer);
         }
         self.meter.set_watches(self.set.watches().len(), self.deliveries.len());
-        self.advance_in_next_turn()
+        wait(WakeOn::NextTurn, |cx| self.send_slice(cx))
     }
 
     /// Creates a watch or refuses it, and responds. Returns the id of the new watch.
@@ -439,6 +446,9 @@ impl WatchStream {
         if now >= self.progress_at {
             self.progress_at = now + cx.node.limits().progress_interval;
             self.notify_quiet_watches(complete, cx);
+            return self.advance_in_next_turn();
+        }
+        if !cx.call.inbox.is_empty() {
             return self.advance_in_next_turn();
         }
         if self.is_finished(cx) {
