@@ -11,6 +11,9 @@
 //! The follower answers in round 0, which needs no new kind of message. The leader then knows that the link is *backlogged*. It waits
 //! longer for that follower, because TCP's acknowledgements of the answers queue behind the leader's own data.
 //!
+//! A former leader sends bytes too: it refuses each request that its followers still forward. So its bytes stop counting at its first
+//! refusal or pre-vote. Otherwise busy clients could keep the followers from electing another leader.
+//!
 //! SAFETY: the bytes may be old, and have no known term. So they give no promise, extend no lease, and confirm no read.
 
 use std::time::Duration;
@@ -53,6 +56,11 @@ impl Raft {
         }
         self.arriving_until.retain(|_, until| now < *until);
         self.arriving_until.insert(peer, now + self.config.election_timeout_max);
+    }
+
+    /// The bytes of `peer` no longer show that a leader lives, until its next append or heartbeat.
+    pub(super) fn forget_connected_leader(&mut self, peer: NodeId) {
+        self.connected_leader.take_if(|(_, leader)| *leader == peer);
     }
 
     /// `peer` has answered without a round or a digest.

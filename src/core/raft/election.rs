@@ -110,7 +110,7 @@ impl Raft {
     /// The connection on which the leader sends broke. Mostly its process has ended, so this node asks the others as soon as
     /// its promise allows. They know better if the leader still works.
     pub(super) fn on_unheard(&mut self, now: Moment, peer: NodeId) {
-        self.connected_leader.take_if(|(_, leader)| *leader == peer);
+        self.forget_connected_leader(peer);
         if self.other_leader() != Some(peer) || !self.deference().is_zero() {
             return;
         }
@@ -355,7 +355,7 @@ impl Raft {
         if self.ignores((from, instance), (last_term, last_index)) {
             return;
         }
-        self.connected_leader.take_if(|(_, leader)| *leader == from);
+        self.forget_connected_leader(from);
         let is_covered = self.log.is_covered_by(last_index, last_term);
         let would_grant = proposed > self.hard_state.term
             && self.has_vote((last_term, last_index))

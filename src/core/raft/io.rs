@@ -196,6 +196,10 @@ pub enum Input {
     Arriving {
         peer: NodeId,
     },
+    /// `peer` has refused a forwarded request, because it does not lead. See `arriving.rs`.
+    NotLeading {
+        peer: NodeId,
+    },
     /// Hands over the lead to `to`, if this node leads and `Raft::why_unfit` has no objection. See `transfer.rs`.
     Transfer {
         to: NodeId,

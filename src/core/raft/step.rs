@@ -27,6 +27,7 @@ impl Raft {
             Input::LinkDown { peer } => self.on_link_down(peer),
             Input::Unheard { peer } => self.on_unheard(now, peer),
             Input::Arriving { peer } => self.on_arriving(now, peer, out),
+            Input::NotLeading { peer } => self.forget_connected_leader(peer),
             Input::Transfer { to } => self.on_transfer(now, to, None, out),
             Input::Disk(event) => self.on_disk(now, event, out),
         }

@@ -4,9 +4,10 @@
 //! 2. `route::decision` decides, and has the tables of all cases.
 //! 3. `route` carries the decision out. If this node serves the request, `accepting` passes it to its component.
 
-use raftkv_api::{Error, Handling, IfNotLeading, Reply, Request};
+use raftkv_api::{Error, ErrorCode, Handling, IfNotLeading, Reply, Request};
 use raftkv_base::{Moment, NodeId, Step, Term};
 use raftkv_interthread::events::Origin;
+use raftkv_raft::Input;
 
 use crate::access::ArrivalRefusal;
 use crate::coordination::Replica;
@@ -126,6 +127,9 @@ impl Replica {
     /// Takes another node's answer to a forwarded request, or to a request about that node.
     pub(super) fn on_peer_reply(&mut self, (from, id): (NodeId, u64), reply: Reply, effects: &mut Effects) {
         self.turn.cluster.peers_mut().on_heard(self.turn.now, from);
+        if reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::NoLeader) {
+            self.turn.step_raft(Input::NotLeading { peer: from }, effects);
+        }
         self.follow_new_leader(effects);
         if self.snapshots.reclaimer().has_asked(from, id) {
             return self.snapshots.reclaimer().on_leader_answer(&mut self.turn, reply.result, effects);

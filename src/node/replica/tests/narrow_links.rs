@@ -79,6 +79,19 @@ fn the_large_messages_of_other_peers_delay_no_request() {
     assert_eq!(snapshot_requests(&receive_slowly(&mut rig, 3)), 2);
 }
 
+#[test]
+fn a_follower_campaigns_although_the_refusals_of_its_former_leader_keep_arriving() {
+    let has_pre_vote = |effects: Effects| {
+        let mut events = effects.net.iter();
+        events.any(|event| matches!(event, ToNet::Send { message: Message { body: Body::PreVote { .. }, .. } }))
+    };
+    let mut rig = Rig::following_to_entry_4();
+    assert!(!has_pre_vote(receive_slowly(&mut rig, 5)));
+    let refusal = Reply::refused(ErrorCode::NoLeader, "it no longer leads", None);
+    rig.on_net(FromNet::ForwardReply { from: node(2), id: 1, reply: refusal });
+    assert!(has_pre_vote(receive_slowly(&mut rig, 5)));
+}
+
 fn snapshot_requests(effects: &Effects) -> usize {
     let is_request =
         |event: &&ToNet| matches!(event, ToNet::Send { message: Message { body: Body::SnapshotWanted { .. }, .. } });
