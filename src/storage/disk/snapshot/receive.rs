@@ -53,10 +53,13 @@ impl Incoming {
     pub(super) fn begin(disk: Arc<dyn Disk>, first: &SnapshotPart) -> io::Result<Incoming> {
         create_folder(&*disk)?;
         let file = disk.create(&received_name(first.last.index))?;
-        file.write_at(0, &vec![0; HEAD_BYTES as usize])?;
         let SnapshotPart { last, bytes_total, .. } = *first;
         let (copy, check, is_kept) = (AlignedBuffer::default(), None, false);
-        Ok(Incoming { disk, file, last, bytes_total, received: 0, copy, check, has_source_changed: false, is_kept })
+        let incoming =
+            Incoming { disk, file, last, bytes_total, received: 0, copy, check, has_source_changed: false, is_kept };
+        // If this write fails, the drop of `incoming` removes the file.
+        incoming.file.write_at(0, &vec![0; HEAD_BYTES as usize])?;
+        Ok(incoming)
     }
 
     pub fn last(&self) -> EntryId {

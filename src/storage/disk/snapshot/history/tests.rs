@@ -376,6 +376,15 @@ fn a_loss_of_power_at_any_operation_loses_no_untrimmed_version() {
 }
 
 #[test]
+fn a_transfer_that_begins_on_a_full_disk_leaves_no_file() {
+    let (mut sender, receiver) = (Node::with_files(1), Node::start(MemoryDisk::new()));
+    receiver.disk.refuse_writes(1, 1, 0);
+    assert!(receiver.log.snapshots.receive(&sender.part(EntryId::default(), 0)).is_err());
+    let files = receiver.disk.files();
+    assert!(!files.iter().any(|name| name.ends_with(".received.new")), "{files:?}");
+}
+
+#[test]
 fn the_snapshot_after_a_failed_snapshot_has_the_whole_history() {
     use DiskOperation::{Create, Read, Rename, Sync, Write};
     for operation in [Create, Write, Sync, Read, Rename] {
