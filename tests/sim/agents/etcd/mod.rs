@@ -119,7 +119,8 @@ impl EventHandler for EtcdAgent {
     }
 
     fn on_wake(&mut self, world: &mut World) -> Verdict {
-        if !world.faults_are_on {
+        let awaits_answer = self.session.as_ref().is_some_and(|session| session.awaits_answer(world));
+        if !world.faults_are_on && !awaits_answer {
             self.choose_job_after_faults(world);
         }
         if self.is_content() {
@@ -132,12 +133,16 @@ impl EventHandler for EtcdAgent {
         }
         world.checks.etcd.first_revision.get_or_insert(signed(world.checks.model.revision()));
         let stays = matches!(&self.job, EtcdJob::Informer(informer) if informer.awaits_end_of_stream());
-        if !stays && self.session.as_ref().is_some_and(|session| session.is_over(world.now)) {
+        if !stays && !awaits_answer && self.session.as_ref().is_some_and(|session| session.is_over(world.now)) {
             self.hang_up(world);
         }
         let mut session = self.session.take().unwrap_or_else(|| self.connect(world));
         match &mut self.job {
-            EtcdJob::Writer if begins_burst(world, &session) => self.job = EtcdJob::Burst(BURST_STEPS),
+            EtcdJob::Writer if !world.faults_are_on => session.channel.flush(world),
+            EtcdJob::Writer if begins_burst(world, &session) => {
+                session.is_patient = true;
+                self.job = EtcdJob::Burst(BURST_STEPS);
+            }
             EtcdJob::Writer => write(world, &mut session),
             EtcdJob::Burst(0) => self.job = EtcdJob::Writer,
             EtcdJob::Burst(steps) => {
@@ -185,8 +190,8 @@ impl EventHandler for EtcdAgent {
 
 /// Only a connection that has written before is worth a burst.
 fn begins_burst(world: &mut World, session: &EtcdSession) -> bool {
-    let has_small_steps =
-        lowered!("slice_visits_max", usize::MAX) <= SHARED_KEYS.len() || lowered!("stream_window_bytes", 64) < 64;
+    let has_small_steps = lowered!("slice_visits_max", usize::MAX) <= SHARED_KEYS.len()
+        || lowered!("stream_window_bytes", usize::MAX) < usize::MAX;
     let one_in = if has_small_steps { 2 } else { 32 };
     session.channel.dialect() == Dialect::Grpc
         && session.open_calls() == 0
@@ -210,7 +215,7 @@ fn put_and_list(world: &mut World, session: &mut EtcdSession) {
 fn write(world: &mut World, session: &mut EtcdSession) {
     session.end_calls(world);
     let dialect = session.channel.dialect();
-    if dialect == Dialect::Grpc && world.random.one_in(16) {
+    if dialect == Dialect::Grpc && !session.is_patient && world.random.one_in(16) {
         session.cancel_any_call(world);
     }
     let calls_max = if dialect == Dialect::Grpc { OPEN_CALLS_MAX } else { 1 };

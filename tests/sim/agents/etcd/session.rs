@@ -22,6 +22,8 @@ pub struct EtcdSession {
     /// The agent moves to another node at this time, or when a call takes longer than its patience.
     ends_at: Time,
     patience: Time,
+    /// The agent neither leaves nor cancels a due call, except within a burst.
+    pub is_patient: bool,
     /// The last time at which a fault of the node, or a silent phase, may have delayed the calls.
     disturbed_at: Time,
 }
@@ -35,6 +37,7 @@ impl EtcdSession {
             written: 0,
             ends_at: world.now + lifetime,
             patience: world.random.skewed(SECOND / 2, 9 * SECOND),
+            is_patient: false,
             disturbed_at: 0,
         }
     }
@@ -48,25 +51,30 @@ impl EtcdSession {
     }
 
     /// The oldest call that the node must answer, if only with its own timeout. A lock may take any time.
-    fn undisturbed_call(&self) -> Option<&EtcdCall> {
-        self.calls
-            .values()
-            .find(|call| call.outset.at > self.disturbed_at && !matches!(call.request, EtcdRequest::Lock(_)))
+    fn due_call(&self, world: &World) -> Option<&EtcdCall> {
+        world.ports_of(self.channel.conn)?;
+        self.calls.values().find(|call| !matches!(call.request, EtcdRequest::Lock(_)))
+    }
+
+    /// Whether the agent must keep this connection. Otherwise a call that hangs for ever would go unnoticed.
+    pub fn awaits_answer(&self, world: &World) -> bool {
+        self.is_patient && self.due_call(world).is_some()
     }
 
     pub fn check_waits(&mut self, world: &World) -> Verdict {
         let conn = self.channel.conn;
         let is_disturbed = world.is_silent_phase() || !world.availability.conditions[world.conns[conn].at].is_fit;
         self.disturbed_at = if is_disturbed { world.now } else { self.disturbed_at.max(world.http_troubled_at(conn)) };
-        let Some(call) = self.undisturbed_call() else { return Ok(()) };
-        ensure("a node without a fault answers each call", world.now < call.outset.at + HTTP_ANSWER_MAX, || {
+        let Some(call) = self.due_call(world) else { return Ok(()) };
+        let deadline = call.outset.at.max(self.disturbed_at) + HTTP_ANSWER_MAX;
+        ensure("a node without a fault answers each call", world.now < deadline, || {
             format!("{:?} has waited since {:?}", call.request, call.outset)
         })
     }
 
     pub fn is_over(&self, now: Time) -> bool {
         match self.calls.values().next() {
-            Some(oldest) => now > oldest.outset.at + self.patience && self.undisturbed_call().is_none(),
+            Some(oldest) => now > oldest.outset.at + self.patience,
             None => now > self.ends_at || self.channel.has_gone_away(),
         }
     }

@@ -127,6 +127,7 @@ impl Links {
     /// `outcome_unknown`. The result of any other write is always sent.
     pub fn on_forward_reply(&mut self, io: &mut impl LinkIo, to: NodeId, id: u64, mut reply: Reply) {
         let queued = self.links.get(&to).map_or(0, |link| link.queue.bytes());
+        // A lowered bound must also lower the size of a large result, or no result of a simulated client would count.
         let large_bytes = lowered!("forwarded_bytes_max", COUNTED_AT_ONCE_BYTES);
         let mut urgency = Urgency::Data;
         let refusal = match &reply.result {
