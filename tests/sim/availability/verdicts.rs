@@ -67,7 +67,9 @@ impl World {
     }
 
     fn must_report_stall(&self, at: usize, start: &RoundStart, findings: &Findings) -> bool {
-        findings.statuses.iter().any(|status| status.id == self.nodes[at].id)
+        // The conditions are samples, and the stall may have ended since the last one.
+        self.now < self.nodes[at].stalled_until
+            && findings.statuses.iter().any(|status| status.id == self.nodes[at].id)
             && self.availability.conditions[at].has_noticed_stall(start.time, STALL_REPORTED_AFTER)
     }
 

@@ -33,7 +33,9 @@ impl World {
     /// Gives the node the newest program, without a hold, at one restart in three.
     pub fn on_restart(&mut self, at: usize) {
         self.tally.count(Fault::Restarted);
-        if self.faults_are_on && self.nodes[at].program != Program::NEWEST && self.random.one_in(3) {
+        // Another event may have started the node meanwhile, and a running process keeps its program.
+        let may_upgrade = self.nodes[at].program != Program::NEWEST && self.nodes[at].replica().is_none();
+        if self.faults_are_on && may_upgrade && self.random.one_in(3) {
             self.upgrade(at);
         }
         self.start(at);

@@ -259,8 +259,13 @@ impl Informer {
             Received::End(result) => {
                 session.note(world, Kind::Answer, &result);
                 let opened = stream.opened;
+                let is_denial = result.as_ref().is_err_and(|status| status.is_denial());
+                let has_lost_right = is_denial && stream.checker.has_denied_watch(&world.checks);
                 self.on_stream_lost();
-                if result.as_ref().is_err_and(|status| status.is_denial()) {
+                if has_lost_right {
+                    return Ok(());
+                }
+                if is_denial {
                     return opened.on_denied(&world.checks, &Instruction::nothing().into());
                 }
                 let has_reason = result.as_ref().is_err_and(|status| {
@@ -277,7 +282,7 @@ impl Informer {
         if has_new_trouble || session.longest_wait(world.now) > ETCD_PROBE_MAX {
             stream.checker.on_disturbance();
         }
-        if let Some((event, (_, probed))) = response.events.last().zip(stream.probes.front())
+        if let Some((event, (_, probed))) = response.events.last().zip(stream.probes.back())
             && revision_of(event) + BACKLOG_REVISIONS_MIN <= *probed
         {
             stream.probes.clear();

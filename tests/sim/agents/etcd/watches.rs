@@ -233,6 +233,14 @@ impl WatchChecker {
         Ok(())
     }
 
+    /// Within a revision, a stream can't cancel a single watch. So it ends if the receiving watch has lost its right.
+    pub fn has_denied_watch(&self, checks: &Checks) -> bool {
+        let mut watches = self.watches.values();
+        watches.any(|OpenWatch { request, outset, .. }| {
+            outset.on_denied(checks, &reading(&request.key, &request.range_end).into()).is_ok()
+        })
+    }
+
     fn on_canceled(&mut self, checks: &Checks, response: &WatchResponse) -> Verdict {
         let watch = self.watches.remove(&response.watch_id);
         if let Some(OpenWatch { request, outset, .. }) = watch.as_ref().filter(|_| is_denial(response)) {
