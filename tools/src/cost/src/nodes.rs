@@ -15,6 +15,7 @@ use crate::loads::{Kind, Load, Setting};
 
 /// The tool gives up if a node needs longer for anything.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Profiler {
@@ -142,8 +143,21 @@ impl Nodes {
             if self.processes[0].try_wait()?.is_some() || Instant::now() >= until {
                 return Err(io::Error::other(format!("the node does not start:\n{log}")));
             }
-            std::thread::sleep(Duration::from_millis(50));
+            std::thread::sleep(POLL_INTERVAL);
         }
+    }
+
+    /// A new node prepares its spare segments in the background. The share of that work in a count would depend on the timing.
+    fn await_segments(&self) -> io::Result<()> {
+        let until = Instant::now() + TIMEOUT;
+        let is_draft = |entry: fs::DirEntry| entry.path().extension().is_some_and(|extension| extension == "new");
+        while fs::read_dir(self.path("node1/wal"))?.flatten().any(is_draft) {
+            if Instant::now() >= until {
+                return Err(io::Error::other("the node does not finish the preparation of its segments"));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
     }
 
     pub fn leader_address(&self) -> io::Result<String> {
@@ -156,7 +170,7 @@ impl Nodes {
     /// Sets the count of node 1 to zero.
     pub fn begin_count(&self) -> io::Result<()> {
         match self.profiler {
-            Profiler::Callgrind => self.control("zero"),
+            Profiler::Callgrind => self.await_segments().and_then(|()| self.control("zero")),
             Profiler::Instrumentation => Ok(()),
         }
     }
