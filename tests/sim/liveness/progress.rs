@@ -3,6 +3,7 @@
 //! The rule knows no job's code. A job shows as an unfinished file, or as a log that has outgrown its snapshot.
 
 use raftkv_base::limits::SNAPSHOTS_LEVEL;
+use raftkv_disk::OBSOLETE_ENDING;
 
 use crate::bounds::{ANSWER_MAX, JOB_PAUSE_MAX, JOBS_END_MAX, WRITE_DELAY_MAX, write_max};
 use crate::client::greedy::Burst;
@@ -38,7 +39,13 @@ impl World {
 
     fn check_jobs_of(&mut self, at: usize) -> Verdict {
         // A receipt also depends on its sender.
-        let jobs = self.jobs_of(at).into_iter().filter(|(job, _)| !job.ends_with(".received.new"));
+        let mut jobs = self.jobs_of(at);
+        jobs.retain(|job, _| !job.ends_with(".received.new"));
+        // A snapshot also waits for its history files, and an obsolete file for the older ones. So these files advance together.
+        let disk = &self.nodes[at].disk;
+        let is_related = |name: &str| name.starts_with("snapshot/") || name.ends_with(OBSOLETE_ENDING);
+        let related_bytes = disk.files().iter().filter(|name| is_related(name)).map(|name| disk.file_bytes(name)).sum();
+        jobs.iter_mut().filter(|(job, _)| is_related(job)).for_each(|(_, bytes)| *bytes = related_bytes);
         let sizes = &mut self.liveness.jobs.entry(at).or_default().sizes;
         let before = std::mem::take(sizes);
         for (job, bytes) in jobs {

@@ -190,6 +190,9 @@ impl World {
             self.checks.refusals.on_leader_turn(self.now, replica, &self.checks.model)?;
         }
         drop(store);
+        if (raftkv_replica::MemoryUse { resident: state_bytes, limit: limit_bytes }).is_short() {
+            self.checks.refusals.on_memory_short(self.now);
+        }
         if is_short {
             self.note_short_memory(at, self.now);
         }

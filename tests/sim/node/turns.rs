@@ -325,9 +325,11 @@ impl World {
         let (now, moment, disk_due) = (self.now, node.clock.now(self.now), node.stalled_until.max(self.now));
         let (work, spoils, is_wrong) = (self.plan.delays.background, node.spoils_snapshot, node.is_wrong);
         let Some((actors, exits)) = self.turn(at, Actor::Background) else { return };
-        let mut event = take_due(&mut exits.channels.background, now, exits.random, 1).pop();
-        let is_time = actors.background.sleeps_until().is_some_and(|at| at <= moment);
-        if event.is_none() && !is_time {
+        let delay = actors.background.sleeps_until().filter(|at| *at <= moment).map(|at| moment.since(at));
+        // The real thread does the due work after each event, so a queue of events can't starve its jobs.
+        let is_overdue = delay.is_some_and(|delay| delay.as_nanos() as Time > 2 * work.high);
+        let mut event = take_due(&mut exits.channels.background, now, exits.random, usize::from(!is_overdue)).pop();
+        if event.is_none() && delay.is_none() {
             return;
         }
         // A notice of a trim needs no disk. Each tick may send one, so with the time of a task they would queue up without end.
