@@ -328,7 +328,10 @@ impl AccessControl {
         request: &Request,
         route: MembersRoute<'_>,
     ) -> Result<(), Error> {
-        if self.is_in_use() && request.is_write() && !turn.state.has_applied_own_entry(&turn.cluster) {
+        // The first user may be among the entries of earlier terms, above all after a restart.
+        let has_earlier_entries = turn.cluster.raft().term_at(turn.state.applied().next()) != Some(turn.cluster.term());
+        let may_have_users = self.is_in_use() || has_earlier_entries;
+        if may_have_users && request.is_write() && !turn.state.has_applied_own_entry(&turn.cluster) {
             return Err(Error::new(
                 ErrorCode::Busy,
                 "the new leader has not applied its log yet; try again in a moment",

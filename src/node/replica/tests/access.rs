@@ -213,6 +213,15 @@ fn only_root_may_wait_for_a_hand_over_that_has_begun() {
 }
 
 #[test]
+fn a_new_leader_that_has_not_applied_the_first_user_hands_over_for_nobody() {
+    let mut rig = Rig::start(0);
+    rig.follow();
+    rig.append(2, 2, (1, 1), history(), 1);
+    rig.win_term(3, [(2, false), (3, false)]);
+    assert_eq!(codes(&rig.ask(Request::Transfer { to: Some(node(2)) })), [Some(ErrorCode::Busy)]);
+}
+
+#[test]
 fn a_follower_doubts_its_users_as_soon_as_it_forwards_its_reads() {
     let mut rig = Rig::start(0);
     rig.follow();
