@@ -25,6 +25,7 @@ use crate::connections::backpressure::ClientMemory;
 use crate::connections::deadlines::OutputDeadline;
 use crate::connections::transport::Transport;
 use crate::listening::ConnectionPool;
+use crate::memory::socket_buffers::UNLIMITED_WRITE_BYTES;
 use crate::{ConnectionProtocol, OrderedClient, OutputPool, PendingInput, SharedOutput, UnreadAnswer};
 
 #[derive(Debug)]
@@ -341,7 +342,10 @@ impl OpenConnection {
         };
         let mut total = 0;
         while self.writable && !output.is_empty() && total < bytes_max {
-            let part_bytes = (bytes_max - total).min(self.transport.socket.write_bytes_max());
+            let mut part_bytes = bytes_max - total;
+            if output.len() > UNLIMITED_WRITE_BYTES || !self.shared_output.is_empty() {
+                part_bytes = part_bytes.min(self.transport.socket.write_bytes_max());
+            }
             let result = if self.shared_output.is_empty() {
                 let part = io::IoSlice::new(&output[..output.len().min(part_bytes)]);
                 self.transport.write(&[part]).inspect(|written| input::consume(output, *written))

@@ -26,6 +26,8 @@ const SO_BUF_LOCK: c_int = 72;
 
 /// The least limit for each direction.
 const LIMIT_BYTES_MIN: usize = 16 * 1024;
+/// No limit shortens a write of this size. So a short answer saves the call that asks its socket for the limit.
+pub const UNLIMITED_WRITE_BYTES: usize = LIMIT_BYTES_MIN / 2;
 /// The kernel's own limits are about this large.
 const LIMIT_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A receive buffer must hold this many segments. With a window below one segment, the sender waits for a timer each time.
