@@ -158,10 +158,12 @@ fn at_a_learned_address_the_services_refuse_an_unrelated_cluster_and_follow_the_
     site.succeed("mkdir changes; raftkv put tick before --timeout-ms 60000");
     let is_stored = |site: &Site, value| site.shell("raftkv history tick --from-backup changes").1.contains(value);
     let start = |words: &str| Running::start_line(&site.cluster, &format!("env RAFTKV_SERVERS={given} raftkv {words}"));
-    let _backup = start("backup --follow changes");
+    let mut backup = start("backup --follow changes");
     let mut registration = start(&format!("lease register service a --ttl 3s {SERVICE}"));
     registration.talk.hear("up");
-    eventually("the backup has begun", || is_stored(&site, "before"));
+    // The base is readable before its node has confirmed it. A kill in between would delay the next base by a whole timeout.
+    backup.talk.hear_line_with("backup after entry");
+    assert!(is_stored(&site, "before"));
 
     // The registration reports only the first error of an outage, so it must not see the empty address.
     signal(&registration.process, Signal::STOP);
