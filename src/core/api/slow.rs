@@ -134,14 +134,12 @@ pub enum Cause {
     Admission,
     /// No other cause applies, and the scheduling delay of a node's threads can explain half of the time.
     ProcessorWait,
-    /// The request or its answer waited, because the buffers of the node's port were full.
-    Memory,
 }
 
 impl Cause {
     /// In the order of their numbers.
     #[doc(hidden)]
-    pub const ALL: [Cause; 12] = {
+    pub const ALL: [Cause; 11] = {
         use Cause::*;
         [
             Unknown,
@@ -155,7 +153,6 @@ impl Cause {
             SlowClient,
             Admission,
             ProcessorWait,
-            Memory,
         ]
     };
 
@@ -173,7 +170,6 @@ impl Cause {
             Cause::SlowClient => "slow_client",
             Cause::Admission => "admission",
             Cause::ProcessorWait => "processor_wait",
-            Cause::Memory => "memory",
         }
     }
 }

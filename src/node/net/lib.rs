@@ -87,8 +87,6 @@ use std::sync::Arc;
 pub use clients::in_flight::UnreadAnswer;
 pub use clients::multiplexed::MultiplexedSettings;
 pub use clients::multiplexed::protocol::{CallTag, ConnectionPhase, MultiplexedProtocol};
-#[doc(hidden)]
-pub use clients::reserve::LACKS_MEMORY;
 pub use clients::resp_host::{HostParts, resp_host};
 pub use dispatcher::Dispatcher;
 pub use dispatcher::admission::Admission;
@@ -103,7 +101,8 @@ pub use event_loop::group::LoopRole;
 pub use event_loop::inspection;
 pub use local::LocalAccess;
 pub use mailbox::{LoopMessage, Mailbox, Mailboxes, send_all};
-pub use memory::budget::{AnswerKind, BudgetSizing, PortMemory, UploadClass};
+#[doc(hidden)]
+pub use memory::budget::{AnswerKind, BudgetSizing, PortMemory};
 #[doc(hidden)]
 pub use memory::progress::{PROGRESS_BYTES_MIN, ReadSilence, StalledClient};
 #[doc(hidden)]
@@ -149,7 +148,6 @@ pub struct NetConfig {
     pub split_tls: Option<SplitTls>,
     pub limits: NetLimits,
     pub budget_sizing: BudgetSizing,
-    pub connection_sizing: BudgetSizing,
     /// How long the thread spins (busy-waits) for the next event before it sleeps.
     pub spin: Spin,
     /// Seed for the random part of the pauses between attempts to connect.

@@ -68,7 +68,6 @@ impl World {
             split_tls: None,
             limits: own_limits(&self.plan),
             budget_sizing: BudgetSizing::WithinShare,
-            connection_sizing: BudgetSizing::WithinShare,
             spin: Spin::OFF,
             seed: self.random.next(),
             shared: Arc::clone(shared),

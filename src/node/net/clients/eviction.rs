@@ -3,9 +3,9 @@
 //!
 //! | client | is closed while |
 //! |---|---|
-//! | has stopped in the middle of a request | uploads take turns, and such clients hold a quarter of the assured budget |
+//! | has stopped in the middle of a request | such clients hold a quarter of the budget |
 //! | has stopped reading | an answer waits for memory, the node needs borrowed memory back, or the sockets exceed their share |
-//! | any, except a watcher | clients wait for each other: their requests take so much that no upload can go on |
+//! | any, except a watcher | requests take so much that not even one large request can arrive |
 //! | any of the HTTP port, except a watcher that holds only a page | open calls take the port far beyond its budget |
 //!
 //! The clients with the largest buffers go first, except among readers. There, the longest silence goes first, because a slow
@@ -68,18 +68,12 @@ impl Clients {
     pub fn check_memory(&mut self, table: &mut ConnectionTable) {
         table.ledger_mut().set_backlog(self.dispatcher.waiting().bytes());
         table.ledger_mut().refresh();
-        if table.ledger_mut().needs_measurement() {
-            self.set_memory_shares(table, self.dispatcher.shared().memory.measure());
-        }
-        self.dispatcher.set_borrowed_memory(table.ledger().port());
-        let has_swept = table.sweep_if_due(&self.dispatcher.shared().memory);
-        if has_swept {
-            self.sample_memory_waits(table);
+        if table.sweep_if_due(&self.dispatcher.shared().memory) {
             self.evict_stalled_senders(table);
             self.evict_stalled_readers(table);
             self.evict_for_exhausted_requests(table);
         }
-        table.resume_waiting(has_swept);
+        table.resume_waiting();
         self.update_memory_pressure(table);
     }
 
@@ -87,15 +81,14 @@ impl Clients {
         let deadline = StalledClient::Sender.deadline(self.limits.jam_deadline);
         let stalled = largest_first(table, |client| {
             let is_stalled = has_lasted(client.memory.progress.sweeps_without_sending(), deadline);
-            if is_stalled && !client.pending_input().ends_own_stalls { client.memory.counted.request_bytes } else { 0 }
+            if is_stalled { client.memory.counted.request_bytes } else { 0 }
         });
         // With several loops, each one sees only a part of the stalled clients.
-        let tolerated_bytes = table.ledger().port().assured_bytes / 4 / table.ledger().loops();
+        let tolerated_bytes = table.ledger().port().budget_bytes / 4 / table.ledger().loops();
         let mut held_bytes: usize = stalled.iter().map(|(_, bytes)| bytes).sum();
         for (id, bytes) in stalled {
-            let port = table.ledger().port();
-            let is_alone = bytes == port.request_bytes && !port.are_requests_exhausted(0);
-            if held_bytes <= tolerated_bytes || is_alone || !port.must_uploads_take_turns() {
+            let is_alone = bytes == table.ledger().port().request_bytes && table.ledger().port().admits_first_upload(0);
+            if held_bytes <= tolerated_bytes || is_alone {
                 return;
             }
             held_bytes -= bytes;
@@ -150,7 +143,7 @@ impl Clients {
     fn evict_for_exhausted_requests(&mut self, table: &mut ConnectionTable) {
         let is_exhausted = |table: &ConnectionTable| {
             let port = table.ledger().port();
-            port.are_requests_exhausted(port.backlog_bytes + table.largest_upload_bytes())
+            port.are_requests_exhausted(port.backlog_bytes + table.first_upload_bytes())
         };
         self.eviction.exhausted_sweeps = if is_exhausted(table) { self.eviction.exhausted_sweeps + 1 } else { 0 };
         if !has_lasted(self.eviction.exhausted_sweeps, EXHAUSTION_DEADLINE) {
@@ -160,7 +153,7 @@ impl Clients {
             |client: &OpenConnection| if client.is_watcher() { 0 } else { client.memory.counted.request_bytes };
         for (id, _) in largest_first(table, held_bytes) {
             if is_exhausted(table) {
-                self.evict(table, id, "holds the most requests among clients that wait for each other's memory");
+                self.evict(table, id, "holds too many requests");
             }
         }
     }
@@ -185,11 +178,11 @@ impl Clients {
     /// and the revision at which to resume.
     fn evict(&mut self, table: &mut ConnectionTable, id: ConnectionId, fault: &str) {
         let may_warn = self.eviction.warnings.allows(table.now());
-        let buffers_mib = (table.ledger().port().request_bytes + table.ledger().port().answer_bytes) >> 20;
+        let budget_mib = table.ledger().port().budget_bytes >> 20;
         let Some(connection) = table.get_mut(id) else { return };
         if may_warn {
             log::warn!(target: LOG_TARGET,
-                "net: a port is short of memory for its connections (buffers: {buffers_mib} MiB), so connections that hold it \
+                "net: a port is short of memory for its connections (buffers: {budget_mib} MiB), so connections that hold it \
                  are closed; the first is {}, which {fault}; see raftkv manual limits (logged at most every {} s)",
                 connection.remote,
                 WARNING_PAUSE.as_secs()

@@ -7,8 +7,6 @@ use crate::{BudgetShare, BudgetSizing, OutputPool, PortMemory};
 /// The budget does not count this much of each connection's requests, and of its answers. The limit on connections bounds that
 /// memory. Otherwise thousands of idle clients would leave no budget for any large request.
 pub const UNCOUNTED_BYTES: usize = 16 * 1024;
-/// A port that is short of memory measures the node's use again after this growth.
-const UNMEASURED_GROWTH_BYTES: usize = 256 * 1024;
 
 /// The memory of one connection that counts against the limits of its port, or a sum of such amounts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,10 +36,6 @@ pub struct MemoryLedger {
     sizing: BudgetSizing,
     budget_bytes_max: usize,
     shares: MemoryShares,
-    /// The loans for requests and for answers that `shares` allow. The port may still hold more.
-    granted_bytes: (usize, usize),
-    /// The least use of the port since `shares` were measured.
-    least_used_bytes: usize,
     own: CountedMemory,
     /// `None` if the port has only this loop.
     shared: Option<SharedLedger>,
@@ -57,8 +51,6 @@ impl MemoryLedger {
             sizing,
             budget_bytes_max,
             shares: MemoryShares::of(None),
-            granted_bytes: (0, 0),
-            least_used_bytes: 0,
             own: CountedMemory::default(),
             shared: None,
             pool,
@@ -83,28 +75,17 @@ impl MemoryLedger {
     pub fn set_shares(&mut self, shares: MemoryShares) {
         self.shares = shares;
         self.port.assured_bytes = self.sizing.budget_bytes(self.budget_bytes_max, shares.assured());
-        self.port.budget_bytes = self.sizing.budget_bytes(self.budget_bytes_max, shares);
-        let PortMemory { assured_bytes, request_bytes, answer_bytes, backlog_bytes, .. } = self.port;
-        let loan_bytes = |used_bytes: usize| match self.sizing {
-            BudgetSizing::WithinShare => shares.loan_bytes(used_bytes.saturating_sub(assured_bytes / 4)),
-            BudgetSizing::Fixed => 0,
-        };
-        // A backlog waits for consensus, and would only grow with a larger loan.
-        self.granted_bytes = (loan_bytes(request_bytes.saturating_sub(backlog_bytes)), loan_bytes(answer_bytes));
-        self.least_used_bytes = request_bytes + answer_bytes;
         self.refresh();
     }
 
-    /// Whether clients would wait, although a new measurement of the node's memory may raise the loans.
-    pub fn needs_measurement(&mut self) -> bool {
-        let used_bytes = self.port.request_bytes + self.port.answer_bytes;
-        self.least_used_bytes = self.least_used_bytes.min(used_bytes);
-        self.port.is_short() && used_bytes >= self.least_used_bytes + UNMEASURED_GROWTH_BYTES
+    /// The budget that the port has by the present shares.
+    fn share_bytes(&self) -> usize {
+        self.sizing.budget_bytes(self.budget_bytes_max, self.shares)
     }
 
-    /// Whether the answers still hold a loan that the node needs back.
+    /// Whether the clients still hold memory that the port has borrowed, and that the node needs back.
     pub fn owes_memory(&self) -> bool {
-        self.port.answer_loan_bytes > self.granted_bytes.1
+        self.port.budget_bytes > self.share_bytes()
     }
 
     pub fn set_backlog(&mut self, bytes: usize) {
@@ -132,10 +113,10 @@ impl MemoryLedger {
     }
 
     /// Whether the port needs sweeps although its memory is not short. Only a sweep notices that a socket has drained, or that
-    /// the spare memory is gone while the clients are silent. The sweeps must also find the slow uploads before a shortage begins.
+    /// the spare memory is gone while the clients are silent.
     #[inline]
     pub fn holds_much(&self) -> bool {
-        self.port.request_bytes + self.port.answer_bytes / 4 >= self.port.assured_bytes / 16
+        self.port.request_bytes + self.port.answer_bytes >= self.port.assured_bytes / 4
             || self.port_socket_bytes >= self.shares.assured().port_sockets_bytes() / 4
     }
 
@@ -144,10 +125,9 @@ impl MemoryLedger {
         self.own.request_bytes > 0 || self.own.answer_bytes > 0 || self.pool.bytes() > 0
     }
 
-    /// Whether this loop holds a large part of the buffers of all loops.
+    /// Whether this loop holds more than an equal part of the buffers of all loops.
     pub fn exceeds_own_part(&self) -> bool {
-        self.own.request_bytes + self.own.answer_bytes
-            > (self.port.request_bytes + self.port.answer_bytes) / (2 * self.loops())
+        self.own.request_bytes + self.own.answer_bytes > self.port.budget_bytes / self.loops()
     }
 
     /// Whether the sockets hold so much that the node must limit their buffers.
@@ -179,12 +159,9 @@ impl MemoryLedger {
         self.port.request_bytes = total.request_bytes;
         self.port.answer_bytes = total.answer_bytes + self.pool.bytes();
         self.port_socket_bytes = total.socket_bytes;
-        // A loan falls only as fast as its use. Otherwise the port would close clients for work that it has admitted.
-        let port = &mut self.port;
-        let needed_bytes = |used_bytes: usize, eighths| used_bytes.saturating_sub(port.assured_bytes / 8 * eighths);
-        let (of_requests, of_answers) = (needed_bytes(port.request_bytes, 5), needed_bytes(port.answer_bytes, 4));
-        port.request_loan_bytes = port.request_loan_bytes.min(of_requests).max(self.granted_bytes.0);
-        port.answer_loan_bytes = port.answer_loan_bytes.min(of_answers).max(self.granted_bytes.1);
+        // The budget falls only as fast as its use. Otherwise the port would close clients for work that it has admitted.
+        let used_bytes = self.port.request_bytes + self.port.answer_bytes;
+        self.port.budget_bytes = self.port.budget_bytes.min(used_bytes).max(self.share_bytes());
     }
 }
 
@@ -194,33 +171,24 @@ mod tests {
 
     const MIB: usize = 1024 * 1024;
 
-    /// Adds clients of 1 MiB until one would have to wait. Returns the memory of the node then.
-    fn borrow_all(ledger: &mut MemoryLedger, counted: &mut CountedMemory, other_mib: usize) -> usize {
-        let shares = |bytes: usize| MemoryShares::of(Some(256 << 20)).beside((other_mib * MIB + bytes) as u64);
-        ledger.set_shares(shares(0));
-        while !ledger.port().is_short() {
-            ledger.replace(counted, CountedMemory { request_bytes: counted.request_bytes + MIB, ..*counted });
-            if ledger.needs_measurement() {
-                ledger.set_shares(shares(counted.request_bytes));
-            }
-        }
-        other_mib + counted.request_bytes / MIB
-    }
-
     #[test]
-    fn a_port_borrows_up_to_the_safety_margin_and_returns_the_loan_as_its_clients_free_it() {
+    fn a_port_borrows_the_spare_memory_and_returns_it_as_its_clients_free_it() {
+        let beside = |used_mib: u64| MemoryShares::of(Some(256 << 20)).beside(used_mib << 20);
         let mut ledger = MemoryLedger::new(BudgetSizing::WithinShare, 128 * MIB, OutputPool::default());
+        ledger.set_shares(beside(30));
+        assert_eq!([ledger.port().assured_bytes / MIB, ledger.port().budget_bytes / MIB], [16, 57]);
         let mut counted = CountedMemory::default();
-        assert_eq!(borrow_all(&mut ledger, &mut counted, 130), 180);
-        ledger.set_shares(ledger.shares().beside(250 << 20));
-        assert!(ledger.port().is_short() && !ledger.port().are_requests_full());
+        ledger.replace(&mut counted, CountedMemory { request_bytes: 25 * MIB, ..CountedMemory::default() });
+        ledger.set_shares(beside(200));
+        assert!(ledger.owes_memory() && !ledger.port().are_requests_exhausted(0));
         ledger.replace(&mut counted, CountedMemory::default());
-        assert_eq!(ledger.port().request_loan_bytes, 0);
+        assert!(!ledger.owes_memory() && ledger.port().budget_bytes == 16 * MIB);
     }
 
     #[test]
     fn a_budget_that_the_operator_has_named_borrows_nothing() {
         let mut ledger = MemoryLedger::new(BudgetSizing::Fixed, 48 * MIB, OutputPool::default());
-        assert_eq!(borrow_all(&mut ledger, &mut CountedMemory::default(), 0), 48 / 4);
+        ledger.set_shares(MemoryShares::of(Some(1 << 30)).beside(0));
+        assert_eq!(ledger.port().budget_bytes, 48 * MIB);
     }
 }

@@ -36,6 +36,7 @@ mod uploads;
 mod windows;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 use raftkv_api::{Answer, CloseReason};
@@ -43,9 +44,7 @@ use raftkv_base::{Moment, lowered};
 use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
 use raftkv_interthread::client_shares::ClientActivity;
 use raftkv_interthread::status::NodeCondition;
-use raftkv_net::{
-    AnswerKind, CallTag, ConnectionPhase, MultiplexedProtocol, PendingInput, RequestContext, StalledClient, UploadClass,
-};
+use raftkv_net::{AnswerKind, CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext, StalledClient};
 use responder::Responder;
 pub use responder::{StreamRun, TrafficClass};
 use streams::{OpenStreams, Stream, SweepFacts};
@@ -88,10 +87,8 @@ pub struct Http2Connection {
     /// frame, and so choose another node. An operator's curl or browser sends its request without waiting, and gets an
     /// answer.
     withholds_settings: bool,
-    /// Streams had reserved memory at the end of the last step.
+    /// The connection is counted in [`Site::uploading_connections`].
     is_uploading: bool,
-    /// This connection's part of the port's expected input.
-    expected_input_bytes: usize,
     windows: ReceiveWindows,
     /// The connection leaves its input in the socket, until one of its large requests is admitted.
     is_input_paused: bool,
@@ -124,7 +121,6 @@ impl Http2Connection {
             active_at: Moment::ZERO,
             has_new_input: true,
             is_uploading: false,
-            expected_input_bytes: 0,
             windows,
             is_input_paused: false,
             memory_waits: 0,
@@ -176,7 +172,6 @@ impl Http2Connection {
     /// Checks the timeouts of all calls, and resets the streams whose client has stalled for too long.
     fn sweep(&mut self, context: &mut RequestContext<'_>) {
         let facts = self.sweep_facts(context);
-        self.streams.upload_sweeps = self.streams.upload_sweeps.saturating_add(1);
         self.streams.with_each_stream(|id, stream| {
             stream.responder.on_sweep(&mut EtcdNode {
                 site: &self.site,
@@ -198,20 +193,24 @@ impl Http2Connection {
             !self.http2.has_window() || self.http2.wants_to_send() || self.streams.needs_new_round(&self.http2);
         SweepFacts {
             backpressure: self.streams.backpressure(&context.port),
-            is_throttled: self.is_input_paused || context.is_throttled() || context.port.has_awaited_turn,
+            is_throttled: self.is_input_paused || context.is_throttled(),
             lacks_request_memory: memory.must_stalled_uploads_end(),
-            has_uploaded: self.streams.take_upload_progress(),
+            has_uploaded: self.streams.take_upload_progress() || context.port.has_awaited_turn,
             is_taking_turns: std::mem::take(&mut self.streams.has_sent) && has_queue,
             needs_answer_memory: has_waiting_answers && !memory.has_memory_for(AnswerKind::Read),
             watcher: StalledClient::of_watcher(memory, context.shared().memory.has_short_history()),
         }
     }
 
-    /// Tells the other connections how much input this one has admitted for the next moment.
+    /// Tells the other connections whether this one has reserved memory for a large request.
     fn publish_uploads(&mut self) {
-        self.is_uploading = self.streams.reserved_bytes() > 0;
-        let bytes = if self.streams.has_slow_uploads() { 0 } else { self.streams.missing_bytes() };
-        self.site.shared.memory.expected_input_bytes.replace(&mut self.expected_input_bytes, bytes);
+        let is_uploading = self.streams.reserved_bytes() > 0;
+        if is_uploading && !self.is_uploading {
+            self.site.uploading_connections.fetch_add(1, Relaxed);
+        } else if self.is_uploading && !is_uploading {
+            self.site.uploading_connections.fetch_sub(1, Relaxed);
+        }
+        self.is_uploading = is_uploading;
     }
 
     /// Runs the ready streams within the budget of one turn. The budget counts both the produced bytes and the visited
@@ -263,10 +262,8 @@ impl Http2Connection {
                 pausing.push(id);
             }
         });
-        match run.upload.verdict {
-            Some(true) => streams.upload_sweeps = 0,
-            Some(false) => streams.queue_upload(id),
-            None => {}
+        if run.upload.was_denied() {
+            streams.queue_upload(id);
         }
         if run.is_long_lived {
             streams.mark_long_lived(id);
@@ -356,7 +353,7 @@ impl MultiplexedProtocol for Http2Connection {
         self.is_input_paused = self.streams.has_waiting_upload()
             && !self.is_uploading
             && !self.streams.has_long_lived()
-            && memory.free_request_bytes(UploadClass::Moderate) == 0;
+            && !memory.admits_moderate_uploads();
         if !self.pausing.is_empty() {
             self.pauses_until.get_or_insert(now + PAUSE);
         }
@@ -398,23 +395,7 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn held_bytes(&self) -> usize {
-        let unreserved_bytes = if self.streams.has_slow_uploads() { self.streams.missing_bytes() } else { 0 };
-        self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes() - unreserved_bytes
-    }
-
-    fn pending_input(&self) -> PendingInput {
-        if !self.streams.has_slow_uploads() {
-            return PendingInput::default();
-        }
-        let missing_bytes = self.streams.missing_bytes();
-        let bytes = self.streams.reserved_bytes() - missing_bytes;
-        PendingInput {
-            request_number: 0,
-            bytes,
-            incomplete_bytes: bytes,
-            missing_bytes: Some(missing_bytes),
-            ends_own_stalls: true,
-        }
+        self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes()
     }
 
     fn answer_bytes(&self) -> usize {

@@ -51,8 +51,6 @@ pub struct OpenStreams {
     pub has_sent: bool,
     /// The input of admitted uploads since their last progress.
     uploaded_bytes: u64,
-    /// The sweeps since the last admission of an upload.
-    pub upload_sweeps: u32,
 }
 
 pub struct Stream {
@@ -79,9 +77,8 @@ struct StreamMemory {
     /// The part of `bytes` for the answer.
     answer_bytes: usize,
     unsent_bytes: usize,
-    /// The memory that is reserved for a large request, and the part of it that has not arrived.
+    /// The memory that is reserved for a large request.
     reserved_bytes: usize,
-    missing_bytes: usize,
 }
 
 impl StreamMemory {
@@ -90,7 +87,6 @@ impl StreamMemory {
         self.answer_bytes = self.answer_bytes + new.answer_bytes - old.answer_bytes;
         self.unsent_bytes = self.unsent_bytes + new.unsent_bytes - old.unsent_bytes;
         self.reserved_bytes = self.reserved_bytes + new.reserved_bytes - old.reserved_bytes;
-        self.missing_bytes = self.missing_bytes + new.missing_bytes - old.missing_bytes;
     }
 }
 
@@ -169,14 +165,12 @@ impl Stream {
                 answer_bytes: self.sent_bytes + stream.call.answer_bytes(),
                 unsent_bytes: self.shared_output.len() + stream.output().len(),
                 reserved_bytes: stream.inbound.reserved_bytes(),
-                missing_bytes: stream.inbound.missing_bytes(),
             },
             Responder::Plain(stream) => StreamMemory {
                 bytes: own_bytes + stream.held_bytes(),
                 answer_bytes: self.sent_bytes + stream.answer_bytes(),
                 unsent_bytes: (self.shared_output.len() + stream.output().len()).min(PLAIN_UNSENT_BYTES_MAX),
                 reserved_bytes: stream.reserved_bytes(),
-                missing_bytes: stream.missing_bytes(),
             },
         };
         totals[self.class as usize].replace(std::mem::replace(&mut self.counted, held), held);
@@ -289,16 +283,6 @@ impl OpenStreams {
         self.totals.iter().map(|total| total.reserved_bytes).sum()
     }
 
-    pub fn missing_bytes(&self) -> usize {
-        self.totals.iter().map(|total| total.missing_bytes).sum()
-    }
-
-    /// Whether the uploads have lasted for a whole sweep, and may wait in the socket instead of keeping their reservation.
-    #[inline]
-    pub fn has_slow_uploads(&self) -> bool {
-        self.upload_sweeps >= 2 && self.reserved_bytes() > 0 && !self.has_long_lived()
-    }
-
     /// Prepares the admission of a large request for a stream that is about to run. If that stream is the oldest
     /// waiting one, it loses this position. The caller restores it with [`OpenStreams::queue_upload`] if the stream is
     /// denied again.
@@ -308,7 +292,6 @@ impl OpenStreams {
             window_bytes,
             self.reserved_bytes(),
             self.oldest_waiting_upload.filter(|first| *first < id),
-            self.has_slow_uploads(),
         )
     }
 

@@ -52,8 +52,8 @@ pub trait MultiplexedProtocol: Send {
     fn held_bytes(&self) -> usize;
     /// The part of [`MultiplexedProtocol::held_bytes`] that is unsent output.
     fn answer_bytes(&self) -> usize;
-    /// The incomplete request, which the loop leaves in the socket while memory is short. A protocol reports none while its own
-    /// flow control bounds the input.
+    /// The incomplete request, which the loop leaves in the socket while memory is short. A protocol with its own flow control
+    /// reports none.
     fn pending_input(&self) -> PendingInput {
         PendingInput::default()
     }
