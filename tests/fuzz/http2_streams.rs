@@ -361,13 +361,39 @@ fn the_wait_for_memory_does_not_count_against_the_deadline_of_a_body() {
 #[test]
 fn one_upload_goes_on_while_waiting_streams_take_the_memory() {
     let mut peer = Peer::new();
-    peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes / 2;
+    peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes / 8 * 5;
     for stream in [1, 3] {
         peer.send(&[open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(MIB))].concat());
     }
     assert_eq!([1, 3].map(|stream| peer.has_window(stream)), [true, false]);
-    peer.wait(5);
+    assert!(peer.0.connections[0].protocol.reset_uploads());
+    peer.wait(1);
     assert!(!peer.payloads(RESET, 1).is_empty() && peer.has_window(3), "a stalled upload gives way");
+}
+
+#[test]
+fn a_slow_upload_holds_only_its_arrived_bytes_unless_a_watch_shares_its_connection() {
+    for has_watch in [false, true] {
+        let mut peer = Peer::new();
+        peer.send(&if has_watch { open(1, WATCH, &[]) } else { Vec::new() });
+        peer.send(&[open(3, PUT, &[]), frame(DATA, 0, 3, &message_prefix(MIB))].concat());
+        assert!(peer.0.connections[0].protocol.held_bytes() > MIB);
+        peer.send(&frame(DATA, 0, 3, &[0; 16_000]));
+        let protocol = &mut peer.0.connections[0].protocol;
+        protocol.on_slow_uploads();
+        let expected = if has_watch { (true, 0) } else { (false, 16_005) };
+        assert_eq!((protocol.held_bytes() > MIB, protocol.pending_input().bytes), expected);
+    }
+}
+
+#[test]
+fn a_connection_without_memory_gets_only_probes_and_figures() {
+    let mut peer = Peer::new();
+    peer.0.state.lacks_memory = true;
+    peer.send(&[unary(1, RANGE, &read_of("a")), get(3, "/v1/kv/a"), get(5, "/version")].concat());
+    peer.call(7, "/grpc.health.v1.Health/Check", &[], &message_prefix(0));
+    assert_eq!([peer.status(1), peer.header(3, ":status"), peer.header(5, ":status")], ["14", "503", "200"]);
+    assert_eq!([1, 7].map(|stream| peer.header(stream, "grpc-message") == raftkv::net::LACKS_MEMORY), [true, false]);
 }
 
 #[test]
@@ -376,12 +402,13 @@ fn an_upload_is_not_stalled_while_its_connection_sends_another_one() {
     for stream in [1, 3] {
         peer.send(&[open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(MIB))].concat());
     }
-    peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes / 2;
-    for _ in 0..10 {
-        peer.send(&frame(DATA, 0, 1, &[0; 16_000]));
-        peer.wait(1);
-    }
-    assert!(peer.payloads(RESET, 3).is_empty());
+    let before = peer.0.connections[0].protocol.pending_input();
+    peer.send(&frame(DATA, 0, 1, &[0; 16_000]));
+    let after = peer.0.connections[0].protocol.pending_input();
+    assert_eq!(
+        (after.request_number, after.incomplete_bytes),
+        (before.request_number, before.incomplete_bytes + 16_000)
+    );
 }
 
 impl Peer {

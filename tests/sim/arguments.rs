@@ -54,6 +54,9 @@ pub struct Arguments {
     /// Each seed has users, and root changes their rights often
     #[arg(long)]
     users: bool,
+    /// Runs one node under memory pressure instead of a cluster
+    #[arg(long, conflicts_with_all = ["busy", "users", "mutants", "guard", "without", "clients", "brief"])]
+    pub pressure: bool,
 
     #[command(flatten)]
     pub of_any_test: TestArguments,

@@ -83,7 +83,7 @@ const LIMITS: &[(&str, u64, u64)] = &[
     ("turn_events_max", 1, 4),
     ("peer_credit_bytes_max", 2048, 16_384),
     ("SMALL_ANSWER_BYTES", 128, 512),
-    ("MODERATE_ANSWER_BYTES", 8192, 16_384),
+    ("MODERATE_BYTES", 8192, 16_384),
     ("SMALL_CLIENT_BYTES", 1024, 8192),
     ("SMALL_REQUESTS_BYTES_MIN", 512, 2048),
     ("link_chunk_bytes", 256, 4096),

@@ -18,6 +18,7 @@
 //! | `agents` | the clients that use leases, watches, locks, scripts and etcd's interface, or fill the store; root and the limited users |
 //! | `disk`, `clock` | the locations on a disk that damage can hit; the clocks of the nodes, which can fail |
 //! | `threads` | runs code that blocks, one thread at a time |
+//! | `pressure` | runs of another kind: one node under memory pressure, with values of real sizes |
 //! | `operator` | changes of the members, and new nodes |
 //! | `rejoins` | volumes that are lost, old directories that return, and two processes with one id |
 //! | `old_images` | nodes that start on old copies of their directories |
@@ -63,6 +64,7 @@ mod operator;
 mod passwords;
 mod plan;
 mod prelude;
+mod pressure;
 mod rejoins;
 mod runs;
 mod shrink;
@@ -91,6 +93,8 @@ const TEST_SEEDS: u64 = 112;
 /// Each fault must occur in those seeds, and a few faults need a rare plan. If a change loses one, choose another start.
 const FIRST_TEST_SEED: u64 = 80;
 const TEST_SEEDS_WITH_USERS: u64 = 24;
+/// Each scenario under memory pressure runs once in each protocol.
+const TEST_SEEDS_UNDER_PRESSURE: u64 = 30;
 /// A removed guard must fail one of so many seeds.
 const MUTANT_SEEDS: u64 = 2000;
 
@@ -99,6 +103,10 @@ fn main() -> ExitCode {
     let (from, load) = (arguments.from, arguments.load());
     if arguments.of_any_test.list {
         return ExitCode::SUCCESS;
+    }
+    if arguments.pressure {
+        let seeds = if arguments.seed.is_some() { 1 } else { arguments.seeds.unwrap_or(TEST_SEEDS_UNDER_PRESSURE) };
+        return pressure::many(seeds, arguments.seed.unwrap_or(from));
     }
     if let Some(seed) = arguments.seed {
         let without = Some(arguments.without.join(",")).filter(|_| !arguments.without.is_empty());
@@ -123,5 +131,6 @@ fn main() -> ExitCode {
 fn run_as_test(from: u64, load: Load) -> ExitCode {
     let passes = |seeds, load| runs::many(seeds, from, load, Mode::Test) == ExitCode::SUCCESS;
     let has_passed = (load == Load::Users || passes(TEST_SEEDS, load)) && passes(TEST_SEEDS_WITH_USERS, Load::Users);
+    let has_passed = has_passed && pressure::many(TEST_SEEDS_UNDER_PRESSURE, 0) == ExitCode::SUCCESS;
     if has_passed { mutants::sample() } else { ExitCode::FAILURE }
 }

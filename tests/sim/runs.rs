@@ -43,14 +43,17 @@ pub fn keep_panics() {
     std::panic::set_hook(Box::new(|panic| PANIC.set(panic.to_string())));
 }
 
+pub fn catch_assertions(run: impl FnOnce() -> Verdict) -> Verdict {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(Violation { property: ASSERTIONS, what: PANIC.take() }))
+}
+
 pub fn run(seed: u64, load: Load, readers: Readers) -> Ran {
     run_with_less(seed, load, readers, &Cuts::default())
 }
 
 fn run_with_less(seed: u64, load: Load, readers: Readers, cuts: &Cuts) -> Ran {
     let mut world = World::new(seed, load, readers, cuts);
-    let ran = catch_unwind(AssertUnwindSafe(|| world.run()));
-    let verdict = ran.unwrap_or_else(|_| Err(Violation { property: ASSERTIONS, what: PANIC.take() }));
+    let verdict = catch_assertions(|| world.run());
     Ran { world, verdict, judgements: Judgements::take() }
 }
 

@@ -208,7 +208,7 @@ impl Stream for SimSocket {
     }
 
     fn kernel_memory(&self) -> KernelMemory {
-        self.with(|end| KernelMemory { input_bytes: end.input.len(), output_bytes: end.output.bytes, drops: 0 })
+        self.with(|end| KernelMemory { input_bytes: end.input.len(), output_bytes: end.output.bytes })
             .unwrap_or_default()
     }
 }

@@ -134,12 +134,14 @@ pub enum Cause {
     Admission,
     /// No other cause applies, and the scheduling delay of a node's threads can explain half of the time.
     ProcessorWait,
+    /// The request or its answer waited, because the buffers of the node's port were full.
+    Memory,
 }
 
 impl Cause {
     /// In the order of their numbers.
     #[doc(hidden)]
-    pub const ALL: [Cause; 11] = {
+    pub const ALL: [Cause; 12] = {
         use Cause::*;
         [
             Unknown,
@@ -153,6 +155,7 @@ impl Cause {
             SlowClient,
             Admission,
             ProcessorWait,
+            Memory,
         ]
     };
 
@@ -170,6 +173,7 @@ impl Cause {
             Cause::SlowClient => "slow_client",
             Cause::Admission => "admission",
             Cause::ProcessorWait => "processor_wait",
+            Cause::Memory => "memory",
         }
     }
 }

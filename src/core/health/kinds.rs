@@ -252,6 +252,9 @@ kinds! {
     WasOverloaded: "was_overloaded", Notice, [], AtSource,
         "The node has refused clients in the last two minutes, but no longer does.",
         "If this recurs, reduce the load, or raise the limit.";
+    MemoryWait: "memory_wait", Notice, [], AtSource,
+        "Clients have waited for the node's memory in the last two minutes.",
+        "Give the node more memory, or find the slow clients that hold it.";
     RateLimited: "rate_limited", Notice, [], AtSource,
         "A user has reached its rate limit in the last two minutes.",
         "Slow the client down, or raise its rate.";

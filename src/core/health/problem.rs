@@ -173,6 +173,8 @@ pub enum Problem {
         total: u64,
         is_over: bool,
     },
+    /// The sum of the waits of all connections since the node's start.
+    MemoryWait(Duration),
     OlderMembers(Vec<NodeId>),
     /// The leader knows no version of these members.
     UnreachedMembers(Vec<NodeId>),
@@ -328,6 +330,7 @@ impl Problem {
             Problem::Refusals { limit: CapacityLimit::UserRate, .. } => Kind::RateLimited,
             Problem::Refusals { is_over: true, .. } => Kind::WasOverloaded,
             Problem::Refusals { .. } => Kind::Overloaded,
+            Problem::MemoryWait(_) => Kind::MemoryWait,
             Problem::OlderMembers(_) => Kind::OlderMember,
             Problem::UnreachedMembers(_) => Kind::UnreachedMember,
             Problem::UpgradeHeld { .. } => Kind::UpgradeHeld,

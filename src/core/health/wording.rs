@@ -165,6 +165,10 @@ impl Worded for Problem {
             ),
 
             Problem::Refusals { limit, total, .. } => refusals(*limit, *total, names),
+            Problem::MemoryWait(total) => format!(
+                "clients have waited for memory, {:.1} s in all since its start: raftkv slow lists them",
+                total.as_secs_f64()
+            ),
             Problem::OlderMembers(members) => format!(
                 "an older version on {} holds back the feature level; to use the newest features, upgrade or remove each such member",
                 list(members)
@@ -443,7 +447,7 @@ fn refusals(limit: CapacityLimit, total: u64, names: OptionNames) -> String {
         CapacityLimit::HttpWatches => ("connections with watches at the HTTP port", more_of_http.as_str()),
         CapacityLimit::Address => ("connections of one address before their handshake", "the log names the address"),
         CapacityLimit::OpenFiles => ("open files", "raise it (ulimit -n)"),
-        CapacityLimit::Buffers => ("buffers", "find the clients that send much, or don't read their answers"),
+        CapacityLimit::Buffers => ("buffers", "give it more memory, or find the clients that send much or don't read"),
         CapacityLimit::Requests => ("requests in progress", "send fewer at once, or use more nodes"),
         CapacityLimit::Watches => ("watches", "spread them over more connections and nodes"),
         CapacityLimit::Queues => ("queued requests", "send fewer at once; raftkv slow names the bottleneck"),

@@ -2,21 +2,34 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use raftkv_api::CapacityLimit;
 
 /// Counts the clients that a node has refused, closed or kept waiting at each limit. Any thread may count. A clone shares the counts.
 #[derive(Clone, Debug, Default)]
-pub struct RefusalCounts(Arc<[AtomicU64; CapacityLimit::ALL.len()]>);
+pub struct RefusalCounts {
+    totals: Arc<[AtomicU64; CapacityLimit::ALL.len()]>,
+    memory_wait_ms: Arc<AtomicU64>,
+}
 
 impl RefusalCounts {
     #[cold]
     pub fn count(&self, limit: CapacityLimit) {
-        self.0[limit as usize].fetch_add(1, Ordering::Relaxed);
+        self.totals[limit as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     pub fn total(&self, limit: CapacityLimit) -> u64 {
-        self.0[limit as usize].load(Ordering::Relaxed)
+        self.totals[limit as usize].load(Ordering::Relaxed)
+    }
+
+    pub fn add_memory_wait(&self, waited: Duration) {
+        self.memory_wait_ms.fetch_add(waited.as_millis() as u64, Ordering::Relaxed);
+    }
+
+    /// The sum of the times for which connections have waited for memory.
+    pub fn memory_wait(&self) -> Duration {
+        Duration::from_millis(self.memory_wait_ms.load(Ordering::Relaxed))
     }
 }
 

@@ -4,12 +4,12 @@
 //! |---|---|---|---|---|---|
 //! | keys, values and leases | 40 to 60 % | 102 | 614 | puts fail | `workers/host/memory.rs` |
 //! | the history | 15 % of that, and more while the data leave room | 15 | 92 | the leader trims it | `replica/writes/budget/history` |
-//! | the requests and answers of each of the two ports | 1/16, plus 1/3 of the spare memory. Running work may add 24 MiB | 16 | 64 | large ones wait | `net/memory` |
-//! | the offered windows of HTTP/2, below 2 GiB; input within them counts as requests | 1/64, plus the port's borrowed memory | 4 | 16 | windows stay small | `http2/windows.rs` |
-//! | the kernel's buffers for the sockets of each port | 1/32, and 1/6 of the spare memory | 8 | 32 | clients slow down | `net/memory/socket_buffers.rs` |
-//! | each connection, outside these shares | up to 16 KiB each of requests, of answers and in its socket; 32 KiB for HTTP/2 | | | `--connections-max` | `net/memory/ledger.rs` |
+//! | the requests and answers of each of the two ports | 1/16, plus loans. Running work may add 24 MiB | 16 | 64 | large ones wait | `net/memory` |
+//! | the offered windows of HTTP/2, below 2 GiB; input within them counts as requests | 1/64, and 1/4 of the spare memory | 4 | 16 | windows stay small | `http2/windows.rs` |
+//! | the kernel's buffers for the sockets of each port | 1/32, and 1/8 of the spare memory | 8 | 32 | clients slow down | `net/memory/socket_buffers.rs` |
+//! | the connections of each port | 1/8, and all spare memory | 32 | 128 | new clients get `busy` | `net/clients/reserve.rs` |
 //! | the references of etcd's open lists | 1/32; one list may take a further 1/8 | 8 | 32 | lists wait | `open_lists` |
-//! | the ranges of watches | a fifth of the data's share | 20 | 123 | new watches fail | `watch_index` |
+//! | the ranges of watches | a fifth of the data's share; twice that while memory is spare | 20 | 123 | new watches fail | `watch_index` |
 //! | the shared pages of watches, in each loop | 1/128, and their encodings | 2 | 8 | the engine drops them | `watch/shared_pages.rs` |
 //! | the messages that wait for subscribers, in each loop | 1/16, up to 32 MiB | 16 | 32 | the subscribers' connections end | `net/clients/notifications.rs` |
 //! | forwarded requests and answers, for each peer | fixed | 16 | 16 | `busy` | `net/peers/link_queue.rs` |
@@ -18,62 +18,78 @@
 //! | old records that open lists keep | half of the free memory below 90 % | | | the lists end | `replica/memory/lists.rs` |
 //! | old records that a snapshot or a backup keeps | the free memory below 90 % | | | puts fail; a backup ends | `replica/writes/budget` |
 //!
-//! The *spare memory* is the memory below 60 % of the limit that the node does not use. The ports borrow it, so that no client
-//! waits or slows down for a small share while the node is nearly empty. The columns omit it: a full store leaves
-//! none at 1,024 MiB, and hardly any at 256 MiB.
+//! The columns show the *assured* shares. The *spare memory* is the memory below the safety margin that the node does not use.
+//! Requests and answers borrow it, so that no client waits for a small share while memory is free.
 //!
 //! The shares are not all full at once. The last two rows and the history give way when the measured memory of the process and
 //! its sockets gets short. `tools/release/memory` checks the whole under a real control group.
 
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicIsize, AtomicUsize};
 
 use raftkv_base::limits::WINDOW_BYTES_MAX;
 use raftkv_base::lowered;
 
 const MIB: usize = 1024 * 1024;
-/// The spare memory ends at this share of the limit, in percent. Borrowing thus stays far from the use at which the history
-/// and the puts give way.
-const SPARE_END_PERCENT: usize = 60;
+/// The safety margin begins at this share of the limit, in percent. It leaves the loans time to return before the puts give way.
+const MARGIN_PERCENT: usize = 70;
 
 /// An answer up to this size never waits for memory. Probes and keep-alives get such answers.
 pub const SMALL_ANSWER_BYTES: usize = 8 * 1024;
-/// An answer up to this size may use memory that larger answers of its kind must leave.
-pub const MODERATE_ANSWER_BYTES: usize = 64 * 1024;
+/// A request or an answer up to this size may use memory that larger ones must leave. It holds 100 KiB in the gateway's JSON.
+pub const MODERATE_BYTES: usize = 160 * 1024;
 
 /// The shares of a node with a given memory, in bytes. Each user of a share also has a fixed limit, which applies on a large node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryShares {
     memory_bytes: usize,
-    spare_bytes: usize,
+    /// The distance of the measured use from the safety margin. It is negative within the margin.
+    free_bytes: isize,
 }
 
 impl MemoryShares {
     /// The shares of a node without spare memory. `None`: the memory has no limit.
     pub fn of(memory_bytes: Option<u64>) -> MemoryShares {
         let memory_bytes = memory_bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX);
-        MemoryShares { memory_bytes, spare_bytes: 0 }
+        MemoryShares { memory_bytes, free_bytes: isize::MIN }
     }
 
     /// The shares while the process and its sockets take `used_bytes`.
     pub fn beside(self, used_bytes: u64) -> MemoryShares {
-        let used_bytes = used_bytes.try_into().unwrap_or(usize::MAX);
-        MemoryShares { spare_bytes: (self.memory_bytes / 100 * SPARE_END_PERCENT).saturating_sub(used_bytes), ..self }
+        let margin_bytes = isize::try_from(self.memory_bytes / 100 * MARGIN_PERCENT).unwrap_or(isize::MAX);
+        MemoryShares { free_bytes: margin_bytes.saturating_sub_unsigned(used_bytes as usize), ..self }
     }
 
     /// The shares that the node has even with a full store.
     pub fn assured(self) -> MemoryShares {
-        MemoryShares { spare_bytes: 0, ..self }
+        MemoryShares { free_bytes: isize::MIN, ..self }
     }
 
-    /// The buffers of the connections of one port. The minimum holds a few of the largest values.
+    pub fn spare_bytes(self) -> usize {
+        self.free_bytes.max(0).unsigned_abs()
+    }
+
+    /// The loan for a borrower that held `borrowed_bytes` at the measurement. Several borrowers share the spare memory, so each
+    /// may grow only by a part of it until the next measurement. Within the safety margin, each must return the whole excess.
+    pub fn loan_bytes(self, borrowed_bytes: usize) -> usize {
+        let loan_bytes = borrowed_bytes.saturating_add_signed(self.free_bytes.min(self.free_bytes / 8));
+        loan_bytes.min(lowered!("port_buffers_bytes", self.memory_bytes) / 3)
+    }
+
+    /// The buffers with which one port can plan. The minimum holds a few of the largest values.
     pub fn port_buffers_bytes(self) -> usize {
-        lowered!("port_buffers_bytes", (self.memory_bytes / 16).max(8 * MIB) + self.spare_bytes / 3)
+        lowered!("port_buffers_bytes", (self.memory_bytes / 16).max(8 * MIB) + self.spare_bytes() / 4)
     }
 
     /// The kernel's buffers for the sockets of one port.
     pub fn port_sockets_bytes(self) -> usize {
-        lowered!("port_sockets_bytes", self.memory_bytes / 32 + self.spare_bytes / 6)
+        lowered!("port_sockets_bytes", self.memory_bytes / 32 + self.spare_bytes() / 8)
+    }
+
+    /// The assured memory for the state of one port's connections.
+    pub fn port_connections_bytes(self) -> usize {
+        self.memory_bytes / 8
     }
 
     /// The latest log entries. The minimum holds the entries in flight to a follower.
@@ -87,53 +103,88 @@ impl MemoryShares {
     }
 }
 
+/// A sum, of which several threads each own a part.
+#[derive(Debug, Default)]
+pub struct SharedSum(AtomicUsize);
+
+impl SharedSum {
+    pub fn get(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+
+    #[inline]
+    pub fn replace(&self, part: &mut usize, new: usize) {
+        if *part != new {
+            self.0.fetch_add(new.wrapping_sub(std::mem::replace(part, new)), Relaxed);
+        }
+    }
+}
+
 #[derive(Debug)]
 pub struct PublishedMemory {
-    /// The limit in force. It may change while the node runs.
+    /// The limit in force, and the part of it that the process can really get. Both may change while the node runs.
     limit_bytes: AtomicUsize,
-    spare_bytes: AtomicUsize,
-    socket_bytes: AtomicUsize,
+    usable_bytes: AtomicUsize,
+    free_bytes: AtomicIsize,
     has_short_history: AtomicBool,
+    /// The memory that the store is about to take, or can give back if this is negative.
+    store_change_bytes: AtomicI64,
+    /// Returns the resident memory. Without it, the loans follow only the regular samples.
+    pub gauge: OnceLock<fn() -> Option<u64>>,
+    /// The kernel's memory for the clients' sockets. The loops measure it only while their clients hold much memory.
+    pub socket_bytes: SharedSum,
+    /// The input that HTTP/2 has admitted, and that will arrive in a moment.
+    pub expected_input_bytes: SharedSum,
 }
 
 impl Default for PublishedMemory {
     fn default() -> PublishedMemory {
         PublishedMemory {
             limit_bytes: AtomicUsize::new(usize::MAX),
-            spare_bytes: AtomicUsize::new(0),
-            socket_bytes: AtomicUsize::new(0),
+            usable_bytes: AtomicUsize::new(usize::MAX),
+            free_bytes: AtomicIsize::new(isize::MIN),
             has_short_history: AtomicBool::new(false),
+            store_change_bytes: AtomicI64::new(0),
+            gauge: OnceLock::new(),
+            socket_bytes: SharedSum::default(),
+            expected_input_bytes: SharedSum::default(),
         }
     }
 }
 
 impl PublishedMemory {
-    /// The kernel's memory for the clients' sockets. The loops measure it only while their clients hold much memory.
-    pub fn socket_bytes(&self) -> usize {
-        self.socket_bytes.load(Relaxed)
-    }
-
-    /// Replaces one loop's part of [`PublishedMemory::socket_bytes`].
-    pub fn replace_socket_bytes(&self, before: usize, now: usize) {
-        self.socket_bytes.fetch_add(now.wrapping_sub(before), Relaxed);
-    }
-
     /// Whether the history holds only a few seconds of writes. Events that wait for memory are then lost soon.
     pub fn has_short_history(&self) -> bool {
         self.has_short_history.load(Relaxed)
     }
 
-    pub fn set_has_short_history(&self, is_short: bool) {
-        self.has_short_history.store(is_short, Relaxed);
+    pub fn set_store_state(&self, has_short_history: bool, change_bytes: i64) {
+        self.has_short_history.store(has_short_history, Relaxed);
+        self.store_change_bytes.store(change_bytes, Relaxed);
     }
 
-    pub fn publish(&self, shares: MemoryShares) {
-        self.limit_bytes.store(shares.memory_bytes, Relaxed);
-        self.spare_bytes.store(shares.spare_bytes, Relaxed);
+    pub fn set_limit(&self, limit_bytes: u64, usable_bytes: u64) {
+        self.limit_bytes.store(limit_bytes.try_into().unwrap_or(usize::MAX), Relaxed);
+        self.usable_bytes.store(usable_bytes.try_into().unwrap_or(usize::MAX), Relaxed);
+    }
+
+    pub fn on_resident(&self, resident_bytes: u64) {
+        let used_bytes = resident_bytes + (self.socket_bytes.get() + self.expected_input_bytes.get()) as u64;
+        let usable = MemoryShares::of(Some(self.usable_bytes.load(Relaxed) as u64));
+        let shares = usable.beside(used_bytes.saturating_add_signed(self.store_change_bytes.load(Relaxed)));
+        self.free_bytes.store(shares.free_bytes, Relaxed);
+    }
+
+    /// The shares by the present use. Clients can take much memory between two regular samples.
+    pub fn measure(&self) -> MemoryShares {
+        if let Some(resident_bytes) = self.gauge.get().and_then(|gauge| gauge()) {
+            self.on_resident(resident_bytes);
+        }
+        self.shares()
     }
 
     #[inline]
     pub fn shares(&self) -> MemoryShares {
-        MemoryShares { memory_bytes: self.limit_bytes.load(Relaxed), spare_bytes: self.spare_bytes.load(Relaxed) }
+        MemoryShares { memory_bytes: self.limit_bytes.load(Relaxed), free_bytes: self.free_bytes.load(Relaxed) }
     }
 }

@@ -84,9 +84,12 @@ mod warning_limit;
 use std::net::TcpListener;
 use std::sync::Arc;
 
+pub use clients::eviction::EvictionCause;
 pub use clients::in_flight::UnreadAnswer;
 pub use clients::multiplexed::MultiplexedSettings;
 pub use clients::multiplexed::protocol::{CallTag, ConnectionPhase, MultiplexedProtocol};
+#[doc(hidden)]
+pub use clients::reserve::LACKS_MEMORY;
 pub use clients::resp_host::{HostParts, resp_host};
 pub use dispatcher::Dispatcher;
 pub use dispatcher::admission::Admission;
@@ -101,10 +104,9 @@ pub use event_loop::group::LoopRole;
 pub use event_loop::inspection;
 pub use local::LocalAccess;
 pub use mailbox::{LoopMessage, Mailbox, Mailboxes, send_all};
+pub use memory::budget::{AnswerKind, BudgetSizing, PortMemory, UploadClass};
 #[doc(hidden)]
-pub use memory::budget::{AnswerKind, BudgetSizing, PortMemory};
-#[doc(hidden)]
-pub use memory::progress::{PROGRESS_BYTES_MIN, ReadSilence, StalledClient};
+pub use memory::progress::{ReadSilence, StalledClient};
 #[doc(hidden)]
 pub use memory::shared_output::{OutputPool, SharedOutput};
 #[doc(hidden)]
@@ -148,6 +150,7 @@ pub struct NetConfig {
     pub split_tls: Option<SplitTls>,
     pub limits: NetLimits,
     pub budget_sizing: BudgetSizing,
+    pub connection_sizing: BudgetSizing,
     /// How long the thread spins (busy-waits) for the next event before it sleeps.
     pub spin: Spin,
     /// Seed for the random part of the pauses between attempts to connect.

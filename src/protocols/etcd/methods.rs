@@ -258,6 +258,11 @@ impl Method {
     pub fn needs_certificate(self) -> bool {
         METHODS[self.0].precondition != Precondition::NoCertificate
     }
+
+    /// Whether a probe or an operator needs this method on a node that admits no further client.
+    pub fn is_for_operators(self) -> bool {
+        matches!(self.name(), "Check" | "Status" | "Alarm" | "MemberList" | "Authenticate")
+    }
 }
 
 /// The first step of each call.

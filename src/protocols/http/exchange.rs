@@ -27,7 +27,7 @@ use raftkv_api::{Answer, CapacityLimit, Error, ErrorCode, Request};
 use raftkv_base::Moment;
 use raftkv_base::lowered;
 use raftkv_interthread::events::result_cost_bytes;
-use raftkv_interthread::memory_shares::{MODERATE_ANSWER_BYTES, SMALL_ANSWER_BYTES};
+use raftkv_interthread::memory_shares::{MODERATE_BYTES, SMALL_ANSWER_BYTES};
 use raftkv_net::{AnswerKind, CallTag, is_repeatable};
 
 use super::activity::is_failure;
@@ -298,7 +298,7 @@ impl HttpExchange {
             || others_bytes + wanted_bytes <= lowered!(HTTP_ANSWER_ROOM_BYTES).min(context.port.memory.budget_bytes);
         // Most answers are far below their bound, so the write does not wait behind large reads.
         if wanted_bytes > lowered!(SMALL_ANSWER_BYTES)
-            && !(fits && context.request_memory(AnswerKind::Read, wanted_bytes.min(lowered!(MODERATE_ANSWER_BYTES))))
+            && !(fits && context.request_memory(AnswerKind::Read, wanted_bytes.min(lowered!(MODERATE_BYTES))))
         {
             // The writes that hold the reservations may still wait for the scheduler. That time does not count against
             // this write.

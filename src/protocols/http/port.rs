@@ -58,6 +58,7 @@ pub struct HttpSettings {
     /// See [`Site::names`].
     pub names: Vec<String>,
     pub connections_max: usize,
+    pub connection_sizing: BudgetSizing,
     pub request_timeout: Duration,
 }
 
@@ -83,8 +84,6 @@ pub struct Site {
     pub ready_at: Arc<Mutex<Option<Instant>>>,
     /// The memory that the writes in progress have reserved for their answers.
     pub reserved_answer_bytes: Arc<AtomicUsize>,
-    /// The number of connections in HTTP/2 that have reserved memory for a large request.
-    pub uploading_connections: Arc<AtomicUsize>,
     pub offered_windows: OfferedWindows,
     /// See [`raftkv_etcd::CallHost::known_revision`].
     pub known_revision: Arc<AtomicU64>,
@@ -121,7 +120,7 @@ pub fn port_limits(connections_max: usize) -> NetLimits {
 
 /// Starts to serve the port, and returns at once. The port stays open until the node stops.
 pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
-    let HttpSettings { listeners, names, connections_max, request_timeout } = settings;
+    let HttpSettings { listeners, names, connections_max, connection_sizing, request_timeout } = settings;
     let LocalAccess { counters, stages, tls, roster, shared, audit } = node.access.clone();
     let own_counters = Arc::<NetCounters>::default();
     let site = Site {
@@ -146,5 +145,5 @@ pub fn serve(settings: HttpSettings, node: &mut Node) -> Result<(), NodeError> {
     let listeners = listeners.into_iter().map(|listener| listener.into_settings(&site)).collect();
     let limits = port_limits(connections_max);
     let open = Arc::new(move |listener: usize, now| open_connection(&sites[listener], now));
-    node.serve_multiplexed(MultiplexedSettings { listeners, limits, counters: own_counters, open })
+    node.serve_multiplexed(MultiplexedSettings { listeners, limits, connection_sizing, counters: own_counters, open })
 }

@@ -5,8 +5,8 @@
 //! `exchange`).
 
 use raftkv_api::Answer;
-use raftkv_api::{Error, ErrorCode, Instruction, Outcome, Request, RoutineResult};
-use raftkv_net::PortState;
+use raftkv_api::{CapacityLimit, Error, ErrorCode, Instruction, Outcome, Request, RoutineResult};
+use raftkv_net::{LACKS_MEMORY, PortState};
 
 use super::gateway::GatewayCall;
 use super::port::Site;
@@ -84,6 +84,11 @@ pub fn route(request: HttpRequest, caller: ClientTrust, port: &PortState, site: 
     let path = request.path.as_str();
     if caller == ClientTrust::Untrusted && (site.rules.has_strict_probes || !is_probe(&request)) {
         return Err(Error::new(ErrorCode::TlsRequired, TLS_REQUIRED).into());
+    }
+    let is_for_operators = || matches!(path, "/metrics" | "/version" | "/v1/status" | "/v1/slow" | "/v1/node");
+    if port.lacks_memory && !is_probe(&request) && !is_for_operators() {
+        site.shared.refusals.count(CapacityLimit::Buffers);
+        return Err(Error::new(ErrorCode::Busy, LACKS_MEMORY).into());
     }
     site.rules.check_path(&request)?;
     origin::check(&request, site)?;

@@ -97,7 +97,7 @@ fn a_watcher_that_is_closed_for_full_buffers_learns_where_to_resume() {
         (0..100).fold(Transaction::new(), |puts, key| puts.then(Action::put(format!("k{key:02}"), value.clone())));
     (0..30).for_each(|_| assert!(client.call(&puts.clone().into()).is_ok()));
     // These data take the spare memory, which the port would borrow.
-    (0..70).for_each(|key| assert!(client.put(format!("other{key}"), vec![b'v'; 1 << 20]).is_ok()));
+    (0..104).for_each(|key| assert!(client.put(format!("other{key}"), vec![b'v'; 1 << 20]).is_ok()));
     // The node serves the watchers in turns, so its own buffers fill only after nearly all sockets have. On a busy machine, filling
     // large sockets can take longer than the node waits for a client that does not read.
     let mut watchers: Vec<_> = (1..=30).map(|first| (first, netcat_with_small_buffers(&cluster, 1))).collect();

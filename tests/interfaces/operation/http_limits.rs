@@ -84,7 +84,7 @@ fn watches_leave_a_slot_for_probes() {
 #[test]
 fn incomplete_bodies_fill_only_the_budget() {
     require!("curl");
-    let site = Site::prepare(1).start(&[]);
+    let site = Site::prepare(1).start(&["--memory-mib", "256"]);
     let mut small = open(&site, "HEAD /health");
     let request = format!(
         "PUT /v1/kv/k HTTP/1.1\nContent-Length: {HTTP_BODY_BYTES_MAX}\n\n{}",

@@ -7,7 +7,7 @@ mod administrator;
 mod backup;
 mod call;
 mod counter;
-mod etcd;
+pub mod etcd;
 mod filler;
 mod library;
 mod long_entry_client;

@@ -138,7 +138,7 @@ impl World {
                 {
                     self.check_requests(at)?
                 }
-                FromLoop::TurnEnded(_) | FromLoop::ConsensusWoken => {}
+                FromLoop::TurnEnded(_) | FromLoop::ConsensusWoken | FromLoop::Evicted(..) => {}
             }
         }
         if has_delivered {

@@ -11,7 +11,7 @@ use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_interthread::events::{Deliver, FromNet, ReplyAddress};
 use raftkv_net::inspection::{LoopStep, observe_with};
 use raftkv_net::network::OnResolved;
-use raftkv_net::{Net, NetLimits};
+use raftkv_net::{EvictionCause, Mailbox, Net, NetLimits};
 use simulated_sockets::{SharedKernel, SystemCall};
 
 use crate::checkers::memory;
@@ -29,6 +29,7 @@ pub enum FromLoop {
     /// The sequence number of a write that goes to the scheduler.
     WriteSubmitted(ReplyAddress, u64),
     Counted(Fault),
+    Evicted(SocketAddr, EvictionCause),
     TurnEnded(LoopLoad),
     /// A loop of the HTTP port has drained its connections for a stop.
     PortDrained,
@@ -40,6 +41,8 @@ pub struct LoopLoad {
     pub requests: usize,
     /// An admission window or a fair queue is in use.
     pub has_backlog: bool,
+    /// The buffers of the loop's clients.
+    pub buffered_bytes: usize,
 }
 
 /// Why the thread has returned to the world.
@@ -138,6 +141,7 @@ fn on_step(step: LoopStep<'_>) {
         }
         LoopStep::ReadByLease { is_confirmed: true } => emit(FromLoop::Counted(Fault::LeaseRead)),
         LoopStep::ReadByLease { is_confirmed: false } => emit(FromLoop::Counted(Fault::LeaseRanOut)),
+        LoopStep::Evicted(remote, cause) => emit(FromLoop::Evicted(remote, cause)),
         LoopStep::MembersSet => CONTEXT.with_borrow_mut(|context| context.dropped_links.clear()),
         LoopStep::LinkDropped(peer, address) => {
             CONTEXT.with_borrow_mut(|context| context.dropped_links.push((peer, address.into())))
@@ -157,6 +161,12 @@ fn on_step(step: LoopStep<'_>) {
     }
 }
 
+/// All loops of the port whose first loop this is.
+pub fn with_further_loops(mut first: (Net, Mailbox), net_threads: usize) -> (Vec<Net>, Vec<Mailbox>) {
+    let further = first.0.add_loops(net_threads, || Box::new(ToWorld)).unwrap();
+    [first].into_iter().chain(further).unzip()
+}
+
 pub struct LoopThread(SimThread);
 
 impl LoopThread {
@@ -172,12 +182,16 @@ impl LoopThread {
                 if turns.is_multiple_of(TURNS_PER_CHECK) {
                     judge(check_connections(&net, id, &limits, &kernel));
                 }
+                let buffered_bytes = net.buffered_bytes();
                 let dispatcher = net.dispatcher();
                 if dispatcher.waiting().count() > 0 {
                     emit(FromLoop::Counted(Fault::RequestWaited));
                 }
-                let load =
-                    LoopLoad { requests: dispatcher.admission().requests(), has_backlog: !dispatcher.is_drained() };
+                let load = LoopLoad {
+                    requests: dispatcher.admission().requests(),
+                    has_backlog: !dispatcher.is_drained(),
+                    buffered_bytes,
+                };
                 emit(FromLoop::TurnEnded(load));
             }
         }))

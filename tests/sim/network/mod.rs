@@ -12,7 +12,7 @@
 mod certificates;
 mod dialing;
 mod exchange;
-mod loop_thread;
+pub mod loop_thread;
 mod messages;
 mod moves;
 mod paths;

@@ -10,7 +10,7 @@ use raftkv_threads::Spin;
 use simulated_sockets::Host;
 
 use super::exchange::Observed;
-use super::loop_thread::{self, FromLoop, LoopThread, ToWorld};
+use super::loop_thread::{self, FromLoop, LoopThread, ToWorld, with_further_loops};
 use super::settings::{lowered_limits, own_limits};
 use crate::prelude::*;
 
@@ -42,9 +42,10 @@ impl World {
         let config = self.net_config(at, &me, &shared, &redis);
         let listeners = vec![host.listen(OWN_PORT)];
         let first = Net::on(host.clone(), config, listeners, Box::new(ToWorld), credit.clone()).unwrap();
-        let (own, own_mailboxes) = self.with_further_loops(first);
+        let net_threads = self.plan.net_threads as usize;
+        let (own, own_mailboxes) = with_further_loops(first, net_threads);
         let config = self.net_config(at, &Me { known: KnownMembers::default(), ..me.clone() }, &shared, &redis);
-        let (http, http_mailboxes) = self.with_further_loops(self.first_http_loop(host, config, &own[0]));
+        let (http, http_mailboxes) = with_further_loops(self.first_http_loop(host, config, &own[0]), net_threads);
         let (mailboxes, undrained_loops) = (Mailboxes::new(&own, own_mailboxes), http.len());
         mailboxes.http.set(http_mailboxes).unwrap();
 
@@ -68,6 +69,7 @@ impl World {
             split_tls: None,
             limits: own_limits(&self.plan),
             budget_sizing: BudgetSizing::WithinShare,
+            connection_sizing: BudgetSizing::WithinShare,
             spin: Spin::OFF,
             seed: self.random.next(),
             shared: Arc::clone(shared),
@@ -92,11 +94,6 @@ impl World {
         let after_drain = Arc::new(|| loop_thread::emit(FromLoop::PortDrained));
         let shared = (own.roster(), Arc::default());
         Net::multiplexed(host, config, vec![listener], open, shared, Box::new(ToWorld), after_drain).unwrap()
-    }
-
-    fn with_further_loops(&self, mut first: (Net, Mailbox)) -> (Vec<Net>, Vec<Mailbox>) {
-        let further = first.0.add_loops(self.plan.net_threads as usize, || Box::new(ToWorld)).unwrap();
-        [first].into_iter().chain(further).unzip()
     }
 
     /// Asks the node to stop, as SIGTERM does.

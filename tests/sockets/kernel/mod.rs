@@ -105,6 +105,12 @@ impl Kernel {
         open.map(|end| end.remote)
     }
 
+    /// The bytes in the buffers of all sockets of `process`.
+    pub fn socket_bytes(&self, process: ProcessId) -> usize {
+        let own = self.endpoints.iter().flatten().filter(|end| end.process == process);
+        own.map(|end| end.input.len() + end.output.bytes).sum()
+    }
+
     /// The address by which the other side knows the socket.
     pub fn local_address(&self, socket: RawFd) -> Option<SocketAddr> {
         Some(self.get(socket)?.local)

@@ -1637,7 +1637,7 @@ pub struct SlowRequest {
     #[prost(message, optional, tag = "9")]
     pub timeline: ::core::option::Option<Timeline>,
     /// 0 unknown, 1 fsync, 2 link, 3 election, 4 snapshot, 5 large request, 6 pause, 7 processor quota, 8 slow client, 9 admission,
-    /// 10 processor wait.
+    /// 10 processor wait, 11 memory.
     #[prost(uint32, tag = "10")]
     pub cause: u32,
     #[prost(uint32, tag = "11")]

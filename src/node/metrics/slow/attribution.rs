@@ -33,7 +33,7 @@ use raftkv_api::{Cause, Span, SpanKind, Timeline};
 use raftkv_base::{Moment, NodeId};
 
 use super::sentences::{about_largest_stage, sentence};
-use super::{LARGE_BYTES, RequestTiming};
+use super::{LARGE_BYTES, RequestTiming, SocketWait};
 
 /// The evidence of all nodes has arrived this long after a request.
 pub const SETTLING_TIME: Duration = Duration::from_secs(1);
@@ -72,6 +72,7 @@ pub(super) enum Candidate {
     Pause,
     Quota,
     Client,
+    Memory,
     Election,
     InstalledSnapshot,
     WrittenSnapshot,
@@ -126,6 +127,7 @@ fn cause_of(candidate: Candidate) -> Cause {
         Candidate::Pause => Cause::Pause,
         Candidate::Quota => Cause::ProcessorQuota,
         Candidate::Client => Cause::SlowClient,
+        Candidate::Memory => Cause::Memory,
         Candidate::Election => Cause::Election,
         Candidate::InstalledSnapshot | Candidate::WrittenSnapshot => Cause::Snapshot,
         Candidate::LargeAhead { .. } | Candidate::LargeItself { .. } | Candidate::LongCommand => Cause::LargeRequest,
@@ -168,12 +170,14 @@ impl<'a> Analysis<'a> {
     fn assign_to_nodes(&mut self) {
         let (id, leader, whole) = (self.evidence.id, self.leader, self.whole);
         let (large, is_large_enough) = self.large_entries();
-        if is_large_enough && !self.timing.is_unread && !self.has_long_stall() {
+        if is_large_enough && self.timing.socket_wait.is_none() && !self.has_long_stall() {
             self.assign(large, leader, IncidentKind::LargeEntry, whole);
         }
         self.assign(Candidate::Pause, id, IncidentKind::Pause, whole);
-        if self.timing.is_unread {
-            return self.explain(Candidate::Client, id, whole);
+        match self.timing.socket_wait {
+            Some(SocketWait::Unread) => return self.explain(Candidate::Client, id, whole),
+            Some(SocketWait::Memory) => return self.explain(Candidate::Memory, id, whole),
+            None => {}
         }
         self.assign(Candidate::Election, id, IncidentKind::Election, whole);
         self.assign(Candidate::Pause, leader, IncidentKind::Pause, whole);
@@ -339,12 +343,13 @@ impl<'a> Analysis<'a> {
     }
 
     fn timeline(&self) -> Timeline {
-        let RequestTiming { began, handed_on, ready, ended, is_unread, .. } = *self.timing;
+        let RequestTiming { began, handed_on, ready, ended, socket_wait, .. } = *self.timing;
         let (id, mut timeline) = (self.evidence.id, Timeline::default());
         let span = |node, kind, (from, to): Interval| Span::new(node, kind, None, from.since(began), to.since(from));
         timeline.took = self.timing.took();
-        if is_unread {
-            timeline.spans.push(span(id, SpanKind::Unread, self.whole));
+        if let Some(wait) = socket_wait {
+            let kind = if wait == SocketWait::Unread { SpanKind::Unread } else { SpanKind::AdmissionWait };
+            timeline.spans.push(span(id, kind, self.whole));
             return timeline;
         }
         timeline.spans.push(self.timing.first_span(id));

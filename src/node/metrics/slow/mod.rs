@@ -30,7 +30,7 @@ mod threshold;
 
 pub use attribution::{Attribution, Evidence, SETTLING_TIME, attribute};
 pub use recorder::{Recorder, Unsettled};
-pub use request_timing::{RequestSummary, RequestTiming};
+pub use request_timing::{RequestSummary, RequestTiming, SocketWait};
 pub use threshold::AdaptiveThreshold;
 
 /// A log entry or a request from this size on counts as large. No batch of small writes reaches it.

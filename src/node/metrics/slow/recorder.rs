@@ -213,7 +213,8 @@ impl Recorder {
     fn add_timing(&self, timing: &RequestTiming) {
         let mut recorded = self.recorded.lock();
         recorded.timings += 1;
-        let is_beside_bulk_work = !timing.is_unread && self.bulk_work_at.load(Relaxed) >= timing.began.0.max(1);
+        let is_beside_bulk_work =
+            timing.socket_wait.is_none() && self.bulk_work_at.load(Relaxed) >= timing.began.0.max(1);
         let timing = RequestTiming { is_beside_bulk_work, ..*timing };
         let new = Unsettled { number: recorded.timings, timing, weight: timing.requests.into() };
         if timing.was_queued || (is_beside_bulk_work && recorded.unsettled.len() >= BESIDE_BULK_WORK_MAX) {

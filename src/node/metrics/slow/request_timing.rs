@@ -19,7 +19,7 @@ pub struct RequestSummary {
 }
 
 impl RequestSummary {
-    /// For a request that is never slow.
+    /// For a request that is never slow, or that the node has not decoded.
     pub const NOTHING: RequestSummary =
         RequestSummary { command: "request", key: [0; SLOW_KEY_BYTES_MAX], key_bytes: None, bytes: 0, is_write: false };
 
@@ -86,8 +86,17 @@ pub struct RequestTiming {
     pub ended: Moment,
     /// The leader that has given a result. `None`: the answer was an error.
     pub leader: Option<NodeId>,
-    /// The sighting covers only the time in which the answer waited for space in the socket.
-    pub is_unread: bool,
+    /// The sighting covers only this wait.
+    pub socket_wait: Option<SocketWait>,
+}
+
+/// A wait outside consensus.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SocketWait {
+    /// The answer has waited for space in the socket.
+    Unread,
+    /// The request or its answer has waited for the memory of the port.
+    Memory,
 }
 
 impl RequestTiming {
@@ -106,7 +115,7 @@ impl RequestTiming {
             ready: now,
             ended: now,
             leader: None,
-            is_unread: false,
+            socket_wait: None,
         }
     }
 

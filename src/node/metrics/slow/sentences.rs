@@ -17,6 +17,9 @@ pub(super) fn sentence(main: Option<ExplainedTime>) -> String {
         Candidate::Quota => format!("A processor quota stopped node {node} for {time}."),
         Candidate::Client => format!("The client read slowly, so the answer waited {time} for room in its socket."),
         Candidate::Election => format!("The request waited {time} for the election of a leader."),
+        Candidate::Memory => {
+            format!("The request waited {time} for memory, because the buffers of node {node} were full.")
+        }
         Candidate::InstalledSnapshot => format!("The majority waited {time} for node {node} to install a snapshot."),
         Candidate::WrittenSnapshot => {
             format!("Node {node} wrote a snapshot, and the request waited {time} for an fsync on the same disk.")

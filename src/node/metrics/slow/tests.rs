@@ -101,9 +101,11 @@ fn a_pause_comes_before_the_waits_that_it_stretches() {
     let stretched = [WAITS_FOR_2, (2, Fsync, 1002, 1097, 0), (1, Election, 1000, 1100, 0), (1, Pause, 1010, 1095, 0)];
     assert_eq!(blamed(&write(), &stretched), (Cause::Pause, Some(1)));
     assert_eq!(blamed(&write(), &stretched[..3]), (Cause::Election, None));
-    let unread = RequestTiming { is_unread: true, ..write() };
+    let unread = RequestTiming { socket_wait: Some(SocketWait::Unread), ..write() };
     assert_eq!(blamed(&unread, &stretched), (Cause::Pause, Some(1)));
     assert_eq!(blamed(&unread, &stretched[..3]), (Cause::SlowClient, None));
+    let waiting = RequestTiming { socket_wait: Some(SocketWait::Memory), ..write() };
+    assert_eq!(blamed(&waiting, &stretched[..3]), (Cause::Memory, Some(1)));
 }
 
 #[test]

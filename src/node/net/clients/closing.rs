@@ -29,6 +29,7 @@ impl Clients {
         self.end_protocol(table, id);
         if let Some(connection) = table.get_mut(id) {
             self.meter.on_close(connection);
+            self.end_memory_wait(connection);
         }
         table.close(id, reason);
         self.update_memory_pressure(table);

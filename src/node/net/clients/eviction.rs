@@ -3,9 +3,9 @@
 //!
 //! | client | is closed while |
 //! |---|---|
-//! | has stopped in the middle of a request | such clients hold a quarter of the budget |
+//! | has stopped in the middle of a request; HTTP/2 loses only its uploads | uploads take turns, and such clients hold a quarter of the assured budget |
 //! | has stopped reading | an answer waits for memory, the node needs borrowed memory back, or the sockets exceed their share |
-//! | any, except a watcher | requests take so much that not even one large request can arrive |
+//! | any, except a watcher | clients wait for each other: their requests take so much that no upload can go on |
 //! | any of the HTTP port, except a watcher that holds only a page | open calls take the port far beyond its budget |
 //!
 //! The clients with the largest buffers go first, except among readers. There, the longest silence goes first, because a slow
@@ -22,8 +22,9 @@ use crate::clients::Clients;
 use crate::connections::ConnectionTable;
 use crate::connections::backpressure::MEMORY_SWEEP_INTERVAL;
 use crate::connections::connection::OpenConnection;
+use crate::memory::ledger::MemoryLedger;
 use crate::warning_limit::WarningLimit;
-use crate::{AnswerKind, MemoryPressure, StalledClient};
+use crate::{MemoryPressure, StalledClient};
 
 /// The log target differs from the module path, because users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop::memory_budget";
@@ -42,20 +43,12 @@ pub(super) struct EvictionState {
     warnings: WarningLimit,
 }
 
-/// The clients for which `measure` is not zero, with that amount. The largest amount comes first.
-fn largest_first(table: &ConnectionTable, measure: impl Fn(&OpenConnection) -> usize) -> Vec<(ConnectionId, usize)> {
-    let mut clients =
-        Vec::from_iter(table.iter().map(|(id, client)| (id, measure(client))).filter(|(_, amount)| *amount > 0));
-    clients.sort_unstable_by_key(|(_, amount)| Reverse(*amount));
-    clients
-}
-
-/// The silent readers among the clients that hold one kind of memory.
-fn longest_silence_first(table: &ConnectionTable, holds_memory: fn(&OpenConnection) -> bool) -> Vec<ConnectionId> {
-    let silent_sweeps = |client: &OpenConnection| {
-        if holds_memory(client) { client.memory.progress.read_silence.sweeps() as usize } else { 0 }
-    };
-    largest_first(table, silent_sweeps).into_iter().map(|(id, _)| id).collect()
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EvictionCause {
+    StalledSender,
+    StalledReader,
+    CircularWait,
+    TooManyCalls,
 }
 
 fn has_lasted(sweeps: u32, deadline: Duration) -> bool {
@@ -68,93 +61,94 @@ impl Clients {
     pub fn check_memory(&mut self, table: &mut ConnectionTable) {
         table.ledger_mut().set_backlog(self.dispatcher.waiting().bytes());
         table.ledger_mut().refresh();
-        if table.sweep_if_due(&self.dispatcher.shared().memory) {
+        if table.ledger_mut().needs_measurement() {
+            self.set_memory_shares(table, self.dispatcher.shared().memory.measure());
+        }
+        self.dispatcher.set_borrowed_memory(table.ledger().port());
+        let has_swept = table.sweep_if_due(&self.dispatcher.shared().memory);
+        if has_swept {
+            self.sample_memory_waits(table);
             self.evict_stalled_senders(table);
             self.evict_stalled_readers(table);
             self.evict_for_exhausted_requests(table);
         }
-        table.resume_waiting();
+        table.resume_waiting(has_swept);
         self.update_memory_pressure(table);
     }
 
-    fn evict_stalled_senders(&mut self, table: &mut ConnectionTable) {
-        let deadline = StalledClient::Sender.deadline(self.limits.jam_deadline);
-        let stalled = largest_first(table, |client| {
-            let is_stalled = has_lasted(client.memory.progress.sweeps_without_sending(), deadline);
-            if is_stalled { client.memory.counted.request_bytes } else { 0 }
-        });
-        // With several loops, each one sees only a part of the stalled clients.
-        let tolerated_bytes = table.ledger().port().budget_bytes / 4 / table.ledger().loops();
-        let mut held_bytes: usize = stalled.iter().map(|(_, bytes)| bytes).sum();
-        for (id, bytes) in stalled {
-            let is_alone = bytes == table.ledger().port().request_bytes && table.ledger().port().admits_first_upload(0);
-            if held_bytes <= tolerated_bytes || is_alone {
-                return;
-            }
-            held_bytes -= bytes;
-            self.evict(table, id, "has stopped in the middle of a request");
+    /// Evicts the clients for which `measure` is not zero, the largest amount first. `is_needed` gets the sum of the remaining amounts.
+    fn evict_largest(
+        &mut self,
+        table: &mut ConnectionTable,
+        cause: EvictionCause,
+        measure: impl Fn(&OpenConnection) -> usize,
+        is_needed: impl Fn(&MemoryLedger, usize) -> bool,
+    ) {
+        if !is_needed(table.ledger(), usize::MAX) {
+            return;
         }
+        let mut clients = Vec::from_iter(table.iter().map(|(id, client)| (id, measure(client))));
+        clients.retain(|(_, amount)| *amount > 0);
+        clients.sort_unstable_by_key(|(_, amount)| Reverse(*amount));
+        let mut remaining: usize = clients.iter().map(|(_, amount)| amount).sum();
+        for (id, amount) in clients {
+            if is_needed(table.ledger(), remaining) {
+                remaining -= amount;
+                self.evict(table, id, cause);
+            }
+        }
+    }
+
+    fn evict_stalled_senders(&mut self, table: &mut ConnectionTable) {
+        let (port, deadline) = (*table.ledger().port(), StalledClient::Sender.deadline(self.limits.jam_deadline));
+        let stalled_bytes = |client: &OpenConnection| {
+            let bytes = client.memory.counted.request_bytes;
+            let is_alone = bytes == port.request_bytes && !port.are_requests_exhausted(0);
+            if has_lasted(client.memory.progress.sweeps_without_sending, deadline) && !is_alone { bytes } else { 0 }
+        };
+        // With several loops, each one sees only a part of the stalled clients.
+        self.evict_largest(table, EvictionCause::StalledSender, stalled_bytes, |ledger, held_bytes| {
+            ledger.port().must_uploads_take_turns() && held_bytes > port.assured_bytes / 4 / ledger.loops
+        });
     }
 
     fn evict_stalled_readers(&mut self, table: &mut ConnectionTable) {
-        let waits = table.ledger().pool().waits();
-        let has_waiting_answers = std::mem::replace(&mut self.eviction.waits, waits) != waits;
-        let needs_buffers = |table: &ConnectionTable| {
-            (has_waiting_answers && !table.ledger().port().has_memory_for(AnswerKind::Read))
-                || table.memory_pressure() == MemoryPressure::Critical
+        let (jam_deadline, waits) = (self.limits.jam_deadline, table.ledger().pool().waits());
+        let stalled_sweeps = |client: &OpenConnection, holds_memory: bool, watcher: StalledClient| {
+            let reader = if client.is_watcher() { watcher } else { StalledClient::Reader };
+            let silence = client.memory.progress.read_silence;
+            let is_stall = holds_memory && silence.is_stall(reader, jam_deadline, MEMORY_SWEEP_INTERVAL);
+            if is_stall { silence.sweeps as usize } else { 0 }
         };
-        let has_short_history = self.dispatcher.shared().memory.has_short_history();
-        if needs_buffers(table) {
-            let holds_buffers =
-                |client: &OpenConnection| client.memory.counted.answer_bytes > 0 || !client.shared_output.is_empty();
-            for id in longest_silence_first(table, holds_buffers) {
-                if needs_buffers(table) {
-                    self.evict_if_silent(
-                        table,
-                        id,
-                        StalledClient::of_watcher(table.ledger().port(), has_short_history),
-                    );
-                }
-            }
-        }
-        if table.ledger().are_sockets_full() {
-            let fills_socket = |client: &OpenConnection| {
-                client.memory.counted.socket_bytes > 0 && client.memory.kernel.output_bytes > 0
-            };
-            for id in longest_silence_first(table, fills_socket) {
-                if table.ledger().are_sockets_full() {
-                    // No answer waits for the memory of the sockets, so a watcher gets the longest deadline.
-                    self.evict_if_silent(table, id, StalledClient::SlowReader);
-                }
-            }
-        }
-    }
-
-    /// Closes a client that has stopped reading. If the client is a watcher, it gets the deadline of `watcher_kind`.
-    fn evict_if_silent(&mut self, table: &mut ConnectionTable, id: ConnectionId, watcher_kind: StalledClient) {
-        let Some(client) = table.get(id) else { return };
-        let reader = if client.is_watcher() { watcher_kind } else { StalledClient::Reader };
-        if client.memory.progress.read_silence.is_stall(reader, self.limits.jam_deadline, MEMORY_SWEEP_INTERVAL) {
-            self.evict(table, id, "does not read its answers");
-        }
+        let has_waiting_answers = std::mem::replace(&mut self.eviction.waits, waits) != waits;
+        let watcher =
+            StalledClient::of_watcher(table.ledger().port(), self.dispatcher.shared().memory.has_short_history());
+        let in_buffers = |client: &OpenConnection| {
+            stalled_sweeps(client, client.memory.counted.answer_bytes > 0 || !client.shared_output.is_empty(), watcher)
+        };
+        self.evict_largest(table, EvictionCause::StalledReader, in_buffers, |ledger, _| {
+            let pressure = ledger.port().pressure();
+            pressure == MemoryPressure::Critical || (pressure == MemoryPressure::High && has_waiting_answers)
+        });
+        // No answer waits for the memory of the sockets, so a watcher gets the longest deadline.
+        let in_socket = |client: &OpenConnection| {
+            let fills_socket = client.memory.counted.socket_bytes > 0 && client.memory.kernel.output_bytes > 0;
+            stalled_sweeps(client, fills_socket, StalledClient::SlowReader)
+        };
+        self.evict_largest(table, EvictionCause::StalledReader, in_socket, |ledger, _| ledger.are_sockets_full());
     }
 
     /// Idle clients can hold memory too, for example with an open `MULTI`.
     fn evict_for_exhausted_requests(&mut self, table: &mut ConnectionTable) {
-        let is_exhausted = |table: &ConnectionTable| {
-            let port = table.ledger().port();
-            port.are_requests_exhausted(port.backlog_bytes + table.first_upload_bytes())
-        };
-        self.eviction.exhausted_sweeps = if is_exhausted(table) { self.eviction.exhausted_sweeps + 1 } else { 0 };
-        if !has_lasted(self.eviction.exhausted_sweeps, EXHAUSTION_DEADLINE) {
-            return;
-        }
-        let held_bytes =
-            |client: &OpenConnection| if client.is_watcher() { 0 } else { client.memory.counted.request_bytes };
-        for (id, _) in largest_first(table, held_bytes) {
-            if is_exhausted(table) {
-                self.evict(table, id, "holds too many requests");
-            }
+        let exempt_bytes = table.ledger().port().backlog_bytes + table.largest_upload_bytes();
+        let is_exhausted = table.ledger().port().are_requests_exhausted(exempt_bytes);
+        self.eviction.exhausted_sweeps = if is_exhausted { self.eviction.exhausted_sweeps + 1 } else { 0 };
+        if has_lasted(self.eviction.exhausted_sweeps, EXHAUSTION_DEADLINE) {
+            let held_bytes =
+                |client: &OpenConnection| if client.is_watcher() { 0 } else { client.memory.counted.request_bytes };
+            self.evict_largest(table, EvictionCause::CircularWait, held_bytes, |ledger, _| {
+                ledger.port().are_requests_exhausted(exempt_bytes)
+            });
         }
     }
 
@@ -167,22 +161,36 @@ impl Clients {
             let page_bytes = if client.is_watcher() { PAGE_TEXT_BYTES_MAX } else { 0 };
             (counted.request_bytes + counted.answer_bytes).saturating_sub(page_bytes)
         };
-        for (id, _) in largest_first(table, held_bytes) {
-            if table.ledger().port().is_overdrawn() && table.ledger().exceeds_own_part() {
-                self.evict(table, id, "has too many calls open");
-            }
-        }
+        // A loop whose clients hold little leaves the choice to the other loops.
+        self.evict_largest(table, EvictionCause::TooManyCalls, held_bytes, |ledger, own_bytes| {
+            ledger.port().is_overdrawn()
+                && (ledger.loops == 1 || own_bytes > ledger.port().used_bytes() / (2 * ledger.loops))
+        });
     }
 
     /// Ends one client's connection to free its memory. A watcher of the line protocol still gets the rest of its current line,
     /// and the revision at which to resume.
-    fn evict(&mut self, table: &mut ConnectionTable, id: ConnectionId, fault: &str) {
-        let may_warn = self.eviction.warnings.allows(table.now());
-        let budget_mib = table.ledger().port().budget_bytes >> 20;
+    fn evict(&mut self, table: &mut ConnectionTable, id: ConnectionId, cause: EvictionCause) {
+        let (now, buffers_mib) = (table.now(), table.ledger().port().used_bytes() >> 20);
         let Some(connection) = table.get_mut(id) else { return };
-        if may_warn {
+        #[cfg(feature = "mutants")]
+        crate::inspection::report(crate::inspection::LoopStep::Evicted(connection.remote, cause));
+        if cause == EvictionCause::StalledSender
+            && connection.multiplexed().is_some_and(|client| client.reset_uploads())
+        {
+            return table.schedule_write(id);
+        }
+        if self.eviction.warnings.allows(now) {
+            let fault = match cause {
+                EvictionCause::StalledSender => "has stopped in the middle of a request",
+                EvictionCause::StalledReader => "does not read its answers",
+                EvictionCause::CircularWait => {
+                    "holds the most requests among clients that wait for each other's memory"
+                }
+                EvictionCause::TooManyCalls => "has too many calls open",
+            };
             log::warn!(target: LOG_TARGET,
-                "net: a port is short of memory for its connections (buffers: {budget_mib} MiB), so connections that hold it \
+                "net: a port is short of memory for its connections (buffers: {buffers_mib} MiB), so connections that hold it \
                  are closed; the first is {}, which {fault}; see raftkv manual limits (logged at most every {} s)",
                 connection.remote,
                 WARNING_PAUSE.as_secs()

@@ -18,7 +18,7 @@ use raftkv_api::{Reply, Request, Span, SpanKind, Subject, TRACE_TIMELINES_MAX, T
 use raftkv_base::limits::COUNTED_AT_ONCE_BYTES;
 use raftkv_base::{Moment, NodeId};
 use raftkv_interthread::events::{InFlightId, LoopId, Origin, reply_cost_bytes};
-use raftkv_metrics::slow::{RequestSummary, RequestTiming};
+use raftkv_metrics::slow::{RequestSummary, RequestTiming, SocketWait};
 use raftkv_metrics::{LatencySource, Stages};
 
 use crate::connections::connection::{ConnectionRole, OpenConnection};
@@ -214,8 +214,20 @@ impl InFlightRequests {
             && let Some(stages) = &self.stages
         {
             let blocked = RequestTiming::new(summary, connection.remote, caller, since);
-            stages.recorder.on_ended(&RequestTiming { ended: stages.now(), is_unread: true, ..blocked });
+            stages.recorder.on_ended(&RequestTiming {
+                ended: stages.now(),
+                socket_wait: Some(SocketWait::Unread),
+                ..blocked
+            });
         }
+    }
+
+    /// Reports a wait for memory that ends now. The node has not read the whole request yet, or has dropped its answer.
+    pub fn report_memory_wait(&self, connection: &OpenConnection, waited: Duration) {
+        let Some(stages) = &self.stages else { return };
+        let (caller, now) = (connection.requester().caller, stages.now());
+        let waiting = RequestTiming::new(RequestSummary::NOTHING, connection.remote, caller, now - waited);
+        stages.recorder.on_ended(&RequestTiming { ended: now, socket_wait: Some(SocketWait::Memory), ..waiting });
     }
 
     // ---- traces --------------------------------------------------------------------------------------------

@@ -11,7 +11,7 @@
 //! traces. These requests therefore work even if consensus hangs.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use raftkv_api::{Outcome, Reply, Request, TraceCommand};
 use raftkv_base::{Moment, NodeId};
@@ -148,6 +148,10 @@ impl RequestMeter {
     /// The command of a request that the loop is timing for this connection.
     pub fn timed_command(&self, connection: &OpenConnection) -> Option<&'static str> {
         connection.unread.as_ref().map(UnreadAnswer::command).or_else(|| self.in_flight.command_of(connection.remote))
+    }
+
+    pub fn on_memory_wait(&self, connection: &OpenConnection, waited: Duration) {
+        self.in_flight.report_memory_wait(connection, waited);
     }
 
     pub fn on_close(&self, connection: &mut OpenConnection) {

@@ -13,6 +13,7 @@
 //! | `ordered`, `multiplexed` | the parts of these steps that differ between the node's own port and the HTTP port |
 //! | `closing`, `lingering` | ends connections; the last steps of a closing connection |
 //! | `eviction` | closes the stalled clients whose memory others need |
+//! | `reserve`, `memory_waits` | holds the connections that the node can't afford; reports the waits for memory |
 //! | `recipients` | lets the dispatcher reach the connections |
 //! | `budget`, `cost_sampler` | limits the work of a turn; estimates each client's share of that work |
 //! | `meter`, `in_flight` | measures the stages of requests; finds slow requests, and builds traces |
@@ -26,16 +27,18 @@ mod budget;
 mod closing;
 mod cost_sampler;
 mod delivery;
-mod eviction;
+pub(crate) mod eviction;
 pub(crate) mod in_flight;
 mod latency_sampler;
 pub(crate) mod lingering;
+mod memory_waits;
 mod meter;
 pub(crate) mod multiplexed;
 mod notifications;
 pub(crate) mod ordered;
 mod reading;
 mod recipients;
+pub(crate) mod reserve;
 pub(crate) mod resp_host;
 mod watches;
 mod writing;
@@ -61,6 +64,7 @@ use crate::clients::meter::RequestMeter;
 use crate::clients::multiplexed::MultiplexedPort;
 use crate::clients::notifications::NotificationQueue;
 use crate::clients::ordered::OrderedPort;
+use crate::clients::reserve::MemoryReserve;
 use crate::clients::watches::LoopWatches;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::connections::{ConnectionTable, earliest};
@@ -125,6 +129,7 @@ pub struct Clients {
     /// passes them to the module `peers`.
     hellos: VecDeque<(ConnectionId, Box<Hello>)>,
     eviction: EvictionState,
+    reserve: MemoryReserve,
 }
 
 impl Clients {
@@ -150,6 +155,7 @@ impl Clients {
             chunk: vec![0; limits.read_chunk_bytes],
             hellos: VecDeque::new(),
             eviction: EvictionState::default(),
+            reserve: MemoryReserve::new(handles.connection_sizing),
         }
     }
 

@@ -3,7 +3,7 @@
 //!
 //! This file calls the dispatcher in the order that [`Dispatcher`] describes. It charges the work to the budget of the
 //! *turn* (one pass through the event loop). The file also refuses a client if a required certificate is missing, or if
-//! the port is full. The files `reading` and `writing` do the socket's input and output around these steps.
+//! the port or the memory is full. The files `reading` and `writing` do the socket's input and output around these steps.
 //!
 //! While the node holds the leader lease, the loop answers short reads itself (a *read by lease*). A request normally
 //! gets a *slot* in its connection's queue, which keeps the answers in order. A *simple get* reads one key, and the
@@ -25,6 +25,7 @@ use raftkv_wire::Hello;
 use crate::clients::budget::TurnBudget;
 use crate::clients::in_flight::{add_timeline, lease_timeline};
 use crate::clients::notifications::subscriber_number;
+use crate::clients::reserve::{Affordability, LACKS_MEMORY, is_for_operators};
 use crate::clients::{LoopPhase, NextStep};
 use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::limits::TURN_READ_COST_BYTES;
@@ -62,6 +63,8 @@ enum Acceptance {
     LacksCertificate,
     /// The connection is one of a few beyond the clients' limit. This *reserve* lets peers connect to a full port.
     InReserve,
+    /// The node can't afford the connection.
+    LacksMemory,
 }
 
 impl Acceptance {
@@ -71,6 +74,8 @@ impl Acceptance {
             Acceptance::LacksCertificate
         } else if connection.reserve_deadline.is_some() {
             Acceptance::InReserve
+        } else if connection.affordability == Affordability::InReserve {
+            Acceptance::LacksMemory
         } else {
             Acceptance::Accepted
         }
@@ -262,7 +267,10 @@ impl OrderedPort {
                     format!("all {connections} connections for clients are taken; try again later, or elsewhere");
                 (ErrorCode::Busy, message, CloseReason::TooManyConnections)
             }
-            Acceptance::InReserve | Acceptance::Accepted => {
+            Acceptance::LacksMemory if !self.pending.iter().all(|pending| is_for_operators(&pending.request)) => {
+                (ErrorCode::Busy, LACKS_MEMORY.to_string(), CloseReason::BufferBudgetFull)
+            }
+            Acceptance::InReserve | Acceptance::LacksMemory | Acceptance::Accepted => {
                 // Another client has left meanwhile, so this client no longer needs the reserve.
                 connection.reserve_deadline = None;
                 return Ok(());

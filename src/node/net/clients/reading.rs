@@ -12,6 +12,7 @@ use raftkv_interthread::events::{ConnectionId, Deliver};
 
 use crate::clients::cost_sampler::SampledWork;
 use crate::clients::ordered::{Interruption, RemainingWork};
+use crate::clients::reserve::Affordability;
 use crate::clients::{ClientPort, Clients, LOG_TARGET, lingering};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
@@ -33,13 +34,20 @@ impl Clients {
                 self.budget.spend_handshake();
             }
             let bytes_max = self.chunk.len().min(self.dispatcher.waiting().read_bytes_max()).min(rationed_bytes);
+            let is_admitted = connection.affordability == Affordability::Admitted;
             match connection.read(&mut self.chunk[..bytes_max]) {
-                Ok(None) => return,
+                Ok(None) if is_admitted => return,
+                Ok(None) => return self.check_affordability(table, id),
                 Ok(Some(length)) => {
                     self.budget.spend(length);
+                    // A limited socket holds only a few packets, and this read lets a near client send the next ones at once.
+                    connection.readable |= rationed_bytes < usize::MAX;
                     connection.on_client_input(&self.chunk[..length]);
                 }
                 Err(error) => return self.on_read_error(table, id, &error),
+            }
+            if !is_admitted {
+                self.check_affordability(table, id);
             }
             self.advance(table, consensus, id);
             self.recount_memory(table, id);
@@ -67,6 +75,7 @@ impl Clients {
     pub fn serve_arriving(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> bool {
         let spent_before = self.budget.spent_bytes();
         let is_complete = self.continue_handshake(table, id);
+        self.check_affordability(table, id);
         self.count_cost(table, id, spent_before, SampledWork::Other);
         is_complete
     }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::lowered;
 use raftkv_interthread::events::ConnectionId;
-use raftkv_interthread::memory_shares::PublishedMemory;
+use raftkv_interthread::memory_shares::{MODERATE_BYTES, PublishedMemory};
 
 use crate::connections::ConnectionTable;
 use crate::connections::connection::OpenConnection;
@@ -18,7 +18,7 @@ use crate::memory::ledger::{CountedMemory, MemoryLedger, UNCOUNTED_BYTES};
 use crate::memory::progress::{ClientProgress, Observation};
 use crate::memory::socket_buffers::{KernelMemory, fair_limit_bytes};
 use crate::memory::upload_queue::{UploadQueue, UploadTicket};
-use crate::{AnswerKind, MemoryPressure};
+use crate::{AnswerKind, MemoryPressure, PendingInput, PortMemory, UploadClass};
 
 pub const MEMORY_SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 /// The sockets stay limited for this many sweeps after a shortage, because loads come in waves.
@@ -27,8 +27,8 @@ const CALM_SWEEPS: u32 = 30;
 const FREED_MEMORY_RETRY: Duration = Duration::from_millis(2);
 /// The loop measures a socket after it has written this much to it.
 const UNMEASURED_BYTES_MAX: u64 = 32 * 1024;
-/// An upload is slow if less than this has arrived between two sweeps.
-const FAST_UPLOAD_BYTES_MIN: u64 = 64 * 1024;
+/// An upload loses its place after this many sweeps without progress.
+const STALLED_UPLOAD_SWEEPS: u32 = 5;
 
 /// The part of a connection's state that belongs to this file.
 #[derive(Debug, Default)]
@@ -38,14 +38,35 @@ pub struct ClientMemory {
     pub counted: CountedMemory,
     pub progress: ClientProgress,
     upload: Option<UploadTicket>,
+    /// A request of the client has exceeded [`MODERATE_BYTES`].
+    has_sent_large: bool,
     /// The client has input, which the loop may not read yet.
     pub awaits_turn: bool,
     /// The client is in [`Backpressure::waiting_readers`].
-    is_waiting_reader: bool,
-    /// The socket's running totals at its last measurement, and at the last sweep.
+    pub is_waiting_reader: bool,
+    /// A call of HTTP or gRPC was denied memory since the last sweep.
+    pub has_waiting_call: bool,
+    /// The sweeps in a row at which the client has waited for memory.
+    pub wait_sweeps: u32,
+    /// The socket's running total at its last measurement.
     measured_written_bytes: u64,
-    swept_read_bytes: u64,
     pub kernel: KernelMemory,
+}
+
+impl ClientMemory {
+    /// A line announces no length. It counts as moderate if the client's earlier requests were, and while that class has memory.
+    fn upload_class(&self, pending: &PendingInput, port: &PortMemory) -> UploadClass {
+        let may_be_moderate =
+            pending.request_number > 0 && !self.has_sent_large && port.free_request_bytes(UploadClass::Moderate) > 0;
+        let missing_bytes = pending.missing_bytes.or(may_be_moderate.then_some(0));
+        let is_moderate = missing_bytes.is_some_and(|missing| pending.bytes + missing <= lowered!(MODERATE_BYTES));
+        match (is_moderate, self.progress.is_slow(pending.request_number)) {
+            (true, false) => UploadClass::Moderate,
+            (true, true) => UploadClass::SlowModerate,
+            (false, false) => UploadClass::Large,
+            (false, true) => UploadClass::SlowLarge,
+        }
+    }
 }
 
 pub(super) struct Backpressure {
@@ -53,8 +74,8 @@ pub(super) struct Backpressure {
     /// The sum of [`ClientMemory::buffered_bytes`].
     buffered_bytes: usize,
     uploads: UploadQueue,
-    /// The clients whose read waits for memory, each with the size of its answer.
-    waiting_readers: VecDeque<(ConnectionId, usize)>,
+    /// The clients whose read waits for memory, each with the size of its answer: first the moderate ones, then the large ones.
+    waiting_readers: [VecDeque<(ConnectionId, usize)>; 2],
     sweep_at: Option<Instant>,
     /// The sweeps for which the sockets still stay limited.
     limited_sweeps: u32,
@@ -69,7 +90,7 @@ impl Backpressure {
             ledger,
             buffered_bytes: 0,
             uploads: UploadQueue::default(),
-            waiting_readers: VecDeque::new(),
+            waiting_readers: Default::default(),
             sweep_at: None,
             limited_sweeps: 0,
             socket_limit_bytes: None,
@@ -82,29 +103,29 @@ impl Backpressure {
     }
 
     /// Stops counting a connection that closes, moves to another loop, or turns out to be a peer.
-    pub fn release(&mut self, id: ConnectionId, connection: &mut OpenConnection) {
+    pub fn release(&mut self, connection: &mut OpenConnection) {
         let mut memory = std::mem::take(&mut connection.memory);
         connection.shared_output = Default::default();
         self.buffered_bytes -= memory.buffered_bytes;
         self.ledger.replace(&mut memory.counted, CountedMemory::default());
-        self.end_upload(id, &mut memory);
+        self.end_upload(&mut memory);
     }
 
     // ---- counting ------------------------------------------------------------------------------------------
 
     /// Counts the present size of this connection's buffers.
     #[inline]
-    pub fn recount(&mut self, id: ConnectionId, connection: &mut OpenConnection) {
+    pub fn recount(&mut self, connection: &mut OpenConnection) {
         let bytes = connection.buffered_bytes();
         let bytes_before = std::mem::replace(&mut connection.memory.buffered_bytes, bytes);
         self.buffered_bytes = self.buffered_bytes - bytes_before + bytes;
         if bytes.max(bytes_before) > lowered!(UNCOUNTED_BYTES) || connection.memory.upload.is_some() {
-            self.recount_large(id, connection);
+            self.recount_large(connection);
         }
     }
 
     #[inline(never)]
-    fn recount_large(&mut self, id: ConnectionId, connection: &mut OpenConnection) {
+    fn recount_large(&mut self, connection: &mut OpenConnection) {
         if connection.is_peer() {
             return;
         }
@@ -117,12 +138,9 @@ impl Backpressure {
             ..memory.counted
         };
         self.ledger.replace(&mut memory.counted, counted);
-        match &mut memory.upload {
-            Some(upload) if upload.request_number != pending.request_number || pending.bytes == 0 => {
-                self.end_upload(id, memory)
-            }
-            Some(upload) => self.uploads.on_growth(id, upload, pending.incomplete_bytes),
-            None => {}
+        memory.has_sent_large |= pending.incomplete_bytes > lowered!(MODERATE_BYTES);
+        if memory.upload.is_some_and(|upload| upload.request_number != pending.request_number || pending.bytes == 0) {
+            self.end_upload(memory);
         }
     }
 
@@ -161,7 +179,7 @@ impl Backpressure {
 
     /// The most bytes that the next read from this client may take, while memory is short. `None`: the client must wait.
     ///
-    /// All reads are small then. A read can't stop at the end of a request, and the bytes after that end wait in memory.
+    /// A read is small then, unless the request has announced its rest. The bytes after the end of a request would wait in memory.
     #[cold]
     fn ration_input(&mut self, id: ConnectionId, connection: &mut OpenConnection, clients: usize) -> Option<usize> {
         let pending = connection.pending_input();
@@ -169,35 +187,38 @@ impl Backpressure {
         let small_bytes = port.small_requests_bytes(clients);
         let memory = &mut connection.memory;
         if pending.bytes < small_bytes || !holds(Guard::BufferBounded) {
-            self.end_upload(id, memory);
+            self.end_upload(memory);
             return Some(small_bytes - pending.bytes % small_bytes);
         }
-        let upload = memory.upload.get_or_insert_with(|| {
-            let mut upload = self.uploads.begin(id, pending.request_number);
-            self.uploads.on_growth(id, &mut upload, pending.incomplete_bytes);
-            upload
-        });
-        memory.awaits_turn = !self.uploads.admits(id, upload, memory.counted.request_bytes, &port);
+        let class = memory.upload_class(&pending, &port);
+        let upload = memory.upload.get_or_insert_with(|| self.uploads.begin(id, pending.request_number, class));
+        self.uploads.set_class(id, upload, class);
+        memory.awaits_turn = !self.uploads.admits(id, class, memory.counted.request_bytes, &port);
         if !memory.awaits_turn {
-            return Some(small_bytes);
+            return Some(small_bytes.max(pending.missing_bytes.unwrap_or(0).min(lowered!(MODERATE_BYTES))));
         }
+        memory.progress.on_wait();
         if let Some(client) = connection.multiplexed() {
             client.has_awaited_turn = true;
         }
         None
     }
 
-    fn end_upload(&mut self, id: ConnectionId, memory: &mut ClientMemory) {
+    fn end_upload(&mut self, memory: &mut ClientMemory) {
         memory.awaits_turn = false;
         if let Some(upload) = memory.upload.take() {
-            self.uploads.end(id, upload);
+            self.uploads.end(upload);
         }
     }
 
     // ---- sweeps --------------------------------------------------------------------------------------------
 
     fn has_waiting_clients(&self) -> bool {
-        !self.uploads.is_empty() || !self.waiting_readers.is_empty()
+        !self.uploads.is_empty() || self.has_waiting_readers()
+    }
+
+    fn has_waiting_readers(&self) -> bool {
+        self.waiting_readers.iter().any(|readers| !readers.is_empty())
     }
 
     fn is_short(&self) -> bool {
@@ -214,14 +235,7 @@ impl Backpressure {
     #[inline]
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let sweep_at = self.sweep_at?;
-        Some(if self.ledger.is_shared() && self.has_waiting_clients() { now + FREED_MEMORY_RETRY } else { sweep_at })
-    }
-
-    fn publish_socket_bytes(&mut self, published: &PublishedMemory, bytes: usize) {
-        let before = std::mem::replace(&mut self.published_socket_bytes, bytes);
-        if before != bytes {
-            published.replace_socket_bytes(before, bytes);
-        }
+        Some(if self.ledger.loops > 1 && self.has_waiting_clients() { now + FREED_MEMORY_RETRY } else { sweep_at })
     }
 
     fn sweep_client(&mut self, id: ConnectionId, connection: &mut OpenConnection) {
@@ -230,23 +244,30 @@ impl Backpressure {
         if had_content || connection.readable || !connection.writable {
             self.measure_socket(connection);
         }
-        let is_held_back = connection.has_wanted_input();
-        let observation = Observation {
+        let (pending, is_held_back) = (connection.pending_input(), connection.has_wanted_input());
+        let owes_input = pending.incomplete_bytes > 0 && connection.wants_input() && !is_held_back;
+        let has_blocked_output = connection.has_output() && !connection.writable;
+        let memory = &mut connection.memory;
+        memory.progress.observe(&Observation {
             read_bytes: connection.read_bytes,
             written_bytes: connection.output_deadline.written,
-            kernel: connection.memory.kernel,
-            has_unread_input: connection.readable,
-            owes_input: connection.pending_input().incomplete_bytes > 0 && connection.wants_input() && !is_held_back,
-            has_blocked_output: connection.has_output() && !connection.writable,
-        };
-        let memory = &mut connection.memory;
-        memory.progress.observe(&observation);
-        let arrived_bytes =
-            observation.read_bytes - std::mem::replace(&mut memory.swept_read_bytes, observation.read_bytes);
-        if let Some(upload) = memory.upload.as_mut().filter(|_| !is_held_back && arrived_bytes < FAST_UPLOAD_BYTES_MIN)
+            kernel_output_bytes: memory.kernel.output_bytes,
+            awaits_turn: memory.awaits_turn,
+            owed: owes_input.then_some((pending.request_number, pending.incomplete_bytes)),
+            has_blocked_output,
+        });
+        let is_uploading =
+            is_held_back || (owes_input && memory.progress.sweeps_without_sending < STALLED_UPLOAD_SWEEPS);
+        let class = memory.upload_class(&pending, self.ledger.port());
+        match &mut memory.upload {
+            Some(upload) if is_uploading => self.uploads.set_class(id, upload, class),
+            _ => self.end_upload(memory),
+        }
+        if memory.progress.is_slow(pending.request_number)
+            && let Some(client) = connection.multiplexed()
         {
-            self.uploads.mark_slow(id, upload);
-            memory.awaits_turn = false;
+            client.on_slow_uploads();
+            self.recount(connection);
         }
     }
 }
@@ -281,7 +302,7 @@ impl ConnectionTable {
     /// Counts the present size of this connection's buffers.
     pub fn recount_memory(&mut self, id: ConnectionId) {
         if let Some(connection) = self.slots.get_mut(id) {
-            self.backpressure.recount(id, connection);
+            self.backpressure.recount(connection);
         }
     }
 
@@ -289,7 +310,7 @@ impl ConnectionTable {
     pub fn share_output(&mut self, id: ConnectionId) {
         if let Some(connection) = self.slots.get_mut(id) {
             connection.share_output(self.backpressure.ledger.pool());
-            self.backpressure.recount(id, connection);
+            self.backpressure.recount(connection);
             self.backpressure.ledger.refresh();
         }
     }
@@ -300,17 +321,18 @@ impl ConnectionTable {
     pub fn readable_client(&mut self, id: ConnectionId) -> Option<(&mut OpenConnection, usize)> {
         let connection = self.slots.get_mut(id).filter(|connection| connection.has_wanted_input())?;
         let backpressure = &mut self.backpressure;
-        if !backpressure.ledger.port().must_uploads_take_turns() && backpressure.uploads.is_empty() {
+        if !backpressure.ledger.port().must_uploads_take_turns() {
+            connection.memory.awaits_turn = false;
             return Some((connection, usize::MAX));
         }
         let bytes_max = backpressure.ration_input(id, connection, self.counts.clients())?;
         Some((connection, bytes_max))
     }
 
-    /// The counted memory of the client whose upload is the first in line.
-    pub fn first_upload_bytes(&self) -> usize {
-        let first = self.backpressure.uploads.front(self.ledger().port()).next();
-        first.and_then(|id| self.get(id)).map_or(0, |client| client.memory.counted.request_bytes)
+    /// The most counted memory that a client with an upload holds.
+    pub fn largest_upload_bytes(&self) -> usize {
+        let clients = self.backpressure.uploads.all().filter_map(|id| self.get(id));
+        clients.map(|client| client.memory.counted.request_bytes).max().unwrap_or(0)
     }
 
     /// Lets a client wait until there is memory for an answer of `answer_bytes`.
@@ -319,7 +341,8 @@ impl ConnectionTable {
         if let Some(connection) = self.slots.get_mut(id)
             && !std::mem::replace(&mut connection.memory.is_waiting_reader, true)
         {
-            self.backpressure.waiting_readers.push_back((id, answer_bytes));
+            let is_large = answer_bytes > lowered!(MODERATE_BYTES);
+            self.backpressure.waiting_readers[usize::from(is_large)].push_back((id, answer_bytes));
         }
     }
 
@@ -344,9 +367,9 @@ impl ConnectionTable {
         if backpressure.limited_sweeps == 0 && !backpressure.ledger.holds_much() {
             // No event reports that another loop has filled the memory, and needs this loop to close its stalled clients.
             backpressure.sweep_at =
-                (backpressure.ledger.is_shared() && backpressure.ledger.has_buffers()).then_some(next);
+                (backpressure.ledger.loops > 1 && backpressure.ledger.port().used_bytes() > 0).then_some(next);
             // Without sweeps, nothing would correct the sum.
-            backpressure.publish_socket_bytes(published, 0);
+            published.socket_bytes.replace(&mut backpressure.published_socket_bytes, 0);
             return false;
         }
         backpressure.sweep_at = Some(next);
@@ -360,32 +383,41 @@ impl ConnectionTable {
                 socket_bytes += connection.memory.kernel.bytes();
             }
         }
-        backpressure.publish_socket_bytes(published, socket_bytes);
-        backpressure.waiting_readers.retain(|(id, _)| self.slots.get(*id).is_some());
-        if !backpressure.waiting_readers.is_empty() || backpressure.ledger.owes_memory() {
+        published.socket_bytes.replace(&mut backpressure.published_socket_bytes, socket_bytes);
+        for readers in &mut backpressure.waiting_readers {
+            readers.retain(|(id, _)| self.slots.get(*id).is_some());
+        }
+        if backpressure.has_waiting_readers() || backpressure.ledger.owes_memory() {
             backpressure.ledger.pool().count_wait();
         }
         true
     }
 
-    /// Puts the waiting clients for which there is memory now on the ready list.
-    pub fn resume_waiting(&mut self) {
-        let port = *self.ledger().port();
-        for id in Vec::from_iter(self.backpressure.uploads.front(&port)) {
+    /// Puts the waiting clients for which there is memory now on the ready list. The uploads behind the front of the queue get
+    /// their check only after a sweep, because they may be thousands.
+    pub fn resume_waiting(&mut self, has_swept: bool) {
+        let (port, uploads) = (*self.ledger().port(), &self.backpressure.uploads);
+        for id in if has_swept { Vec::from_iter(uploads.all()) } else { Vec::from_iter(uploads.front(&port)) } {
             if self.get(id).is_some_and(|connection| connection.memory.awaits_turn)
                 && self.readable_client(id).is_some()
             {
                 self.make_ready(id);
             }
         }
-        let mut free_bytes = port.answer_bytes_max(AnswerKind::Read).saturating_sub(port.answer_bytes);
-        while free_bytes > 0
-            && let Some((id, answer_bytes)) = self.backpressure.waiting_readers.pop_front()
-        {
-            let Some(connection) = self.slots.get_mut(id) else { continue };
-            connection.memory.is_waiting_reader = false;
-            free_bytes = free_bytes.saturating_sub(answer_bytes);
-            self.make_ready(id);
+        let mut used_bytes = port.answer_bytes;
+        let limits = [port.moderate_answer_bytes_max(AnswerKind::Read), port.answer_bytes_max(AnswerKind::Read)];
+        for (queue, bytes_max) in limits.into_iter().enumerate() {
+            while used_bytes < bytes_max
+                && let Some((id, answer_bytes)) = self.backpressure.waiting_readers[queue].pop_front()
+            {
+                let Some(connection) = self.slots.get_mut(id) else { continue };
+                connection.memory.is_waiting_reader = false;
+                if let Some(client) = connection.ordered() {
+                    client.pipeline.requests.admit_moderate_answer();
+                }
+                used_bytes += answer_bytes;
+                self.make_ready(id);
+            }
         }
     }
 }

@@ -21,6 +21,7 @@ use smallvec::SmallVec;
 
 use crate::clients::lingering::LingerState;
 use crate::clients::multiplexed::MultiplexedClient;
+use crate::clients::reserve::Affordability;
 use crate::connections::backpressure::ClientMemory;
 use crate::connections::deadlines::OutputDeadline;
 use crate::connections::transport::Transport;
@@ -51,6 +52,7 @@ pub struct OpenConnection {
     /// The estimated cost of serving the connection once. The fair queue orders the deferred clients by this cost.
     pub(super) service_cost: u64,
 
+    pub affordability: Affordability,
     pub memory: ClientMemory,
     /// The output that comes before the bytes in the role's buffer.
     pub shared_output: SharedOutput,
@@ -130,6 +132,7 @@ impl OpenConnection {
             is_deferred: false,
             service_cost: 0,
 
+            affordability: Affordability::Undecided,
             memory: ClientMemory::default(),
             shared_output: SharedOutput::default(),
             read_bytes: 0,
@@ -172,6 +175,10 @@ impl OpenConnection {
             ConnectionRole::Multiplexed(client) => client.idle_since(),
             _ => None,
         }
+    }
+
+    pub fn has_sent_bytes(&self) -> bool {
+        self.read_bytes > 0
     }
 
     /// Whether the connection counts towards the limit on clients' connections.

@@ -72,7 +72,7 @@ impl ConnectionTable {
     pub fn update_memory_and_deadline(&mut self, id: ConnectionId) {
         if let Some(connection) = self.slots.get_mut(id) {
             self.backpressure.after_write(connection);
-            self.backpressure.recount(id, connection);
+            self.backpressure.recount(connection);
             connection.note_progress(self.now, &self.limits);
             if connection.may_need_check() {
                 self.schedule_check(id);
@@ -140,7 +140,8 @@ impl OpenConnection {
         };
         let output_deadline = &mut self.output_deadline;
         let drained = output_deadline.due.is_none_or(|(target, _)| output_deadline.written >= target);
-        if output_bytes == 0 || !holds(Guard::SlowReaderClosed) {
+        // A client that sends its whole pipeline first can't read during that wait either.
+        if output_bytes == 0 || self.memory.awaits_turn || !holds(Guard::SlowReaderClosed) {
             output_deadline.due = None;
         } else if drained {
             let unsent_bytes = self.shared_output.len() + output_bytes;

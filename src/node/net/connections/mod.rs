@@ -34,6 +34,7 @@ use raftkv_metrics::NetCounters;
 
 use crate::NetLimits;
 use crate::clients::lingering::LingerState;
+use crate::clients::reserve::Affordability;
 use crate::connections::backpressure::Backpressure;
 use crate::connections::connection::{ConnectionRole, OpenConnection, PeerInput};
 use crate::connections::pauses::pause_in;
@@ -134,6 +135,11 @@ impl ConnectionTable {
         self.slots.get_mut(id)
     }
 
+    /// The clients of all loops of the port.
+    pub fn clients(&self) -> usize {
+        self.counts.clients()
+    }
+
     pub fn ids(&self) -> Vec<ConnectionId> {
         self.slots.ids()
     }
@@ -181,7 +187,7 @@ impl ConnectionTable {
     fn remove(&mut self, id: ConnectionId) -> Option<OpenConnection> {
         let mut connection = self.slots.remove(id)?;
         self.counters.open.fetch_sub(1, Ordering::Relaxed);
-        self.backpressure.release(id, &mut connection);
+        self.backpressure.release(&mut connection);
         Some(connection)
     }
 
@@ -230,10 +236,11 @@ impl ConnectionTable {
     /// longer counts against the limit for clients.
     pub fn make_peer(&mut self, id: ConnectionId, peer: PeerInput) {
         let Some(connection) = self.slots.get_mut(id) else { return };
-        self.backpressure.release(id, connection);
+        self.backpressure.release(connection);
         connection.transport.socket.limit_buffers(None);
         connection.role = ConnectionRole::Peer(peer);
         connection.reserve_deadline = None;
+        connection.affordability = Affordability::Admitted;
         self.counts.remove_client();
     }
 

@@ -8,6 +8,7 @@
 //! A multiplexed connection carries independent *calls*, and each call can make several requests. In this file, *lease*
 //! means the leader lease. While this lease is valid, the loop may answer reads without consensus.
 
+use std::cell::Cell;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
@@ -37,6 +38,8 @@ pub struct PortState {
     pub paused: Duration,
     /// The port requires a certificate, and this client has shown none.
     pub lacks_certificate: bool,
+    /// The node can't afford this connection. Only probes and an operator's requests may run.
+    pub lacks_memory: bool,
     pub memory: PortMemory,
     /// The port is short of memory, or was so in the last few seconds.
     pub was_recently_short: bool,
@@ -79,6 +82,8 @@ pub struct RequestContext<'a> {
     /// The protocol sets this flag when it has received a token. The loop then logs a warning if the connection lacks
     /// TLS.
     pub has_seen_secret: bool,
+    /// A call must wait for memory.
+    pub has_waiting_call: Cell<bool>,
     /// A large answer that the loop has read under the lease. The loop measures how long the client takes to receive
     /// this answer.
     pub(crate) unread: Option<Box<UnreadAnswer>>,
@@ -107,6 +112,7 @@ impl<'a> RequestContext<'a> {
         RequestContext {
             port,
             has_seen_secret: false,
+            has_waiting_call: Cell::new(false),
             unread: None,
             caller: None,
             writes: StepWrites::default(),
@@ -236,6 +242,7 @@ impl<'a> RequestContext<'a> {
         let has_memory = bytes <= self.port.memory.admitted_bytes(kind);
         if !has_memory {
             self.output_pool().count_wait();
+            self.has_waiting_call.set(true);
         }
         has_memory
     }

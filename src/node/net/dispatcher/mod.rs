@@ -211,6 +211,10 @@ impl Dispatcher {
         self.admission.pipelined_answers_bytes_max = memory.budget_bytes / 4;
     }
 
+    pub fn set_borrowed_memory(&mut self, memory: &PortMemory) {
+        self.waiting.borrowed_bytes = memory.request_loan_bytes.min(memory.request_bytes);
+    }
+
     /// See [`Admission::set_memory_pressure`].
     #[inline]
     pub fn set_memory_pressure(&mut self, pressure: MemoryPressure) {

@@ -168,6 +168,8 @@ impl Default for WaitingLimits {
 #[derive(Default)]
 pub struct WaitingRequests {
     limits: WaitingLimits,
+    /// The part of the port's loan that requests take. The node has read these requests, so it must also let them wait.
+    pub(super) borrowed_bytes: usize,
     count: usize,
     bytes: usize,
     weight: usize,
@@ -269,12 +271,14 @@ impl WaitingRequests {
     /// number of clean-ups is bounded.
     pub(super) fn accepts(&self, queued: &QueuedCall) -> bool {
         let (_, tag) = queued.call.address;
-        self.bytes < self.limits.calls_bytes || tag.part == CLEAN_UP_PART || self.fits_reserve(queued)
+        self.bytes < self.limits.calls_bytes + self.borrowed_bytes
+            || tag.part == CLEAN_UP_PART
+            || self.fits_reserve(queued)
     }
 
     fn fits_reserve(&self, queued: &QueuedCall) -> bool {
         queued.is_small()
-            && self.bytes < self.limits.calls_bytes + RESERVE_BYTES
+            && self.bytes < self.limits.calls_bytes + self.borrowed_bytes + RESERVE_BYTES
             && self
                 .small_call_bytes
                 .get(&queued.call.requester)

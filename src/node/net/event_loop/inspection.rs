@@ -12,7 +12,7 @@ use raftkv_interthread::events::{ConnectionId, LoopId, ReplyAddress};
 use raftkv_wire::HelloReply;
 
 use crate::connections::connection::{ConnectionRole, OpenConnection};
-use crate::{Dispatcher, Net, PendingRequest};
+use crate::{Dispatcher, EvictionCause, Net, PendingRequest};
 
 /// A step within a turn.
 pub enum LoopStep<'a> {
@@ -34,6 +34,8 @@ pub enum LoopStep<'a> {
     ReadInRound,
     /// A connection has closed while its requests were in the fair queue.
     ClosedWhileWaiting,
+    /// The loop ends this client, or its stalled uploads, to free their memory.
+    Evicted(SocketAddr, EvictionCause),
     /// Consensus has sent a new list of members.
     MembersSet,
     /// The node has chosen to close its working link to this peer, at this address.
@@ -94,6 +96,11 @@ impl Net {
                 _ => 0,
             },
         })
+    }
+
+    /// The buffers of this loop's connections, without the shared output.
+    pub fn buffered_bytes(&self) -> usize {
+        self.table.buffered_bytes()
     }
 
     /// The longest queue for a peer.

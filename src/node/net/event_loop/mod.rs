@@ -207,7 +207,7 @@ impl Net {
             self.clients.set_memory_shares(&mut self.table, shares);
         }
         if self.group.is_some() {
-            self.exchange_budget_claims();
+            self.refresh_port_memory();
             self.maybe_search_idle_again();
         }
         if turns.is_multiple_of(TURNS_PER_SAMPLE) && self.saturation.is_due(now) && self.serves_clients() {
@@ -237,7 +237,7 @@ impl Net {
             self.listeners.retry_now();
         }
         if has_closed || self.group.is_some() {
-            self.exchange_budget_claims();
+            self.refresh_port_memory();
         }
         self.peers.credit().resume_waiting(&mut self.table);
         self.clients.end_turn(&mut self.table);
@@ -251,7 +251,7 @@ impl Net {
     /// Publishes how much this loop has reserved of the port's budgets for buffers and requests. Also reads the
     /// reservations of the port's other loops.
     #[inline(never)]
-    fn exchange_budget_claims(&mut self) {
+    fn refresh_port_memory(&mut self) {
         self.table.ledger_mut().refresh();
         self.clients.update_memory_pressure(&self.table);
     }

@@ -22,7 +22,6 @@ use crate::event_loop::group::{GroupMember, LoopGroup};
 use crate::event_loop::listener::{Listener, Listeners};
 use crate::event_loop::saturation::Saturation;
 use crate::listening::{ConnectionPool, ListenerSettings, ListeningSocket};
-use crate::memory::ledger::SharedLedger;
 use crate::network::{Acceptor, Network, SystemNetwork};
 use crate::peers::Peers;
 use crate::port::{PortHandles, PortKind};
@@ -168,10 +167,11 @@ impl Net {
         self.port.counts.set_acceptor(self.mailbox.clone());
         let members: Arc<[GroupMember]> = members.into();
         let requests = BudgetShare::new(self.port.limits.requests_max, members.len());
-        let buffers = SharedLedger::new(self.table.ledger().port().budget_bytes, members.len());
+        self.table.ledger_mut().loops = members.len();
+        let ledger = self.table.ledger().clone();
         for (own_index, net) in [self].into_iter().chain(further.iter_mut().map(|(net, _)| net)).enumerate() {
             net.group = Some(Box::new(LoopGroup::new(Arc::clone(&members), own_index, &net.port.shared)));
-            net.table.ledger_mut().join_group(buffers.clone());
+            *net.table.ledger_mut() = ledger.clone();
             net.clients.join_group(requests.clone());
         }
         Ok(further)

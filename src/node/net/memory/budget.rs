@@ -1,45 +1,44 @@
 //! The *budget* is the memory for the buffers of one port. This file divides it between requests and answers, and decides
 //! whether further large work may begin. Pure.
 //!
-//! | these take | of the budget | consequence |
+//! | these take | of the assured budget, beyond their loan | consequence |
 //! |---|---|---|
 //! | requests | 1/4 | large requests take turns |
-//! | | 3/8 | HTTP/2 resets stalled uploads |
-//! | | 1/2 | only one large request arrives at a time |
-//! | | 5/8 | that request waits too, while consensus has a backlog |
-//! | | 3/4 | moderate requests of HTTP/2 wait too |
+//! | | 1/2 to 3/4 | only one request of an [`UploadClass`] arrives at a time, and none while consensus has a backlog |
 //! | | all | the HTTP port refuses new watches. Each connection keeps only its oldest waiting upload |
-//! | | 5/4 | no large request arrives, except in HTTP/2, and the largest clients are closed |
+//! | | 5/4 | of the large requests, only the largest goes on. If none can, the largest clients are closed |
 //! | answers | 3/8 | large answers to reads wait |
-//! | | 5/8 | large pages of watches and moderate answers wait too, so reads can't starve watchers |
-//! | | 7/8 | moderate pages wait too |
+//! | | 5/8 | large pages of watches wait too, so reads can't starve watchers |
+//! | | 3/4, 7/8 | moderate answers to reads wait too, and then moderate pages |
 //!
 //! Work that has begun may exceed its limit. So a request or an answer of the largest size completes under any budget.
-//!
-//! The budget has an *assured* part, and borrows the rest from the node's spare memory.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
 use raftkv_base::limits::{BUFFERED_BYTES_MAX, CONNECTION_BUFFERED_BYTES_MAX, SMALL_CLIENT_BYTES};
 use raftkv_base::lowered;
-use raftkv_interthread::memory_shares::{MODERATE_ANSWER_BYTES, MemoryShares, SMALL_ANSWER_BYTES};
+use raftkv_interthread::memory_shares::{MODERATE_BYTES, MemoryShares, SMALL_ANSWER_BYTES};
 
 use crate::MemoryPressure;
 
 /// A client may always have this many bytes of requests in the node.
 const SMALL_REQUESTS_BYTES_MIN: usize = 8 * 1024;
 
-/// Whether the budget of a port follows the node's memory.
+/// Whether a port's budget, or its limit on connections, follows the node's memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BudgetSizing {
-    /// The budget is the port's share of the memory, but at most [`crate::NetLimits::buffered_bytes_max`].
+    /// The budget is the port's share of the memory, but at most [`crate::NetLimits::buffered_bytes_max`]. Loans add to it.
     #[default]
     WithinShare,
-    /// The operator has named the budget.
+    /// The operator has named the limit.
     Fixed,
 }
 
 impl BudgetSizing {
+    pub fn of_option<T>(named: Option<T>) -> BudgetSizing {
+        named.map_or(BudgetSizing::WithinShare, |_| BudgetSizing::Fixed)
+    }
+
     pub fn budget_bytes(self, bytes_max: usize, shares: MemoryShares) -> usize {
         match self {
             BudgetSizing::WithinShare => bytes_max.min(shares.port_buffers_bytes()),
@@ -55,12 +54,26 @@ pub enum AnswerKind {
     WatchPage,
 }
 
+/// The kinds of uploads. Each kind leaves memory for the earlier ones, so a quick client never waits for a slow one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum UploadClass {
+    /// The client has announced at most [`MODERATE_BYTES`].
+    Moderate,
+    SlowModerate,
+    Large,
+    SlowLarge,
+}
+
 /// The budget of a port, and its present use by all loops.
 #[derive(Clone, Copy, Debug)]
 pub struct PortMemory {
+    /// The sizes of windows and queues follow this amount, which grows with the node's spare memory.
     pub budget_bytes: usize,
-    /// The part of the budget that is not borrowed.
+    /// The part of the budget that the port has even with a full store.
     pub assured_bytes: usize,
+    /// The spare memory that raises all limits of the requests, and of the answers.
+    pub request_loan_bytes: usize,
+    pub answer_loan_bytes: usize,
     /// Incomplete and unanswered requests, and the state of the protocols.
     pub request_bytes: usize,
     /// The answers that no socket has taken yet.
@@ -77,7 +90,20 @@ impl Default for PortMemory {
 
 impl PortMemory {
     pub fn unused(budget_bytes: usize) -> PortMemory {
-        PortMemory { budget_bytes, assured_bytes: budget_bytes, request_bytes: 0, answer_bytes: 0, backlog_bytes: 0 }
+        PortMemory {
+            budget_bytes,
+            assured_bytes: budget_bytes,
+            request_loan_bytes: 0,
+            answer_loan_bytes: 0,
+            request_bytes: 0,
+            answer_bytes: 0,
+            backlog_bytes: 0,
+        }
+    }
+
+    #[inline]
+    pub fn used_bytes(&self) -> usize {
+        self.request_bytes + self.answer_bytes
     }
 
     /// Whether any large work may have to wait.
@@ -89,8 +115,21 @@ impl PortMemory {
     // ---- requests ------------------------------------------------------------------------------------------
 
     #[inline]
+    fn request_limit(&self, eighths: usize) -> usize {
+        (self.assured_bytes / 8).saturating_mul(eighths).saturating_add(self.request_loan_bytes)
+    }
+
+    fn upload_limit(&self, class: UploadClass) -> usize {
+        self.request_limit(match class {
+            UploadClass::Moderate => 6,
+            UploadClass::SlowModerate | UploadClass::Large => 5,
+            UploadClass::SlowLarge => 4,
+        })
+    }
+
+    #[inline]
     pub fn must_uploads_take_turns(&self) -> bool {
-        self.request_bytes >= self.budget_bytes / 4
+        self.request_bytes >= self.assured_bytes / 4 + self.request_loan_bytes
     }
 
     /// The requests that each of so many clients may have in the node without waiting for its turn.
@@ -98,57 +137,42 @@ impl PortMemory {
         (self.budget_bytes / 8 / clients.max(1)).clamp(lowered!(SMALL_REQUESTS_BYTES_MIN), SMALL_CLIENT_BYTES)
     }
 
-    pub fn must_stalled_uploads_end(&self) -> bool {
-        self.request_bytes >= self.budget_bytes / 8 * 3
-    }
-
-    pub fn admits_moderate_uploads(&self) -> bool {
-        self.request_bytes < self.budget_bytes / 4 * 3
-    }
-
     pub fn are_requests_full(&self) -> bool {
-        self.request_bytes >= self.budget_bytes
+        self.request_bytes >= self.request_limit(8)
     }
 
-    /// The memory for further large requests beside the first one.
-    pub fn free_request_bytes(&self) -> usize {
-        (self.budget_bytes / 2).saturating_sub(self.request_bytes)
+    /// The memory for further uploads of this class, beside the first one.
+    pub fn free_request_bytes(&self, class: UploadClass) -> usize {
+        self.upload_limit(class).saturating_sub(self.request_bytes)
     }
 
-    /// Whether the requests of the other clients leave memory for one large request, of which `own_bytes` have arrived.
-    pub fn has_spare_request_memory(&self, own_bytes: usize) -> bool {
-        self.request_bytes.saturating_sub(own_bytes) < self.budget_bytes / 8 * 5
+    /// Whether the first upload of a class may go on, of which `own_bytes` have arrived. Incomplete requests could fill the memory,
+    /// and wait for each other for ever. So this upload may exceed the limit, unless the end of a backlog will free memory anyway.
+    pub fn admits_first_upload(&self, class: UploadClass, own_bytes: usize) -> bool {
+        self.request_bytes.saturating_sub(own_bytes) < self.upload_limit(class)
+            || self.backlog_bytes < self.budget_bytes / 8
     }
 
-    /// Whether the first large request in line may go on. Incomplete requests could fill the memory, and wait for each other
-    /// for ever. So this request may exceed the limit, unless the end of a backlog will free memory anyway.
-    pub fn admits_first_upload(&self, own_bytes: usize) -> bool {
-        self.has_spare_request_memory(own_bytes) || (!self.has_backlog() && !self.are_requests_exhausted(own_bytes))
-    }
-
-    /// Like [`PortMemory::admits_first_upload`], for a request of HTTP/2 while no other one arrives. Its length is bounded, and
-    /// only its completion frees the memory of the waiting streams.
-    pub fn admits_only_upload(&self) -> bool {
-        self.has_spare_request_memory(0) || !self.has_backlog()
-    }
-
-    fn has_backlog(&self) -> bool {
-        self.backlog_bytes >= self.budget_bytes / 8
-    }
-
-    /// Whether the requests, apart from `exempt_bytes`, are so far beyond their limit that not even the first upload goes on.
+    /// Whether the requests, apart from `exempt_bytes`, are so far beyond their limit that not even the first uploads go on.
     pub fn are_requests_exhausted(&self, exempt_bytes: usize) -> bool {
-        self.request_bytes.saturating_sub(exempt_bytes) >= self.budget_bytes.saturating_add(self.budget_bytes / 4)
+        self.request_bytes.saturating_sub(exempt_bytes) >= self.request_limit(10)
     }
 
     // ---- answers -------------------------------------------------------------------------------------------
 
     #[inline]
+    fn answer_limit(&self, eighths: usize) -> usize {
+        self.assured_bytes / 8 * eighths + self.answer_loan_bytes
+    }
+
+    #[inline]
     pub fn answer_bytes_max(&self, kind: AnswerKind) -> usize {
-        match kind {
-            AnswerKind::Read => self.budget_bytes / 8 * 3,
-            AnswerKind::WatchPage => self.budget_bytes / 8 * 5,
-        }
+        self.answer_limit(if kind == AnswerKind::Read { 3 } else { 5 })
+    }
+
+    /// The limit for answers of up to [`MODERATE_BYTES`].
+    pub fn moderate_answer_bytes_max(&self, kind: AnswerKind) -> usize {
+        self.answer_limit(if kind == AnswerKind::Read { 6 } else { 7 })
     }
 
     /// Whether a further large answer may begin.
@@ -160,14 +184,10 @@ impl PortMemory {
     /// The size of the largest answer of this kind that may begin now.
     #[inline]
     pub fn admitted_bytes(&self, kind: AnswerKind) -> usize {
-        let moderate_end_bytes = || match kind {
-            AnswerKind::Read => self.answer_bytes_max(AnswerKind::WatchPage),
-            AnswerKind::WatchPage => self.budget_bytes / 8 * 7,
-        };
         if self.has_memory_for(kind) {
             usize::MAX
-        } else if self.answer_bytes < moderate_end_bytes() {
-            lowered!(MODERATE_ANSWER_BYTES)
+        } else if self.answer_bytes < self.moderate_answer_bytes_max(kind) {
+            lowered!(MODERATE_BYTES)
         } else {
             lowered!(SMALL_ANSWER_BYTES)
         }
@@ -185,7 +205,7 @@ impl PortMemory {
         let margin_bytes = || self.budget_bytes.min(CONNECTION_BUFFERED_BYTES_MAX).max(self.budget_bytes / 8 * 3);
         if self.has_memory_for(AnswerKind::Read) {
             MemoryPressure::Low
-        } else if self.answer_bytes < self.budget_bytes / 2 + margin_bytes() {
+        } else if self.answer_bytes < self.answer_limit(4) + margin_bytes() {
             MemoryPressure::High
         } else {
             MemoryPressure::Critical
@@ -195,7 +215,8 @@ impl PortMemory {
     /// Whether backpressure has failed. In HTTP/2, one client can open thousands of small calls, of which none waits.
     #[inline]
     pub fn is_overdrawn(&self) -> bool {
-        self.request_bytes + self.answer_bytes > self.budget_bytes.saturating_add(CONNECTION_BUFFERED_BYTES_MAX)
+        let extra_bytes = self.answer_loan_bytes + CONNECTION_BUFFERED_BYTES_MAX;
+        self.used_bytes() > self.request_limit(10).saturating_add(extra_bytes)
     }
 }
 
@@ -206,11 +227,11 @@ mod tests {
     #[test]
     fn large_answers_leave_memory_for_moderate_ones_and_reads_leave_it_for_watchers() {
         let admitted = |kind| {
-            [2, 3, 5, 7].map(|eighths| {
+            [2, 3, 6, 7].map(|eighths| {
                 PortMemory { answer_bytes: eighths << 20, ..PortMemory::unused(8 << 20) }.admitted_bytes(kind)
             })
         };
-        let [any, moderate, small] = [usize::MAX, MODERATE_ANSWER_BYTES, SMALL_ANSWER_BYTES];
+        let [any, moderate, small] = [usize::MAX, MODERATE_BYTES, SMALL_ANSWER_BYTES];
         assert_eq!(admitted(AnswerKind::Read), [any, moderate, small, small]);
         assert_eq!(admitted(AnswerKind::WatchPage), [any, any, moderate, small]);
     }

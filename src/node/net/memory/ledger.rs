@@ -1,44 +1,38 @@
-//! Adds up the memory of the connections of one event loop, and exchanges the sums with the port's other loops.
+//! Adds up the memory of the connections of a port, and derives its limits from the node's memory. Each loop has its own view.
 
-use raftkv_interthread::memory_shares::MemoryShares;
+use std::sync::Arc;
 
-use crate::{BudgetShare, BudgetSizing, OutputPool, PortMemory};
+use raftkv_interthread::memory_shares::{MemoryShares, SharedSum};
+
+use crate::{BudgetSizing, OutputPool, PortMemory};
 
 /// The budget does not count this much of each connection's requests, and of its answers. The limit on connections bounds that
 /// memory. Otherwise thousands of idle clients would leave no budget for any large request.
 pub const UNCOUNTED_BYTES: usize = 16 * 1024;
+/// A port that is short of memory measures the node's use again after this growth.
+const UNMEASURED_GROWTH_BYTES: usize = 256 * 1024;
 
-/// The memory of one connection that counts against the limits of its port, or a sum of such amounts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CountedMemory {
-    pub request_bytes: usize,
-    pub answer_bytes: usize,
-    pub socket_bytes: usize,
+/// The memory of one connection that counts against the limits of its port, or the sums of all its connections.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CountedMemory<Bytes = usize> {
+    pub request_bytes: Bytes,
+    pub answer_bytes: Bytes,
+    pub socket_bytes: Bytes,
 }
 
-/// One loop's access to the sums of the other loops. Each loop of a port gets a clone.
+/// A clone is the view of a further loop.
 #[derive(Clone)]
-pub struct SharedLedger {
-    loops: usize,
-    requests: BudgetShare,
-    answers: BudgetShare,
-    sockets: BudgetShare,
-}
-
-impl SharedLedger {
-    pub fn new(budget_bytes: usize, loops: usize) -> SharedLedger {
-        let share = || BudgetShare::new(budget_bytes, loops);
-        SharedLedger { loops, requests: share(), answers: share(), sockets: share() }
-    }
-}
-
 pub struct MemoryLedger {
     sizing: BudgetSizing,
     budget_bytes_max: usize,
     shares: MemoryShares,
-    own: CountedMemory,
-    /// `None` if the port has only this loop.
-    shared: Option<SharedLedger>,
+    /// The loans for requests and for answers that `shares` allow. The port may still hold more.
+    granted_bytes: (usize, usize),
+    /// The least use of the port since `shares` were measured.
+    least_used_bytes: usize,
+    /// The number of the port's loops.
+    pub loops: usize,
+    sums: Arc<CountedMemory<SharedSum>>,
     pool: OutputPool,
     /// The totals of all loops, as of the last [`MemoryLedger::refresh`].
     port: PortMemory,
@@ -51,20 +45,14 @@ impl MemoryLedger {
             sizing,
             budget_bytes_max,
             shares: MemoryShares::of(None),
-            own: CountedMemory::default(),
-            shared: None,
+            granted_bytes: (0, 0),
+            least_used_bytes: 0,
+            loops: 1,
+            sums: Arc::default(),
             pool,
             port: PortMemory::unused(budget_bytes_max),
             port_socket_bytes: 0,
         }
-    }
-
-    pub fn join_group(&mut self, shared: SharedLedger) {
-        self.shared = Some(shared);
-    }
-
-    pub fn is_shared(&self) -> bool {
-        self.shared.is_some()
     }
 
     #[inline]
@@ -75,17 +63,28 @@ impl MemoryLedger {
     pub fn set_shares(&mut self, shares: MemoryShares) {
         self.shares = shares;
         self.port.assured_bytes = self.sizing.budget_bytes(self.budget_bytes_max, shares.assured());
+        self.port.budget_bytes = self.sizing.budget_bytes(self.budget_bytes_max, shares);
+        let PortMemory { assured_bytes, request_bytes, answer_bytes, backlog_bytes, .. } = self.port;
+        let loan_bytes = |used_bytes: usize| match self.sizing {
+            BudgetSizing::WithinShare => shares.loan_bytes(used_bytes.saturating_sub(assured_bytes / 4)),
+            BudgetSizing::Fixed => 0,
+        };
+        // A backlog waits for consensus, and would only grow with a larger loan.
+        self.granted_bytes = (loan_bytes(request_bytes.saturating_sub(backlog_bytes)), loan_bytes(answer_bytes));
+        self.least_used_bytes = self.port.used_bytes();
         self.refresh();
     }
 
-    /// The budget that the port has by the present shares.
-    fn share_bytes(&self) -> usize {
-        self.sizing.budget_bytes(self.budget_bytes_max, self.shares)
+    /// Whether clients would wait, although a new measurement of the node's memory may raise the loans.
+    pub fn needs_measurement(&mut self) -> bool {
+        let used_bytes = self.port.used_bytes();
+        self.least_used_bytes = self.least_used_bytes.min(used_bytes);
+        self.port.is_short() && used_bytes >= self.least_used_bytes + UNMEASURED_GROWTH_BYTES
     }
 
-    /// Whether the clients still hold memory that the port has borrowed, and that the node needs back.
+    /// Whether the answers still hold a loan that the node needs back.
     pub fn owes_memory(&self) -> bool {
-        self.port.budget_bytes > self.share_bytes()
+        self.port.answer_loan_bytes > self.granted_bytes.1
     }
 
     pub fn set_backlog(&mut self, bytes: usize) {
@@ -102,32 +101,18 @@ impl MemoryLedger {
         &self.pool
     }
 
-    pub fn loops(&self) -> usize {
-        self.shared.as_ref().map_or(1, |shared| shared.loops)
-    }
-
     /// Whether the port has any counted memory.
     #[inline]
     pub fn is_in_use(&self) -> bool {
-        self.port.request_bytes > 0 || self.port.answer_bytes > 0 || self.holds_much()
+        self.port.used_bytes() > 0 || self.holds_much()
     }
 
     /// Whether the port needs sweeps although its memory is not short. Only a sweep notices that a socket has drained, or that
-    /// the spare memory is gone while the clients are silent.
+    /// the spare memory is gone while the clients are silent. The sweeps must also find the slow uploads before a shortage begins.
     #[inline]
     pub fn holds_much(&self) -> bool {
-        self.port.request_bytes + self.port.answer_bytes >= self.port.assured_bytes / 4
+        self.port.request_bytes + self.port.answer_bytes / 4 >= self.port.assured_bytes / 16
             || self.port_socket_bytes >= self.shares.assured().port_sockets_bytes() / 4
-    }
-
-    /// Whether a connection of this loop may have counted buffers.
-    pub fn has_buffers(&self) -> bool {
-        self.own.request_bytes > 0 || self.own.answer_bytes > 0 || self.pool.bytes() > 0
-    }
-
-    /// Whether this loop holds more than an equal part of the buffers of all loops.
-    pub fn exceeds_own_part(&self) -> bool {
-        self.own.request_bytes + self.own.answer_bytes > self.port.budget_bytes / self.loops()
     }
 
     /// Whether the sockets hold so much that the node must limit their buffers.
@@ -141,27 +126,23 @@ impl MemoryLedger {
 
     /// Changes the `counted` memory of one connection to `new`.
     pub fn replace(&mut self, counted: &mut CountedMemory, new: CountedMemory) {
-        self.own.request_bytes = self.own.request_bytes - counted.request_bytes + new.request_bytes;
-        self.own.answer_bytes = self.own.answer_bytes - counted.answer_bytes + new.answer_bytes;
-        self.own.socket_bytes = self.own.socket_bytes - counted.socket_bytes + new.socket_bytes;
-        *counted = new;
+        self.sums.request_bytes.replace(&mut counted.request_bytes, new.request_bytes);
+        self.sums.answer_bytes.replace(&mut counted.answer_bytes, new.answer_bytes);
+        self.sums.socket_bytes.replace(&mut counted.socket_bytes, new.socket_bytes);
         self.refresh();
     }
 
-    /// Publishes this loop's sums, and computes the totals of the port.
+    /// Reads the totals of the port, which other loops change too.
     pub fn refresh(&mut self) {
-        let mut total = self.own;
-        if let Some(shared) = &mut self.shared {
-            total.request_bytes += shared.requests.exchange_claims(self.own.request_bytes);
-            total.answer_bytes += shared.answers.exchange_claims(self.own.answer_bytes);
-            total.socket_bytes += shared.sockets.exchange_claims(self.own.socket_bytes);
-        }
-        self.port.request_bytes = total.request_bytes;
-        self.port.answer_bytes = total.answer_bytes + self.pool.bytes();
-        self.port_socket_bytes = total.socket_bytes;
-        // The budget falls only as fast as its use. Otherwise the port would close clients for work that it has admitted.
-        let used_bytes = self.port.request_bytes + self.port.answer_bytes;
-        self.port.budget_bytes = self.port.budget_bytes.min(used_bytes).max(self.share_bytes());
+        self.port.request_bytes = self.sums.request_bytes.get();
+        self.port.answer_bytes = self.sums.answer_bytes.get() + self.pool.bytes();
+        self.port_socket_bytes = self.sums.socket_bytes.get();
+        // A loan falls only as fast as its use. Otherwise the port would close clients for work that it has admitted.
+        let port = &mut self.port;
+        let needed_bytes = |used_bytes: usize, eighths| used_bytes.saturating_sub(port.assured_bytes / 8 * eighths);
+        let (of_requests, of_answers) = (needed_bytes(port.request_bytes, 5), needed_bytes(port.answer_bytes, 4));
+        port.request_loan_bytes = port.request_loan_bytes.min(of_requests).max(self.granted_bytes.0);
+        port.answer_loan_bytes = port.answer_loan_bytes.min(of_answers).max(self.granted_bytes.1);
     }
 }
 
@@ -171,24 +152,33 @@ mod tests {
 
     const MIB: usize = 1024 * 1024;
 
+    /// Adds clients of 1 MiB until one would have to wait. Returns the memory of the node then.
+    fn borrow_all(ledger: &mut MemoryLedger, counted: &mut CountedMemory, other_mib: usize) -> usize {
+        let shares = |bytes: usize| MemoryShares::of(Some(256 << 20)).beside((other_mib * MIB + bytes) as u64);
+        ledger.set_shares(shares(0));
+        while !ledger.port().is_short() {
+            ledger.replace(counted, CountedMemory { request_bytes: counted.request_bytes + MIB, ..*counted });
+            if ledger.needs_measurement() {
+                ledger.set_shares(shares(counted.request_bytes));
+            }
+        }
+        other_mib + counted.request_bytes / MIB
+    }
+
     #[test]
-    fn a_port_borrows_the_spare_memory_and_returns_it_as_its_clients_free_it() {
-        let beside = |used_mib: u64| MemoryShares::of(Some(256 << 20)).beside(used_mib << 20);
+    fn a_port_borrows_up_to_the_safety_margin_and_returns_the_loan_as_its_clients_free_it() {
         let mut ledger = MemoryLedger::new(BudgetSizing::WithinShare, 128 * MIB, OutputPool::default());
-        ledger.set_shares(beside(30));
-        assert_eq!([ledger.port().assured_bytes / MIB, ledger.port().budget_bytes / MIB], [16, 57]);
         let mut counted = CountedMemory::default();
-        ledger.replace(&mut counted, CountedMemory { request_bytes: 25 * MIB, ..CountedMemory::default() });
-        ledger.set_shares(beside(200));
-        assert!(ledger.owes_memory() && !ledger.port().are_requests_exhausted(0));
+        assert_eq!(borrow_all(&mut ledger, &mut counted, 130), 180);
+        ledger.set_shares(ledger.shares().beside(250 << 20));
+        assert!(ledger.port().is_short() && !ledger.port().are_requests_full());
         ledger.replace(&mut counted, CountedMemory::default());
-        assert!(!ledger.owes_memory() && ledger.port().budget_bytes == 16 * MIB);
+        assert_eq!(ledger.port().request_loan_bytes, 0);
     }
 
     #[test]
     fn a_budget_that_the_operator_has_named_borrows_nothing() {
         let mut ledger = MemoryLedger::new(BudgetSizing::Fixed, 48 * MIB, OutputPool::default());
-        ledger.set_shares(MemoryShares::of(Some(1 << 30)).beside(0));
-        assert_eq!(ledger.port().budget_bytes, 48 * MIB);
+        assert_eq!(borrow_all(&mut ledger, &mut CountedMemory::default(), 0), 48 / 4);
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the clients that have stopped sending their request, or reading their answers. Pure.
+//! Finds the clients that send slowly, and those that have stopped sending their request or reading their answers. Pure.
 //!
 //! The event loop observes each client once in each *sweep*. Time is counted in sweeps, so a pause of the process counts against
 //! no client.
@@ -7,11 +7,12 @@
 
 use std::time::Duration;
 
-use super::socket_buffers::KernelMemory;
 use crate::{AnswerKind, PortMemory};
 
 /// Less input is no progress. Otherwise a client could keep the memory of its incomplete request with single bytes.
-pub const PROGRESS_BYTES_MIN: u64 = 8 * 1024;
+const PROGRESS_BYTES_MIN: usize = 8 * 1024;
+/// An upload is slow if less than this has arrived between two sweeps.
+const QUICK_UPLOAD_BYTES_MIN: usize = 64 * 1024;
 /// A client that reads again after such a pause is slow, and not stalled.
 const SLOW_READER_PAUSE_MIN: Duration = Duration::from_millis(800);
 
@@ -52,7 +53,7 @@ impl StalledClient {
 /// The time for which a client has left its output unread. The owner calls one of the two `on_` methods in each sweep.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadSilence {
-    sweeps: u32,
+    pub sweeps: u32,
     /// The longest silence after which the client has read again.
     pause_sweeps_max: u32,
 }
@@ -65,10 +66,6 @@ impl ReadSilence {
 
     pub fn on_silence(&mut self) {
         self.sweeps += 1;
-    }
-
-    pub fn sweeps(self) -> u32 {
-        self.sweeps
     }
 
     /// Whether this `reader` has stopped. The first sweep may come right after the last progress, and does not count.
@@ -86,79 +83,69 @@ pub struct Observation {
     pub read_bytes: u64,
     pub written_bytes: u64,
     /// The kernel's output falls as the client reads, long before the socket takes more.
-    pub kernel: KernelMemory,
-    /// The node leaves input in the socket.
-    pub has_unread_input: bool,
-    /// The node waits for the rest of a request.
-    pub owes_input: bool,
+    pub kernel_output_bytes: usize,
+    /// The node leaves input in the socket for lack of memory.
+    pub awaits_turn: bool,
+    /// The number of the request for whose rest the node waits, and its arrived bytes.
+    pub owed: Option<(u64, usize)>,
     /// Output waits for space in the socket. Output that waits for the loop's turn is not the client's fault.
     pub has_blocked_output: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct ClientProgress {
-    /// The socket's total at the last progress in sending.
+    /// The socket's total at the last sweep.
     read_bytes: u64,
     /// The written bytes that had left the kernel's buffer at the last sweep, less the kernel's overhead.
     delivered_bytes: i64,
-    sweeps_without_sending: u32,
     pub read_silence: ReadSilence,
-    grace: RetransmissionGrace,
-}
-
-/// While the node does not read, the kernel may drop input. The client's TCP then doubles its pauses between retransmissions.
-/// So after the wait, the client may be silent for as long as it has waited.
-#[derive(Debug, Default)]
-struct RetransmissionGrace {
-    sweeps: u32,
-    /// Any input beyond this running total has arrived after the wait.
-    held_until_bytes: u64,
-}
-
-impl RetransmissionGrace {
-    fn observe(&mut self, now: &Observation) {
-        if now.read_bytes > self.held_until_bytes {
-            self.sweeps = 0;
-        }
-        if now.has_unread_input && now.kernel.drops > 0 {
-            self.sweeps += 1;
-            self.held_until_bytes = now.read_bytes + now.kernel.input_bytes as u64;
-        } else {
-            self.sweeps = self.sweeps.saturating_sub(1);
-        }
-    }
+    /// See [`Observation::owed`].
+    owed: Option<(u64, usize)>,
+    /// The arrived bytes of the owed request at its last progress.
+    progress_bytes: usize,
+    pub sweeps_without_sending: u32,
+    slow_request: Option<u64>,
 }
 
 impl ClientProgress {
     pub fn observe(&mut self, now: &Observation) {
-        self.grace.observe(now);
-        let has_sent = now.read_bytes >= self.read_bytes + PROGRESS_BYTES_MIN;
-        if has_sent || !now.owes_input || self.awaits_retransmission() {
-            self.read_bytes = now.read_bytes;
-            self.sweeps_without_sending = 0;
-        } else {
-            self.sweeps_without_sending += 1;
+        let arrived_bytes = now.owed.map_or(0, |(_, bytes)| bytes);
+        let before = std::mem::replace(&mut self.owed, now.owed);
+        let same_request = before.filter(|(before, bytes)| {
+            now.owed.is_some_and(|(request, _)| request == *before) && arrived_bytes >= *bytes
+        });
+        if let Some((request, bytes_before)) = same_request
+            && arrived_bytes < bytes_before + QUICK_UPLOAD_BYTES_MIN
+        {
+            self.slow_request = Some(request);
         }
+        let has_uploaded = same_request.is_some() && arrived_bytes >= self.progress_bytes + PROGRESS_BYTES_MIN;
+        self.sweeps_without_sending += 1;
+        if has_uploaded || same_request.is_none() {
+            self.progress_bytes = arrived_bytes;
+            self.sweeps_without_sending = 0;
+        }
+        let input_bytes = now.read_bytes - std::mem::replace(&mut self.read_bytes, now.read_bytes);
+        let has_sent = has_uploaded || input_bytes >= PROGRESS_BYTES_MIN as u64;
         // A write alone shows no progress, because the kernel also takes small messages for a client that has stopped.
-        let delivered_bytes = now.written_bytes as i64 - now.kernel.output_bytes as i64;
+        let delivered_bytes = now.written_bytes as i64 - now.kernel_output_bytes as i64;
         let has_read = std::mem::replace(&mut self.delivered_bytes, delivered_bytes) < delivered_bytes;
-        let owes_reading = now.has_blocked_output || now.kernel.output_bytes > 0;
-        // A client of Redis may send its whole pipeline before it reads.
+        let owes_reading = now.has_blocked_output || now.kernel_output_bytes > 0;
+        // A client may send its whole pipeline before it reads. So it can't read while the node holds up its input.
         if has_read || has_sent || !owes_reading {
             self.read_silence.on_progress();
-        } else {
+        } else if !now.awaits_turn {
             self.read_silence.on_silence();
         }
     }
 
-    /// Whether the client's silence may be the node's fault.
-    #[inline]
-    pub fn awaits_retransmission(&self) -> bool {
-        self.grace.sweeps > 0
+    /// Notes that the node holds up the client's input. Little input until the next sweep does not make the upload slow.
+    pub fn on_wait(&mut self) {
+        self.owed = None;
     }
 
-    pub fn sweeps_without_sending(&self) -> u32 {
-        self.sweeps_without_sending
+    pub fn is_slow(&self, request_number: u64) -> bool {
+        self.slow_request == Some(request_number)
     }
 }
 
@@ -167,19 +154,19 @@ mod tests {
     use super::*;
 
     /// The sweeps without sending and without reading, after five sweeps with these rates.
-    fn stalls(sent_bytes: u64, acknowledged_bytes: usize) -> (u32, u32) {
+    fn stalls(sent_bytes: usize, acknowledged_bytes: usize) -> (u32, u32) {
         let mut progress = ClientProgress::default();
         for sweep in 1..=5 {
             progress.observe(&Observation {
-                read_bytes: sweep as u64 * sent_bytes,
+                read_bytes: (sweep * sent_bytes) as u64,
                 written_bytes: 1000,
-                kernel: KernelMemory { output_bytes: 1000 - sweep * acknowledged_bytes, ..KernelMemory::default() },
-                has_unread_input: false,
-                owes_input: true,
+                kernel_output_bytes: 1000 - sweep * acknowledged_bytes,
+                awaits_turn: false,
+                owed: Some((0, sweep * sent_bytes)),
                 has_blocked_output: true,
             });
         }
-        (progress.sweeps_without_sending(), progress.read_silence.sweeps())
+        (progress.sweeps_without_sending, progress.read_silence.sweeps)
     }
 
     #[test]
@@ -191,7 +178,7 @@ mod tests {
             while !silence.is_stall(StalledClient::Watcher, Duration::from_millis(500), Duration::from_secs(1)) {
                 silence.on_silence();
             }
-            silence.sweeps() - 1
+            silence.sweeps - 1
         };
         assert_eq!([0, 1, 100].map(deadline_s), [5, 30, 30]);
     }
@@ -207,33 +194,40 @@ mod tests {
     }
 
     #[test]
-    fn a_client_whose_packets_were_dropped_may_be_silent_for_as_long_as_it_has_waited() {
-        let stalled_sweeps = |(drops, read_bytes)| {
+    fn a_client_is_not_silent_while_the_node_holds_up_its_input() {
+        let mut progress = ClientProgress::default();
+        for awaits_turn in [false, true, true, false] {
+            progress.observe(&Observation { awaits_turn, has_blocked_output: true, ..Observation::default() });
+        }
+        assert_eq!(progress.read_silence.sweeps, 2);
+    }
+
+    #[test]
+    fn an_upload_is_slow_if_little_of_it_arrives_in_a_whole_sweep() {
+        let is_slow = |(request, bytes)| {
             let mut progress = ClientProgress::default();
-            let kernel = KernelMemory { input_bytes: 1000, output_bytes: 0, drops };
-            (0..20).for_each(|_| {
-                progress.observe(&Observation { kernel, has_unread_input: true, ..Observation::default() })
-            });
-            (0..30).for_each(|_| {
-                progress.observe(&Observation { read_bytes, owes_input: true, ..Observation::default() })
-            });
-            progress.sweeps_without_sending()
+            progress.observe(&Observation { owed: Some((1, 0)), ..Observation::default() });
+            progress.observe(&Observation { owed: Some((request, bytes)), ..Observation::default() });
+            progress.is_slow(request)
         };
-        assert_eq!([(1, 900), (0, 900), (1, 2000)].map(stalled_sweeps), [11, 30, 30]);
+        assert_eq!([(1, 6000), (1, 600_000), (2, 6000)].map(is_slow), [true, false, false]);
     }
 
     #[test]
     fn any_reading_is_progress_but_sending_single_bytes_is_not() {
-        assert_eq!([stalls(0, 0), stalls(1, 1), stalls(PROGRESS_BYTES_MIN, 0)], [(5, 5), (5, 0), (0, 0)]);
+        assert_eq!([stalls(0, 0), stalls(1, 1), stalls(PROGRESS_BYTES_MIN, 0)], [(4, 5), (4, 0), (0, 0)]);
     }
 
     #[test]
     fn output_that_only_piles_up_in_the_kernel_is_no_progress() {
         let mut progress = ClientProgress::default();
         for bytes in [1000, 2000, 3000] {
-            let kernel = KernelMemory { output_bytes: bytes, ..KernelMemory::default() };
-            progress.observe(&Observation { written_bytes: bytes as u64, kernel, ..Observation::default() });
+            progress.observe(&Observation {
+                written_bytes: bytes as u64,
+                kernel_output_bytes: bytes,
+                ..Observation::default()
+            });
         }
-        assert_eq!(progress.read_silence.sweeps(), 3);
+        assert_eq!(progress.read_silence.sweeps, 3);
     }
 }

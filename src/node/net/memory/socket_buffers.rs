@@ -9,8 +9,8 @@
 //! | any | the port is short of memory | limited |
 //! | limited | the shortage is over | initial |
 //!
-//! TCP can't take back a window that it has offered. A limit makes the kernel drop the surplus, and the client must wait for its
-//! retransmission timer. So on a small node, the sockets begin with a small window ([`prepare_listener`]). That window holds
+//! TCP can't take back a window that it has offered: with a smaller buffer, the kernel would drop the surplus. So a limit only
+//! narrows the future windows. On a small node, the sockets also begin with a small window ([`prepare_listener`]). That window holds
 //! the first flight of TCP's slow start, so it costs no round trip.
 //!
 //! All errors are ignored: the socket may have closed, or be a Unix domain socket.
@@ -23,6 +23,8 @@ use socket2::SockRef;
 /// The options of Linux that neither socket2 nor rustix has. `SO_BUF_LOCK` needs Linux 5.15.
 const SO_MEMINFO: c_int = 55;
 const SO_BUF_LOCK: c_int = 72;
+const SOCK_RCVBUF_LOCK: c_int = 2;
+const TCP_WINDOW_CLAMP: c_int = 10;
 
 /// The least limit for each direction.
 const LIMIT_BYTES_MIN: usize = 16 * 1024;
@@ -55,9 +57,12 @@ pub fn prepare_listener(listener: BorrowedFd<'_>, share_bytes: usize) {
     }
     let socket = SockRef::from(&listener);
     // Without the option to unlock its size, a buffer could never grow. Segments on loopback would have 64 KiB.
-    if set_option(listener, SO_BUF_LOCK, 0) && socket.set_tcp_mss((LIMIT_BYTES_MIN / SEGMENTS_MIN) as u32).is_ok() {
-        set_receive_bytes(listener, INITIAL_RECEIVE_BYTES);
-        set_option(listener, SO_BUF_LOCK, 0);
+    if set_option(listener, libc::SOL_SOCKET, SO_BUF_LOCK, 0)
+        && socket.set_tcp_mss((LIMIT_BYTES_MIN / SEGMENTS_MIN) as u32).is_ok()
+    {
+        // Linux doubles the value.
+        let _ = socket.set_recv_buffer_size(INITIAL_RECEIVE_BYTES / 2);
+        set_option(listener, libc::SOL_SOCKET, SO_BUF_LOCK, 0);
     }
 }
 
@@ -66,8 +71,6 @@ pub fn prepare_listener(listener: BorrowedFd<'_>, share_bytes: usize) {
 pub struct KernelMemory {
     pub input_bytes: usize,
     pub output_bytes: usize,
-    /// The running count of the packets that the kernel has dropped.
-    pub drops: usize,
 }
 
 impl KernelMemory {
@@ -85,8 +88,8 @@ impl KernelMemory {
             unsafe { libc::getsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, SO_MEMINFO, into, &raw mut length) };
         }
         // The order is that of <linux/sock_diag.h>. A Unix domain socket counts its output only as `sent`.
-        let [received, _, sent, _, _, queued, _, _, drops] = counters.map(|bytes| bytes as usize);
-        KernelMemory { input_bytes: received, output_bytes: queued.max(sent), drops }
+        let [received, _, sent, _, _, queued, ..] = counters.map(|bytes| bytes as usize);
+        KernelMemory { input_bytes: received, output_bytes: queued.max(sent) }
     }
 }
 
@@ -104,8 +107,6 @@ enum Sizing {
 #[derive(Debug, Default)]
 pub struct SocketBuffers {
     sizing: Sizing,
-    /// The largest size that the receive buffer had before a limit.
-    former_receive_bytes: usize,
     /// The limit on unsent bytes that holds without a shortage. 0 stands for the system's default.
     unsent_bytes_max: u32,
 }
@@ -135,19 +136,17 @@ impl SocketBuffers {
 
     /// Limits each direction to `bytes`. `None` lifts the limit.
     pub fn limit(&mut self, socket: BorrowedFd<'_>, bytes: Option<usize>) {
-        match (self.sizing, bytes) {
-            (Sizing::Limited { .. }, None) => self.sizing = Sizing::Initial,
-            (before, Some(bytes)) if before != (Sizing::Limited { bytes }) => {
-                let options = SockRef::from(&socket);
-                let (Ok(segment_bytes), Ok(present_bytes)) = (options.tcp_mss(), options.recv_buffer_size()) else {
-                    return;
-                };
-                self.sizing = Sizing::Limited { bytes };
-                self.former_receive_bytes = self.former_receive_bytes.max(present_bytes);
-                set_receive_bytes(socket, bytes.max(SEGMENTS_MIN * segment_bytes as usize).min(present_bytes));
-            }
-            _ => return,
+        let sizing = bytes.map_or(Sizing::Initial, |bytes| Sizing::Limited { bytes });
+        if sizing == self.sizing || (bytes.is_none() && self.sizing == Sizing::Automatic) {
+            return;
         }
+        let options = SockRef::from(&socket);
+        let (Ok(segment_bytes), Ok(present_bytes)) = (options.tcp_mss(), options.recv_buffer_size()) else { return };
+        self.sizing = sizing;
+        // The kernel's own growth of the buffer would lift the clamp. The kernel needs twice the window for its packets.
+        set_option(socket, libc::SOL_SOCKET, SO_BUF_LOCK, if bytes.is_some() { SOCK_RCVBUF_LOCK } else { 0 });
+        let buffer_bytes = bytes.unwrap_or(usize::MAX).max(SEGMENTS_MIN * segment_bytes as usize).min(present_bytes);
+        set_option(socket, libc::IPPROTO_TCP, TCP_WINDOW_CLAMP, (buffer_bytes / 2) as c_int);
         self.apply_unsent_limit(socket);
     }
 
@@ -163,28 +162,18 @@ impl SocketBuffers {
     #[cold]
     fn make_automatic(&mut self, socket: BorrowedFd<'_>) {
         self.sizing = Sizing::Automatic;
-        if set_option(socket, SO_BUF_LOCK, 0) {
-            set_option(socket, libc::SO_RCVLOWAT, USUAL_WINDOW_BYTES.max(self.former_receive_bytes / 2) as c_int);
-            set_option(socket, libc::SO_RCVLOWAT, 1);
-        } else if self.former_receive_bytes > 0 {
-            set_receive_bytes(socket, LIMIT_BYTES_MAX);
-        }
+        set_option(socket, libc::SOL_SOCKET, libc::SO_RCVLOWAT, USUAL_WINDOW_BYTES as c_int);
+        set_option(socket, libc::SOL_SOCKET, libc::SO_RCVLOWAT, 1);
     }
-}
-
-fn set_receive_bytes(socket: BorrowedFd<'_>, bytes: usize) {
-    // Linux doubles the value.
-    let _ = SockRef::from(&socket).set_recv_buffer_size(bytes / 2);
 }
 
 /// Returns whether the kernel has accepted the option.
 #[allow(unsafe_code)]
-fn set_option(socket: BorrowedFd<'_>, name: c_int, value: c_int) -> bool {
+fn set_option(socket: BorrowedFd<'_>, level: c_int, name: c_int, value: c_int) -> bool {
     let length = size_of_val(&value) as libc::socklen_t;
     // SAFETY: the descriptor is open, and the kernel reads `length` bytes of `value`.
     cfg!(target_os = "linux")
-        && unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, name, (&raw const value).cast(), length) }
-            == 0
+        && unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const value).cast(), length) } == 0
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -212,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limited_socket_holds_little_input_and_gets_its_window_back_after_the_shortage() {
+    fn a_limited_socket_keeps_its_buffer_and_gets_a_wide_window_after_the_shortage() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         SockRef::from(&listener).set_tcp_mss(1400).unwrap();
         prepare_listener(listener.as_fd(), 0);
@@ -226,8 +215,8 @@ mod tests {
         socket.peek(&mut [0]).unwrap();
         buffers.on_read(socket.as_fd(), FULL_PACKET_BYTES);
         let held_bytes = KernelMemory::of(socket.as_fd()).input_bytes;
-        assert!((1..=2 * LIMIT_BYTES_MIN).contains(&held_bytes), "{held_bytes}");
-        assert_eq!(receive_bytes(), LIMIT_BYTES_MIN);
+        assert!((1..=2 * INITIAL_RECEIVE_BYTES).contains(&held_bytes), "{held_bytes}");
+        assert_eq!(receive_bytes(), INITIAL_RECEIVE_BYTES);
         buffers.limit(socket.as_fd(), None);
         buffers.on_read(socket.as_fd(), FULL_PACKET_BYTES);
         assert!(receive_bytes() >= USUAL_WINDOW_BYTES, "{}", receive_bytes());

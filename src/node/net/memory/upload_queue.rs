@@ -1,51 +1,46 @@
 //! Decides which clients may go on sending large requests while the memory for requests is short. Pure.
 //!
-//! If the loop read from all clients in turn, it would fill the memory with incomplete requests. So each large request gets a
-//! *ticket*, and the loop reads only the requests with the oldest tickets. The others wait in their sockets.
-//!
-//! | upload | event | next state |
-//! |---|---|---|
-//! | none | the client has more than a small request, and further input | queued, with a new ticket |
-//! | queued | the loop has waited for the client during a whole sweep | slow: the upload leaves its place to the next one |
-//! | slow | input arrives, and no spare memory is left | queued, with its old ticket |
-//! | any | the request is complete | none |
+//! If the loop read from all clients in turn, it would fill the memory with incomplete requests. So each *upload* gets a ticket, and
+//! the loop reads only the oldest uploads of each [`UploadClass`]. The others wait in their sockets.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use raftkv_base::lowered;
 use raftkv_interthread::events::ConnectionId;
+use raftkv_interthread::memory_shares::MODERATE_BYTES;
 
-use crate::PortMemory;
+use crate::{PortMemory, UploadClass};
 
-/// The memory that the queue expects a request to need. Not every protocol announces the length.
+/// The memory that the queue expects a large request to need. Not every protocol announces the length.
 const EXPECTED_BYTES: usize = 2 * 1024 * 1024;
-/// A request beyond [`EXPECTED_BYTES`] gets this ticket. It must complete first, because it may hold all the memory.
-const FIRST_TICKET: u64 = 0;
 
 /// The requests that one client has in the node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PendingInput {
     /// Changes with each complete request.
     pub request_number: u64,
+    /// The requests that make further input wait in the socket. It is 0 while the protocol's own flow control bounds the input.
     pub bytes: usize,
-    /// The part of `bytes` that is not decoded yet.
+    /// The bytes that are not decoded yet.
     pub incomplete_bytes: usize,
+    /// The rest of the incomplete request, if the client has announced it.
+    pub missing_bytes: Option<usize>,
 }
 
 /// One client's place in the queue.
 #[derive(Clone, Copy, Debug)]
 pub struct UploadTicket {
-    ticket: u64,
+    class: UploadClass,
+    number: u64,
     pub request_number: u64,
-    is_slow: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct UploadQueue {
-    queued: BTreeSet<(u64, ConnectionId)>,
-    last_ticket: u64,
+    queued: BTreeMap<(UploadClass, u64), ConnectionId>,
+    last_number: u64,
 }
 
 impl UploadQueue {
@@ -54,104 +49,95 @@ impl UploadQueue {
         self.queued.is_empty()
     }
 
-    pub fn begin(&mut self, id: ConnectionId, request_number: u64) -> UploadTicket {
-        self.last_ticket += 1;
-        self.queued.insert((self.last_ticket, id));
-        UploadTicket { ticket: self.last_ticket, request_number, is_slow: false }
+    pub fn all(&self) -> impl Iterator<Item = ConnectionId> {
+        self.queued.values().copied()
     }
 
-    pub fn end(&mut self, id: ConnectionId, upload: UploadTicket) {
-        self.queued.remove(&(upload.ticket, id));
+    pub fn begin(&mut self, id: ConnectionId, request_number: u64, class: UploadClass) -> UploadTicket {
+        self.last_number += 1;
+        self.queued.insert((class, self.last_number), id);
+        UploadTicket { class, number: self.last_number, request_number }
     }
 
-    pub fn mark_slow(&mut self, id: ConnectionId, upload: &mut UploadTicket) {
-        self.end(id, *upload);
-        upload.is_slow = true;
+    pub fn end(&mut self, upload: UploadTicket) {
+        self.queued.remove(&(upload.class, upload.number));
+    }
+
+    /// The upload keeps its age.
+    pub fn set_class(&mut self, id: ConnectionId, upload: &mut UploadTicket, class: UploadClass) {
+        if upload.class != class {
+            self.end(*upload);
+            upload.class = class;
+            self.queued.insert((class, upload.number), id);
+        }
     }
 
     /// Whether the loop may read more of this upload. The client's requests take `own_bytes` of the port's memory.
-    pub fn admits(
-        &mut self,
-        id: ConnectionId,
-        upload: &mut UploadTicket,
-        own_bytes: usize,
-        memory: &PortMemory,
-    ) -> bool {
-        if upload.is_slow && memory.has_spare_request_memory(own_bytes) {
-            return true;
+    pub fn admits(&self, id: ConnectionId, class: UploadClass, own_bytes: usize, memory: &PortMemory) -> bool {
+        // Large uploads can turn out slow after they have exhausted the memory. Moderate ones must still pass.
+        let reserve_bytes = if class < UploadClass::Large { memory.assured_bytes / 4 } else { 0 };
+        if memory.are_requests_exhausted(reserve_bytes) {
+            // The upload that has grown last always passes this test. So uploads can't block each other.
+            return !memory.are_requests_exhausted(reserve_bytes + own_bytes);
         }
-        if upload.is_slow {
-            upload.is_slow = false;
-            self.queued.insert((upload.ticket, id));
-        }
-        match self.front(memory).position(|queued| queued == id) {
-            Some(0) => memory.admits_first_upload(own_bytes),
-            position => position.is_some(),
-        }
+        // Slow uploads would take very long in turns, and each read adds little.
+        let is_slow = matches!(class, UploadClass::SlowModerate | UploadClass::SlowLarge);
+        (is_slow && memory.free_request_bytes(class) > 0)
+            || self
+                .front_of(class, memory)
+                .position(|queued| queued == id)
+                .is_some_and(|position| position > 0 || memory.admits_first_upload(class, own_bytes))
     }
 
-    /// Notes how much of the upload has arrived.
-    pub fn on_growth(&mut self, id: ConnectionId, upload: &mut UploadTicket, arrived_bytes: usize) {
-        if arrived_bytes > lowered!(EXPECTED_BYTES) && upload.ticket != FIRST_TICKET {
-            self.end(id, *upload);
-            *upload = UploadTicket { ticket: FIRST_TICKET, is_slow: false, ..*upload };
-            self.queued.insert((FIRST_TICKET, id));
-        }
+    /// The first upload of each class, and the further ones that fit into the memory.
+    pub fn front(&self, memory: &PortMemory) -> impl Iterator<Item = ConnectionId> {
+        use UploadClass::{Large, Moderate, SlowLarge, SlowModerate};
+        [Moderate, SlowModerate, Large, SlowLarge].into_iter().flat_map(|class| self.front_of(class, memory))
     }
 
-    /// The first upload, and the further ones that fit into the memory.
-    pub fn front(&self, memory: &PortMemory) -> impl Iterator<Item = ConnectionId> + use<'_> {
-        let count = 1 + memory.free_request_bytes() / lowered!(EXPECTED_BYTES);
-        self.queued.iter().take(count).map(|(_, id)| *id)
+    fn front_of(&self, class: UploadClass, memory: &PortMemory) -> impl Iterator<Item = ConnectionId> {
+        let bytes = if class < UploadClass::Large { lowered!(MODERATE_BYTES) } else { lowered!(EXPECTED_BYTES) };
+        let count = 1 + memory.free_request_bytes(class) / bytes;
+        self.queued.range((class, 0)..(class, u64::MAX)).take(count).map(|(_, id)| *id)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::UploadClass::{Large, Moderate, SlowLarge};
     use super::*;
 
     const MIB: usize = 1024 * 1024;
 
-    /// Four uploads, in the order of their tickets.
-    struct Rig(UploadQueue, [(ConnectionId, UploadTicket); 4]);
-
-    impl Rig {
-        fn new() -> Rig {
-            let mut queue = UploadQueue::default();
-            let uploads =
-                [3, 2, 1, 0].map(|slot| ConnectionId { slot, generation: 0 }).map(|id| (id, queue.begin(id, 0)));
-            Rig(queue, uploads)
-        }
-
-        fn admitted(&mut self, request_mib: usize, backlog_mib: usize) -> [bool; 4] {
-            let (request_bytes, backlog_bytes) = (request_mib * MIB, backlog_mib * MIB);
-            let memory = PortMemory { request_bytes, backlog_bytes, ..PortMemory::unused(16 * MIB) };
-            self.1.each_mut().map(|(id, upload)| self.0.admits(*id, upload, 0, &memory))
-        }
+    /// Which of these uploads may go on at a port of 16 MiB. Each has its class, and the MiB that have arrived.
+    fn admitted(uploads: [(UploadClass, usize); 4], request_mib: usize, backlog_mib: usize) -> [bool; 4] {
+        let (request_bytes, backlog_bytes) = (request_mib * MIB, backlog_mib * MIB);
+        let memory = PortMemory { request_bytes, backlog_bytes, ..PortMemory::unused(16 * MIB) };
+        let mut queue = UploadQueue::default();
+        let id = |at: usize| ConnectionId { slot: 3 - at as u32, generation: 0 };
+        (0..4).for_each(|at| _ = queue.begin(id(at), 0, uploads[at].0));
+        std::array::from_fn(|at| queue.admits(id(at), uploads[at].0, uploads[at].1 * MIB, &memory))
     }
 
     #[test]
     fn the_oldest_uploads_go_on_and_only_a_backlog_stops_the_first_one() {
-        let mut rig = Rig::new();
-        assert_eq!(rig.admitted(4, 0), [true, true, true, false]);
-        assert_eq!(rig.admitted(12, 0), [true, false, false, false]);
-        assert_eq!(rig.admitted(12, 4), [false; 4]);
+        assert_eq!(admitted([(Large, 0); 4], 6, 0), [true, true, true, false]);
+        assert_eq!(admitted([(Large, 0); 4], 12, 0), [true, false, false, false]);
+        assert_eq!(admitted([(Large, 0); 4], 12, 4), [false; 4]);
     }
 
     #[test]
-    fn a_slow_upload_leaves_its_place_to_the_next_one_and_gets_it_back_when_the_memory_is_full() {
-        let mut rig = Rig::new();
-        let (id, upload) = &mut rig.1[0];
-        rig.0.mark_slow(*id, upload);
-        assert_eq!(rig.admitted(8, 0), [true, true, false, false]);
-        assert_eq!(rig.admitted(12, 0), [true, false, false, false]);
+    fn slow_uploads_leave_a_reserve_for_quick_ones_and_large_uploads_for_moderate_ones() {
+        let uploads = [(SlowLarge, 0), (SlowLarge, 0), (Large, 0), (Moderate, 0)];
+        assert_eq!(admitted(uploads, 7, 0), [true; 4]);
+        assert_eq!(admitted(uploads, 15, 0), [true, false, true, true]);
+        assert_eq!(admitted(uploads, 11, 4), [false, false, false, true]);
     }
 
     #[test]
-    fn an_upload_that_has_outgrown_the_expected_size_goes_first() {
-        let mut rig = Rig::new();
-        let (id, upload) = &mut rig.1[2];
-        rig.0.on_growth(*id, upload, 3 * MIB);
-        assert_eq!(rig.admitted(12, 0), [false, false, true, false]);
+    fn of_the_large_uploads_only_the_one_that_has_exhausted_the_memory_goes_on() {
+        let uploads = [(Large, 1), (Large, 12), (SlowLarge, 1), (Moderate, 0)];
+        assert_eq!(admitted(uploads, 22, 0), [false, true, false, true]);
+        assert_eq!(admitted(uploads, 24, 0), [false, true, false, false]);
     }
 }

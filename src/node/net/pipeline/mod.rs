@@ -272,6 +272,7 @@ impl RequestPipeline {
             request_number: if transaction_bytes.is_some() { u64::MAX } else { self.decoded_requests },
             bytes: incomplete_bytes + self.requests.request_bytes() + lasting_bytes,
             incomplete_bytes,
+            missing_bytes: self.protocol.missing_bytes(&self.input.bytes).filter(|_| transaction_bytes.is_none()),
         }
     }
 

@@ -91,6 +91,13 @@ impl ConnectionProtocol {
         }
     }
 
+    /// The rest of the first request in `input`, if its client has announced it.
+    pub(super) fn missing_bytes(&self, input: &[u8]) -> Option<usize> {
+        let announced_bytes =
+            if let Self::Redis(resp) = self { resp.announced_bytes(input)? } else { self.announced_bytes(input) };
+        announced_bytes.checked_sub(input.len()).filter(|bytes| *bytes > 0)
+    }
+
     /// The protocol's memory that counts against the buffer budget.
     #[inline]
     pub(super) fn held_bytes(&self) -> usize {

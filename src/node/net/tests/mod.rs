@@ -6,6 +6,7 @@ mod groups;
 mod hostile;
 mod leases;
 mod links;
+mod memory;
 mod pipeline;
 mod simple_requests;
 mod stages;
@@ -139,6 +140,7 @@ fn known(peers: Vec<Member>) -> KnownMembers {
 fn config(id: u32, listener: TcpListener, peers: &[(u32, SocketAddr)], limits: NetLimits) -> NetConfig {
     NetConfig {
         budget_sizing: crate::BudgetSizing::WithinShare,
+        connection_sizing: crate::BudgetSizing::WithinShare,
         tls: None,
         split_tls: None,
         me: Me {

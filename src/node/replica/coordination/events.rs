@@ -8,7 +8,6 @@ use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_auth::logins::JobResult;
 use raftkv_base::{EntryId, NodeId, SpaceShortage};
 use raftkv_interthread::events::{FromNet, ToNet};
-use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_interthread::script_jobs::ScriptResult;
 use raftkv_kv::{LoadedState, SnapshotAbout};
 use raftkv_raft::{Body, DiskEvent, Input, StateDigest};
@@ -196,20 +195,24 @@ impl Replica {
             self.trimmer.on_more_memory();
         }
         self.budget.on_limits(limits);
-        self.turn.state.shared().memory.publish(MemoryShares::of(Some(limits.memory_bytes)));
+        self.turn.state.shared().memory.set_limit(limits.memory_bytes, limits.usable_bytes);
     }
 
     /// Takes a periodic sample of the memory of this process.
     pub fn on_resident(&mut self, memory: MemoryUse, effects: &mut Effects) {
         // A control group charges the sockets too, but neither a trim nor a defragmentation frees them.
         let published = &self.turn.state.shared().memory;
-        let charged = MemoryUse { resident: memory.resident + published.socket_bytes() as u64, ..memory };
-        published.publish(published.shares().beside(charged.resident));
+        let charged = MemoryUse { resident: memory.resident + published.socket_bytes.get() as u64, ..memory };
         let (oldest, newest) = {
             let store = self.turn.state.store();
             (store.view().oldest_revision(), store.view().revision())
         };
-        published.set_has_short_history(self.history_turnover.observe(self.turn.now, oldest, newest));
+        let has_short_history = self.history_turnover.observe(self.turn.now, oldest, newest);
+        let awaits_data =
+            self.turn.state.is_replaying() || self.snapshots.install_progress(&self.turn.cluster).is_some();
+        let change_bytes = self.budget.expected_change_bytes(&self.turn.state, awaits_data, memory.limit);
+        published.set_store_state(has_short_history, change_bytes);
+        published.on_resident(memory.resident);
         self.budget.on_memory(charged.is_short().then_some(charged));
         self.budget.history_mut().on_resident(&self.turn, memory);
         self.memory_enforcer.on_resident(&self.turn, memory.resident);

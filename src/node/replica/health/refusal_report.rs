@@ -1,4 +1,4 @@
-//! Reports the refusals at each [`CapacityLimit`] in the log, and as problems. Pure.
+//! Reports the refusals at each [`CapacityLimit`] in the log, and as problems. Waits for memory get a notice. Pure.
 
 use std::time::Duration;
 
@@ -30,11 +30,18 @@ struct LimitHistory {
 }
 
 #[derive(Debug, Default)]
-pub struct RefusalReport([LimitHistory; CapacityLimit::ALL.len()]);
+pub struct RefusalReport {
+    limits: [LimitHistory; CapacityLimit::ALL.len()],
+    /// The total of the waits for memory, and the time of its last rise.
+    memory_wait: (Duration, Moment),
+}
 
 impl RefusalReport {
     pub fn tick(&mut self, now: Moment, counts: &RefusalCounts, names: OptionNames) {
-        for (limit, LimitHistory { last_rise, last_warning }) in CapacityLimit::ALL.into_iter().zip(&mut self.0) {
+        if counts.memory_wait() > self.memory_wait.0 {
+            self.memory_wait = (counts.memory_wait(), now);
+        }
+        for (limit, LimitHistory { last_rise, last_warning }) in CapacityLimit::ALL.into_iter().zip(&mut self.limits) {
             let total = counts.total(limit);
             if total == last_warning.total {
                 continue;
@@ -50,7 +57,11 @@ impl RefusalReport {
     }
 
     pub fn add_problems(&self, now: Moment, counts: &RefusalCounts, problems: &mut Vec<Problem>) {
-        for (limit, LimitHistory { last_rise, .. }) in CapacityLimit::ALL.into_iter().zip(&self.0) {
+        let (waited, risen_at) = self.memory_wait;
+        if !waited.is_zero() && now.since(risen_at) < SHOWN_FOR {
+            problems.push(Problem::MemoryWait(waited));
+        }
+        for (limit, LimitHistory { last_rise, .. }) in CapacityLimit::ALL.into_iter().zip(&self.limits) {
             let total = counts.total(limit);
             if total == 0 {
                 continue;
@@ -65,7 +76,7 @@ impl RefusalReport {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_health::ProblemKind::{Overloaded, RateLimited, WasOverloaded};
+    use raftkv_health::ProblemKind::{MemoryWait, Overloaded, RateLimited, WasOverloaded};
 
     use super::*;
 
@@ -88,5 +99,8 @@ mod tests {
             assert_eq!(kinds(&report, now + OVER_AFTER), [later]);
             now = now + SHOWN_FOR;
         }
+        counts.add_memory_wait(Duration::from_millis(100));
+        report.tick(now, &counts, OptionNames::OF_NODE);
+        assert_eq!([kinds(&report, now), kinds(&report, now + SHOWN_FOR)], [vec![MemoryWait], vec![]]);
     }
 }

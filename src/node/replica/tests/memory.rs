@@ -69,7 +69,7 @@ fn a_sample_of_the_memory_publishes_the_spare_memory_and_a_history_that_drops_re
         rig.shared.memory.has_short_history()
     };
     assert!(!sample(&mut rig));
-    assert_eq!(rig.shared.memory.shares().port_buffers_bytes() as u64, 1000 * MB / 16 + 100 * MB);
+    assert_eq!(rig.shared.memory.shares().spare_bytes() as u64, 400 * MB);
     assert!(is_added(&mut rig, "a") && is_added(&mut rig, "a") && is_added(&mut rig, "a"));
     limit_data(&mut rig, 1);
     commit(&mut rig);

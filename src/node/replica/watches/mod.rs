@@ -29,8 +29,9 @@ pub fn signal_watch_engines(turn: &TurnContext, budget: &DataBudget, effects: &m
     } else {
         WatchMode::Closed
     };
+    let sets_bytes_max = budget.watch_sets_bytes_max(turn.state.shared().memory.shares().spare_bytes() > 0);
     let mut index = turn.state.shared().watch_index.lock();
-    index.publish(WatchStatus { mode, leader: turn.cluster.leader(), sets_bytes_max: budget.watch_sets_bytes_max() });
+    index.publish(WatchStatus { mode, leader: turn.cluster.leader(), sets_bytes_max });
     effects.net.extend(index.take_signaled().map(ToNet::WatchSignal));
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use raftkv_base::{Moment, OptionNames, mebibytes};
 use raftkv_replica::{AMPLE_HEADROOM_BYTES, MemoryLimits, MemoryUse};
 
-use super::allocator;
+use super::allocator::{self, PurgeMode};
 use super::load_budget::ProcessBudget;
 use super::memory::resident;
 use super::memory_gauge::MemoryGauge;
@@ -78,9 +78,10 @@ impl MemoryWatch {
     pub fn step(&mut self, now: Moment, disk_free_bytes: Option<u64>, exits: &mut impl EventSink) {
         self.due_at = now + MEMORY_CHECK_INTERVAL;
         self.report_limits(now, exits);
-        if self.is_short() || (self.is_scarce && self.is_tight()) || now >= self.purge_at {
+        let is_near_limit = self.is_short() || (self.is_scarce && self.is_tight());
+        if is_near_limit || now >= self.purge_at {
             self.purge_at = now + PURGE_INTERVAL;
-            allocator::purge();
+            allocator::purge(if is_near_limit { PurgeMode::Immediate } else { PurgeMode::Delayed });
         }
         let resident = self.budget.as_ref().map_or_else(resident, |budget| budget.gauge().resident_bytes());
         let (Some(limit), Some(resident)) = (self.limit, resident) else { return };
@@ -127,8 +128,10 @@ mod tests {
     fn a_node_purges_its_allocator_each_second_and_before_each_sample_while_it_is_short_of_memory() {
         thread_local! {
             static PURGES: Cell<u32> = const { Cell::new(0) };
+            static MODE: Cell<PurgeMode> = const { Cell::new(PurgeMode::Delayed) };
         }
-        allocator::set_allocator_purge(|| PURGES.set(PURGES.get() + 1));
+        allocator::set_allocator_purge(|| PURGES.set(PURGES.get() + u32::from(MODE.get() == PurgeMode::Delayed)));
+        allocator::set_allocator_mode_switch(|mode| MODE.set(mode));
         for (limit_bytes, disk_free_bytes, purges) in [(u64::MAX, Some(u64::MAX), 8), (u64::MAX, None, 2), (1, None, 8)]
         {
             PURGES.set(0);
@@ -142,7 +145,7 @@ mod tests {
                     purged_at = now;
                 }
             }
-            assert_eq!(PURGES.get(), purges);
+            assert_eq!((PURGES.get(), MODE.get() == PurgeMode::Immediate), (purges, limit_bytes == 1));
         }
     }
 

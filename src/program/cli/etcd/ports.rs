@@ -69,6 +69,7 @@ pub fn bind(flags: &Flags, tls: &EtcdTls, setup: &mut Setup) -> Result<Ports, Fa
         listeners,
         names,
         connections_max,
+        connection_sizing: setup.http.connection_sizing(),
         request_timeout: setup.settings.tuning.request_timeout,
     }))
 }

@@ -4,6 +4,7 @@ use clap::Args;
 use raftkv_args::addresses::{Address, Servers};
 use raftkv_base::{NodeOption, OptionNames};
 use raftkv_http::{HttpListener, HttpSettings, ListenerRules};
+use raftkv_net::BudgetSizing;
 use raftkv_server::node::listen::BindOptions;
 use raftkv_server::node::settings::{MoreSettings, Settings};
 use raftkv_server::node::start::descriptors::effective_connections;
@@ -33,12 +34,20 @@ pub struct HttpArgs {
     http_advertise: Option<Address>,
 
     /// The maximum number of connections to the HTTP port. A low limit on open files reduces this number
+    /// [default: 10000, or as many as fit into the node's memory]
     #[arg(long, value_name = "COUNT", value_parser = number::<usize>(CONNECTIONS))]
-    #[arg(default_value_t = HTTP_CONNECTIONS_MAX)]
-    pub http_connections_max: usize,
+    http_connections_max: Option<usize>,
 }
 
 impl HttpArgs {
+    pub fn connections_max(&self) -> usize {
+        self.http_connections_max.unwrap_or(HTTP_CONNECTIONS_MAX)
+    }
+
+    pub fn connection_sizing(&self) -> BudgetSizing {
+        BudgetSizing::of_option(self.http_connections_max)
+    }
+
     /// The address at which clients reach the port.
     fn advertised(&self, settings: &Settings) -> Option<String> {
         let address = self.http_advertise.as_ref().unwrap_or(self.http.as_ref()?);
@@ -59,7 +68,7 @@ impl HttpArgs {
     pub fn warning(&self, names: OptionNames) -> Option<String> {
         let given = [
             (NodeOption::HttpAdvertise, self.http_advertise.is_some()),
-            (NodeOption::HttpConnectionsMax, self.http_connections_max != HTTP_CONNECTIONS_MAX),
+            (NodeOption::HttpConnectionsMax, self.connections_max() != HTTP_CONNECTIONS_MAX),
         ];
         let (option, _) = given.into_iter().find(|(_, is_given)| *is_given && self.http.is_none())?;
         Some(format!("{} has no effect without {}", names.of(option), names.of(NodeOption::Http)))
@@ -75,7 +84,13 @@ impl HttpArgs {
         let mut names = vec![address, settings.advertise.clone()];
         names.extend(self.advertised(settings));
         names.extend(self.further_names());
-        Ok(Some(HttpSettings { listeners, names, connections_max, request_timeout: settings.tuning.request_timeout }))
+        Ok(Some(HttpSettings {
+            listeners,
+            names,
+            connections_max,
+            connection_sizing: self.connection_sizing(),
+            request_timeout: settings.tuning.request_timeout,
+        }))
     }
 
     /// The machine's name, and the names in `--http-host`.
@@ -87,14 +102,14 @@ impl HttpArgs {
 
     /// Divides `descriptors` between the two ports, and returns the HTTP port's share. The log must always be able to open a file.
     pub fn take_connections(&self, settings: &mut Settings, descriptors: usize, names: OptionNames) -> usize {
-        let connections_max = share_of(descriptors, settings.net.connections_max).clamp(1, self.http_connections_max);
-        if connections_max < self.http_connections_max && self.http_connections_max != HTTP_CONNECTIONS_MAX {
+        let connections_max = share_of(descriptors, settings.net.connections_max).clamp(1, self.connections_max());
+        if connections_max < self.connections_max() && self.connections_max() != HTTP_CONNECTIONS_MAX {
             settings.warnings.push(format!(
                 "the limit on open files allows only {connections_max} of the {} connections in {}; raise it by {} \
                  (ulimit -n)",
-                self.http_connections_max,
+                self.connections_max(),
                 names.of(NodeOption::HttpConnectionsMax),
-                descriptors_for(self.http_connections_max, settings.net.connections_max) - descriptors
+                descriptors_for(self.connections_max(), settings.net.connections_max) - descriptors
             ));
         }
         let left = descriptors.saturating_sub(connections_max);

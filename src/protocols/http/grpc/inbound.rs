@@ -109,6 +109,10 @@ impl Inbound {
         self.reserved_bytes
     }
 
+    pub fn missing_bytes(&self) -> usize {
+        self.reserved_bytes.saturating_sub(self.input.len())
+    }
+
     pub fn has_passed(&self) -> bool {
         self.has_passed
     }

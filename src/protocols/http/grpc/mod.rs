@@ -14,9 +14,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 pub use headers::{GrpcHead, parse_timeout};
 use inbound::{Inbound, InputState};
-use raftkv_api::ErrorCode;
-use raftkv_etcd::{Call, CallError, CallProgress, CallShape};
+use raftkv_api::{CapacityLimit, ErrorCode};
+use raftkv_etcd::{Call, CallError, CallProgress, CallShape, Code};
 use raftkv_http2::HeaderBlock;
+use raftkv_net::LACKS_MEMORY;
 
 use super::etcd_node::EtcdNode;
 use super::events::check_long_lived_limit;
@@ -162,6 +163,11 @@ impl GrpcStream {
         self.meter = Some(CallMeter::start(self.call.method(), node.context));
         if node.context.port.lacks_certificate && (self.needs_certificate || node.site.rules.has_strict_probes) {
             return Err(CallError::of(ErrorCode::TlsRequired, TLS_REQUIRED));
+        }
+        if node.context.port.lacks_memory && !self.call.method().is_for_operators() {
+            node.site.shared.refusals.count(CapacityLimit::Buffers);
+            // etcd's clients ask another node after this code.
+            return Err(CallError::new(Code::Unavailable, LACKS_MEMORY));
         }
         if self.is_long_lived() {
             check_long_lived_limit(self.shape, &node.context.port, node.site)?;

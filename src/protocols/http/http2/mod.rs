@@ -36,7 +36,6 @@ mod uploads;
 mod windows;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 use raftkv_api::{Answer, CloseReason};
@@ -44,7 +43,9 @@ use raftkv_base::{Moment, lowered};
 use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
 use raftkv_interthread::client_shares::ClientActivity;
 use raftkv_interthread::status::NodeCondition;
-use raftkv_net::{AnswerKind, CallTag, ConnectionPhase, MultiplexedProtocol, RequestContext, StalledClient};
+use raftkv_net::{
+    AnswerKind, CallTag, ConnectionPhase, MultiplexedProtocol, PendingInput, RequestContext, StalledClient, UploadClass,
+};
 use responder::Responder;
 pub use responder::{StreamRun, TrafficClass};
 use streams::{OpenStreams, Stream, SweepFacts};
@@ -87,8 +88,11 @@ pub struct Http2Connection {
     /// frame, and so choose another node. An operator's curl or browser sends its request without waiting, and gets an
     /// answer.
     withholds_settings: bool,
-    /// The connection is counted in [`Site::uploading_connections`].
-    is_uploading: bool,
+    /// The memory that the streams had reserved at the end of the last step, and how often that amount has changed.
+    reserved_bytes: usize,
+    reservation_changes: u64,
+    /// This connection's part of the port's expected input.
+    expected_input_bytes: usize,
     windows: ReceiveWindows,
     /// The connection leaves its input in the socket, until one of its large requests is admitted.
     is_input_paused: bool,
@@ -120,7 +124,9 @@ impl Http2Connection {
             sweep_at: None,
             active_at: Moment::ZERO,
             has_new_input: true,
-            is_uploading: false,
+            reserved_bytes: 0,
+            reservation_changes: 0,
+            expected_input_bytes: 0,
             windows,
             is_input_paused: false,
             memory_waits: 0,
@@ -193,24 +199,21 @@ impl Http2Connection {
             !self.http2.has_window() || self.http2.wants_to_send() || self.streams.needs_new_round(&self.http2);
         SweepFacts {
             backpressure: self.streams.backpressure(&context.port),
-            is_throttled: self.is_input_paused || context.is_throttled(),
-            lacks_request_memory: memory.must_stalled_uploads_end(),
-            has_uploaded: self.streams.take_upload_progress() || context.port.has_awaited_turn,
+            is_throttled: self.is_input_paused || context.is_throttled() || context.port.has_awaited_turn,
+            lacks_request_memory: memory.must_uploads_take_turns(),
             is_taking_turns: std::mem::take(&mut self.streams.has_sent) && has_queue,
             needs_answer_memory: has_waiting_answers && !memory.has_memory_for(AnswerKind::Read),
             watcher: StalledClient::of_watcher(memory, context.shared().memory.has_short_history()),
         }
     }
 
-    /// Tells the other connections whether this one has reserved memory for a large request.
+    /// Tells the other connections how much input this one has admitted for the next moment.
     fn publish_uploads(&mut self) {
-        let is_uploading = self.streams.reserved_bytes() > 0;
-        if is_uploading && !self.is_uploading {
-            self.site.uploading_connections.fetch_add(1, Relaxed);
-        } else if self.is_uploading && !is_uploading {
-            self.site.uploading_connections.fetch_sub(1, Relaxed);
-        }
-        self.is_uploading = is_uploading;
+        let before = std::mem::replace(&mut self.reserved_bytes, self.streams.reserved_bytes());
+        self.reservation_changes += u64::from(before != self.reserved_bytes);
+        self.streams.are_uploads_slow &= self.reserved_bytes > 0;
+        let bytes = if self.streams.has_slow_uploads() { 0 } else { self.streams.missing_bytes() };
+        self.site.shared.memory.expected_input_bytes.replace(&mut self.expected_input_bytes, bytes);
     }
 
     /// Runs the ready streams within the budget of one turn. The budget counts both the produced bytes and the visited
@@ -262,7 +265,7 @@ impl Http2Connection {
                 pausing.push(id);
             }
         });
-        if run.upload.was_denied() {
+        if run.upload.is_waiting {
             streams.queue_upload(id);
         }
         if run.is_long_lived {
@@ -336,7 +339,7 @@ impl MultiplexedProtocol for Http2Connection {
             self.streams.make_senders_ready();
         }
         self.run_ready(context);
-        if have_windows_changed || self.is_uploading || self.streams.reserved_bytes() > 0 {
+        if have_windows_changed || self.reserved_bytes > 0 || self.streams.reserved_bytes() > 0 {
             self.http2.set_window(0, self.windows.connection_bytes(self.streams.reserved_bytes()));
         }
         let memory = &context.port.memory;
@@ -351,9 +354,9 @@ impl MultiplexedProtocol for Http2Connection {
         self.publish_uploads();
         // A client may have sent much before it learns of the shortage. Keep-alives and watches must not wait for that reason.
         self.is_input_paused = self.streams.has_waiting_upload()
-            && !self.is_uploading
+            && self.reserved_bytes == 0
             && !self.streams.has_long_lived()
-            && !memory.admits_moderate_uploads();
+            && memory.free_request_bytes(UploadClass::Moderate) == 0;
         if !self.pausing.is_empty() {
             self.pauses_until.get_or_insert(now + PAUSE);
         }
@@ -395,7 +398,35 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn held_bytes(&self) -> usize {
-        self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes()
+        let unreserved_bytes = if self.streams.has_slow_uploads() { self.streams.missing_bytes() } else { 0 };
+        self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes() - unreserved_bytes
+    }
+
+    /// The admitted uploads share one link, so their progress counts together.
+    fn pending_input(&self) -> PendingInput {
+        let (reserved_bytes, missing_bytes) = (self.streams.reserved_bytes(), self.streams.missing_bytes());
+        let incomplete_bytes = reserved_bytes - missing_bytes;
+        let bytes = if self.streams.has_slow_uploads() { incomplete_bytes } else { 0 };
+        PendingInput {
+            request_number: self.reservation_changes,
+            bytes,
+            incomplete_bytes,
+            missing_bytes: Some(missing_bytes),
+        }
+    }
+
+    fn on_slow_uploads(&mut self) {
+        self.streams.are_uploads_slow = true;
+        self.publish_uploads();
+    }
+
+    fn reset_uploads(&mut self) -> bool {
+        self.streams.with_each_stream(|id, stream| {
+            if stream.has_reservation() {
+                self.http2.reset(id);
+            }
+        });
+        true
     }
 
     fn answer_bytes(&self) -> usize {

@@ -203,6 +203,11 @@ impl PlainStream {
         if let PlainPhase::Receiving(upload) = &self.phase { upload.reserved_bytes } else { 0 }
     }
 
+    pub fn missing_bytes(&self) -> usize {
+        let PlainPhase::Receiving(Upload { request: Ok(request), reserved_bytes, .. }) = &self.phase else { return 0 };
+        reserved_bytes.saturating_sub(request.body.len())
+    }
+
     pub fn on_data(&mut self, data: &[u8]) {
         if let PlainPhase::Receiving(upload) = &mut self.phase {
             upload.on_data(data);

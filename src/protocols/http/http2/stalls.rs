@@ -2,13 +2,11 @@
 //!
 //! | the client | is reset after | or, while others wait for the stream's memory, after |
 //! |---|---|---|
-//! | does not finish its request | [`HTTP_DEADLINE`] | the port's deadline for a sender |
-//! | does not read an answer | [`HTTP_DEADLINE`] | its deadline for a reader |
+//! | does not finish its request | [`HTTP_DEADLINE`] | the event loop's deadline for a sender (`net/clients/eviction.rs`) |
+//! | does not read an answer | [`HTTP_DEADLINE`] | the port's deadline for a reader |
 //! | does not read its events | [`HTTP_DEADLINE`], and only if it holds up other calls of its connection | its deadline for a watcher |
 //!
 //! Earlier pauses of a slow reader extend the last two deadlines ([`ReadSilence`]).
-
-use std::time::Duration;
 
 use raftkv_net::limits::JAM_DEADLINE;
 use raftkv_net::{ReadSilence, StalledClient};
@@ -21,8 +19,6 @@ use crate::port::SWEEP_INTERVAL;
 pub struct StreamDebt {
     /// The client must send or read.
     pub is_owing: bool,
-    /// The stream has reserved memory that other uploads wait for, and its client sends nothing.
-    pub blocks_uploads: bool,
     /// The stream holds much memory that only the client's reading can free.
     pub has_unread_output: bool,
 }
@@ -30,25 +26,18 @@ pub struct StreamDebt {
 #[derive(Default)]
 pub struct StallTimer {
     owing_sweeps: u32,
-    blocking_sweeps: u32,
     read_silence: ReadSilence,
-}
-
-fn sweeps_in(time: Duration) -> u32 {
-    time.div_duration_f32(SWEEP_INTERVAL) as u32
 }
 
 impl StallTimer {
     #[inline]
     pub fn on_output_taken(&mut self) {
         self.owing_sweeps = 0;
-        self.blocking_sweeps = 0;
         self.read_silence.on_progress();
     }
 
     pub fn count_sweep(&mut self, debt: StreamDebt) {
         self.owing_sweeps = if debt.is_owing { self.owing_sweeps + 1 } else { 0 };
-        self.blocking_sweeps = if debt.blocks_uploads { self.blocking_sweeps + 1 } else { 0 };
         if debt.has_unread_output {
             self.read_silence.on_silence();
         } else {
@@ -56,10 +45,9 @@ impl StallTimer {
         }
     }
 
-    /// Whether a deadline has passed with the last sweep. The first sweep may come right after the last progress.
+    /// Whether the deadline has passed with the last sweep.
     pub fn has_expired(&self) -> bool {
-        self.owing_sweeps == sweeps_in(HTTP_DEADLINE)
-            || self.blocking_sweeps == sweeps_in(StalledClient::Sender.deadline(JAM_DEADLINE)) + 1
+        SWEEP_INTERVAL * self.owing_sweeps == HTTP_DEADLINE
     }
 
     pub fn has_stopped_reading(&self, reader: StalledClient) -> bool {

@@ -11,7 +11,7 @@ use raftkv_base::lowered;
 use raftkv_etcd::Method;
 use raftkv_http2::{Connection, HeaderBlock, StreamId, Streams};
 use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
-use raftkv_net::{AnswerKind, OutputPool, PROGRESS_BYTES_MIN, PortState, SharedOutput, StalledClient};
+use raftkv_net::{AnswerKind, OutputPool, PortState, SharedOutput, StalledClient};
 
 use super::DATA_FRAME_BYTES_MAX;
 use super::head::RequestHead;
@@ -49,8 +49,8 @@ pub struct OpenStreams {
     has_gone_away: bool,
     /// A stream has sent output since the last sweep.
     pub has_sent: bool,
-    /// The input of admitted uploads since their last progress.
-    uploaded_bytes: u64,
+    /// The event loop has found the admitted uploads slow. It holds until all of them have ended.
+    pub are_uploads_slow: bool,
 }
 
 pub struct Stream {
@@ -77,8 +77,9 @@ struct StreamMemory {
     /// The part of `bytes` for the answer.
     answer_bytes: usize,
     unsent_bytes: usize,
-    /// The memory that is reserved for a large request.
+    /// The memory that is reserved for a large request, and the part of it that has not arrived.
     reserved_bytes: usize,
+    missing_bytes: usize,
 }
 
 impl StreamMemory {
@@ -87,6 +88,7 @@ impl StreamMemory {
         self.answer_bytes = self.answer_bytes + new.answer_bytes - old.answer_bytes;
         self.unsent_bytes = self.unsent_bytes + new.unsent_bytes - old.unsent_bytes;
         self.reserved_bytes = self.reserved_bytes + new.reserved_bytes - old.reserved_bytes;
+        self.missing_bytes = self.missing_bytes + new.missing_bytes - old.missing_bytes;
     }
 }
 
@@ -97,8 +99,6 @@ pub struct SweepFacts {
     /// The node does not read from the client. So the client can't send, and its window updates may be unread.
     pub is_throttled: bool,
     pub lacks_request_memory: bool,
-    /// The admitted uploads have made progress together. They share one link, so each may have to wait for the others.
-    pub has_uploaded: bool,
     /// The client reads, and the connection's streams merely wait for their turn to send.
     pub is_taking_turns: bool,
     /// Answers wait for the port's memory.
@@ -110,8 +110,7 @@ pub struct SweepFacts {
 impl Stream {
     /// Counts a sweep, and returns whether the stream must be reset now.
     pub fn has_stalled(&mut self, facts: &SweepFacts) -> bool {
-        let has_reservation = self.counted.reserved_bytes > 0;
-        let awaits_admission = self.is_pausing && !has_reservation && facts.lacks_request_memory;
+        let awaits_admission = self.is_pausing && !self.has_reservation() && facts.lacks_request_memory;
         let owes_input = self.responder.owes_input() && !awaits_admission;
         let may_stay_unread = self.responder.has_output_stream() && !facts.backpressure[self.class as usize];
         let owes_reading = self.counted.unsent_bytes > 0 && !may_stay_unread;
@@ -119,12 +118,15 @@ impl Stream {
             && self.counted.answer_bytes + self.shared_output.len() > lowered!(SMALL_ANSWER_BYTES);
         let debt = StreamDebt {
             is_owing: owes_input || owes_reading,
-            blocks_uploads: has_reservation && facts.lacks_request_memory && !facts.has_uploaded,
             has_unread_output: has_large_output && !facts.is_taking_turns,
         };
         let reader = if self.is_long_lived { facts.watcher } else { StalledClient::Reader };
         self.stall.count_sweep(if facts.is_throttled { StreamDebt::default() } else { debt });
         self.stall.has_expired() || (facts.needs_answer_memory && self.stall.has_stopped_reading(reader))
+    }
+
+    pub fn has_reservation(&self) -> bool {
+        self.counted.reserved_bytes > 0
     }
 
     #[inline]
@@ -165,12 +167,14 @@ impl Stream {
                 answer_bytes: self.sent_bytes + stream.call.answer_bytes(),
                 unsent_bytes: self.shared_output.len() + stream.output().len(),
                 reserved_bytes: stream.inbound.reserved_bytes(),
+                missing_bytes: stream.inbound.missing_bytes(),
             },
             Responder::Plain(stream) => StreamMemory {
                 bytes: own_bytes + stream.held_bytes(),
                 answer_bytes: self.sent_bytes + stream.answer_bytes(),
                 unsent_bytes: (self.shared_output.len() + stream.output().len()).min(PLAIN_UNSENT_BYTES_MAX),
                 reserved_bytes: stream.reserved_bytes(),
+                missing_bytes: stream.missing_bytes(),
             },
         };
         totals[self.class as usize].replace(std::mem::replace(&mut self.counted, held), held);
@@ -262,15 +266,6 @@ impl OpenStreams {
         self.totals.iter().map(|total| total.answer_bytes).sum()
     }
 
-    /// See [`SweepFacts::has_uploaded`].
-    pub fn take_upload_progress(&mut self) -> bool {
-        let has_progress = self.uploaded_bytes >= PROGRESS_BYTES_MIN;
-        if has_progress {
-            self.uploaded_bytes = 0;
-        }
-        has_progress
-    }
-
     pub fn has_waiting_upload(&self) -> bool {
         self.oldest_waiting_upload.is_some()
     }
@@ -283,6 +278,16 @@ impl OpenStreams {
         self.totals.iter().map(|total| total.reserved_bytes).sum()
     }
 
+    pub fn missing_bytes(&self) -> usize {
+        self.totals.iter().map(|total| total.missing_bytes).sum()
+    }
+
+    /// Whether the uploads wait in the socket instead of keeping their reservation.
+    #[inline]
+    pub fn has_slow_uploads(&self) -> bool {
+        self.are_uploads_slow && !self.has_long_lived()
+    }
+
     /// Prepares the admission of a large request for a stream that is about to run. If that stream is the oldest
     /// waiting one, it loses this position. The caller restores it with [`OpenStreams::queue_upload`] if the stream is
     /// denied again.
@@ -292,6 +297,7 @@ impl OpenStreams {
             window_bytes,
             self.reserved_bytes(),
             self.oldest_waiting_upload.filter(|first| *first < id),
+            self.has_slow_uploads(),
         )
     }
 
@@ -349,12 +355,9 @@ impl OpenStreams {
         }
     }
 
-    fn on_input(&mut self, id: StreamId, bytes: usize, note: impl FnOnce(&mut Responder)) {
+    fn on_input(&mut self, id: StreamId, note: impl FnOnce(&mut Responder)) {
         let Some(stream) = self.all.get_mut(id) else { return };
         note(&mut stream.responder);
-        if stream.counted.reserved_bytes > 0 {
-            self.uploaded_bytes += bytes as u64;
-        }
         stream.recount(&mut self.totals);
         if !std::mem::replace(&mut stream.is_ready, true) {
             self.ready.push_back(id);
@@ -391,11 +394,11 @@ impl Streams for OpenStreams {
     }
 
     fn on_data(&mut self, id: StreamId, data: &[u8]) {
-        self.on_input(id, data.len(), |responder| responder.on_data(data));
+        self.on_input(id, |responder| responder.on_data(data));
     }
 
     fn on_input_end(&mut self, id: StreamId) {
-        self.on_input(id, 0, Responder::on_input_end);
+        self.on_input(id, Responder::on_input_end);
     }
 
     fn on_close(&mut self, id: StreamId) {

@@ -2,22 +2,20 @@
 //!
 //! A large request stalls at its stream's initial flow-control window. Once it is admitted here, the stream reserves
 //! memory for the whole request, and opens the window. Until then, the rest of the request stays with the client and
-//! costs the node nothing.
+//! costs the node nothing. An upload that turns out slow holds only the bytes that have arrived, and waits in its socket like one of
+//! HTTP/1.1. It keeps its reservation only if a watch or a keep-alive would have to wait behind it.
 //!
 //! Each waiting stream still holds its initial window. The connection must go on reading for its other calls, so it can't leave
 //! these bytes in the socket. If they fill the port's budget, only the oldest waiting stream of each connection stays.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use raftkv_api::{CapacityLimit, Error, ErrorCode};
 use raftkv_base::lowered;
 use raftkv_http2::StreamId;
+use raftkv_interthread::memory_shares::MODERATE_BYTES;
+use raftkv_net::UploadClass;
 
 use crate::etcd_node::EtcdNode;
-use crate::limits::{GRPC_CONNECTION_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
-
-/// A request up to this size does not wait behind larger ones. With the full initial window, it would need no admission.
-const MODERATE_BYTES_MAX: usize = GRPC_STREAM_WINDOW_BYTES / 2;
+use crate::limits::GRPC_CONNECTION_BYTES_MAX;
 
 /// The facts for that decision, during one run of one stream.
 pub struct UploadAdmission {
@@ -28,17 +26,19 @@ pub struct UploadAdmission {
     reserved_bytes: usize,
     /// An older stream of this connection that waits for admission too, and goes first.
     older_waiter: Option<StreamId>,
-    was_denied: bool,
+    is_slow: bool,
+    /// The stream was denied in this run.
+    pub is_waiting: bool,
 }
 
 impl UploadAdmission {
-    pub fn new(window_bytes: usize, reserved_bytes: usize, older_waiter: Option<StreamId>) -> UploadAdmission {
-        UploadAdmission { small_bytes_max: window_bytes / 2, reserved_bytes, older_waiter, was_denied: false }
-    }
-
-    /// Whether the stream has asked for admission in this run, and must wait.
-    pub fn was_denied(&self) -> bool {
-        self.was_denied
+    pub fn new(
+        window_bytes: usize,
+        reserved_bytes: usize,
+        older_waiter: Option<StreamId>,
+        is_slow: bool,
+    ) -> UploadAdmission {
+        UploadAdmission { small_bytes_max: window_bytes / 2, reserved_bytes, older_waiter, is_slow, is_waiting: false }
     }
 
     /// Returns whether the stream may reserve `bytes` for its request. A large request is also denied if it would only
@@ -46,12 +46,14 @@ impl UploadAdmission {
     #[cold]
     pub fn try_admit(&mut self, bytes: usize, node: &EtcdNode<'_, '_>) -> Result<bool, Error> {
         let memory = &node.context.port.memory;
-        let may_overtake =
-            bytes <= lowered!("stream_window_bytes", MODERATE_BYTES_MAX) && memory.admits_moderate_uploads();
+        let may_overtake = bytes <= lowered!(MODERATE_BYTES) && memory.free_request_bytes(UploadClass::Moderate) > 0;
+        // The length of this request is bounded, and only its completion frees the memory of the waiting streams.
+        let is_first = self.reserved_bytes == 0 && node.site.shared.memory.expected_input_bytes.get() == 0;
+        let class = if self.is_slow { UploadClass::SlowLarge } else { UploadClass::Large };
         let has_turn = self.older_waiter.is_none()
             && self.reserved_bytes < lowered!("stream_window_bytes", GRPC_CONNECTION_BYTES_MAX)
             && node.context.may_receive_large()
-            && (memory.free_request_bytes() > 0 || (self.is_only_upload(node) && memory.admits_only_upload()));
+            && (memory.free_request_bytes(class) > 0 || (is_first && memory.admits_first_upload(class, 0)));
         let is_admitted = may_overtake || has_turn;
         if !is_admitted && self.older_waiter.is_some() && memory.are_requests_full() {
             node.site.shared.refusals.count(CapacityLimit::Buffers);
@@ -59,11 +61,10 @@ impl UploadAdmission {
                 "waiting large requests take the memory of the HTTP port; nothing was done; send fewer of them at once";
             return Err(Error::new(ErrorCode::Busy, why));
         }
-        self.was_denied = !is_admitted;
+        if !is_admitted && memory.free_request_bytes(class) == 0 {
+            node.context.has_waiting_call.set(true);
+        }
+        self.is_waiting = !is_admitted;
         Ok(is_admitted)
-    }
-
-    fn is_only_upload(&self, node: &EtcdNode<'_, '_>) -> bool {
-        self.reserved_bytes == 0 && node.site.uploading_connections.load(Relaxed) == 0
     }
 }

@@ -240,6 +240,9 @@ fn clients(out: &mut Exposition, site: &Site) {
         refusals,
     );
     out.one("buffered_bytes", "Memory of the connections' buffers.", present(|counters| &counters.buffered_bytes));
+    let help = "The time for which connections have waited for the memory of their port, sampled every 100 ms.";
+    out.head("memory_wait_seconds_total", "counter", help);
+    out.sample("memory_wait_seconds_total", "", site.shared.refusals.memory_wait().as_secs_f64());
 }
 
 fn continuous_backup(out: &mut Exposition, site: &Site) {

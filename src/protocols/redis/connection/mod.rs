@@ -170,6 +170,11 @@ impl Resp {
         self.multi.is_open().then(|| self.multi.held_bytes())
     }
 
+    /// The length of the incomplete command in `input`, as far as it is known.
+    pub fn announced_bytes(&self, input: &[u8]) -> Option<usize> {
+        self.reader.announced_bytes(input)
+    }
+
     /// The memory of the open commands, the transaction and the subscriptions.
     pub fn held_bytes(&self) -> usize {
         self.open.held_bytes()

@@ -57,6 +57,14 @@ impl WordReader {
         Ok(Some(&self.ranges))
     }
 
+    /// The end of the incomplete word, if only a few words follow it, such as the options of `SET`.
+    pub fn announced_bytes(&self, input: &[u8]) -> Option<usize> {
+        const OPTION_WORDS_MAX: usize = 4;
+        let (length, head_bytes) = length_line(input.get(self.at..)?, b'$', "bulk").ok()??;
+        let end = (self.at + head_bytes + 2).saturating_add(length.try_into().ok()?);
+        (self.count? <= self.ranges.len() + 1 + OPTION_WORDS_MAX).then_some(end)
+    }
+
     fn is_deletion(&self, input: &[u8]) -> bool {
         self.ranges.first().is_some_and(|name| is_deletion(&input[name.clone()]))
     }

@@ -137,7 +137,7 @@ fn stalled_watchers_neither_block_others_nor_end_while_the_node_has_spare_memory
 #[test]
 fn stalled_watchers_give_way_to_those_that_read_once_the_spare_memory_is_used_up() {
     let site = small_node(&["--data-mib", "200"]);
-    read_behind_stalled_watchers(&site, 70, 0..4);
+    read_behind_stalled_watchers(&site, 85, 0..4);
     site.cluster.await_log(1, EVICTION, 1);
 }
 
@@ -146,7 +146,7 @@ fn stalled_watchers_return_the_borrowed_memory_when_the_data_need_it() {
     let site = small_node(&["--data-mib", "200"]);
     let _stalled = read_behind_stalled_watchers(&site, 28, 3..4);
     let mut client = site.cluster.client();
-    (0..95).for_each(|number| _ = client.put(format!("unwatched{number}"), large_text(number)).unwrap());
+    (0..100).for_each(|number| _ = client.put(format!("unwatched{number}"), large_text(number)).unwrap());
     site.cluster.await_log(1, EVICTION, 1);
 }
 
@@ -242,6 +242,6 @@ fn open_transactions_of_redis_do_not_block_each_other() {
 
 #[test]
 fn the_buffers_follow_the_memory_unless_an_option_names_them() {
-    small_node(&[]).cluster.await_log(1, "and 67 MiB buffered", 1);
+    small_node(&[]).cluster.await_log(1, "and 60 MiB buffered", 1);
     small_node(&["--buffered-mib", "256"]).cluster.await_log(1, "and 256 MiB buffered", 1);
 }

@@ -1,6 +1,6 @@
 //! The client's side of gRPC over HTTP/2, as far as the agents need it. Bytes go in, and bytes come out.
 //!
-//! The client reopens the window of a stream as it reads. It obeys the windows of its own streams, and never fills that of the connection.
+//! The client reopens the window of a stream as it reads. It obeys the server's windows.
 
 use bytes::{Buf, BufMut};
 
@@ -9,6 +9,7 @@ use crate::inflater::Inflater;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEAD_BYTES: usize = 9;
+const FRAME_BYTES_MAX: usize = 16 * 1024;
 const MESSAGE_HEAD_BYTES: usize = 5;
 const WINDOW_BYTES: u32 = 1 << 30;
 
@@ -37,6 +38,7 @@ pub struct Http2Client {
     uploads: BTreeMap<StreamId, Upload>,
     /// The server's initial window of a stream.
     initial_window_bytes: i64,
+    connection_window_bytes: i64,
 }
 
 /// The sending side of a stream.
@@ -59,6 +61,7 @@ impl Http2Client {
             bodies: BTreeMap::new(),
             uploads: BTreeMap::new(),
             initial_window_bytes: 65_535,
+            connection_window_bytes: 65_535,
         };
         let mut settings = Vec::new();
         settings.put_u16(INITIAL_WINDOW_SIZE);
@@ -102,9 +105,14 @@ impl Http2Client {
 
     fn send_within_window(&mut self, stream: StreamId) {
         let Some(mut upload) = self.uploads.remove(&stream) else { return };
-        let window_bytes = (self.initial_window_bytes + upload.credit_bytes).max(0) as usize;
-        let data = upload.unsent.split_to(upload.unsent.len().min(window_bytes));
+        let window_bytes =
+            (self.initial_window_bytes + upload.credit_bytes).clamp(0, self.connection_window_bytes) as usize;
+        let mut data = upload.unsent.split_to(upload.unsent.len().min(window_bytes));
         upload.credit_bytes -= data.len() as i64;
+        self.connection_window_bytes -= data.len() as i64;
+        while data.len() > FRAME_BYTES_MAX {
+            self.put_frame(DATA, 0, stream, &data.split_to(FRAME_BYTES_MAX));
+        }
         if upload.has_ended && upload.unsent.is_empty() {
             return self.put_frame(DATA, END_STREAM, stream, &data);
         }
@@ -126,6 +134,10 @@ impl Http2Client {
             }
         }
         self.put_frame(SETTINGS, ACK, 0, &[]);
+        self.send_all_within_windows();
+    }
+
+    fn send_all_within_windows(&mut self) {
         Vec::from_iter(self.uploads.keys().copied()).into_iter().for_each(|stream| self.send_within_window(stream));
     }
 
@@ -159,6 +171,10 @@ impl Http2Client {
                     received.push((stream, Received::Reset { may_repeat }));
                 }
                 SETTINGS if flags & ACK == 0 => self.on_settings(&payload),
+                WINDOW_UPDATE if stream == 0 => {
+                    self.connection_window_bytes += i64::from((&payload[..]).get_u32());
+                    self.send_all_within_windows();
+                }
                 WINDOW_UPDATE => {
                     self.uploads
                         .entry(stream)

@@ -31,6 +31,9 @@ mod users;
 mod watches;
 mod workload;
 
+pub use self::channel::Received;
+pub use self::http2::Http2Client;
+
 use raftkv_base::limits::ETCD_LEVEL;
 use raftkv_base::lowered;
 

@@ -6,4 +6,5 @@
 | `mix`, `run` | draws the load of one seed; runs it, and reports |
 | `cluster`, `cgroups` | the nodes and their data; their limits, and the samples of their memory |
 | `clients`, `protocols` | the behaviour of each kind of client; its bytes on the wire |
+| `bystanders` | near clients that time their requests; a crowd of new connections |
 """

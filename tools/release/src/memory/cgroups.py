@@ -6,7 +6,7 @@ import subprocess
 import time
 from collections.abc import Collection, Mapping
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 ROOT = Path("/sys/fs/cgroup")
@@ -19,6 +19,7 @@ SOCKET = re.compile(r"^\S+ +\d+ +\d+ +\S+:(\d+) .*?ino:(\d+).*?skmem:\(r(\d+),.*
 class Usage:
     process_bytes: int
     socket_bytes: int
+    at_s: float = field(default_factory=time.monotonic)
 
 
 def parent_cgroup() -> Path:
@@ -28,10 +29,15 @@ def parent_cgroup() -> Path:
     return ROOT / "memory" / own["memory"].lstrip("/") if "memory" in own else ROOT / own[""].lstrip("/")
 
 
+def signed(size: str) -> int:
+    """The reserved memory can be negative for a moment, and ss prints it as an unsigned number."""
+    return (int(size) + (1 << 31)) % (1 << 32) - (1 << 31)
+
+
 def list_sockets() -> list[tuple[int, str, int]]:
     """The local port, the name in /proc, and the memory of each TCP socket."""
     text = subprocess.run(["ss", "-tmneHO"], capture_output=True, text=True, check=True).stdout
-    return [(int(port), f"socket:[{inode}]", sum(map(int, sizes))) for port, inode, *sizes in SOCKET.findall(text)]
+    return [(int(port), f"socket:[{inode}]", sum(map(signed, sizes))) for port, inode, *sizes in SOCKET.findall(text)]
 
 
 class Cgroup:

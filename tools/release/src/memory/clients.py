@@ -1,20 +1,46 @@
 """The behaviour of each kind of client. A client connects again after each error, and runs until it is canceled."""
 
 import asyncio
+import socket
 from collections import Counter
 from dataclasses import dataclass, field
 from random import Random
 
 from src.processes import HOST
 
-from .cluster import LARGE_BYTES, LARGE_KEYS, PREFIX, WATCHED_KEY, Store
+from .cluster import LARGE_BYTES, LARGE_KEYS, MODERATE_KEY, PREFIX, WATCHED_KEY, Store
 from .protocols import LIST_FORMS, PROTOCOLS, Connection, Refusal, Resp
 
-SLOW_BYTES_PER_S = (50_000, 1_000_000)
+SLOW_BYTES_PER_S = (60_000, 1_000_000)
+# With the usual buffers, the slowest client would leave its socket alone for seconds, which the node may take for a stall.
+SLOWEST_BUFFER_BYTES = 8 * 1024
+USUAL_BUFFER_BYTES = 64 * 1024
+MODERATE_BYTES = 100_000
+PIPELINED_PAIRS = 100
 READING_WATCHERS = ("reading-watcher", "slow-watcher")
 WATCHED_INTERVAL_S = 3
 # This share of the reading watchers follows all keys. More of them would only measure the speed of this program.
 BROAD_WATCHER_SHARE = 0.02
+
+
+async def connect(
+    protocol: type[Connection], port: int, bytes_per_s: int | None = None, segment_bytes: int | None = None
+) -> Connection:
+    link = socket.socket()
+    is_slowest = bytes_per_s == min(SLOW_BYTES_PER_S)
+    try:
+        link.setblocking(False)
+        if is_slowest:
+            link.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, SLOWEST_BUFFER_BYTES)
+        if segment_bytes:
+            link.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, segment_bytes)
+        link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        await asyncio.get_running_loop().sock_connect(link, (HOST, port))
+    except BaseException:
+        link.close()
+        raise
+    limit = SLOWEST_BUFFER_BYTES if is_slowest else USUAL_BUFFER_BYTES
+    return protocol(*await asyncio.open_connection(sock=link, limit=limit), bytes_per_s)
 
 
 @dataclass
@@ -25,6 +51,8 @@ class Tally:
     received_bytes: int = 0
     last_refusal: str = ""
     lost_watches: int = 0
+    # The connections that the node has closed after it had answered them, although they kept sending and reading.
+    lost_connections: int = 0
 
 
 @dataclass
@@ -35,6 +63,7 @@ class Client:
     store: Store
     random: Random
     tally: Tally
+    segment_bytes: int | None
 
     async def run(self, delay_s: float) -> None:
         await asyncio.sleep(delay_s)
@@ -51,7 +80,7 @@ class Client:
         protocol = PROTOCOLS[self.protocol]
         ports = self.store.cluster.http_ports if protocol.uses_http_port else self.store.cluster.ports
         rate = {"slow": self.random.choice(SLOW_BYTES_PER_S), "stalled": 0}.get(self.kind.split("-")[0])
-        return protocol(*await asyncio.open_connection(HOST, ports[self.node]), rate)
+        return await connect(protocol, ports[self.node], rate, self.segment_bytes)
 
     async def use(self, connection: Connection) -> None:
         try:
@@ -59,6 +88,10 @@ class Client:
                 self.tally.results[await self.request(connection)] += 1
         except (Refusal, EOFError, OSError) as error:
             self.tally.lost_watches += self.kind in READING_WATCHERS and connection.is_watching
+            is_healthy = not self.kind.startswith("stalled") and self.node != self.store.receiver
+            self.tally.lost_connections += (
+                is_healthy and connection.received_bytes > 0 and not isinstance(error, Refusal)
+            )
             self.tally.results["refused" if isinstance(error, Refusal) else "closed"] += 1
             if isinstance(error, Refusal):
                 self.tally.last_refusal = str(error)
@@ -78,8 +111,11 @@ class Client:
                 return "compacted"
             case "get" | "stalled-get":
                 await connection.get(self.random.choice(LARGE_KEYS))
-            case "writer":
+            case "writer" | "slow-writer":
                 await connection.put(self.random.choice(LARGE_KEYS), self.store.values.take(LARGE_BYTES))
+            case "pipeline":
+                assert isinstance(connection, Resp)
+                await connection.pipeline(MODERATE_KEY, self.store.values.take(MODERATE_BYTES), PIPELINED_PAIRS)
             case "publisher":
                 await asyncio.sleep(WATCHED_INTERVAL_S)
                 await connection.put(WATCHED_KEY, self.store.values.take(LARGE_BYTES))

@@ -24,6 +24,7 @@ PREFIX = b"k/"
 # Large writers replace these keys, so that a nearly full store admits their writes.
 LARGE_KEYS = [b"k/large/%d" % number for number in range(8)]
 WATCHED_KEY = b"k/watched"
+MODERATE_KEY = b"moderate"
 # The load can keep a node from the processor for seconds. That must not cost the leader.
 TIMEOUTS = ["--election-timeout-min-ms=5000", "--election-timeout-max-ms=8000"]
 TRANSFER_MESSAGE = "the state is that of another node's snapshot"
@@ -104,6 +105,8 @@ class Store:
         self.value_bytes = value_bytes
         self.values = values
         self.batches = 0
+        # This node may close its clients while it replaces its data.
+        self.receiver: int | None = None
 
     def batch(self, number: int) -> list[bytes]:
         """The words of a Redis command."""
@@ -120,7 +123,7 @@ class Store:
         self.cluster.processes.wait("the cluster takes a write", is_written)
 
     def write_large_keys(self) -> None:
-        for key in (*LARGE_KEYS, WATCHED_KEY):
+        for key in (*LARGE_KEYS, WATCHED_KEY, MODERATE_KEY):
             self.write([b"SET", key, self.values.take(LARGE_BYTES)])
 
     def fill(self) -> None:
@@ -132,6 +135,7 @@ class Store:
     def leave_behind(self, follower: int) -> None:
         """Stops `follower`, and truncates the others' logs. A node keeps its log back to its second newest snapshot."""
         self.cluster.processes.stop(f"node{follower}")
+        self.receiver = follower
         for _ in range(3):
             for _ in range(5):
                 self.write_large_keys()

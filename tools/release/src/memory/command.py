@@ -1,7 +1,8 @@
 """Fills three nodes to 90 %, each in a real cgroup, and runs random mixes of clients against them.
 
-A run fails if a node is killed, if its process and its sockets together exceed the limit, if a reading watcher is
-closed, or if the cluster takes no write afterwards. A seed repeats the mix, but not its timing.
+A run fails if a node is killed, if its process and its sockets together exceed the limit, if an admitted client that
+keeps sending and reading is closed, if a near client's request of 100 KB takes over 1 s, if the node refuses a connection far
+from its safety margin, or if the cluster takes no write afterwards. A seed repeats the mix, but not its timing.
 
 The nodes' cgroups lie below this program's own cgroup, or below the folder that RAFTKV_CGROUP names. Under cgroup v2,
 name a cgroup without processes that has "memory" in cgroup.subtree_control. The exit status is 77 if this machine

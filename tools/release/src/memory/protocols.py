@@ -9,6 +9,7 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator
 
 PIECE_BYTES = 256 * 1024
+SLOW_PIECE_BYTES = 12_000
 TAIL_BYTES = 1024
 WINDOW_BYTES = 1 << 30
 DATA, HEADERS, RESET, SETTINGS, WINDOW_UPDATE = 0, 1, 3, 4, 8
@@ -66,6 +67,18 @@ class Connection(ABC):
             await asyncio.Event().wait()
         return piece
 
+    async def pace(self, sent_bytes: int) -> None:
+        if self.bytes_per_s:
+            await self.writer.drain()
+            await asyncio.sleep(sent_bytes / self.bytes_per_s)
+
+    async def send(self, request: bytes) -> None:
+        """A slow client also sends slowly."""
+        piece_bytes = SLOW_PIECE_BYTES if self.bytes_per_s else len(request)
+        for start in range(0, len(request), piece_bytes):
+            self.writer.write(piece := request[start : start + piece_bytes])
+            await self.pace(len(piece))
+
     async def line(self) -> bytes:
         return await self.note(await self.reader.readuntil(b"\n"))
 
@@ -101,8 +114,18 @@ class Resp(Connection):
     uses_http_port = False
 
     async def ask(self, *words: bytes) -> None:
-        self.writer.write(resp_command(*words))
-        missing = 1
+        await self.send(resp_command(*words))
+        await self.receive(1)
+
+    async def pipeline(self, key: bytes, value: bytes, pairs: int) -> None:
+        """Sends all commands before it reads an answer, as the usual clients of Redis do."""
+        pair = resp_command(b"SET", key, value) + resp_command(b"GET", key)
+        for _ in range(pairs):
+            self.writer.write(pair)
+            await self.writer.drain()
+        await self.receive(2 * pairs)
+
+    async def receive(self, missing: int) -> None:
         while missing:
             line = await self.line()
             missing += int(line[1:]) - 1 if line.startswith(b"*") else -1
@@ -134,7 +157,7 @@ class Lines(Connection):
     uses_http_port = False
 
     async def ask(self, command: bytes, end: bytes = b"\n") -> None:
-        self.writer.write(command + b"\n")
+        await self.send(command + b"\n")
         self.tail = b""
         while not self.tail.endswith(end):
             await self.piece()
@@ -161,7 +184,7 @@ class Http(Connection):
     async def begin(self, target: bytes, body: bytes = b"") -> int | None:
         """Returns the length of the answer's body, if the head has it."""
         headers = b"Host: localhost\r\nX-Raftkv: 1\r\nContent-Length: %d\r\n" % len(body)
-        self.writer.write(b"%s HTTP/1.1\r\n%s\r\n%s" % (target, headers, body))
+        await self.send(b"%s HTTP/1.1\r\n%s\r\n%s" % (target, headers, body))
         head = await self.reader.readuntil(b"\r\n\r\n")
         if not head.startswith(b"HTTP/1.1 2"):
             raise Refusal(head[9:13] + await self.piece())
@@ -172,8 +195,12 @@ class Http(Connection):
         if (length := await self.begin(target, body)) is not None:
             await self.skip(length)
             return
-        while length := int(await self.line(), 16):
-            await self.skip(length + 2)
+        try:
+            while length := int(await self.line(), 16):
+                await self.skip(length + 2)
+        except EOFError as error:
+            # After the status, only the missing last chunk can report an error.
+            raise Refusal(b"an answer without its last chunk") from error
         # The node closes a connection after an answer in chunks.
         self.writer.close()
 
@@ -281,6 +308,7 @@ class Grpc(Connection):
                 self.connection_window -= size
                 self.stream_credit -= size
                 rest = rest[size:]
+                await self.pace(size)
             elif await self.receive_frame() is None:
                 raise Refusal(b"a status during the request")
 

@@ -23,6 +23,7 @@ use raftkv_interthread::events::ConnectionId;
 use raftkv_metrics::NetCounters;
 
 use self::retry_pacer::RetryPacer;
+use crate::clients::reserve::Affordability;
 use crate::clients::{LoopPhase, NextStep};
 use crate::connections::ConnectionTable;
 use crate::connections::connection::{ConnectionRole, OpenConnection};
@@ -33,8 +34,8 @@ use crate::network::Socket;
 use crate::port::{PortCounts, PortHandles};
 use crate::tls::TlsPolicy;
 use crate::{
-    CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, NetLimits, OutputPool, PendingInput, PortMemory,
-    PortState, Remote, RequestContext, SharedOutput,
+    BudgetSizing, CallTag, ConnectionPhase, Dispatcher, MultiplexedProtocol, NetLimits, OutputPool, PendingInput,
+    PortMemory, PortState, Remote, RequestContext, SharedOutput,
 };
 
 /// The longest time for which a port drains.
@@ -53,6 +54,7 @@ pub type ProtocolFactory = Arc<dyn Fn(usize, Moment) -> Box<dyn MultiplexedProto
 pub struct MultiplexedSettings {
     pub listeners: Vec<ListenerSettings>,
     pub limits: NetLimits,
+    pub connection_sizing: BudgetSizing,
     /// The counters of the port's first loop.
     pub counters: Arc<NetCounters>,
     pub open: ProtocolFactory,
@@ -137,6 +139,15 @@ impl MultiplexedClient {
 
     pub fn pending_input(&self) -> PendingInput {
         self.protocol.pending_input()
+    }
+
+    pub fn on_slow_uploads(&mut self) {
+        self.protocol.on_slow_uploads();
+    }
+
+    /// See [`MultiplexedProtocol::reset_uploads`].
+    pub fn reset_uploads(&mut self) -> bool {
+        self.protocol.reset_uploads()
     }
 
     pub fn share_output(&mut self, shared: &mut SharedOutput, pool: &OutputPool) {
@@ -337,10 +348,10 @@ impl MultiplexedPort {
             now: self.now,
             paused: self.paused,
             lacks_certificate: connection.transport.lacks_certificate(),
+            lacks_memory: connection.affordability == Affordability::InReserve,
             memory,
             was_recently_short,
-            has_awaited_turn: std::mem::replace(&mut client.has_awaited_turn, connection.memory.awaits_turn)
-                || (memory.is_short() && connection.memory.progress.awaits_retransmission()),
+            has_awaited_turn: std::mem::replace(&mut client.has_awaited_turn, connection.memory.awaits_turn),
             long_lived_connections: if client.is_long_lived { 0 } else { self.counts.long_lived() },
             is_draining: self.drain != Drain::NotBegun,
         };
@@ -356,6 +367,7 @@ impl MultiplexedPort {
         if let Some(unread) = context.unread {
             connection.unread.get_or_insert(*unread);
         }
+        connection.memory.has_waiting_call |= context.has_waiting_call.get();
         let writes = context.writes;
         client.is_from_page = std::mem::take(&mut dispatcher.serves_page);
         dispatcher.note_step_writes(id, &mut client.write_pattern, writes);

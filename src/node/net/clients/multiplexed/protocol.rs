@@ -52,10 +52,15 @@ pub trait MultiplexedProtocol: Send {
     fn held_bytes(&self) -> usize;
     /// The part of [`MultiplexedProtocol::held_bytes`] that is unsent output.
     fn answer_bytes(&self) -> usize;
-    /// The incomplete request, which the loop leaves in the socket while memory is short. A protocol with its own flow control
-    /// reports none.
+    /// The incomplete requests, whose progress the loop observes.
     fn pending_input(&self) -> PendingInput {
         PendingInput::default()
+    }
+    /// The incomplete requests arrive slowly, so the protocol should give up the memory that it has reserved for their rest.
+    fn on_slow_uploads(&mut self) {}
+    /// Ends the incomplete requests, whose client has stopped. Returns false if only closing the connection can end them.
+    fn reset_uploads(&mut self) -> bool {
+        false
     }
     fn phase(&self) -> ConnectionPhase;
     /// Names the protocol, and the request for which the loop has just worked. The loop asks rarely, so the protocol must not keep

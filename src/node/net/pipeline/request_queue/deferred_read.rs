@@ -13,7 +13,7 @@
 
 use raftkv_api::{IfNotLeading, Outcome, Reply, Request};
 use raftkv_base::lowered;
-use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
+use raftkv_interthread::memory_shares::{MODERATE_BYTES, SMALL_ANSWER_BYTES};
 
 use crate::MemoryPressure;
 
@@ -28,6 +28,8 @@ pub(super) enum DeferredRead {
     Waiting {
         sequence: u64,
         answer_bytes: usize,
+        /// The answer is moderate, and has got memory that large answers must leave.
+        is_admitted: bool,
     },
     /// The expected answer already counts against the budget, so that not all waiting reads start at once.
     Repeated {
@@ -76,9 +78,22 @@ impl DeferredRead {
     #[inline]
     pub fn awaited_bytes(&self, sequence: u64) -> Option<usize> {
         match *self {
-            DeferredRead::Waiting { sequence: own, answer_bytes } if own == sequence => Some(answer_bytes),
+            DeferredRead::Waiting { sequence: own, answer_bytes, .. } if own == sequence => Some(answer_bytes),
             _ => None,
         }
+    }
+
+    pub fn admit_moderate_answer(&mut self) {
+        if let DeferredRead::Waiting { answer_bytes, is_admitted, .. } = self {
+            *is_admitted = *answer_bytes <= lowered!(MODERATE_BYTES);
+        }
+    }
+
+    /// Whether the read with this `sequence` may not start yet.
+    pub fn must_wait(&self, sequence: u64, pressure: MemoryPressure) -> bool {
+        let is_admitted = matches!(self, DeferredRead::Waiting { is_admitted: true, .. });
+        let has_memory = pressure == MemoryPressure::Low || (pressure == MemoryPressure::High && is_admitted);
+        !has_memory && self.awaited_bytes(sequence).is_some()
     }
 
     /// Notes a released request whose answer may be large. Returns the memory to reserve for that answer.
@@ -114,7 +129,7 @@ impl DeferredRead {
             DeferredRead::Repeatable { sequence: own, read } if own == sequence => {
                 let fits = pressure == MemoryPressure::Low || answer_bytes <= lowered!(SMALL_ANSWER_BYTES);
                 if !fits && reply.result.as_ref().is_ok_and(is_repeatable) {
-                    *self = DeferredRead::Waiting { sequence, answer_bytes };
+                    *self = DeferredRead::Waiting { sequence, answer_bytes, is_admitted: false };
                     return AnswerFate::Dropped(read);
                 }
             }

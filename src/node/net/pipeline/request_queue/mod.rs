@@ -294,6 +294,11 @@ impl RequestQueue {
             && (bytes < lowered!(SMALL_ANSWER_BYTES) || pressure == MemoryPressure::Low)
     }
 
+    /// Lets a read start whose moderate answer has waited for memory, even if large answers must go on waiting.
+    pub(crate) fn admit_moderate_answer(&mut self) {
+        self.deferred.admit_moderate_answer();
+    }
+
     /// The size of the oldest request's answer, if nothing but a lack of memory delays that request.
     #[inline]
     pub(crate) fn awaited_answer_bytes(&self) -> Option<usize> {

@@ -60,8 +60,7 @@ impl WriteOrder {
 
 impl RequestQueue {
     pub(super) fn may_ask_next_part(&self, pressure: MemoryPressure) -> bool {
-        self.has_output_space(pressure)
-            && (pressure == MemoryPressure::Low || self.deferred.awaited_bytes(self.first_sequence).is_none())
+        self.has_output_space(pressure) && !self.deferred.must_wait(self.first_sequence, pressure)
     }
 
     /// Releases the request for the next part of a long answer, once the client has read most of the output.

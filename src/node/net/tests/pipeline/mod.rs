@@ -166,6 +166,21 @@ fn under_high_memory_pressure_a_large_answer_is_dropped_and_read_again_before_la
 }
 
 #[test]
+fn under_high_memory_pressure_only_a_moderate_answer_can_be_admitted() {
+    for (value_bytes, expected) in [(100_000, &["get a"][..]), (1_000_000, &[])] {
+        let mut talk = talk();
+        talk.admission.set_memory_pressure(MemoryPressure::High);
+        talk.says("GET a\n");
+        talk.asks();
+        talk.answer(0, value(&"x".repeat(value_bytes).into()));
+        assert_eq!(talk.asks(), [""; 0]);
+        talk.pipeline.requests.admit_moderate_answer();
+        talk.advance();
+        assert_eq!(talk.asks(), expected);
+    }
+}
+
+#[test]
 fn under_critical_memory_pressure_large_reads_that_cannot_wait_are_refused_but_no_write() {
     let mut talk = talk();
     talk.says("GET a\nGET b\nGET c\n");

@@ -218,9 +218,21 @@ impl DataBudget {
         self.own.is_none_or(|bytes_max| self.lasting_bytes(state) + self.history.surplus_bytes() / 2 <= bytes_max / 3)
     }
 
-    /// The memory for all sets of watches. A small node gives them less, because it needs its memory for the data.
-    pub fn watch_sets_bytes_max(&self) -> usize {
-        let share = self.own.map_or(u64::MAX, |data| data / 100 * WATCH_SETS_DATA_PERCENT);
+    /// The change of the store's memory that the ports must expect before their loans return. A node that awaits the cluster's data
+    /// can't refuse them. The surplus of the history gives way, but only after some seconds, so only a part of it counts.
+    pub fn expected_change_bytes(&self, state: &StateMachine, awaits_data: bool, memory_bytes: u64) -> i64 {
+        const SPARE_HISTORY_PERCENT_MAX: u64 = 17;
+        if awaits_data {
+            return self.own.unwrap_or(0).saturating_sub(self.lasting_bytes(state)).min(memory_bytes).cast_signed();
+        }
+        -self.history.surplus_bytes().min(memory_bytes / 100 * SPARE_HISTORY_PERCENT_MAX).cast_signed()
+    }
+
+    /// The memory for all sets of watches. A small node gives them less, because it needs its memory for the data. Watches stay
+    /// open when the data grow, so spare memory only doubles their share.
+    pub fn watch_sets_bytes_max(&self, has_spare_memory: bool) -> usize {
+        let percent = WATCH_SETS_DATA_PERCENT * if has_spare_memory { 2 } else { 1 };
+        let share = self.own.map_or(u64::MAX, |data| data / 100 * percent);
         lowered!("watch_sets_bytes", share.clamp(WATCH_SETS_BYTES_MIN as u64, WATCH_SETS_BYTES_MAX as u64) as usize)
     }
 

@@ -108,9 +108,19 @@ fn writes_in_the_log_count_before_they_are_applied() {
 
 #[test]
 fn the_watches_of_a_small_node_get_a_share_of_its_memory() {
-    let mebibytes_for =
-        |data_mib: u64| leader((data_mib << 20) / RECORD + 1).replica.budget().0.watch_sets_bytes_max() >> 20;
-    assert_eq!([8, 300, 10_000].map(mebibytes_for), [16, 60, 256]);
+    let mebibytes_for = |data_mib: u64| {
+        let mut rig = leader((data_mib << 20) / RECORD + 1);
+        [false, true].map(|has_spare_memory| rig.replica.budget().0.watch_sets_bytes_max(has_spare_memory) >> 20)
+    };
+    assert_eq!([8, 300, 10_000].map(mebibytes_for), [[16, 16], [60, 120], [256, 256]]);
+}
+
+#[test]
+fn a_node_that_awaits_data_lends_none_of_their_memory() {
+    let mut rig = leader(1000);
+    let (budget, turn) = rig.replica.budget();
+    let changes = [false, true].map(|awaits_data| budget.expected_change_bytes(&turn.state, awaits_data, u64::MAX));
+    assert_eq!(changes, [0, (budget.own_limit().unwrap() - turn.state.data_bytes()).cast_signed()]);
 }
 
 #[test]

@@ -110,6 +110,9 @@ pub struct MoreSettings {
     /// The same for [`Tuning::log_memory_bytes_max`].
     #[doc(hidden)]
     pub has_named_log_memory: bool,
+    /// Whether the node may refuse connections below [`NetLimits::connections_max`] for lack of memory.
+    #[doc(hidden)]
+    pub connection_sizing: raftkv_net::BudgetSizing,
     /// Addresses of a running cluster that is to take in this node, if its data directory belongs to no cluster yet. The node
     /// then forms no cluster with the peers in its [`Settings`]. Empty: it does. Has no effect in an embedded cluster.
     pub join: Vec<String>,
@@ -184,6 +187,7 @@ impl Default for MoreSettings {
             memory_bytes_max: None,
             has_named_buffers: false,
             has_named_log_memory: false,
+            connection_sizing: raftkv_net::BudgetSizing::Fixed,
             join: Vec::new(),
             named_member: None,
             history: HistoryBudget::default(),

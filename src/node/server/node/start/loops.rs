@@ -88,7 +88,7 @@ impl Node {
     /// Starts the loops of the HTTP port. Call this once at most.
     #[doc(hidden)]
     pub fn serve_multiplexed(&mut self, settings: MultiplexedSettings) -> Result<(), NodeError> {
-        let MultiplexedSettings { listeners, limits, counters, open } = settings;
+        let MultiplexedSettings { listeners, limits, connection_sizing, counters, open } = settings;
         let failed = io_error("the HTTP thread can't be started");
         let config = NetConfig {
             me: Me { known: KnownMembers::default(), ..self.me.clone() },
@@ -98,6 +98,7 @@ impl Node {
             split_tls: self.split_tls.clone(),
             limits,
             budget_sizing: BudgetSizing::WithinShare,
+            connection_sizing,
             spin: Spin::OFF,
             seed: 0,
             shared: Arc::clone(&self.access.shared),

@@ -51,7 +51,6 @@ use raftkv_base::options::Advice;
 use raftkv_base::{NodeOption, Worded};
 use raftkv_disk::{Damage, DataDir, OpenError, may_write_again};
 use raftkv_interthread::events::{FromNet, PeerCredit};
-use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_metrics::NetCounters;
 use raftkv_net::{LocalAccess, Mailboxes, Me, Net, NetConfig};
 use raftkv_redis::SharedRedis;
@@ -193,7 +192,10 @@ fn recover(resolved: &ResolvedStart, data_dir: DataDir, memory_watch: MemoryWatc
     let opened = OpenedCore::open(parts, &mut |read| progress.on_read(read)).map_err(in_directory)?;
     check_state_source(settings, &opened).map_err(in_directory)?;
     progress.announce();
-    opened.shared.memory.publish(MemoryShares::of(more.memory_bytes_max));
+    if let Some(limit_bytes) = more.memory_bytes_max {
+        opened.shared.memory.set_limit(limit_bytes, limit_bytes);
+        opened.shared.memory.gauge.get_or_init(|| raftkv_workers::host::memory::resident);
+    }
     Ok(opened)
 }
 
@@ -237,6 +239,7 @@ fn configure_network(resolved: &ResolvedStart, opened: &OpenedCore, listeners: V
         tls: resolved.tls.clone(),
         split_tls: more.split_tls.clone(),
         budget_sizing: memory::budget_sizing(&settings.net, more),
+        connection_sizing: more.connection_sizing,
         limits: settings.net.clone(),
         spin: opened.wakes.spin(),
         seed: resolved.seed.rotate_left(32),

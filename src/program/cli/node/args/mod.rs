@@ -224,10 +224,9 @@ pub struct NodeArgs {
     pub log_memory_mib: Option<u64>,
 
     /// The maximum number of client connections. Further clients get `busy` and are disconnected, or wait to be
-    /// accepted
+    /// accepted [default: 10000, or as many as fit into the node's memory]
     #[arg(long, value_name = "COUNT", value_parser = number::<usize>(CONNECTIONS))]
-    #[arg(default_value_t = limits::CONNECTIONS_MAX)]
-    pub connections_max: usize,
+    pub connections_max: Option<usize>,
 
     /// The maximum number of unanswered requests of all connections together. Further requests get `busy`
     #[arg(long, value_name = "COUNT", value_parser = number::<usize>(REQUESTS))]
@@ -247,7 +246,7 @@ pub struct NodeArgs {
     pub max_txn_ops: usize,
 
     /// Memory for the buffers of all connections to the node's own port, in MiB. Large requests and answers wait for it
-    /// [default: a sixteenth of the node's memory plus a part of its unused memory, from 8 to 256]
+    /// [default: a sixteenth of the node's memory, from 8 to 256, plus its spare memory]
     #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(BUFFERED_MIB))]
     pub buffered_mib: Option<u64>,
 

@@ -9,7 +9,7 @@ use raftkv_args::addresses::Address;
 use raftkv_base::address::is_loopback;
 use raftkv_base::{NodeId, NodeOption, limits};
 use raftkv_interthread::users::unverified_peers::UnverifiedPeers;
-use raftkv_net::NetLimits;
+use raftkv_net::{BudgetSizing, NetLimits};
 use raftkv_server::node::settings::checks::SettingsSource;
 use raftkv_server::node::settings::{Leases, MoreSettings, Settings, Tuning, checks};
 use raftkv_server::node::start::listen::resolves_to_this_machine;
@@ -26,6 +26,10 @@ use crate::node::options_error::OptionsError;
 const TLS_OPTIONS: [&str; 7] = ["certs", "tls-ca", "tls-cert", "tls-client-ca", "tls-crl", "tls-key", "tls-mode"];
 
 impl NodeArgs {
+    fn connections_max(&self) -> usize {
+        self.connections_max.unwrap_or(limits::CONNECTIONS_MAX)
+    }
+
     /// Returns the settings of the node, with warnings for the log. Refuses options that can't work or are clearly a
     /// mistake. The error names the option and the way out.
     pub fn settings(&self) -> Result<Settings, OptionsError> {
@@ -74,7 +78,7 @@ impl NodeArgs {
                 ..Tuning::default()
             },
             net: NetLimits {
-                connections_max: self.connections_max,
+                connections_max: self.connections_max(),
                 requests_max: self.requests_max,
                 connection_requests_max: self.connection_requests_max,
                 buffered_bytes_max: self.buffered_mib.map_or(limits::BUFFERED_BYTES_MAX, mib),
@@ -206,6 +210,7 @@ impl NodeArgs {
         more.memory_bytes_max = self.memory_mib.map(bytes);
         more.has_named_log_memory = self.log_memory_mib.is_some();
         more.has_named_buffers = self.buffered_mib.is_some();
+        more.connection_sizing = BudgetSizing::of_option(self.connections_max);
         more.history.bytes_max = bytes(self.history_mib);
         more.history.age_max = Duration::from_secs(self.history_seconds);
         more.slow_threshold = self.slow_ms.map(Duration::from_millis);
@@ -232,8 +237,8 @@ impl NodeArgs {
         self.within(NodeOption::HistorySeconds, self.history_seconds, HISTORY_SECONDS)?;
         self.within(NodeOption::MemoryMib, self.memory_mib.unwrap_or(64), MEMORY_MIB)?;
         self.within(NodeOption::LogMemoryMib, self.log_memory_mib.unwrap_or(*LOG_MEMORY_MIB.start()), LOG_MEMORY_MIB)?;
-        self.within(NodeOption::ConnectionsMax, self.connections_max as u64, CONNECTIONS)?;
-        self.within(NodeOption::HttpConnectionsMax, self.http.http_connections_max as u64, CONNECTIONS)?;
+        self.within(NodeOption::ConnectionsMax, self.connections_max() as u64, CONNECTIONS)?;
+        self.within(NodeOption::HttpConnectionsMax, self.http.connections_max() as u64, CONNECTIONS)?;
         self.within(NodeOption::MaxTxnOps, self.max_txn_ops.min(limits::TRANSACTION_KEYS_MAX) as u64, TXN_OPERATIONS)?;
         self.within(NodeOption::RequestsMax, self.requests_max as u64, REQUESTS)?;
         self.within(

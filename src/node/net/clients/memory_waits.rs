@@ -1,0 +1,36 @@
+//! Shows the operator which clients wait for memory: in the log of slow requests, and in a total for the metrics and the status.
+//!
+//! The event loop samples the waits after each sweep of its connections. So the measurement costs a request nothing, and misses
+//! only waits below two sweeps.
+
+use raftkv_interthread::events::ConnectionId;
+
+use crate::clients::Clients;
+use crate::connections::ConnectionTable;
+use crate::connections::backpressure::MEMORY_SWEEP_INTERVAL;
+use crate::connections::connection::OpenConnection;
+
+impl Clients {
+    pub(super) fn sample_memory_waits(&self, table: &mut ConnectionTable) {
+        table.ids().into_iter().for_each(|id| self.sample_memory_wait(table, id));
+    }
+
+    fn sample_memory_wait(&self, table: &mut ConnectionTable, id: ConnectionId) {
+        let Some(connection) = table.get_mut(id) else { return };
+        let memory = &mut connection.memory;
+        if !(std::mem::take(&mut memory.has_waiting_call) || memory.awaits_turn || memory.is_waiting_reader) {
+            return self.end_memory_wait(connection);
+        }
+        if memory.wait_sweeps > 0 {
+            self.dispatcher.shared().refusals.add_memory_wait(MEMORY_SWEEP_INTERVAL);
+        }
+        memory.wait_sweeps += 1;
+    }
+
+    pub(super) fn end_memory_wait(&self, connection: &mut OpenConnection) {
+        let whole_sweeps = std::mem::take(&mut connection.memory.wait_sweeps).saturating_sub(1);
+        if whole_sweeps > 0 {
+            self.meter.on_memory_wait(connection, MEMORY_SWEEP_INTERVAL * whole_sweeps);
+        }
+    }
+}
