@@ -372,16 +372,16 @@ fn one_upload_goes_on_while_waiting_streams_take_the_memory() {
 }
 
 #[test]
-fn a_slow_upload_holds_only_its_arrived_bytes_unless_a_watch_shares_its_connection() {
-    for has_watch in [false, true] {
+fn a_slow_upload_holds_only_its_arrived_bytes_unless_keep_alives_share_its_connection() {
+    for path in [WATCH, "/etcdserverpb.Lease/LeaseKeepAlive"] {
         let mut peer = Peer::new();
-        peer.send(&if has_watch { open(1, WATCH, &[]) } else { Vec::new() });
+        peer.send(&open(1, path, &[]));
         peer.send(&[open(3, PUT, &[]), frame(DATA, 0, 3, &message_prefix(MIB))].concat());
         assert!(peer.0.connections[0].protocol.held_bytes() > MIB);
         peer.send(&frame(DATA, 0, 3, &[0; 16_000]));
         let protocol = &mut peer.0.connections[0].protocol;
         protocol.on_slow_uploads();
-        let expected = if has_watch { (true, 0) } else { (false, 16_005) };
+        let expected = if path == WATCH { (false, 16_005) } else { (true, 0) };
         assert_eq!((protocol.held_bytes() > MIB, protocol.pending_input().bytes), expected);
     }
 }
@@ -394,6 +394,9 @@ fn a_connection_without_memory_gets_only_probes_and_figures() {
     peer.call(7, "/grpc.health.v1.Health/Check", &[], &message_prefix(0));
     assert_eq!([peer.status(1), peer.header(3, ":status"), peer.header(5, ":status")], ["14", "503", "200"]);
     assert_eq!([1, 7].map(|stream| peer.header(stream, "grpc-message") == raftkv::net::LACKS_MEMORY), [true, false]);
+    peer.send(&open(9, RANGE, &[]));
+    peer.send(&frame(DATA, END_STREAM, 9, &[&message_prefix(8)[..], b"\x0a\x06health"].concat()));
+    assert_eq!(peer.status(9), "0", "etcdctl's health check passes");
 }
 
 #[test]

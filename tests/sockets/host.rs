@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_net::network::{
-    Acceptor, Interest, KernelMemory, Network, OnResolved, Poller, Socket, SocketEvent, Stream, Token, Wake, Waker,
+    Acceptor, Interest, KernelMemory, Network, OnResolved, Poller, Socket, SocketEvent, SocketLimit, Stream, Token,
+    Wake, Waker,
 };
 
 use crate::endpoint::{Endpoint, State};
@@ -197,8 +198,8 @@ impl Stream for SimSocket {
     /// The model does not tell unsent bytes from those in flight.
     fn prepare_multiplexing(&mut self) {}
 
-    fn limit_buffers(&mut self, bytes: Option<usize>) {
-        let _ = self.with(|end| end.limit_bytes = bytes);
+    fn limit_buffers(&mut self, limit: Option<SocketLimit>) {
+        let _ = self.with(|end| end.limit_bytes = limit.map(|limit| limit.bytes));
         self.host.kernel.lock().resume_other_end(self.descriptor);
     }
 

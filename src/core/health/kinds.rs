@@ -254,7 +254,7 @@ kinds! {
         "If this recurs, reduce the load, or raise the limit.";
     MemoryWait: "memory_wait", Notice, [], AtSource,
         "Clients have waited for the node's memory in the last two minutes.",
-        "Give the node more memory, or find the slow clients that hold it.";
+        "Give the node more memory, or spread the clients over more nodes.";
     RateLimited: "rate_limited", Notice, [], AtSource,
         "A user has reached its rate limit in the last two minutes.",
         "Slow the client down, or raise its rate.";

@@ -4,9 +4,9 @@
 //! |---|---|---|---|---|---|
 //! | keys, values and leases | 40 to 60 % | 102 | 614 | puts fail | `workers/host/memory.rs` |
 //! | the history | 15 % of that, and more while the data leave room | 15 | 92 | the leader trims it | `replica/writes/budget/history` |
-//! | the requests and answers of each of the two ports | 1/16, plus loans. Running work may add 24 MiB | 16 | 64 | large ones wait | `net/memory` |
+//! | the requests and answers of each of the two ports | 1/16, plus loans of up to 1/3. Running work may add 24 MiB | 16 | 64 | large ones wait | `net/memory` |
 //! | the offered windows of HTTP/2, below 2 GiB; input within them counts as requests | 1/64, and 1/4 of the spare memory | 4 | 16 | windows stay small | `http2/windows.rs` |
-//! | the kernel's buffers for the sockets of each port | 1/32, and 1/8 of the spare memory | 8 | 32 | clients slow down | `net/memory/socket_buffers.rs` |
+//! | the kernel's buffers for the sockets of each port | 1/32, and 1/8 of the spare memory; up to 1/4 for windows that were offered earlier | 8 | 32 | clients slow down | `net/memory/socket_buffers.rs` |
 //! | the connections of each port | 1/8, and all spare memory | 32 | 128 | new clients get `busy` | `net/clients/reserve.rs` |
 //! | the references of etcd's open lists | 1/32; one list may take a further 1/8 | 8 | 32 | lists wait | `open_lists` |
 //! | the ranges of watches | a fifth of the data's share; twice that while memory is spare | 20 | 123 | new watches fail | `watch_index` |
@@ -72,9 +72,10 @@ impl MemoryShares {
 
     /// The loan for a borrower that held `borrowed_bytes` at the measurement. Several borrowers share the spare memory, so each
     /// may grow only by a part of it until the next measurement. Within the safety margin, each must return the whole excess.
-    pub fn loan_bytes(self, borrowed_bytes: usize) -> usize {
+    /// With `others_bytes`, no loan exceeds a third of the memory, because the data could grow faster than a larger one drains.
+    pub fn loan_bytes(self, borrowed_bytes: usize, others_bytes: usize) -> usize {
         let loan_bytes = borrowed_bytes.saturating_add_signed(self.free_bytes.min(self.free_bytes / 8));
-        loan_bytes.min(lowered!("port_buffers_bytes", self.memory_bytes) / 3)
+        loan_bytes.min((lowered!("port_buffers_bytes", self.memory_bytes) / 3).saturating_sub(others_bytes))
     }
 
     /// The buffers with which one port can plan. The minimum holds a few of the largest values.
@@ -85,6 +86,11 @@ impl MemoryShares {
     /// The kernel's buffers for the sockets of one port.
     pub fn port_sockets_bytes(self) -> usize {
         lowered!("port_sockets_bytes", self.memory_bytes / 32 + self.spare_bytes() / 8)
+    }
+
+    /// The kernel's buffers that one port keeps for the windows that TCP has offered before a shortage.
+    pub fn offered_windows_bytes(self) -> usize {
+        self.memory_bytes / 4
     }
 
     /// The assured memory for the state of one port's connections.
@@ -133,6 +139,9 @@ pub struct PublishedMemory {
     pub gauge: OnceLock<fn() -> Option<u64>>,
     /// The kernel's memory for the clients' sockets. The loops measure it only while their clients hold much memory.
     pub socket_bytes: SharedSum,
+    /// The counted buffers of both ports.
+    pub request_bytes: SharedSum,
+    pub answer_bytes: SharedSum,
     /// The input that HTTP/2 has admitted, and that will arrive in a moment.
     pub expected_input_bytes: SharedSum,
 }
@@ -147,6 +156,8 @@ impl Default for PublishedMemory {
             store_change_bytes: AtomicI64::new(0),
             gauge: OnceLock::new(),
             socket_bytes: SharedSum::default(),
+            request_bytes: SharedSum::default(),
+            answer_bytes: SharedSum::default(),
             expected_input_bytes: SharedSum::default(),
         }
     }

@@ -4,6 +4,8 @@
 //! node's other memory, such as buffers. The excess that a defragmentation has left is *explained*. Only the rest counts as
 //! holes, so the node does not repeat a useless defragmentation.
 //!
+//! The buffers that the ports have borrowed are no holes. A pass would end the reads that wait for that memory.
+//!
 //! The old records that open lists keep are no holes either. But a pass does not wait for lists, because a steady series of them would
 //! starve it. Its copies count against the lists' bound instead, like writes (`memory::lists`).
 //!
@@ -26,6 +28,7 @@ use crate::limits::HOLES_BYTES_MIN;
 use crate::memory::lists::ListLimiter;
 use crate::state_machine::StateMachine;
 use crate::writes::budget::MemoryUse;
+use crate::writes::budget::history::capacity::RecentPeak;
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::node::replica::defragmenting";
@@ -54,8 +57,9 @@ pub struct Defragmenter {
     estimated_before: u64,
     resident_before: u64,
     is_tight: bool,
-    /// The part of the last sample that open lists may explain.
+    /// The part of the last sample that open lists and the ports' buffers may explain.
     kept_bytes: u64,
+    buffers_peak: RecentPeak,
 }
 
 #[derive(Debug, Default)]
@@ -91,7 +95,9 @@ impl Defragmenter {
         if turn.cluster.raft().lacks_state() {
             return;
         }
-        self.kept_bytes = kept_bytes;
+        let published = &turn.state.shared().memory;
+        let buffer_bytes = (published.request_bytes.get() + published.answer_bytes.get()) as u64;
+        self.kept_bytes = kept_bytes + self.buffers_peak.update(turn.now, buffer_bytes);
         let estimated = turn.state.data_and_history_bytes();
         let store = turn.state.store();
         let is_excess_large = self.update_stage(turn.now, memory, estimated, store.has_copies());

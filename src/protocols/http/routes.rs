@@ -85,7 +85,8 @@ pub fn route(request: HttpRequest, caller: ClientTrust, port: &PortState, site: 
     if caller == ClientTrust::Untrusted && (site.rules.has_strict_probes || !is_probe(&request)) {
         return Err(Error::new(ErrorCode::TlsRequired, TLS_REQUIRED).into());
     }
-    let is_for_operators = || matches!(path, "/metrics" | "/version" | "/v1/status" | "/v1/slow" | "/v1/node");
+    let is_for_operators =
+        || matches!(path, "/metrics" | "/version" | "/v1/status" | "/v1/slow" | "/v1/node" | "/v1/login");
     if port.lacks_memory && !is_probe(&request) && !is_for_operators() {
         site.shared.refusals.count(CapacityLimit::Buffers);
         return Err(Error::new(ErrorCode::Busy, LACKS_MEMORY).into());

@@ -9,7 +9,7 @@ use raftkv_net::network::{Network as _, Socket};
 use simulated_sockets::Host;
 
 use super::TICK;
-use super::conversation::{Call, Conversation};
+use super::conversation::{Call, Conversation, Protocol};
 use super::mix::Group;
 use super::node::NODE_IP;
 use crate::network::{HTTP_PORT, OWN_PORT};
@@ -38,7 +38,7 @@ pub struct PressureClient {
     socket: Socket,
     conversation: Conversation,
     begun_calls: usize,
-    answered_calls: usize,
+    pub answered_calls: usize,
     /// The start of the open call, or else of the next one.
     call_at: Time,
     /// The bytes that the client's rate allows now.
@@ -61,11 +61,15 @@ impl PressureClient {
         let port = if group.protocol.is_of_http_port() { HTTP_PORT } else { OWN_PORT };
         let socket = host.connect(SocketAddr::new(NODE_IP, port)).unwrap();
         let address = host.kernel.lock().local_address(socket.descriptor()).unwrap();
+        let mut conversation = Conversation::new(group.protocol);
+        if group.protocol == Protocol::Grpc && random.one_in(2) {
+            conversation.open_watch_stream();
+        }
         PressureClient {
             group: group.clone(),
             address,
             socket,
-            conversation: Conversation::new(group.protocol),
+            conversation,
             begun_calls: 0,
             answered_calls: 0,
             call_at: random.within(10 * MILLI, 300 * MILLI),

@@ -69,6 +69,12 @@ impl Conversation {
         }
     }
 
+    /// Opens a stream for watches, as most clients of etcd do beside their calls.
+    pub fn open_watch_stream(&mut self) {
+        self.calls += 1;
+        self.http2.begin(2 * self.calls - 1, "/etcdserverpb.Watch/Watch", &[]);
+    }
+
     pub fn send(&mut self, call: Call) {
         self.calls += 1;
         let (head, value, tail) = match (self.protocol, call) {

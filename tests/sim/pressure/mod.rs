@@ -80,6 +80,10 @@ impl PressureRun {
             let awaited = self.clients.iter().find(|client| self.now > RUN_MAX && client.is_awaited());
             ensure(self.property(), awaited.is_none(), || format!("it never ends: {awaited:?}"))?;
         }
+        if self.mix.scenario == Scenario::SlowClients {
+            let has_finished = self.clients.iter().any(|client| client.group.is_slow() && client.answered_calls > 0);
+            ensure(ARRIVED_BYTES_COUNT, has_finished, || "no slow upload has ended".into())?;
+        }
         let mut pipelines =
             self.clients.iter().filter(|client| client.group.behavior == Behavior::Pipelines).peekable();
         let has_survivor = pipelines.peek().is_none() || pipelines.any(|client| client.failure.is_none());

@@ -146,8 +146,8 @@ impl Clients {
         if has_lasted(self.eviction.exhausted_sweeps, EXHAUSTION_DEADLINE) {
             let held_bytes =
                 |client: &OpenConnection| if client.is_watcher() { 0 } else { client.memory.counted.request_bytes };
-            self.evict_largest(table, EvictionCause::CircularWait, held_bytes, |ledger, _| {
-                ledger.port().are_requests_exhausted(exempt_bytes)
+            self.evict_largest(table, EvictionCause::CircularWait, held_bytes, |ledger, own_bytes| {
+                ledger.port().are_requests_exhausted(exempt_bytes) && ledger.is_large_part(own_bytes)
             });
         }
     }
@@ -161,10 +161,8 @@ impl Clients {
             let page_bytes = if client.is_watcher() { PAGE_TEXT_BYTES_MAX } else { 0 };
             (counted.request_bytes + counted.answer_bytes).saturating_sub(page_bytes)
         };
-        // A loop whose clients hold little leaves the choice to the other loops.
         self.evict_largest(table, EvictionCause::TooManyCalls, held_bytes, |ledger, own_bytes| {
-            ledger.port().is_overdrawn()
-                && (ledger.loops == 1 || own_bytes > ledger.port().used_bytes() / (2 * ledger.loops))
+            ledger.port().is_overdrawn() && ledger.is_large_part(own_bytes)
         });
     }
 
@@ -175,11 +173,6 @@ impl Clients {
         let Some(connection) = table.get_mut(id) else { return };
         #[cfg(feature = "mutants")]
         crate::inspection::report(crate::inspection::LoopStep::Evicted(connection.remote, cause));
-        if cause == EvictionCause::StalledSender
-            && connection.multiplexed().is_some_and(|client| client.reset_uploads())
-        {
-            return table.schedule_write(id);
-        }
         if self.eviction.warnings.allows(now) {
             let fault = match cause {
                 EvictionCause::StalledSender => "has stopped in the middle of a request",
@@ -195,6 +188,11 @@ impl Clients {
                 connection.remote,
                 WARNING_PAUSE.as_secs()
             );
+        }
+        if cause == EvictionCause::StalledSender
+            && connection.multiplexed().is_some_and(|client| client.reset_uploads())
+        {
+            return table.schedule_write(id);
         }
         if let Some(output) = connection.cut_watch() {
             self.linger(table, id, output, CloseReason::BufferBudgetFull);

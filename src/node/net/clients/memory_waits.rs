@@ -12,13 +12,18 @@ use crate::connections::connection::OpenConnection;
 
 impl Clients {
     pub(super) fn sample_memory_waits(&self, table: &mut ConnectionTable) {
+        // The engine does not name its waiting watchers, so they count as one connection.
+        if self.watches.engine.awaits_memory() {
+            self.dispatcher.shared().refusals.add_memory_wait(MEMORY_SWEEP_INTERVAL);
+        }
         table.ids().into_iter().for_each(|id| self.sample_memory_wait(table, id));
     }
 
     fn sample_memory_wait(&self, table: &mut ConnectionTable, id: ConnectionId) {
         let Some(connection) = table.get_mut(id) else { return };
         let memory = &mut connection.memory;
-        if !(std::mem::take(&mut memory.has_waiting_call) || memory.awaits_turn || memory.is_waiting_reader) {
+        let has_waiting_call = std::mem::take(&mut memory.has_waiting_call) || memory.has_waited_in_last_step;
+        if !(has_waiting_call || memory.awaits_turn || memory.is_waiting_reader) {
             return self.end_memory_wait(connection);
         }
         if memory.wait_sweeps > 0 {

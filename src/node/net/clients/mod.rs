@@ -239,7 +239,7 @@ impl Clients {
     /// Derives all limits from the node's present memory.
     #[cold]
     pub fn set_memory_shares(&mut self, table: &mut ConnectionTable, shares: MemoryShares) {
-        table.ledger_mut().set_shares(shares);
+        table.ledger_mut().set_shares(shares, self.dispatcher.shared().memory.request_bytes.get());
         self.dispatcher.set_budget(table.ledger().port());
     }
 

@@ -40,8 +40,6 @@ impl Clients {
                 Ok(None) => return self.check_affordability(table, id),
                 Ok(Some(length)) => {
                     self.budget.spend(length);
-                    // A limited socket holds only a few packets, and this read lets a near client send the next ones at once.
-                    connection.readable |= rationed_bytes < usize::MAX;
                     connection.on_client_input(&self.chunk[..length]);
                 }
                 Err(error) => return self.on_read_error(table, id, &error),

@@ -2,9 +2,9 @@
 //!
 //! A port admits connections within its assured share, and further ones while the node has spare memory. The others go into a small
 //! *reserve*, where only peers, probes and an operator's requests are served. Any other request gets [`LACKS_MEMORY`]. A full reserve
-//! closes its oldest connection, so no crowd can keep an operator out.
+//! closes its oldest refused connection, or else its oldest one. So a crowd can't keep the reserve full.
 //!
-//! A connection takes most of its memory after its first bytes. So the decision is final only when such bytes have found memory.
+//! A connection's session grows with its first input. So the node decides again after that input.
 
 use std::collections::VecDeque;
 
@@ -12,9 +12,9 @@ use raftkv_api::{CloseReason, Handling, Request};
 use raftkv_interthread::events::ConnectionId;
 
 use crate::BudgetSizing;
-use crate::clients::{Clients, LOG_TARGET};
+use crate::clients::{ClientPort, Clients, LOG_TARGET};
 use crate::connections::ConnectionTable;
-use crate::connections::connection::ConnectionRole;
+use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::listening::ConnectionPool;
 use crate::warning_limit::WarningLimit;
 
@@ -77,8 +77,9 @@ impl Clients {
 
     fn add_to_reserve(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
         if self.reserve.warnings.allows(table.now()) {
+            let port = if let ClientPort::Ordered(_) = self.port { "the node's own port" } else { "the HTTP port" };
             log::warn!(target: LOG_TARGET,
-                "net: a port has {} connections, and the node has no memory for more, so further clients are refused; give the \
+                "net: {port} has {} connections, and the node has no memory for more, so further clients are refused; give the \
                  node more memory, or spread the clients over more nodes",
                 table.clients()
             );
@@ -86,10 +87,13 @@ impl Clients {
         let is_in_reserve = |id| table.get(id).is_some_and(|other| other.affordability == Affordability::InReserve);
         self.reserve.connections.retain(|other| *other != id && is_in_reserve(*other));
         self.reserve.connections.push_back(id);
-        if self.reserve.connections.len() > RESERVE_CONNECTIONS_MAX
-            && let Some(oldest) = self.reserve.connections.pop_front()
-        {
-            self.close(table, oldest, CloseReason::BufferBudgetFull);
+        if self.reserve.connections.len() > RESERVE_CONNECTIONS_MAX {
+            let is_finished = |other: &OpenConnection| match other.role {
+                ConnectionRole::Lingering { .. } => true,
+                _ => other.has_sent_bytes() && other.idle_since().is_some(),
+            };
+            let finished = self.reserve.connections.iter().find(|id| table.get(**id).is_some_and(is_finished));
+            self.close(table, *finished.unwrap_or(&self.reserve.connections[0]), CloseReason::BufferBudgetFull);
         }
     }
 }

@@ -26,7 +26,7 @@ use crate::{AnswerKind, Outgoing};
 
 /// The watch engine of a loop. This type converts between the loop's clock and the engine's.
 pub struct LoopWatches {
-    engine: WatchEngine,
+    pub engine: WatchEngine,
     /// The instant that is time zero for `engine`.
     began: Instant,
     /// The pages that this turn has read and not written yet.

@@ -16,7 +16,7 @@ use crate::connections::ConnectionTable;
 use crate::connections::connection::OpenConnection;
 use crate::memory::ledger::{CountedMemory, MemoryLedger, UNCOUNTED_BYTES};
 use crate::memory::progress::{ClientProgress, Observation};
-use crate::memory::socket_buffers::{KernelMemory, fair_limit_bytes};
+use crate::memory::socket_buffers::{KernelMemory, SocketLimit};
 use crate::memory::upload_queue::{UploadQueue, UploadTicket};
 use crate::{AnswerKind, MemoryPressure, PendingInput, PortMemory, UploadClass};
 
@@ -44,8 +44,9 @@ pub struct ClientMemory {
     pub awaits_turn: bool,
     /// The client is in [`Backpressure::waiting_readers`].
     pub is_waiting_reader: bool,
-    /// A call of HTTP or gRPC was denied memory since the last sweep.
+    /// A call of HTTP or gRPC was denied memory since the last sweep, and in the connection's last step.
     pub has_waiting_call: bool,
+    pub has_waited_in_last_step: bool,
     /// The sweeps in a row at which the client has waited for memory.
     pub wait_sweeps: u32,
     /// The socket's running total at its last measurement.
@@ -79,9 +80,9 @@ pub(super) struct Backpressure {
     sweep_at: Option<Instant>,
     /// The sweeps for which the sockets still stay limited.
     limited_sweeps: u32,
-    socket_limit_bytes: Option<usize>,
-    /// This loop's part of [`PublishedMemory::socket_bytes`].
-    published_socket_bytes: usize,
+    socket_limit: Option<SocketLimit>,
+    /// This loop's parts of the sums in [`PublishedMemory`].
+    published: CountedMemory,
 }
 
 impl Backpressure {
@@ -93,13 +94,13 @@ impl Backpressure {
             waiting_readers: Default::default(),
             sweep_at: None,
             limited_sweeps: 0,
-            socket_limit_bytes: None,
-            published_socket_bytes: 0,
+            socket_limit: None,
+            published: CountedMemory::default(),
         }
     }
 
     pub fn on_accepted(&self, connection: &mut OpenConnection) {
-        connection.transport.socket.limit_buffers(self.socket_limit_bytes);
+        connection.transport.socket.limit_buffers(self.socket_limit);
     }
 
     /// Stops counting a connection that closes, moves to another loop, or turns out to be a peer.
@@ -138,6 +139,9 @@ impl Backpressure {
             ..memory.counted
         };
         self.ledger.replace(&mut memory.counted, counted);
+        if pending.incomplete_bytes == 0 {
+            memory.progress.on_request_end();
+        }
         memory.has_sent_large |= pending.incomplete_bytes > lowered!(MODERATE_BYTES);
         if memory.upload.is_some_and(|upload| upload.request_number != pending.request_number || pending.bytes == 0) {
             self.end_upload(memory);
@@ -221,14 +225,10 @@ impl Backpressure {
         self.waiting_readers.iter().any(|readers| !readers.is_empty())
     }
 
-    fn is_short(&self) -> bool {
-        self.ledger.port().is_short() || self.ledger.are_sockets_tight()
-    }
-
-    /// Whether no client holds or awaits counted memory. This is the usual case.
-    #[inline]
-    fn is_idle(&self) -> bool {
-        self.sweep_at.is_none() && !self.ledger.is_in_use() && !self.has_waiting_clients()
+    /// A waiting client fills the window that TCP has offered. So the windows must narrow before the loans run out.
+    fn must_limit_sockets(&self) -> bool {
+        let port = self.ledger.port();
+        port.is_short() || port.request_bytes >= port.budget_bytes / 4 || self.ledger.are_sockets_tight()
     }
 
     /// The next time at which the loop must look at the memory, even if no event comes.
@@ -239,7 +239,7 @@ impl Backpressure {
     }
 
     fn sweep_client(&mut self, id: ConnectionId, connection: &mut OpenConnection) {
-        connection.transport.socket.limit_buffers(self.socket_limit_bytes);
+        connection.transport.socket.limit_buffers(self.socket_limit);
         let had_content = connection.memory.kernel.bytes() > 0;
         if had_content || connection.readable || !connection.writable {
             self.measure_socket(connection);
@@ -349,13 +349,17 @@ impl ConnectionTable {
     /// Whether the loop must call [`ConnectionTable::sweep_if_due`] and [`ConnectionTable::resume_waiting`] in this turn.
     #[inline]
     pub fn needs_memory_check(&self) -> bool {
-        !self.backpressure.is_idle()
+        let backpressure = &self.backpressure;
+        backpressure.sweep_at.is_some() || backpressure.ledger.is_in_use() || backpressure.has_waiting_clients()
     }
 
     /// Returns whether it has swept. The first sweep of a shortage comes at once, because sockets fill within milliseconds.
     pub fn sweep_if_due(&mut self, published: &PublishedMemory) -> bool {
         let backpressure = &mut self.backpressure;
-        let is_short = backpressure.is_short() || backpressure.has_waiting_clients();
+        let (port, loops) = (backpressure.ledger.port(), backpressure.ledger.loops);
+        published.request_bytes.replace(&mut backpressure.published.request_bytes, port.request_bytes / loops);
+        published.answer_bytes.replace(&mut backpressure.published.answer_bytes, port.answer_bytes / loops);
+        let is_short = backpressure.must_limit_sockets() || backpressure.has_waiting_clients();
         let is_beginning = is_short && backpressure.limited_sweeps == 0;
         if is_short {
             backpressure.limited_sweeps = CALM_SWEEPS;
@@ -369,13 +373,13 @@ impl ConnectionTable {
             backpressure.sweep_at =
                 (backpressure.ledger.loops > 1 && backpressure.ledger.port().used_bytes() > 0).then_some(next);
             // Without sweeps, nothing would correct the sum.
-            published.socket_bytes.replace(&mut backpressure.published_socket_bytes, 0);
+            published.socket_bytes.replace(&mut backpressure.published.socket_bytes, 0);
             return false;
         }
         backpressure.sweep_at = Some(next);
         backpressure.limited_sweeps = backpressure.limited_sweeps.saturating_sub(1);
-        let limit_bytes = fair_limit_bytes(backpressure.ledger.shares().port_sockets_bytes(), self.counts.clients());
-        backpressure.socket_limit_bytes = limit_bytes.filter(|_| backpressure.limited_sweeps > 0);
+        let limit = SocketLimit::fair(backpressure.ledger.shares(), self.counts.clients());
+        backpressure.socket_limit = limit.filter(|_| backpressure.limited_sweeps > 0);
         let mut socket_bytes = 0;
         for id in self.slots.ids() {
             if let Some(connection) = self.slots.get_mut(id).filter(|connection| !connection.is_peer()) {
@@ -383,7 +387,7 @@ impl ConnectionTable {
                 socket_bytes += connection.memory.kernel.bytes();
             }
         }
-        published.socket_bytes.replace(&mut backpressure.published_socket_bytes, socket_bytes);
+        published.socket_bytes.replace(&mut backpressure.published.socket_bytes, socket_bytes);
         for readers in &mut backpressure.waiting_readers {
             readers.retain(|(id, _)| self.slots.get(*id).is_some());
         }

@@ -140,7 +140,7 @@ impl OpenConnection {
         };
         let output_deadline = &mut self.output_deadline;
         let drained = output_deadline.due.is_none_or(|(target, _)| output_deadline.written >= target);
-        // A client that sends its whole pipeline first can't read during that wait either.
+        // A client that sends its whole pipeline first can't read while the node holds up its input.
         if output_bytes == 0 || self.memory.awaits_turn || !holds(Guard::SlowReaderClosed) {
             output_deadline.due = None;
         } else if drained {

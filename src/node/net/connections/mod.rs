@@ -188,6 +188,8 @@ impl ConnectionTable {
         let mut connection = self.slots.remove(id)?;
         self.counters.open.fetch_sub(1, Ordering::Relaxed);
         self.backpressure.release(&mut connection);
+        // Each loop has its own reserve, so the next loop must decide again.
+        connection.affordability = Affordability::Undecided;
         Some(connection)
     }
 

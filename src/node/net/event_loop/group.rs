@@ -17,8 +17,8 @@
 //! ```
 //!
 //! A *hello* is the first message of a peer. A connection moves only while it has no open request. Each loop is a
-//! [`Net`](crate::Net). The loops share the limit on connections, and the budgets for requests and buffers
-//! (`shared_budget`).
+//! [`Net`](crate::Net). The loops share the limit on connections, and the budgets for requests
+//! (`shared_budget`) and for buffers (`memory/ledger.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

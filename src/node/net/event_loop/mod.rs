@@ -248,8 +248,7 @@ impl Net {
         self.counters.set_buffered(self.table.buffered_bytes() + shared_bytes);
     }
 
-    /// Publishes how much this loop has reserved of the port's budgets for buffers and requests. Also reads the
-    /// reservations of the port's other loops.
+    /// Notes the memory that the port's other loops have taken or freed.
     #[inline(never)]
     fn refresh_port_memory(&mut self) {
         self.table.ledger_mut().refresh();

@@ -4,7 +4,7 @@
 //! | these take | of the assured budget, beyond their loan | consequence |
 //! |---|---|---|
 //! | requests | 1/4 | large requests take turns |
-//! | | 1/2 to 3/4 | only one request of an [`UploadClass`] arrives at a time, and none while consensus has a backlog |
+//! | | 1/2 to 3/4 | by its [`UploadClass`], each loop reads only one request at a time, and none while consensus has a backlog |
 //! | | all | the HTTP port refuses new watches. Each connection keeps only its oldest waiting upload |
 //! | | 5/4 | of the large requests, only the largest goes on. If none can, the largest clients are closed |
 //! | answers | 3/8 | large answers to reads wait |

@@ -26,8 +26,9 @@ pub struct MemoryLedger {
     sizing: BudgetSizing,
     budget_bytes_max: usize,
     shares: MemoryShares,
-    /// The loans for requests and for answers that `shares` allow. The port may still hold more.
-    granted_bytes: (usize, usize),
+    /// The loans that `shares` allow. The port may still hold more.
+    granted_request_bytes: usize,
+    granted_answer_bytes: usize,
     /// The least use of the port since `shares` were measured.
     least_used_bytes: usize,
     /// The number of the port's loops.
@@ -45,7 +46,8 @@ impl MemoryLedger {
             sizing,
             budget_bytes_max,
             shares: MemoryShares::of(None),
-            granted_bytes: (0, 0),
+            granted_request_bytes: 0,
+            granted_answer_bytes: 0,
             least_used_bytes: 0,
             loops: 1,
             sums: Arc::default(),
@@ -60,17 +62,20 @@ impl MemoryLedger {
         self.shares
     }
 
-    pub fn set_shares(&mut self, shares: MemoryShares) {
+    /// The requests of both ports take `node_request_bytes`. They share one limit on loans, because they become data.
+    pub fn set_shares(&mut self, shares: MemoryShares, node_request_bytes: usize) {
         self.shares = shares;
         self.port.assured_bytes = self.sizing.budget_bytes(self.budget_bytes_max, shares.assured());
         self.port.budget_bytes = self.sizing.budget_bytes(self.budget_bytes_max, shares);
         let PortMemory { assured_bytes, request_bytes, answer_bytes, backlog_bytes, .. } = self.port;
-        let loan_bytes = |used_bytes: usize| match self.sizing {
-            BudgetSizing::WithinShare => shares.loan_bytes(used_bytes.saturating_sub(assured_bytes / 4)),
+        let loan_bytes = |used_bytes: usize, others_bytes| match self.sizing {
+            BudgetSizing::WithinShare => shares.loan_bytes(used_bytes.saturating_sub(assured_bytes / 4), others_bytes),
             BudgetSizing::Fixed => 0,
         };
         // A backlog waits for consensus, and would only grow with a larger loan.
-        self.granted_bytes = (loan_bytes(request_bytes.saturating_sub(backlog_bytes)), loan_bytes(answer_bytes));
+        self.granted_request_bytes =
+            loan_bytes(request_bytes.saturating_sub(backlog_bytes), node_request_bytes.saturating_sub(request_bytes));
+        self.granted_answer_bytes = loan_bytes(answer_bytes, 0);
         self.least_used_bytes = self.port.used_bytes();
         self.refresh();
     }
@@ -84,7 +89,7 @@ impl MemoryLedger {
 
     /// Whether the answers still hold a loan that the node needs back.
     pub fn owes_memory(&self) -> bool {
-        self.port.answer_loan_bytes > self.granted_bytes.1
+        self.port.answer_loan_bytes > self.granted_answer_bytes
     }
 
     pub fn set_backlog(&mut self, bytes: usize) {
@@ -115,6 +120,11 @@ impl MemoryLedger {
             || self.port_socket_bytes >= self.shares.assured().port_sockets_bytes() / 4
     }
 
+    /// Whether one loop's clients hold enough to be the cause of a shortage. Otherwise the other loops must close theirs.
+    pub fn is_large_part(&self, own_bytes: usize) -> bool {
+        self.loops == 1 || own_bytes > self.port.used_bytes() / (2 * self.loops)
+    }
+
     /// Whether the sockets hold so much that the node must limit their buffers.
     pub fn are_sockets_tight(&self) -> bool {
         self.port_socket_bytes >= self.shares.port_sockets_bytes() / 2
@@ -141,8 +151,8 @@ impl MemoryLedger {
         let port = &mut self.port;
         let needed_bytes = |used_bytes: usize, eighths| used_bytes.saturating_sub(port.assured_bytes / 8 * eighths);
         let (of_requests, of_answers) = (needed_bytes(port.request_bytes, 5), needed_bytes(port.answer_bytes, 4));
-        port.request_loan_bytes = port.request_loan_bytes.min(of_requests).max(self.granted_bytes.0);
-        port.answer_loan_bytes = port.answer_loan_bytes.min(of_answers).max(self.granted_bytes.1);
+        port.request_loan_bytes = port.request_loan_bytes.min(of_requests).max(self.granted_request_bytes);
+        port.answer_loan_bytes = port.answer_loan_bytes.min(of_answers).max(self.granted_answer_bytes);
     }
 }
 
@@ -155,11 +165,11 @@ mod tests {
     /// Adds clients of 1 MiB until one would have to wait. Returns the memory of the node then.
     fn borrow_all(ledger: &mut MemoryLedger, counted: &mut CountedMemory, other_mib: usize) -> usize {
         let shares = |bytes: usize| MemoryShares::of(Some(256 << 20)).beside((other_mib * MIB + bytes) as u64);
-        ledger.set_shares(shares(0));
+        ledger.set_shares(shares(0), 0);
         while !ledger.port().is_short() {
             ledger.replace(counted, CountedMemory { request_bytes: counted.request_bytes + MIB, ..*counted });
             if ledger.needs_measurement() {
-                ledger.set_shares(shares(counted.request_bytes));
+                ledger.set_shares(shares(counted.request_bytes), 0);
             }
         }
         other_mib + counted.request_bytes / MIB
@@ -170,10 +180,17 @@ mod tests {
         let mut ledger = MemoryLedger::new(BudgetSizing::WithinShare, 128 * MIB, OutputPool::default());
         let mut counted = CountedMemory::default();
         assert_eq!(borrow_all(&mut ledger, &mut counted, 130), 180);
-        ledger.set_shares(ledger.shares().beside(250 << 20));
+        ledger.set_shares(ledger.shares().beside(250 << 20), 0);
         assert!(ledger.port().is_short() && !ledger.port().are_requests_full());
         ledger.replace(&mut counted, CountedMemory::default());
         assert_eq!(ledger.port().request_loan_bytes, 0);
+    }
+
+    #[test]
+    fn the_requests_of_both_ports_borrow_a_third_of_the_memory_together() {
+        let mut ledger = MemoryLedger::new(BudgetSizing::WithinShare, 128 * MIB, OutputPool::default());
+        ledger.set_shares(MemoryShares::of(Some(240 << 20)).beside(0), 78 * MIB);
+        assert_eq!(ledger.port().request_loan_bytes, 2 * MIB);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::{AnswerKind, PortMemory};
 
 /// Less input is no progress. Otherwise a client could keep the memory of its incomplete request with single bytes.
-const PROGRESS_BYTES_MIN: usize = 8 * 1024;
+const PROGRESS_BYTES_MIN: usize = 1024;
 /// An upload is slow if less than this has arrived between two sweeps.
 const QUICK_UPLOAD_BYTES_MIN: usize = 64 * 1024;
 /// A client that reads again after such a pause is slow, and not stalled.
@@ -142,6 +142,11 @@ impl ClientProgress {
     /// Notes that the node holds up the client's input. Little input until the next sweep does not make the upload slow.
     pub fn on_wait(&mut self) {
         self.owed = None;
+    }
+
+    /// All transactions of Redis have the same number, so the next one must not inherit the verdict.
+    pub fn on_request_end(&mut self) {
+        self.slow_request = None;
     }
 
     pub fn is_slow(&self, request_number: u64) -> bool {

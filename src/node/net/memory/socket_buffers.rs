@@ -9,8 +9,9 @@
 //! | any | the port is short of memory | limited |
 //! | limited | the shortage is over | initial |
 //!
-//! TCP can't take back a window that it has offered: with a smaller buffer, the kernel would drop the surplus. So a limit only
-//! narrows the future windows. On a small node, the sockets also begin with a small window ([`prepare_listener`]). That window holds
+//! TCP can't take back a window that it has offered: with a smaller buffer, the kernel would drop the surplus. But only the buffer
+//! bounds an unread socket, because a clamped window opens again and again. So a limit clamps the future windows, and the buffer
+//! shrinks as the client uses up the offered one. On a small node, the sockets also begin with a small window ([`prepare_listener`]). That window holds
 //! the first flight of TCP's slow start, so it costs no round trip.
 //!
 //! All errors are ignored: the socket may have closed, or be a Unix domain socket.
@@ -18,6 +19,7 @@
 use std::ffi::c_int;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
+use raftkv_interthread::memory_shares::MemoryShares;
 use socket2::SockRef;
 
 /// The options of Linux that neither socket2 nor rustix has. `SO_BUF_LOCK` needs Linux 5.15.
@@ -25,6 +27,10 @@ const SO_MEMINFO: c_int = 55;
 const SO_BUF_LOCK: c_int = 72;
 const SOCK_RCVBUF_LOCK: c_int = 2;
 const TCP_WINDOW_CLAMP: c_int = 10;
+const TCP_INFO: c_int = 11;
+
+/// The position of `tcpi_rcv_wnd` in `TCP_INFO`, in words. It needs Linux 6.2.
+const OFFERED_WINDOW_WORD: usize = 58;
 
 /// The least limit for each direction.
 const LIMIT_BYTES_MIN: usize = 16 * 1024;
@@ -43,11 +49,24 @@ const INITIAL_RECEIVE_BYTES: usize = 32 * 1024;
 /// The share of a port is small unless it holds the usual windows of this many sockets.
 const PLANNED_SOCKETS: usize = 1000;
 
-/// The limit for each direction of each of these `sockets`. `None`: they need none. The limit is a power of two, so that it
-/// seldom changes.
-pub fn fair_limit_bytes(share_bytes: usize, sockets: usize) -> Option<usize> {
-    let bytes = (share_bytes / sockets.max(1)).max(LIMIT_BYTES_MIN);
-    (bytes < LIMIT_BYTES_MAX).then(|| 1 << bytes.ilog2())
+/// Both sizes are powers of two, so that they seldom change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SocketLimit {
+    /// The limit for each direction.
+    pub bytes: usize,
+    /// The largest receive buffer that an offered window may keep. The windows of thousands of sockets would exceed the node's
+    /// memory, so their senders must repeat some packets instead.
+    pub promised_bytes_max: usize,
+}
+
+impl SocketLimit {
+    /// The limit for each of these `sockets`. `None`: they need none.
+    pub fn fair(shares: MemoryShares, sockets: usize) -> Option<SocketLimit> {
+        let bytes = (shares.port_sockets_bytes() / sockets.max(1)).max(LIMIT_BYTES_MIN);
+        let promised_bytes_max = (shares.offered_windows_bytes() / sockets.max(1)).max(bytes);
+        (bytes < LIMIT_BYTES_MAX)
+            .then(|| SocketLimit { bytes: 1 << bytes.ilog2(), promised_bytes_max: 1 << promised_bytes_max.ilog2() })
+    }
 }
 
 /// Gives the future sockets of a listener a small receive buffer, if the port's `share_bytes` are small.
@@ -78,15 +97,8 @@ impl KernelMemory {
         self.input_bytes + self.output_bytes
     }
 
-    #[allow(unsafe_code)]
     pub fn of(socket: BorrowedFd<'_>) -> KernelMemory {
-        let mut counters = [0_u32; 9];
-        let mut length = size_of_val(&counters) as libc::socklen_t;
-        if cfg!(target_os = "linux") {
-            let into = counters.as_mut_ptr().cast();
-            // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes.
-            unsafe { libc::getsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, SO_MEMINFO, into, &raw mut length) };
-        }
+        let counters = get_words::<9>(socket, libc::SOL_SOCKET, SO_MEMINFO, 0);
         // The order is that of <linux/sock_diag.h>. A Unix domain socket counts its output only as `sent`.
         let [received, _, sent, _, _, queued, ..] = counters.map(|bytes| bytes as usize);
         KernelMemory { input_bytes: received, output_bytes: queued.max(sent) }
@@ -98,15 +110,15 @@ enum Sizing {
     #[default]
     Initial,
     Automatic,
-    Limited {
-        bytes: usize,
-    },
+    Limited(SocketLimit),
 }
 
 /// The settings that the node has given to the buffers of one socket.
 #[derive(Debug, Default)]
 pub struct SocketBuffers {
     sizing: Sizing,
+    /// The receive buffer of a limited socket is still above its limit.
+    is_shrinking: bool,
     /// The limit on unsent bytes that holds without a shortage. 0 stands for the system's default.
     unsent_bytes_max: u32,
 }
@@ -116,7 +128,7 @@ impl SocketBuffers {
     /// would fill that packet up to 64 KiB. So each write must also end its packet.
     #[inline]
     pub fn write_bytes_max(&self) -> Option<usize> {
-        if let Sizing::Limited { bytes } = self.sizing { Some(bytes / 2) } else { None }
+        if let Sizing::Limited(limit) = self.sizing { Some(limit.bytes / 2) } else { None }
     }
 
     pub fn set_unsent_bytes_max(&mut self, socket: BorrowedFd<'_>, bytes: u32) {
@@ -134,20 +146,30 @@ impl SocketBuffers {
         let _ = SockRef::from(&socket).set_tcp_notsent_lowat(bytes);
     }
 
-    /// Limits each direction to `bytes`. `None` lifts the limit.
-    pub fn limit(&mut self, socket: BorrowedFd<'_>, bytes: Option<usize>) {
-        let sizing = bytes.map_or(Sizing::Initial, |bytes| Sizing::Limited { bytes });
-        if sizing == self.sizing || (bytes.is_none() && self.sizing == Sizing::Automatic) {
+    /// `None` lifts the limit. Call this regularly, so that the receive buffer can shrink.
+    pub fn limit(&mut self, socket: BorrowedFd<'_>, limit: Option<SocketLimit>) {
+        let sizing = limit.map_or(Sizing::Initial, Sizing::Limited);
+        if (sizing == self.sizing && !self.is_shrinking) || (limit.is_none() && self.sizing == Sizing::Automatic) {
             return;
         }
         let options = SockRef::from(&socket);
         let (Ok(segment_bytes), Ok(present_bytes)) = (options.tcp_mss(), options.recv_buffer_size()) else { return };
         self.sizing = sizing;
+        self.is_shrinking = false;
         // The kernel's own growth of the buffer would lift the clamp. The kernel needs twice the window for its packets.
-        set_option(socket, libc::SOL_SOCKET, SO_BUF_LOCK, if bytes.is_some() { SOCK_RCVBUF_LOCK } else { 0 });
-        let buffer_bytes = bytes.unwrap_or(usize::MAX).max(SEGMENTS_MIN * segment_bytes as usize).min(present_bytes);
-        set_option(socket, libc::IPPROTO_TCP, TCP_WINDOW_CLAMP, (buffer_bytes / 2) as c_int);
+        set_option(socket, libc::SOL_SOCKET, SO_BUF_LOCK, if limit.is_some() { SOCK_RCVBUF_LOCK } else { 0 });
+        let least_bytes = limit.map_or(usize::MAX, |limit| limit.bytes).max(SEGMENTS_MIN * segment_bytes as usize);
+        set_option(socket, libc::IPPROTO_TCP, TCP_WINDOW_CLAMP, (least_bytes.min(present_bytes) / 2) as c_int);
         self.apply_unsent_limit(socket);
+        let Some(limit) = limit else { return };
+        // The margin holds the overhead of small packets.
+        let final_bytes = (2 * limit.bytes).min(limit.promised_bytes_max).max(least_bytes);
+        let needed_bytes = promised_bytes(socket).min(limit.promised_bytes_max).max(final_bytes);
+        if needed_bytes < present_bytes {
+            // Linux doubles the value.
+            let _ = options.set_recv_buffer_size(needed_bytes / 2);
+        }
+        self.is_shrinking = needed_bytes.min(present_bytes) > final_bytes;
     }
 
     #[inline]
@@ -165,6 +187,25 @@ impl SocketBuffers {
         set_option(socket, libc::SOL_SOCKET, libc::SO_RCVLOWAT, USUAL_WINDOW_BYTES as c_int);
         set_option(socket, libc::SOL_SOCKET, libc::SO_RCVLOWAT, 1);
     }
+}
+
+/// The receive buffer that holds the socket's input and its offered window. It is huge if the kernel does not tell the window.
+fn promised_bytes(socket: BorrowedFd<'_>) -> usize {
+    let [.., offered_bytes] =
+        get_words::<{ OFFERED_WINDOW_WORD + 1 }>(socket, libc::IPPROTO_TCP, TCP_INFO, u32::MAX / 4);
+    KernelMemory::of(socket).input_bytes + 2 * offered_bytes as usize
+}
+
+/// Reads an option. The words that the kernel does not know keep the value `default`.
+#[allow(unsafe_code)]
+fn get_words<const COUNT: usize>(socket: BorrowedFd<'_>, level: c_int, name: c_int, default: u32) -> [u32; COUNT] {
+    let mut words = [default; COUNT];
+    let mut length = size_of_val(&words) as libc::socklen_t;
+    if cfg!(target_os = "linux") {
+        // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes.
+        unsafe { libc::getsockopt(socket.as_raw_fd(), level, name, words.as_mut_ptr().cast(), &raw mut length) };
+    }
+    words
 }
 
 /// Returns whether the kernel has accepted the option.
@@ -201,6 +242,32 @@ mod tests {
     }
 
     #[test]
+    fn a_wide_buffer_shrinks_only_as_its_window_is_used_up_or_for_a_crowd() {
+        for promised_bytes_max in [LIMIT_BYTES_MIN, 1 << 20] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            SockRef::from(&listener).set_tcp_mss(1400).unwrap();
+            SockRef::from(&listener).set_recv_buffer_size(USUAL_WINDOW_BYTES).unwrap();
+            let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            client.set_nodelay(true).unwrap();
+            let (mut socket, _) = listener.accept().unwrap();
+            let mut buffers = SocketBuffers::default();
+            let sizes = Vec::from_iter((0..100).map(|_| {
+                buffers.limit(socket.as_fd(), Some(SocketLimit { bytes: LIMIT_BYTES_MIN, promised_bytes_max }));
+                client.write_all(&[7; 2000]).unwrap();
+                std::io::Read::read_exact(&mut socket, &mut [0; 2000]).unwrap();
+                SockRef::from(&socket).recv_buffer_size().unwrap()
+            }));
+            let tells_window = promised_bytes(socket.as_fd()) < 1 << 20;
+            if promised_bytes_max == LIMIT_BYTES_MIN {
+                assert_eq!(sizes[0], LIMIT_BYTES_MIN);
+            } else {
+                assert!(sizes[0] >= USUAL_WINDOW_BYTES, "{sizes:?}");
+                assert_eq!(sizes[99] == 2 * LIMIT_BYTES_MIN, tells_window, "{sizes:?}");
+            }
+        }
+    }
+
+    #[test]
     fn a_limited_socket_keeps_its_buffer_and_gets_a_wide_window_after_the_shortage() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         SockRef::from(&listener).set_tcp_mss(1400).unwrap();
@@ -209,7 +276,7 @@ mod tests {
         let (socket, _) = listener.accept().unwrap();
         let receive_bytes = || SockRef::from(&socket).recv_buffer_size().unwrap();
         let mut buffers = SocketBuffers::default();
-        buffers.limit(socket.as_fd(), Some(LIMIT_BYTES_MIN));
+        buffers.limit(socket.as_fd(), Some(SocketLimit { bytes: LIMIT_BYTES_MIN, promised_bytes_max: usize::MAX }));
         client.set_nonblocking(true).unwrap();
         while client.write(&[7; 8192]).is_ok() {}
         socket.peek(&mut [0]).unwrap();

@@ -1,7 +1,8 @@
 //! Decides which clients may go on sending large requests while the memory for requests is short. Pure.
 //!
 //! If the loop read from all clients in turn, it would fill the memory with incomplete requests. So each *upload* gets a ticket, and
-//! the loop reads only the oldest uploads of each [`UploadClass`]. The others wait in their sockets.
+//! the loop reads only the oldest uploads of each [`UploadClass`]. The others wait in their sockets. Slow uploads take turns only
+//! when their class has no memory left.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -77,7 +78,7 @@ impl UploadQueue {
         // Large uploads can turn out slow after they have exhausted the memory. Moderate ones must still pass.
         let reserve_bytes = if class < UploadClass::Large { memory.assured_bytes / 4 } else { 0 };
         if memory.are_requests_exhausted(reserve_bytes) {
-            // The upload that has grown last always passes this test. So uploads can't block each other.
+            // The upload that has exhausted the memory may finish. If none can, `eviction.rs` closes the largest clients.
             return !memory.are_requests_exhausted(reserve_bytes + own_bytes);
         }
         // Slow uploads would take very long in turns, and each read adds little.

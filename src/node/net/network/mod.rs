@@ -28,7 +28,7 @@ pub use mio::{Interest, Token};
 pub use raftkv_threads::Wake;
 
 pub use self::system::SystemNetwork;
-pub use crate::memory::socket_buffers::KernelMemory;
+pub use crate::memory::socket_buffers::{KernelMemory, SocketLimit};
 
 /// Takes the addresses of a name, or the reason why it has none.
 pub type OnResolved = Arc<dyn Fn(Result<Vec<SocketAddr>, String>) + Send + Sync>;
@@ -128,7 +128,7 @@ pub trait Stream: Read + Write + Debug + Send {
     fn prepare_multiplexing(&mut self);
 
     /// Limits the kernel's buffer for each direction. `None` lifts the limit.
-    fn limit_buffers(&mut self, bytes: Option<usize>);
+    fn limit_buffers(&mut self, limit: Option<SocketLimit>);
 
     /// The most bytes that one write may offer without exceeding that limit.
     fn write_bytes_max(&self) -> usize;

@@ -13,7 +13,7 @@ use rustix::net::RecvFlags;
 use socket2::{SockRef, TcpKeepalive};
 
 use super::Stream;
-use crate::memory::socket_buffers::{KernelMemory, SocketBuffers};
+use crate::memory::socket_buffers::{KernelMemory, SocketBuffers, SocketLimit};
 use crate::traffic;
 
 /// Makes the kernel end a connection two minutes after the other side has vanished. After one minute of silence, the
@@ -81,8 +81,8 @@ impl Stream for SystemSocket {
         self.buffers.set_unsent_bytes_max(self.stream.as_fd(), MULTIPLEXED_UNSENT_BYTES);
     }
 
-    fn limit_buffers(&mut self, bytes: Option<usize>) {
-        self.buffers.limit(self.stream.as_fd(), bytes);
+    fn limit_buffers(&mut self, limit: Option<SocketLimit>) {
+        self.buffers.limit(self.stream.as_fd(), limit);
     }
 
     fn write_bytes_max(&self) -> usize {

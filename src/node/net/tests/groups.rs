@@ -181,3 +181,22 @@ fn the_error_of_a_confirmation_answers_its_reads_and_frees_their_capacity() {
         assert!(client.line().starts_with("ERR no_leader"));
     }
 }
+
+#[test]
+fn the_reserve_stays_bounded_if_its_connections_come_from_the_loop_for_handshakes() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = NetConfig { tls: Some(tls::tls_in(&folder, 0)), ..config(1, listener(), &[], NetLimits::default()) };
+    config.shared.memory.set_limit(32 * 1024, 32 * 1024);
+    let group = Group::start(config);
+    let mut admitted = group.connect();
+    let _crowd = Vec::from_iter((0..=2 * crate::clients::reserve::RESERVE_CONNECTIONS_MAX).map(|_| {
+        let mut client = group.first.connect();
+        client.write("PING\n");
+        // The node may close the connection instead.
+        let _ = client.0.read(&mut [0]);
+        client
+    }));
+    group.first.await_count(&mut admitted, "a close", |counters| {
+        counters.loops().any(|of_loop| of_loop.closed(raftkv_api::CloseReason::BufferBudgetFull) > 0)
+    });
+}

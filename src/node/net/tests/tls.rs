@@ -10,7 +10,7 @@ use crate::connections::transport::Transport;
 use crate::network::system_socket::SystemSocket;
 
 /// A certificate for both sides. It names `localhost`, and this many further hosts.
-fn tls_in(folder: &tempfile::TempDir, further_hosts: usize) -> NodeTls {
+pub(super) fn tls_in(folder: &tempfile::TempDir, further_hosts: usize) -> NodeTls {
     let hosts = (0..further_hosts).map(|number| format!("host-{number}.cluster.test")).chain(["localhost".into()]);
     let own = rcgen::generate_simple_self_signed(Vec::from_iter(hosts)).unwrap();
     for (name, text) in

@@ -87,12 +87,13 @@ impl ListPart for ListOfAllKeys {
 }
 
 #[test]
-fn a_defragmentation_ends_an_open_list_only_if_its_copies_do_not_fit() {
-    for (limit, is_ended) in [(100 * MB, false), (MB, true)] {
+fn a_defragmentation_ends_an_open_list_only_if_its_copies_do_not_fit_and_buffers_cause_none() {
+    for (limit, buffer_bytes, is_ended) in [(100 * MB, 0, false), (MB, 0, true), (MB, MB, false)] {
         let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
         assert!(is_added(&mut rig, "a"));
         let mut list = rig.shared.open_lists.open();
         list.park(Box::new(ListOfAllKeys), 0);
+        rig.shared.memory.answer_bytes.replace(&mut 0, buffer_bytes as usize);
         for resident in [0, limit / 100 * 89] {
             rig.turn(|replica, effects| replica.on_resident(MemoryUse { resident, limit }, effects));
         }

@@ -65,6 +65,8 @@ pub struct Inbound {
     uncounted_bytes: usize,
     /// The memory that is reserved for the next message, or 0.
     reserved_bytes: usize,
+    /// The message arrives slowly, and holds only its buffer.
+    is_slow: bool,
 }
 
 impl Inbound {
@@ -102,7 +104,14 @@ impl Inbound {
     }
 
     pub fn held_bytes(&self) -> usize {
-        self.input.capacity().max(self.reserved_bytes)
+        self.input.capacity().max(if self.is_slow { 0 } else { self.reserved_bytes })
+    }
+
+    /// Frees the memory for the rest of the message. The allocator may have given it pages that are resident already.
+    pub fn on_slow_upload(&mut self) {
+        if !std::mem::replace(&mut self.is_slow, true) {
+            self.input = BytesMut::from(&self.input[..]);
+        }
     }
 
     pub fn reserved_bytes(&self) -> usize {
@@ -111,6 +120,17 @@ impl Inbound {
 
     pub fn missing_bytes(&self) -> usize {
         self.reserved_bytes.saturating_sub(self.input.len())
+    }
+
+    pub fn awaits_first_bytes(&self) -> bool {
+        self.input.is_empty() && self.phase == InputPhase::Open
+    }
+
+    /// Whether the input is exactly this uncompressed message.
+    pub fn holds_only(&self, message: &[u8]) -> bool {
+        self.next_message_bytes() == Some(self.input.len())
+            && !self.is_next_compressed()
+            && self.input[PREFIX_BYTES..] == *message
     }
 
     pub fn has_passed(&self) -> bool {
@@ -244,6 +264,7 @@ impl Inbound {
     pub fn reserve(&mut self) -> u32 {
         let bytes = self.next_message_bytes().expect("the message that needs memory has its prefix");
         self.reserved_bytes = self.needed_bytes();
+        self.is_slow = false;
         self.input.reserve(bytes.saturating_sub(self.input.len()));
         admitted_window_bytes(bytes)
     }

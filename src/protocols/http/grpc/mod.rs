@@ -24,6 +24,9 @@ use super::events::check_long_lived_limit;
 use super::http2::{StreamRun, TrafficClass};
 use super::metrics::CallMeter;
 
+/// The request of `etcdctl endpoint health`: a Range of the key `health`.
+const HEALTH_CHECK_MESSAGE: &[u8] = b"\x0a\x06health";
+
 const TLS_REQUIRED: &str = "this node requires https, and a client's certificate unless it has --tls-mode login: \
      etcdctl --cacert ca.pem --cert cert.pem --key key.pem";
 
@@ -68,6 +71,14 @@ impl GrpcStream {
 
     pub fn is_long_lived(&self) -> bool {
         self.shape.is_endless() || self.shape == CallShape::Dialogue
+    }
+
+    pub fn is_dialogue(&self) -> bool {
+        self.shape == CallShape::Dialogue
+    }
+
+    fn is_range(&self) -> bool {
+        self.call.method().name() == "Range"
     }
 
     pub fn has_output_stream(&self) -> bool {
@@ -115,6 +126,10 @@ impl GrpcStream {
     /// Gives the call its input, runs it, and tells HTTP/2 about its new output.
     pub fn run(&mut self, run: &mut StreamRun<'_, '_>) {
         if let CallPhase::New = self.phase {
+            // Only its message tells etcdctl's health check from other reads.
+            if run.node.context.port.lacks_memory && self.is_range() && self.inbound.awaits_first_bytes() {
+                return;
+            }
             self.phase = CallPhase::Running;
             if let Err(status) = self.admit(&run.node) {
                 self.call.fail(&mut run.node, status);
@@ -164,7 +179,8 @@ impl GrpcStream {
         if node.context.port.lacks_certificate && (self.needs_certificate || node.site.rules.has_strict_probes) {
             return Err(CallError::of(ErrorCode::TlsRequired, TLS_REQUIRED));
         }
-        if node.context.port.lacks_memory && !self.call.method().is_for_operators() {
+        let is_health_check = || self.is_range() && self.inbound.holds_only(HEALTH_CHECK_MESSAGE);
+        if node.context.port.lacks_memory && !self.call.method().is_for_operators() && !is_health_check() {
             node.site.shared.refusals.count(CapacityLimit::Buffers);
             // etcd's clients ask another node after this code.
             return Err(CallError::new(Code::Unavailable, LACKS_MEMORY));

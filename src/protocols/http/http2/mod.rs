@@ -64,7 +64,7 @@ const TURN_BYTES_MAX: usize = 256 * 1024;
 /// as those to PING, without ever reading them.
 const QUEUED_FRAMES_MAX: usize = 4096;
 /// The estimated memory of a queued frame. The library's session of about 32 KiB is not counted against the buffer
-/// budget, because the limit on connections already bounds that memory.
+/// budget, because the port admits only the connections that it can afford.
 const FRAME_BYTES: usize = 256;
 const DATA_FRAME_BYTES_MAX: usize = 16 * 1024;
 /// The overhead of a short answer: the heads of its three frames, its compressed headers, and its trailer.
@@ -211,8 +211,8 @@ impl Http2Connection {
     fn publish_uploads(&mut self) {
         let before = std::mem::replace(&mut self.reserved_bytes, self.streams.reserved_bytes());
         self.reservation_changes += u64::from(before != self.reserved_bytes);
-        self.streams.are_uploads_slow &= self.reserved_bytes > 0;
-        let bytes = if self.streams.has_slow_uploads() { 0 } else { self.streams.missing_bytes() };
+        self.streams.has_slow_uploads &= self.reserved_bytes > 0;
+        let bytes = if self.streams.has_slow_uploads { 0 } else { self.streams.missing_bytes() };
         self.site.shared.memory.expected_input_bytes.replace(&mut self.expected_input_bytes, bytes);
     }
 
@@ -398,15 +398,14 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn held_bytes(&self) -> usize {
-        let unreserved_bytes = if self.streams.has_slow_uploads() { self.streams.missing_bytes() } else { 0 };
-        self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes() - unreserved_bytes
+        self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes()
     }
 
     /// The admitted uploads share one link, so their progress counts together.
     fn pending_input(&self) -> PendingInput {
         let (reserved_bytes, missing_bytes) = (self.streams.reserved_bytes(), self.streams.missing_bytes());
         let incomplete_bytes = reserved_bytes - missing_bytes;
-        let bytes = if self.streams.has_slow_uploads() { incomplete_bytes } else { 0 };
+        let bytes = if self.streams.has_slow_uploads { incomplete_bytes } else { 0 };
         PendingInput {
             request_number: self.reservation_changes,
             bytes,
@@ -416,7 +415,10 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn on_slow_uploads(&mut self) {
-        self.streams.are_uploads_slow = true;
+        self.streams.has_slow_uploads = !self.streams.has_keep_alives();
+        if self.streams.has_slow_uploads {
+            self.streams.with_each_stream(|_, stream| stream.on_slow_uploads());
+        }
         self.publish_uploads();
     }
 

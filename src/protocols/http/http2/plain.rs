@@ -129,7 +129,7 @@ impl Upload {
             return Err(HttpError::bad("the length of the body differs from its Content-Length"));
         }
         // Free the unused part of the reservation, because the exchange counts only the length of the body.
-        if self.reserved_bytes > request.body.len() {
+        if self.reserved_bytes > 0 && request.body.capacity() > request.body.len() {
             request.body = BytesMut::from(&request.body[..]);
         }
         Ok(request)
@@ -201,6 +201,15 @@ impl PlainStream {
 
     pub fn reserved_bytes(&self) -> usize {
         if let PlainPhase::Receiving(upload) = &self.phase { upload.reserved_bytes } else { 0 }
+    }
+
+    /// Frees the memory for the rest of the body, which then grows as it arrives.
+    pub fn on_slow_upload(&mut self) {
+        if let PlainPhase::Receiving(Upload { request: Ok(request), .. }) = &mut self.phase
+            && request.body.capacity() > 2 * request.body.len()
+        {
+            request.body = BytesMut::from(&request.body[..]);
+        }
     }
 
     pub fn missing_bytes(&self) -> usize {

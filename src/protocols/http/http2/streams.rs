@@ -49,8 +49,8 @@ pub struct OpenStreams {
     has_gone_away: bool,
     /// A stream has sent output since the last sweep.
     pub has_sent: bool,
-    /// The event loop has found the admitted uploads slow. It holds until all of them have ended.
-    pub are_uploads_slow: bool,
+    /// The admitted uploads are slow. Until all of them have ended, they wait in the socket instead of keeping their reservation.
+    pub has_slow_uploads: bool,
 }
 
 pub struct Stream {
@@ -123,6 +123,14 @@ impl Stream {
         let reader = if self.is_long_lived { facts.watcher } else { StalledClient::Reader };
         self.stall.count_sweep(if facts.is_throttled { StreamDebt::default() } else { debt });
         self.stall.has_expired() || (facts.needs_answer_memory && self.stall.has_stopped_reading(reader))
+    }
+
+    pub fn on_slow_uploads(&mut self) {
+        match &mut self.responder {
+            _ if self.counted.reserved_bytes == 0 => {}
+            Responder::Grpc(stream) => stream.inbound.on_slow_upload(),
+            Responder::Plain(stream) => stream.on_slow_upload(),
+        }
     }
 
     pub fn has_reservation(&self) -> bool {
@@ -282,10 +290,9 @@ impl OpenStreams {
         self.totals.iter().map(|total| total.missing_bytes).sum()
     }
 
-    /// Whether the uploads wait in the socket instead of keeping their reservation.
-    #[inline]
-    pub fn has_slow_uploads(&self) -> bool {
-        self.are_uploads_slow && !self.has_long_lived()
+    /// Whether the client may be renewing a lease, and so must never wait behind its own uploads. It visits all streams.
+    pub fn has_keep_alives(&self) -> bool {
+        self.all.values().any(|stream| matches!(&stream.responder, Responder::Grpc(call) if call.is_dialogue()))
     }
 
     /// Prepares the admission of a large request for a stream that is about to run. If that stream is the oldest
@@ -293,12 +300,13 @@ impl OpenStreams {
     /// denied again.
     pub fn upload_admission(&mut self, id: StreamId, window_bytes: usize) -> UploadAdmission {
         self.oldest_waiting_upload.take_if(|first| *first == id);
-        UploadAdmission::new(
-            window_bytes,
-            self.reserved_bytes(),
-            self.oldest_waiting_upload.filter(|first| *first < id),
-            self.has_slow_uploads(),
-        )
+        UploadAdmission {
+            small_bytes_max: window_bytes / 2,
+            reserved_bytes: self.reserved_bytes(),
+            older_waiter: self.oldest_waiting_upload.filter(|first| *first < id),
+            is_slow: self.has_slow_uploads,
+            is_waiting: false,
+        }
     }
 
     pub fn queue_upload(&mut self, id: StreamId) {

@@ -3,7 +3,7 @@
 //! A large request stalls at its stream's initial flow-control window. Once it is admitted here, the stream reserves
 //! memory for the whole request, and opens the window. Until then, the rest of the request stays with the client and
 //! costs the node nothing. An upload that turns out slow holds only the bytes that have arrived, and waits in its socket like one of
-//! HTTP/1.1. It keeps its reservation only if a watch or a keep-alive would have to wait behind it.
+//! HTTP/1.1. It keeps its reservation only if a keep-alive would have to wait behind it.
 //!
 //! Each waiting stream still holds its initial window. The connection must go on reading for its other calls, so it can't leave
 //! these bytes in the socket. If they fill the port's budget, only the oldest waiting stream of each connection stays.
@@ -23,31 +23,22 @@ pub struct UploadAdmission {
     /// it is used.
     pub small_bytes_max: usize,
     /// The memory that the streams of this connection have already reserved.
-    reserved_bytes: usize,
+    pub reserved_bytes: usize,
     /// An older stream of this connection that waits for admission too, and goes first.
-    older_waiter: Option<StreamId>,
-    is_slow: bool,
+    pub older_waiter: Option<StreamId>,
+    pub is_slow: bool,
     /// The stream was denied in this run.
     pub is_waiting: bool,
 }
 
 impl UploadAdmission {
-    pub fn new(
-        window_bytes: usize,
-        reserved_bytes: usize,
-        older_waiter: Option<StreamId>,
-        is_slow: bool,
-    ) -> UploadAdmission {
-        UploadAdmission { small_bytes_max: window_bytes / 2, reserved_bytes, older_waiter, is_slow, is_waiting: false }
-    }
-
     /// Returns whether the stream may reserve `bytes` for its request. A large request is also denied if it would only
     /// wait for the scheduler after its arrival. After an error, the stream must refuse its request.
     #[cold]
     pub fn try_admit(&mut self, bytes: usize, node: &EtcdNode<'_, '_>) -> Result<bool, Error> {
         let memory = &node.context.port.memory;
         let may_overtake = bytes <= lowered!(MODERATE_BYTES) && memory.free_request_bytes(UploadClass::Moderate) > 0;
-        // The length of this request is bounded, and only its completion frees the memory of the waiting streams.
+        // Waiting streams can fill the memory with their initial windows, so one upload at a time may exceed the limit.
         let is_first = self.reserved_bytes == 0 && node.site.shared.memory.expected_input_bytes.get() == 0;
         let class = if self.is_slow { UploadClass::SlowLarge } else { UploadClass::Large };
         let has_turn = self.older_waiter.is_none()

@@ -15,11 +15,10 @@
 //! The rules of `uploads.rs` bound the memory in any case.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use raftkv_base::{Moment, lowered};
+use raftkv_interthread::memory_shares::SharedSum;
 use raftkv_net::{PortMemory, PortState};
 
 use crate::limits::{GRPC_CONNECTION_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
@@ -44,8 +43,8 @@ pub fn admitted_window_bytes(request_bytes: usize) -> u32 {
 /// a few busy connections can't take the windows of all streams.
 #[derive(Clone, Default)]
 pub struct OfferedWindows {
-    stream_bytes: Arc<AtomicUsize>,
-    connection_bytes: Arc<AtomicUsize>,
+    stream_bytes: Arc<SharedSum>,
+    connection_bytes: Arc<SharedSum>,
 }
 
 /// One window, which is small or wide.
@@ -54,11 +53,11 @@ struct Window {
     /// The difference between the two sizes.
     widening_bytes: usize,
     is_wide: bool,
-    offered_bytes: Arc<AtomicUsize>,
+    offered_bytes: Arc<SharedSum>,
 }
 
 impl Window {
-    fn small(small_bytes: usize, wide_bytes: usize, offered_bytes: Arc<AtomicUsize>) -> Window {
+    fn small(small_bytes: usize, wide_bytes: usize, offered_bytes: Arc<SharedSum>) -> Window {
         Window { small_bytes, widening_bytes: wide_bytes - small_bytes, is_wide: false, offered_bytes }
     }
 
@@ -69,14 +68,9 @@ impl Window {
 
     /// Makes the window wide if it fits into `allowance_bytes` beside the windows of the other connections, and otherwise small.
     fn fit_into(&mut self, allowance_bytes: usize) {
-        let missing_bytes = if self.is_wide { 0 } else { self.widening_bytes };
-        let fits = self.offered_bytes.load(Relaxed) + missing_bytes <= allowance_bytes;
-        if fits && !self.is_wide {
-            self.offered_bytes.fetch_add(self.widening_bytes, Relaxed);
-        } else if self.is_wide && !fits {
-            self.offered_bytes.fetch_sub(self.widening_bytes, Relaxed);
-        }
-        self.is_wide = fits;
+        let mut own_bytes = self.bytes() - self.small_bytes;
+        self.is_wide = self.offered_bytes.get() - own_bytes + self.widening_bytes <= allowance_bytes;
+        self.offered_bytes.replace(&mut own_bytes, self.bytes() - self.small_bytes);
     }
 }
 
@@ -166,7 +160,7 @@ impl ReceiveWindows {
             self.received_bytes = 0;
         }
         // The first windows fit on any node. Their idle connections need no timer.
-        let is_assured = self.stream.offered_bytes.load(Relaxed) <= port.memory.assured_bytes / 8;
+        let is_assured = self.stream.offered_bytes.get() <= port.memory.assured_bytes / 8;
         if self.received_bytes > 0 || self.connection.is_wide || (self.stream.is_wide && !is_assured) {
             self.review_at.get_or_insert(now + REVIEW_INTERVAL);
         }

@@ -139,6 +139,9 @@ fn stalled_watchers_give_way_to_those_that_read_once_the_spare_memory_is_used_up
     let site = small_node(&["--data-mib", "200"]);
     read_behind_stalled_watchers(&site, 85, 0..4);
     site.cluster.await_log(1, EVICTION, 1);
+    crate::common::eventually("raftkv slow shows a wait for memory", || {
+        site.shell("raftkv slow --json").1.contains(r#""cause":"memory""#).then_some(())
+    });
 }
 
 #[test]

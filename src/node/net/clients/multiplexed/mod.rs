@@ -367,6 +367,7 @@ impl MultiplexedPort {
         if let Some(unread) = context.unread {
             connection.unread.get_or_insert(*unread);
         }
+        connection.memory.has_waited_in_last_step = context.has_waiting_call.get();
         connection.memory.has_waiting_call |= context.has_waiting_call.get();
         let writes = context.writes;
         client.is_from_page = std::mem::take(&mut dispatcher.serves_page);

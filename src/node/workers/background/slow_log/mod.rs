@@ -197,8 +197,9 @@ fn evict_oldest(list: &mut Vec<SlowRequest>, limit: usize, is_in_group: &dyn Fn(
 }
 
 fn was_queued(slow: &SlowRequest) -> bool {
-    slow.cause == Cause::Admission
-        || slow.timeline.spans.first().is_some_and(|span| span.kind == SpanKind::AdmissionWait)
+    let has_waited = slow.timeline.spans.first().is_some_and(|span| span.kind == SpanKind::AdmissionWait);
+    // A wait for memory has the same span, but one of them does not stand for the others.
+    slow.cause == Cause::Admission || (has_waited && slow.cause != Cause::Memory)
 }
 
 /// The user, and the address without its port.
@@ -243,6 +244,15 @@ mod tests {
         assert_eq!(clients, ["10.0.0.1:1", "10.0.0.2:198", "10.0.0.2:199", "10.0.0.2:200"]);
         (1..=200).for_each(|host| add_queued(&mut list, host, 1));
         assert_eq!((list.len(), was_queued(&list[0])), (1 + QUEUED_KEPT, false));
+    }
+
+    #[test]
+    fn a_flood_of_its_client_displaces_no_wait_for_memory() {
+        let mut list = Vec::new();
+        add_queued(&mut list, 1, 1);
+        list[0].cause = Cause::Memory;
+        (2..=200).for_each(|port| add_queued(&mut list, 1, port));
+        assert_eq!(list[0].cause, Cause::Memory);
     }
 
     #[test]

@@ -245,8 +245,9 @@ pub struct NodeArgs {
     #[arg(default_value_t = limits::GATEWAY_OPERATIONS_MAX)]
     pub max_txn_ops: usize,
 
-    /// Memory for the buffers of all connections to the node's own port, in MiB. Large requests and answers wait for it
-    /// [default: a sixteenth of the node's memory, from 8 to 256, plus its spare memory]
+    /// Memory for the buffers of all connections to the node's own port, in MiB. Large requests and answers wait for it.
+    /// A value of 48 or more replaces the node's own choice, and can get a small node killed
+    /// [default: a sixteenth of the node's memory, from 8 to 256, plus loans of its spare memory]
     #[arg(long, value_name = "MIB", value_parser = Unit::MIB.advising(BUFFERED_MIB))]
     pub buffered_mib: Option<u64>,
 
