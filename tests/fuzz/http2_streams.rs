@@ -394,9 +394,11 @@ fn a_connection_without_memory_gets_only_probes_and_figures() {
     peer.call(7, "/grpc.health.v1.Health/Check", &[], &message_prefix(0));
     assert_eq!([peer.status(1), peer.header(3, ":status"), peer.header(5, ":status")], ["14", "503", "200"]);
     assert_eq!([1, 7].map(|stream| peer.header(stream, "grpc-message") == raftkv::net::LACKS_MEMORY), [true, false]);
-    peer.send(&open(9, RANGE, &[]));
-    peer.send(&frame(DATA, END_STREAM, 9, &[&message_prefix(8)[..], b"\x0a\x06health"].concat()));
-    assert_eq!(peer.status(9), "0", "etcdctl's health check passes");
+    peer.send(&[plain(9, "POST", "/v3/kv/range", &[]), frame(DATA, END_STREAM, 9, b"{}")].concat());
+    assert!(String::from_utf8(peer.payloads(DATA, 9)).unwrap().contains(r#""code":14"#));
+    peer.send(&open(11, RANGE, &[]));
+    peer.send(&frame(DATA, END_STREAM, 11, &[&message_prefix(8)[..], b"\x0a\x06health"].concat()));
+    assert_eq!(peer.status(11), "0", "etcdctl's health check passes");
 }
 
 #[test]

@@ -20,6 +20,8 @@ use crate::trace::{Readers, show_log};
 const SHRUNK_MAX: usize = 1;
 /// The test command repeats one seed in so many. A cause of chance outside the seed would show in nearly every run.
 const REPEATED_EVERY: u64 = 4;
+/// The test command also runs these seeds, because its series lacks a rare fault: a start that is refused for damage.
+const SEEDS_WITH_RARE_FAULTS: &[u64] = &[302];
 /// A series of this length finds out which limits its seeds reach. That takes about five further runs for each limit.
 const SEEDS_FOR_LIMITS: u64 = 500;
 
@@ -106,7 +108,8 @@ pub fn many(seeds: u64, from: u64, load: Load, mode: Mode) -> ExitCode {
     let unreached_limits = if seeds >= SEEDS_FOR_LIMITS { limits::names().collect() } else { Vec::new() };
     let total = Mutex::new(Total { unreached_limits, ..Total::default() });
     println!("running seeds {from} to {}; each takes a core for a second or two", from + seeds - 1);
-    on_all_cores(from..from + seeds, |seed| run_seed(seed, load, mode, &total));
+    let further = if mode == Mode::Test && load != Load::Users { SEEDS_WITH_RARE_FAULTS } else { &[] };
+    on_all_cores((from..from + seeds).chain(further.iter().copied()), |seed| run_seed(seed, load, mode, &total));
     report(&total.into_inner(), begun.elapsed(), load, mode == Mode::Test)
 }
 

@@ -87,7 +87,8 @@ pub fn route(request: HttpRequest, caller: ClientTrust, port: &PortState, site: 
     }
     let is_for_operators =
         || matches!(path, "/metrics" | "/version" | "/v1/status" | "/v1/slow" | "/v1/node" | "/v1/login");
-    if port.lacks_memory && !is_probe(&request) && !is_for_operators() {
+    // The gateway refuses its calls in its own format.
+    if port.lacks_memory && !is_probe(&request) && !is_for_operators() && gateway::method_of(path).is_none() {
         site.shared.refusals.count(CapacityLimit::Buffers);
         return Err(Error::new(ErrorCode::Busy, LACKS_MEMORY).into());
     }
