@@ -46,6 +46,8 @@ fn purge_allocator() {
 fn set_purge_mode(mode: PurgeMode) {
     /// `mi_option_purge_delay`, in versions 2 and 3.
     const PURGE_DELAY: c_int = 15;
+    /// Without any delay, the faults of reused pages would cost a flood of large values 1.7 times the processor time.
+    const PROMPT_DELAY_MS: c_long = 20;
     static USUAL_DELAY_MS: OnceLock<c_long> = OnceLock::new();
     // SAFETY: The declarations are those of <mimalloc.h>. The option is one word, and other threads may see either value.
     unsafe extern "C" {
@@ -53,5 +55,5 @@ fn set_purge_mode(mode: PurgeMode) {
         safe fn mi_option_set(option: c_int, value: c_long);
     }
     let usual_ms = *USUAL_DELAY_MS.get_or_init(|| mi_option_get(PURGE_DELAY));
-    mi_option_set(PURGE_DELAY, if mode == PurgeMode::Immediate { 0 } else { usual_ms });
+    mi_option_set(PURGE_DELAY, if mode == PurgeMode::Prompt { PROMPT_DELAY_MS } else { usual_ms });
 }

@@ -15,6 +15,7 @@ const MIB: usize = 1024 * 1024;
 const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
+const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 const GZIP: &[(&str, &str)] = &[("grpc-encoding", "gzip")];
 /// The store answers each write with `outcome_unknown`.
 const WRITE_STATUS: &str = "14";
@@ -361,7 +362,7 @@ fn the_wait_for_memory_does_not_count_against_the_deadline_of_a_body() {
 #[test]
 fn one_upload_goes_on_while_waiting_streams_take_the_memory() {
     let mut peer = Peer::new();
-    peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes / 8 * 5;
+    peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes / 4 * 3;
     for stream in [1, 3] {
         peer.send(&[open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(MIB))].concat());
     }
@@ -372,18 +373,54 @@ fn one_upload_goes_on_while_waiting_streams_take_the_memory() {
 }
 
 #[test]
-fn a_slow_upload_holds_only_its_arrived_bytes_unless_keep_alives_share_its_connection() {
-    for path in [WATCH, "/etcdserverpb.Lease/LeaseKeepAlive"] {
+fn an_upload_holds_only_its_arrived_bytes_unless_keep_alives_share_its_connection() {
+    for path in [WATCH, KEEP_ALIVE] {
         let mut peer = Peer::new();
         peer.send(&open(1, path, &[]));
         peer.send(&[open(3, PUT, &[]), frame(DATA, 0, 3, &message_prefix(MIB))].concat());
-        assert!(peer.0.connections[0].protocol.held_bytes() > MIB);
         peer.send(&frame(DATA, 0, 3, &[0; 16_000]));
-        let protocol = &mut peer.0.connections[0].protocol;
-        protocol.on_slow_uploads();
+        let protocol = &peer.0.connections[0].protocol;
         let expected = if path == WATCH { (false, 16_005) } else { (true, 0) };
-        assert_eq!((protocol.held_bytes() > MIB, protocol.pending_input().bytes), expected);
+        assert_eq!((protocol.held_bytes() > 32 * 1024, protocol.pending_input().bytes), expected);
     }
+}
+
+#[test]
+fn a_message_whose_compressed_bytes_were_admitted_still_waits_for_the_memory_to_decompress() {
+    let mut peer = Peer::at_small_node();
+    peer.0.state.was_recently_short = true;
+    let value = Vec::from_iter((0..200_000u32).map(|at| (at.wrapping_mul(at) >> 13) as u8));
+    let message = compressed(&PutRequest { value: value.into(), ..put_of(0) });
+    let (begin, rest) = message.split_at(PAYLOAD_BYTES_MAX);
+    peer.send(&[open(1, PUT, GZIP), frame(DATA, 0, 1, begin)].concat());
+    assert!(peer.has_window(1));
+    peer.0.state.memory.request_bytes = 2 * peer.0.state.memory.budget_bytes;
+    peer.0.state.memory.backlog_bytes = peer.0.state.memory.budget_bytes;
+    rest.chunks(PAYLOAD_BYTES_MAX).for_each(|part| peer.send(&frame(DATA, 0, 1, part)));
+    peer.send(&frame(DATA, END_STREAM, 1, &[]));
+    assert_eq!(peer.status(1), "");
+    peer.0.state.memory.request_bytes = 0;
+    peer.wait(1);
+    assert_eq!(peer.status(1), WRITE_STATUS);
+}
+
+#[test]
+fn a_connection_with_keep_alives_is_read_until_its_wide_windows_fill_the_port() {
+    let mut peer = Peer::at_small_node();
+    peer.send(&open(1, KEEP_ALIVE, &[]));
+    peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes;
+    peer.0.state.memory.backlog_bytes = peer.0.state.memory.budget_bytes;
+    peer.0.state.was_recently_short = true;
+    let message = with_prefix(&put_of(MIB));
+    peer.send(&open(3, PUT, &[]));
+    let wants_input = Vec::from_iter(message.chunks(PAYLOAD_BYTES_MAX).take(2).map(|part| {
+        peer.send(&frame(DATA, 0, 3, part));
+        peer.0.connections[0].protocol.wants_input()
+    }));
+    assert_eq!(wants_input, [true, false]);
+    peer.0.state.memory.backlog_bytes = 0;
+    peer.wait(1);
+    assert!(peer.has_window(3) && peer.0.connections[0].protocol.wants_input());
 }
 
 #[test]
@@ -456,23 +493,24 @@ fn a_request_that_has_begun_in_the_full_window_completes_after_a_shortage_has_na
 #[test]
 fn a_frame_within_the_former_window_may_follow_the_acknowledgement_of_the_narrow_one() {
     let mut peer = Peer::at_small_node();
+    peer.send(&open(1, KEEP_ALIVE, &[]));
     peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes / 4 * 3;
     peer.0.state.memory.backlog_bytes = peer.0.state.memory.budget_bytes / 2;
     let message = with_prefix(&put_of(MIB));
-    let mut frames = message.chunks(PAYLOAD_BYTES_MAX).map(|part| frame(DATA, 0, 1, part));
+    let mut frames = message.chunks(PAYLOAD_BYTES_MAX).map(|part| frame(DATA, 0, 3, part));
     peer.0.state.was_recently_short = true;
-    peer.send(&[open(1, PUT, &[]), frames.next().unwrap()].concat());
+    peer.send(&[open(3, PUT, &[]), frames.next().unwrap()].concat());
     peer.send(&frame(SETTINGS, ACK, 0, &[]));
     frames.by_ref().take(GRPC_STREAM_WINDOW_BYTES / PAYLOAD_BYTES_MAX - 1).for_each(|late| peer.send(&late));
-    assert!(peer.payloads(GOAWAY, 0).is_empty() && peer.payloads(RESET, 1).is_empty());
+    assert!(peer.payloads(GOAWAY, 0).is_empty() && peer.payloads(RESET, 3).is_empty());
     peer.send(&frames.next().unwrap());
     assert!(!peer.payloads(GOAWAY, 0).is_empty(), "the former window still is a limit");
 }
 
 #[test]
-fn waiting_uploads_that_exhaust_the_memory_hold_up_neither_the_oldest_one_nor_a_watch() {
+fn waiting_uploads_that_exhaust_the_memory_hold_up_neither_the_oldest_one_nor_a_keep_alive() {
     let mut peer = Peer::at_small_node();
-    peer.send(&open(1, WATCH, &[]));
+    peer.send(&open(1, KEEP_ALIVE, &[]));
     peer.0.state.memory.request_bytes = 2 * peer.0.state.memory.budget_bytes;
     peer.0.state.memory.backlog_bytes = peer.0.state.memory.budget_bytes;
     for stream in [3, 5] {

@@ -5,7 +5,6 @@
 //! | keys, values and leases | 40 to 60 % | 102 | 614 | puts fail | `workers/host/memory.rs` |
 //! | the history | 15 % of that, and more while the data leave room | 15 | 92 | the leader trims it | `replica/writes/budget/history` |
 //! | the requests and answers of each of the two ports | 1/16, plus loans of up to 1/3. Running work may add 24 MiB | 16 | 64 | large ones wait | `net/memory` |
-//! | the offered windows of HTTP/2, below 2 GiB; input within them counts as requests | 1/64, and 1/4 of the spare memory | 4 | 16 | windows stay small | `http2/windows.rs` |
 //! | the kernel's buffers for the sockets of each port | 1/32, and 1/8 of the spare memory; up to 1/4 for windows that were offered earlier | 8 | 32 | clients slow down | `net/memory/socket_buffers.rs` |
 //! | the connections of each port | 1/8, and all spare memory | 32 | 128 | new clients get `busy` | `net/clients/reserve.rs` |
 //! | the references of etcd's open lists | 1/32; one list may take a further 1/8 | 8 | 32 | lists wait | `open_lists` |
@@ -89,7 +88,7 @@ impl MemoryShares {
     }
 
     /// The kernel's buffers that one port keeps for the windows that TCP has offered before a shortage.
-    pub fn offered_windows_bytes(self) -> usize {
+    pub fn promised_sockets_bytes(self) -> usize {
         self.memory_bytes / 4
     }
 
@@ -142,8 +141,8 @@ pub struct PublishedMemory {
     /// The counted buffers of both ports.
     pub request_bytes: SharedSum,
     pub answer_bytes: SharedSum,
-    /// The input that HTTP/2 has admitted, and that will arrive in a moment.
-    pub expected_input_bytes: SharedSum,
+    /// The input for which HTTP/2 has reserved memory, and that has not arrived yet.
+    pub reserved_bytes: SharedSum,
 }
 
 impl Default for PublishedMemory {
@@ -158,7 +157,7 @@ impl Default for PublishedMemory {
             socket_bytes: SharedSum::default(),
             request_bytes: SharedSum::default(),
             answer_bytes: SharedSum::default(),
-            expected_input_bytes: SharedSum::default(),
+            reserved_bytes: SharedSum::default(),
         }
     }
 }
@@ -180,7 +179,7 @@ impl PublishedMemory {
     }
 
     pub fn on_resident(&self, resident_bytes: u64) {
-        let used_bytes = resident_bytes + (self.socket_bytes.get() + self.expected_input_bytes.get()) as u64;
+        let used_bytes = resident_bytes + (self.socket_bytes.get() + self.reserved_bytes.get()) as u64;
         let usable = MemoryShares::of(Some(self.usable_bytes.load(Relaxed) as u64));
         let shares = usable.beside(used_bytes.saturating_add_signed(self.store_change_bytes.load(Relaxed)));
         self.free_bytes.store(shares.free_bytes, Relaxed);

@@ -14,6 +14,7 @@ use raftkv_api::{CapacityLimit, Error, Request};
 use raftkv_base::{Members, Moment, NodeId, Revision};
 use raftkv_etcd::messages::etcdserverpb::ResponseHeader;
 use raftkv_etcd::{Answer, CallAttempt, CallHost, ReadNeeds};
+use raftkv_http2::StreamId;
 use raftkv_interthread::call_limits::CallLimits;
 use raftkv_interthread::counters::WatchCounters;
 use raftkv_interthread::defragment_calls::DefragmentCalls;
@@ -52,7 +53,17 @@ struct KnownToken {
     until_s: u64,
 }
 
-impl EtcdNode<'_, '_> {
+impl<'a, 'v> EtcdNode<'a, 'v> {
+    #[inline]
+    pub fn for_stream(
+        id: StreamId,
+        site: &'a Site,
+        context: &'a mut RequestContext<'v>,
+        known_users: &'a mut KnownUsers,
+    ) -> Self {
+        EtcdNode { site, context, call: id.cast_unsigned(), known_users }
+    }
+
     fn forget_outdated_users(&mut self) {
         let access_changes = self.access_changes();
         if self.known_users.access_changes != access_changes {

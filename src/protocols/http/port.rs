@@ -20,7 +20,6 @@ use raftkv_tls::{Certificates, TlsMode};
 
 use super::activity::spawn_sampler;
 use super::connection::HttpConnection;
-use super::http2::OfferedWindows;
 use super::origin::LoggedRefusals;
 use super::rules::{ListenerRules, Services};
 use crate::limits::{HTTP_BUFFERED_BYTES_MAX, HTTP_IDLE_DEADLINE};
@@ -84,7 +83,6 @@ pub struct Site {
     pub ready_at: Arc<Mutex<Option<Instant>>>,
     /// The memory that the writes in progress have reserved for their answers.
     pub reserved_answer_bytes: Arc<AtomicUsize>,
-    pub offered_windows: OfferedWindows,
     /// See [`raftkv_etcd::CallHost::known_revision`].
     pub known_revision: Arc<AtomicU64>,
     /// See [`raftkv_etcd::CallHost::is_returning`].

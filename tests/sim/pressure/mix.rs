@@ -110,6 +110,9 @@ fn draw_load(scenario: Scenario, protocol: Protocol, random: &mut Random) -> Vec
         // The announced bytes exceed the port's memory by far. The bytes that arrive within the run fit into it.
         Scenario::Announcements => vec![Group::slow_uploads(count(25, 50), protocol, count(10_000, 20_000))],
         Scenario::IncompleteRequests => vec![Group::quick(count(100, 300), protocol, Behavior::Steady, LARGE_PUT, 2)],
+        Scenario::SlowClients if count(0, 1) == 0 => {
+            vec![Group::slow_uploads(count(200, 300), protocol, count(100_000, 300_000))]
+        }
         Scenario::SlowClients => vec![Group::slow_uploads(count(30, 60), protocol, count(100_000, 300_000))],
         Scenario::Circle => vec![
             Group::pipelines(count(4, 10), protocol),

@@ -59,12 +59,13 @@ impl Clients {
     /// Sweeps the connections if that is due, and resumes the clients that have waited for memory.
     #[inline(never)]
     pub fn check_memory(&mut self, table: &mut ConnectionTable) {
-        table.ledger_mut().set_backlog(self.dispatcher.waiting().bytes());
-        table.ledger_mut().refresh();
-        if table.ledger_mut().needs_measurement() {
+        let ledger = &mut table.backpressure.ledger;
+        ledger.port.backlog_bytes = self.dispatcher.waiting().bytes();
+        ledger.refresh();
+        if ledger.needs_measurement() {
             self.set_memory_shares(table, self.dispatcher.shared().memory.measure());
         }
-        self.dispatcher.set_borrowed_memory(table.ledger().port());
+        self.dispatcher.set_borrowed_memory(&table.backpressure.ledger.port);
         let has_swept = table.sweep_if_due(&self.dispatcher.shared().memory);
         if has_swept {
             self.sample_memory_waits(table);
@@ -84,7 +85,7 @@ impl Clients {
         measure: impl Fn(&OpenConnection) -> usize,
         is_needed: impl Fn(&MemoryLedger, usize) -> bool,
     ) {
-        if !is_needed(table.ledger(), usize::MAX) {
+        if !is_needed(&table.backpressure.ledger, usize::MAX) {
             return;
         }
         let mut clients = Vec::from_iter(table.iter().map(|(id, client)| (id, measure(client))));
@@ -92,7 +93,7 @@ impl Clients {
         clients.sort_unstable_by_key(|(_, amount)| Reverse(*amount));
         let mut remaining: usize = clients.iter().map(|(_, amount)| amount).sum();
         for (id, amount) in clients {
-            if is_needed(table.ledger(), remaining) {
+            if is_needed(&table.backpressure.ledger, remaining) {
                 remaining -= amount;
                 self.evict(table, id, cause);
             }
@@ -100,7 +101,8 @@ impl Clients {
     }
 
     fn evict_stalled_senders(&mut self, table: &mut ConnectionTable) {
-        let (port, deadline) = (*table.ledger().port(), StalledClient::Sender.deadline(self.limits.jam_deadline));
+        let port = table.backpressure.ledger.port;
+        let deadline = StalledClient::Sender.deadline(self.limits.jam_deadline);
         let stalled_bytes = |client: &OpenConnection| {
             let bytes = client.memory.counted.request_bytes;
             let is_alone = bytes == port.request_bytes && !port.are_requests_exhausted(0);
@@ -108,12 +110,12 @@ impl Clients {
         };
         // With several loops, each one sees only a part of the stalled clients.
         self.evict_largest(table, EvictionCause::StalledSender, stalled_bytes, |ledger, held_bytes| {
-            ledger.port().must_uploads_take_turns() && held_bytes > port.assured_bytes / 4 / ledger.loops
+            ledger.port.must_uploads_take_turns() && held_bytes > port.assured_bytes / 4 / ledger.loops
         });
     }
 
     fn evict_stalled_readers(&mut self, table: &mut ConnectionTable) {
-        let (jam_deadline, waits) = (self.limits.jam_deadline, table.ledger().pool().waits());
+        let (jam_deadline, waits) = (self.limits.jam_deadline, table.backpressure.ledger.pool.waits());
         let stalled_sweeps = |client: &OpenConnection, holds_memory: bool, watcher: StalledClient| {
             let reader = if client.is_watcher() { watcher } else { StalledClient::Reader };
             let silence = client.memory.progress.read_silence;
@@ -121,13 +123,13 @@ impl Clients {
             if is_stall { silence.sweeps as usize } else { 0 }
         };
         let has_waiting_answers = std::mem::replace(&mut self.eviction.waits, waits) != waits;
-        let watcher =
-            StalledClient::of_watcher(table.ledger().port(), self.dispatcher.shared().memory.has_short_history());
+        let has_short_history = self.dispatcher.shared().memory.has_short_history();
+        let watcher = StalledClient::of_watcher(&table.backpressure.ledger.port, has_short_history);
         let in_buffers = |client: &OpenConnection| {
             stalled_sweeps(client, client.memory.counted.answer_bytes > 0 || !client.shared_output.is_empty(), watcher)
         };
         self.evict_largest(table, EvictionCause::StalledReader, in_buffers, |ledger, _| {
-            let pressure = ledger.port().pressure();
+            let pressure = ledger.port.pressure();
             pressure == MemoryPressure::Critical || (pressure == MemoryPressure::High && has_waiting_answers)
         });
         // No answer waits for the memory of the sockets, so a watcher gets the longest deadline.
@@ -140,14 +142,15 @@ impl Clients {
 
     /// Idle clients can hold memory too, for example with an open `MULTI`.
     fn evict_for_exhausted_requests(&mut self, table: &mut ConnectionTable) {
-        let exempt_bytes = table.ledger().port().backlog_bytes + table.largest_upload_bytes();
-        let is_exhausted = table.ledger().port().are_requests_exhausted(exempt_bytes);
+        let port = &table.backpressure.ledger.port;
+        let exempt_bytes = port.backlog_bytes + port.largest_upload_bytes;
+        let is_exhausted = port.are_requests_exhausted(exempt_bytes);
         self.eviction.exhausted_sweeps = if is_exhausted { self.eviction.exhausted_sweeps + 1 } else { 0 };
         if has_lasted(self.eviction.exhausted_sweeps, EXHAUSTION_DEADLINE) {
             let held_bytes =
                 |client: &OpenConnection| if client.is_watcher() { 0 } else { client.memory.counted.request_bytes };
             self.evict_largest(table, EvictionCause::CircularWait, held_bytes, |ledger, own_bytes| {
-                ledger.port().are_requests_exhausted(exempt_bytes) && ledger.is_large_part(own_bytes)
+                ledger.port.are_requests_exhausted(exempt_bytes) && ledger.is_large_part(own_bytes)
             });
         }
     }
@@ -162,14 +165,14 @@ impl Clients {
             (counted.request_bytes + counted.answer_bytes).saturating_sub(page_bytes)
         };
         self.evict_largest(table, EvictionCause::TooManyCalls, held_bytes, |ledger, own_bytes| {
-            ledger.port().is_overdrawn() && ledger.is_large_part(own_bytes)
+            ledger.port.is_overdrawn() && ledger.is_large_part(own_bytes)
         });
     }
 
     /// Ends one client's connection to free its memory. A watcher of the line protocol still gets the rest of its current line,
     /// and the revision at which to resume.
     fn evict(&mut self, table: &mut ConnectionTable, id: ConnectionId, cause: EvictionCause) {
-        let (now, buffers_mib) = (table.now(), table.ledger().port().used_bytes() >> 20);
+        let (now, buffers_mib) = (table.now(), table.backpressure.ledger.port.used_bytes() >> 20);
         let Some(connection) = table.get_mut(id) else { return };
         #[cfg(feature = "mutants")]
         crate::inspection::report(crate::inspection::LoopStep::Evicted(connection.remote, cause));

@@ -3,8 +3,6 @@
 //! The event loop samples the waits after each sweep of its connections. So the measurement costs a request nothing, and misses
 //! only waits below two sweeps.
 
-use raftkv_interthread::events::ConnectionId;
-
 use crate::clients::Clients;
 use crate::connections::ConnectionTable;
 use crate::connections::backpressure::MEMORY_SWEEP_INTERVAL;
@@ -13,23 +11,19 @@ use crate::connections::connection::OpenConnection;
 impl Clients {
     pub(super) fn sample_memory_waits(&self, table: &mut ConnectionTable) {
         // The engine does not name its waiting watchers, so they count as one connection.
-        if self.watches.engine.awaits_memory() {
-            self.dispatcher.shared().refusals.add_memory_wait(MEMORY_SWEEP_INTERVAL);
+        let mut connections = u32::from(self.watches.engine.awaits_memory());
+        for id in table.ids() {
+            let Some(connection) = table.get_mut(id) else { continue };
+            let memory = &mut connection.memory;
+            let has_waiting_call = std::mem::take(&mut memory.has_waiting_call) || memory.has_waited_in_last_step;
+            if has_waiting_call || memory.awaits_turn || memory.is_waiting_reader {
+                connections += u32::from(memory.wait_sweeps > 0);
+                memory.wait_sweeps += 1;
+            } else {
+                self.end_memory_wait(connection);
+            }
         }
-        table.ids().into_iter().for_each(|id| self.sample_memory_wait(table, id));
-    }
-
-    fn sample_memory_wait(&self, table: &mut ConnectionTable, id: ConnectionId) {
-        let Some(connection) = table.get_mut(id) else { return };
-        let memory = &mut connection.memory;
-        let has_waiting_call = std::mem::take(&mut memory.has_waiting_call) || memory.has_waited_in_last_step;
-        if !(has_waiting_call || memory.awaits_turn || memory.is_waiting_reader) {
-            return self.end_memory_wait(connection);
-        }
-        if memory.wait_sweeps > 0 {
-            self.dispatcher.shared().refusals.add_memory_wait(MEMORY_SWEEP_INTERVAL);
-        }
-        memory.wait_sweeps += 1;
+        self.dispatcher.shared().refusals.add_memory_wait(MEMORY_SWEEP_INTERVAL * connections);
     }
 
     pub(super) fn end_memory_wait(&self, connection: &mut OpenConnection) {

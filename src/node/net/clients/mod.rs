@@ -70,7 +70,7 @@ use crate::connections::connection::{ConnectionRole, OpenConnection};
 use crate::connections::{ConnectionTable, earliest};
 use crate::port::PortHandles;
 use crate::tls::TlsPolicy;
-use crate::{Admission, BudgetShare, Dispatcher, NetLimits};
+use crate::{Admission, BudgetShare, BudgetSizing, Dispatcher, NetLimits};
 
 /// The log target differs from the module path, because users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::clients";
@@ -129,6 +129,7 @@ pub struct Clients {
     /// passes them to the module `peers`.
     hellos: VecDeque<(ConnectionId, Box<Hello>)>,
     eviction: EvictionState,
+    connection_sizing: BudgetSizing,
     reserve: MemoryReserve,
 }
 
@@ -155,7 +156,8 @@ impl Clients {
             chunk: vec![0; limits.read_chunk_bytes],
             hellos: VecDeque::new(),
             eviction: EvictionState::default(),
-            reserve: MemoryReserve::new(handles.connection_sizing),
+            connection_sizing: handles.connection_sizing,
+            reserve: MemoryReserve::default(),
         }
     }
 
@@ -239,14 +241,14 @@ impl Clients {
     /// Derives all limits from the node's present memory.
     #[cold]
     pub fn set_memory_shares(&mut self, table: &mut ConnectionTable, shares: MemoryShares) {
-        table.ledger_mut().set_shares(shares, self.dispatcher.shared().memory.request_bytes.get());
-        self.dispatcher.set_budget(table.ledger().port());
+        table.backpressure.ledger.set_shares(shares, self.dispatcher.shared().memory.request_bytes.get());
+        self.dispatcher.set_budget(&table.backpressure.ledger.port);
     }
 
     /// Tells the dispatcher how full the buffer budget is.
     #[inline]
     pub fn update_memory_pressure(&mut self, table: &ConnectionTable) {
-        self.dispatcher.set_memory_pressure(table.memory_pressure());
+        self.dispatcher.set_memory_pressure(table.backpressure.ledger.port.pressure());
     }
 
     /// Counts the present size of one connection's buffers, and tells the dispatcher the new memory pressure.

@@ -67,7 +67,7 @@ impl NotificationQueue {
 
 impl Clients {
     pub fn add_notifications(&mut self, table: &ConnectionTable, notifications: Vec<Notification>) {
-        self.notifications.add(notifications, table.ledger().port().assured_bytes);
+        self.notifications.add(notifications, table.backpressure.ledger.port.assured_bytes);
     }
 
     /// Delivers the waiting notifications, until the work budget of this turn is spent.
@@ -147,7 +147,7 @@ fn push(
     notification: &Notification,
     delivery: &Delivery<'_>,
 ) -> Result<(), CloseReason> {
-    let bytes_max = if table.memory_pressure() == MemoryPressure::Critical {
+    let bytes_max = if table.backpressure.ledger.port.pressure() == MemoryPressure::Critical {
         SMALL_CLIENT_BYTES
     } else {
         lowered!(UNREAD_BYTES_MAX)
@@ -171,7 +171,7 @@ fn push(
         return Err(CloseReason::TooMuchUnread);
     }
     pipeline.push_delivery(delivery);
-    if delivery.message.len() > lowered!(SMALL_ANSWER_BYTES) && table.ledger().port().should_share_output() {
+    if delivery.message.len() > lowered!(SMALL_ANSWER_BYTES) && table.backpressure.ledger.port.should_share_output() {
         table.share_output(id);
     }
     table.recount_memory(id);

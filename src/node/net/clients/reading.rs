@@ -126,7 +126,7 @@ impl Clients {
             ClientPort::Multiplexed(port) => {
                 self.budget.spend(port.advance(table, id, &mut self.dispatcher));
                 table.recount_memory(id);
-                if table.ledger().port().is_overdrawn() {
+                if table.backpressure.ledger.port.is_overdrawn() {
                     self.end_overdraft(table);
                 }
             }

@@ -59,7 +59,7 @@ impl Recipients for TableRecipients<'_> {
         }
         self.table.recount_memory(id);
         self.table.schedule_write(id);
-        Some(self.table.memory_pressure())
+        Some(self.table.backpressure.ledger.port.pressure())
     }
 
     #[inline]

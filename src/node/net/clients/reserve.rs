@@ -33,17 +33,11 @@ pub enum Affordability {
     InReserve,
 }
 
+#[derive(Default)]
 pub(super) struct MemoryReserve {
-    sizing: BudgetSizing,
     /// The oldest connection comes first. Some may have left the reserve.
     connections: VecDeque<ConnectionId>,
     warnings: WarningLimit,
-}
-
-impl MemoryReserve {
-    pub fn new(sizing: BudgetSizing) -> MemoryReserve {
-        MemoryReserve { sizing, connections: VecDeque::new(), warnings: WarningLimit::default() }
-    }
 }
 
 /// Whether a connection in the reserve may send this request. `raftkv status` reads the key `\0` to check the cluster.
@@ -56,14 +50,15 @@ impl Clients {
     /// Call this after each read from a connection that is not admitted yet.
     #[cold]
     pub(super) fn check_affordability(&mut self, table: &mut ConnectionTable, id: ConnectionId) {
-        let (clients, assured_bytes) = (table.clients(), table.ledger().shares().port_connections_bytes());
+        let (clients, assured_bytes) = (table.clients(), table.backpressure.ledger.shares.port_connections_bytes());
         let Some(connection) = table.get_mut(id) else { return };
         let has_http_state = connection.has_sent_bytes() && !matches!(connection.role, ConnectionRole::Ordered(_));
         let has_session = has_http_state || connection.transport.is_encrypted();
-        let is_affordable = self.reserve.sizing == BudgetSizing::Fixed
+        let memory = &self.dispatcher.shared().memory;
+        let is_affordable = self.connection_sizing == BudgetSizing::Fixed
             || connection.pool == ConnectionPool::Monitoring
             || clients * if has_session { SESSION_CONNECTION_BYTES } else { PLAIN_CONNECTION_BYTES } <= assured_bytes
-            || self.dispatcher.shared().memory.measure().spare_bytes() > 0;
+            || (memory.shares().spare_bytes() > 0 && memory.measure().spare_bytes() > 0);
         let affordability = match (is_affordable, connection.has_sent_bytes()) {
             (true, true) => Affordability::Admitted,
             (true, false) => Affordability::Undecided,

@@ -84,11 +84,11 @@ impl Clients {
         let budget = WatchBudget {
             polls_max: self.limits.turn_connections_max,
             bytes_max: self.limits.turn_client_bytes_max,
-            page_bytes_max: table.ledger().port().admitted_bytes(AnswerKind::WatchPage),
+            page_bytes_max: table.backpressure.ledger.port.admitted_bytes(AnswerKind::WatchPage),
         };
         self.watches.engine.serve(now, budget, &mut self.watches.answers, consensus);
         if self.watches.engine.awaits_memory() {
-            table.ledger().pool().count_wait();
+            table.backpressure.ledger.pool.count_wait();
         }
     }
 

@@ -66,7 +66,8 @@ impl Clients {
     /// Writes output until the socket is full, but at most `turn_connection_bytes_max` bytes.
     #[inline]
     fn write(&mut self, table: &mut ConnectionTable, id: ConnectionId) -> NextStep {
-        let spare_bytes = (table.ledger().port().budget_bytes / 8).saturating_sub(table.buffered_bytes());
+        let spare_bytes =
+            (table.backpressure.ledger.port.budget_bytes / 8).saturating_sub(table.backpressure.buffered_bytes);
         let bytes_max = self.limits.turn_connection_bytes_max;
         let Some(connection) = table.get_mut(id) else { return NextStep::Wait };
         if let ConnectionRole::Lingering { .. } = connection.role {

@@ -18,7 +18,7 @@ use crate::memory::ledger::{CountedMemory, MemoryLedger, UNCOUNTED_BYTES};
 use crate::memory::progress::{ClientProgress, Observation};
 use crate::memory::socket_buffers::{KernelMemory, SocketLimit};
 use crate::memory::upload_queue::{UploadQueue, UploadTicket};
-use crate::{AnswerKind, MemoryPressure, PendingInput, PortMemory, UploadClass};
+use crate::{AnswerKind, PendingInput, UploadClass};
 
 pub const MEMORY_SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 /// The sockets stay limited for this many sweeps after a shortage, because loads come in waves.
@@ -55,32 +55,26 @@ pub struct ClientMemory {
 }
 
 impl ClientMemory {
-    /// A line announces no length. It counts as moderate if the client's earlier requests were, and while that class has memory.
-    fn upload_class(&self, pending: &PendingInput, port: &PortMemory) -> UploadClass {
-        let may_be_moderate =
-            pending.request_number > 0 && !self.has_sent_large && port.free_request_bytes(UploadClass::Moderate) > 0;
+    /// A line announces no length. It counts as moderate if the client's earlier uploads were moderate and quick.
+    fn upload_class(&self, pending: &PendingInput) -> UploadClass {
+        let may_be_moderate = self.progress.is_known_as_quick() && !self.has_sent_large;
         let missing_bytes = pending.missing_bytes.or(may_be_moderate.then_some(0));
-        let is_moderate = missing_bytes.is_some_and(|missing| pending.bytes + missing <= lowered!(MODERATE_BYTES));
-        match (is_moderate, self.progress.is_slow(pending.request_number)) {
-            (true, false) => UploadClass::Moderate,
-            (true, true) => UploadClass::SlowModerate,
-            (false, false) => UploadClass::Large,
-            (false, true) => UploadClass::SlowLarge,
-        }
+        let class = UploadClass::of_size(missing_bytes.map_or(usize::MAX, |missing| pending.bytes + missing));
+        if self.progress.is_slow(pending.request_number) { class.slowed() } else { class }
     }
 }
 
-pub(super) struct Backpressure {
-    ledger: MemoryLedger,
-    /// The sum of [`ClientMemory::buffered_bytes`].
-    buffered_bytes: usize,
+pub struct Backpressure {
+    pub ledger: MemoryLedger,
+    /// The buffers of this loop's connections, without the shared output.
+    pub buffered_bytes: usize,
     uploads: UploadQueue,
     /// The clients whose read waits for memory, each with the size of its answer: first the moderate ones, then the large ones.
     waiting_readers: [VecDeque<(ConnectionId, usize)>; 2],
     sweep_at: Option<Instant>,
     /// The sweeps for which the sockets still stay limited.
     limited_sweeps: u32,
-    socket_limit: Option<SocketLimit>,
+    pub(super) socket_limit: Option<SocketLimit>,
     /// This loop's parts of the sums in [`PublishedMemory`].
     published: CountedMemory,
 }
@@ -97,10 +91,6 @@ impl Backpressure {
             socket_limit: None,
             published: CountedMemory::default(),
         }
-    }
-
-    pub fn on_accepted(&self, connection: &mut OpenConnection) {
-        connection.transport.socket.limit_buffers(self.socket_limit);
     }
 
     /// Stops counting a connection that closes, moves to another loop, or turns out to be a peer.
@@ -140,7 +130,7 @@ impl Backpressure {
         };
         self.ledger.replace(&mut memory.counted, counted);
         if pending.incomplete_bytes == 0 {
-            memory.progress.on_request_end();
+            memory.progress.on_request_end(pending.request_number);
         }
         memory.has_sent_large |= pending.incomplete_bytes > lowered!(MODERATE_BYTES);
         if memory.upload.is_some_and(|upload| upload.request_number != pending.request_number || pending.bytes == 0) {
@@ -162,8 +152,8 @@ impl Backpressure {
         if connection.is_peer() {
             return;
         }
-        if !connection.writable || self.ledger.port().should_share_output() {
-            connection.share_output(self.ledger.pool());
+        if !connection.writable || self.ledger.port.should_share_output() {
+            connection.share_output(&self.ledger.pool);
         }
         self.measure_socket(connection);
     }
@@ -187,14 +177,14 @@ impl Backpressure {
     #[cold]
     fn ration_input(&mut self, id: ConnectionId, connection: &mut OpenConnection, clients: usize) -> Option<usize> {
         let pending = connection.pending_input();
-        let port = *self.ledger.port();
+        let port = self.ledger.port;
         let small_bytes = port.small_requests_bytes(clients);
         let memory = &mut connection.memory;
         if pending.bytes < small_bytes || !holds(Guard::BufferBounded) {
             self.end_upload(memory);
             return Some(small_bytes - pending.bytes % small_bytes);
         }
-        let class = memory.upload_class(&pending, &port);
+        let class = memory.upload_class(&pending);
         let upload = memory.upload.get_or_insert_with(|| self.uploads.begin(id, pending.request_number, class));
         self.uploads.set_class(id, upload, class);
         memory.awaits_turn = !self.uploads.admits(id, class, memory.counted.request_bytes, &port);
@@ -218,16 +208,12 @@ impl Backpressure {
     // ---- sweeps --------------------------------------------------------------------------------------------
 
     fn has_waiting_clients(&self) -> bool {
-        !self.uploads.is_empty() || self.has_waiting_readers()
-    }
-
-    fn has_waiting_readers(&self) -> bool {
-        self.waiting_readers.iter().any(|readers| !readers.is_empty())
+        !self.uploads.is_empty() || self.waiting_readers.iter().any(|readers| !readers.is_empty())
     }
 
     /// A waiting client fills the window that TCP has offered. So the windows must narrow before the loans run out.
     fn must_limit_sockets(&self) -> bool {
-        let port = self.ledger.port();
+        let port = &self.ledger.port;
         port.is_short() || port.request_bytes >= port.budget_bytes / 4 || self.ledger.are_sockets_tight()
     }
 
@@ -248,55 +234,31 @@ impl Backpressure {
         let owes_input = pending.incomplete_bytes > 0 && connection.wants_input() && !is_held_back;
         let has_blocked_output = connection.has_output() && !connection.writable;
         let memory = &mut connection.memory;
-        memory.progress.observe(&Observation {
+        memory.progress.observe(Observation {
             read_bytes: connection.read_bytes,
             written_bytes: connection.output_deadline.written,
-            kernel_output_bytes: memory.kernel.output_bytes,
+            kernel: memory.kernel,
             awaits_turn: memory.awaits_turn,
-            owed: owes_input.then_some((pending.request_number, pending.incomplete_bytes)),
+            wait_sweeps: memory.wait_sweeps,
+            request_number: pending.request_number,
+            owed_bytes: owes_input.then_some(pending.incomplete_bytes),
             has_blocked_output,
         });
         let is_uploading =
             is_held_back || (owes_input && memory.progress.sweeps_without_sending < STALLED_UPLOAD_SWEEPS);
-        let class = memory.upload_class(&pending, self.ledger.port());
+        let class = memory.upload_class(&pending);
         match &mut memory.upload {
             Some(upload) if is_uploading => self.uploads.set_class(id, upload, class),
             _ => self.end_upload(memory),
-        }
-        if memory.progress.is_slow(pending.request_number)
-            && let Some(client) = connection.multiplexed()
-        {
-            client.on_slow_uploads();
-            self.recount(connection);
         }
     }
 }
 
 impl ConnectionTable {
-    #[inline]
-    pub fn ledger(&self) -> &MemoryLedger {
-        &self.backpressure.ledger
-    }
-
-    #[inline]
-    pub fn ledger_mut(&mut self) -> &mut MemoryLedger {
-        &mut self.backpressure.ledger
-    }
-
-    /// The buffers of this loop's connections, without the shared output.
-    pub fn buffered_bytes(&self) -> usize {
-        self.backpressure.buffered_bytes
-    }
-
-    #[inline]
-    pub fn memory_pressure(&self) -> MemoryPressure {
-        self.ledger().port().pressure()
-    }
-
     /// See [`crate::PortState::was_recently_short`].
     #[inline]
     pub fn was_recently_short(&self) -> bool {
-        self.backpressure.limited_sweeps > 0 || self.ledger().port().is_short()
+        self.backpressure.limited_sweeps > 0 || self.backpressure.ledger.port.is_short()
     }
 
     /// Counts the present size of this connection's buffers.
@@ -309,7 +271,7 @@ impl ConnectionTable {
     /// Moves the connection's output into the port's pool.
     pub fn share_output(&mut self, id: ConnectionId) {
         if let Some(connection) = self.slots.get_mut(id) {
-            connection.share_output(self.backpressure.ledger.pool());
+            connection.share_output(&self.backpressure.ledger.pool);
             self.backpressure.recount(connection);
             self.backpressure.ledger.refresh();
         }
@@ -321,18 +283,12 @@ impl ConnectionTable {
     pub fn readable_client(&mut self, id: ConnectionId) -> Option<(&mut OpenConnection, usize)> {
         let connection = self.slots.get_mut(id).filter(|connection| connection.has_wanted_input())?;
         let backpressure = &mut self.backpressure;
-        if !backpressure.ledger.port().must_uploads_take_turns() {
+        if !backpressure.ledger.port.must_uploads_take_turns() {
             connection.memory.awaits_turn = false;
             return Some((connection, usize::MAX));
         }
         let bytes_max = backpressure.ration_input(id, connection, self.counts.clients())?;
         Some((connection, bytes_max))
-    }
-
-    /// The most counted memory that a client with an upload holds.
-    pub fn largest_upload_bytes(&self) -> usize {
-        let clients = self.backpressure.uploads.all().filter_map(|id| self.get(id));
-        clients.map(|client| client.memory.counted.request_bytes).max().unwrap_or(0)
     }
 
     /// Lets a client wait until there is memory for an answer of `answer_bytes`.
@@ -350,13 +306,16 @@ impl ConnectionTable {
     #[inline]
     pub fn needs_memory_check(&self) -> bool {
         let backpressure = &self.backpressure;
-        backpressure.sweep_at.is_some() || backpressure.ledger.is_in_use() || backpressure.has_waiting_clients()
+        backpressure.sweep_at.is_some()
+            || backpressure.ledger.port.used_bytes() > 0
+            || backpressure.ledger.holds_much()
+            || backpressure.has_waiting_clients()
     }
 
     /// Returns whether it has swept. The first sweep of a shortage comes at once, because sockets fill within milliseconds.
     pub fn sweep_if_due(&mut self, published: &PublishedMemory) -> bool {
         let backpressure = &mut self.backpressure;
-        let (port, loops) = (backpressure.ledger.port(), backpressure.ledger.loops);
+        let (port, loops) = (&backpressure.ledger.port, backpressure.ledger.loops);
         published.request_bytes.replace(&mut backpressure.published.request_bytes, port.request_bytes / loops);
         published.answer_bytes.replace(&mut backpressure.published.answer_bytes, port.answer_bytes / loops);
         let is_short = backpressure.must_limit_sockets() || backpressure.has_waiting_clients();
@@ -371,28 +330,32 @@ impl ConnectionTable {
         if backpressure.limited_sweeps == 0 && !backpressure.ledger.holds_much() {
             // No event reports that another loop has filled the memory, and needs this loop to close its stalled clients.
             backpressure.sweep_at =
-                (backpressure.ledger.loops > 1 && backpressure.ledger.port().used_bytes() > 0).then_some(next);
+                (backpressure.ledger.loops > 1 && backpressure.ledger.port.used_bytes() > 0).then_some(next);
             // Without sweeps, nothing would correct the sum.
             published.socket_bytes.replace(&mut backpressure.published.socket_bytes, 0);
             return false;
         }
         backpressure.sweep_at = Some(next);
         backpressure.limited_sweeps = backpressure.limited_sweeps.saturating_sub(1);
-        let limit = SocketLimit::fair(backpressure.ledger.shares(), self.counts.clients());
+        let limit = SocketLimit::fair(backpressure.ledger.shares, self.counts.clients());
         backpressure.socket_limit = limit.filter(|_| backpressure.limited_sweeps > 0);
-        let mut socket_bytes = 0;
+        let (mut socket_bytes, mut largest_upload_bytes) = (0, 0);
         for id in self.slots.ids() {
             if let Some(connection) = self.slots.get_mut(id).filter(|connection| !connection.is_peer()) {
                 backpressure.sweep_client(id, connection);
                 socket_bytes += connection.memory.kernel.bytes();
+                if connection.memory.upload.is_some() {
+                    largest_upload_bytes = largest_upload_bytes.max(connection.memory.counted.request_bytes);
+                }
             }
         }
+        backpressure.ledger.port.largest_upload_bytes = largest_upload_bytes;
         published.socket_bytes.replace(&mut backpressure.published.socket_bytes, socket_bytes);
         for readers in &mut backpressure.waiting_readers {
             readers.retain(|(id, _)| self.slots.get(*id).is_some());
-        }
-        if backpressure.has_waiting_readers() || backpressure.ledger.owes_memory() {
-            backpressure.ledger.pool().count_wait();
+            if !readers.is_empty() || backpressure.ledger.owes_memory() {
+                backpressure.ledger.pool.count_wait();
+            }
         }
         true
     }
@@ -400,7 +363,7 @@ impl ConnectionTable {
     /// Puts the waiting clients for which there is memory now on the ready list. The uploads behind the front of the queue get
     /// their check only after a sweep, because they may be thousands.
     pub fn resume_waiting(&mut self, has_swept: bool) {
-        let (port, uploads) = (*self.ledger().port(), &self.backpressure.uploads);
+        let (port, uploads) = (self.backpressure.ledger.port, &self.backpressure.uploads);
         for id in if has_swept { Vec::from_iter(uploads.all()) } else { Vec::from_iter(uploads.front(&port)) } {
             if self.get(id).is_some_and(|connection| connection.memory.awaits_turn)
                 && self.readable_client(id).is_some()

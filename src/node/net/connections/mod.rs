@@ -48,6 +48,9 @@ use crate::slots::Slots;
 /// The log target differs from the module path, because users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_server::net::event_loop";
 
+/// The sockets of a port are a crowd if the node can't promise this much to each.
+const WIDE_SOCKET_BYTES: usize = 256 * 1024;
+
 const _: () = assert!(usize::BITS >= 64, "a token holds a slot and a generation of 32 bits each");
 
 /// The token under which mio reports the events of a connection.
@@ -74,7 +77,7 @@ pub struct ConnectionTable {
     queues: WorkQueues,
     /// The times at which the loop must check a connection, earliest first.
     deadlines: BinaryHeap<Reverse<(Instant, ConnectionId)>>,
-    backpressure: Backpressure,
+    pub backpressure: Backpressure,
     limits: Arc<NetLimits>,
     counts: Arc<PortCounts>,
     counters: Arc<NetCounters>,
@@ -170,7 +173,10 @@ impl ConnectionTable {
     /// Adds an accepted connection, and schedules its first read. The caller must already have incremented
     /// `counters.open`. Returns `None` if the socket can't be registered; the connection is then closed.
     pub fn add_accepted(&mut self, mut connection: OpenConnection) -> Option<ConnectionId> {
-        self.backpressure.on_accepted(&mut connection);
+        connection.transport.socket.limit_buffers(self.backpressure.socket_limit);
+        if self.counts.clients() > self.backpressure.ledger.shares.promised_sockets_bytes() / WIDE_SOCKET_BYTES {
+            connection.transport.socket.join_crowd();
+        }
         let registered = self.register_next(&connection);
         let remote = connection.remote;
         let id = self.slots.insert(connection);

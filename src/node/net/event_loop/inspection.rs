@@ -100,7 +100,7 @@ impl Net {
 
     /// The buffers of this loop's connections, without the shared output.
     pub fn buffered_bytes(&self) -> usize {
-        self.table.buffered_bytes()
+        self.table.backpressure.buffered_bytes
     }
 
     /// The longest queue for a peer.

@@ -203,7 +203,7 @@ impl Net {
         let now = raftkv_clock::instant();
         self.table.begin_turn(now);
         let shares = self.port.shared.memory.shares();
-        if shares != self.table.ledger().shares() {
+        if shares != self.table.backpressure.ledger.shares {
             self.clients.set_memory_shares(&mut self.table, shares);
         }
         if self.group.is_some() {
@@ -245,13 +245,13 @@ impl Net {
         // The metrics add up all loops, so only the first one reports the shared output.
         let is_first = matches!(self.role(), None | Some(LoopRole::First));
         let shared_bytes = if is_first { self.port.output_pool.bytes() } else { 0 };
-        self.counters.set_buffered(self.table.buffered_bytes() + shared_bytes);
+        self.counters.set_buffered(self.table.backpressure.buffered_bytes + shared_bytes);
     }
 
     /// Notes the memory that the port's other loops have taken or freed.
     #[inline(never)]
     fn refresh_port_memory(&mut self) {
-        self.table.ledger_mut().refresh();
+        self.table.backpressure.ledger.refresh();
         self.clients.update_memory_pressure(&self.table);
     }
 

@@ -167,11 +167,11 @@ impl Net {
         self.port.counts.set_acceptor(self.mailbox.clone());
         let members: Arc<[GroupMember]> = members.into();
         let requests = BudgetShare::new(self.port.limits.requests_max, members.len());
-        self.table.ledger_mut().loops = members.len();
-        let ledger = self.table.ledger().clone();
+        self.table.backpressure.ledger.loops = members.len();
+        let ledger = self.table.backpressure.ledger.clone();
         for (own_index, net) in [self].into_iter().chain(further.iter_mut().map(|(net, _)| net)).enumerate() {
             net.group = Some(Box::new(LoopGroup::new(Arc::clone(&members), own_index, &net.port.shared)));
-            *net.table.ledger_mut() = ledger.clone();
+            net.table.backpressure.ledger = ledger.clone();
             net.clients.join_group(requests.clone());
         }
         Ok(further)

@@ -4,7 +4,7 @@
 //! | these take | of the assured budget, beyond their loan | consequence |
 //! |---|---|---|
 //! | requests | 1/4 | large requests take turns |
-//! | | 1/2 to 3/4 | by its [`UploadClass`], each loop reads only one request at a time, and none while consensus has a backlog |
+//! | | 5/8 to 7/8 | by its [`UploadClass`], each loop reads only one request at a time, and none while consensus has a backlog |
 //! | | all | the HTTP port refuses new watches. Each connection keeps only its oldest waiting upload |
 //! | | 5/4 | of the large requests, only the largest goes on. If none can, the largest clients are closed |
 //! | answers | 3/8 | large answers to reads wait |
@@ -64,6 +64,16 @@ pub enum UploadClass {
     SlowLarge,
 }
 
+impl UploadClass {
+    pub fn of_size(bytes: usize) -> UploadClass {
+        if bytes <= lowered!(MODERATE_BYTES) { UploadClass::Moderate } else { UploadClass::Large }
+    }
+
+    pub(crate) fn slowed(self) -> UploadClass {
+        if self < UploadClass::Large { UploadClass::SlowModerate } else { UploadClass::SlowLarge }
+    }
+}
+
 /// The budget of a port, and its present use by all loops.
 #[derive(Clone, Copy, Debug)]
 pub struct PortMemory {
@@ -80,6 +90,8 @@ pub struct PortMemory {
     pub answer_bytes: usize,
     /// The requests that wait for the scheduler of this loop. The node frees their memory without the help of a client.
     pub backlog_bytes: usize,
+    /// The most that one client of this loop has held with an upload, at the last sweep.
+    pub largest_upload_bytes: usize,
 }
 
 impl Default for PortMemory {
@@ -98,6 +110,7 @@ impl PortMemory {
             request_bytes: 0,
             answer_bytes: 0,
             backlog_bytes: 0,
+            largest_upload_bytes: 0,
         }
     }
 
@@ -121,9 +134,11 @@ impl PortMemory {
 
     fn upload_limit(&self, class: UploadClass) -> usize {
         self.request_limit(match class {
-            UploadClass::Moderate => 6,
-            UploadClass::SlowModerate | UploadClass::Large => 5,
-            UploadClass::SlowLarge => 4,
+            UploadClass::Moderate => 7,
+            // More large requests would only lengthen a backlog, and the slow ones would never get a turn.
+            UploadClass::Large if self.has_backlog() => 5,
+            UploadClass::SlowModerate | UploadClass::Large => 6,
+            UploadClass::SlowLarge => 5,
         })
     }
 
@@ -149,8 +164,11 @@ impl PortMemory {
     /// Whether the first upload of a class may go on, of which `own_bytes` have arrived. Incomplete requests could fill the memory,
     /// and wait for each other for ever. So this upload may exceed the limit, unless the end of a backlog will free memory anyway.
     pub fn admits_first_upload(&self, class: UploadClass, own_bytes: usize) -> bool {
-        self.request_bytes.saturating_sub(own_bytes) < self.upload_limit(class)
-            || self.backlog_bytes < self.budget_bytes / 8
+        self.request_bytes.saturating_sub(own_bytes) < self.upload_limit(class) || !self.has_backlog()
+    }
+
+    fn has_backlog(&self) -> bool {
+        self.backlog_bytes >= self.budget_bytes / 8
     }
 
     /// Whether the requests, apart from `exempt_bytes`, are so far beyond their limit that not even the first uploads go on.

@@ -25,7 +25,7 @@ pub struct CountedMemory<Bytes = usize> {
 pub struct MemoryLedger {
     sizing: BudgetSizing,
     budget_bytes_max: usize,
-    shares: MemoryShares,
+    pub shares: MemoryShares,
     /// The loans that `shares` allow. The port may still hold more.
     granted_request_bytes: usize,
     granted_answer_bytes: usize,
@@ -34,9 +34,9 @@ pub struct MemoryLedger {
     /// The number of the port's loops.
     pub loops: usize,
     sums: Arc<CountedMemory<SharedSum>>,
-    pool: OutputPool,
+    pub pool: OutputPool,
     /// The totals of all loops, as of the last [`MemoryLedger::refresh`].
-    port: PortMemory,
+    pub port: PortMemory,
     port_socket_bytes: usize,
 }
 
@@ -55,11 +55,6 @@ impl MemoryLedger {
             port: PortMemory::unused(budget_bytes_max),
             port_socket_bytes: 0,
         }
-    }
-
-    #[inline]
-    pub fn shares(&self) -> MemoryShares {
-        self.shares
     }
 
     /// The requests of both ports take `node_request_bytes`. They share one limit on loans, because they become data.
@@ -90,26 +85,6 @@ impl MemoryLedger {
     /// Whether the answers still hold a loan that the node needs back.
     pub fn owes_memory(&self) -> bool {
         self.port.answer_loan_bytes > self.granted_answer_bytes
-    }
-
-    pub fn set_backlog(&mut self, bytes: usize) {
-        self.port.backlog_bytes = bytes;
-    }
-
-    #[inline]
-    pub fn port(&self) -> &PortMemory {
-        &self.port
-    }
-
-    #[inline]
-    pub fn pool(&self) -> &OutputPool {
-        &self.pool
-    }
-
-    /// Whether the port has any counted memory.
-    #[inline]
-    pub fn is_in_use(&self) -> bool {
-        self.port.used_bytes() > 0 || self.holds_much()
     }
 
     /// Whether the port needs sweeps although its memory is not short. Only a sweep notices that a socket has drained, or that
@@ -150,7 +125,7 @@ impl MemoryLedger {
         // A loan falls only as fast as its use. Otherwise the port would close clients for work that it has admitted.
         let port = &mut self.port;
         let needed_bytes = |used_bytes: usize, eighths| used_bytes.saturating_sub(port.assured_bytes / 8 * eighths);
-        let (of_requests, of_answers) = (needed_bytes(port.request_bytes, 5), needed_bytes(port.answer_bytes, 4));
+        let (of_requests, of_answers) = (needed_bytes(port.request_bytes, 6), needed_bytes(port.answer_bytes, 4));
         port.request_loan_bytes = port.request_loan_bytes.min(of_requests).max(self.granted_request_bytes);
         port.answer_loan_bytes = port.answer_loan_bytes.min(of_answers).max(self.granted_answer_bytes);
     }
@@ -166,7 +141,7 @@ mod tests {
     fn borrow_all(ledger: &mut MemoryLedger, counted: &mut CountedMemory, other_mib: usize) -> usize {
         let shares = |bytes: usize| MemoryShares::of(Some(256 << 20)).beside((other_mib * MIB + bytes) as u64);
         ledger.set_shares(shares(0), 0);
-        while !ledger.port().is_short() {
+        while !ledger.port.is_short() {
             ledger.replace(counted, CountedMemory { request_bytes: counted.request_bytes + MIB, ..*counted });
             if ledger.needs_measurement() {
                 ledger.set_shares(shares(counted.request_bytes), 0);
@@ -180,17 +155,17 @@ mod tests {
         let mut ledger = MemoryLedger::new(BudgetSizing::WithinShare, 128 * MIB, OutputPool::default());
         let mut counted = CountedMemory::default();
         assert_eq!(borrow_all(&mut ledger, &mut counted, 130), 180);
-        ledger.set_shares(ledger.shares().beside(250 << 20), 0);
-        assert!(ledger.port().is_short() && !ledger.port().are_requests_full());
+        ledger.set_shares(ledger.shares.beside(250 << 20), 0);
+        assert!(ledger.port.is_short() && !ledger.port.are_requests_full());
         ledger.replace(&mut counted, CountedMemory::default());
-        assert_eq!(ledger.port().request_loan_bytes, 0);
+        assert_eq!(ledger.port.request_loan_bytes, 0);
     }
 
     #[test]
     fn the_requests_of_both_ports_borrow_a_third_of_the_memory_together() {
         let mut ledger = MemoryLedger::new(BudgetSizing::WithinShare, 128 * MIB, OutputPool::default());
         ledger.set_shares(MemoryShares::of(Some(240 << 20)).beside(0), 78 * MIB);
-        assert_eq!(ledger.port().request_loan_bytes, 2 * MIB);
+        assert_eq!(ledger.port.request_loan_bytes, 2 * MIB);
     }
 
     #[test]

@@ -5,11 +5,12 @@
 //!
 //! | work | waits | code |
 //! |---|---|---|
-//! | a large request | in its socket, or behind its window of HTTP/2 | `upload_queue`; `http/http2/uploads.rs` |
+//! | a large request | in its socket; in HTTP/2, further ones of the connection wait behind their windows | `upload_queue`; `http/http2/uploads.rs` |
 //! | the large answer to a read | in the store: the node drops the answer, and reads again later | `pipeline/request_queue/deferred_read.rs`; `http/exchange.rs` |
 //! | a large page of a watch | in the history | `watch/engine.rs`; `etcd/watch/mod.rs` |
 //!
-//! Small requests and answers never wait, and neither do peers. The node closes a client that has stopped sending or
+//! Peers never wait. Small requests and answers wait only behind a large one of their connection.
+//! The node closes a client that has stopped sending or
 //! reading, and holds memory that others need. It closes other clients only if waiting can't free the memory (`clients/eviction.rs`).
 //!
 //! | file | content |
@@ -19,7 +20,7 @@
 //! | `upload_queue` | the order in which clients may send large requests. Pure |
 //! | `shared_output` | stores equal unsent output of many clients once |
 //! | `socket_buffers` | measures and limits the kernel's buffers for one socket |
-//! | `progress` | finds the clients that have stopped sending or reading. Pure |
+//! | `progress` | finds the clients that send slowly, or have stopped. Pure |
 //!
 //! `connections/backpressure.rs` applies these parts to the connections of one event loop.
 

@@ -7,12 +7,17 @@
 
 use std::time::Duration;
 
+use crate::memory::socket_buffers::KernelMemory;
 use crate::{AnswerKind, PortMemory};
 
 /// Less input is no progress. Otherwise a client could keep the memory of its incomplete request with single bytes.
 const PROGRESS_BYTES_MIN: usize = 1024;
 /// An upload is slow if less than this has arrived between two sweeps.
 const QUICK_UPLOAD_BYTES_MIN: usize = 64 * 1024;
+/// The first upload of a connection counts as slow after it has waited for this many sweeps.
+const FIRST_UPLOAD_WAIT_SWEEPS: u32 = 6;
+/// A client whose last upload was quick may pause for this many sweeps, for example to repeat a lost packet.
+const QUICK_CLIENT_PAUSE_SWEEPS: u32 = 3;
 /// A client that reads again after such a pause is slow, and not stalled.
 const SLOW_READER_PAUSE_MIN: Duration = Duration::from_millis(800);
 
@@ -77,60 +82,60 @@ impl ReadSilence {
 }
 
 /// The state of a connection at a sweep.
-#[derive(Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Observation {
     /// Running totals of the socket's bytes.
     pub read_bytes: u64,
     pub written_bytes: u64,
     /// The kernel's output falls as the client reads, long before the socket takes more.
-    pub kernel_output_bytes: usize,
-    /// The node leaves input in the socket for lack of memory.
+    pub kernel: KernelMemory,
+    /// The node leaves input in the socket for lack of memory, and has done so at this many earlier sweeps in a row.
     pub awaits_turn: bool,
-    /// The number of the request for whose rest the node waits, and its arrived bytes.
-    pub owed: Option<(u64, usize)>,
+    pub wait_sweeps: u32,
+    pub request_number: u64,
+    /// The arrived bytes of the request, if the node waits for its rest.
+    pub owed_bytes: Option<usize>,
     /// Output waits for space in the socket. Output that waits for the loop's turn is not the client's fault.
     pub has_blocked_output: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct ClientProgress {
-    /// The socket's total at the last sweep.
-    read_bytes: u64,
-    /// The written bytes that had left the kernel's buffer at the last sweep, less the kernel's overhead.
-    delivered_bytes: i64,
+    last: Observation,
     pub read_silence: ReadSilence,
-    /// See [`Observation::owed`].
-    owed: Option<(u64, usize)>,
     /// The arrived bytes of the owed request at its last progress.
     progress_bytes: usize,
     pub sweeps_without_sending: u32,
+    slow_sweeps: u32,
     slow_request: Option<u64>,
+    /// The request that follows the client's last large one, and whether that large one was slow.
+    next_request: u64,
+    was_slow: Option<bool>,
 }
 
 impl ClientProgress {
-    pub fn observe(&mut self, now: &Observation) {
-        let arrived_bytes = now.owed.map_or(0, |(_, bytes)| bytes);
-        let before = std::mem::replace(&mut self.owed, now.owed);
-        let same_request = before.filter(|(before, bytes)| {
-            now.owed.is_some_and(|(request, _)| request == *before) && arrived_bytes >= *bytes
-        });
-        if let Some((request, bytes_before)) = same_request
-            && arrived_bytes < bytes_before + QUICK_UPLOAD_BYTES_MIN
-        {
-            self.slow_request = Some(request);
-        }
-        let has_uploaded = same_request.is_some() && arrived_bytes >= self.progress_bytes + PROGRESS_BYTES_MIN;
+    pub fn observe(&mut self, now: Observation) {
+        let last = std::mem::replace(&mut self.last, now);
+        let same_request = last.request_number == now.request_number;
+        let arrived_bytes = now.owed_bytes.unwrap_or(0);
+        let bytes_before = last.owed_bytes.filter(|before| same_request && now.owed_bytes >= Some(*before));
+        let has_uploaded = bytes_before.is_some() && arrived_bytes >= self.progress_bytes + PROGRESS_BYTES_MIN;
         self.sweeps_without_sending += 1;
-        if has_uploaded || same_request.is_none() {
+        if has_uploaded || bytes_before.is_none() {
             self.progress_bytes = arrived_bytes;
             self.sweeps_without_sending = 0;
         }
-        let input_bytes = now.read_bytes - std::mem::replace(&mut self.read_bytes, now.read_bytes);
-        let has_sent = has_uploaded || input_bytes >= PROGRESS_BYTES_MIN as u64;
+        let sends_slowly = bytes_before.is_some_and(|before| arrived_bytes < before + QUICK_UPLOAD_BYTES_MIN);
+        self.slow_sweeps = if sends_slowly { self.slow_sweeps + 1 } else { 0 };
+        let slow_sweeps_max = if self.is_known_as_quick() { QUICK_CLIENT_PAUSE_SWEEPS } else { 0 };
+        if self.slow_sweeps > slow_sweeps_max || (now.awaits_turn && same_request && self.seems_slow(&last, &now)) {
+            self.slow_request = Some(now.request_number);
+        }
+        let has_sent = has_uploaded || now.read_bytes - last.read_bytes >= PROGRESS_BYTES_MIN as u64;
         // A write alone shows no progress, because the kernel also takes small messages for a client that has stopped.
-        let delivered_bytes = now.written_bytes as i64 - now.kernel_output_bytes as i64;
-        let has_read = std::mem::replace(&mut self.delivered_bytes, delivered_bytes) < delivered_bytes;
-        let owes_reading = now.has_blocked_output || now.kernel_output_bytes > 0;
+        let has_read =
+            now.written_bytes + last.kernel.output_bytes as u64 > last.written_bytes + now.kernel.output_bytes as u64;
+        let owes_reading = now.has_blocked_output || now.kernel.output_bytes > 0;
         // A client may send its whole pipeline before it reads. So it can't read while the node holds up its input.
         if has_read || has_sent || !owes_reading {
             self.read_silence.on_progress();
@@ -139,14 +144,27 @@ impl ClientProgress {
         }
     }
 
+    /// Judges a waiting upload. Hundreds of slow ones would hold up a quick client for long, if each first needed a turn to show its
+    /// rate. A quick client fills its socket at once. A small socket shows nothing, so the client's last upload counts too.
+    fn seems_slow(&self, last: &Observation, now: &Observation) -> bool {
+        let is_filling = last.read_bytes == now.read_bytes && last.kernel.input_bytes < now.kernel.input_bytes;
+        last.awaits_turn && (is_filling || self.was_slow.unwrap_or(now.wait_sweeps >= FIRST_UPLOAD_WAIT_SWEEPS))
+    }
+
     /// Notes that the node holds up the client's input. Little input until the next sweep does not make the upload slow.
     pub fn on_wait(&mut self) {
-        self.owed = None;
+        self.last.owed_bytes = None;
     }
 
     /// All transactions of Redis have the same number, so the next one must not inherit the verdict.
-    pub fn on_request_end(&mut self) {
-        self.slow_request = None;
+    pub fn on_request_end(&mut self, next_request: u64) {
+        if std::mem::replace(&mut self.next_request, next_request) != next_request {
+            self.was_slow = Some(self.slow_request.take().is_some());
+        }
+    }
+
+    pub fn is_known_as_quick(&self) -> bool {
+        self.was_slow == Some(false)
     }
 
     pub fn is_slow(&self, request_number: u64) -> bool {
@@ -162,13 +180,13 @@ mod tests {
     fn stalls(sent_bytes: usize, acknowledged_bytes: usize) -> (u32, u32) {
         let mut progress = ClientProgress::default();
         for sweep in 1..=5 {
-            progress.observe(&Observation {
+            progress.observe(Observation {
                 read_bytes: (sweep * sent_bytes) as u64,
                 written_bytes: 1000,
-                kernel_output_bytes: 1000 - sweep * acknowledged_bytes,
-                awaits_turn: false,
-                owed: Some((0, sweep * sent_bytes)),
+                kernel: KernelMemory { input_bytes: 0, output_bytes: 1000 - sweep * acknowledged_bytes },
+                owed_bytes: Some(sweep * sent_bytes),
                 has_blocked_output: true,
+                ..Observation::default()
             });
         }
         (progress.sweeps_without_sending, progress.read_silence.sweeps)
@@ -202,20 +220,45 @@ mod tests {
     fn a_client_is_not_silent_while_the_node_holds_up_its_input() {
         let mut progress = ClientProgress::default();
         for awaits_turn in [false, true, true, false] {
-            progress.observe(&Observation { awaits_turn, has_blocked_output: true, ..Observation::default() });
+            progress.observe(Observation { awaits_turn, has_blocked_output: true, ..Observation::default() });
         }
         assert_eq!(progress.read_silence.sweeps, 2);
     }
 
+    /// The sweeps until the request 2 counts as slow, up to 10. `was_slow` describes the client's earlier upload.
+    fn sweeps_until_slow(was_slow: Option<bool>, at_sweep: impl Fn(u32) -> Observation) -> Option<u32> {
+        let mut progress = ClientProgress::default();
+        if let Some(was_slow) = was_slow {
+            progress.slow_request = was_slow.then_some(1);
+            progress.on_request_end(2);
+        }
+        (0..10).find(|sweep| {
+            progress.observe(Observation { request_number: 2, ..at_sweep(*sweep) });
+            progress.is_slow(2)
+        })
+    }
+
     #[test]
-    fn an_upload_is_slow_if_little_of_it_arrives_in_a_whole_sweep() {
-        let is_slow = |(request, bytes)| {
-            let mut progress = ClientProgress::default();
-            progress.observe(&Observation { owed: Some((1, 0)), ..Observation::default() });
-            progress.observe(&Observation { owed: Some((request, bytes)), ..Observation::default() });
-            progress.is_slow(request)
+    fn an_upload_is_slow_if_little_arrives_in_a_sweep_but_a_quick_client_may_pause() {
+        let sweeps = |(was_slow, bytes): (_, usize)| {
+            sweeps_until_slow(was_slow, |sweep| Observation {
+                owed_bytes: Some(sweep as usize * bytes),
+                ..Observation::default()
+            })
         };
-        assert_eq!([(1, 6000), (1, 600_000), (2, 6000)].map(is_slow), [true, false, false]);
+        assert_eq!([(None, 6000), (Some(false), 6000), (Some(true), 600_000)].map(sweeps), [Some(1), Some(4), None]);
+    }
+
+    #[test]
+    fn a_waiting_upload_is_slow_if_its_socket_still_fills_or_its_client_has_not_been_quick() {
+        let sweeps = |(was_slow, bytes): (_, usize)| {
+            sweeps_until_slow(was_slow, |wait_sweeps| {
+                let kernel = KernelMemory { input_bytes: 9000 + wait_sweeps as usize * bytes, output_bytes: 0 };
+                Observation { awaits_turn: true, wait_sweeps, kernel, ..Observation::default() }
+            })
+        };
+        let clients = [(Some(false), 4000), (Some(true), 0), (None, 0), (Some(false), 0)];
+        assert_eq!(clients.map(sweeps), [Some(1), Some(1), Some(FIRST_UPLOAD_WAIT_SWEEPS), None]);
     }
 
     #[test]
@@ -227,9 +270,9 @@ mod tests {
     fn output_that_only_piles_up_in_the_kernel_is_no_progress() {
         let mut progress = ClientProgress::default();
         for bytes in [1000, 2000, 3000] {
-            progress.observe(&Observation {
+            progress.observe(Observation {
                 written_bytes: bytes as u64,
-                kernel_output_bytes: bytes,
+                kernel: KernelMemory { input_bytes: 0, output_bytes: bytes },
                 ..Observation::default()
             });
         }

@@ -5,7 +5,7 @@
 //!
 //! | buffers | event | next state |
 //! |---|---|---|
-//! | initial | the client sends a full packet | automatic: the kernel sizes them |
+//! | initial | the client sends a full packet; in a crowd, a whole usual window | automatic: the kernel sizes them |
 //! | any | the port is short of memory | limited |
 //! | limited | the shortage is over | initial |
 //!
@@ -62,10 +62,9 @@ pub struct SocketLimit {
 impl SocketLimit {
     /// The limit for each of these `sockets`. `None`: they need none.
     pub fn fair(shares: MemoryShares, sockets: usize) -> Option<SocketLimit> {
-        let bytes = (shares.port_sockets_bytes() / sockets.max(1)).max(LIMIT_BYTES_MIN);
-        let promised_bytes_max = (shares.offered_windows_bytes() / sockets.max(1)).max(bytes);
-        (bytes < LIMIT_BYTES_MAX)
-            .then(|| SocketLimit { bytes: 1 << bytes.ilog2(), promised_bytes_max: 1 << promised_bytes_max.ilog2() })
+        let [bytes, promised_bytes_max] = [shares.port_sockets_bytes(), shares.promised_sockets_bytes()]
+            .map(|total_bytes| 1 << (total_bytes / sockets.max(1)).max(LIMIT_BYTES_MIN).ilog2());
+        (bytes < LIMIT_BYTES_MAX).then_some(SocketLimit { bytes, promised_bytes_max })
     }
 }
 
@@ -119,6 +118,8 @@ pub struct SocketBuffers {
     sizing: Sizing,
     /// The receive buffer of a limited socket is still above its limit.
     is_shrinking: bool,
+    /// The initial window stays until the client has sent this much more.
+    narrow_bytes: usize,
     /// The limit on unsent bytes that holds without a shortage. 0 stands for the system's default.
     unsent_bytes_max: u32,
 }
@@ -175,8 +176,16 @@ impl SocketBuffers {
     #[inline]
     pub fn on_read(&mut self, socket: BorrowedFd<'_>, bytes: usize) {
         if bytes >= FULL_PACKET_BYTES && self.sizing == Sizing::Initial {
-            self.make_automatic(socket);
+            self.narrow_bytes = self.narrow_bytes.saturating_sub(bytes);
+            if self.narrow_bytes == 0 {
+                self.make_automatic(socket);
+            }
         }
+    }
+
+    /// A wave of slow uploads would otherwise get all its windows before the node notices a shortage.
+    pub fn join_crowd(&mut self) {
+        self.narrow_bytes = USUAL_WINDOW_BYTES;
     }
 
     /// The kernel grows a buffer only if the client beats its best rate so far, which a small window prevents. So this function
@@ -239,6 +248,21 @@ mod tests {
         socket.set_read_timeout(Some(wait::WAIT_MAX)).unwrap();
         let peeked = rustix::net::recv(&socket, &mut flight, RecvFlags::PEEK | RecvFlags::WAITALL);
         assert_eq!(peeked.map(|(bytes, _)| bytes), Ok(10 * 1460));
+    }
+
+    #[test]
+    fn a_socket_in_a_crowd_gets_the_usual_window_only_after_its_client_has_sent_that_much() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        prepare_listener(listener.as_fd(), 0);
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (socket, _) = listener.accept().unwrap();
+        let mut buffers = SocketBuffers::default();
+        buffers.join_crowd();
+        let is_wide = [(); 2].map(|()| {
+            buffers.on_read(socket.as_fd(), USUAL_WINDOW_BYTES / 2);
+            SockRef::from(&socket).recv_buffer_size().unwrap() >= USUAL_WINDOW_BYTES
+        });
+        assert_eq!(is_wide, [false, true]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! If the loop read from all clients in turn, it would fill the memory with incomplete requests. So each *upload* gets a ticket, and
 //! the loop reads only the oldest uploads of each [`UploadClass`]. The others wait in their sockets. Slow uploads take turns only
-//! when their class has no memory left.
+//! when their class has little memory left.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -75,15 +75,15 @@ impl UploadQueue {
 
     /// Whether the loop may read more of this upload. The client's requests take `own_bytes` of the port's memory.
     pub fn admits(&self, id: ConnectionId, class: UploadClass, own_bytes: usize, memory: &PortMemory) -> bool {
-        // Large uploads can turn out slow after they have exhausted the memory. Moderate ones must still pass.
-        let reserve_bytes = if class < UploadClass::Large { memory.assured_bytes / 4 } else { 0 };
+        // Large uploads can exhaust the memory, and one of them may even exceed it. Moderate ones must still pass.
+        let reserve_bytes =
+            if class < UploadClass::Large { memory.largest_upload_bytes + memory.assured_bytes / 4 } else { 0 };
         if memory.are_requests_exhausted(reserve_bytes) {
             // The upload that has exhausted the memory may finish. If none can, `eviction.rs` closes the largest clients.
-            return !memory.are_requests_exhausted(reserve_bytes + own_bytes);
+            return class >= UploadClass::Large && !memory.are_requests_exhausted(own_bytes);
         }
         // Slow uploads would take very long in turns, and each read adds little.
-        let is_slow = matches!(class, UploadClass::SlowModerate | UploadClass::SlowLarge);
-        (is_slow && memory.free_request_bytes(class) > 0)
+        (class == class.slowed() && memory.free_request_bytes(class) > memory.assured_bytes / 8)
             || self
                 .front_of(class, memory)
                 .position(|queued| queued == id)
@@ -98,7 +98,7 @@ impl UploadQueue {
 
     fn front_of(&self, class: UploadClass, memory: &PortMemory) -> impl Iterator<Item = ConnectionId> {
         let bytes = if class < UploadClass::Large { lowered!(MODERATE_BYTES) } else { lowered!(EXPECTED_BYTES) };
-        let count = 1 + memory.free_request_bytes(class) / bytes;
+        let count = 1 + memory.free_request_bytes(class).div_ceil(bytes);
         self.queued.range((class, 0)..(class, u64::MAX)).take(count).map(|(_, id)| *id)
     }
 }
@@ -113,7 +113,8 @@ mod tests {
     /// Which of these uploads may go on at a port of 16 MiB. Each has its class, and the MiB that have arrived.
     fn admitted(uploads: [(UploadClass, usize); 4], request_mib: usize, backlog_mib: usize) -> [bool; 4] {
         let (request_bytes, backlog_bytes) = (request_mib * MIB, backlog_mib * MIB);
-        let memory = PortMemory { request_bytes, backlog_bytes, ..PortMemory::unused(16 * MIB) };
+        let largest_upload_bytes = uploads.iter().map(|(_, mib)| mib * MIB).max().unwrap();
+        let memory = PortMemory { request_bytes, backlog_bytes, largest_upload_bytes, ..PortMemory::unused(16 * MIB) };
         let mut queue = UploadQueue::default();
         let id = |at: usize| ConnectionId { slot: 3 - at as u32, generation: 0 };
         (0..4).for_each(|at| _ = queue.begin(id(at), 0, uploads[at].0));
@@ -122,7 +123,7 @@ mod tests {
 
     #[test]
     fn the_oldest_uploads_go_on_and_only_a_backlog_stops_the_first_one() {
-        assert_eq!(admitted([(Large, 0); 4], 6, 0), [true, true, true, false]);
+        assert_eq!(admitted([(Large, 0); 4], 8, 0), [true, true, true, false]);
         assert_eq!(admitted([(Large, 0); 4], 12, 0), [true, false, false, false]);
         assert_eq!(admitted([(Large, 0); 4], 12, 4), [false; 4]);
     }
@@ -136,9 +137,15 @@ mod tests {
     }
 
     #[test]
+    fn quick_uploads_that_keep_up_a_backlog_do_not_starve_slow_ones() {
+        assert_eq!(admitted([(SlowLarge, 0), (Large, 0), (Large, 0), (Large, 0)], 10, 4), [false; 4]);
+    }
+
+    #[test]
     fn of_the_large_uploads_only_the_one_that_has_exhausted_the_memory_goes_on() {
         let uploads = [(Large, 1), (Large, 12), (SlowLarge, 1), (Moderate, 0)];
         assert_eq!(admitted(uploads, 22, 0), [false, true, false, true]);
-        assert_eq!(admitted(uploads, 24, 0), [false, true, false, false]);
+        assert_eq!(admitted(uploads, 35, 0), [false, false, false, true]);
+        assert_eq!(admitted(uploads, 36, 0), [false; 4]);
     }
 }

@@ -130,6 +130,9 @@ pub trait Stream: Read + Write + Debug + Send {
     /// Limits the kernel's buffer for each direction. `None` lifts the limit.
     fn limit_buffers(&mut self, limit: Option<SocketLimit>);
 
+    /// Keeps the small initial window of a new socket for longer, because the port has many sockets.
+    fn join_crowd(&mut self) {}
+
     /// The most bytes that one write may offer without exceeding that limit.
     fn write_bytes_max(&self) -> usize;
 

@@ -85,6 +85,10 @@ impl Stream for SystemSocket {
         self.buffers.limit(self.stream.as_fd(), limit);
     }
 
+    fn join_crowd(&mut self) {
+        self.buffers.join_crowd();
+    }
+
     fn write_bytes_max(&self) -> usize {
         self.buffers.write_bytes_max().unwrap_or(usize::MAX)
     }

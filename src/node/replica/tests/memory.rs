@@ -69,7 +69,7 @@ fn a_sample_of_the_memory_publishes_the_spare_memory_and_a_history_that_drops_re
         rig.shared.memory.has_short_history()
     };
     assert!(!sample(&mut rig));
-    assert_eq!(rig.shared.memory.shares().spare_bytes() as u64, 400 * MB);
+    assert_eq!(rig.shared.memory.shares().spare_bytes() as u64 / MB, 400 - 75, "the history will take its share");
     assert!(is_added(&mut rig, "a") && is_added(&mut rig, "a") && is_added(&mut rig, "a"));
     limit_data(&mut rig, 1);
     commit(&mut rig);
@@ -191,4 +191,20 @@ fn data_beyond_the_memory_stop_a_replay_but_not_a_voter_that_has_caught_up() {
     let why = stop(1000).unwrap();
     assert!(why.contains("don't fit into this node's memory of 38 MiB") && why.contains("far more data"), "{why}");
     assert_eq!(stop(2), None);
+}
+
+#[test]
+fn the_assured_share_of_the_sockets_costs_no_put() {
+    let is_admitted = |(resident_mb, socket_mb): (u64, u64)| {
+        let mut rig = flooded_leader(LEAN_STORAGE_LEVEL);
+        rig.replica.on_memory_limits(limits_of(1000 * MB));
+        rig.shared.memory.socket_bytes.replace(&mut 0, (socket_mb * MB) as usize);
+        // These buffers explain the resident memory, so the node expects nothing from a defragmentation.
+        rig.shared.memory.answer_bytes.replace(&mut 0, (resident_mb * MB) as usize);
+        let memory = MemoryUse { resident: resident_mb * MB, limit: 1000 * MB };
+        rig.turn(|replica, effects| replica.on_resident(memory, effects));
+        rig.tick();
+        is_added(&mut rig, "a")
+    };
+    assert_eq!([(870, 50), (870, 70), (920, 0)].map(is_admitted), [true, false, false]);
 }

@@ -6,7 +6,7 @@
 //! - A node that refuses writes for lack of memory allocates next to nothing, so it would go on refusing them after a delete.
 //!
 //! Large values can leave 30 MiB of empty pages within 200 ms, while this thread waits for the disk. So near the node's limit, the
-//! allocator must return each page at once.
+//! allocator must return each page promptly.
 //!
 //! Only the program knows its allocator, so it supplies the functions.
 
@@ -16,7 +16,7 @@ use std::sync::OnceLock;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PurgeMode {
     Delayed,
-    Immediate,
+    Prompt,
 }
 
 static PURGE: OnceLock<fn()> = OnceLock::new();
@@ -33,11 +33,10 @@ pub fn set_allocator_mode_switch(set_mode: fn(PurgeMode)) {
 }
 
 pub(super) fn purge(next_mode: PurgeMode) {
-    let set_mode = SET_MODE.get().copied().unwrap_or(drop);
-    // In the immediate mode, mimalloc skips the pages that have become empty earlier.
-    set_mode(PurgeMode::Delayed);
     if let Some(purge) = PURGE.get() {
         purge();
     }
-    set_mode(next_mode);
+    if let Some(set_mode) = SET_MODE.get() {
+        set_mode(next_mode);
+    }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_base::{Moment, OptionNames, mebibytes};
+use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_replica::{AMPLE_HEADROOM_BYTES, MemoryLimits, MemoryUse};
 
 use super::allocator::{self, PurgeMode};
@@ -78,10 +79,12 @@ impl MemoryWatch {
     pub fn step(&mut self, now: Moment, disk_free_bytes: Option<u64>, exits: &mut impl EventSink) {
         self.due_at = now + MEMORY_CHECK_INTERVAL;
         self.report_limits(now, exits);
-        let is_near_limit = self.is_short() || (self.is_scarce && self.is_tight());
+        let is_in_margin =
+            self.told.is_some_and(|told| MemoryShares::of(Some(told.limit)).beside(told.resident).spare_bytes() == 0);
+        let is_near_limit = self.is_short() || (self.is_scarce && is_in_margin);
         if is_near_limit || now >= self.purge_at {
             self.purge_at = now + PURGE_INTERVAL;
-            allocator::purge(if is_near_limit { PurgeMode::Immediate } else { PurgeMode::Delayed });
+            allocator::purge(if is_near_limit { PurgeMode::Prompt } else { PurgeMode::Delayed });
         }
         let resident = self.budget.as_ref().map_or_else(resident, |budget| budget.gauge().resident_bytes());
         let (Some(limit), Some(resident)) = (self.limit, resident) else { return };
@@ -130,7 +133,7 @@ mod tests {
             static PURGES: Cell<u32> = const { Cell::new(0) };
             static MODE: Cell<PurgeMode> = const { Cell::new(PurgeMode::Delayed) };
         }
-        allocator::set_allocator_purge(|| PURGES.set(PURGES.get() + u32::from(MODE.get() == PurgeMode::Delayed)));
+        allocator::set_allocator_purge(|| PURGES.set(PURGES.get() + 1));
         allocator::set_allocator_mode_switch(|mode| MODE.set(mode));
         for (limit_bytes, disk_free_bytes, purges) in [(u64::MAX, Some(u64::MAX), 8), (u64::MAX, None, 2), (1, None, 8)]
         {
@@ -145,7 +148,7 @@ mod tests {
                     purged_at = now;
                 }
             }
-            assert_eq!((PURGES.get(), MODE.get() == PurgeMode::Immediate), (purges, limit_bytes == 1));
+            assert_eq!((PURGES.get(), MODE.get() == PurgeMode::Prompt), (purges, limit_bytes == 1));
         }
     }
 

@@ -22,15 +22,15 @@ use raftkv_base::limits::{ENCODED_BYTES_TARGET, GATEWAY_OPERATIONS_MAX};
 use raftkv_base::{Moment, lowered};
 use raftkv_etcd::schema::SCHEMA;
 use raftkv_etcd::{
-    Answer, Call, CallError, CallHost, CallOptions, CallProgress, CallShape, ClientLibrary, Code, Dialect,
-    ETCD_VERSION, Method, PREFIX_BYTES,
+    Answer, Call, CallError, CallHost, CallOptions, CallProgress, CallShape, ClientLibrary, Dialect, ETCD_VERSION,
+    Method, PREFIX_BYTES,
 };
-use raftkv_net::{AnswerKind, LACKS_MEMORY, PortState};
+use raftkv_net::{AnswerKind, PortState};
 use raftkv_wire::input::release_drained;
 
 use super::etcd_node::EtcdNode;
 use super::events::{check_long_lived_limit, stream_head};
-use super::grpc::parse_timeout;
+use super::grpc::{admit_without_memory, parse_timeout};
 use super::login::is_basic;
 use super::metrics::CallMeter;
 use super::origin::share_with;
@@ -108,9 +108,8 @@ pub fn serve(request: &HttpRequest, port: &PortState, site: &Site) -> HttpStep {
 impl GatewayCall {
     fn new(request: &HttpRequest, port: &PortState, site: &Site) -> Result<GatewayCall, CallError> {
         let method = find_method(method_of(&request.path).unwrap_or_default(), site)?;
-        if port.lacks_memory && !method.is_for_operators() {
-            site.shared.refusals.count(raftkv_api::CapacityLimit::Buffers);
-            return Err(CallError::new(Code::Unavailable, LACKS_MEMORY));
+        if port.lacks_memory {
+            admit_without_memory(method, site)?;
         }
         let [request_type, response_type] =
             SCHEMA.messages_of(method.path()).expect("the schema has each method of the table");

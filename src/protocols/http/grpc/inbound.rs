@@ -3,8 +3,7 @@
 //! the HTTP port. Pure.
 //!
 //! A small message fits into the stream's initial flow-control window, so the client sends it at once. A large message
-//! stalls there until the stream has reserved memory for all of it, and has opened a larger window. So the port never
-//! takes on more large messages than it can complete.
+//! stalls there until it is admitted (`http2/uploads.rs`), and the stream has opened a larger window.
 
 use std::io::Read;
 
@@ -34,7 +33,7 @@ pub enum Compression {
 pub enum InputState {
     /// No complete message is left.
     Empty,
-    /// The next message is large, and needs [`Inbound::reserve`].
+    /// The next message is large, and needs [`Inbound::admit`].
     NeedsMemory,
     /// The stream has decompressed enough for now.
     NeedsPause,
@@ -63,10 +62,8 @@ pub struct Inbound {
     passed_bytes: usize,
     /// The input that the metrics have not counted yet.
     uncounted_bytes: usize,
-    /// The memory that is reserved for the next message, or 0.
-    reserved_bytes: usize,
-    /// The message arrives slowly, and holds only its buffer.
-    is_slow: bool,
+    /// The size with which the next message was admitted, or 0.
+    admitted_bytes: usize,
 }
 
 impl Inbound {
@@ -82,17 +79,18 @@ impl Inbound {
         let bytes = self.input.len() + data.len();
         if self.input.capacity() == 0 {
             self.input = BytesMut::with_capacity(bytes);
-        } else if bytes > self.input.capacity() && bytes <= GRPC_STREAM_WINDOW_BYTES {
-            self.grow_within_window(bytes);
+        } else if bytes > self.input.capacity() {
+            self.grow(bytes);
         }
         self.input.extend_from_slice(data);
     }
 
-    /// Grows the buffer to a power of two, as the size of each window is. Hundreds of streams can wait with a full window, and
-    /// the usual doubling of a buffer would take up to twice their memory.
+    /// Grows the buffer to a power of two, as the size of each window is, or to the end of an admitted message. Hundreds of streams
+    /// can wait with a full window, and the usual doubling of a buffer would take up to twice their memory.
     #[cold]
-    fn grow_within_window(&mut self, bytes: usize) {
-        let mut grown = BytesMut::with_capacity(bytes.next_power_of_two());
+    fn grow(&mut self, bytes: usize) {
+        let bytes_max = if self.admitted_bytes >= bytes { self.admitted_bytes } else { usize::MAX };
+        let mut grown = BytesMut::with_capacity(bytes.next_power_of_two().min(bytes_max));
         grown.extend_from_slice(&self.input);
         self.input = grown;
     }
@@ -104,22 +102,20 @@ impl Inbound {
     }
 
     pub fn held_bytes(&self) -> usize {
-        self.input.capacity().max(if self.is_slow { 0 } else { self.reserved_bytes })
+        self.input.capacity()
     }
 
-    /// Frees the memory for the rest of the message. The allocator may have given it pages that are resident already.
-    pub fn on_slow_upload(&mut self) {
-        if !std::mem::replace(&mut self.is_slow, true) {
-            self.input = BytesMut::from(&self.input[..]);
-        }
+    pub fn incomplete_bytes(&self) -> usize {
+        self.input.len()
     }
 
-    pub fn reserved_bytes(&self) -> usize {
-        self.reserved_bytes
+    pub fn admitted_bytes(&self) -> usize {
+        self.admitted_bytes
     }
 
-    pub fn missing_bytes(&self) -> usize {
-        self.reserved_bytes.saturating_sub(self.input.len())
+    /// Whether the next message has arrived, and needs memory for its decompression.
+    pub fn decompresses_to_large(&self) -> bool {
+        self.decompresses_to_large
     }
 
     pub fn awaits_first_bytes(&self) -> bool {
@@ -189,7 +185,7 @@ impl Inbound {
         while let Some(bytes) = self.next_message_bytes() {
             check_prefix(self.input[0], bytes - PREFIX_BYTES, self.compression)?;
             if self.input.len() < bytes {
-                if bytes > small_bytes_max && self.reserved_bytes == 0 && !has_ended {
+                if bytes > small_bytes_max && self.admitted_bytes == 0 && !has_ended {
                     return Ok(InputState::NeedsMemory);
                 }
                 break;
@@ -203,7 +199,7 @@ impl Inbound {
                 call.on_message(message);
             }
             self.has_passed = true;
-            self.reserved_bytes = 0;
+            self.admitted_bytes = 0;
             self.passed_bytes += bytes;
         }
         if has_ended && self.is_within_message() {
@@ -223,13 +219,13 @@ impl Inbound {
     }
 
     /// Takes the next message out of the input, and decompresses it. Returns `None`, and leaves the message there, if
-    /// the result is large and has no reserved memory yet.
+    /// the result is large and not admitted yet.
     #[cold]
     fn decompress(&mut self, bytes: usize, work_bytes: &mut usize) -> Result<Option<Bytes>, CallError> {
-        if self.decompresses_to_large && self.reserved_bytes == 0 {
+        if self.decompresses_to_large && self.admitted_bytes == 0 {
             return Ok(None);
         }
-        let bytes_max = if self.reserved_bytes > 0 { GRPC_MESSAGE_BYTES_MAX } else { SMALL_MESSAGE_BYTES_MAX };
+        let bytes_max = if self.decompresses_to_large { GRPC_MESSAGE_BYTES_MAX } else { SMALL_MESSAGE_BYTES_MAX };
         let mut message = Vec::new();
         let mut rest = &self.input[PREFIX_BYTES..bytes];
         let read = GzDecoder::new(&mut rest).take(bytes_max as u64 + 1).read_to_end(&mut message);
@@ -244,6 +240,8 @@ impl Inbound {
         }
         self.decompresses_to_large = message.len() > bytes_max;
         if self.decompresses_to_large {
+            // An earlier admission has covered only the compressed bytes.
+            self.admitted_bytes = 0;
             return Ok(None);
         }
         // gzip allows several members in a row, but no client of gRPC sends more than one. Thousands of empty members
@@ -255,17 +253,15 @@ impl Inbound {
         Ok(Some(message.into_boxed_slice().into()))
     }
 
-    /// The memory for the next message. The size of a compressed message is unknown, so it needs the maximum.
+    /// The memory for the next message. The size of a decompressed message is unknown, so it needs the maximum.
     pub fn needed_bytes(&self) -> usize {
-        self.next_message_bytes().filter(|_| !self.is_next_compressed()).unwrap_or(GRPC_MESSAGE_BYTES_MAX)
+        self.next_message_bytes().filter(|_| !self.decompresses_to_large).unwrap_or(GRPC_MESSAGE_BYTES_MAX)
     }
 
-    /// Reserves the memory for the next message, and returns the flow-control window that the client needs to send it.
-    pub fn reserve(&mut self) -> u32 {
+    /// Admits the next message, and returns the flow-control window that the client needs to send it.
+    pub fn admit(&mut self) -> u32 {
         let bytes = self.next_message_bytes().expect("the message that needs memory has its prefix");
-        self.reserved_bytes = self.needed_bytes();
-        self.is_slow = false;
-        self.input.reserve(bytes.saturating_sub(self.input.len()));
+        self.admitted_bytes = self.needed_bytes();
         admitted_window_bytes(bytes)
     }
 }

@@ -15,7 +15,7 @@ use bytes::BytesMut;
 pub use headers::{GrpcHead, parse_timeout};
 use inbound::{Inbound, InputState};
 use raftkv_api::{CapacityLimit, ErrorCode};
-use raftkv_etcd::{Call, CallError, CallProgress, CallShape, Code};
+use raftkv_etcd::{Call, CallError, CallProgress, CallShape, Code, Method};
 use raftkv_http2::HeaderBlock;
 use raftkv_net::LACKS_MEMORY;
 
@@ -23,6 +23,7 @@ use super::etcd_node::EtcdNode;
 use super::events::check_long_lived_limit;
 use super::http2::{StreamRun, TrafficClass};
 use super::metrics::CallMeter;
+use super::port::Site;
 
 /// The request of `etcdctl endpoint health`: a Range of the key `health`.
 const HEALTH_CHECK_MESSAGE: &[u8] = b"\x0a\x06health";
@@ -62,6 +63,16 @@ enum Response {
     Begun,
     /// The trailers.
     Complete,
+}
+
+/// Refuses a call on a connection that the node can't afford, unless a probe or an operator needs it.
+pub fn admit_without_memory(method: Method, site: &Site) -> Result<(), CallError> {
+    if method.is_for_operators() {
+        return Ok(());
+    }
+    site.shared.refusals.count(CapacityLimit::Buffers);
+    // etcd's clients ask another node after this code.
+    Err(CallError::new(Code::Unavailable, LACKS_MEMORY))
 }
 
 impl GrpcStream {
@@ -179,11 +190,8 @@ impl GrpcStream {
         if node.context.port.lacks_certificate && (self.needs_certificate || node.site.rules.has_strict_probes) {
             return Err(CallError::of(ErrorCode::TlsRequired, TLS_REQUIRED));
         }
-        let is_health_check = || self.is_range() && self.inbound.holds_only(HEALTH_CHECK_MESSAGE);
-        if node.context.port.lacks_memory && !self.call.method().is_for_operators() && !is_health_check() {
-            node.site.shared.refusals.count(CapacityLimit::Buffers);
-            // etcd's clients ask another node after this code.
-            return Err(CallError::new(Code::Unavailable, LACKS_MEMORY));
+        if node.context.port.lacks_memory && !(self.is_range() && self.inbound.holds_only(HEALTH_CHECK_MESSAGE)) {
+            admit_without_memory(self.call.method(), node.site)?;
         }
         if self.is_long_lived() {
             check_long_lived_limit(self.shape, &node.context.port, node.site)?;
@@ -194,14 +202,14 @@ impl GrpcStream {
         Ok(())
     }
 
-    /// Gives the complete messages to the call. If the next message is large, it reserves the memory and then opens the
-    /// window for it.
+    /// Gives the complete messages to the call. If the next message is large, it opens the window after the message's
+    /// admission.
     fn pass_input(&mut self, run: &mut StreamRun<'_, '_>) {
         loop {
             match self.inbound.pass_to(&mut self.call, run.upload.small_bytes_max, &mut run.work_bytes) {
                 Ok(InputState::Empty) => return,
-                Ok(InputState::NeedsMemory) => match run.upload.try_admit(self.inbound.needed_bytes(), &run.node) {
-                    Ok(true) => run.http2.set_window(run.id, self.inbound.reserve()),
+                Ok(InputState::NeedsMemory) => match self.try_admit(run) {
+                    Ok(true) => run.http2.set_window(run.id, self.inbound.admit()),
                     Ok(false) => break,
                     Err(refusal) => {
                         self.inbound.abandon();
@@ -213,6 +221,11 @@ impl GrpcStream {
             }
         }
         run.must_pause = true;
+    }
+
+    fn try_admit(&self, run: &mut StreamRun<'_, '_>) -> Result<bool, raftkv_api::Error> {
+        run.upload.needs_reservation |= self.inbound.decompresses_to_large();
+        run.upload.try_admit(self.inbound.needed_bytes(), &run.node)
     }
 
     fn pass_output(&mut self, StreamRun { id, http2, .. }: &mut StreamRun<'_, '_>) {

@@ -44,13 +44,14 @@ use raftkv_http2::{Broken, Connection, Http2Settings, StreamId};
 use raftkv_interthread::client_shares::ClientActivity;
 use raftkv_interthread::status::NodeCondition;
 use raftkv_net::{
-    AnswerKind, CallTag, ConnectionPhase, MultiplexedProtocol, PendingInput, RequestContext, StalledClient, UploadClass,
+    AnswerKind, CallTag, ConnectionPhase, MultiplexedProtocol, PendingInput, RequestContext, StalledClient,
 };
 use responder::Responder;
 pub use responder::{StreamRun, TrafficClass};
-use streams::{OpenStreams, Stream, SweepFacts};
+use stalls::SweepFacts;
+use streams::{OpenStreams, Stream, StreamMemory};
 use windows::ReceiveWindows;
-pub use windows::{OfferedWindows, admitted_window_bytes};
+pub use windows::admitted_window_bytes;
 
 use super::etcd_node::{EtcdNode, KnownUsers};
 use super::login::HttpUser;
@@ -81,20 +82,20 @@ pub struct Http2Connection {
     pausing: Vec<StreamId>,
     pauses_until: Option<Moment>,
     sweep_at: Option<Moment>,
-    /// The last step with input or with an open stream. A review of the windows is no activity.
+    /// The last step with input or with an open stream.
     active_at: Moment,
     has_new_input: bool,
     /// A removed node sends not even its SETTINGS frame before the first request. gRPC's load balancers wait for that
     /// frame, and so choose another node. An operator's curl or browser sends its request without waiting, and gets an
     /// answer.
     withholds_settings: bool,
-    /// The memory that the streams had reserved at the end of the last step, and how often that amount has changed.
+    /// The announced size of the uploads at the end of the last step, and how often that size has changed.
+    admitted_bytes: usize,
+    admission_changes: u64,
+    /// The missing bytes of the uploads that have a reservation.
     reserved_bytes: usize,
-    reservation_changes: u64,
-    /// This connection's part of the port's expected input.
-    expected_input_bytes: usize,
     windows: ReceiveWindows,
-    /// The connection leaves its input in the socket, until one of its large requests is admitted.
+    /// Even a connection with keep-alives leaves its input in the socket, if the wide windows of its waiting streams fill the port.
     is_input_paused: bool,
     /// The port's count of waits for memory at the last sweep.
     memory_waits: u64,
@@ -104,7 +105,7 @@ pub struct Http2Connection {
 
 impl Http2Connection {
     pub fn new(site: Arc<Site>) -> Http2Connection {
-        let windows = ReceiveWindows::small(site.assured_budget_bytes(), site.offered_windows.clone());
+        let windows = ReceiveWindows::small(site.assured_budget_bytes());
         let http2 = Connection::new(Http2Settings {
             streams_max: site.rules.streams_max,
             stream_window_bytes: windows.stream_bytes() as u32,
@@ -124,9 +125,9 @@ impl Http2Connection {
             sweep_at: None,
             active_at: Moment::ZERO,
             has_new_input: true,
+            admitted_bytes: 0,
+            admission_changes: 0,
             reserved_bytes: 0,
-            reservation_changes: 0,
-            expected_input_bytes: 0,
             windows,
             is_input_paused: false,
             memory_waits: 0,
@@ -138,12 +139,7 @@ impl Http2Connection {
     /// the node.
     fn cancel_closed(&mut self, context: &mut RequestContext<'_>) {
         for (id, responder) in self.streams.canceled.drain(..) {
-            responder.cancel(&mut EtcdNode {
-                site: &self.site,
-                context,
-                call: id.cast_unsigned(),
-                known_users: &mut self.known_users,
-            });
+            responder.cancel(&mut EtcdNode::for_stream(id, &self.site, context, &mut self.known_users));
         }
     }
 
@@ -153,12 +149,7 @@ impl Http2Connection {
         self.streams.go_away();
         self.http2.go_away();
         self.streams.with_each_stream(|id, stream| {
-            stream.responder.on_drain(&mut EtcdNode {
-                site: &self.site,
-                context,
-                call: id.cast_unsigned(),
-                known_users: &mut self.known_users,
-            });
+            stream.responder.on_drain(&mut EtcdNode::for_stream(id, &self.site, context, &mut self.known_users));
         });
     }
 
@@ -179,12 +170,7 @@ impl Http2Connection {
     fn sweep(&mut self, context: &mut RequestContext<'_>) {
         let facts = self.sweep_facts(context);
         self.streams.with_each_stream(|id, stream| {
-            stream.responder.on_sweep(&mut EtcdNode {
-                site: &self.site,
-                context,
-                call: id.cast_unsigned(),
-                known_users: &mut self.known_users,
-            });
+            stream.responder.on_sweep(&mut EtcdNode::for_stream(id, &self.site, context, &mut self.known_users));
             if stream.has_stalled(&facts) {
                 self.http2.reset(id);
             }
@@ -207,13 +193,12 @@ impl Http2Connection {
         }
     }
 
-    /// Tells the other connections how much input this one has admitted for the next moment.
-    fn publish_uploads(&mut self) {
-        let before = std::mem::replace(&mut self.reserved_bytes, self.streams.reserved_bytes());
-        self.reservation_changes += u64::from(before != self.reserved_bytes);
-        self.streams.has_slow_uploads &= self.reserved_bytes > 0;
-        let bytes = if self.streams.has_slow_uploads { 0 } else { self.streams.missing_bytes() };
-        self.site.shared.memory.expected_input_bytes.replace(&mut self.expected_input_bytes, bytes);
+    /// Notes the uploads after a step, and tells the other connections about their reservations.
+    fn count_uploads(&mut self) {
+        let before = std::mem::replace(&mut self.admitted_bytes, self.streams.total().admitted_bytes);
+        self.admission_changes += u64::from(before != self.admitted_bytes);
+        let bytes = if self.streams.reserves_uploads { self.streams.total().missing_bytes } else { 0 };
+        self.site.shared.memory.reserved_bytes.replace(&mut self.reserved_bytes, bytes);
     }
 
     /// Runs the ready streams within the budget of one turn. The budget counts both the produced bytes and the visited
@@ -221,16 +206,11 @@ impl Http2Connection {
     fn run_ready(&mut self, context: &mut RequestContext<'_>) {
         let work_bytes_max = context.work_bytes() + lowered!(TURN_BYTES_MAX);
         let mut produced_bytes = 0;
-        let at_start = context.port.memory;
-        let reserved_bytes = self.streams.reserved_bytes();
-        let answer_bytes = self.streams.answer_bytes();
+        let (port_bytes, own_bytes) = (context.port.memory.answer_bytes, self.streams.total().answer_bytes);
         for _ in 0..self.streams.ready_count().min(lowered!(TURN_CALLS_MAX)) {
             produced_bytes += self.streams.next_ready().map_or(0, |id| self.run(id, context));
-            // The loop counts the connection's memory only after this step. The next stream must see the new reservations.
-            let memory = &mut context.port.memory;
-            memory.request_bytes =
-                at_start.request_bytes + self.streams.reserved_bytes().saturating_sub(reserved_bytes);
-            memory.answer_bytes = at_start.answer_bytes + self.streams.answer_bytes().saturating_sub(answer_bytes);
+            // The loop counts the connection's memory only after this step. The next stream must see the new answers.
+            context.port.memory.answer_bytes = port_bytes + self.streams.total().answer_bytes.saturating_sub(own_bytes);
             if produced_bytes + context.work_bytes() >= work_bytes_max {
                 break;
             }
@@ -248,7 +228,7 @@ impl Http2Connection {
             has_backpressure: false,
             has_shared_output: false,
             upload: streams.upload_admission(id, self.windows.stream_bytes()),
-            node: EtcdNode { site, context, call: id.cast_unsigned(), known_users },
+            node: EtcdNode::for_stream(id, site, context, known_users),
             must_pause: false,
             is_long_lived: false,
             work_bytes: 0,
@@ -256,7 +236,7 @@ impl Http2Connection {
         streams.with_stream(id, |stream: &mut Stream| {
             stream.is_ready = false;
             run.has_backpressure = backpressure[stream.class as usize];
-            run.has_shared_output = stream.has_shared_output();
+            run.has_shared_output = !stream.shared_output.is_empty();
             stream.responder.run(&mut run);
             if run.node.context.port.memory.should_share_output() {
                 stream.share_output(run.node.context.output_pool());
@@ -277,7 +257,7 @@ impl Http2Connection {
     fn send(&mut self, out: &mut BytesMut, bytes_target: usize) -> Result<(), Broken> {
         // Reserve the capacity at once. A buffer that grows step by step would copy the output several times.
         if self.http2.wants_to_send() {
-            let body_bytes = self.streams.unsent_bytes().min(bytes_target + DATA_FRAME_BYTES_MAX);
+            let body_bytes = self.streams.total().unsent_bytes.min(bytes_target + DATA_FRAME_BYTES_MAX);
             let frames = self.http2.queued_frames() + body_bytes.div_ceil(DATA_FRAME_BYTES_MAX);
             out.reserve(body_bytes + frames * FRAMING_BYTES);
         }
@@ -339,8 +319,8 @@ impl MultiplexedProtocol for Http2Connection {
             self.streams.make_senders_ready();
         }
         self.run_ready(context);
-        if have_windows_changed || self.reserved_bytes > 0 || self.streams.reserved_bytes() > 0 {
-            self.http2.set_window(0, self.windows.connection_bytes(self.streams.reserved_bytes()));
+        if have_windows_changed || self.admitted_bytes > 0 || self.streams.total().admitted_bytes > 0 {
+            self.http2.set_window(0, self.windows.connection_bytes(self.streams.total().admitted_bytes));
         }
         let memory = &context.port.memory;
         // Frames can't be shared with other connections, so the connection makes only one at a time while memory is short.
@@ -351,12 +331,12 @@ impl MultiplexedProtocol for Http2Connection {
         } else if self.http2.is_over() {
             self.end = Some(ConnectionPhase::Finished);
         }
-        self.publish_uploads();
-        // A client may have sent much before it learns of the shortage. Keep-alives and watches must not wait for that reason.
-        self.is_input_paused = self.streams.has_waiting_upload()
-            && self.reserved_bytes == 0
-            && !self.streams.has_long_lived()
-            && memory.free_request_bytes(UploadClass::Moderate) == 0;
+        self.count_uploads();
+        self.is_input_paused = memory.are_requests_full()
+            && self.streams.reserves_uploads
+            && self.admitted_bytes == 0
+            && self.streams.oldest_waiting_upload.is_some()
+            && self.streams.total().incomplete_bytes > self.windows.stream_bytes();
         if !self.pausing.is_empty() {
             self.pauses_until.get_or_insert(now + PAUSE);
         }
@@ -375,7 +355,7 @@ impl MultiplexedProtocol for Http2Connection {
     fn on_close(&mut self, context: &mut RequestContext<'_>) {
         self.end.get_or_insert(ConnectionPhase::Finished);
         self.streams.close_all();
-        self.publish_uploads();
+        self.count_uploads();
         self.cancel_closed(context);
     }
 
@@ -386,7 +366,7 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn wakes_at(&self) -> Option<Moment> {
-        self.pauses_until.or(self.sweep_at).or(self.windows.review_at()).filter(|_| self.end.is_none())
+        self.pauses_until.or(self.sweep_at).filter(|_| self.end.is_none())
     }
 
     fn wants_input(&self) -> bool {
@@ -398,33 +378,23 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn held_bytes(&self) -> usize {
-        self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes()
+        self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes() + self.reserved_bytes
     }
 
     /// The admitted uploads share one link, so their progress counts together.
     fn pending_input(&self) -> PendingInput {
-        let (reserved_bytes, missing_bytes) = (self.streams.reserved_bytes(), self.streams.missing_bytes());
-        let incomplete_bytes = reserved_bytes - missing_bytes;
-        let bytes = if self.streams.has_slow_uploads { incomplete_bytes } else { 0 };
+        let StreamMemory { incomplete_bytes, missing_bytes, .. } = self.streams.total();
         PendingInput {
-            request_number: self.reservation_changes,
-            bytes,
-            incomplete_bytes,
+            request_number: self.admission_changes,
+            bytes: if self.streams.reserves_uploads { 0 } else { incomplete_bytes },
+            incomplete_bytes: if self.admitted_bytes > 0 { incomplete_bytes } else { 0 },
             missing_bytes: Some(missing_bytes),
         }
     }
 
-    fn on_slow_uploads(&mut self) {
-        self.streams.has_slow_uploads = !self.streams.has_keep_alives();
-        if self.streams.has_slow_uploads {
-            self.streams.with_each_stream(|_, stream| stream.on_slow_uploads());
-        }
-        self.publish_uploads();
-    }
-
     fn reset_uploads(&mut self) -> bool {
         self.streams.with_each_stream(|id, stream| {
-            if stream.has_reservation() {
+            if stream.counted.admitted_bytes > 0 {
                 self.http2.reset(id);
             }
         });
@@ -432,7 +402,7 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn answer_bytes(&self) -> usize {
-        self.streams.answer_bytes()
+        self.streams.total().answer_bytes
     }
 
     fn phase(&self) -> ConnectionPhase {

@@ -16,6 +16,7 @@ use bytes::BytesMut;
 use raftkv_api::Answer;
 use raftkv_base::Moment;
 use raftkv_http2::{Header, HeaderBlock};
+use raftkv_wire::input;
 
 use super::responder::{StreamRun, TrafficClass};
 use super::windows::admitted_window_bytes;
@@ -56,8 +57,8 @@ struct Upload {
     request: Result<HttpRequest, HttpError>,
     /// The request's `Content-Length`.
     declared_bytes: Option<usize>,
-    /// The memory that is reserved for a large body, or 0.
-    reserved_bytes: usize,
+    /// The size with which a large body was admitted, or 0.
+    admitted_bytes: usize,
     /// The client waits for the status 100 before it sends the body.
     owes_continue: bool,
 }
@@ -86,13 +87,13 @@ impl Upload {
             Ok(request)
         });
         let owes_continue = request.as_ref().is_ok_and(HttpRequest::expects_continue);
-        Upload { request, declared_bytes, reserved_bytes: 0, owes_continue }
+        Upload { request, declared_bytes, admitted_bytes: 0, owes_continue }
     }
 
     fn on_data(&mut self, data: &[u8]) {
         let Ok(request) = &mut self.request else { return };
         match within_limit((request.body.len() + data.len()) as u64) {
-            Ok(_) => request.body.extend_from_slice(data),
+            Ok(_) => input::append(&mut request.body, data, self.declared_bytes.unwrap_or(0)),
             Err(error) => self.request = Err(error),
         }
     }
@@ -104,14 +105,13 @@ impl Upload {
         if take(&mut self.owes_continue) {
             run.http2.send_continue(run.id);
         }
-        if self.reserved_bytes > 0 || request.body.len() < run.upload.small_bytes_max {
+        if self.admitted_bytes > 0 || request.body.len() < run.upload.small_bytes_max {
             return;
         }
         let needed_bytes = self.declared_bytes.unwrap_or(HTTP_BODY_BYTES_MAX).max(request.body.len());
         match run.upload.try_admit(needed_bytes, &run.node) {
             Ok(true) => {
-                self.reserved_bytes = needed_bytes;
-                request.body.reserve(self.reserved_bytes - request.body.len());
+                self.admitted_bytes = needed_bytes;
                 run.http2.set_window(run.id, admitted_window_bytes(needed_bytes));
             }
             Ok(false) => run.must_pause = true,
@@ -128,8 +128,8 @@ impl Upload {
         if self.declared_bytes.is_some_and(|bytes| bytes != request.body.len()) {
             return Err(HttpError::bad("the length of the body differs from its Content-Length"));
         }
-        // Free the unused part of the reservation, because the exchange counts only the length of the body.
-        if self.reserved_bytes > 0 && request.body.capacity() > request.body.len() {
+        // The exchange counts only the length of the body.
+        if self.admitted_bytes > 0 && request.body.capacity() > request.body.len() {
             request.body = BytesMut::from(&request.body[..]);
         }
         Ok(request)
@@ -199,22 +199,16 @@ impl PlainStream {
         self.exchange.answer_bytes() + self.output.body.capacity()
     }
 
-    pub fn reserved_bytes(&self) -> usize {
-        if let PlainPhase::Receiving(upload) = &self.phase { upload.reserved_bytes } else { 0 }
+    pub fn admitted_bytes(&self) -> usize {
+        if let PlainPhase::Receiving(upload) = &self.phase { upload.admitted_bytes } else { 0 }
     }
 
-    /// Frees the memory for the rest of the body, which then grows as it arrives.
-    pub fn on_slow_upload(&mut self) {
-        if let PlainPhase::Receiving(Upload { request: Ok(request), .. }) = &mut self.phase
-            && request.body.capacity() > 2 * request.body.len()
-        {
-            request.body = BytesMut::from(&request.body[..]);
+    pub fn incomplete_bytes(&self) -> usize {
+        if let PlainPhase::Receiving(Upload { request: Ok(request), .. }) = &self.phase {
+            request.body.len()
+        } else {
+            0
         }
-    }
-
-    pub fn missing_bytes(&self) -> usize {
-        let PlainPhase::Receiving(Upload { request: Ok(request), reserved_bytes, .. }) = &self.phase else { return 0 };
-        reserved_bytes.saturating_sub(request.body.len())
     }
 
     pub fn on_data(&mut self, data: &[u8]) {

@@ -61,6 +61,10 @@ impl Responder {
         }
     }
 
+    pub fn renews_leases(&self) -> bool {
+        matches!(self, Responder::Grpc(stream) if stream.is_dialogue())
+    }
+
     /// Whether the response is a stream of messages or events, and not a single answer.
     pub fn has_output_stream(&self) -> bool {
         match self {

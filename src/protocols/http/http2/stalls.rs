@@ -6,51 +6,50 @@
 //! | does not read an answer | [`HTTP_DEADLINE`] | the port's deadline for a reader |
 //! | does not read its events | [`HTTP_DEADLINE`], and only if it holds up other calls of its connection | its deadline for a watcher |
 //!
-//! Earlier pauses of a slow reader extend the last two deadlines ([`ReadSilence`]).
+//! Earlier pauses of a slow reader extend the last two deadlines ([`raftkv_net::ReadSilence`]).
 
+use raftkv_base::lowered;
+use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
+use raftkv_net::StalledClient;
 use raftkv_net::limits::JAM_DEADLINE;
-use raftkv_net::{ReadSilence, StalledClient};
 
+use super::streams::Stream;
 use crate::limits::HTTP_DEADLINE;
 use crate::port::SWEEP_INTERVAL;
 
-/// The state of one stream at a sweep. The client owes nothing while the node itself holds it back.
-#[derive(Default)]
-pub struct StreamDebt {
-    /// The client must send or read.
-    pub is_owing: bool,
-    /// The stream holds much memory that only the client's reading can free.
-    pub has_unread_output: bool,
+/// The state of a connection and of its port at a sweep.
+pub struct SweepFacts {
+    /// See [`super::streams::OpenStreams::backpressure`].
+    pub backpressure: [bool; 2],
+    /// The node does not read from the client. So the client can't send, and its window updates may be unread.
+    pub is_throttled: bool,
+    pub lacks_request_memory: bool,
+    /// The client reads, and the connection's streams merely wait for their turn to send.
+    pub is_taking_turns: bool,
+    /// Answers wait for the port's memory.
+    pub needs_answer_memory: bool,
+    /// The kind of client that a stream of events counts as.
+    pub watcher: StalledClient,
 }
 
-#[derive(Default)]
-pub struct StallTimer {
-    owing_sweeps: u32,
-    read_silence: ReadSilence,
-}
-
-impl StallTimer {
-    #[inline]
-    pub fn on_output_taken(&mut self) {
-        self.owing_sweeps = 0;
-        self.read_silence.on_progress();
-    }
-
-    pub fn count_sweep(&mut self, debt: StreamDebt) {
-        self.owing_sweeps = if debt.is_owing { self.owing_sweeps + 1 } else { 0 };
-        if debt.has_unread_output {
+impl Stream {
+    /// Counts a sweep, and returns whether the stream must be reset now.
+    pub fn has_stalled(&mut self, facts: &SweepFacts) -> bool {
+        let awaits_admission = self.is_pausing && self.counted.admitted_bytes == 0 && facts.lacks_request_memory;
+        let owes_input = self.responder.owes_input() && !awaits_admission;
+        let may_stay_unread = self.responder.has_output_stream() && !facts.backpressure[self.class as usize];
+        let owes_reading = self.counted.unsent_bytes > 0 && !may_stay_unread;
+        let has_large_output = self.counted.unsent_bytes > 0
+            && self.counted.answer_bytes + self.shared_output.len() > lowered!(SMALL_ANSWER_BYTES);
+        // The client owes nothing while the node itself holds it back.
+        self.owing_sweeps = if (owes_input || owes_reading) && !facts.is_throttled { self.owing_sweeps + 1 } else { 0 };
+        if has_large_output && !facts.is_taking_turns && !facts.is_throttled {
             self.read_silence.on_silence();
         } else {
             self.read_silence.on_progress();
         }
-    }
-
-    /// Whether the deadline has passed with the last sweep.
-    pub fn has_expired(&self) -> bool {
+        let reader = if self.is_long_lived { facts.watcher } else { StalledClient::Reader };
         SWEEP_INTERVAL * self.owing_sweeps == HTTP_DEADLINE
-    }
-
-    pub fn has_stopped_reading(&self, reader: StalledClient) -> bool {
-        self.read_silence.is_stall(reader, JAM_DEADLINE, SWEEP_INTERVAL)
+            || (facts.needs_answer_memory && self.read_silence.is_stall(reader, JAM_DEADLINE, SWEEP_INTERVAL))
     }
 }

@@ -10,14 +10,12 @@ use bytes::BytesMut;
 use raftkv_base::lowered;
 use raftkv_etcd::Method;
 use raftkv_http2::{Connection, HeaderBlock, StreamId, Streams};
-use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
-use raftkv_net::{AnswerKind, OutputPool, PortState, SharedOutput, StalledClient};
+use raftkv_net::{AnswerKind, OutputPool, PortState, ReadSilence, SharedOutput};
 
 use super::DATA_FRAME_BYTES_MAX;
 use super::head::RequestHead;
 use super::responder::{Responder, TrafficClass};
 use super::round_robin::{Quantum, Round};
-use super::stalls::{StallTimer, StreamDebt};
 use super::table::StreamTable;
 use super::uploads::UploadAdmission;
 use crate::limits::GRPC_CONNECTION_BYTES_MAX;
@@ -44,13 +42,15 @@ pub struct OpenStreams {
     long_lived: usize,
     /// The oldest stream whose large request waits for memory. Younger streams must wait behind it, so that it can't
     /// starve.
-    oldest_waiting_upload: Option<StreamId>,
+    pub oldest_waiting_upload: Option<StreamId>,
     round: Round,
     has_gone_away: bool,
     /// A stream has sent output since the last sweep.
     pub has_sent: bool,
-    /// The admitted uploads are slow. Until all of them have ended, they wait in the socket instead of keeping their reservation.
-    pub has_slow_uploads: bool,
+    /// The number of streams that renew leases.
+    keep_alives: usize,
+    /// The connection has had keep-alives since before its present uploads, so these have a reservation (`uploads.rs`).
+    pub reserves_uploads: bool,
 }
 
 pub struct Stream {
@@ -58,90 +58,47 @@ pub struct Stream {
     pub class: TrafficClass,
     /// The stream is in the connection's list of pausing streams.
     pub is_pausing: bool,
-    is_long_lived: bool,
+    pub is_long_lived: bool,
     /// The stream is in [`OpenStreams::ready`].
     pub is_ready: bool,
-    stall: StallTimer,
+    /// See `stalls.rs`.
+    pub owing_sweeps: u32,
+    pub read_silence: ReadSilence,
     /// The output that comes before the bytes in the responder's buffer.
-    shared_output: SharedOutput,
+    pub shared_output: SharedOutput,
     /// The bytes that were sent from the responder's buffer. They take memory until that buffer is empty.
     sent_bytes: usize,
     quantum: Quantum,
     /// The memory that this stream has added to the totals.
-    counted: StreamMemory,
+    pub counted: StreamMemory,
 }
 
 #[derive(Clone, Copy, Default)]
-struct StreamMemory {
+pub struct StreamMemory {
     bytes: usize,
     /// The part of `bytes` for the answer.
-    answer_bytes: usize,
-    unsent_bytes: usize,
-    /// The memory that is reserved for a large request, and the part of it that has not arrived.
-    reserved_bytes: usize,
-    missing_bytes: usize,
+    pub answer_bytes: usize,
+    pub unsent_bytes: usize,
+    /// The arrived part of an incomplete request.
+    pub incomplete_bytes: usize,
+    /// The announced size of an admitted upload, and the part of it that has not arrived.
+    pub admitted_bytes: usize,
+    pub missing_bytes: usize,
 }
 
 impl StreamMemory {
+    #[inline(always)]
     fn replace(&mut self, old: StreamMemory, new: StreamMemory) {
         self.bytes = self.bytes + new.bytes - old.bytes;
         self.answer_bytes = self.answer_bytes + new.answer_bytes - old.answer_bytes;
         self.unsent_bytes = self.unsent_bytes + new.unsent_bytes - old.unsent_bytes;
-        self.reserved_bytes = self.reserved_bytes + new.reserved_bytes - old.reserved_bytes;
+        self.incomplete_bytes = self.incomplete_bytes + new.incomplete_bytes - old.incomplete_bytes;
+        self.admitted_bytes = self.admitted_bytes + new.admitted_bytes - old.admitted_bytes;
         self.missing_bytes = self.missing_bytes + new.missing_bytes - old.missing_bytes;
     }
 }
 
-/// The state of a connection and of its port at a sweep.
-pub struct SweepFacts {
-    /// See [`OpenStreams::backpressure`].
-    pub backpressure: [bool; 2],
-    /// The node does not read from the client. So the client can't send, and its window updates may be unread.
-    pub is_throttled: bool,
-    pub lacks_request_memory: bool,
-    /// The client reads, and the connection's streams merely wait for their turn to send.
-    pub is_taking_turns: bool,
-    /// Answers wait for the port's memory.
-    pub needs_answer_memory: bool,
-    /// The kind of client that a stream of events counts as.
-    pub watcher: StalledClient,
-}
-
 impl Stream {
-    /// Counts a sweep, and returns whether the stream must be reset now.
-    pub fn has_stalled(&mut self, facts: &SweepFacts) -> bool {
-        let awaits_admission = self.is_pausing && !self.has_reservation() && facts.lacks_request_memory;
-        let owes_input = self.responder.owes_input() && !awaits_admission;
-        let may_stay_unread = self.responder.has_output_stream() && !facts.backpressure[self.class as usize];
-        let owes_reading = self.counted.unsent_bytes > 0 && !may_stay_unread;
-        let has_large_output = self.counted.unsent_bytes > 0
-            && self.counted.answer_bytes + self.shared_output.len() > lowered!(SMALL_ANSWER_BYTES);
-        let debt = StreamDebt {
-            is_owing: owes_input || owes_reading,
-            has_unread_output: has_large_output && !facts.is_taking_turns,
-        };
-        let reader = if self.is_long_lived { facts.watcher } else { StalledClient::Reader };
-        self.stall.count_sweep(if facts.is_throttled { StreamDebt::default() } else { debt });
-        self.stall.has_expired() || (facts.needs_answer_memory && self.stall.has_stopped_reading(reader))
-    }
-
-    pub fn on_slow_uploads(&mut self) {
-        match &mut self.responder {
-            _ if self.counted.reserved_bytes == 0 => {}
-            Responder::Grpc(stream) => stream.inbound.on_slow_upload(),
-            Responder::Plain(stream) => stream.on_slow_upload(),
-        }
-    }
-
-    pub fn has_reservation(&self) -> bool {
-        self.counted.reserved_bytes > 0
-    }
-
-    #[inline]
-    pub fn has_shared_output(&self) -> bool {
-        !self.shared_output.is_empty()
-    }
-
     pub fn share_output(&mut self, pool: &OutputPool) {
         if self.sent_bytes + self.responder.output().len() > DATA_FRAME_BYTES_MAX {
             self.shared_output.take_from(self.responder.output(), pool);
@@ -157,7 +114,7 @@ impl Stream {
             take(output);
             unsent_bytes - output.len()
         };
-        if self.has_shared_output() {
+        if !self.shared_output.is_empty() {
             let bytes = take_from(&mut self.shared_output.copy_front(DATA_FRAME_BYTES_MAX));
             self.shared_output.advance(bytes);
             return bytes;
@@ -174,15 +131,17 @@ impl Stream {
                 bytes: own_bytes + stream.call.held_bytes() + stream.inbound.held_bytes(),
                 answer_bytes: self.sent_bytes + stream.call.answer_bytes(),
                 unsent_bytes: self.shared_output.len() + stream.output().len(),
-                reserved_bytes: stream.inbound.reserved_bytes(),
-                missing_bytes: stream.inbound.missing_bytes(),
+                incomplete_bytes: stream.inbound.incomplete_bytes(),
+                admitted_bytes: stream.inbound.admitted_bytes(),
+                missing_bytes: stream.inbound.admitted_bytes().saturating_sub(stream.inbound.incomplete_bytes()),
             },
             Responder::Plain(stream) => StreamMemory {
                 bytes: own_bytes + stream.held_bytes(),
                 answer_bytes: self.sent_bytes + stream.answer_bytes(),
                 unsent_bytes: (self.shared_output.len() + stream.output().len()).min(PLAIN_UNSENT_BYTES_MAX),
-                reserved_bytes: stream.reserved_bytes(),
-                missing_bytes: stream.missing_bytes(),
+                incomplete_bytes: stream.incomplete_bytes(),
+                admitted_bytes: stream.admitted_bytes(),
+                missing_bytes: stream.admitted_bytes().saturating_sub(stream.incomplete_bytes()),
             },
         };
         totals[self.class as usize].replace(std::mem::replace(&mut self.counted, held), held);
@@ -192,7 +151,7 @@ impl Stream {
     fn after_change(&mut self, totals: &mut [StreamMemory; 2]) -> bool {
         self.recount(totals);
         let becomes_ready =
-            !self.is_ready && !self.is_pausing && !self.has_shared_output() && self.responder.is_ready();
+            !self.is_ready && !self.is_pausing && self.shared_output.is_empty() && self.responder.is_ready();
         self.is_ready |= becomes_ready;
         becomes_ready
     }
@@ -221,8 +180,16 @@ impl OpenStreams {
         self.all.values().any(|stream| stream.responder.is_contending())
     }
 
+    /// The memory of all streams.
+    #[inline(always)]
+    pub fn total(&self) -> StreamMemory {
+        let [mut total, interactive] = self.totals;
+        total.replace(StreamMemory::default(), interactive);
+        total
+    }
+
     pub fn held_bytes(&self) -> usize {
-        self.totals.iter().map(|total| total.bytes).sum::<usize>() + self.canceled.len() * STREAM_OVERHEAD_BYTES
+        self.total().bytes + self.canceled.len() * STREAM_OVERHEAD_BYTES
     }
 
     /// For each [`TrafficClass`], whether the connection has so much unsent output that further answers must wait.
@@ -270,41 +237,21 @@ impl OpenStreams {
         }
     }
 
-    pub fn answer_bytes(&self) -> usize {
-        self.totals.iter().map(|total| total.answer_bytes).sum()
-    }
-
-    pub fn has_waiting_upload(&self) -> bool {
-        self.oldest_waiting_upload.is_some()
-    }
-
-    pub fn unsent_bytes(&self) -> usize {
-        self.totals.iter().map(|total| total.unsent_bytes).sum()
-    }
-
-    pub fn reserved_bytes(&self) -> usize {
-        self.totals.iter().map(|total| total.reserved_bytes).sum()
-    }
-
-    pub fn missing_bytes(&self) -> usize {
-        self.totals.iter().map(|total| total.missing_bytes).sum()
-    }
-
-    /// Whether the client may be renewing a lease, and so must never wait behind its own uploads. It visits all streams.
-    pub fn has_keep_alives(&self) -> bool {
-        self.all.values().any(|stream| matches!(&stream.responder, Responder::Grpc(call) if call.is_dialogue()))
-    }
-
     /// Prepares the admission of a large request for a stream that is about to run. If that stream is the oldest
     /// waiting one, it loses this position. The caller restores it with [`OpenStreams::queue_upload`] if the stream is
     /// denied again.
     pub fn upload_admission(&mut self, id: StreamId, window_bytes: usize) -> UploadAdmission {
         self.oldest_waiting_upload.take_if(|first| *first == id);
+        let StreamMemory { admitted_bytes, missing_bytes, .. } = self.total();
+        if admitted_bytes == 0 {
+            self.reserves_uploads = self.keep_alives > 0;
+        }
         UploadAdmission {
             small_bytes_max: window_bytes / 2,
-            reserved_bytes: self.reserved_bytes(),
+            admitted_bytes,
+            missing_bytes,
             older_waiter: self.oldest_waiting_upload.filter(|first| *first < id),
-            is_slow: self.has_slow_uploads,
+            needs_reservation: self.reserves_uploads,
             is_waiting: false,
         }
     }
@@ -389,13 +336,15 @@ impl Streams for OpenStreams {
             responder,
             is_pausing: false,
             is_ready: true,
-            stall: StallTimer::default(),
+            owing_sweeps: 0,
+            read_silence: ReadSilence::default(),
             shared_output: SharedOutput::default(),
             sent_bytes: 0,
             quantum: Quantum::default(),
             counted: StreamMemory::default(),
         });
         self.long_lived += usize::from(stream.is_long_lived);
+        self.keep_alives += usize::from(stream.responder.renews_leases());
         self.round.on_open(id);
         self.all.insert(id, stream);
         self.ready.push_back(id);
@@ -414,6 +363,7 @@ impl Streams for OpenStreams {
         self.totals[stream.class as usize].replace(stream.counted, StreamMemory::default());
         self.oldest_waiting_upload.take_if(|first| *first == id);
         self.long_lived -= usize::from(stream.is_long_lived);
+        self.keep_alives -= usize::from(stream.responder.renews_leases());
         if stream.responder.is_running() {
             *stream.responder.output() = BytesMut::new();
             self.canceled.push((id, stream.responder));
@@ -427,7 +377,8 @@ impl Streams for OpenStreams {
         end: &mut dyn FnMut(HeaderBlock<'_>),
     ) -> bool {
         let Some(stream) = self.all.get_mut(id) else { return false };
-        stream.stall.on_output_taken();
+        stream.owing_sweeps = 0;
+        stream.read_silence.on_progress();
         self.has_sent = true;
         if !self.round.admit(id, &mut stream.quantum) {
             return true;

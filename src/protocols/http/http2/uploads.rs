@@ -1,17 +1,17 @@
 //! Decides when a client may send a large request. Runs on an event loop of the HTTP port.
 //!
-//! A large request stalls at its stream's initial flow-control window. Once it is admitted here, the stream reserves
-//! memory for the whole request, and opens the window. Until then, the rest of the request stays with the client and
-//! costs the node nothing. An upload that turns out slow holds only the bytes that have arrived, and waits in its socket like one of
-//! HTTP/1.1. It keeps its reservation only if a keep-alive would have to wait behind it.
+//! A large request stalls at its stream's initial flow-control window, until it is admitted here. Each connection may have one
+//! such *upload*, and further ones while their rest fits into the memory. An upload holds only the bytes that have arrived. While
+//! memory is short, it waits in its socket, as in all other protocols (`net/memory/upload_queue.rs`).
 //!
-//! Each waiting stream still holds its initial window. The connection must go on reading for its other calls, so it can't leave
-//! these bytes in the socket. If they fill the port's budget, only the oldest waiting stream of each connection stays.
+//! A lease could end while its keep-alive waits in the socket. So a connection with keep-alives *reserves* the memory for an upload
+//! before it opens the window. Decompression needs a reservation too, because its result does not pass through the socket.
+//!
+//! Each waiting stream holds its initial window. If such streams fill the port's budget, only the oldest of each connection stays.
 
 use raftkv_api::{CapacityLimit, Error, ErrorCode};
 use raftkv_base::lowered;
 use raftkv_http2::StreamId;
-use raftkv_interthread::memory_shares::MODERATE_BYTES;
 use raftkv_net::UploadClass;
 
 use crate::etcd_node::EtcdNode;
@@ -22,37 +22,38 @@ pub struct UploadAdmission {
     /// A longer request needs admission. It is half of the initial window, because HTTP/2 renews a window only after half of
     /// it is used.
     pub small_bytes_max: usize,
-    /// The memory that the streams of this connection have already reserved.
-    pub reserved_bytes: usize,
+    /// The announced size of this connection's uploads, and the part of it that has not arrived.
+    pub admitted_bytes: usize,
+    pub missing_bytes: usize,
     /// An older stream of this connection that waits for admission too, and goes first.
     pub older_waiter: Option<StreamId>,
-    pub is_slow: bool,
+    pub needs_reservation: bool,
     /// The stream was denied in this run.
     pub is_waiting: bool,
 }
 
 impl UploadAdmission {
-    /// Returns whether the stream may reserve `bytes` for its request. A large request is also denied if it would only
+    /// Returns whether the stream may receive a request of `bytes`. A large request is also denied if it would only
     /// wait for the scheduler after its arrival. After an error, the stream must refuse its request.
     #[cold]
     pub fn try_admit(&mut self, bytes: usize, node: &EtcdNode<'_, '_>) -> Result<bool, Error> {
-        let memory = &node.context.port.memory;
-        let may_overtake = bytes <= lowered!(MODERATE_BYTES) && memory.free_request_bytes(UploadClass::Moderate) > 0;
-        // Waiting streams can fill the memory with their initial windows, so one upload at a time may exceed the limit.
-        let is_first = self.reserved_bytes == 0 && node.site.shared.memory.expected_input_bytes.get() == 0;
-        let class = if self.is_slow { UploadClass::SlowLarge } else { UploadClass::Large };
+        let (memory, class) = (&node.context.port.memory, UploadClass::of_size(bytes));
+        let has_memory = memory.free_request_bytes(class) > self.missing_bytes;
+        // Waiting streams can fill the memory with their initial windows, so one reservation at a time may exceed the limit.
+        let may_exceed = || node.site.shared.memory.reserved_bytes.get() == 0 && memory.admits_first_upload(class, 0);
+        let is_first = self.admitted_bytes == 0 && (!self.needs_reservation || may_exceed());
         let has_turn = self.older_waiter.is_none()
-            && self.reserved_bytes < lowered!("stream_window_bytes", GRPC_CONNECTION_BYTES_MAX)
-            && node.context.may_receive_large()
-            && (memory.free_request_bytes(class) > 0 || (is_first && memory.admits_first_upload(class, 0)));
-        let is_admitted = may_overtake || has_turn;
+            && self.admitted_bytes < lowered!("stream_window_bytes", GRPC_CONNECTION_BYTES_MAX)
+            && node.context.may_receive_large();
+        let may_overtake = has_memory && class == UploadClass::Moderate;
+        let is_admitted = may_overtake || (has_turn && (has_memory || is_first));
         if !is_admitted && self.older_waiter.is_some() && memory.are_requests_full() {
             node.site.shared.refusals.count(CapacityLimit::Buffers);
             let why =
                 "waiting large requests take the memory of the HTTP port; nothing was done; send fewer of them at once";
             return Err(Error::new(ErrorCode::Busy, why));
         }
-        if !is_admitted && memory.free_request_bytes(class) == 0 {
+        if !is_admitted && !has_memory {
             node.context.has_waiting_call.set(true);
         }
         self.is_waiting = !is_admitted;

@@ -154,23 +154,13 @@ fn stalled_watchers_return_the_borrowed_memory_when_the_data_need_it() {
 }
 
 #[test]
-fn a_small_node_with_free_memory_offers_a_stream_the_full_window() {
-    let site = small_node(&[]);
-    let mut client = GrpcClient::to(&site.http(1));
-    client.put("k", "v");
-    assert_eq!(client.initial_window_bytes, GRPC_STREAM_WINDOW_BYTES as i64);
-}
-
-#[test]
-fn idle_connections_leave_the_full_window_to_an_active_one() {
+fn a_small_node_offers_the_full_window_to_each_of_many_connections() {
     let site = small_node(&[]);
     let mut clients = Vec::from_iter((0..600).map(|_| GrpcClient::to(&site.http(1))));
-    clients.iter_mut().for_each(|client| _ = client.call::<RangeResponse>(RANGE, &range_of("k")));
-    let last = clients.last_mut().unwrap();
-    crate::common::eventually("the last client has the full window", || {
-        last.put("k", &"v".repeat(40_000));
-        (last.initial_window_bytes == GRPC_STREAM_WINDOW_BYTES as i64).then_some(())
-    });
+    for client in &mut clients {
+        client.call::<RangeResponse>(RANGE, &range_of("k"));
+        assert_eq!(client.initial_window_bytes, GRPC_STREAM_WINDOW_BYTES as i64);
+    }
 }
 
 #[test]

@@ -141,10 +141,6 @@ impl MultiplexedClient {
         self.protocol.pending_input()
     }
 
-    pub fn on_slow_uploads(&mut self) {
-        self.protocol.on_slow_uploads();
-    }
-
     /// See [`MultiplexedProtocol::reset_uploads`].
     pub fn reset_uploads(&mut self) -> bool {
         self.protocol.reset_uploads()
@@ -340,7 +336,7 @@ impl MultiplexedPort {
         dispatcher: &mut Dispatcher,
         work: impl FnOnce(&mut MultiplexedClient, &mut RequestContext<'_>),
     ) {
-        let memory = PortMemory { backlog_bytes: dispatcher.waiting().bytes(), ..*table.ledger().port() };
+        let memory = PortMemory { backlog_bytes: dispatcher.waiting().bytes(), ..table.backpressure.ledger.port };
         let was_recently_short = table.was_recently_short();
         let Some(connection) = table.get_mut(id) else { return };
         let ConnectionRole::Multiplexed(client) = &mut connection.role else { return };

@@ -56,8 +56,6 @@ pub trait MultiplexedProtocol: Send {
     fn pending_input(&self) -> PendingInput {
         PendingInput::default()
     }
-    /// The incomplete requests arrive slowly, so the protocol should give up the memory that it has reserved for their rest.
-    fn on_slow_uploads(&mut self) {}
     /// Ends the incomplete requests, whose client has stopped. Returns false if only closing the connection can end them.
     fn reset_uploads(&mut self) -> bool {
         false

@@ -36,9 +36,10 @@ use std::collections::BTreeMap;
 
 use raftkv_api::{Command, ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::WATCH_SETS_BYTES_MIN;
+use raftkv_base::limits::{HISTORY_DATA_PERCENT, WATCH_SETS_BYTES_MIN};
 use raftkv_base::{LogIndex, Members, NodeId, Space, lowered};
 use raftkv_health::DataLimit;
+use raftkv_interthread::memory_shares::PublishedMemory;
 use raftkv_interthread::status::NodeCondition;
 
 use crate::context::TurnContext;
@@ -220,12 +221,16 @@ impl DataBudget {
 
     /// The change of the store's memory that the ports must expect before their loans return. A node that awaits the cluster's data
     /// can't refuse them. The surplus of the history gives way, but only after some seconds, so only a part of it counts.
+    /// The first flood of writes fills the history's fixed share at once.
     pub fn expected_change_bytes(&self, state: &StateMachine, awaits_data: bool, memory_bytes: u64) -> i64 {
         const SPARE_HISTORY_PERCENT_MAX: u64 = 17;
         if awaits_data {
             return self.own.unwrap_or(0).saturating_sub(self.lasting_bytes(state)).min(memory_bytes).cast_signed();
         }
-        -self.history.surplus_bytes().min(memory_bytes / 100 * SPARE_HISTORY_PERCENT_MAX).cast_signed()
+        let share_bytes = self.own.unwrap_or(0).min(memory_bytes) / 100 * HISTORY_DATA_PERCENT;
+        let unused_bytes = share_bytes.saturating_sub(state.data_and_history_bytes() - state.data_bytes());
+        let surplus_bytes = self.history.surplus_bytes().min(memory_bytes / 100 * SPARE_HISTORY_PERCENT_MAX);
+        unused_bytes.cast_signed() - surplus_bytes.cast_signed()
     }
 
     /// The memory for all sets of watches. A small node gives them less, because it needs its memory for the data. Watches stay
@@ -248,11 +253,14 @@ impl DataBudget {
     /// How much free memory this node reports to the leader.
     ///
     /// While a snapshot holds a frozen copy of the state, even a put that replaces a value needs memory. Memory that a
-    /// defragmentation or a trim of the history will free counts as free, unless the process is about to be killed.
-    fn free_memory(&self, defragmenter: &Defragmenter, has_copies: bool) -> Space {
+    /// defragmentation or a trim of the history will free counts as free, unless the process is about to be killed. So does the
+    /// assured share of the sockets, which drain only if the node takes their writes.
+    fn free_memory(&self, defragmenter: &Defragmenter, has_copies: bool, published: &PublishedMemory) -> Space {
+        let socket_bytes =
+            || published.socket_bytes.get().min(published.shares().assured().port_sockets_bytes()) as u64;
         match self.memory {
             Some(memory) if memory.has_reached(MEMORY_FULL_PERCENT) => Space::Exhausted,
-            Some(memory) if !memory.without(self.history.surplus_bytes()).is_short() => Space::Plenty,
+            Some(memory) if !memory.without(self.history.surplus_bytes() + socket_bytes()).is_short() => Space::Plenty,
             Some(_) if has_copies => Space::Exhausted,
             Some(_) if !defragmenter.expects_memory_back() => Space::Low,
             _ => Space::Plenty,
@@ -267,7 +275,8 @@ impl DataBudget {
             let store = turn.state.store();
             (store.view().bytes(), store.has_copies())
         };
-        turn.cluster.raft_mut().note_memory(self.free_memory(defragmenter, has_copies));
+        let free_memory = self.free_memory(defragmenter, has_copies, &turn.state.shared().memory);
+        turn.cluster.raft_mut().note_memory(free_memory);
         let worst = turn.cluster.raft().short_of_memory(turn.now).map(|(_, memory)| memory).max();
         let data_bytes = self.shortage.map_or(bytes, |shortage| shortage.data_bytes);
         self.shortage = worst.map(|worst| MemoryShortage { data_bytes, refuses_all_puts: worst == Space::Exhausted });

@@ -116,11 +116,12 @@ fn the_watches_of_a_small_node_get_a_share_of_its_memory() {
 }
 
 #[test]
-fn a_node_that_awaits_data_lends_none_of_their_memory() {
+fn a_node_lends_none_of_the_memory_for_its_history_or_for_data_that_it_awaits() {
     let mut rig = leader(1000);
     let (budget, turn) = rig.replica.budget();
     let changes = [false, true].map(|awaits_data| budget.expected_change_bytes(&turn.state, awaits_data, u64::MAX));
-    assert_eq!(changes, [0, (budget.own_limit().unwrap() - turn.state.data_bytes()).cast_signed()]);
+    let limit_bytes = budget.own_limit().unwrap();
+    assert_eq!(changes, [limit_bytes / 100 * 15, limit_bytes - turn.state.data_bytes()].map(u64::cast_signed));
 }
 
 #[test]
