@@ -47,6 +47,12 @@ pub struct MemoryShares {
     free_bytes: isize,
 }
 
+impl Default for MemoryShares {
+    fn default() -> MemoryShares {
+        MemoryShares::of(None)
+    }
+}
+
 impl MemoryShares {
     /// The shares of a node without spare memory. `None`: the memory has no limit.
     pub fn of(memory_bytes: Option<u64>) -> MemoryShares {

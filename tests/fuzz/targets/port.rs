@@ -79,7 +79,10 @@ impl PurePort {
         shared.served.publish_integrity(true);
         PurePort {
             connections: Vec::new(),
-            state: PortState::default(),
+            state: PortState {
+                memory: PortMemory::unused(raftkv::base::limits::BUFFERED_BYTES_MAX),
+                ..PortState::default()
+            },
             requests: 0,
             held_writes: None,
             site: Arc::new(Site { node_timeout: Duration::from_secs(10), ..Site::default() }),

@@ -59,11 +59,12 @@ impl ClientMemory {
     fn upload_class(&self, pending: &PendingInput) -> UploadClass {
         let may_be_moderate = self.progress.is_known_as_quick() && !self.has_sent_large;
         let missing_bytes = pending.missing_bytes.or(may_be_moderate.then_some(0));
-        let class = UploadClass::of_size(missing_bytes.map_or(usize::MAX, |missing| pending.bytes + missing));
-        if self.progress.is_slow(pending.request_number) { class.slowed() } else { class }
+        let is_large = missing_bytes.is_none_or(|missing| pending.bytes + missing > lowered!(MODERATE_BYTES));
+        UploadClass { is_large, is_slow: self.progress.is_slow(pending.request_number) }
     }
 }
 
+#[derive(Default)]
 pub struct Backpressure {
     pub ledger: MemoryLedger,
     /// The buffers of this loop's connections, without the shared output.
@@ -81,16 +82,7 @@ pub struct Backpressure {
 
 impl Backpressure {
     pub fn new(ledger: MemoryLedger) -> Backpressure {
-        Backpressure {
-            ledger,
-            buffered_bytes: 0,
-            uploads: UploadQueue::default(),
-            waiting_readers: Default::default(),
-            sweep_at: None,
-            limited_sweeps: 0,
-            socket_limit: None,
-            published: CountedMemory::default(),
-        }
+        Backpressure { ledger, ..Backpressure::default() }
     }
 
     /// Stops counting a connection that closes, moves to another loop, or turns out to be a peer.

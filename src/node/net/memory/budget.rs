@@ -15,7 +15,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
-use raftkv_base::limits::{BUFFERED_BYTES_MAX, CONNECTION_BUFFERED_BYTES_MAX, SMALL_CLIENT_BYTES};
+use raftkv_base::limits::{CONNECTION_BUFFERED_BYTES_MAX, SMALL_CLIENT_BYTES};
 use raftkv_base::lowered;
 use raftkv_interthread::memory_shares::{MODERATE_BYTES, MemoryShares, SMALL_ANSWER_BYTES};
 
@@ -54,28 +54,16 @@ pub enum AnswerKind {
     WatchPage,
 }
 
-/// The kinds of uploads. Each kind leaves memory for the earlier ones, so a quick client never waits for a slow one.
+/// The four kinds of uploads. Large and slow ones leave memory for the others, so a quick client never waits for a slow one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum UploadClass {
-    /// The client has announced at most [`MODERATE_BYTES`].
-    Moderate,
-    SlowModerate,
-    Large,
-    SlowLarge,
-}
-
-impl UploadClass {
-    pub fn of_size(bytes: usize) -> UploadClass {
-        if bytes <= lowered!(MODERATE_BYTES) { UploadClass::Moderate } else { UploadClass::Large }
-    }
-
-    pub(crate) fn slowed(self) -> UploadClass {
-        if self < UploadClass::Large { UploadClass::SlowModerate } else { UploadClass::SlowLarge }
-    }
+pub struct UploadClass {
+    /// The upload may exceed [`MODERATE_BYTES`].
+    pub is_large: bool,
+    pub is_slow: bool,
 }
 
 /// The budget of a port, and its present use by all loops.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct PortMemory {
     /// The sizes of windows and queues follow this amount, which grows with the node's spare memory.
     pub budget_bytes: usize,
@@ -94,24 +82,9 @@ pub struct PortMemory {
     pub largest_upload_bytes: usize,
 }
 
-impl Default for PortMemory {
-    fn default() -> PortMemory {
-        PortMemory::unused(BUFFERED_BYTES_MAX)
-    }
-}
-
 impl PortMemory {
     pub fn unused(budget_bytes: usize) -> PortMemory {
-        PortMemory {
-            budget_bytes,
-            assured_bytes: budget_bytes,
-            request_loan_bytes: 0,
-            answer_loan_bytes: 0,
-            request_bytes: 0,
-            answer_bytes: 0,
-            backlog_bytes: 0,
-            largest_upload_bytes: 0,
-        }
+        PortMemory { budget_bytes, assured_bytes: budget_bytes, ..PortMemory::default() }
     }
 
     #[inline]
@@ -133,13 +106,9 @@ impl PortMemory {
     }
 
     fn upload_limit(&self, class: UploadClass) -> usize {
-        self.request_limit(match class {
-            UploadClass::Moderate => 7,
-            // More large requests would only lengthen a backlog, and the slow ones would never get a turn.
-            UploadClass::Large if self.has_backlog() => 5,
-            UploadClass::SlowModerate | UploadClass::Large => 6,
-            UploadClass::SlowLarge => 5,
-        })
+        // More large requests would only lengthen a backlog, and the slow ones would never get a turn.
+        let counts_as_slow = class.is_slow || (class.is_large && self.has_backlog());
+        self.request_limit(7 - usize::from(class.is_large) - usize::from(counts_as_slow))
     }
 
     #[inline]

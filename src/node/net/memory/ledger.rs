@@ -21,7 +21,7 @@ pub struct CountedMemory<Bytes = usize> {
 }
 
 /// A clone is the view of a further loop.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct MemoryLedger {
     sizing: BudgetSizing,
     budget_bytes_max: usize,
@@ -42,19 +42,8 @@ pub struct MemoryLedger {
 
 impl MemoryLedger {
     pub fn new(sizing: BudgetSizing, budget_bytes_max: usize, pool: OutputPool) -> MemoryLedger {
-        MemoryLedger {
-            sizing,
-            budget_bytes_max,
-            shares: MemoryShares::of(None),
-            granted_request_bytes: 0,
-            granted_answer_bytes: 0,
-            least_used_bytes: 0,
-            loops: 1,
-            sums: Arc::default(),
-            pool,
-            port: PortMemory::unused(budget_bytes_max),
-            port_socket_bytes: 0,
-        }
+        let port = PortMemory::unused(budget_bytes_max);
+        MemoryLedger { sizing, budget_bytes_max, pool, port, loops: 1, ..MemoryLedger::default() }
     }
 
     /// The requests of both ports take `node_request_bytes`. They share one limit on loans, because they become data.

@@ -55,7 +55,7 @@ impl StalledClient {
     }
 }
 
-/// The time for which a client has left its output unread. The owner calls one of the two `on_` methods in each sweep.
+/// The time for which a client has left its output unread. In each sweep, the owner notes progress or counts the sweep.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadSilence {
     pub sweeps: u32,
@@ -67,10 +67,6 @@ impl ReadSilence {
     #[inline]
     pub fn on_progress(&mut self) {
         self.pause_sweeps_max = self.pause_sweeps_max.max(std::mem::take(&mut self.sweeps));
-    }
-
-    pub fn on_silence(&mut self) {
-        self.sweeps += 1;
     }
 
     /// Whether this `reader` has stopped. The first sweep may come right after the last progress, and does not count.
@@ -140,7 +136,7 @@ impl ClientProgress {
         if has_read || has_sent || !owes_reading {
             self.read_silence.on_progress();
         } else if !now.awaits_turn {
-            self.read_silence.on_silence();
+            self.read_silence.sweeps += 1;
         }
     }
 
@@ -196,10 +192,10 @@ mod tests {
     fn a_watcher_that_has_read_again_after_a_pause_gets_the_longest_deadline() {
         let deadline_s = |pause_s: u32| {
             let mut silence = ReadSilence::default();
-            (0..pause_s).for_each(|_| silence.on_silence());
+            silence.sweeps = pause_s;
             silence.on_progress();
             while !silence.is_stall(StalledClient::Watcher, Duration::from_millis(500), Duration::from_secs(1)) {
-                silence.on_silence();
+                silence.sweeps += 1;
             }
             silence.sweeps - 1
         };

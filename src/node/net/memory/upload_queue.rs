@@ -76,14 +76,13 @@ impl UploadQueue {
     /// Whether the loop may read more of this upload. The client's requests take `own_bytes` of the port's memory.
     pub fn admits(&self, id: ConnectionId, class: UploadClass, own_bytes: usize, memory: &PortMemory) -> bool {
         // Large uploads can exhaust the memory, and one of them may even exceed it. Moderate ones must still pass.
-        let reserve_bytes =
-            if class < UploadClass::Large { memory.largest_upload_bytes + memory.assured_bytes / 4 } else { 0 };
+        let reserve_bytes = if class.is_large { 0 } else { memory.largest_upload_bytes + memory.assured_bytes / 4 };
         if memory.are_requests_exhausted(reserve_bytes) {
             // The upload that has exhausted the memory may finish. If none can, `eviction.rs` closes the largest clients.
-            return class >= UploadClass::Large && !memory.are_requests_exhausted(own_bytes);
+            return class.is_large && !memory.are_requests_exhausted(own_bytes);
         }
         // Slow uploads would take very long in turns, and each read adds little.
-        (class == class.slowed() && memory.free_request_bytes(class) > memory.assured_bytes / 8)
+        (class.is_slow && memory.free_request_bytes(class) > memory.assured_bytes / 8)
             || self
                 .front_of(class, memory)
                 .position(|queued| queued == id)
@@ -92,12 +91,12 @@ impl UploadQueue {
 
     /// The first upload of each class, and the further ones that fit into the memory.
     pub fn front(&self, memory: &PortMemory) -> impl Iterator<Item = ConnectionId> {
-        use UploadClass::{Large, Moderate, SlowLarge, SlowModerate};
-        [Moderate, SlowModerate, Large, SlowLarge].into_iter().flat_map(|class| self.front_of(class, memory))
+        let classes = [false, true].map(|is_large| [false, true].map(|is_slow| UploadClass { is_large, is_slow }));
+        classes.into_iter().flatten().flat_map(|class| self.front_of(class, memory))
     }
 
     fn front_of(&self, class: UploadClass, memory: &PortMemory) -> impl Iterator<Item = ConnectionId> {
-        let bytes = if class < UploadClass::Large { lowered!(MODERATE_BYTES) } else { lowered!(EXPECTED_BYTES) };
+        let bytes = if class.is_large { lowered!(EXPECTED_BYTES) } else { lowered!(MODERATE_BYTES) };
         let count = 1 + memory.free_request_bytes(class).div_ceil(bytes);
         self.queued.range((class, 0)..(class, u64::MAX)).take(count).map(|(_, id)| *id)
     }
@@ -105,10 +104,12 @@ impl UploadQueue {
 
 #[cfg(test)]
 mod tests {
-    use super::UploadClass::{Large, Moderate, SlowLarge};
     use super::*;
 
     const MIB: usize = 1024 * 1024;
+    const MODERATE: UploadClass = UploadClass { is_large: false, is_slow: false };
+    const LARGE: UploadClass = UploadClass { is_large: true, is_slow: false };
+    const SLOW_LARGE: UploadClass = UploadClass { is_large: true, is_slow: true };
 
     /// Which of these uploads may go on at a port of 16 MiB. Each has its class, and the MiB that have arrived.
     fn admitted(uploads: [(UploadClass, usize); 4], request_mib: usize, backlog_mib: usize) -> [bool; 4] {
@@ -123,14 +124,14 @@ mod tests {
 
     #[test]
     fn the_oldest_uploads_go_on_and_only_a_backlog_stops_the_first_one() {
-        assert_eq!(admitted([(Large, 0); 4], 8, 0), [true, true, true, false]);
-        assert_eq!(admitted([(Large, 0); 4], 12, 0), [true, false, false, false]);
-        assert_eq!(admitted([(Large, 0); 4], 12, 4), [false; 4]);
+        assert_eq!(admitted([(LARGE, 0); 4], 8, 0), [true, true, true, false]);
+        assert_eq!(admitted([(LARGE, 0); 4], 12, 0), [true, false, false, false]);
+        assert_eq!(admitted([(LARGE, 0); 4], 12, 4), [false; 4]);
     }
 
     #[test]
     fn slow_uploads_leave_a_reserve_for_quick_ones_and_large_uploads_for_moderate_ones() {
-        let uploads = [(SlowLarge, 0), (SlowLarge, 0), (Large, 0), (Moderate, 0)];
+        let uploads = [(SLOW_LARGE, 0), (SLOW_LARGE, 0), (LARGE, 0), (MODERATE, 0)];
         assert_eq!(admitted(uploads, 7, 0), [true; 4]);
         assert_eq!(admitted(uploads, 15, 0), [true, false, true, true]);
         assert_eq!(admitted(uploads, 11, 4), [false, false, false, true]);
@@ -138,12 +139,12 @@ mod tests {
 
     #[test]
     fn quick_uploads_that_keep_up_a_backlog_do_not_starve_slow_ones() {
-        assert_eq!(admitted([(SlowLarge, 0), (Large, 0), (Large, 0), (Large, 0)], 10, 4), [false; 4]);
+        assert_eq!(admitted([(SLOW_LARGE, 0), (LARGE, 0), (LARGE, 0), (LARGE, 0)], 10, 4), [false; 4]);
     }
 
     #[test]
     fn of_the_large_uploads_only_the_one_that_has_exhausted_the_memory_goes_on() {
-        let uploads = [(Large, 1), (Large, 12), (SlowLarge, 1), (Moderate, 0)];
+        let uploads = [(LARGE, 1), (LARGE, 12), (SLOW_LARGE, 1), (MODERATE, 0)];
         assert_eq!(admitted(uploads, 22, 0), [false, true, false, true]);
         assert_eq!(admitted(uploads, 35, 0), [false, false, false, true]);
         assert_eq!(admitted(uploads, 36, 0), [false; 4]);

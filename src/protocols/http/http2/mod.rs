@@ -146,7 +146,7 @@ impl Http2Connection {
     /// Sends GOAWAY, so that the client opens its next streams at another node. It also ends the calls that would stay
     /// open for ever.
     fn go_away(&mut self, context: &mut RequestContext<'_>) {
-        self.streams.go_away();
+        self.streams.has_gone_away = true;
         self.http2.go_away();
         self.streams.with_each_stream(|id, stream| {
             stream.responder.on_drain(&mut EtcdNode::for_stream(id, &self.site, context, &mut self.known_users));
@@ -207,8 +207,8 @@ impl Http2Connection {
         let work_bytes_max = context.work_bytes() + lowered!(TURN_BYTES_MAX);
         let mut produced_bytes = 0;
         let (port_bytes, own_bytes) = (context.port.memory.answer_bytes, self.streams.total().answer_bytes);
-        for _ in 0..self.streams.ready_count().min(lowered!(TURN_CALLS_MAX)) {
-            produced_bytes += self.streams.next_ready().map_or(0, |id| self.run(id, context));
+        for _ in 0..self.streams.ready.len().min(lowered!(TURN_CALLS_MAX)) {
+            produced_bytes += self.streams.ready.pop_front().map_or(0, |id| self.run(id, context));
             // The loop counts the connection's memory only after this step. The next stream must see the new answers.
             context.port.memory.answer_bytes = port_bytes + self.streams.total().answer_bytes.saturating_sub(own_bytes);
             if produced_bytes + context.work_bytes() >= work_bytes_max {
@@ -305,7 +305,7 @@ impl MultiplexedProtocol for Http2Connection {
         }
         self.cancel_closed(context);
         let must_leave = context.port.is_draining || context.shared().status.conditions.has(NodeCondition::Removed);
-        if must_leave && !self.streams.has_gone_away() {
+        if must_leave && !self.streams.has_gone_away {
             self.go_away(context);
         }
         if self.pauses_until.take_if(|until| *until <= now).is_some() {
@@ -360,7 +360,7 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn has_work(&self) -> bool {
-        let has_calls = self.streams.ready_count() > 0 || !self.streams.canceled.is_empty();
+        let has_calls = self.streams.ready.len() > 0 || !self.streams.canceled.is_empty();
         let has_frames = || self.http2.wants_to_send() || self.streams.needs_new_round(&self.http2);
         self.end.is_none() && (has_calls || has_frames() || self.http2.is_over()) && !self.withholds_settings
     }
@@ -370,7 +370,7 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn wants_input(&self) -> bool {
-        let is_behind = self.streams.ready_count() + self.streams.canceled.len() > GRPC_STREAMS_MAX as usize;
+        let is_behind = self.streams.ready.len() + self.streams.canceled.len() > GRPC_STREAMS_MAX as usize;
         self.end.is_none()
             && !self.is_input_paused
             && !is_behind
@@ -428,6 +428,6 @@ impl MultiplexedProtocol for Http2Connection {
 
     fn delays_drain(&self) -> bool {
         let streams = &self.streams;
-        self.end.is_none() && (!streams.has_gone_away() || streams.has_short_lived() || streams.has_contender())
+        self.end.is_none() && (!streams.has_gone_away || streams.has_short_lived() || streams.has_contender())
     }
 }

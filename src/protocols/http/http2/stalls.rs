@@ -44,7 +44,7 @@ impl Stream {
         // The client owes nothing while the node itself holds it back.
         self.owing_sweeps = if (owes_input || owes_reading) && !facts.is_throttled { self.owing_sweeps + 1 } else { 0 };
         if has_large_output && !facts.is_taking_turns && !facts.is_throttled {
-            self.read_silence.on_silence();
+            self.read_silence.sweeps += 1;
         } else {
             self.read_silence.on_progress();
         }

@@ -33,7 +33,8 @@ pub struct OpenStreams {
     all: StreamTable<Box<Stream>>,
     /// Collects the headers of the stream that the client is opening.
     head: RequestHead,
-    ready: VecDeque<StreamId>,
+    /// A ready stream may have closed meanwhile. The code that takes a stream from here clears its [`Stream::is_ready`].
+    pub ready: VecDeque<StreamId>,
     /// The calls that were still running when their streams closed. The connection must cancel them.
     pub canceled: Vec<(StreamId, Responder)>,
     /// The sums of [`Stream::counted`], for each [`TrafficClass`].
@@ -44,7 +45,9 @@ pub struct OpenStreams {
     /// starve.
     pub oldest_waiting_upload: Option<StreamId>,
     round: Round,
-    has_gone_away: bool,
+    /// All streams that open from now on are ignored. The library keeps opening streams until its GOAWAY is sent, but the
+    /// client will repeat those requests at another node. Running them here too would apply their writes twice.
+    pub has_gone_away: bool,
     /// A stream has sent output since the last sweep.
     pub has_sent: bool,
     /// The number of streams that renew leases.
@@ -211,16 +214,6 @@ impl OpenStreams {
         }
     }
 
-    pub fn has_gone_away(&self) -> bool {
-        self.has_gone_away
-    }
-
-    /// Ignores all streams that open from now on. The library keeps opening streams until its GOAWAY is sent, but the
-    /// client will repeat those requests at another node. Running them here too would apply their writes twice.
-    pub fn go_away(&mut self) {
-        self.has_gone_away = true;
-    }
-
     /// Whether streams have yielded, and the round is over: every stream has had its quantum, or no other stream has
     /// output.
     pub fn needs_new_round(&self, http2: &Connection) -> bool {
@@ -260,10 +253,6 @@ impl OpenStreams {
         self.oldest_waiting_upload = Some(self.oldest_waiting_upload.map_or(id, |first| first.min(id)));
     }
 
-    pub fn ready_count(&self) -> usize {
-        self.ready.len()
-    }
-
     pub fn make_ready(&mut self, id: StreamId) {
         if self.all.get_mut(id).is_some_and(|stream| !std::mem::replace(&mut stream.is_ready, true)) {
             self.ready.push_back(id);
@@ -277,11 +266,6 @@ impl OpenStreams {
                 self.ready.push_back(id);
             }
         }
-    }
-
-    /// Takes the next ready stream, which may have closed meanwhile. The caller clears its [`Stream::is_ready`].
-    pub fn next_ready(&mut self) -> Option<StreamId> {
-        self.ready.pop_front()
     }
 
     /// Calls `work` with the stream, if it is open. Afterwards it counts the stream's memory, and queues the stream if

@@ -12,6 +12,7 @@
 use raftkv_api::{CapacityLimit, Error, ErrorCode};
 use raftkv_base::lowered;
 use raftkv_http2::StreamId;
+use raftkv_interthread::memory_shares::MODERATE_BYTES;
 use raftkv_net::UploadClass;
 
 use crate::etcd_node::EtcdNode;
@@ -37,7 +38,8 @@ impl UploadAdmission {
     /// wait for the scheduler after its arrival. After an error, the stream must refuse its request.
     #[cold]
     pub fn try_admit(&mut self, bytes: usize, node: &EtcdNode<'_, '_>) -> Result<bool, Error> {
-        let (memory, class) = (&node.context.port.memory, UploadClass::of_size(bytes));
+        let memory = &node.context.port.memory;
+        let class = UploadClass { is_large: bytes > lowered!(MODERATE_BYTES), is_slow: false };
         let has_memory = memory.free_request_bytes(class) > self.missing_bytes;
         // Waiting streams can fill the memory with their initial windows, so one reservation at a time may exceed the limit.
         let may_exceed = || node.site.shared.memory.reserved_bytes.get() == 0 && memory.admits_first_upload(class, 0);
@@ -45,7 +47,7 @@ impl UploadAdmission {
         let has_turn = self.older_waiter.is_none()
             && self.admitted_bytes < lowered!("stream_window_bytes", GRPC_CONNECTION_BYTES_MAX)
             && node.context.may_receive_large();
-        let may_overtake = has_memory && class == UploadClass::Moderate;
+        let may_overtake = has_memory && !class.is_large;
         let is_admitted = may_overtake || (has_turn && (has_memory || is_first));
         if !is_admitted && self.older_waiter.is_some() && memory.are_requests_full() {
             node.site.shared.refusals.count(CapacityLimit::Buffers);
