@@ -386,6 +386,42 @@ fn an_upload_holds_only_its_arrived_bytes_unless_keep_alives_share_its_connectio
 }
 
 #[test]
+fn the_loop_sees_a_new_request_only_when_an_upload_has_ended() {
+    let mut peer = Peer::new();
+    let number = |peer: &Peer| peer.0.connections[0].protocol.pending_input().request_number;
+    let begin = |stream| [open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(MIB))].concat();
+    peer.send(&begin(1));
+    let first = number(&peer);
+    peer.send(&begin(3));
+    assert_eq!(number(&peer), first);
+    peer.send(&[cancel(1), begin(5)].concat());
+    assert_ne!(number(&peer), first);
+}
+
+#[test]
+fn an_upload_that_has_arrived_owes_nothing_even_before_its_next_step() {
+    let mut peer = Peer::new();
+    let message = with_prefix(&put_of(100_000));
+    let mut frames = message.chunks(PAYLOAD_BYTES_MAX).map(|part| frame(DATA, 0, 1, part));
+    peer.send(&[open(1, PUT, &[]), frames.next().unwrap()].concat());
+    let protocol = &mut peer.0.connections[0].protocol;
+    assert_eq!(protocol.pending_input().incomplete_bytes, PAYLOAD_BYTES_MAX);
+    frames.for_each(|frame| _ = protocol.on_bytes(&frame));
+    assert_eq!(protocol.pending_input().incomplete_bytes, 0);
+}
+
+#[test]
+fn a_stream_that_waits_behind_the_uploads_of_its_connection_has_no_deadline() {
+    let mut peer = Peer::new();
+    let last = (1..LATE).step_by(2).find(|stream| {
+        peer.send(&[open(*stream, PUT, &[]), frame(DATA, 0, *stream, &message_prefix(MIB))].concat());
+        !peer.has_window(*stream)
+    });
+    peer.wait(HTTP_DEADLINE.as_secs() + 1);
+    assert_eq!([1, last.unwrap()].map(|stream| peer.payloads(RESET, stream).is_empty()), [false, true]);
+}
+
+#[test]
 fn a_message_whose_compressed_bytes_were_admitted_still_waits_for_the_memory_to_decompress() {
     let mut peer = Peer::at_small_node();
     peer.0.state.was_recently_short = true;

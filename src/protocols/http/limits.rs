@@ -27,7 +27,7 @@ pub const HTTP_IDLE_DEADLINE: Duration = Duration::from_secs(120);
 pub const GRPC_MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Most open streams of a connection. Reached: the client waits with further calls.
 pub const GRPC_STREAMS_MAX: u32 = 16 * 1024;
-/// The flow-control window of a client's stream. A node with less than 2 GiB lowers it if its buffers can't hold all windows.
+/// The flow-control window of a client's stream. A node below 2 GiB lowers it while its port is short of memory.
 pub const GRPC_STREAM_WINDOW_BYTES: usize = 128 * 1024;
 /// A connection may hold this much of each: unsent bulk reads, other unsent answers, and incomplete large requests.
 /// Reached: further calls of that kind wait.

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | has stopped in the middle of a request; HTTP/2 loses only its uploads | uploads take turns, and such clients hold a quarter of the assured budget |
 //! | has stopped reading | an answer waits for memory, the node needs borrowed memory back, or the sockets exceed their share |
-//! | any, except a watcher | clients wait for each other: their requests take so much that no upload can go on |
+//! | any, except a watcher without an upload | clients wait for each other: their requests take so much that no upload can go on |
 //! | any of the HTTP port, except a watcher that holds only a page | open calls take the port far beyond its budget |
 //!
 //! The clients with the largest buffers go first, except among readers. There, the longest silence goes first, because a slow
@@ -147,8 +147,9 @@ impl Clients {
         let is_exhausted = port.are_requests_exhausted(exempt_bytes);
         self.eviction.exhausted_sweeps = if is_exhausted { self.eviction.exhausted_sweeps + 1 } else { 0 };
         if has_lasted(self.eviction.exhausted_sweeps, EXHAUSTION_DEADLINE) {
-            let held_bytes =
-                |client: &OpenConnection| if client.is_watcher() { 0 } else { client.memory.counted.request_bytes };
+            let held_bytes = |client: &OpenConnection| {
+                if client.is_watcher() && !client.memory.awaits_turn { 0 } else { client.memory.counted.request_bytes }
+            };
             self.evict_largest(table, EvictionCause::CircularWait, held_bytes, |ledger, own_bytes| {
                 ledger.port.are_requests_exhausted(exempt_bytes) && ledger.is_large_part(own_bytes)
             });
@@ -192,7 +193,9 @@ impl Clients {
                 WARNING_PAUSE.as_secs()
             );
         }
+        // A reset takes effect only when the socket accepts it.
         if cause == EvictionCause::StalledSender
+            && connection.writable
             && connection.multiplexed().is_some_and(|client| client.reset_uploads())
         {
             return table.schedule_write(id);

@@ -298,10 +298,7 @@ impl ConnectionTable {
     #[inline]
     pub fn needs_memory_check(&self) -> bool {
         let backpressure = &self.backpressure;
-        backpressure.sweep_at.is_some()
-            || backpressure.ledger.port.used_bytes() > 0
-            || backpressure.ledger.holds_much()
-            || backpressure.has_waiting_clients()
+        backpressure.sweep_at.is_some() || backpressure.ledger.is_in_use() || backpressure.has_waiting_clients()
     }
 
     /// Returns whether it has swept. The first sweep of a shortage comes at once, because sockets fill within milliseconds.

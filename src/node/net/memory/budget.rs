@@ -35,10 +35,6 @@ pub enum BudgetSizing {
 }
 
 impl BudgetSizing {
-    pub fn of_option<T>(named: Option<T>) -> BudgetSizing {
-        named.map_or(BudgetSizing::WithinShare, |_| BudgetSizing::Fixed)
-    }
-
     pub fn budget_bytes(self, bytes_max: usize, shares: MemoryShares) -> usize {
         match self {
             BudgetSizing::WithinShare => bytes_max.min(shares.port_buffers_bytes()),

@@ -76,6 +76,12 @@ impl MemoryLedger {
         self.port.answer_loan_bytes > self.granted_answer_bytes
     }
 
+    /// A quick form of [`MemoryLedger::holds_much`], which is also true for few buffers.
+    #[inline]
+    pub fn is_in_use(&self) -> bool {
+        self.port.used_bytes() > 0 || (self.port_socket_bytes > 0 && self.holds_much())
+    }
+
     /// Whether the port needs sweeps although its memory is not short. Only a sweep notices that a socket has drained, or that
     /// the spare memory is gone while the clients are silent. The sweeps must also find the slow uploads before a shortage begins.
     #[inline]

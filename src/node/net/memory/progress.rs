@@ -152,7 +152,7 @@ impl ClientProgress {
         self.last.owed_bytes = None;
     }
 
-    /// All transactions of Redis have the same number, so the next one must not inherit the verdict.
+    /// Records whether the finished request was slow. The verdict must not stay, because all transactions of Redis share one number.
     pub fn on_request_end(&mut self, next_request: u64) {
         if std::mem::replace(&mut self.next_request, next_request) != next_request {
             self.was_slow = Some(self.slow_request.take().is_some());

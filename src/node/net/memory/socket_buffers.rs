@@ -11,8 +11,8 @@
 //!
 //! TCP can't take back a window that it has offered: with a smaller buffer, the kernel would drop the surplus. But only the buffer
 //! bounds an unread socket, because a clamped window opens again and again. So a limit clamps the future windows, and the buffer
-//! shrinks as the client uses up the offered one. On a small node, the sockets also begin with a small window ([`prepare_listener`]). That window holds
-//! the first flight of TCP's slow start, so it costs no round trip.
+//! shrinks as the client uses up the offered one. Beyond [`SocketLimit::promised_bytes_max`], the buffer shrinks anyway. On a small node,
+//! the sockets also begin with a small window ([`prepare_listener`]). That window holds the first flight of TCP's slow start, so it costs no round trip.
 //!
 //! All errors are ignored: the socket may have closed, or be a Unix domain socket.
 

@@ -45,7 +45,7 @@ impl HttpArgs {
     }
 
     pub fn connection_sizing(&self) -> BudgetSizing {
-        BudgetSizing::of_option(self.http_connections_max)
+        self.http_connections_max.map_or(BudgetSizing::WithinShare, |_| BudgetSizing::Fixed)
     }
 
     /// The address at which clients reach the port.

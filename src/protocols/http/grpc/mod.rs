@@ -84,8 +84,8 @@ impl GrpcStream {
         self.shape.is_endless() || self.shape == CallShape::Dialogue
     }
 
-    pub fn is_dialogue(&self) -> bool {
-        self.shape == CallShape::Dialogue
+    pub fn renews_leases(&self) -> bool {
+        self.shape == CallShape::Dialogue && self.call.method().name() == "LeaseKeepAlive"
     }
 
     fn is_range(&self) -> bool {

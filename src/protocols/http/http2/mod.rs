@@ -18,8 +18,7 @@
 //!
 //! Four rules bound the memory of a connection:
 //!
-//! - A client may send a small request at once. For a large one, it must wait until the connection opens the stream's
-//!   window.
+//! - A client may send a small request at once. A large one needs admission, and waits in the socket while memory is short.
 //! - Each call produces only a little more output than its client has read.
 //! - While the connection has too much unsent output, no further call begins its answer. This is the *backpressure*.
 //! - A stream whose client stops sending or reading is reset. A stream of events may stay unread, unless others
@@ -89,13 +88,13 @@ pub struct Http2Connection {
     /// frame, and so choose another node. An operator's curl or browser sends its request without waiting, and gets an
     /// answer.
     withholds_settings: bool,
-    /// The announced size of the uploads at the end of the last step, and how often that size has changed.
+    /// The announced size of the uploads at the end of the last step, and of all uploads since the connection began.
     admitted_bytes: usize,
-    admission_changes: u64,
+    total_admitted_bytes: u64,
     /// The missing bytes of the uploads that have a reservation.
     reserved_bytes: usize,
     windows: ReceiveWindows,
-    /// Even a connection with keep-alives leaves its input in the socket, if the wide windows of its waiting streams fill the port.
+    /// The wide windows of waiting streams fill the port, so the connection reads nothing, not even keep-alives.
     is_input_paused: bool,
     /// The port's count of waits for memory at the last sweep.
     memory_waits: u64,
@@ -126,7 +125,7 @@ impl Http2Connection {
             active_at: Moment::ZERO,
             has_new_input: true,
             admitted_bytes: 0,
-            admission_changes: 0,
+            total_admitted_bytes: 0,
             reserved_bytes: 0,
             windows,
             is_input_paused: false,
@@ -186,17 +185,15 @@ impl Http2Connection {
         SweepFacts {
             backpressure: self.streams.backpressure(&context.port),
             is_throttled: self.is_input_paused || context.is_throttled() || context.port.has_awaited_turn,
-            lacks_request_memory: memory.must_uploads_take_turns(),
             is_taking_turns: std::mem::take(&mut self.streams.has_sent) && has_queue,
             needs_answer_memory: has_waiting_answers && !memory.has_memory_for(AnswerKind::Read),
             watcher: StalledClient::of_watcher(memory, context.shared().memory.has_short_history()),
         }
     }
 
-    /// Notes the uploads after a step, and tells the other connections about their reservations.
+    /// Counts the uploads after a step, and publishes their reserved memory.
     fn count_uploads(&mut self) {
-        let before = std::mem::replace(&mut self.admitted_bytes, self.streams.total().admitted_bytes);
-        self.admission_changes += u64::from(before != self.admitted_bytes);
+        self.admitted_bytes = self.streams.total().admitted_bytes;
         let bytes = if self.streams.reserves_uploads { self.streams.total().missing_bytes } else { 0 };
         self.site.shared.memory.reserved_bytes.replace(&mut self.reserved_bytes, bytes);
     }
@@ -245,8 +242,9 @@ impl Http2Connection {
                 pausing.push(id);
             }
         });
+        self.total_admitted_bytes += run.upload.added_bytes as u64;
         if run.upload.is_waiting {
-            streams.queue_upload(id);
+            streams.oldest_waiting_upload = run.upload.older_waiter.or(Some(id));
         }
         if run.is_long_lived {
             streams.mark_long_lived(id);
@@ -274,7 +272,6 @@ impl Http2Connection {
 impl MultiplexedProtocol for Http2Connection {
     fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn MultiplexedProtocol>> {
         self.has_new_input = true;
-        self.windows.on_input(bytes.len());
         if self.end.is_none()
             && let Err(why) = self.http2.receive(bytes, &mut self.streams)
         {
@@ -308,11 +305,12 @@ impl MultiplexedProtocol for Http2Connection {
         if must_leave && !self.streams.has_gone_away {
             self.go_away(context);
         }
-        if self.pauses_until.take_if(|until| *until <= now).is_some() {
-            self.end_pauses();
-        }
+        // The sweep comes first, because it must see which streams are pausing.
         if self.sweep_at.take_if(|at| *at <= now).is_some() {
             self.sweep(context);
+        }
+        if self.pauses_until.take_if(|until| *until <= now).is_some() {
+            self.end_pauses();
         }
         let have_windows_changed = self.windows.update(&context.port);
         if have_windows_changed && self.http2.set_initial_window(self.windows.stream_bytes() as u32) {
@@ -320,7 +318,8 @@ impl MultiplexedProtocol for Http2Connection {
         }
         self.run_ready(context);
         if have_windows_changed || self.admitted_bytes > 0 || self.streams.total().admitted_bytes > 0 {
-            self.http2.set_window(0, self.windows.connection_bytes(self.streams.total().admitted_bytes));
+            self.count_uploads();
+            self.http2.set_window(0, self.windows.connection_bytes(self.admitted_bytes));
         }
         let memory = &context.port.memory;
         // Frames can't be shared with other connections, so the connection makes only one at a time while memory is short.
@@ -331,9 +330,8 @@ impl MultiplexedProtocol for Http2Connection {
         } else if self.http2.is_over() {
             self.end = Some(ConnectionPhase::Finished);
         }
-        self.count_uploads();
-        self.is_input_paused = memory.are_requests_full()
-            && self.streams.reserves_uploads
+        self.is_input_paused = self.streams.reserves_uploads
+            && memory.are_requests_full()
             && self.admitted_bytes == 0
             && self.streams.oldest_waiting_upload.is_some()
             && self.streams.total().incomplete_bytes > self.windows.stream_bytes();
@@ -383,11 +381,12 @@ impl MultiplexedProtocol for Http2Connection {
 
     /// The admitted uploads share one link, so their progress counts together.
     fn pending_input(&self) -> PendingInput {
-        let StreamMemory { incomplete_bytes, missing_bytes, .. } = self.streams.total();
+        let StreamMemory { incomplete_bytes, admitted_bytes, missing_bytes, .. } = self.streams.total();
         PendingInput {
-            request_number: self.admission_changes,
+            // This number changes only when an upload ends.
+            request_number: self.total_admitted_bytes - admitted_bytes as u64,
             bytes: if self.streams.reserves_uploads { 0 } else { incomplete_bytes },
-            incomplete_bytes: if self.admitted_bytes > 0 { incomplete_bytes } else { 0 },
+            incomplete_bytes: if missing_bytes > 0 { incomplete_bytes } else { 0 },
             missing_bytes: Some(missing_bytes),
         }
     }
@@ -415,7 +414,7 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn activity(&self, last_input: Option<&[u8]>) -> ClientActivity {
-        let Some(method) = self.streams.last_method() else {
+        let Some(method) = self.streams.head.last_method() else {
             return ClientActivity { protocol: "http", request: None };
         };
         // Output while only watches are open may belong to them, and not to a later call that has ended.

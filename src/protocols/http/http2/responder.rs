@@ -62,7 +62,7 @@ impl Responder {
     }
 
     pub fn renews_leases(&self) -> bool {
-        matches!(self, Responder::Grpc(stream) if stream.is_dialogue())
+        matches!(self, Responder::Grpc(stream) if stream.renews_leases())
     }
 
     /// Whether the response is a stream of messages or events, and not a single answer.

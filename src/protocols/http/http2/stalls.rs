@@ -2,7 +2,7 @@
 //!
 //! | the client | is reset after | or, while others wait for the stream's memory, after |
 //! |---|---|---|
-//! | does not finish its request | [`HTTP_DEADLINE`] | the event loop's deadline for a sender (`net/clients/eviction.rs`) |
+//! | does not finish its request | [`HTTP_DEADLINE`] | the event loop's deadline for a sender (`net/clients/eviction.rs`), if its upload is admitted |
 //! | does not read an answer | [`HTTP_DEADLINE`] | the port's deadline for a reader |
 //! | does not read its events | [`HTTP_DEADLINE`], and only if it holds up other calls of its connection | its deadline for a watcher |
 //!
@@ -23,7 +23,6 @@ pub struct SweepFacts {
     pub backpressure: [bool; 2],
     /// The node does not read from the client. So the client can't send, and its window updates may be unread.
     pub is_throttled: bool,
-    pub lacks_request_memory: bool,
     /// The client reads, and the connection's streams merely wait for their turn to send.
     pub is_taking_turns: bool,
     /// Answers wait for the port's memory.
@@ -35,7 +34,7 @@ pub struct SweepFacts {
 impl Stream {
     /// Counts a sweep, and returns whether the stream must be reset now.
     pub fn has_stalled(&mut self, facts: &SweepFacts) -> bool {
-        let awaits_admission = self.is_pausing && self.counted.admitted_bytes == 0 && facts.lacks_request_memory;
+        let awaits_admission = self.is_pausing && self.counted.admitted_bytes == 0;
         let owes_input = self.responder.owes_input() && !awaits_admission;
         let may_stay_unread = self.responder.has_output_stream() && !facts.backpressure[self.class as usize];
         let owes_reading = self.counted.unsent_bytes > 0 && !may_stay_unread;

@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 use raftkv_base::lowered;
-use raftkv_etcd::Method;
 use raftkv_http2::{Connection, HeaderBlock, StreamId, Streams};
 use raftkv_net::{AnswerKind, OutputPool, PortState, ReadSilence, SharedOutput};
 
@@ -32,7 +31,7 @@ const SCARCE_UNSENT_BYTES_MAX: usize = 512 * 1024;
 pub struct OpenStreams {
     all: StreamTable<Box<Stream>>,
     /// Collects the headers of the stream that the client is opening.
-    head: RequestHead,
+    pub head: RequestHead,
     /// A ready stream may have closed meanwhile. The code that takes a stream from here clears its [`Stream::is_ready`].
     pub ready: VecDeque<StreamId>,
     /// The calls that were still running when their streams closed. The connection must cancel them.
@@ -165,11 +164,6 @@ impl OpenStreams {
         self.all.is_empty()
     }
 
-    /// See [`RequestHead::last_method`].
-    pub fn last_method(&self) -> Option<Method> {
-        self.head.last_method()
-    }
-
     pub fn has_long_lived(&self) -> bool {
         self.long_lived > 0
     }
@@ -231,8 +225,7 @@ impl OpenStreams {
     }
 
     /// Prepares the admission of a large request for a stream that is about to run. If that stream is the oldest
-    /// waiting one, it loses this position. The caller restores it with [`OpenStreams::queue_upload`] if the stream is
-    /// denied again.
+    /// waiting one, it loses this position. The caller restores it if the stream is denied again.
     pub fn upload_admission(&mut self, id: StreamId, window_bytes: usize) -> UploadAdmission {
         self.oldest_waiting_upload.take_if(|first| *first == id);
         let StreamMemory { admitted_bytes, missing_bytes, .. } = self.total();
@@ -245,12 +238,9 @@ impl OpenStreams {
             missing_bytes,
             older_waiter: self.oldest_waiting_upload.filter(|first| *first < id),
             needs_reservation: self.reserves_uploads,
+            added_bytes: 0,
             is_waiting: false,
         }
-    }
-
-    pub fn queue_upload(&mut self, id: StreamId) {
-        self.oldest_waiting_upload = Some(self.oldest_waiting_upload.map_or(id, |first| first.min(id)));
     }
 
     pub fn make_ready(&mut self, id: StreamId) {

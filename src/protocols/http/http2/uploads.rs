@@ -5,7 +5,7 @@
 //! memory is short, it waits in its socket, as in all other protocols (`net/memory/upload_queue.rs`).
 //!
 //! A lease could end while its keep-alive waits in the socket. So a connection with keep-alives *reserves* the memory for an upload
-//! before it opens the window. Decompression needs a reservation too, because its result does not pass through the socket.
+//! before it opens the window. Decompression waits for the same condition, because its result does not pass through the socket.
 //!
 //! Each waiting stream holds its initial window. If such streams fill the port's budget, only the oldest of each connection stays.
 
@@ -18,7 +18,7 @@ use raftkv_net::UploadClass;
 use crate::etcd_node::EtcdNode;
 use crate::limits::GRPC_CONNECTION_BYTES_MAX;
 
-/// The facts for that decision, during one run of one stream.
+/// The state of a connection's uploads, during one run of one stream.
 pub struct UploadAdmission {
     /// A longer request needs admission. It is half of the initial window, because HTTP/2 renews a window only after half of
     /// it is used.
@@ -29,7 +29,8 @@ pub struct UploadAdmission {
     /// An older stream of this connection that waits for admission too, and goes first.
     pub older_waiter: Option<StreamId>,
     pub needs_reservation: bool,
-    /// The stream was denied in this run.
+    /// The results of this run: the size of the requests that were admitted, and whether one was denied.
+    pub added_bytes: usize,
     pub is_waiting: bool,
 }
 
@@ -58,6 +59,7 @@ impl UploadAdmission {
         if !is_admitted && !has_memory {
             node.context.has_waiting_call.set(true);
         }
+        self.added_bytes += if is_admitted { bytes } else { 0 };
         self.is_waiting = !is_admitted;
         Ok(is_admitted)
     }

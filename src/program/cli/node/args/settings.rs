@@ -210,7 +210,7 @@ impl NodeArgs {
         more.memory_bytes_max = self.memory_mib.map(bytes);
         more.has_named_log_memory = self.log_memory_mib.is_some();
         more.has_named_buffers = self.buffered_mib.is_some();
-        more.connection_sizing = BudgetSizing::of_option(self.connections_max);
+        more.connection_sizing = self.connections_max.map_or(BudgetSizing::WithinShare, |_| BudgetSizing::Fixed);
         more.history.bytes_max = bytes(self.history_mib);
         more.history.age_max = Duration::from_secs(self.history_seconds);
         more.slow_threshold = self.slow_ms.map(Duration::from_millis);
