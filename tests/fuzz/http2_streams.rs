@@ -441,22 +441,12 @@ fn a_message_whose_compressed_bytes_were_admitted_still_waits_for_the_memory_to_
 }
 
 #[test]
-fn a_connection_with_keep_alives_is_read_until_its_wide_windows_fill_the_port() {
-    let mut peer = Peer::at_small_node();
-    peer.send(&open(1, KEEP_ALIVE, &[]));
-    peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes;
-    peer.0.state.memory.backlog_bytes = peer.0.state.memory.budget_bytes;
-    peer.0.state.was_recently_short = true;
-    let message = with_prefix(&put_of(MIB));
-    peer.send(&open(3, PUT, &[]));
-    let wants_input = Vec::from_iter(message.chunks(PAYLOAD_BYTES_MAX).take(2).map(|part| {
-        peer.send(&frame(DATA, 0, 3, part));
-        peer.0.connections[0].protocol.wants_input()
-    }));
-    assert_eq!(wants_input, [true, false]);
-    peer.0.state.memory.backlog_bytes = 0;
-    peer.wait(1);
-    assert!(peer.has_window(3) && peer.0.connections[0].protocol.wants_input());
+fn the_uploads_of_a_client_that_has_granted_a_lease_never_wait_in_the_socket() {
+    let mut peer = Peer::new();
+    peer.call(1, "/etcdserverpb.Lease/LeaseGrant", &[], &message_prefix(0));
+    peer.send(&[open(3, PUT, &[]), frame(DATA, 0, 3, &message_prefix(MIB))].concat());
+    assert!(peer.has_window(3));
+    assert_eq!(peer.0.connections[0].protocol.pending_input().bytes, 0);
 }
 
 #[test]

@@ -71,6 +71,12 @@ impl MemoryShares {
         MemoryShares { free_bytes: isize::MIN, ..self }
     }
 
+    /// The shares of a port with several `loops`. The safety margin holds the writes in flight of only one loop.
+    pub fn with_loops(self, loops: usize) -> MemoryShares {
+        let writes_bytes = (self.memory_bytes / 16).min(64 * MIB) * (loops - 1);
+        MemoryShares { free_bytes: self.free_bytes.saturating_sub_unsigned(writes_bytes), ..self }
+    }
+
     pub fn spare_bytes(self) -> usize {
         self.free_bytes.max(0).unsigned_abs()
     }

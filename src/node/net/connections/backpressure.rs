@@ -360,11 +360,13 @@ impl ConnectionTable {
                 self.make_ready(id);
             }
         }
+        // A sweep frees the memory of stalled readers. The oldest waiting readers may have stalled too, so the newest go first then.
+        let take_next = if has_swept { VecDeque::pop_back } else { VecDeque::pop_front };
         let mut used_bytes = port.answer_bytes;
         let limits = [port.moderate_answer_bytes_max(AnswerKind::Read), port.answer_bytes_max(AnswerKind::Read)];
         for (queue, bytes_max) in limits.into_iter().enumerate() {
             while used_bytes < bytes_max
-                && let Some((id, answer_bytes)) = self.backpressure.waiting_readers[queue].pop_front()
+                && let Some((id, answer_bytes)) = take_next(&mut self.backpressure.waiting_readers[queue])
             {
                 let Some(connection) = self.slots.get_mut(id) else { continue };
                 connection.memory.is_waiting_reader = false;

@@ -49,6 +49,7 @@ impl MemoryLedger {
     /// The requests of both ports take `node_request_bytes`. They share one limit on loans, because they become data.
     pub fn set_shares(&mut self, shares: MemoryShares, node_request_bytes: usize) {
         self.shares = shares;
+        let shares = shares.with_loops(self.loops);
         self.port.assured_bytes = self.sizing.budget_bytes(self.budget_bytes_max, shares.assured());
         self.port.budget_bytes = self.sizing.budget_bytes(self.budget_bytes_max, shares);
         let PortMemory { assured_bytes, request_bytes, answer_bytes, backlog_bytes, .. } = self.port;
@@ -154,6 +155,13 @@ mod tests {
         assert!(ledger.port.is_short() && !ledger.port.are_requests_full());
         ledger.replace(&mut counted, CountedMemory::default());
         assert_eq!(ledger.port.request_loan_bytes, 0);
+    }
+
+    #[test]
+    fn a_port_leaves_memory_for_the_writes_of_each_further_loop() {
+        let mut ledger = MemoryLedger::new(BudgetSizing::WithinShare, 128 * MIB, OutputPool::default());
+        ledger.loops = 3;
+        assert_eq!(borrow_all(&mut ledger, &mut CountedMemory::default(), 100), 180 - 2 * 16);
     }
 
     #[test]

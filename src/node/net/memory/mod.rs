@@ -9,9 +9,8 @@
 //! | the large answer to a read | in the store: the node drops the answer, and reads again later | `pipeline/request_queue/deferred_read.rs`; `http/exchange.rs` |
 //! | a large page of a watch | in the history | `watch/engine.rs`; `etcd/watch/mod.rs` |
 //!
-//! Peers never wait. Small requests and answers wait only behind a large one of their connection.
-//! The node closes a client that has stopped sending or
-//! reading, and holds memory that others need. It closes other clients only if waiting can't free the memory (`clients/eviction.rs`).
+//! Peers never wait. Small requests and answers wait only behind a large one of their connection. The node closes a client that has stopped
+//! sending or reading, and holds memory that others need. It closes other clients only if waiting can't free the memory (`clients/eviction.rs`).
 //!
 //! | file | content |
 //! |---|---|

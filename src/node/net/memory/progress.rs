@@ -13,7 +13,7 @@ use crate::{AnswerKind, PortMemory};
 /// Less input is no progress. Otherwise a client could keep the memory of its incomplete request with single bytes.
 const PROGRESS_BYTES_MIN: usize = 1024;
 /// An upload is slow if less than this has arrived between two sweeps.
-const QUICK_UPLOAD_BYTES_MIN: usize = 64 * 1024;
+const QUICK_UPLOAD_BYTES_MIN: usize = 256 * 1024;
 /// The first upload of a connection counts as slow after it has waited for this many sweeps.
 const FIRST_UPLOAD_WAIT_SWEEPS: u32 = 6;
 /// A client whose last upload was quick may pause for this many sweeps, for example to repeat a lost packet.

@@ -80,3 +80,24 @@ fn a_quick_upload_passes_slow_ones_whose_wait_the_node_counts() {
     });
     assert_eq!(node.counters.closed(CloseReason::BufferBudgetFull), 0);
 }
+
+#[test]
+fn a_new_reader_does_not_wait_until_all_stalled_readers_before_it_are_closed() {
+    const STALLED: u64 = 30;
+    let jam_deadline = Duration::from_millis(50);
+    let config =
+        config(1, listener(), &[], NetLimits { buffered_bytes_max: 4 << 20, jam_deadline, ..NetLimits::default() });
+    let node = Node::start(config).with_answers();
+    let mut quick = node.connect();
+    // The pool stores equal answers once, so each reader needs a value of its own.
+    let value_of = |reader: u64| String::from_iter((0..100_000).map(|at| format!("{reader:03}{at:07}")));
+    (0..=STALLED).for_each(|reader| assert_eq!(quick.ask(&format!("PUT {reader} {}", value_of(reader))), "OK"));
+    let _stalled = Vec::from_iter((0..STALLED).map(|reader| {
+        let mut socket = node.connect().0;
+        socket.write_all(format!("GET {reader}\n").repeat(8).as_bytes()).unwrap();
+        socket
+    }));
+    node.await_count(&mut quick, "a close", |counters| counters.closed(CloseReason::BufferBudgetFull) > 0);
+    assert!(quick.ask(&format!("GET {STALLED}")).ends_with(&value_of(STALLED)));
+    assert!(node.counters.closed(CloseReason::BufferBudgetFull) < STALLED / 2);
+}

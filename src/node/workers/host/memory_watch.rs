@@ -85,7 +85,7 @@ impl MemoryWatch {
             self.told.is_some_and(|told| MemoryShares::of(Some(told.limit)).beside(told.resident).spare_bytes() == 0);
         let is_near_limit = self.is_short() || (self.is_scarce && is_in_margin);
         let has_changed = std::mem::replace(&mut self.is_near_limit, is_near_limit) != is_near_limit;
-        if has_changed || self.is_short() || now >= self.purge_at {
+        if has_changed || (is_near_limit && self.is_tight()) || now >= self.purge_at {
             self.purge_at = now + PURGE_INTERVAL;
             allocator::purge(if is_near_limit { PurgeMode::Prompt } else { PurgeMode::Delayed });
         }

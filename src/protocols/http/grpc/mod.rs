@@ -84,8 +84,8 @@ impl GrpcStream {
         self.shape.is_endless() || self.shape == CallShape::Dialogue
     }
 
-    pub fn renews_leases(&self) -> bool {
-        self.shape == CallShape::Dialogue && self.call.method().name() == "LeaseKeepAlive"
+    pub fn uses_leases(&self) -> bool {
+        matches!(self.call.method().name(), "LeaseGrant" | "LeaseKeepAlive")
     }
 
     fn is_range(&self) -> bool {

@@ -94,8 +94,6 @@ pub struct Http2Connection {
     /// The missing bytes of the uploads that have a reservation.
     reserved_bytes: usize,
     windows: ReceiveWindows,
-    /// The wide windows of waiting streams fill the port, so the connection reads nothing, not even keep-alives.
-    is_input_paused: bool,
     /// The port's count of waits for memory at the last sweep.
     memory_waits: u64,
     /// How the connection has ended, or `None` while it is open.
@@ -128,7 +126,6 @@ impl Http2Connection {
             total_admitted_bytes: 0,
             reserved_bytes: 0,
             windows,
-            is_input_paused: false,
             memory_waits: 0,
             end: None,
         }
@@ -184,7 +181,7 @@ impl Http2Connection {
             !self.http2.has_window() || self.http2.wants_to_send() || self.streams.needs_new_round(&self.http2);
         SweepFacts {
             backpressure: self.streams.backpressure(&context.port),
-            is_throttled: self.is_input_paused || context.is_throttled() || context.port.has_awaited_turn,
+            is_throttled: context.is_throttled() || context.port.has_awaited_turn,
             is_taking_turns: std::mem::take(&mut self.streams.has_sent) && has_queue,
             needs_answer_memory: has_waiting_answers && !memory.has_memory_for(AnswerKind::Read),
             watcher: StalledClient::of_watcher(memory, context.shared().memory.has_short_history()),
@@ -312,7 +309,7 @@ impl MultiplexedProtocol for Http2Connection {
         if self.pauses_until.take_if(|until| *until <= now).is_some() {
             self.end_pauses();
         }
-        let have_windows_changed = self.windows.update(&context.port);
+        let have_windows_changed = self.windows.update(&context.port, self.streams.uses_leases);
         if have_windows_changed && self.http2.set_initial_window(self.windows.stream_bytes() as u32) {
             self.streams.make_senders_ready();
         }
@@ -330,11 +327,6 @@ impl MultiplexedProtocol for Http2Connection {
         } else if self.http2.is_over() {
             self.end = Some(ConnectionPhase::Finished);
         }
-        self.is_input_paused = self.streams.reserves_uploads
-            && memory.are_requests_full()
-            && self.admitted_bytes == 0
-            && self.streams.oldest_waiting_upload.is_some()
-            && self.streams.total().incomplete_bytes > self.windows.stream_bytes();
         if !self.pausing.is_empty() {
             self.pauses_until.get_or_insert(now + PAUSE);
         }
@@ -369,10 +361,7 @@ impl MultiplexedProtocol for Http2Connection {
 
     fn wants_input(&self) -> bool {
         let is_behind = self.streams.ready.len() + self.streams.canceled.len() > GRPC_STREAMS_MAX as usize;
-        self.end.is_none()
-            && !self.is_input_paused
-            && !is_behind
-            && self.http2.queued_frames() < lowered!(QUEUED_FRAMES_MAX)
+        self.end.is_none() && !is_behind && self.http2.queued_frames() < lowered!(QUEUED_FRAMES_MAX)
     }
 
     fn held_bytes(&self) -> usize {

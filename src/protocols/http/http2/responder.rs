@@ -61,8 +61,8 @@ impl Responder {
         }
     }
 
-    pub fn renews_leases(&self) -> bool {
-        matches!(self, Responder::Grpc(stream) if stream.renews_leases())
+    pub fn uses_leases(&self) -> bool {
+        matches!(self, Responder::Grpc(stream) if stream.uses_leases())
     }
 
     /// Whether the response is a stream of messages or events, and not a single answer.

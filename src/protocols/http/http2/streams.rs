@@ -49,9 +49,9 @@ pub struct OpenStreams {
     pub has_gone_away: bool,
     /// A stream has sent output since the last sweep.
     pub has_sent: bool,
-    /// The number of streams that renew leases.
-    keep_alives: usize,
-    /// The connection has had keep-alives since before its present uploads, so these have a reservation (`uploads.rs`).
+    /// The client has granted or renewed a lease, so it may send a keep-alive at any time.
+    pub uses_leases: bool,
+    /// It did so before its present uploads began, so these have a reservation (`uploads.rs`).
     pub reserves_uploads: bool,
 }
 
@@ -230,14 +230,14 @@ impl OpenStreams {
         self.oldest_waiting_upload.take_if(|first| *first == id);
         let StreamMemory { admitted_bytes, missing_bytes, .. } = self.total();
         if admitted_bytes == 0 {
-            self.reserves_uploads = self.keep_alives > 0;
+            self.reserves_uploads = self.uses_leases;
         }
         UploadAdmission {
             small_bytes_max: window_bytes / 2,
             admitted_bytes,
             missing_bytes,
             older_waiter: self.oldest_waiting_upload.filter(|first| *first < id),
-            needs_reservation: self.reserves_uploads,
+            needs_reservation: self.uses_leases,
             added_bytes: 0,
             is_waiting: false,
         }
@@ -318,7 +318,7 @@ impl Streams for OpenStreams {
             counted: StreamMemory::default(),
         });
         self.long_lived += usize::from(stream.is_long_lived);
-        self.keep_alives += usize::from(stream.responder.renews_leases());
+        self.uses_leases |= stream.responder.uses_leases();
         self.round.on_open(id);
         self.all.insert(id, stream);
         self.ready.push_back(id);
@@ -337,7 +337,6 @@ impl Streams for OpenStreams {
         self.totals[stream.class as usize].replace(stream.counted, StreamMemory::default());
         self.oldest_waiting_upload.take_if(|first| *first == id);
         self.long_lived -= usize::from(stream.is_long_lived);
-        self.keep_alives -= usize::from(stream.responder.renews_leases());
         if stream.responder.is_running() {
             *stream.responder.output() = BytesMut::new();
             self.canceled.push((id, stream.responder));

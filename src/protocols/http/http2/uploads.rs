@@ -4,7 +4,7 @@
 //! such *upload*, and further ones while their rest fits into the memory. An upload holds only the bytes that have arrived. While
 //! memory is short, it waits in its socket, as in all other protocols (`net/memory/upload_queue.rs`).
 //!
-//! A lease could end while its keep-alive waits in the socket. So a connection with keep-alives *reserves* the memory for an upload
+//! A lease could end while its keep-alive waits in the socket. So a connection that uses leases *reserves* the memory for an upload
 //! before it opens the window. Decompression waits for the same condition, because its result does not pass through the socket.
 //!
 //! Each waiting stream holds its initial window. If such streams fill the port's budget, only the oldest of each connection stays.

@@ -2,7 +2,8 @@
 //!
 //! A small window costs a distant client further round trips, so the windows are wide. A client can't flood the node through them,
 //! because its input waits in the socket (`uploads.rs`). But the node must read past all of a connection's waiting streams to complete
-//! one request. So a node below 2 GiB offers small windows while its port is short of memory.
+//! one request. So a node below 2 GiB offers small windows while its port is short of memory. A client that uses leases never waits
+//! in its socket, so it gets wide windows only while those of all clients would fit into half of the port's budget.
 //!
 //! HTTP/2 can't take back the unused credit of a whole connection. So a shortage narrows only its future credit.
 
@@ -58,8 +59,10 @@ impl ReceiveWindows {
 
     /// Returns whether the windows have changed.
     #[inline]
-    pub fn update(&mut self, port: &PortState) -> bool {
-        !self.is_large_node() && std::mem::replace(&mut self.is_wide, !port.was_recently_short) != self.is_wide
+    pub fn update(&mut self, port: &PortState, uses_leases: bool) -> bool {
+        let is_crowded = || port.clients * GRPC_STREAM_WINDOW_BYTES > port.memory.budget_bytes / 2;
+        let must_be_small = self.is_large_node() || port.was_recently_short || (uses_leases && is_crowded());
+        std::mem::replace(&mut self.is_wide, !must_be_small) != self.is_wide
     }
 }
 
@@ -74,10 +77,21 @@ mod tests {
     fn a_connection_has_small_windows_only_during_a_shortage() {
         let mut windows = ReceiveWindows::small(16 * MIB);
         let steps = [false, false, true, false].map(|was_recently_short| {
-            let has_changed = windows.update(&PortState { was_recently_short, ..PortState::default() });
+            let has_changed = windows.update(&PortState { was_recently_short, ..PortState::default() }, false);
             (has_changed, windows.stream_bytes() / KIB, windows.connection_bytes(0) as usize / KIB)
         });
         assert_eq!(steps, [(true, 128, 4096), (false, 128, 4096), (true, 16, 1024), (true, 128, 4096)]);
+    }
+
+    #[test]
+    fn in_a_crowd_only_the_clients_that_use_leases_have_small_windows() {
+        let window_kib = |(clients, uses_leases)| {
+            let mut windows = ReceiveWindows::small(16 * MIB);
+            let port = PortState { clients, memory: raftkv_net::PortMemory::unused(16 * MIB), ..PortState::default() };
+            windows.update(&port, uses_leases);
+            windows.stream_bytes() / KIB
+        };
+        assert_eq!([(64, true), (65, true), (5000, false)].map(window_kib), [128, 16, 128]);
     }
 
     #[test]
