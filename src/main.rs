@@ -47,7 +47,7 @@ fn set_purge_mode(mode: PurgeMode) {
     /// `mi_option_purge_delay`, in versions 2 and 3.
     const PURGE_DELAY: c_int = 15;
     /// Without any delay, the faults of reused pages would cost a flood of large values 1.7 times the processor time.
-    const PROMPT_DELAY_MS: c_long = 50;
+    const PROMPT_DELAY_MS: c_long = 20;
     static USUAL_DELAY_MS: OnceLock<c_long> = OnceLock::new();
     // SAFETY: The declarations are those of <mimalloc.h>. The option is one word, and other threads may see either value.
     unsafe extern "C" {

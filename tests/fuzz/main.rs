@@ -155,7 +155,7 @@ fn the_output_of_each_encoder_is_accepted() {
         for seed in 0..300 {
             let input = (target.valid)(&mut Random::new(seed));
             let trial = Trial { target, seed, input: &input };
-            assert!(trial.run(), "a valid input was refused");
+            assert!(trial.run(), "{}: the valid input of seed {seed} was refused", target.name);
         }
     }
 }

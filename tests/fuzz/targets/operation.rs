@@ -25,7 +25,8 @@ pub fn http_request(bytes: &[u8]) -> bool {
     assert_eq!(whole, first_request(bytes, 1));
     // A node makes its site and its counters once, so they are no memory of a request.
     let site = Site::default();
-    let handled = within_memory(bytes, || route(whole?.ok()?, ClientTrust::Trusted, &Default::default(), &site).ok());
+    let port = raftkv_net::PortState { memory: raftkv_net::PortMemory::unused(256 << 20), ..Default::default() };
+    let handled = within_memory(bytes, || route(whole?.ok()?, ClientTrust::Trusted, &port, &site).ok());
     let Some(HttpStep::Ask(request, _)) = handled else { return false };
     check_frame(&request);
     true

@@ -40,8 +40,6 @@ pub struct MemoryWatch {
     purge_at: Moment,
     /// The last sample has found little headroom, and a changing use.
     is_scarce: bool,
-    /// The allocator is in [`PurgeMode::Prompt`].
-    is_near_limit: bool,
     /// The last reports.
     told: Option<MemoryUse>,
     told_limits: Option<MemoryLimits>,
@@ -84,8 +82,7 @@ impl MemoryWatch {
         let is_in_margin =
             self.told.is_some_and(|told| MemoryShares::of(Some(told.limit)).beside(told.resident).spare_bytes() == 0);
         let is_near_limit = self.is_short() || (self.is_scarce && is_in_margin);
-        let has_changed = std::mem::replace(&mut self.is_near_limit, is_near_limit) != is_near_limit;
-        if has_changed || (is_near_limit && self.is_tight()) || now >= self.purge_at {
+        if is_near_limit || now >= self.purge_at {
             self.purge_at = now + PURGE_INTERVAL;
             allocator::purge(if is_near_limit { PurgeMode::Prompt } else { PurgeMode::Delayed });
         }
