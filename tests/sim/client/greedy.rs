@@ -36,6 +36,13 @@ pub struct GreedyClient {
     bursts: usize,
 }
 
+impl GreedyClient {
+    pub fn unanswered_keep_alives(&self) -> usize {
+        let requests = self.connections.values().flat_map(|connection| &connection.unanswered);
+        requests.filter(|(_, request, _)| request.is_unnumbered_keep_alive()).count()
+    }
+}
+
 #[derive(Default)]
 struct GreedyConnection {
     /// Each with its number, and the highest revision that any client knew when it was sent.

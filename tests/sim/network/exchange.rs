@@ -162,8 +162,8 @@ impl World {
         }
         let own_loops = self.network.scheduler.loads(at).filter(|(port, _)| *port == OWN_PORT);
         let requests = own_loops.map(|(_, load)| load.requests).sum();
-        // The polls and keep-alives of the agents may exceed the limit.
-        let reserve = 2 * self.agents.len();
+        // The polls and keep-alives of the agents may exceed the limit. So may the keep-alives of the greedy client.
+        let reserve = 2 * self.agents.len() + self.greedy.unanswered_keep_alives();
         memory::on_held(self.nodes[at].id, "requests under way", requests, 2 * self.plan.requests_max + reserve)
     }
 
