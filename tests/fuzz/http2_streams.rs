@@ -411,8 +411,9 @@ fn an_upload_that_has_arrived_owes_nothing_even_before_its_next_step() {
 }
 
 #[test]
-fn a_stream_that_waits_behind_the_uploads_of_its_connection_has_no_deadline() {
+fn a_stream_that_waits_for_memory_has_no_deadline() {
     let mut peer = Peer::new();
+    peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes / 4 * 3;
     let last = (1..LATE).step_by(2).find(|stream| {
         peer.send(&[open(*stream, PUT, &[]), frame(DATA, 0, *stream, &message_prefix(MIB))].concat());
         !peer.has_window(*stream)

@@ -85,7 +85,7 @@ impl GrpcStream {
     }
 
     pub fn uses_leases(&self) -> bool {
-        matches!(self.call.method().name(), "LeaseGrant" | "LeaseKeepAlive")
+        matches!(self.call.method().path(), "/etcdserverpb.Lease/LeaseGrant" | "/etcdserverpb.Lease/LeaseKeepAlive")
     }
 
     fn is_range(&self) -> bool {

@@ -182,6 +182,7 @@ impl Http2Connection {
         SweepFacts {
             backpressure: self.streams.backpressure(&context.port),
             is_throttled: context.is_throttled() || context.port.has_awaited_turn,
+            lacks_request_memory: memory.must_uploads_take_turns(),
             is_taking_turns: std::mem::take(&mut self.streams.has_sent) && has_queue,
             needs_answer_memory: has_waiting_answers && !memory.has_memory_for(AnswerKind::Read),
             watcher: StalledClient::of_watcher(memory, context.shared().memory.has_short_history()),

@@ -23,6 +23,7 @@ pub struct SweepFacts {
     pub backpressure: [bool; 2],
     /// The node does not read from the client. So the client can't send, and its window updates may be unread.
     pub is_throttled: bool,
+    pub lacks_request_memory: bool,
     /// The client reads, and the connection's streams merely wait for their turn to send.
     pub is_taking_turns: bool,
     /// Answers wait for the port's memory.
@@ -34,13 +35,12 @@ pub struct SweepFacts {
 impl Stream {
     /// Counts a sweep, and returns whether the stream must be reset now.
     pub fn has_stalled(&mut self, facts: &SweepFacts) -> bool {
-        let awaits_admission = self.is_pausing && self.counted.admitted_bytes == 0;
+        let awaits_admission = self.is_pausing && self.counted.admitted_bytes == 0 && facts.lacks_request_memory;
         let owes_input = self.responder.owes_input() && !awaits_admission;
         let may_stay_unread = self.responder.has_output_stream() && !facts.backpressure[self.class as usize];
         let owes_reading = self.counted.unsent_bytes > 0 && !may_stay_unread;
         let has_large_output = self.counted.unsent_bytes > 0
             && self.counted.answer_bytes + self.shared_output.len() > lowered!(SMALL_ANSWER_BYTES);
-        // The client owes nothing while the node itself holds it back.
         self.owing_sweeps = if (owes_input || owes_reading) && !facts.is_throttled { self.owing_sweeps + 1 } else { 0 };
         if has_large_output && !facts.is_taking_turns && !facts.is_throttled {
             self.read_silence.sweeps += 1;
