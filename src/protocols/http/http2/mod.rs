@@ -351,7 +351,7 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn has_work(&self) -> bool {
-        let has_calls = self.streams.ready.len() > 0 || !self.streams.canceled.is_empty();
+        let has_calls = !self.streams.ready.is_empty() || !self.streams.canceled.is_empty();
         let has_frames = || self.http2.wants_to_send() || self.streams.needs_new_round(&self.http2);
         self.end.is_none() && (has_calls || has_frames() || self.http2.is_over()) && !self.withholds_settings
     }
