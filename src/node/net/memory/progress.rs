@@ -191,8 +191,7 @@ mod tests {
     #[test]
     fn a_watcher_that_has_read_again_after_a_pause_gets_the_longest_deadline() {
         let deadline_s = |pause_s: u32| {
-            let mut silence = ReadSilence::default();
-            silence.sweeps = pause_s;
+            let mut silence = ReadSilence { sweeps: pause_s, ..ReadSilence::default() };
             silence.on_progress();
             while !silence.is_stall(StalledClient::Watcher, Duration::from_millis(500), Duration::from_secs(1)) {
                 silence.sweeps += 1;
