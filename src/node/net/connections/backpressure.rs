@@ -199,8 +199,12 @@ impl Backpressure {
 
     // ---- sweeps --------------------------------------------------------------------------------------------
 
+    fn has_waiting_readers(&self) -> bool {
+        self.waiting_readers.iter().any(|readers| !readers.is_empty())
+    }
+
     fn has_waiting_clients(&self) -> bool {
-        !self.uploads.is_empty() || self.waiting_readers.iter().any(|readers| !readers.is_empty())
+        !self.uploads.is_empty() || self.has_waiting_readers()
     }
 
     /// A waiting client fills the window that TCP has offered. So the windows must narrow before the loans run out.
@@ -342,9 +346,9 @@ impl ConnectionTable {
         published.socket_bytes.replace(&mut backpressure.published.socket_bytes, socket_bytes);
         for readers in &mut backpressure.waiting_readers {
             readers.retain(|(id, _)| self.slots.get(*id).is_some());
-            if !readers.is_empty() || backpressure.ledger.owes_memory() {
-                backpressure.ledger.pool.count_wait();
-            }
+        }
+        if backpressure.has_waiting_readers() || backpressure.ledger.owes_memory() {
+            backpressure.ledger.pool.count_wait();
         }
         true
     }
@@ -360,14 +364,17 @@ impl ConnectionTable {
                 self.make_ready(id);
             }
         }
-        // A sweep frees the memory of stalled readers. The oldest waiting readers may have stalled too, so the newest go first then.
-        let take_next = if has_swept { VecDeque::pop_back } else { VecDeque::pop_front };
         let mut used_bytes = port.answer_bytes;
         let limits = [port.moderate_answer_bytes_max(AnswerKind::Read), port.answer_bytes_max(AnswerKind::Read)];
         for (queue, bytes_max) in limits.into_iter().enumerate() {
-            while used_bytes < bytes_max
-                && let Some((id, answer_bytes)) = take_next(&mut self.backpressure.waiting_readers[queue])
-            {
+            // A sweep frees the memory of stalled readers, and the oldest waiting readers may have stalled too. So that memory goes to
+            // the newest readers without unread output.
+            let mut position = if has_swept { self.backpressure.waiting_readers[queue].len() } else { 0 };
+            while used_bytes < bytes_max {
+                let readers = &mut self.backpressure.waiting_readers[queue];
+                let has_read_all = |id| self.slots.get(id).is_some_and(|client| client.memory.kernel.output_bytes == 0);
+                position = readers.range(..position).rposition(|(id, _)| has_read_all(*id)).unwrap_or(0);
+                let Some((id, answer_bytes)) = readers.remove(position) else { break };
                 let Some(connection) = self.slots.get_mut(id) else { continue };
                 connection.memory.is_waiting_reader = false;
                 if let Some(client) = connection.ordered() {

@@ -99,5 +99,6 @@ fn a_new_reader_does_not_wait_until_all_stalled_readers_before_it_are_closed() {
     }));
     node.await_count(&mut quick, "a close", |counters| counters.closed(CloseReason::BufferBudgetFull) > 0);
     assert!(quick.ask(&format!("GET {STALLED}")).ends_with(&value_of(STALLED)));
-    assert!(node.counters.closed(CloseReason::BufferBudgetFull) < STALLED / 2);
+    let closed = node.counters.closed(CloseReason::BufferBudgetFull);
+    assert!(closed < STALLED / 3, "{closed} readers were closed first");
 }
