@@ -7,6 +7,7 @@
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use raftkv_base::{Entry, LogIndex};
 
@@ -71,8 +72,8 @@ impl Taken {
     }
 
     /// Takes the wanted entries of a batch. The others have another index, or were replaced later.
-    fn take(&mut self, entries: impl Iterator<Item = Entry>, plan: &ReadPlan) {
-        for entry in entries {
+    fn take(&mut self, entries: impl Iterator<Item = Entry>, batch_bytes: usize, plan: &ReadPlan) {
+        for mut entry in entries {
             if self.is_complete(plan) {
                 return;
             }
@@ -82,6 +83,10 @@ impl Taken {
             if !self.entries.is_empty() && self.bytes + entry.cost_bytes() > self.bytes_max {
                 self.bytes = self.bytes_max;
                 return;
+            }
+            // A slice would keep the whole batch in memory, and a leader has several reads in flight to each follower.
+            if batch_bytes > self.bytes_max && entry.data.len() < batch_bytes / 4 * 3 {
+                entry.data = Bytes::copy_from_slice(&entry.data);
             }
             self.bytes += entry.cost_bytes();
             self.next = self.next.next();
@@ -111,11 +116,11 @@ fn read_segment(segment: Segment, mut batch: u64, plan: &ReadPlan, taken: &mut T
                 Salvaged::Intact(record) => record.entry(run),
                 Salvaged::Lost(_) => None,
             });
-            taken.take(intact, plan);
+            taken.take(intact, run.length, plan);
             offset += damaged.location.extent;
         } else if let Some(found) = read_batch(&mut window, offset, batch)? {
             let run = &found.header.run;
-            taken.take(found.records.into_iter().filter_map(|record| record.entry(run)), plan);
+            taken.take(found.records.into_iter().filter_map(|record| record.entry(run)), run.length, plan);
             offset += run.extent();
         } else if is_last || !rest_is_zero(&mut window, offset)? {
             return Err(invalid(format!("{name}, byte {offset}: batch {batch} is damaged")));

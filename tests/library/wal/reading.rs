@@ -151,6 +151,17 @@ fn a_read_stops_at_its_bytes_but_gives_one_entry() {
 }
 
 #[test]
+fn a_short_read_does_not_keep_its_whole_batch_in_memory() {
+    let disk = MemoryDisk::new();
+    let mut opened = open_intact(&disk);
+    let entries = Vec::from_iter((1..=6).map(|index| entry(index, 1, 600)));
+    opened.wal.persist(&[persist(Some(hard_state(1, 1)), entries.clone())]).unwrap();
+    let read = opened.reader.read(LogIndex(2), LogIndex(6), 2 * 632).unwrap();
+    assert_eq!(read, entries[1..3]);
+    assert!(read.iter().all(|entry| entry.data.is_unique()));
+}
+
+#[test]
 fn a_read_finds_damage() {
     let disk = disk_with(5, 600);
     let opened = open_intact(&disk);
