@@ -15,6 +15,7 @@ use raftkv_threads::InboxSender;
 
 use super::background::BackgroundEvent;
 use super::consensus::ConsensusEvent;
+use super::host::memory_watchdog::{HeadroomReport, MemoryWatchdog};
 use super::passwords::PasswordWorker;
 use super::scripts::ScriptWorker;
 use super::wal::WalEvent;
@@ -31,6 +32,8 @@ pub trait EventSink {
     /// The answer is a [`ConsensusEvent::ScriptResults`].
     fn to_scripts(&mut self, _job: ScriptJob) {}
     fn to_audit(&mut self, _events: Vec<AuditEvent>) {}
+    /// Only the background thread calls this.
+    fn to_memory_watchdog(&mut self, _report: HeadroomReport) {}
     /// Called after each change of this node's role or leader.
     fn role_changed(&mut self) {}
 }
@@ -43,6 +46,7 @@ pub struct Channels {
     pub to_background: InboxSender<BackgroundEvent>,
     pub to_net: Arc<dyn Outbox>,
     pub passwords: PasswordWorker,
+    pub memory_watchdog: MemoryWatchdog,
     /// `None`: the node runs no scripts.
     pub scripts: Option<ScriptWorker>,
     pub audit: Option<Arc<dyn AuditSink>>,
@@ -86,6 +90,10 @@ impl EventSink for Channels {
         if let Some(sink) = &self.audit {
             sink.record(events);
         }
+    }
+
+    fn to_memory_watchdog(&mut self, report: HeadroomReport) {
+        self.memory_watchdog.send(report, &self.to_consensus);
     }
 
     fn role_changed(&mut self) {

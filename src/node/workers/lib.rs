@@ -16,7 +16,7 @@
 //! | `passwords`, `scripts` | the threads that hash passwords and run Redis's scripts |
 //! | `event_sink`, `end` | the ways from a thread to the others; the reason why a node ends |
 //! | `logging` | the log lines for the operator |
-//! | `host` | facts and limits of the machine and of this process; the thread `monitor`, which has no inbox |
+//! | `host` | facts and limits of the machine and of this process; the thread `monitor`, which has no inbox, and the memory watchdog |
 //! | `recovered_state` | loads everything that a stopped node has, for `raftkv recover` |
 //! | `limits` | the limits of this crate |
 

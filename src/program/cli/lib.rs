@@ -87,8 +87,6 @@ use keys::{export, import, list, single, transaction};
 use raftkv_args::login::{self, SERVERS};
 #[doc(hidden)]
 pub use raftkv_workers::host::allocator::set_allocator_purge;
-#[doc(hidden)]
-pub use raftkv_workers::host::allocator::{PurgeMode, set_allocator_mode_switch};
 // The released versions had these paths.
 pub use node::{args as node_args, config};
 pub use raftkv_args::{addresses as peers, tls as tls_args};

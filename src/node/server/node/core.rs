@@ -29,6 +29,7 @@ use raftkv_workers::end::{End, ShutdownHandle, spawn};
 use raftkv_workers::event_sink::Channels;
 use raftkv_workers::host::machine::Fact;
 use raftkv_workers::host::memory_watch::MemoryWatch;
+use raftkv_workers::host::memory_watchdog::MemoryWatchdog;
 use raftkv_workers::passwords::{PasswordWorker, random_bytes};
 use raftkv_workers::scripts::ScriptWorker;
 use raftkv_workers::wal::{WalEvent, WalLoop};
@@ -180,6 +181,7 @@ impl OpenedCore {
             to_background: to_background.clone(),
             to_net: to_net.clone(),
             passwords: PasswordWorker::new(format!("passwords-{id}"), shutdown.clone()),
+            memory_watchdog: MemoryWatchdog::new(format!("memory-{id}"), shutdown.clone()),
             scripts: more.interpreter.map(|new| {
                 ScriptWorker::new(format!("scripts-{id}"), shutdown.clone(), shared.clone(), redis.clone(), new)
             }),

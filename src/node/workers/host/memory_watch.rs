@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_base::{Moment, OptionNames, mebibytes};
-use raftkv_interthread::memory_shares::MemoryShares;
 use raftkv_replica::{AMPLE_HEADROOM_BYTES, MemoryLimits, MemoryUse};
 
-use super::allocator::{self, PurgeMode};
+use super::allocator;
 use super::load_budget::ProcessBudget;
 use super::memory::resident;
 use super::memory_gauge::MemoryGauge;
+use super::memory_watchdog::HeadroomReport;
 use crate::consensus::ConsensusEvent;
 use crate::event_sink::EventSink;
 use crate::limits::MEMORY_CHECK_INTERVAL;
@@ -26,9 +26,11 @@ const PURGE_INTERVAL: Duration = Duration::from_millis(750);
 
 /// Writes can use up less headroom than this between two usual samples. While they do, the samples are more frequent.
 const SCARCE_HEADROOM_BYTES: u64 = 96 * 1024 * 1024;
-const SCARCE_CHECK_INTERVAL: Duration = Duration::from_millis(40);
-/// A smaller change between two samples shows a calm node.
+pub(super) const SCARCE_CHECK_INTERVAL: Duration = Duration::from_millis(40);
+/// A node is calm if no two samples have differed by more than this, for [`CALM_TIME`]. Two equal samples prove nothing: each purge
+/// returns a busy node to about the same level. A flood of large values would add 30 MiB before the next usual sample.
 const CALM_CHANGE_BYTES: u64 = 256 * 1024;
+const CALM_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct MemoryWatch {
@@ -38,6 +40,7 @@ pub struct MemoryWatch {
     budget: Option<Arc<ProcessBudget>>,
     due_at: Moment,
     purge_at: Moment,
+    calm_at: Moment,
     /// The last sample has found little headroom, and a changing use.
     is_scarce: bool,
     /// The last reports.
@@ -79,21 +82,24 @@ impl MemoryWatch {
     pub fn step(&mut self, now: Moment, disk_free_bytes: Option<u64>, exits: &mut impl EventSink) {
         self.due_at = now + MEMORY_CHECK_INTERVAL;
         self.report_limits(now, exits);
-        let is_in_margin =
-            self.told.is_some_and(|told| MemoryShares::of(Some(told.limit)).beside(told.resident).spare_bytes() == 0);
-        let is_near_limit = self.is_short() || (self.is_scarce && is_in_margin);
-        if is_near_limit || now >= self.purge_at {
+        // Purges at each sample cost a flood of large values a third more processor time, so they wait until the memory is tight.
+        if self.is_short() || (self.is_scarce && self.is_tight()) || now >= self.purge_at {
             self.purge_at = now + PURGE_INTERVAL;
-            allocator::purge(if is_near_limit { PurgeMode::Prompt } else { PurgeMode::Delayed });
+            allocator::purge();
         }
         let resident = self.budget.as_ref().map_or_else(resident, |budget| budget.gauge().resident_bytes());
         let (Some(limit), Some(resident)) = (self.limit, resident) else { return };
         let memory = MemoryUse { resident, limit };
-        let is_changing =
-            self.told.replace(memory).is_some_and(|last| last.resident.abs_diff(resident) > CALM_CHANGE_BYTES);
-        self.is_scarce = is_changing && limit.saturating_sub(resident) < SCARCE_HEADROOM_BYTES.min(limit / 2);
+        if self.told.replace(memory).is_some_and(|last| last.resident.abs_diff(resident) > CALM_CHANGE_BYTES) {
+            self.calm_at = now + CALM_TIME;
+        }
+        let was_scarce = self.is_scarce;
+        self.is_scarce = now < self.calm_at && limit.saturating_sub(resident) < SCARCE_HEADROOM_BYTES.min(limit / 2);
         if self.is_scarce {
             self.due_at = now + SCARCE_CHECK_INTERVAL;
+            exits.to_memory_watchdog(HeadroomReport::Scarce(memory));
+        } else if was_scarce {
+            exits.to_memory_watchdog(HeadroomReport::Calm);
         }
         let usable_bytes = self.told_limits.map_or(limit, |limits| limits.usable_bytes);
         if disk_free_bytes.unwrap_or(0).min(usable_bytes.saturating_sub(resident)) >= AMPLE_HEADROOM_BYTES {
@@ -131,10 +137,8 @@ mod tests {
     fn a_node_purges_its_allocator_each_second_and_before_each_sample_while_it_is_short_of_memory() {
         thread_local! {
             static PURGES: Cell<u32> = const { Cell::new(0) };
-            static MODE: Cell<PurgeMode> = const { Cell::new(PurgeMode::Delayed) };
         }
         allocator::set_allocator_purge(|| PURGES.set(PURGES.get() + 1));
-        allocator::set_allocator_mode_switch(|mode| MODE.set(mode));
         for (limit_bytes, disk_free_bytes, purges) in [(u64::MAX, Some(u64::MAX), 8), (u64::MAX, None, 2), (1, None, 8)]
         {
             PURGES.set(0);
@@ -148,8 +152,55 @@ mod tests {
                     purged_at = now;
                 }
             }
-            assert_eq!((PURGES.get(), MODE.get() == PurgeMode::Prompt), (purges, limit_bytes == 1));
+            assert_eq!(PURGES.get(), purges);
         }
+    }
+
+    #[derive(Debug)]
+    struct ListedSamples(parking_lot::Mutex<Vec<u64>>);
+
+    impl MemoryGauge for ListedSamples {
+        fn at_start(&self) -> Option<MemoryLimits> {
+            None
+        }
+
+        fn current(&self, _: Moment) -> Option<MemoryLimits> {
+            None
+        }
+
+        fn resident_bytes(&self) -> Option<u64> {
+            Some(self.0.lock().pop().unwrap_or(200) << 20)
+        }
+    }
+
+    #[derive(Default)]
+    struct WatchdogReports(Vec<HeadroomReport>);
+
+    impl EventSink for WatchdogReports {
+        fn to_consensus(&mut self, _: ConsensusEvent) {}
+        fn to_wal(&mut self, _: crate::wal::WalEvent) {}
+        fn to_background(&mut self, _: crate::background::BackgroundEvent) {}
+        fn to_net(&mut self, _: &mut Vec<raftkv_interthread::events::ToNet>) {}
+
+        fn to_memory_watchdog(&mut self, report: HeadroomReport) {
+            self.0.push(report);
+        }
+    }
+
+    #[test]
+    fn samples_stay_frequent_for_a_second_after_the_last_change() {
+        let gauge = Arc::new(ListedSamples(vec![190].into()));
+        let mut watch = MemoryWatch { limit: Some(256 << 20), ..MemoryWatch::tracking(gauge, OptionNames::default()) };
+        let mut reports = WatchdogReports::default();
+        let intervals = Vec::from_iter((0..40).map(|_| {
+            let now = watch.due_at;
+            watch.step(now, None, &mut reports);
+            watch.due_at.since(now)
+        }));
+        assert_eq!(intervals[1..26], [SCARCE_CHECK_INTERVAL; 25]);
+        assert_eq!([intervals[0], intervals[26], intervals[39]], [MEMORY_CHECK_INTERVAL; 3]);
+        let scarce = HeadroomReport::Scarce(MemoryUse { resident: 200 << 20, limit: 256 << 20 });
+        assert_eq!(reports.0, [&[scarce; 25][..], &[HeadroomReport::Calm]].concat());
     }
 
     #[test]
