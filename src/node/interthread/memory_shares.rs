@@ -8,6 +8,7 @@
 //! | the kernel's buffers for the sockets of each port | 1/32, and 1/8 of the spare memory; up to 1/4 for windows that were offered earlier | 8 | 32 | clients slow down | `net/memory/socket_buffers.rs` |
 //! | the connections of each port | 1/8, and all spare memory | 32 | 128 | new clients get `busy` | `net/clients/reserve.rs` |
 //! | the references of etcd's open lists | 1/32; one list may take a further 1/8 | 8 | 32 | lists wait | `open_lists` |
+//! | the results of unfinished `KEYS` | 1/32, and all spare memory; one result may take a further 16 MiB | 8 | 32 | `busy` | `net/clients/resp_host.rs` |
 //! | the ranges of watches | a fifth of the data's share; twice that while memory is spare | 20 | 123 | new watches fail | `watch_index` |
 //! | the shared pages of watches, in each loop | 1/128, and their encodings | 2 | 8 | the engine drops them | `watch/shared_pages.rs` |
 //! | the messages that wait for subscribers, in each loop | 1/16, up to 32 MiB | 16 | 32 | the subscribers' connections end | `net/clients/notifications.rs` |
@@ -33,6 +34,8 @@ use raftkv_base::lowered;
 const MIB: usize = 1024 * 1024;
 /// The safety margin begins at this share of the limit, in percent. It leaves the loans time to return before the puts give way.
 const MARGIN_PERCENT: usize = 70;
+/// The four copies of the most writes that one loop has in flight.
+const LOOP_WRITES_BYTES_MAX: usize = 64 * MIB;
 
 /// An answer up to this size never waits for memory. Probes and keep-alives get such answers.
 pub const SMALL_ANSWER_BYTES: usize = 8 * 1024;
@@ -73,7 +76,7 @@ impl MemoryShares {
 
     /// The shares of a port with several `loops`. The safety margin holds the writes in flight of only one loop.
     pub fn with_loops(self, loops: usize) -> MemoryShares {
-        let writes_bytes = (self.memory_bytes / 16).min(64 * MIB) * (loops - 1);
+        let writes_bytes = (self.memory_bytes / 16).min(LOOP_WRITES_BYTES_MAX) * (loops - 1);
         MemoryShares { free_bytes: self.free_bytes.saturating_sub_unsigned(writes_bytes), ..self }
     }
 
@@ -107,6 +110,10 @@ impl MemoryShares {
     /// The assured memory for the state of one port's connections.
     pub fn port_connections_bytes(self) -> usize {
         self.memory_bytes / 8
+    }
+
+    pub fn listings_bytes(self) -> usize {
+        self.memory_bytes / 32
     }
 
     /// The latest log entries. The minimum holds the entries in flight to a follower.

@@ -43,6 +43,8 @@ pub trait RespHost: PlanHost + fmt::Debug + Send + Sync {
     fn figures(&self, caller: Caller) -> Option<NodeFigures>;
     /// The keys in `range`, and those among them that will expire. The numbers may lag.
     fn count(&self, range: &KeyRange) -> (usize, usize);
+    /// Changes the `counted` bytes of one unfinished `KEYS` to `bytes`. Returns whether the node has memory for that listing.
+    fn count_listing(&self, counted: &mut usize, bytes: usize) -> bool;
 }
 
 /// For `INFO`.

@@ -1,5 +1,5 @@
-//! The state that all connections in Redis's protocol share: the cursors of scans, the loaded scripts, and the figures
-//! for `INFO`.
+//! The state that all connections in Redis's protocol share: the cursors of scans, the loaded scripts, the memory of
+//! unfinished `KEYS`, and the figures for `INFO`.
 //!
 //! The crate `redis` implements the commands, and reaches this state through the trait [`RespHost`]. A node has one
 //! such *host*, which all event loops with Redis clients share.
@@ -19,6 +19,7 @@ use raftkv_api::redis::Cursor;
 use raftkv_api::{KeyRange, Request};
 use raftkv_base::{Random, lowered};
 use raftkv_interthread::SharedState;
+use raftkv_interthread::memory_shares::{MODERATE_BYTES, SharedSum};
 use raftkv_kv::View;
 use raftkv_metrics::NetCounters;
 use raftkv_redis::SharedRedis;
@@ -46,7 +47,7 @@ pub fn resp_host(parts: HostParts, unix_ms: fn() -> u64) -> Arc<dyn RespHost> {
         cursors: BoundedCache::new(lowered!(RESP_CURSORS_BYTES_MAX)),
         scripts: BoundedCache::new(lowered!(RESP_SCRIPTS_BYTES_MAX)),
     };
-    Arc::new(NetHost { parts, unix_ms, state: Mutex::new(state) })
+    Arc::new(NetHost { parts, unix_ms, state: Mutex::new(state), listing_bytes: SharedSum::default() })
 }
 
 struct NetHost {
@@ -54,6 +55,8 @@ struct NetHost {
     unix_ms: fn() -> u64,
     /// Only the event loops take this lock, and a plain read does not need it.
     state: Mutex<HostState>,
+    /// The keys that all unfinished `KEYS` have collected.
+    listing_bytes: SharedSum,
 }
 
 /// This implementation is written by hand to keep the binary small. The vtable of `RespHost` refers to `fmt`, so the
@@ -167,11 +170,57 @@ impl RespHost for NetHost {
         let needs = Need { operation: "count", right: Right::Login };
         self.parts.shared.served.read_intact(Caller::NODE, &needs, count).and_then(Result::ok).unwrap_or_default()
     }
+
+    /// A listing can't wait for memory, because the history may drop its revision. Only the other large listings count against it.
+    /// So the smallest listing fails first, and a single one always completes.
+    fn count_listing(&self, counted: &mut usize, bytes: usize) -> bool {
+        let is_large = bytes > lowered!(MODERATE_BYTES);
+        self.listing_bytes.replace(counted, if is_large { bytes } else { 0 });
+        let memory = &self.parts.shared.memory;
+        !is_large
+            || self.listing_bytes.get() - bytes < memory.shares().listings_bytes()
+            || memory.measure().spare_bytes() > 0
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
+    use raftkv_api::{Found, Outcome, Reply, ScanPage};
+    use raftkv_base::Revision;
+    use raftkv_redis::Resp;
+    use raftkv_wire::protocol::{Next, Protocol};
+
     use super::*;
+
+    /// Gives a `KEYS` a page of 1 MiB, which is not its last one. Returns the answer to the client, if the command has ended.
+    fn add_page(client: &mut Resp) -> String {
+        let mut input = BytesMut::from(&b"KEYS *\r\n"[..]);
+        assert!(matches!(client.next(&mut input, false), Next::Request { .. }));
+        let key = Bytes::from(vec![b'k'; 1024]);
+        let found =
+            Found { value: Bytes::new().into(), create_revision: Revision(1), mod_revision: Revision(1), version: 1 };
+        let page = ScanPage { pairs: vec![(key.clone(), found); 1024], next: Some(key), ..ScanPage::default() };
+        let result = Ok(Outcome::Scanned { revision: Revision(1), page: page.into() });
+        let mut answer = BytesMut::new();
+        client.answer(&Reply { result, leader: None }, &mut answer);
+        String::from_utf8_lossy(&answer).into_owned()
+    }
+
+    #[test]
+    fn a_large_listing_fails_only_beside_other_ones_at_a_node_without_spare_memory() {
+        let shared = Arc::new(SharedState::default());
+        shared.memory.set_limit(256 << 20, 256 << 20);
+        let host = resp_host(HostParts { shared: Arc::clone(&shared), ..HostParts::default() }, || 0);
+        let [mut first, mut second] = [1, 2].map(|connection| Resp::new(Arc::clone(&host), connection));
+        (0..12).for_each(|_| assert_eq!(add_page(&mut first), ""));
+        assert!(add_page(&mut second).contains("busy: the results of other KEYS"));
+        shared.memory.on_resident(100 << 20);
+        assert_eq!(add_page(&mut second), "");
+        shared.memory.on_resident(200 << 20);
+        drop(first);
+        assert_eq!(add_page(&mut second), "");
+    }
 
     #[test]
     fn only_abandoned_scans_displace_a_slow_scan() {

@@ -71,6 +71,10 @@ impl RespHost for Host {
     fn count(&self, _: &raftkv_api::KeyRange) -> (usize, usize) {
         (0, 0)
     }
+
+    fn count_listing(&self, _: &mut usize, _: usize) -> bool {
+        true
+    }
 }
 
 /// Lets the protocol read and answer a first request.

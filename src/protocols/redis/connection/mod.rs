@@ -24,7 +24,6 @@ mod select;
 pub mod settings;
 pub mod subscriptions;
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -79,6 +78,8 @@ pub struct Resp {
     pending_bytes: usize,
     /// The next request of a command that needs several.
     follow_up: Option<(Request, PendingCommand)>,
+    /// See [`RespHost::count_listing`].
+    listing_bytes: usize,
     is_node_stopping: bool,
 }
 
@@ -122,6 +123,7 @@ impl Resp {
             open: PendingAnswers::default(),
             pending_bytes: 0,
             follow_up: None,
+            listing_bytes: 0,
             is_node_stopping: false,
         }
     }
@@ -335,13 +337,7 @@ impl Resp {
             }),
             PendingCommand::Login(login) => outcome.and_then(|outcome| login.finish(self, outcome)).map(Some),
             PendingCommand::Deletion(deletion) => deletion.advance(self, &reply.result),
-            PendingCommand::Paged(mut paged) => match paged.advance(&reply.result) {
-                ControlFlow::Break(answer) => Ok(Some(answer)),
-                ControlFlow::Continue(request) => {
-                    self.follow_up = Some((request, PendingCommand::Paged(paged)));
-                    Ok(None)
-                }
-            },
+            PendingCommand::Paged(paged) => Ok(paged.on_result(self, &reply.result)),
             PendingCommand::Selection(selection) => match &reply.result {
                 // After an error, some clients go on in their old database, and would write there. After a closed connection,
                 // they connect and select again.
@@ -381,6 +377,7 @@ fn is_transient(code: ErrorCode) -> bool {
 impl Drop for Resp {
     fn drop(&mut self) {
         self.unsubscribe_all();
+        self.host.node.count_listing(&mut self.listing_bytes, 0);
         self.host.node.remove_client();
     }
 }

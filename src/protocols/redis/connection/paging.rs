@@ -14,9 +14,12 @@ use raftkv_api::{Error, ErrorCode, KeyRange, ListingRestarts, Operation, Order, 
 use raftkv_base::Revision;
 use raftkv_base::limits::{FRAME_BYTES_MAX, WRITES_MAX};
 
+use super::{PendingCommand, Resp};
 use crate::commands::databases::{MARK, Scope};
 use crate::glob::Glob;
 use crate::resp::value::{RespValue, write_bulk};
+
+const LACKS_MEMORY: &str = "the results of other KEYS commands take the node's memory; use SCAN, or try again later";
 
 #[derive(Debug, Default)]
 enum Task {
@@ -85,12 +88,27 @@ impl PagedCommand {
         if let Task::List(glob) = &self.task { Some(glob) } else { None }
     }
 
+    /// The listed keys have a share of their own. In the port's budget, they would hold up the uploads of all clients.
     pub fn held_bytes(&self) -> usize {
-        self.glob().map_or(0, Glob::held_bytes) + self.listed.capacity()
+        self.glob().map_or(0, Glob::held_bytes)
+    }
+
+    /// Takes the result of a request. Returns the command's answer, or `None` if another request follows.
+    pub fn on_result(mut self: Box<Self>, resp: &mut Resp, result: &Result<Outcome, Error>) -> Option<RespValue> {
+        let answer = match self.advance(result) {
+            Continue(request) if resp.host.node.count_listing(&mut resp.listing_bytes, self.listed.len()) => {
+                resp.follow_up = Some((request, PendingCommand::Paged(self)));
+                return None;
+            }
+            Continue(_) => (&Error::new(ErrorCode::Busy, LACKS_MEMORY)).into(),
+            Break(answer) => answer,
+        };
+        resp.host.node.count_listing(&mut resp.listing_bytes, 0);
+        Some(answer)
     }
 
     /// Returns the next request, or the answer.
-    pub fn advance(&mut self, result: &Result<Outcome, Error>) -> PagingStep {
+    fn advance(&mut self, result: &Result<Outcome, Error>) -> PagingStep {
         use ErrorCode::{OutcomeUnknown, RevisionCompacted, TooManyKeys, TransactionTooLarge};
         if matches!(self.task, Task::FlushAtOnce) {
             self.task = Task::FlushInPages;
