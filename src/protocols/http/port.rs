@@ -10,6 +10,7 @@ use raftkv_base::Moment;
 use raftkv_etcd::ReturningCalls;
 use raftkv_interthread::SharedState;
 use raftkv_interthread::audit::AuditSink;
+use raftkv_interthread::memory_shares::SharedSum;
 use raftkv_metrics::{NetCounters, Stages};
 use raftkv_net::listening::{ConnectionPool, ListenerSettings, ListeningSocket};
 use raftkv_net::{
@@ -83,6 +84,8 @@ pub struct Site {
     pub ready_at: Arc<Mutex<Option<Instant>>>,
     /// The memory that the writes in progress have reserved for their answers.
     pub reserved_answer_bytes: Arc<AtomicUsize>,
+    /// The wide windows of the connections that use leases (`http2/windows.rs`).
+    pub lease_window_bytes: Arc<SharedSum>,
     /// See [`raftkv_etcd::CallHost::known_revision`].
     pub known_revision: Arc<AtomicU64>,
     /// See [`raftkv_etcd::CallHost::is_returning`].

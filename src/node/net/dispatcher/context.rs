@@ -43,8 +43,6 @@ pub struct PortState {
     pub memory: PortMemory,
     /// The port is short of memory, or was so in the last few seconds.
     pub was_recently_short: bool,
-    /// The connections of all loops of the port.
-    pub clients: usize,
     /// Since the last step, the loop has left input in the socket for lack of memory. That time must not count against the
     /// client's deadline.
     pub has_awaited_turn: bool,

@@ -39,13 +39,18 @@ pub struct HttpArgs {
     http_connections_max: Option<usize>,
 }
 
+/// A port's limit on connections follows the memory, unless its option names the limit.
+pub fn connection_sizing(connections_max: Option<usize>) -> BudgetSizing {
+    connections_max.map_or(BudgetSizing::WithinShare, |_| BudgetSizing::Fixed)
+}
+
 impl HttpArgs {
     pub fn connections_max(&self) -> usize {
         self.http_connections_max.unwrap_or(HTTP_CONNECTIONS_MAX)
     }
 
     pub fn connection_sizing(&self) -> BudgetSizing {
-        self.http_connections_max.map_or(BudgetSizing::WithinShare, |_| BudgetSizing::Fixed)
+        connection_sizing(self.http_connections_max)
     }
 
     /// The address at which clients reach the port.

@@ -54,7 +54,7 @@ pub struct Inbound {
     compression: Compression,
     phase: InputPhase,
     input: BytesMut,
-    /// The next message is small, but turned out to be large after decompression.
+    /// The next message is complete, and will be large after its decompression.
     decompresses_to_large: bool,
     /// The call has got at least one message.
     has_passed: bool,
@@ -222,6 +222,9 @@ impl Inbound {
     /// the result is large and not admitted yet.
     #[cold]
     fn decompress(&mut self, bytes: usize, work_bytes: &mut usize) -> Result<Option<Bytes>, CallError> {
+        if !self.decompresses_to_large && bytes > SMALL_MESSAGE_BYTES_MAX {
+            self.await_decompression();
+        }
         if self.decompresses_to_large && self.admitted_bytes == 0 {
             return Ok(None);
         }
@@ -238,12 +241,11 @@ impl Inbound {
                 format!("grpc: received message after decompression larger than max {GRPC_MESSAGE_BYTES_MAX}");
             return Err(CallError::new(Code::ResourceExhausted, message));
         }
-        self.decompresses_to_large = message.len() > bytes_max;
-        if self.decompresses_to_large {
-            // An earlier admission has covered only the compressed bytes.
-            self.admitted_bytes = 0;
+        if message.len() > bytes_max {
+            self.await_decompression();
             return Ok(None);
         }
+        self.decompresses_to_large = false;
         // gzip allows several members in a row, but no client of gRPC sends more than one. Thousands of empty members
         // would block the loop.
         if !rest.is_empty() {
@@ -251,6 +253,12 @@ impl Inbound {
         }
         self.take_message(bytes);
         Ok(Some(message.into_boxed_slice().into()))
+    }
+
+    /// The next message needs a new admission, because an earlier one has covered only its compressed bytes.
+    fn await_decompression(&mut self) {
+        self.decompresses_to_large = true;
+        self.admitted_bytes = 0;
     }
 
     /// The memory for the next message. The size of a decompressed message is unknown, so it needs the maximum.

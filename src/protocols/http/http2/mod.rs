@@ -164,29 +164,26 @@ impl Http2Connection {
 
     /// Checks the timeouts of all calls, and resets the streams whose client has stalled for too long.
     fn sweep(&mut self, context: &mut RequestContext<'_>) {
-        let facts = self.sweep_facts(context);
-        self.streams.with_each_stream(|id, stream| {
-            stream.responder.on_sweep(&mut EtcdNode::for_stream(id, &self.site, context, &mut self.known_users));
-            if stream.has_stalled(&facts) {
-                self.http2.reset(id);
-            }
-        });
-    }
-
-    fn sweep_facts(&mut self, context: &RequestContext<'_>) -> SweepFacts {
+        self.windows.recent_bytes /= 2;
         let memory = &context.port.memory;
         let waits = context.output_pool().waits();
         let has_waiting_answers = std::mem::replace(&mut self.memory_waits, waits) != waits;
         let has_queue =
             !self.http2.has_window() || self.http2.wants_to_send() || self.streams.needs_new_round(&self.http2);
-        SweepFacts {
+        let facts = SweepFacts {
             backpressure: self.streams.backpressure(&context.port),
             is_throttled: context.is_throttled() || context.port.has_awaited_turn,
             lacks_request_memory: memory.must_uploads_take_turns(),
             is_taking_turns: std::mem::take(&mut self.streams.has_sent) && has_queue,
             needs_answer_memory: has_waiting_answers && !memory.has_memory_for(AnswerKind::Read),
             watcher: StalledClient::of_watcher(memory, context.shared().memory.has_short_history()),
-        }
+        };
+        self.streams.with_each_stream(|id, stream| {
+            stream.responder.on_sweep(&mut EtcdNode::for_stream(id, &self.site, context, &mut self.known_users));
+            if stream.has_stalled(&facts) {
+                self.http2.reset(id);
+            }
+        });
     }
 
     /// Counts the uploads after a step, and publishes their reserved memory.
@@ -270,6 +267,7 @@ impl Http2Connection {
 impl MultiplexedProtocol for Http2Connection {
     fn on_bytes(&mut self, bytes: &[u8]) -> Option<Box<dyn MultiplexedProtocol>> {
         self.has_new_input = true;
+        self.windows.recent_bytes += bytes.len();
         if self.end.is_none()
             && let Err(why) = self.http2.receive(bytes, &mut self.streams)
         {
@@ -310,7 +308,8 @@ impl MultiplexedProtocol for Http2Connection {
         if self.pauses_until.take_if(|until| *until <= now).is_some() {
             self.end_pauses();
         }
-        let have_windows_changed = self.windows.update(&context.port, self.streams.uses_leases);
+        let offered = self.streams.uses_leases.then_some(&*self.site.lease_window_bytes);
+        let have_windows_changed = self.windows.update(&context.port, offered);
         if have_windows_changed && self.http2.set_initial_window(self.windows.stream_bytes() as u32) {
             self.streams.make_senders_ready();
         }
@@ -331,7 +330,7 @@ impl MultiplexedProtocol for Http2Connection {
         if !self.pausing.is_empty() {
             self.pauses_until.get_or_insert(now + PAUSE);
         }
-        if !self.streams.is_empty() {
+        if !self.streams.is_empty() || self.windows.needs_sweep() {
             self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
         }
     }
@@ -347,6 +346,7 @@ impl MultiplexedProtocol for Http2Connection {
         self.end.get_or_insert(ConnectionPhase::Finished);
         self.streams.close_all();
         self.count_uploads();
+        self.site.lease_window_bytes.replace(&mut self.windows.offered_bytes, 0);
         self.cancel_closed(context);
     }
 

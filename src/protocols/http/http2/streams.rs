@@ -149,13 +149,18 @@ impl Stream {
         totals[self.class as usize].replace(std::mem::replace(&mut self.counted, held), held);
     }
 
-    /// Counts the stream's memory again. Returns true if the stream has become ready, and the caller must queue it.
-    fn after_change(&mut self, totals: &mut [StreamMemory; 2]) -> bool {
+    fn make_ready(&mut self, id: StreamId, ready: &mut VecDeque<StreamId>) {
+        if !std::mem::replace(&mut self.is_ready, true) {
+            ready.push_back(id);
+        }
+    }
+
+    /// Counts the stream's memory again, and queues the stream if it has become ready.
+    fn after_change(&mut self, id: StreamId, totals: &mut [StreamMemory; 2], ready: &mut VecDeque<StreamId>) {
         self.recount(totals);
-        let becomes_ready =
-            !self.is_ready && !self.is_pausing && self.shared_output.is_empty() && self.responder.is_ready();
-        self.is_ready |= becomes_ready;
-        becomes_ready
+        if !self.is_ready && !self.is_pausing && self.shared_output.is_empty() && self.responder.is_ready() {
+            self.make_ready(id, ready);
+        }
     }
 }
 
@@ -244,17 +249,15 @@ impl OpenStreams {
     }
 
     pub fn make_ready(&mut self, id: StreamId) {
-        if self.all.get_mut(id).is_some_and(|stream| !std::mem::replace(&mut stream.is_ready, true)) {
-            self.ready.push_back(id);
+        if let Some(stream) = self.all.get_mut(id) {
+            stream.make_ready(id, &mut self.ready);
         }
     }
 
     /// Runs the streams with an incomplete request again. After a fall of the initial window, they may need admission.
     pub fn make_senders_ready(&mut self) {
         for (id, stream) in self.all.iter_mut().filter(|(_, stream)| stream.responder.owes_input()) {
-            if !std::mem::replace(&mut stream.is_ready, true) {
-                self.ready.push_back(id);
-            }
+            stream.make_ready(id, &mut self.ready);
         }
     }
 
@@ -263,18 +266,14 @@ impl OpenStreams {
     pub fn with_stream<T>(&mut self, id: StreamId, work: impl FnOnce(&mut Stream) -> T) -> Option<T> {
         let stream = self.all.get_mut(id)?;
         let result = work(stream);
-        if stream.after_change(&mut self.totals) {
-            self.ready.push_back(id);
-        }
+        stream.after_change(id, &mut self.totals, &mut self.ready);
         Some(result)
     }
 
     pub fn with_each_stream(&mut self, mut work: impl FnMut(StreamId, &mut Stream)) {
         for (id, stream) in self.all.iter_mut() {
             work(id, stream);
-            if stream.after_change(&mut self.totals) {
-                self.ready.push_back(id);
-            }
+            stream.after_change(id, &mut self.totals, &mut self.ready);
         }
     }
 
@@ -288,9 +287,7 @@ impl OpenStreams {
         let Some(stream) = self.all.get_mut(id) else { return };
         note(&mut stream.responder);
         stream.recount(&mut self.totals);
-        if !std::mem::replace(&mut stream.is_ready, true) {
-            self.ready.push_back(id);
-        }
+        stream.make_ready(id, &mut self.ready);
     }
 }
 
@@ -365,9 +362,7 @@ impl Streams for OpenStreams {
             stream.sent_bytes = 0;
             stream.responder.on_output_sent(end);
         }
-        if stream.after_change(&mut self.totals) {
-            self.ready.push_back(id);
-        }
+        stream.after_change(id, &mut self.totals, &mut self.ready);
         true
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! A small window costs a distant client further round trips, so the windows are wide. A client can't flood the node through them,
 //! because its input waits in the socket (`uploads.rs`). But the node must read past all of a connection's waiting streams to complete
-//! one request. So a node below 2 GiB offers small windows while its port is short of memory. A client that uses leases never waits
-//! in its socket, so it gets wide windows only while those of all clients would fit into half of the port's budget.
+//! one request. So the node offers small windows while its port is short of memory. A client that uses leases never waits
+//! in its socket, so the wide windows of these clients must fit into a share of the budget. Idle clients leave half of that share.
 //!
 //! HTTP/2 can't take back the unused credit of a whole connection. So a shortage narrows only its future credit.
 
 use raftkv_base::lowered;
+use raftkv_interthread::memory_shares::SharedSum;
 use raftkv_net::PortState;
 
 use crate::limits::{GRPC_CONNECTION_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
@@ -20,6 +21,8 @@ const WINDOW_BYTES_MIN: usize = 16 * 1024;
 const CONNECTION_STREAMS: usize = 64;
 /// The wide window of a connection has at least 4 MiB. By default, Linux lets no socket send more in one round trip.
 const CONNECTION_WIDENING: usize = 4;
+/// A client with fewer [`ReceiveWindows::recent_bytes`] is idle. Keep-alives stay below this amount.
+const ACTIVE_BYTES_MIN: usize = 1024;
 
 /// The window for a stream whose request of `request_bytes` is admitted. HTTP/2 renews a window only after half of it is used. A
 /// fall of the initial window also narrows this one, so it includes a margin.
@@ -28,19 +31,20 @@ pub fn admitted_window_bytes(request_bytes: usize) -> u32 {
 }
 
 /// The two windows of one connection.
+#[derive(Default)]
 pub struct ReceiveWindows {
     small_stream_bytes: usize,
     is_wide: bool,
+    /// The connection's part of the share for wide windows.
+    pub offered_bytes: usize,
+    /// The client's input. Each sweep of the connection halves it.
+    pub recent_bytes: usize,
 }
 
 impl ReceiveWindows {
     pub fn small(assured_budget_bytes: usize) -> ReceiveWindows {
         let bytes = (assured_budget_bytes / WAITING_STREAMS).clamp(WINDOW_BYTES_MIN, GRPC_STREAM_WINDOW_BYTES);
-        ReceiveWindows { small_stream_bytes: 1 << bytes.ilog2(), is_wide: false }
-    }
-
-    fn is_large_node(&self) -> bool {
-        self.small_stream_bytes == GRPC_STREAM_WINDOW_BYTES
+        ReceiveWindows { small_stream_bytes: 1 << bytes.ilog2(), ..ReceiveWindows::default() }
     }
 
     /// The initial window of each stream.
@@ -53,16 +57,26 @@ impl ReceiveWindows {
     /// The window for all streams together, while the connection's admitted requests have announced `admitted_bytes`. It bounds the
     /// input that a client can send before it learns of a shortage.
     pub fn connection_bytes(&self, admitted_bytes: usize) -> u32 {
-        let widening = if self.is_wide || self.is_large_node() { CONNECTION_WIDENING } else { 1 };
+        let widening = if self.is_wide { CONNECTION_WIDENING } else { 1 };
         (widening * CONNECTION_STREAMS * self.small_stream_bytes + admitted_bytes).min(GRPC_CONNECTION_BYTES_MAX) as u32
     }
 
-    /// Returns whether the windows have changed.
+    /// Returns whether the windows have changed. `offered` is the used part of the port's share, if the client uses leases.
     #[inline]
-    pub fn update(&mut self, port: &PortState, uses_leases: bool) -> bool {
-        let is_crowded = || port.clients * GRPC_STREAM_WINDOW_BYTES > port.memory.budget_bytes / 2;
-        let must_be_small = self.is_large_node() || port.was_recently_short || (uses_leases && is_crowded());
-        std::mem::replace(&mut self.is_wide, !must_be_small) != self.is_wide
+    pub fn update(&mut self, port: &PortState, offered: Option<&SharedSum>) -> bool {
+        let share_bytes = port.memory.budget_bytes - port.memory.assured_bytes / 2;
+        let bytes_max = if self.recent_bytes >= ACTIVE_BYTES_MIN { share_bytes } else { share_bytes / 2 };
+        let fits = offered.is_none_or(|offered| offered.get() - self.offered_bytes < bytes_max);
+        let is_wide = fits && !port.was_recently_short;
+        if let Some(offered) = offered {
+            offered.replace(&mut self.offered_bytes, if is_wide { GRPC_STREAM_WINDOW_BYTES } else { 0 });
+        }
+        std::mem::replace(&mut self.is_wide, is_wide) != is_wide
+    }
+
+    /// Whether the client may lose its part of the share when it becomes idle.
+    pub fn needs_sweep(&self) -> bool {
+        self.offered_bytes > 0 && self.recent_bytes >= ACTIVE_BYTES_MIN
     }
 }
 
@@ -77,28 +91,38 @@ mod tests {
     fn a_connection_has_small_windows_only_during_a_shortage() {
         let mut windows = ReceiveWindows::small(16 * MIB);
         let steps = [false, false, true, false].map(|was_recently_short| {
-            let has_changed = windows.update(&PortState { was_recently_short, ..PortState::default() }, false);
+            let has_changed = windows.update(&PortState { was_recently_short, ..PortState::default() }, None);
             (has_changed, windows.stream_bytes() / KIB, windows.connection_bytes(0) as usize / KIB)
         });
         assert_eq!(steps, [(true, 128, 4096), (false, 128, 4096), (true, 16, 1024), (true, 128, 4096)]);
     }
 
     #[test]
-    fn in_a_crowd_only_the_clients_that_use_leases_have_small_windows() {
-        let window_kib = |(clients, uses_leases)| {
-            let mut windows = ReceiveWindows::small(16 * MIB);
-            let port = PortState { clients, memory: raftkv_net::PortMemory::unused(16 * MIB), ..PortState::default() };
-            windows.update(&port, uses_leases);
-            windows.stream_bytes() / KIB
+    fn clients_that_use_leases_have_a_share_of_wide_windows_of_which_the_idle_ones_leave_half() {
+        let offered = SharedSum::default();
+        let mut port = PortState { memory: raftkv_net::PortMemory::unused(16 * MIB), ..PortState::default() };
+        let mut clients = Vec::from_iter((0..200).map(|_| ReceiveWindows::small(16 * MIB)));
+        let count_wide = |clients: &mut [ReceiveWindows], port: &PortState, recent_bytes| {
+            for windows in clients.iter_mut() {
+                windows.recent_bytes = recent_bytes;
+                windows.update(port, Some(&offered));
+            }
+            clients.iter().filter(|windows| windows.stream_bytes() == 128 * KIB).count()
         };
-        assert_eq!([(64, true), (65, true), (5000, false)].map(window_kib), [128, 16, 128]);
+        assert_eq!(count_wide(&mut clients, &port, 50), 32);
+        assert_eq!(count_wide(&mut clients[100..], &port, 8 * KIB), 32);
+        assert_eq!([0, 100, 199].map(|client| clients[client].needs_sweep()), [false, true, false]);
+        assert_eq!(count_wide(&mut clients, &port, 50), 32);
+        port.was_recently_short = true;
+        assert_eq!(count_wide(&mut clients, &port, 8 * KIB), 0);
+        assert_eq!(offered.get(), 0);
     }
 
     #[test]
-    fn admitted_requests_widen_the_window_of_a_small_nodes_connection() {
+    fn admitted_requests_widen_the_small_window_of_a_connection() {
         let mib = |(budget_mib, admitted_mib): (usize, usize)| {
             ReceiveWindows::small(budget_mib * MIB).connection_bytes(admitted_mib * MIB) >> 20
         };
-        assert_eq!([(16, 0), (16, 5), (64, 0), (128, 0), (128, 5)].map(mib), [1, 6, 4, 16, 16]);
+        assert_eq!([(16, 0), (16, 5), (64, 0), (128, 0), (128, 5)].map(mib), [1, 6, 4, 8, 13]);
     }
 }

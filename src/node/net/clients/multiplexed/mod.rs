@@ -347,7 +347,6 @@ impl MultiplexedPort {
             lacks_memory: connection.affordability == Affordability::InReserve,
             memory,
             was_recently_short,
-            clients: self.counts.clients(),
             has_awaited_turn: std::mem::replace(&mut client.has_awaited_turn, connection.memory.awaits_turn),
             long_lived_connections: if client.is_long_lived { 0 } else { self.counts.long_lived() },
             is_draining: self.drain != Drain::NotBegun,

@@ -9,7 +9,7 @@ use raftkv_args::addresses::Address;
 use raftkv_base::address::is_loopback;
 use raftkv_base::{NodeId, NodeOption, limits};
 use raftkv_interthread::users::unverified_peers::UnverifiedPeers;
-use raftkv_net::{BudgetSizing, NetLimits};
+use raftkv_net::NetLimits;
 use raftkv_server::node::settings::checks::SettingsSource;
 use raftkv_server::node::settings::{Leases, MoreSettings, Settings, Tuning, checks};
 use raftkv_server::node::start::listen::resolves_to_this_machine;
@@ -20,6 +20,7 @@ use super::{
     REQUEST_TIMEOUT_MS, REQUESTS, SCRUB_HOURS, SEGMENT_MIB, SLOW_MS, SNAPSHOT_LOG_MIB, SPIN_US, TXN_OPERATIONS,
     check_cluster_name, txn_operations_warning,
 };
+use crate::node::http_args::connection_sizing;
 use crate::node::memory_args;
 use crate::node::options_error::OptionsError;
 
@@ -210,7 +211,7 @@ impl NodeArgs {
         more.memory_bytes_max = self.memory_mib.map(bytes);
         more.has_named_log_memory = self.log_memory_mib.is_some();
         more.has_named_buffers = self.buffered_mib.is_some();
-        more.connection_sizing = self.connections_max.map_or(BudgetSizing::WithinShare, |_| BudgetSizing::Fixed);
+        more.connection_sizing = connection_sizing(self.connections_max);
         more.history.bytes_max = bytes(self.history_mib);
         more.history.age_max = Duration::from_secs(self.history_seconds);
         more.slow_threshold = self.slow_ms.map(Duration::from_millis);
