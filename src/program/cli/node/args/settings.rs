@@ -273,6 +273,14 @@ impl NodeArgs {
                 self.heartbeat_ms
             ));
         }
+        if let Some((buffered, memory)) =
+            self.buffered_mib.zip(self.memory_mib).filter(|(buffered, memory)| *buffered > memory / 2)
+        {
+            warnings.push(format!(
+                "{} {buffered} lets clients take more than half of the {memory} MiB of memory, which can get the node killed; omit it",
+                self.option_names.of(NodeOption::BufferedMib)
+            ));
+        }
         let count = self.other_peers().count() + 1;
         if count.is_multiple_of(2) {
             let fewer = raftkv_base::counted(count as u64 - 1, "member", "members");

@@ -33,6 +33,13 @@ fn the_defaults_pass_their_own_check() {
 }
 
 #[test]
+fn buffers_above_half_of_the_memory_get_a_warning() {
+    assert_eq!(warnings(&parse("--id 1 --memory-mib 256 --buffered-mib 128")), [""; 0]);
+    let warned = warnings(&parse("--id 1 --memory-mib 256 --buffered-mib 129"));
+    assert!(warned[0].starts_with("--buffered-mib 129 lets clients take more than half"), "{warned:?}");
+}
+
+#[test]
 fn members_must_be_distinct_and_few() {
     assert!(refusal("--id 1 --peer 1=localhost:5002").contains("own id"));
     assert!(refusal("--id 1 --peer 2=127.0.0.1:5001").contains("own address"));
