@@ -41,7 +41,9 @@ impl UploadAdmission {
     pub fn try_admit(&mut self, bytes: usize, node: &EtcdNode<'_, '_>) -> Result<bool, Error> {
         let memory = &node.context.port.memory;
         let class = UploadClass { is_large: bytes > lowered!(MODERATE_BYTES), is_slow: false };
-        let has_memory = memory.free_request_bytes(class) > self.missing_bytes;
+        // The other connections with leases can still fill their wide windows, and the node must read that input.
+        let offered_bytes = if self.needs_reservation { node.site.lease_window_bytes.get() } else { 0 };
+        let has_memory = memory.free_request_bytes(class) > self.missing_bytes + offered_bytes;
         // Waiting streams can fill the memory with their initial windows, so one reservation at a time may exceed the limit.
         let may_exceed = || node.site.shared.memory.reserved_bytes.get() == 0 && memory.admits_first_upload(class, 0);
         let is_first = self.admitted_bytes == 0 && (!self.needs_reservation || may_exceed());
