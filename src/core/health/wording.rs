@@ -447,9 +447,10 @@ fn refusals(limit: CapacityLimit, total: u64, names: OptionNames) -> String {
         CapacityLimit::HttpWatches => ("connections with watches at the HTTP port", more_of_http.as_str()),
         CapacityLimit::Address => ("connections of one address before their handshake", "the log names the address"),
         CapacityLimit::OpenFiles => ("open files", "raise it (ulimit -n)"),
-        CapacityLimit::Buffers => {
-            ("buffers", "give it more memory, or find the clients that send much, don't read, or open many connections")
-        }
+        CapacityLimit::Buffers => (
+            "buffers and the memory of connections",
+            "give it more memory, or find the clients that send much, don't read, or open many connections",
+        ),
         CapacityLimit::Requests => ("requests in progress", "send fewer at once, or use more nodes"),
         CapacityLimit::Watches => ("watches", "spread them over more connections and nodes"),
         CapacityLimit::Queues => ("queued requests", "send fewer at once; raftkv slow names the bottleneck"),

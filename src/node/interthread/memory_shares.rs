@@ -8,7 +8,7 @@
 //! | the kernel's buffers for the sockets of each port | 1/32, and 1/8 of the spare memory; up to 1/4 for windows that were offered earlier | 8 | 32 | clients slow down | `net/memory/socket_buffers.rs` |
 //! | the connections of each port | 1/8, and all spare memory | 32 | 128 | new clients get `busy` | `net/clients/reserve.rs` |
 //! | the references of etcd's open lists | 1/32; one list may take a further 1/8 | 8 | 32 | lists wait | `open_lists` |
-//! | the results of unfinished `KEYS` | 1/32, and all spare memory; one result may take a further 16 MiB | 8 | 32 | `busy` | `net/clients/resp_host.rs` |
+//! | the results of unfinished `KEYS` | 8 MiB beside one result, and the free memory below 90 % | 8 | 8 | `busy` | `net/clients/resp_host.rs` |
 //! | the ranges of watches | a fifth of the data's share; twice that while memory is spare | 20 | 123 | new watches fail | `watch_index` |
 //! | the shared pages of watches, in each loop | 1/128, and their encodings | 2 | 8 | the engine drops them | `watch/shared_pages.rs` |
 //! | the messages that wait for subscribers, in each loop | 1/16, up to 32 MiB | 16 | 32 | the subscribers' connections end | `net/clients/notifications.rs` |
@@ -112,10 +112,6 @@ impl MemoryShares {
         self.memory_bytes / 8
     }
 
-    pub fn listings_bytes(self) -> usize {
-        self.memory_bytes / 32
-    }
-
     /// The latest log entries. The minimum holds the entries in flight to a follower.
     pub fn log_bytes(self) -> usize {
         (self.memory_bytes / 64).max(WINDOW_BYTES_MAX)
@@ -202,6 +198,11 @@ impl PublishedMemory {
         let usable = MemoryShares::of(Some(self.usable_bytes.load(Relaxed) as u64));
         let shares = usable.beside(used_bytes.saturating_add_signed(self.store_change_bytes.load(Relaxed)));
         self.free_bytes.store(shares.free_bytes, Relaxed);
+    }
+
+    /// The share of its memory that the process takes now, with its sockets.
+    pub fn measure_percent(&self) -> Option<usize> {
+        Some((self.gauge.get()?()? as usize + self.socket_bytes.get()) * 100 / self.usable_bytes.load(Relaxed).max(1))
     }
 
     /// The shares by the present use. Clients can take much memory between two regular samples.

@@ -16,10 +16,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raftkv_api::access::{Caller, Need, Right};
 use raftkv_api::redis::Cursor;
-use raftkv_api::{KeyRange, Request};
+use raftkv_api::{CapacityLimit, KeyRange, Request};
 use raftkv_base::{Random, lowered};
 use raftkv_interthread::SharedState;
-use raftkv_interthread::memory_shares::{MODERATE_BYTES, SharedSum};
+use raftkv_interthread::memory_shares::{SMALL_ANSWER_BYTES, SharedSum};
 use raftkv_kv::View;
 use raftkv_metrics::NetCounters;
 use raftkv_redis::SharedRedis;
@@ -27,6 +27,10 @@ use raftkv_redis::{Channels, NodeFigures, PlanHost, RespHost};
 
 use crate::clients::bounded_cache::BoundedCache;
 use crate::limits::{RESP_CURSORS_BYTES_MAX, RESP_SCRIPTS_BYTES_MAX};
+
+/// Unfinished `KEYS` may always hold this much, and more while the node uses less than this share of its memory.
+const ASSURED_LISTINGS_BYTES: usize = 8 * 1024 * 1024;
+const LISTINGS_PERCENT_MAX: usize = 90;
 
 /// The parts of the node that a [`RespHost`] uses.
 #[derive(Debug, Default)]
@@ -171,15 +175,18 @@ impl RespHost for NetHost {
         self.parts.shared.served.read_intact(Caller::NODE, &needs, count).and_then(Result::ok).unwrap_or_default()
     }
 
-    /// A listing can't wait for memory, because the history may drop its revision. Only the other large listings count against it.
-    /// So the smallest listing fails first, and a single one always completes.
+    /// A listing can't wait for memory, because the history may drop its revision. Redis's clients retry nothing, so it fails only to
+    /// save the node. Its own bytes don't count, so a single listing always completes.
     fn count_listing(&self, counted: &mut usize, bytes: usize) -> bool {
-        let is_large = bytes > lowered!(MODERATE_BYTES);
-        self.listing_bytes.replace(counted, if is_large { bytes } else { 0 });
-        let memory = &self.parts.shared.memory;
-        !is_large
-            || self.listing_bytes.get() - bytes < memory.shares().listings_bytes()
-            || memory.measure().spare_bytes() > 0
+        self.listing_bytes.replace(counted, bytes);
+        let shared = &self.parts.shared;
+        let has_memory = bytes <= SMALL_ANSWER_BYTES
+            || self.listing_bytes.get() - bytes < ASSURED_LISTINGS_BYTES
+            || shared.memory.measure_percent().is_none_or(|percent| percent < LISTINGS_PERCENT_MAX);
+        if !has_memory {
+            shared.refusals.count(CapacityLimit::Buffers);
+        }
+        has_memory
     }
 }
 
@@ -208,16 +215,17 @@ mod tests {
     }
 
     #[test]
-    fn a_large_listing_fails_only_beside_other_ones_at_a_node_without_spare_memory() {
+    fn a_large_listing_fails_only_beside_other_ones_at_a_node_that_is_short_of_memory() {
         let shared = Arc::new(SharedState::default());
+        shared.memory.gauge.set(|| Some(231 << 20)).unwrap();
         shared.memory.set_limit(256 << 20, 256 << 20);
         let host = resp_host(HostParts { shared: Arc::clone(&shared), ..HostParts::default() }, || 0);
         let [mut first, mut second] = [1, 2].map(|connection| Resp::new(Arc::clone(&host), connection));
         (0..12).for_each(|_| assert_eq!(add_page(&mut first), ""));
         assert!(add_page(&mut second).contains("busy: the results of other KEYS"));
-        shared.memory.on_resident(100 << 20);
+        shared.memory.set_limit(260 << 20, 260 << 20);
         assert_eq!(add_page(&mut second), "");
-        shared.memory.on_resident(200 << 20);
+        shared.memory.set_limit(256 << 20, 256 << 20);
         drop(first);
         assert_eq!(add_page(&mut second), "");
     }
