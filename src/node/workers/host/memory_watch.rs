@@ -26,11 +26,19 @@ const PURGE_INTERVAL: Duration = Duration::from_millis(750);
 
 /// Writes can use up less headroom than this between two usual samples. While they do, the samples are more frequent.
 const SCARCE_HEADROOM_BYTES: u64 = 96 * 1024 * 1024;
-pub(super) const SCARCE_CHECK_INTERVAL: Duration = Duration::from_millis(40);
+const SCARCE_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(10);
+const SCARCE_CHECK_INTERVAL_MAX: Duration = Duration::from_millis(40);
+/// The next sample comes before the headroom is used up at this rate. Floods of large values have reached a quarter of it.
+const GROWTH_BYTES_PER_MS: u64 = 1536 * 1024;
 /// A node is calm if no two samples have differed by more than this, for [`CALM_TIME`]. Two equal samples prove nothing: each purge
 /// returns a busy node to about the same level. A flood of large values would add 30 MiB before the next usual sample.
 const CALM_CHANGE_BYTES: u64 = 256 * 1024;
 const CALM_TIME: Duration = Duration::from_secs(1);
+
+pub(super) fn scarce_check_interval(memory: MemoryUse) -> Duration {
+    Duration::from_millis(memory.limit.saturating_sub(memory.resident) / GROWTH_BYTES_PER_MS)
+        .clamp(SCARCE_CHECK_INTERVAL_MIN, SCARCE_CHECK_INTERVAL_MAX)
+}
 
 #[derive(Default)]
 pub struct MemoryWatch {
@@ -96,7 +104,7 @@ impl MemoryWatch {
         let was_scarce = self.is_scarce;
         self.is_scarce = now < self.calm_at && limit.saturating_sub(resident) < SCARCE_HEADROOM_BYTES.min(limit / 2);
         if self.is_scarce {
-            self.due_at = now + SCARCE_CHECK_INTERVAL;
+            self.due_at = now + scarce_check_interval(memory);
             exits.to_memory_watchdog(HeadroomReport::Scarce(memory));
         } else if was_scarce {
             exits.to_memory_watchdog(HeadroomReport::Calm);
@@ -169,7 +177,7 @@ mod tests {
         }
 
         fn resident_bytes(&self) -> Option<u64> {
-            Some(self.0.lock().pop().unwrap_or(200) << 20)
+            Some(self.0.lock().pop().unwrap_or(190) << 20)
         }
     }
 
@@ -189,7 +197,7 @@ mod tests {
 
     #[test]
     fn samples_stay_frequent_for_a_second_after_the_last_change() {
-        let gauge = Arc::new(ListedSamples(vec![190].into()));
+        let gauge = Arc::new(ListedSamples(vec![180].into()));
         let mut watch = MemoryWatch { limit: Some(256 << 20), ..MemoryWatch::tracking(gauge, OptionNames::default()) };
         let mut reports = WatchdogReports::default();
         let intervals = Vec::from_iter((0..40).map(|_| {
@@ -197,10 +205,17 @@ mod tests {
             watch.step(now, None, &mut reports);
             watch.due_at.since(now)
         }));
-        assert_eq!(intervals[1..26], [SCARCE_CHECK_INTERVAL; 25]);
+        assert_eq!(intervals[1..26], [SCARCE_CHECK_INTERVAL_MAX; 25]);
         assert_eq!([intervals[0], intervals[26], intervals[39]], [MEMORY_CHECK_INTERVAL; 3]);
-        let scarce = HeadroomReport::Scarce(MemoryUse { resident: 200 << 20, limit: 256 << 20 });
+        let scarce = HeadroomReport::Scarce(MemoryUse { resident: 190 << 20, limit: 256 << 20 });
         assert_eq!(reports.0, [&[scarce; 25][..], &[HeadroomReport::Calm]].concat());
+    }
+
+    #[test]
+    fn less_headroom_makes_the_samples_more_frequent() {
+        let interval_ms =
+            |mib: u64| scarce_check_interval(MemoryUse { resident: mib << 20, limit: 256 << 20 }).as_millis();
+        assert_eq!([190, 226, 260].map(interval_ms), [40, 20, 10]);
     }
 
     #[test]

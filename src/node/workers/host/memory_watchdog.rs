@@ -9,14 +9,14 @@ use raftkv_threads::InboxSender;
 
 use super::allocator;
 use super::memory::resident;
-use super::memory_watch::SCARCE_CHECK_INTERVAL;
+use super::memory_watch::scarce_check_interval;
 use crate::consensus::ConsensusEvent;
 use crate::end::{ShutdownHandle, spawn};
 
 /// The news of the background thread after one of its samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeadroomReport {
-    /// The next sample is due after [`SCARCE_CHECK_INTERVAL`].
+    /// The next sample is due after [`scarce_check_interval`].
     Scarce(MemoryUse),
     /// The headroom is no longer scarce, or the use is steady.
     Calm,
@@ -55,7 +55,7 @@ fn run(reports: &Receiver<HeadroomReport>, mut on_sample: impl FnMut(MemoryUse))
             last = report;
             continue;
         };
-        last = match reports.recv_timeout(SCARCE_CHECK_INTERVAL * 5 / 4) {
+        last = match reports.recv_timeout(scarce_check_interval(memory) * 5 / 4) {
             Ok(report) => report,
             Err(RecvTimeoutError::Timeout) => {
                 let memory = sample_after(memory);
