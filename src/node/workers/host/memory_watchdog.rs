@@ -16,7 +16,7 @@ use crate::end::{ShutdownHandle, spawn};
 /// The news of the background thread after one of its samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeadroomReport {
-    /// The next sample is due after [`scarce_check_interval`].
+    /// The next sample is due within a few hundredths of a second.
     Scarce(MemoryUse),
     /// The headroom is no longer scarce, or the use is steady.
     Calm,
