@@ -156,6 +156,7 @@ impl Stream {
     }
 
     /// Counts the stream's memory again, and queues the stream if it has become ready.
+    #[inline(always)]
     fn after_change(&mut self, id: StreamId, totals: &mut [StreamMemory; 2], ready: &mut VecDeque<StreamId>) {
         self.recount(totals);
         if !self.is_ready && !self.is_pausing && self.shared_output.is_empty() && self.responder.is_ready() {
@@ -231,6 +232,7 @@ impl OpenStreams {
 
     /// Prepares the admission of a large request for a stream that is about to run. If that stream is the oldest
     /// waiting one, it loses this position. The caller restores it if the stream is denied again.
+    #[inline(always)]
     pub fn upload_admission(&mut self, id: StreamId, window_bytes: usize) -> UploadAdmission {
         self.oldest_waiting_upload.take_if(|first| *first == id);
         let StreamMemory { admitted_bytes, missing_bytes, .. } = self.total();
