@@ -279,6 +279,8 @@ pub const HISTORY_AGE: Duration = Duration::from_secs(60 * 60);
 /// The fixed share of the history, in percent of the budget for the data, and on top of it. From [`LEAN_STORAGE_LEVEL`] on, the
 /// history may also use the memory that the data leave.
 pub const HISTORY_DATA_PERCENT: u64 = 15;
+/// From this share of its memory limit on, a node lets the data grow no more, in percent.
+pub const MEMORY_SHORT_PERCENT: u64 = 90;
 
 // ---- expiry and watches ------------------------------------------------------------------------------------
 

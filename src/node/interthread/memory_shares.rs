@@ -5,6 +5,7 @@
 //! | keys, values and leases | 40 to 60 % | 102 | 614 | puts fail | `workers/host/memory.rs` |
 //! | the history | 15 % of that, and more while the data leave room | 15 | 92 | the leader trims it | `replica/writes/budget/history` |
 //! | the requests and answers of each of the two ports | 1/16, plus loans of up to 1/3. Running work may add 24 MiB | 16 | 64 | large ones wait | `net/memory` |
+//! | slow uploads at their turn, and the starts of uploads in HTTP/2 | twice that share | 32 | 128 | they count as requests | `net/memory/ledger.rs` |
 //! | the kernel's buffers for the sockets of each port | 1/32, and 1/8 of the spare memory; up to 1/4 for windows that were offered earlier | 8 | 32 | clients slow down | `net/memory/socket_buffers.rs` |
 //! | the connections of each port | 1/8, and all spare memory | 32 | 128 | new clients get `busy` | `net/clients/reserve.rs` |
 //! | the references of etcd's open lists | 1/32; one list may take a further 1/8 | 8 | 32 | lists wait | `open_lists` |
@@ -28,7 +29,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicIsize, AtomicUsize};
 
-use raftkv_base::limits::WINDOW_BYTES_MAX;
+use raftkv_base::limits::{MEMORY_SHORT_PERCENT, WINDOW_BYTES_MAX};
 use raftkv_base::lowered;
 
 const MIB: usize = 1024 * 1024;
@@ -200,9 +201,13 @@ impl PublishedMemory {
         self.free_bytes.store(shares.free_bytes, Relaxed);
     }
 
-    /// The share of its memory that the process takes now, with its sockets.
-    pub fn measure_percent(&self) -> Option<usize> {
-        Some((self.gauge.get()?()? as usize + self.socket_bytes.get()) * 100 / self.usable_bytes.load(Relaxed).max(1))
+    /// Whether the process and its sockets take [`MEMORY_SHORT_PERCENT`] of the memory now.
+    pub fn measure_shortage(&self) -> bool {
+        let bytes_max = self.usable_bytes.load(Relaxed) as u64 / 100 * MEMORY_SHORT_PERCENT;
+        self.gauge
+            .get()
+            .and_then(|gauge| gauge())
+            .is_some_and(|bytes| bytes + self.socket_bytes.get() as u64 >= bytes_max)
     }
 
     /// The shares by the present use. Clients can take much memory between two regular samples.

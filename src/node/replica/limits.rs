@@ -35,8 +35,6 @@ pub const LOCK_VALUE_BYTES_MAX: usize = 4 * 1024;
 pub const DATA_WARNING_PERCENT: u64 = 80;
 /// From this share of its memory limit on, a node hurries with its snapshot and defragments for small gains, in percent.
 pub const MEMORY_TIGHT_PERCENT: u64 = 80;
-/// From this share of its memory limit on, a node lets the data grow no more, in percent.
-pub const MEMORY_SHORT_PERCENT: u64 = 90;
 /// From this share of its memory limit on, a node refuses all puts, in percent.
 pub const MEMORY_FULL_PERCENT: u64 = 95;
 /// Smaller holes in a node's memory are worth no defragmentation, unless the memory is tight.

@@ -28,9 +28,8 @@ use raftkv_redis::{Channels, NodeFigures, PlanHost, RespHost};
 use crate::clients::bounded_cache::BoundedCache;
 use crate::limits::{RESP_CURSORS_BYTES_MAX, RESP_SCRIPTS_BYTES_MAX};
 
-/// Unfinished `KEYS` may always hold this much, and more while the node uses less than this share of its memory.
+/// Unfinished `KEYS` may always hold this much, and more while the node's memory is not short.
 const ASSURED_LISTINGS_BYTES: usize = 8 * 1024 * 1024;
-const LISTINGS_PERCENT_MAX: usize = 90;
 
 /// The parts of the node that a [`RespHost`] uses.
 #[derive(Debug, Default)]
@@ -181,8 +180,8 @@ impl RespHost for NetHost {
         self.listing_bytes.replace(counted, bytes);
         let shared = &self.parts.shared;
         let has_memory = bytes <= SMALL_ANSWER_BYTES
-            || self.listing_bytes.get() - bytes < ASSURED_LISTINGS_BYTES
-            || shared.memory.measure_percent().is_none_or(|percent| percent < LISTINGS_PERCENT_MAX);
+            || self.listing_bytes.get() - bytes < ASSURED_LISTINGS_BYTES + shared.memory.shares().loan_bytes(0, 0)
+            || !shared.memory.measure_shortage();
         if !has_memory {
             shared.refusals.count(CapacityLimit::Buffers);
         }

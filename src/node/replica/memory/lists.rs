@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
+use raftkv_base::limits::MEMORY_SHORT_PERCENT;
 use raftkv_base::{Moment, lowered};
 use raftkv_interthread::open_lists::StoreTotals;
 
 use crate::context::TurnContext;
-use crate::limits::MEMORY_SHORT_PERCENT;
 use crate::writes::budget::MemoryUse;
 use crate::writes::budget::history::capacity::RecentPeak;
 

@@ -36,7 +36,7 @@ use std::collections::BTreeMap;
 
 use raftkv_api::{Command, ErrorCode, Reply};
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::limits::{HISTORY_DATA_PERCENT, WATCH_SETS_BYTES_MIN};
+use raftkv_base::limits::{HISTORY_DATA_PERCENT, MEMORY_SHORT_PERCENT, WATCH_SETS_BYTES_MIN};
 use raftkv_base::{LogIndex, Members, NodeId, Space, lowered};
 use raftkv_health::DataLimit;
 use raftkv_interthread::memory_shares::PublishedMemory;
@@ -46,8 +46,8 @@ use crate::context::TurnContext;
 use crate::defragmenter::Defragmenter;
 use crate::effects::Effects;
 use crate::limits::{
-    DATA_NEAR_BYTES, DATA_WARNING_PERCENT, MEMORY_FULL_PERCENT, MEMORY_SHORT_PERCENT, MEMORY_TIGHT_PERCENT,
-    WATCH_SETS_BYTES_MAX, WATCH_SETS_DATA_PERCENT,
+    DATA_NEAR_BYTES, DATA_WARNING_PERCENT, MEMORY_FULL_PERCENT, MEMORY_TIGHT_PERCENT, WATCH_SETS_BYTES_MAX,
+    WATCH_SETS_DATA_PERCENT,
 };
 use crate::memory::MemoryLimits;
 use crate::state_machine::StateMachine;
