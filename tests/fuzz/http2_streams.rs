@@ -360,29 +360,70 @@ fn the_wait_for_memory_does_not_count_against_the_deadline_of_a_body() {
 }
 
 #[test]
-fn one_upload_goes_on_while_waiting_streams_take_the_memory() {
-    let mut peer = Peer::new();
-    peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes / 4 * 3;
+fn one_upload_goes_on_in_steps_while_waiting_streams_take_the_memory() {
+    let mut peer = Peer::at_full_node();
     for stream in [1, 3] {
         peer.send(&[open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(MIB))].concat());
     }
-    assert_eq!([1, 3].map(|stream| peer.has_window(stream)), [true, false]);
+    let mut sent_bytes = message_prefix(MIB).len();
+    let steps = [(); 4].map(|()| {
+        peer.widen_window();
+        let allowed_bytes = peer.allowed_bytes(1);
+        let held_bytes = peer.0.connections[0].protocol.held_bytes();
+        assert!((allowed_bytes..allowed_bytes + 4096).contains(&held_bytes), "the window has a reservation");
+        let part = vec![0; allowed_bytes - std::mem::replace(&mut sent_bytes, allowed_bytes)];
+        part.chunks(PAYLOAD_BYTES_MAX).for_each(|part| peer.send(&frame(DATA, 0, 1, part)));
+        assert_eq!(peer.allowed_bytes(1), allowed_bytes, "only the loop grants a step");
+        assert_eq!(peer.0.connections[0].protocol.pending_input().unreserved_bytes, Some(0));
+        allowed_bytes / 1024
+    });
+    assert_eq!((steps, peer.has_window(3)), ([16, 48, 112, 240], false));
     assert!(peer.0.connections[0].protocol.reset_uploads());
     peer.wait(1);
+    peer.widen_window();
     assert!(!peer.payloads(RESET, 1).is_empty() && peer.has_window(3), "a stalled upload gives way");
 }
 
 #[test]
-fn an_upload_holds_only_its_arrived_bytes_unless_keep_alives_share_its_connection() {
-    for path in [WATCH, KEEP_ALIVE] {
-        let mut peer = Peer::new();
-        peer.send(&open(1, path, &[]));
-        peer.send(&[open(3, PUT, &[]), frame(DATA, 0, 3, &message_prefix(MIB))].concat());
-        peer.send(&frame(DATA, 0, 3, &[0; 16_000]));
-        let protocol = &peer.0.connections[0].protocol;
-        let expected = if path == WATCH { (false, 16_005) } else { (true, 0) };
-        assert_eq!((protocol.held_bytes() > 32 * 1024, protocol.pending_input().bytes), expected);
+fn only_ample_memory_is_reserved_for_a_large_upload_that_may_be_slow() {
+    let has_window = |(used_mib, bytes, is_quick_sender): (usize, usize, bool)| {
+        let mut peer = Peer::at_full_node();
+        peer.0.state.memory.request_bytes = used_mib * MIB;
+        peer.0.state.is_quick_sender = is_quick_sender;
+        peer.send(&[open(1, PUT, &[]), frame(DATA, 0, 1, &message_prefix(bytes))].concat());
+        peer.has_window(1)
+    };
+    assert_eq!(
+        [(0, MIB, false), (2, MIB, false), (2, MIB, true), (11, MIB, true)].map(has_window),
+        [true, false, true, false]
+    );
+    assert_eq!([(11, 100_000, false), (12, 100_000, false), (13, 100_000, true)].map(has_window), [true, false, true]);
+}
+
+#[test]
+fn a_stream_that_waits_for_memory_has_no_deadline() {
+    let mut peer = Peer::at_full_node();
+    for stream in [1, 3] {
+        peer.send(&[open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(MIB))].concat());
     }
+    let are_reset = |peer: &Peer| [1, 3].map(|stream| !peer.payloads(RESET, stream).is_empty());
+    peer.wait(2 * HTTP_DEADLINE.as_secs());
+    assert_eq!(are_reset(&peer), [false, false]);
+    peer.widen_window();
+    peer.wait(HTTP_DEADLINE.as_secs() + 1);
+    assert_eq!(are_reset(&peer), [true, false]);
+}
+
+#[test]
+fn an_upload_keeps_its_place_while_moderate_ones_of_its_connection_pass_it() {
+    let mut peer = Peer::at_full_node();
+    peer.0.state.is_quick_sender = true;
+    peer.send(&[open(1, PUT, &[]), frame(DATA, 0, 1, &message_prefix(MIB))].concat());
+    let number = peer.0.connections[0].protocol.pending_input().request_number;
+    peer.send(&open(3, PUT, &[]));
+    with_prefix(&put_of(100_000)).chunks(PAYLOAD_BYTES_MAX).for_each(|part| peer.send(&frame(DATA, 0, 3, part)));
+    assert_eq!((&*peer.status(3), peer.has_window(1)), (WRITE_STATUS, false));
+    assert_eq!(peer.0.connections[0].protocol.pending_input().request_number, number);
 }
 
 #[test]
@@ -401,7 +442,7 @@ fn the_loop_sees_a_new_request_only_when_an_upload_has_ended() {
 #[test]
 fn an_upload_that_has_arrived_owes_nothing_even_before_its_next_step() {
     let mut peer = Peer::new();
-    let message = with_prefix(&put_of(100_000));
+    let message = with_prefix(&put_of(200_000));
     let mut frames = message.chunks(PAYLOAD_BYTES_MAX).map(|part| frame(DATA, 0, 1, part));
     peer.send(&[open(1, PUT, &[]), frames.next().unwrap()].concat());
     let protocol = &mut peer.0.connections[0].protocol;
@@ -411,21 +452,9 @@ fn an_upload_that_has_arrived_owes_nothing_even_before_its_next_step() {
 }
 
 #[test]
-fn a_stream_that_waits_for_memory_has_no_deadline() {
-    let mut peer = Peer::new();
-    peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes / 4 * 3;
-    let last = (1..LATE).step_by(2).find(|stream| {
-        peer.send(&[open(*stream, PUT, &[]), frame(DATA, 0, *stream, &message_prefix(MIB))].concat());
-        !peer.has_window(*stream)
-    });
-    peer.wait(HTTP_DEADLINE.as_secs() + 1);
-    assert_eq!([1, last.unwrap()].map(|stream| peer.payloads(RESET, stream).is_empty()), [false, true]);
-}
-
-#[test]
 fn a_message_whose_compressed_bytes_were_admitted_still_waits_for_the_memory_to_decompress() {
-    let mut peer = Peer::at_small_node();
-    peer.0.state.was_recently_short = true;
+    let mut peer = Peer::at_full_node();
+    peer.0.state.memory.request_bytes = 0;
     let value = Vec::from_iter((0..200_000u32).map(|at| (at.wrapping_mul(at) >> 13) as u8));
     let message = compressed(&PutRequest { value: value.into(), ..put_of(0) });
     let (begin, rest) = message.split_at(PAYLOAD_BYTES_MAX);
@@ -439,15 +468,6 @@ fn a_message_whose_compressed_bytes_were_admitted_still_waits_for_the_memory_to_
     peer.0.state.memory.request_bytes = 0;
     peer.wait(1);
     assert_eq!(peer.status(1), WRITE_STATUS);
-}
-
-#[test]
-fn the_uploads_of_a_client_that_has_granted_a_lease_never_wait_in_the_socket() {
-    let mut peer = Peer::new();
-    peer.call(1, "/etcdserverpb.Lease/LeaseGrant", &[], &message_prefix(0));
-    peer.send(&[open(3, PUT, &[]), frame(DATA, 0, 3, &message_prefix(MIB))].concat());
-    assert!(peer.has_window(3));
-    assert_eq!(peer.0.connections[0].protocol.pending_input().bytes, 0);
 }
 
 #[test]
@@ -489,6 +509,22 @@ impl Peer {
         port.send(0, &greeting(WINDOW_BYTES_MAX));
         port.send(0, &frame(SETTINGS, ACK, 0, &[]).repeat(2));
         Peer(port)
+    }
+
+    /// The connection has small windows, and no large upload fits into the port's memory.
+    fn at_full_node() -> Peer {
+        let mut peer = Peer::at_small_node();
+        peer.0.state.was_recently_short = true;
+        peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes / 4 * 3;
+        peer.send(&frame(PING, 0, 0, &[0; 8]));
+        peer.send(&frame(SETTINGS, ACK, 0, &[]));
+        peer
+    }
+
+    /// Grants a step, as the loop does at the upload's turn.
+    fn widen_window(&mut self) {
+        self.0.connections[0].protocol.widen_window(0);
+        self.send(&[]);
     }
 
     /// The bytes that the client may send on `stream` in total.
@@ -540,25 +576,28 @@ fn waiting_uploads_that_exhaust_the_memory_hold_up_neither_the_oldest_one_nor_a_
     peer.send(&open(1, KEEP_ALIVE, &[]));
     peer.0.state.memory.request_bytes = 2 * peer.0.state.memory.budget_bytes;
     peer.0.state.memory.backlog_bytes = peer.0.state.memory.budget_bytes;
-    for stream in [3, 5] {
+    for stream in [3, 5, 7] {
         peer.send(&[open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(MIB))].concat());
     }
-    peer.send(&plain(7, "PUT", "/v1/kv/k", &[]));
-    (0..4).for_each(|_| peer.send(&frame(DATA, 0, 7, &[0; PAYLOAD_BYTES_MAX])));
+    peer.send(&plain(9, "PUT", "/v1/kv/k", &[]));
+    (0..4).for_each(|_| peer.send(&frame(DATA, 0, 9, &[0; PAYLOAD_BYTES_MAX])));
     peer.wait(1);
-    assert_eq!([peer.status(3), peer.status(5), peer.header(7, ":status")], ["", "8", "503"]);
+    assert_eq!([peer.status(3), peer.status(5), peer.status(7), peer.header(9, ":status")], ["", "", "8", "503"]);
     assert!(peer.0.connections[0].protocol.wants_input() && !peer.has_window(3));
-    peer.0.state.memory.backlog_bytes = 0;
-    peer.0.pass_time(Duration::from_millis(100));
-    assert!(peer.has_window(3));
+    peer.send(&cancel(3));
+    peer.wait(1);
+    (0..8).for_each(|_| peer.send(&frame(DATA, 0, 5, &[0; 16_000])));
+    peer.widen_window();
+    assert!(peer.has_window(5));
 }
 
 #[test]
 fn new_watches_leave_the_memory_for_one_upload() {
-    let mut peer = Peer::new();
+    let mut peer = Peer::at_full_node();
     peer.0.state.memory.request_bytes = peer.0.state.memory.budget_bytes;
-    peer.send(&open(1, "/etcdserverpb.Watch/Watch", &[]));
+    peer.send(&open(1, WATCH, &[]));
     peer.send(&[open(3, PUT, &[]), frame(DATA, 0, 3, &message_prefix(MIB))].concat());
+    peer.widen_window();
     assert!(peer.status(1) == "8" && peer.has_window(3));
 }
 

@@ -94,7 +94,7 @@ const TEST_SEEDS: u64 = 112;
 const FIRST_TEST_SEED: u64 = 80;
 const TEST_SEEDS_WITH_USERS: u64 = 24;
 /// Each scenario under memory pressure runs once in each protocol.
-const TEST_SEEDS_UNDER_PRESSURE: u64 = 30;
+const TEST_SEEDS_UNDER_PRESSURE: u64 = 35;
 /// A removed guard must fail one of so many seeds.
 const MUTANT_SEEDS: u64 = 2000;
 

@@ -248,7 +248,13 @@ impl MultiplexedProtocol for HttpConnection {
     fn pending_input(&self) -> PendingInput {
         let bytes = self.input.len() + self.parser.held_bytes();
         let missing_bytes = self.parser.awaited_body_bytes().map(|body| body.saturating_sub(self.input.len()));
-        PendingInput { request_number: self.call.into(), bytes, incomplete_bytes: bytes, missing_bytes }
+        PendingInput {
+            request_number: self.call.into(),
+            bytes,
+            incomplete_bytes: bytes,
+            missing_bytes,
+            ..PendingInput::default()
+        }
     }
 
     fn activity(&self, last_input: Option<&[u8]>) -> ClientActivity {

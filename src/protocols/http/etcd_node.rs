@@ -223,7 +223,7 @@ impl CallHost for EtcdNode<'_, '_> {
 
     fn count_memory_wait(&self) {
         self.context.output_pool().count_wait();
-        self.context.has_waiting_call.set(true);
+        self.context.note_memory_wait();
     }
 
     fn read(&self, caller: Caller, needs: &ReadNeeds, read: &mut dyn FnMut(View<'_>)) -> Result<(), Error> {

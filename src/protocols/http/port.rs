@@ -84,8 +84,8 @@ pub struct Site {
     pub ready_at: Arc<Mutex<Option<Instant>>>,
     /// The memory that the writes in progress have reserved for their answers.
     pub reserved_answer_bytes: Arc<AtomicUsize>,
-    /// The wide windows of the connections that use leases (`http2/windows.rs`).
-    pub lease_window_bytes: Arc<SharedSum>,
+    /// The bytes by which all connections have widened their initial windows (`http2/windows.rs`).
+    pub wide_window_bytes: Arc<SharedSum>,
     /// See [`raftkv_etcd::CallHost::known_revision`].
     pub known_revision: Arc<AtomicU64>,
     /// See [`raftkv_etcd::CallHost::is_returning`].

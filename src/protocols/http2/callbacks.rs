@@ -67,6 +67,7 @@ struct Frame {
     stream: StreamId,
     opens_request: bool,
     ends_stream: bool,
+    acknowledges_settings: bool,
 }
 
 /// # Safety
@@ -82,6 +83,7 @@ unsafe fn frame_at(frame: *const sys::nghttp2_frame) -> Frame {
             opens_request: kind == sys::NGHTTP2_HEADERS && (*frame).headers.cat == sys::NGHTTP2_HCAT_REQUEST,
             ends_stream: matches!(kind, sys::NGHTTP2_HEADERS | sys::NGHTTP2_DATA)
                 && flags & sys::NGHTTP2_FLAG_END_STREAM != 0,
+            acknowledges_settings: kind == sys::NGHTTP2_SETTINGS && flags & sys::NGHTTP2_FLAG_ACK != 0,
         }
     }
 }
@@ -156,6 +158,9 @@ pub unsafe extern "C" fn on_frame_received(
         if setting.settings_id.cast_unsigned() == sys::NGHTTP2_SETTINGS_HEADER_TABLE_SIZE {
             state.trailer_policy.on_table_size(setting.value);
         }
+    }
+    if frame.acknowledges_settings {
+        state.streams.on_settings_acknowledged();
     }
     if frame.opens_request {
         state.streams.on_open(frame.stream);

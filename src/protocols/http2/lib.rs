@@ -86,6 +86,8 @@ pub trait Streams {
     fn on_data(&mut self, stream: StreamId, data: &[u8]);
     /// The client has sent its whole request.
     fn on_input_end(&mut self, stream: StreamId);
+    /// The client has acknowledged a change of the settings, such as [`Connection::set_initial_window`].
+    fn on_settings_acknowledged(&mut self) {}
     /// One side has reset the stream, or both have ended it. This may also come for a stream without
     /// [`Streams::on_open`].
     fn on_close(&mut self, stream: StreamId);
@@ -322,11 +324,32 @@ impl Connection {
         unsafe { sys::nghttp2_session_set_local_window_size(self.session.as_ptr(), 0, stream, bytes) };
     }
 
-    /// Changes the initial flow-control window. The window of each open stream changes by the same amount. Returns false
-    /// if the window has this size already.
-    pub fn set_initial_window(&mut self, bytes: u32) -> bool {
+    /// The last initial window that the client has acknowledged.
+    pub fn acknowledged_window_bytes(&self) -> usize {
+        let setting = sys::NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE;
+        // SAFETY: the session is live, and the call changes nothing.
+        unsafe { sys::nghttp2_session_get_local_settings(self.session.as_ptr(), setting) as usize }
+    }
+
+    /// The bytes that the client may still send on `stream`.
+    pub fn unused_window_bytes(&self, stream: StreamId) -> usize {
+        // SAFETY: the session is live, and the call changes nothing.
+        let bytes = unsafe { sys::nghttp2_session_get_stream_local_window_size(self.session.as_ptr(), stream) };
+        bytes.try_into().unwrap_or(0)
+    }
+
+    /// Widens the window of `stream`, so that the client may send `bytes` beyond those that have arrived.
+    pub fn open_window(&mut self, stream: StreamId, bytes: usize) {
+        // SAFETY: the session is live, and the call changes nothing.
+        let used = unsafe { sys::nghttp2_session_get_stream_effective_recv_data_length(self.session.as_ptr(), stream) };
+        self.set_window(stream, u32::try_from(used).unwrap_or(0).saturating_add(bytes.try_into().unwrap_or(u32::MAX)));
+    }
+
+    /// Changes the initial flow-control window. The window of each open stream changes by the same amount, when the client
+    /// acknowledges the change.
+    pub fn set_initial_window(&mut self, bytes: u32) {
         if bytes == self.initial_window_bytes {
-            return false;
+            return;
         }
         if bytes < self.initial_window_bytes {
             self.former_window_bytes = self.initial_window_bytes;
@@ -335,7 +358,6 @@ impl Connection {
         let entry = settings_entry(sys::NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, bytes);
         // SAFETY: the session is live, and the library copies the entry.
         unsafe { sys::nghttp2_submit_settings(self.session.as_ptr(), 0, &entry, 1) };
-        true
     }
 
     /// Resets a stream with INTERNAL_ERROR. The request may already have written, so the client must not repeat it.

@@ -10,13 +10,14 @@ use simulated_sockets::Host;
 
 use super::TICK;
 use super::conversation::{Call, Conversation, Protocol};
-use super::mix::Group;
+use super::mix::{Group, QUICK_BYTES_PER_SECOND};
 use super::node::NODE_IP;
 use crate::network::{HTTP_PORT, OWN_PORT};
 use crate::prelude::*;
 
 const PACKET_BYTES: u64 = 1448;
 const TIMED_CALL_PAUSE: Time = 200 * MILLI;
+const SMALL_CALL_PAUSE: Time = SECOND;
 /// A client that stops sending leaves this much of its request unsent.
 const WITHHELD_BYTES: usize = 1000;
 
@@ -41,6 +42,8 @@ pub struct PressureClient {
     pub answered_calls: usize,
     /// The start of the open call, or else of the next one.
     call_at: Time,
+    /// The time at which the client's rate lets its last small call leave.
+    small_call_at: Time,
     /// The bytes that the client's rate allows now.
     credit_bytes: u64,
     sent_bytes: usize,
@@ -73,6 +76,7 @@ impl PressureClient {
             begun_calls: 0,
             answered_calls: 0,
             call_at: random.within(10 * MILLI, 300 * MILLI),
+            small_call_at: 0,
             credit_bytes: 0,
             sent_bytes: 0,
             failure: None,
@@ -97,9 +101,24 @@ impl PressureClient {
         (now - self.call_at).saturating_sub(own_bytes * SECOND / self.group.bytes_per_second)
     }
 
+    /// The time for which a small call has waited beside the client's upload.
+    pub fn small_call_delay(&self, now: Time) -> Time {
+        self.conversation.small_call.map_or(0, |_| now.saturating_sub(self.small_call_at))
+    }
+
+    pub fn has_finished_slow_upload(&self) -> bool {
+        self.group.is_slow() && self.answered_calls == self.group.calls_max
+    }
+
+    /// Only the last call of a slow client is slow.
+    fn bytes_per_second(&self) -> u64 {
+        if self.begun_calls < self.group.calls_max { QUICK_BYTES_PER_SECOND } else { self.group.bytes_per_second }
+    }
+
     pub fn run(&mut self, now: Time) {
         if self.failure.is_none() && now >= self.call_at {
             self.begin_calls(now);
+            self.begin_small_call(now);
             self.failure = self.write().and_then(|()| self.read(now)).err();
         }
     }
@@ -121,8 +140,17 @@ impl PressureClient {
         }
     }
 
+    /// A slow client of gRPC makes small calls during its upload, as a client that holds a lease does.
+    fn begin_small_call(&mut self, now: Time) {
+        let is_due = self.conversation.small_call.is_none() && now >= self.small_call_at + SMALL_CALL_PAUSE;
+        if is_due && self.group.protocol == Protocol::Grpc && self.group.is_slow() {
+            self.conversation.send_small_call();
+            self.small_call_at = now + self.conversation.output.len() as u64 * SECOND / self.group.bytes_per_second;
+        }
+    }
+
     fn write(&mut self) -> Result<(), String> {
-        self.credit_bytes = self.credit_bytes.min(PACKET_BYTES) + self.group.bytes_per_second * TICK / SECOND;
+        self.credit_bytes = self.credit_bytes.min(PACKET_BYTES) + self.bytes_per_second() * TICK / SECOND;
         let mut bytes = self.conversation.output.len().min(self.credit_bytes as usize);
         if let (Behavior::StopsSending, Call::Put(size)) = (self.group.behavior, self.group.calls[0]) {
             bytes = bytes.min(size.bytes() - WITHHELD_BYTES - self.sent_bytes);

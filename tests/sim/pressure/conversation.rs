@@ -6,6 +6,8 @@ use raftkv_etcd::messages::etcdserverpb::{PutRequest, RangeRequest};
 use crate::agents::etcd::{Http2Client, Received};
 use crate::prelude::*;
 
+const RANGE: &str = "/etcdserverpb.KV/Range";
+
 listed_enum! {
     pub enum Protocol {
         Redis,
@@ -54,6 +56,8 @@ pub struct Conversation {
     protocol: Protocol,
     http2: Http2Client,
     calls: u32,
+    /// The stream of the small call that is open beside the others.
+    pub small_call: Option<u32>,
     pub output: BytesMut,
     pub input: BytesMut,
 }
@@ -64,6 +68,7 @@ impl Conversation {
             protocol,
             http2: Http2Client::open(None),
             calls: 0,
+            small_call: None,
             output: BytesMut::new(),
             input: BytesMut::new(),
         }
@@ -73,6 +78,13 @@ impl Conversation {
     pub fn open_watch_stream(&mut self) {
         self.calls += 1;
         self.http2.begin(2 * self.calls - 1, "/etcdserverpb.Watch/Watch", &[]);
+    }
+
+    /// Reads an absent key in gRPC. Its answer does not count in [`Conversation::take_answers`].
+    pub fn send_small_call(&mut self) {
+        self.calls += 1;
+        self.small_call = Some(2 * self.calls - 1);
+        self.send_unary(RANGE, &RangeRequest { key: "absent".into(), ..RangeRequest::default() }.encode_to_vec());
     }
 
     pub fn send(&mut self, call: Call) {
@@ -117,12 +129,16 @@ impl Conversation {
             }
             Call::Get(size) => {
                 let range = RangeRequest { key: size.key().into(), ..RangeRequest::default() };
-                ("/etcdserverpb.KV/Range", range.encode_to_vec())
+                (RANGE, range.encode_to_vec())
             }
         };
+        self.send_unary(path, &message);
+    }
+
+    fn send_unary(&mut self, path: &str, message: &[u8]) {
         let stream = 2 * self.calls - 1;
         self.http2.begin(stream, path, &[]);
-        self.http2.send(stream, &message);
+        self.http2.send(stream, message);
         self.http2.end(stream);
         self.output.unsplit(self.http2.output.split());
     }
@@ -142,9 +158,10 @@ impl Conversation {
 
     fn take_grpc_answers(&mut self) -> Result<usize, String> {
         let mut answers = 0;
-        for (_, received) in self.http2.receive(&mut self.input) {
+        for (stream, received) in self.http2.receive(&mut self.input) {
             match received {
                 Received::Message(_) => {}
+                Received::End(Ok(())) if self.small_call == Some(stream) => self.small_call = None,
                 Received::End(Ok(())) => answers += 1,
                 Received::End(Err(status)) => return Err(status.message),
                 Received::Reset { .. } => return Err("the node has reset the stream".into()),

@@ -6,7 +6,7 @@ use super::client::Behavior;
 use super::conversation::{Call, Protocol, ValueSize};
 use crate::prelude::*;
 
-const QUICK_BYTES_PER_SECOND: u64 = 100_000_000;
+pub const QUICK_BYTES_PER_SECOND: u64 = 100_000_000;
 
 listed_enum! {
     pub enum Scenario {
@@ -14,8 +14,16 @@ listed_enum! {
         Announcements,
         IncompleteRequests,
         SlowClients,
+        SlowingClients,
         Circle,
         StalledConsensus,
+    }
+}
+
+impl Scenario {
+    /// Whether slow uploads fill the node's memory.
+    pub fn has_slow_clients(self) -> bool {
+        matches!(self, Scenario::SlowClients | Scenario::SlowingClients)
     }
 }
 
@@ -47,6 +55,7 @@ pub struct Mix {
 const LARGE_PUT: &[Call] = &[Call::Put(ValueSize::Large)];
 const LARGE_GET: &[Call] = &[Call::Get(ValueSize::Large)];
 const MODERATE_PAIR: &[Call] = &[Call::Get(ValueSize::Moderate), Call::Put(ValueSize::Moderate)];
+const GROWING_PUTS: &[Call] = &[Call::Put(ValueSize::Moderate), Call::Put(ValueSize::Large)];
 const EACH_PUT: &[Call] =
     &[Call::Get(ValueSize::Moderate), Call::Put(ValueSize::Moderate), Call::Put(ValueSize::Large)];
 
@@ -58,7 +67,8 @@ impl Mix {
         let stall = if scenario == Scenario::StalledConsensus { random.within(2 * SECOND, 6 * SECOND) } else { 0 };
         let mut groups = draw_load(scenario, protocol, random);
         let timed_calls = match scenario {
-            Scenario::FreeMemory | Scenario::Announcements | Scenario::SlowClients => Some(EACH_PUT),
+            Scenario::FreeMemory | Scenario::Announcements => Some(EACH_PUT),
+            Scenario::SlowClients | Scenario::SlowingClients => Some(EACH_PUT),
             Scenario::IncompleteRequests => Some(MODERATE_PAIR),
             Scenario::Circle | Scenario::StalledConsensus => None,
         };
@@ -71,7 +81,7 @@ impl Mix {
             net_threads: random.pick(&[1, 1, 2]),
             consensus_bytes_per_second: random.within(60_000_000, 200_000_000),
             consensus_stall: SECOND / 5..SECOND / 5 + stall,
-            duration_min: if scenario == Scenario::SlowClients { 12 * SECOND } else { 5 * SECOND },
+            duration_min: if scenario.has_slow_clients() { 12 * SECOND } else { 5 * SECOND },
             groups,
         }
     }
@@ -114,6 +124,11 @@ fn draw_load(scenario: Scenario, protocol: Protocol, random: &mut Random) -> Vec
             vec![Group::slow_uploads(count(200, 300), protocol, count(100_000, 300_000))]
         }
         Scenario::SlowClients => vec![Group::slow_uploads(count(30, 60), protocol, count(100_000, 300_000))],
+        // The node knows these clients as quick, before their link slows down.
+        Scenario::SlowingClients => {
+            let slow = Group::slow_uploads(count(100, 200), protocol, count(100_000, 300_000));
+            vec![Group { calls: GROWING_PUTS, calls_max: 2, ..slow }]
+        }
         Scenario::Circle => vec![
             Group::pipelines(count(4, 10), protocol),
             Group::quick(count(1, 4), protocol, Behavior::Steady, MODERATE_PAIR, 40),

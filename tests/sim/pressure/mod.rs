@@ -42,6 +42,8 @@ const TICK: Time = MILLI;
 const MOMENT: Time = SECOND;
 /// A run ends before the deadlines for an incomplete request and an unread answer.
 const RUN_MAX: Time = 28 * SECOND;
+/// One after the other, at most three slow uploads would end within a run.
+const SLOW_UPLOADS_MIN: usize = 6;
 /// The timed clients have a machine of their own, so they share no link with the load.
 const NODE_MACHINE: usize = 0;
 const LOAD_MACHINE: usize = 1;
@@ -80,9 +82,11 @@ impl PressureRun {
             let awaited = self.clients.iter().find(|client| self.now > RUN_MAX && client.is_awaited());
             ensure(self.property(), awaited.is_none(), || format!("it never ends: {awaited:?}"))?;
         }
-        if self.mix.scenario == Scenario::SlowClients {
-            let has_finished = self.clients.iter().any(|client| client.group.is_slow() && client.answered_calls > 0);
-            ensure(ARRIVED_BYTES_COUNT, has_finished, || "no slow upload has ended".into())?;
+        if self.mix.scenario.has_slow_clients() {
+            let finished = self.clients.iter().filter(|client| client.has_finished_slow_upload()).count();
+            ensure(ARRIVED_BYTES_COUNT, finished >= SLOW_UPLOADS_MIN, || {
+                format!("only {finished} slow uploads have ended")
+            })?;
         }
         let mut pipelines =
             self.clients.iter().filter(|client| client.group.behavior == Behavior::Pipelines).peekable();
@@ -112,7 +116,7 @@ impl PressureRun {
         match self.mix.scenario {
             Scenario::FreeMemory => NOBODY_WAITS,
             Scenario::Announcements | Scenario::IncompleteRequests => ARRIVED_BYTES_COUNT,
-            Scenario::SlowClients => QUICK_PASSES_SLOW,
+            Scenario::SlowClients | Scenario::SlowingClients => QUICK_PASSES_SLOW,
             Scenario::Circle | Scenario::StalledConsensus => OWN_WAIT_IS_EXCUSED,
         }
     }
@@ -121,7 +125,7 @@ impl PressureRun {
         let has_ample_memory = matches!(self.mix.scenario, Scenario::FreeMemory | Scenario::Announcements);
         let behavior = client.group.behavior;
         let is_timed = behavior == Behavior::Timed || (has_ample_memory && behavior == Behavior::Steady);
-        let is_late = is_timed && client.delay(self.now) > MOMENT;
+        let is_late = (is_timed && client.delay(self.now) > MOMENT) || client.small_call_delay(self.now) > MOMENT;
         let may_end = !has_ample_memory
             && match behavior {
                 Behavior::Timed | Behavior::Steady => false,

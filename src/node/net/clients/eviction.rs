@@ -148,7 +148,11 @@ impl Clients {
         self.eviction.exhausted_sweeps = if is_exhausted { self.eviction.exhausted_sweeps + 1 } else { 0 };
         if has_lasted(self.eviction.exhausted_sweeps, EXHAUSTION_DEADLINE) {
             let held_bytes = |client: &OpenConnection| {
-                if client.is_watcher() && !client.memory.awaits_turn { 0 } else { client.memory.counted.request_bytes }
+                if client.is_watcher() && !client.memory.has_waiting_upload() {
+                    0
+                } else {
+                    client.memory.counted.request_bytes
+                }
             };
             self.evict_largest(table, EvictionCause::CircularWait, held_bytes, |ledger, own_bytes| {
                 ledger.port.are_requests_exhausted(exempt_bytes) && ledger.is_large_part(own_bytes)

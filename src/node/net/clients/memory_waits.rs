@@ -16,7 +16,7 @@ impl Clients {
             let Some(connection) = table.get_mut(id) else { continue };
             let memory = &mut connection.memory;
             let has_waiting_call = std::mem::take(&mut memory.has_waiting_call) || memory.has_waited_in_last_step;
-            if has_waiting_call || memory.awaits_turn || memory.is_waiting_reader {
+            if has_waiting_call || memory.has_waiting_upload() || memory.is_waiting_reader {
                 connections += u32::from(memory.wait_sweeps > 0);
                 memory.wait_sweeps += 1;
             } else {

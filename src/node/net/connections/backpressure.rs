@@ -14,11 +14,11 @@ use raftkv_interthread::memory_shares::{MODERATE_BYTES, PublishedMemory};
 
 use crate::connections::ConnectionTable;
 use crate::connections::connection::OpenConnection;
-use crate::memory::ledger::{CountedMemory, MemoryLedger, UNCOUNTED_BYTES};
+use crate::memory::ledger::{CountedMemory, MemoryLedger, UNCOUNTED_BYTES, UPLOAD_START_BYTES};
 use crate::memory::progress::{ClientProgress, Observation};
 use crate::memory::socket_buffers::{KernelMemory, SocketLimit};
-use crate::memory::upload_queue::{UploadQueue, UploadTicket};
-use crate::{AnswerKind, PendingInput, UploadClass};
+use crate::memory::upload_queue::{EXPECTED_BYTES, UploadQueue, UploadTicket};
+use crate::{AnswerKind, PendingInput, PortMemory, UploadClass};
 
 pub const MEMORY_SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 /// The sockets stay limited for this many sweeps after a shortage, because loads come in waves.
@@ -38,10 +38,14 @@ pub struct ClientMemory {
     pub counted: CountedMemory,
     pub progress: ClientProgress,
     upload: Option<UploadTicket>,
+    /// The upload is slow, and at the front of the queue.
+    has_slow_turn: bool,
     /// A request of the client has exceeded [`MODERATE_BYTES`].
     has_sent_large: bool,
     /// The client has input, which the loop may not read yet.
     pub awaits_turn: bool,
+    /// The client's protocol may not widen its flow-control window yet.
+    pub awaits_window: bool,
     /// The client is in [`Backpressure::waiting_readers`].
     pub is_waiting_reader: bool,
     /// A call of HTTP or gRPC was denied memory since the last sweep, and in the connection's last step.
@@ -55,12 +59,19 @@ pub struct ClientMemory {
 }
 
 impl ClientMemory {
-    /// A line announces no length. It counts as moderate if the client's earlier uploads were moderate and quick.
-    fn upload_class(&self, pending: &PendingInput) -> UploadClass {
-        let may_be_moderate = self.progress.is_known_as_quick() && !self.has_sent_large;
+    pub fn has_waiting_upload(&self) -> bool {
+        self.awaits_turn || self.awaits_window
+    }
+
+    /// A line announces no length. It counts as moderate if the client's earlier uploads were moderate and quick. Many wrong guesses
+    /// would exhaust the memory, so a full port makes none.
+    fn upload_class(&self, pending: &PendingInput, port: &PortMemory) -> UploadClass {
+        let is_slow = self.progress.is_slow(pending.request_number);
+        let was_moderate = self.progress.is_known_as_quick() && !self.has_sent_large;
+        let may_be_moderate = was_moderate && !is_slow && !port.are_requests_full();
         let missing_bytes = pending.missing_bytes.or(may_be_moderate.then_some(0));
         let is_large = missing_bytes.is_none_or(|missing| pending.bytes + missing > lowered!(MODERATE_BYTES));
-        UploadClass { is_large, is_slow: self.progress.is_slow(pending.request_number) }
+        UploadClass { is_large, is_slow }
     }
 }
 
@@ -115,8 +126,18 @@ impl Backpressure {
         let answer_bytes = connection.answer_bytes();
         let pending = connection.pending_input();
         let memory = &mut connection.memory;
+        if memory.upload.is_some_and(|upload| upload.request_number != pending.request_number || pending.bytes == 0) {
+            self.end_upload(memory);
+        }
+        let request_bytes = memory.buffered_bytes.saturating_sub(answer_bytes + lowered!(UNCOUNTED_BYTES));
+        let exempt_bytes = match pending.unreserved_bytes {
+            _ if memory.has_slow_turn => request_bytes.min(lowered!(EXPECTED_BYTES) / 2),
+            Some(bytes) if pending.bytes > 0 => request_bytes.min(bytes + lowered!(UPLOAD_START_BYTES)),
+            _ => 0,
+        };
         let counted = CountedMemory {
-            request_bytes: memory.buffered_bytes.saturating_sub(answer_bytes + lowered!(UNCOUNTED_BYTES)),
+            request_bytes,
+            exempt_bytes,
             answer_bytes: answer_bytes.saturating_sub(lowered!(UNCOUNTED_BYTES)),
             ..memory.counted
         };
@@ -125,9 +146,6 @@ impl Backpressure {
             memory.progress.on_request_end(pending.request_number);
         }
         memory.has_sent_large |= pending.incomplete_bytes > lowered!(MODERATE_BYTES);
-        if memory.upload.is_some_and(|upload| upload.request_number != pending.request_number || pending.bytes == 0) {
-            self.end_upload(memory);
-        }
     }
 
     /// Shares the output that must wait, and measures a socket that may have filled. Call this after each write to a client.
@@ -169,29 +187,41 @@ impl Backpressure {
     #[cold]
     fn ration_input(&mut self, id: ConnectionId, connection: &mut OpenConnection, clients: usize) -> Option<usize> {
         let pending = connection.pending_input();
-        let port = self.ledger.port;
-        let small_bytes = port.small_requests_bytes(clients);
+        let small_bytes = self.ledger.port.small_requests_bytes(clients);
         let memory = &mut connection.memory;
-        if pending.bytes < small_bytes || !holds(Guard::BufferBounded) {
+        // Flow control keeps the socket open for the other calls. The socket is only its last resort.
+        let is_flow_controlled =
+            pending.unreserved_bytes.is_some_and(|bytes| bytes == 0 || !self.ledger.port.are_requests_full());
+        let is_small = pending.bytes < small_bytes && !memory.awaits_window;
+        if !is_flow_controlled && (is_small || !holds(Guard::BufferBounded)) {
             self.end_upload(memory);
             return Some(small_bytes - pending.bytes % small_bytes);
         }
-        let class = memory.upload_class(&pending);
-        let upload = memory.upload.get_or_insert_with(|| self.uploads.begin(id, pending.request_number, class));
-        self.uploads.set_class(id, upload, class);
-        memory.awaits_turn = !self.uploads.admits(id, class, memory.counted.request_bytes, &port);
+        memory.awaits_turn = !is_flow_controlled && !self.has_turn(id, memory, &pending);
         if !memory.awaits_turn {
             return Some(small_bytes.max(pending.missing_bytes.unwrap_or(0).min(lowered!(MODERATE_BYTES))));
         }
-        memory.progress.on_wait();
         if let Some(client) = connection.multiplexed() {
             client.has_awaited_turn = true;
         }
         None
     }
 
+    /// Whether the client's upload may go on. The first call queues it.
+    fn has_turn(&mut self, id: ConnectionId, memory: &mut ClientMemory, pending: &PendingInput) -> bool {
+        let class = memory.upload_class(pending, &self.ledger.port);
+        let upload = memory.upload.get_or_insert_with(|| self.uploads.begin(id, pending.request_number, class));
+        self.uploads.set_class(id, upload, class);
+        let has_turn = self.uploads.admits(id, class, self.ledger.own_request_bytes(memory.counted), &self.ledger.port);
+        memory.has_slow_turn = has_turn && class.is_slow;
+        if !has_turn {
+            memory.progress.on_wait();
+        }
+        has_turn
+    }
+
     fn end_upload(&mut self, memory: &mut ClientMemory) {
-        memory.awaits_turn = false;
+        (memory.awaits_turn, memory.has_slow_turn) = (false, false);
         if let Some(upload) = memory.upload.take() {
             self.uploads.end(upload);
         }
@@ -226,7 +256,8 @@ impl Backpressure {
         if had_content || connection.readable || !connection.writable {
             self.measure_socket(connection);
         }
-        let (pending, is_held_back) = (connection.pending_input(), connection.has_wanted_input());
+        let pending = connection.pending_input();
+        let is_held_back = connection.has_wanted_input() || connection.memory.awaits_window;
         let owes_input = pending.incomplete_bytes > 0 && connection.wants_input() && !is_held_back;
         let has_blocked_output = connection.has_output() && !connection.writable;
         let memory = &mut connection.memory;
@@ -234,7 +265,7 @@ impl Backpressure {
             read_bytes: connection.read_bytes,
             written_bytes: connection.output_deadline.written,
             kernel: memory.kernel,
-            awaits_turn: memory.awaits_turn,
+            awaits_turn: memory.has_waiting_upload(),
             wait_sweeps: memory.wait_sweeps,
             request_number: pending.request_number,
             owed_bytes: owes_input.then_some(pending.incomplete_bytes),
@@ -242,10 +273,14 @@ impl Backpressure {
         });
         let is_uploading =
             is_held_back || (owes_input && memory.progress.sweeps_without_sending < STALLED_UPLOAD_SWEEPS);
-        let class = memory.upload_class(&pending);
+        let class = memory.upload_class(&pending, &self.ledger.port);
         match &mut memory.upload {
             Some(upload) if is_uploading => self.uploads.set_class(id, upload, class),
-            _ => self.end_upload(memory),
+            Some(_) => {
+                self.end_upload(memory);
+                self.recount(connection);
+            }
+            None => {}
         }
     }
 }
@@ -257,11 +292,34 @@ impl ConnectionTable {
         self.backpressure.limited_sweeps > 0 || self.backpressure.ledger.port.is_short()
     }
 
-    /// Counts the present size of this connection's buffers.
+    /// Counts the present size of this connection's buffers, and widens its window if it has asked for that.
     pub fn recount_memory(&mut self, id: ConnectionId) {
         if let Some(connection) = self.slots.get_mut(id) {
             self.backpressure.recount(connection);
+            if connection.memory.awaits_window {
+                self.ration_window(id);
+            }
         }
+    }
+
+    /// Widens the client's flow-control window at its turn.
+    #[cold]
+    fn ration_window(&mut self, id: ConnectionId) {
+        let Some(connection) = self.slots.get_mut(id) else { return };
+        let (backpressure, pending) = (&mut self.backpressure, connection.pending_input());
+        let is_start = pending.bytes <= lowered!(UPLOAD_START_BYTES) / 2 && backpressure.ledger.admits_upload_start();
+        if backpressure.ledger.port.must_uploads_take_turns()
+            && !is_start
+            && !backpressure.has_turn(id, &mut connection.memory, &pending)
+        {
+            return;
+        }
+        connection.memory.awaits_window = false;
+        if let Some(client) = connection.multiplexed() {
+            client.widen_window(if is_start { lowered!(UPLOAD_START_BYTES) + lowered!(UNCOUNTED_BYTES) } else { 0 });
+        }
+        backpressure.recount(connection);
+        self.schedule_write(id);
     }
 
     /// Moves the connection's output into the port's pool.
@@ -358,6 +416,9 @@ impl ConnectionTable {
     pub fn resume_waiting(&mut self, has_swept: bool) {
         let (port, uploads) = (self.backpressure.ledger.port, &self.backpressure.uploads);
         for id in if has_swept { Vec::from_iter(uploads.all()) } else { Vec::from_iter(uploads.front(&port)) } {
+            if self.get(id).is_some_and(|connection| connection.memory.awaits_window) {
+                self.ration_window(id);
+            }
             if self.get(id).is_some_and(|connection| connection.memory.awaits_turn)
                 && self.readable_client(id).is_some()
             {

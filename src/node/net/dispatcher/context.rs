@@ -46,6 +46,8 @@ pub struct PortState {
     /// Since the last step, the loop has left input in the socket for lack of memory. That time must not count against the
     /// client's deadline.
     pub has_awaited_turn: bool,
+    /// The client's last upload was quick.
+    pub is_quick_sender: bool,
     /// How many connections are [`crate::ConnectionPhase::LongLived`]. A protocol checks this count against its limit
     /// on such connections. If this connection is long-lived already, it has passed that check before, and the field is
     /// 0.
@@ -82,8 +84,9 @@ pub struct RequestContext<'a> {
     /// The protocol sets this flag when it has received a token. The loop then logs a warning if the connection lacks
     /// TLS.
     pub has_seen_secret: bool,
-    /// A call must wait for memory.
-    pub has_waiting_call: Cell<bool>,
+    /// The protocol sets this flag while an upload needs [`widen_window`](crate::MultiplexedProtocol::widen_window).
+    pub awaits_window: bool,
+    pub(crate) has_waiting_call: Cell<bool>,
     /// A large answer that the loop has read under the lease. The loop measures how long the client takes to receive
     /// this answer.
     pub(crate) unread: Option<Box<UnreadAnswer>>,
@@ -112,6 +115,7 @@ impl<'a> RequestContext<'a> {
         RequestContext {
             port,
             has_seen_secret: false,
+            awaits_window: false,
             has_waiting_call: Cell::new(false),
             unread: None,
             caller: None,
@@ -242,9 +246,14 @@ impl<'a> RequestContext<'a> {
         let has_memory = bytes <= self.port.memory.admitted_bytes(kind);
         if !has_memory {
             self.output_pool().count_wait();
-            self.has_waiting_call.set(true);
+            self.note_memory_wait();
         }
         has_memory
+    }
+
+    /// Shows the operator that a call must wait for memory.
+    pub fn note_memory_wait(&self) {
+        self.has_waiting_call.set(true);
     }
 
     pub fn output_pool(&self) -> &OutputPool {

@@ -121,9 +121,22 @@ impl PortMemory {
         self.request_bytes >= self.request_limit(8)
     }
 
-    /// The memory for further uploads of this class, beside the first one.
-    pub fn free_request_bytes(&self, class: UploadClass) -> usize {
-        self.upload_limit(class).saturating_sub(self.request_bytes)
+    /// The memory for further uploads of this class, beside the first one. Slow uploads have a fixed amount, because waiting ones can
+    /// hold all free memory, and would take very long one by one. They mostly finish outside of the budget (`ledger.rs`).
+    pub fn further_uploads_bytes(&self, class: UploadClass) -> usize {
+        match class.is_slow {
+            true if self.has_backlog() || self.request_bytes >= self.request_limit(7) => 0,
+            true => self.assured_bytes / 4 * 3,
+            false => self.upload_limit(class).saturating_sub(self.request_bytes),
+        }
+    }
+
+    /// Whether an upload may reserve all its `bytes` before they arrive. Slow large uploads would keep such memory for long, so
+    /// they get only half of the memory at which uploads begin to take turns.
+    pub fn may_reserve(&self, class: UploadClass, bytes: usize) -> bool {
+        let bytes_max =
+            if class.is_large && class.is_slow { self.request_limit(2) / 2 } else { self.upload_limit(class) };
+        self.request_bytes + bytes <= bytes_max
     }
 
     /// Whether the first upload of a class may go on, of which `own_bytes` have arrived. Incomplete requests could fill the memory,

@@ -9,6 +9,9 @@ use crate::{BudgetSizing, OutputPool, PortMemory};
 /// The budget does not count this much of each connection's requests, and of its answers. The limit on connections bounds that
 /// memory. Otherwise thousands of idle clients would leave no budget for any large request.
 pub const UNCOUNTED_BYTES: usize = 16 * 1024;
+/// In HTTP/2, this much of a connection's uploads takes the place of a socket's buffer: it arrives without a turn, and shows the
+/// client's rate.
+pub const UPLOAD_START_BYTES: usize = 64 * 1024;
 /// A port that is short of memory measures the node's use again after this growth.
 const UNMEASURED_GROWTH_BYTES: usize = 256 * 1024;
 
@@ -16,6 +19,9 @@ const UNMEASURED_GROWTH_BYTES: usize = 256 * 1024;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CountedMemory<Bytes = usize> {
     pub request_bytes: Bytes,
+    /// The part of `request_bytes` that has a share outside of the budget: the first MiB of a slow upload that has its turn, and in HTTP/2 the
+    /// initial windows and [`UPLOAD_START_BYTES`].
+    pub exempt_bytes: Bytes,
     pub answer_bytes: Bytes,
     pub socket_bytes: Bytes,
 }
@@ -37,6 +43,7 @@ pub struct MemoryLedger {
     pub pool: OutputPool,
     /// The totals of all loops, as of the last [`MemoryLedger::refresh`].
     pub port: PortMemory,
+    port_exempt_bytes: usize,
     port_socket_bytes: usize,
 }
 
@@ -80,20 +87,39 @@ impl MemoryLedger {
     /// A quick form of [`MemoryLedger::holds_much`], which is also true for few buffers.
     #[inline]
     pub fn is_in_use(&self) -> bool {
-        self.port.used_bytes() > 0 || (self.port_socket_bytes > 0 && self.holds_much())
+        self.port.used_bytes() + self.port_exempt_bytes > 0 || (self.port_socket_bytes > 0 && self.holds_much())
     }
 
     /// Whether the port needs sweeps although its memory is not short. Only a sweep notices that a socket has drained, or that
     /// the spare memory is gone while the clients are silent. The sweeps must also find the slow uploads before a shortage begins.
     #[inline]
     pub fn holds_much(&self) -> bool {
-        self.port.request_bytes + self.port.answer_bytes / 4 >= self.port.assured_bytes / 16
+        self.port.request_bytes + self.port_exempt_bytes + self.port.answer_bytes / 4 >= self.port.assured_bytes / 16
             || self.port_socket_bytes >= self.shares.assured().port_sockets_bytes() / 4
     }
 
     /// Whether one loop's clients hold enough to be the cause of a shortage. Otherwise the other loops must close theirs.
     pub fn is_large_part(&self, own_bytes: usize) -> bool {
         self.loops == 1 || own_bytes > self.port.used_bytes() / (2 * self.loops)
+    }
+
+    /// The share for [`CountedMemory::exempt_bytes`]. A budget that the operator has named gets only a small addition.
+    fn exempt_bytes_max(&self) -> usize {
+        if self.sizing == BudgetSizing::Fixed {
+            self.port.assured_bytes / 4
+        } else {
+            self.port.assured_bytes.saturating_mul(2)
+        }
+    }
+
+    /// Half of the share stays free for new connections, whose window can't be narrowed in time.
+    pub fn admits_upload_start(&self) -> bool {
+        self.port_exempt_bytes < self.exempt_bytes_max() / 2
+    }
+
+    /// The part of the port's requests that belongs to this connection.
+    pub fn own_request_bytes(&self, counted: CountedMemory) -> usize {
+        counted.request_bytes - counted.exempt_bytes.min(self.port_exempt_bytes)
     }
 
     /// Whether the sockets hold so much that the node must limit their buffers.
@@ -108,6 +134,7 @@ impl MemoryLedger {
     /// Changes the `counted` memory of one connection to `new`.
     pub fn replace(&mut self, counted: &mut CountedMemory, new: CountedMemory) {
         self.sums.request_bytes.replace(&mut counted.request_bytes, new.request_bytes);
+        self.sums.exempt_bytes.replace(&mut counted.exempt_bytes, new.exempt_bytes);
         self.sums.answer_bytes.replace(&mut counted.answer_bytes, new.answer_bytes);
         self.sums.socket_bytes.replace(&mut counted.socket_bytes, new.socket_bytes);
         self.refresh();
@@ -115,7 +142,8 @@ impl MemoryLedger {
 
     /// Reads the totals of the port, which other loops change too.
     pub fn refresh(&mut self) {
-        self.port.request_bytes = self.sums.request_bytes.get();
+        self.port_exempt_bytes = self.sums.exempt_bytes.get().min(self.exempt_bytes_max());
+        self.port.request_bytes = self.sums.request_bytes.get().saturating_sub(self.port_exempt_bytes);
         self.port.answer_bytes = self.sums.answer_bytes.get() + self.pool.bytes();
         self.port_socket_bytes = self.sums.socket_bytes.get();
         // A loan falls only as fast as its use. Otherwise the port would close clients for work that it has admitted.
@@ -169,6 +197,21 @@ mod tests {
         let mut ledger = MemoryLedger::new(BudgetSizing::WithinShare, 128 * MIB, OutputPool::default());
         ledger.set_shares(MemoryShares::of(Some(240 << 20)).beside(0), 78 * MIB);
         assert_eq!(ledger.port.request_loan_bytes, 2 * MIB);
+    }
+
+    #[test]
+    fn exempt_bytes_count_as_requests_only_beyond_their_share() {
+        let state = |(sizing, exempt_mib): (BudgetSizing, usize)| {
+            let mut ledger = MemoryLedger::new(sizing, 16 * MIB, OutputPool::default());
+            let new =
+                CountedMemory { request_bytes: 40 * MIB, exempt_bytes: exempt_mib * MIB, ..CountedMemory::default() };
+            ledger.replace(&mut CountedMemory::default(), new);
+            assert_eq!(ledger.own_request_bytes(new), ledger.port.request_bytes);
+            (ledger.port.request_bytes / MIB, ledger.admits_upload_start())
+        };
+        let of_shares = [15, 16, 40].map(|exempt_mib| state((BudgetSizing::WithinShare, exempt_mib)));
+        assert_eq!(of_shares, [(25, true), (24, false), (8, false)]);
+        assert_eq!(state((BudgetSizing::Fixed, 40)), (36, false));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //!
 //! | work | waits | code |
 //! |---|---|---|
-//! | a large request | in its socket; in HTTP/2, further ones of the connection wait behind their windows | `upload_queue`; `http/http2/uploads.rs` |
+//! | a large request | in its socket; in HTTP/2, behind its stream's window | `upload_queue`; `http/http2/uploads.rs` |
 //! | the large answer to a read | in the store: the node drops the answer, and reads again later | `pipeline/request_queue/deferred_read.rs`; `http/exchange.rs` |
 //! | a large page of a watch | in the history | `watch/engine.rs`; `etcd/watch/mod.rs` |
 //!

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use crate::memory::ledger::UPLOAD_START_BYTES;
 use crate::memory::socket_buffers::KernelMemory;
 use crate::{AnswerKind, PortMemory};
 
@@ -123,7 +124,9 @@ impl ClientProgress {
         }
         let sends_slowly = bytes_before.is_some_and(|before| arrived_bytes < before + QUICK_UPLOAD_BYTES_MIN);
         self.slow_sweeps = if sends_slowly { self.slow_sweeps + 1 } else { 0 };
-        let slow_sweeps_max = if self.is_known_as_quick() { QUICK_CLIENT_PAUSE_SWEEPS } else { 0 };
+        // A quick client sends the start of an upload at once or not at all.
+        let has_slow_start = has_uploaded && arrived_bytes <= UPLOAD_START_BYTES;
+        let slow_sweeps_max = if self.is_known_as_quick() && !has_slow_start { QUICK_CLIENT_PAUSE_SWEEPS } else { 0 };
         if self.slow_sweeps > slow_sweeps_max || (now.awaits_turn && same_request && self.seems_slow(&last, &now)) {
             self.slow_request = Some(now.request_number);
         }
@@ -235,13 +238,16 @@ mod tests {
 
     #[test]
     fn an_upload_is_slow_if_little_arrives_in_a_sweep_but_a_quick_client_may_pause() {
-        let sweeps = |(was_slow, bytes): (_, usize)| {
+        let sweeps = |(was_slow, first_bytes, bytes): (_, usize, usize)| {
             sweeps_until_slow(was_slow, |sweep| Observation {
-                owed_bytes: Some(sweep as usize * bytes),
+                owed_bytes: Some(first_bytes + sweep as usize * bytes),
                 ..Observation::default()
             })
         };
-        assert_eq!([(None, 6000), (Some(false), 6000), (Some(true), 600_000)].map(sweeps), [Some(1), Some(4), None]);
+        assert_eq!([(None, 0, 6000), (Some(true), 0, 600_000)].map(sweeps), [Some(1), None]);
+        let of_quick_client =
+            [(100_000, 6000), (1, 0), (1, 6000)].map(|(first, bytes)| sweeps((Some(false), first, bytes)));
+        assert_eq!(of_quick_client, [Some(4), Some(4), Some(1)]);
     }
 
     #[test]

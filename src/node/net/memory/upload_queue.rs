@@ -1,8 +1,7 @@
 //! Decides which clients may go on sending large requests while the memory for requests is short. Pure.
 //!
 //! If the loop read from all clients in turn, it would fill the memory with incomplete requests. So each *upload* gets a ticket, and
-//! the loop reads only the oldest uploads of each [`UploadClass`]. The others wait in their sockets. Slow uploads take turns only
-//! when their class has little memory left.
+//! the loop reads only the oldest uploads of each [`UploadClass`]. The others wait in their sockets, or behind their windows in HTTP/2.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -15,19 +14,21 @@ use raftkv_interthread::memory_shares::MODERATE_BYTES;
 use crate::{PortMemory, UploadClass};
 
 /// The memory that the queue expects a large request to need. Not every protocol announces the length.
-const EXPECTED_BYTES: usize = 2 * 1024 * 1024;
+pub const EXPECTED_BYTES: usize = 2 * 1024 * 1024;
 
 /// The requests that one client has in the node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PendingInput {
     /// Changes with each complete request.
     pub request_number: u64,
-    /// The requests that make further input wait in the socket. It is 0 while the protocol's own flow control bounds the input.
+    /// The requests that make further input wait.
     pub bytes: usize,
     /// The bytes that are not decoded yet.
     pub incomplete_bytes: usize,
     /// The rest of the incomplete request, if the client has announced it.
     pub missing_bytes: Option<usize>,
+    /// If the protocol's flow control bounds the input: the bytes that exceed its reservations and one small window.
+    pub unreserved_bytes: Option<usize>,
 }
 
 /// One client's place in the queue.
@@ -81,12 +82,8 @@ impl UploadQueue {
             // The upload that has exhausted the memory may finish. If none can, `eviction.rs` closes the largest clients.
             return class.is_large && !memory.are_requests_exhausted(own_bytes);
         }
-        // Slow uploads would take very long in turns, and each read adds little.
-        (class.is_slow && memory.free_request_bytes(class) > memory.assured_bytes / 8)
-            || self
-                .front_of(class, memory)
-                .position(|queued| queued == id)
-                .is_some_and(|position| position > 0 || memory.admits_first_upload(class, own_bytes))
+        let position = self.front_of(class, memory).position(|queued| queued == id);
+        position.is_some_and(|position| position > 0 || memory.admits_first_upload(class, own_bytes))
     }
 
     /// The first upload of each class, and the further ones that fit into the memory.
@@ -97,7 +94,7 @@ impl UploadQueue {
 
     fn front_of(&self, class: UploadClass, memory: &PortMemory) -> impl Iterator<Item = ConnectionId> {
         let bytes = if class.is_large { lowered!(EXPECTED_BYTES) } else { lowered!(MODERATE_BYTES) };
-        let count = 1 + memory.free_request_bytes(class).div_ceil(bytes);
+        let count = 1 + memory.further_uploads_bytes(class).div_ceil(bytes);
         self.queued.range((class, 0)..(class, u64::MAX)).take(count).map(|(_, id)| *id)
     }
 }
@@ -132,7 +129,7 @@ mod tests {
     #[test]
     fn slow_uploads_leave_a_reserve_for_quick_ones_and_large_uploads_for_moderate_ones() {
         let uploads = [(SLOW_LARGE, 0), (SLOW_LARGE, 0), (LARGE, 0), (MODERATE, 0)];
-        assert_eq!(admitted(uploads, 7, 0), [true; 4]);
+        assert_eq!(admitted(uploads, 13, 0), [true; 4]);
         assert_eq!(admitted(uploads, 15, 0), [true, false, true, true]);
         assert_eq!(admitted(uploads, 11, 4), [false, false, false, true]);
     }

@@ -273,6 +273,7 @@ impl RequestPipeline {
             bytes: incomplete_bytes + self.requests.request_bytes() + lasting_bytes,
             incomplete_bytes,
             missing_bytes: self.protocol.missing_bytes(&self.input.bytes).filter(|_| transaction_bytes.is_none()),
+            unreserved_bytes: None,
         }
     }
 

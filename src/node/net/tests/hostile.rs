@@ -225,8 +225,8 @@ fn peak_of_half_frames(bound: usize, count: usize, bytes: usize) -> usize {
 fn near_the_buffer_budget_a_client_with_large_buffers_is_not_read_and_the_deadline_frees_the_memory() {
     let bound = 8 * 1024 * 1024;
     let peak = peak_of_half_frames(bound, 16, 3 * 1024 * 1024);
-    // The first upload in line may go beyond the budget.
-    assert!((bound / 2..=2 * bound).contains(&peak), "{peak} bytes");
+    // The first upload in line may go beyond the budget, and so may 1 MiB of each of four slow ones.
+    assert!((bound / 2..=2 * bound + 4 * 1024 * 1024).contains(&peak), "{peak} bytes");
 }
 
 #[test]

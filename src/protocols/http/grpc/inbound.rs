@@ -11,10 +11,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use flate2::bufread::GzDecoder;
 use raftkv_etcd::{Call, CallError, Code, PREFIX_BYTES};
 
-use crate::http2::admitted_window_bytes;
+use crate::http2::Upload;
 use crate::limits::{GRPC_MESSAGE_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
 
-/// A compressed message needs admission if it expands beyond this size.
+/// A compressed message waits for memory if it expands beyond this size.
 const SMALL_MESSAGE_BYTES_MAX: usize = GRPC_STREAM_WINDOW_BYTES / 2;
 /// Decompression pauses after this many bytes in one run of the stream, and while the call has this much unread input.
 const DECOMPRESSED_BYTES_TARGET: usize = 128 * 1024;
@@ -33,9 +33,7 @@ pub enum Compression {
 pub enum InputState {
     /// No complete message is left.
     Empty,
-    /// The next message is large, and needs [`Inbound::admit`].
-    NeedsMemory,
-    /// The stream has decompressed enough for now.
+    /// The stream has decompressed enough for now, or needs memory for a large result.
     NeedsPause,
 }
 
@@ -62,8 +60,6 @@ pub struct Inbound {
     passed_bytes: usize,
     /// The input that the metrics have not counted yet.
     uncounted_bytes: usize,
-    /// The size with which the next message was admitted, or 0.
-    admitted_bytes: usize,
 }
 
 impl Inbound {
@@ -71,7 +67,7 @@ impl Inbound {
         Inbound { compression, ..Inbound::default() }
     }
 
-    pub fn on_data(&mut self, data: &[u8]) {
+    pub fn on_data(&mut self, data: &[u8], reserved_bytes: usize) {
         self.uncounted_bytes += data.len();
         if self.phase == InputPhase::Failed {
             return;
@@ -80,17 +76,17 @@ impl Inbound {
         if self.input.capacity() == 0 {
             self.input = BytesMut::with_capacity(bytes);
         } else if bytes > self.input.capacity() {
-            self.grow(bytes);
+            self.grow(bytes, reserved_bytes);
         }
         self.input.extend_from_slice(data);
     }
 
-    /// Grows the buffer to a power of two, as the size of each window is, or to the end of an admitted message. Hundreds of streams
-    /// can wait with a full window, and the usual doubling of a buffer would take up to twice their memory.
+    /// Grows the buffer to the size of its reservation, or else to a power of two, as the size of each initial window is. Hundreds of
+    /// streams can wait with a full window, and the usual doubling of a buffer would take up to twice their memory.
     #[cold]
-    fn grow(&mut self, bytes: usize) {
-        let bytes_max = if self.admitted_bytes >= bytes { self.admitted_bytes } else { usize::MAX };
-        let mut grown = BytesMut::with_capacity(bytes.next_power_of_two().min(bytes_max));
+    fn grow(&mut self, bytes: usize, reserved_bytes: usize) {
+        let capacity = if bytes <= reserved_bytes { reserved_bytes } else { bytes.next_power_of_two() };
+        let mut grown = BytesMut::with_capacity(capacity);
         grown.extend_from_slice(&self.input);
         self.input = grown;
     }
@@ -109,13 +105,11 @@ impl Inbound {
         self.input.len()
     }
 
-    pub fn admitted_bytes(&self) -> usize {
-        self.admitted_bytes
-    }
-
-    /// Whether the next message has arrived, and needs memory for its decompression.
-    pub fn decompresses_to_large(&self) -> bool {
-        self.decompresses_to_large
+    /// The next message, if only a part of it has arrived.
+    #[inline]
+    pub fn upload(&self) -> Option<Upload> {
+        let arrived_bytes = self.input.len();
+        self.next_message_bytes().filter(|bytes| arrived_bytes < *bytes).map(|bytes| Upload { bytes, arrived_bytes })
     }
 
     pub fn awaits_first_bytes(&self) -> bool {
@@ -156,14 +150,14 @@ impl Inbound {
     }
 
     /// Gives `call` the complete messages, and the end of the input. Adds the cost of decompression to `work_bytes`.
-    /// An incomplete message above `small_bytes_max` needs admission.
+    /// `has_memory` tells whether a message may become large through decompression.
     pub fn pass_to(
         &mut self,
         call: &mut Call,
-        small_bytes_max: usize,
+        has_memory: impl Fn() -> bool,
         work_bytes: &mut usize,
     ) -> Result<InputState, CallError> {
-        let passed = self.pass_messages(call, small_bytes_max, work_bytes);
+        let passed = self.pass_messages(call, has_memory, work_bytes);
         if passed.is_err() {
             self.abandon();
         }
@@ -178,16 +172,13 @@ impl Inbound {
     fn pass_messages(
         &mut self,
         call: &mut Call,
-        small_bytes_max: usize,
+        has_memory: impl Fn() -> bool,
         work_bytes: &mut usize,
     ) -> Result<InputState, CallError> {
         let has_ended = self.phase == InputPhase::Ended;
         while let Some(bytes) = self.next_message_bytes() {
             check_prefix(self.input[0], bytes - PREFIX_BYTES, self.compression)?;
             if self.input.len() < bytes {
-                if bytes > small_bytes_max && self.admitted_bytes == 0 && !has_ended {
-                    return Ok(InputState::NeedsMemory);
-                }
                 break;
             }
             if !self.is_next_compressed() {
@@ -195,11 +186,12 @@ impl Inbound {
             } else if call.unread_bytes().max(*work_bytes) >= DECOMPRESSED_BYTES_TARGET {
                 return Ok(InputState::NeedsPause);
             } else {
-                let Some(message) = self.decompress(bytes, work_bytes)? else { return Ok(InputState::NeedsMemory) };
+                let Some(message) = self.decompress(bytes, has_memory(), work_bytes)? else {
+                    return Ok(InputState::NeedsPause);
+                };
                 call.on_message(message);
             }
             self.has_passed = true;
-            self.admitted_bytes = 0;
             self.passed_bytes += bytes;
         }
         if has_ended && self.is_within_message() {
@@ -219,16 +211,18 @@ impl Inbound {
     }
 
     /// Takes the next message out of the input, and decompresses it. Returns `None`, and leaves the message there, if
-    /// the result is large and not admitted yet.
+    /// the result is large and the port has no memory for it.
     #[cold]
-    fn decompress(&mut self, bytes: usize, work_bytes: &mut usize) -> Result<Option<Bytes>, CallError> {
-        if !self.decompresses_to_large && bytes > SMALL_MESSAGE_BYTES_MAX {
-            self.await_decompression();
-        }
-        if self.decompresses_to_large && self.admitted_bytes == 0 {
+    fn decompress(
+        &mut self,
+        bytes: usize,
+        has_memory: bool,
+        work_bytes: &mut usize,
+    ) -> Result<Option<Bytes>, CallError> {
+        if !has_memory && self.decompresses_to_large {
             return Ok(None);
         }
-        let bytes_max = if self.decompresses_to_large { GRPC_MESSAGE_BYTES_MAX } else { SMALL_MESSAGE_BYTES_MAX };
+        let bytes_max = if has_memory { GRPC_MESSAGE_BYTES_MAX } else { SMALL_MESSAGE_BYTES_MAX };
         let mut message = Vec::new();
         let mut rest = &self.input[PREFIX_BYTES..bytes];
         let read = GzDecoder::new(&mut rest).take(bytes_max as u64 + 1).read_to_end(&mut message);
@@ -241,11 +235,10 @@ impl Inbound {
                 format!("grpc: received message after decompression larger than max {GRPC_MESSAGE_BYTES_MAX}");
             return Err(CallError::new(Code::ResourceExhausted, message));
         }
-        if message.len() > bytes_max {
-            self.await_decompression();
+        self.decompresses_to_large = message.len() > bytes_max;
+        if self.decompresses_to_large {
             return Ok(None);
         }
-        self.decompresses_to_large = false;
         // gzip allows several members in a row, but no client of gRPC sends more than one. Thousands of empty members
         // would block the loop.
         if !rest.is_empty() {
@@ -253,24 +246,6 @@ impl Inbound {
         }
         self.take_message(bytes);
         Ok(Some(message.into_boxed_slice().into()))
-    }
-
-    /// The next message needs a new admission, because an earlier one has covered only its compressed bytes.
-    fn await_decompression(&mut self) {
-        self.decompresses_to_large = true;
-        self.admitted_bytes = 0;
-    }
-
-    /// The memory for the next message. The size of a decompressed message is unknown, so it needs the maximum.
-    pub fn needed_bytes(&self) -> usize {
-        self.next_message_bytes().filter(|_| !self.decompresses_to_large).unwrap_or(GRPC_MESSAGE_BYTES_MAX)
-    }
-
-    /// Admits the next message, and returns the flow-control window that the client needs to send it.
-    pub fn admit(&mut self) -> u32 {
-        let bytes = self.next_message_bytes().expect("the message that needs memory has its prefix");
-        self.admitted_bytes = self.needed_bytes();
-        admitted_window_bytes(bytes)
     }
 }
 
@@ -297,7 +272,7 @@ mod tests {
     #[test]
     fn a_stream_with_a_full_window_holds_no_further_memory() {
         let mut inbound = Inbound::default();
-        vec![0; GRPC_STREAM_WINDOW_BYTES].chunks(15_000).for_each(|part| inbound.on_data(part));
+        vec![0; GRPC_STREAM_WINDOW_BYTES].chunks(15_000).for_each(|part| inbound.on_data(part, 0));
         assert_eq!(inbound.held_bytes(), GRPC_STREAM_WINDOW_BYTES);
     }
 }

@@ -17,11 +17,11 @@ use inbound::{Inbound, InputState};
 use raftkv_api::{CapacityLimit, ErrorCode};
 use raftkv_etcd::{Call, CallError, CallProgress, CallShape, Code, Method};
 use raftkv_http2::HeaderBlock;
-use raftkv_net::LACKS_MEMORY;
+use raftkv_net::{LACKS_MEMORY, UploadClass};
 
 use super::etcd_node::EtcdNode;
 use super::events::check_long_lived_limit;
-use super::http2::{StreamRun, TrafficClass};
+use super::http2::{StreamRun, TrafficClass, Upload};
 use super::metrics::CallMeter;
 use super::port::Site;
 
@@ -84,10 +84,6 @@ impl GrpcStream {
         self.shape.is_endless() || self.shape == CallShape::Dialogue
     }
 
-    pub fn uses_leases(&self) -> bool {
-        matches!(self.call.method().path(), "/etcdserverpb.Lease/LeaseGrant" | "/etcdserverpb.Lease/LeaseKeepAlive")
-    }
-
     fn is_range(&self) -> bool {
         self.call.method().name() == "Range"
     }
@@ -103,6 +99,12 @@ impl GrpcStream {
     /// Whether the client still has to send a part of a message, or the only request of its call.
     pub fn owes_input(&self) -> bool {
         self.inbound.is_within_message() || (!self.shape.has_input_stream() && !self.inbound.has_passed())
+    }
+
+    /// The incomplete message. It gets no wider window while the call has unread ones.
+    #[inline]
+    pub fn upload(&self) -> Option<Upload> {
+        self.inbound.upload().filter(|_| self.is_running() && self.call.unread_bytes() == 0)
     }
 
     pub fn output(&mut self) -> &mut BytesMut {
@@ -202,30 +204,21 @@ impl GrpcStream {
         Ok(())
     }
 
-    /// Gives the complete messages to the call. If the next message is large, it opens the window after the message's
-    /// admission.
+    /// Gives the complete messages to the call. A large result of decompression needs memory, as an upload does.
     fn pass_input(&mut self, run: &mut StreamRun<'_, '_>) {
-        loop {
-            match self.inbound.pass_to(&mut self.call, run.upload.small_bytes_max, &mut run.work_bytes) {
-                Ok(InputState::Empty) => return,
-                Ok(InputState::NeedsMemory) => match self.try_admit(run) {
-                    Ok(true) => run.http2.set_window(run.id, self.inbound.admit()),
-                    Ok(false) => break,
-                    Err(refusal) => {
-                        self.inbound.abandon();
-                        return self.call.fail(&mut run.node, refusal.into());
-                    }
-                },
-                Ok(InputState::NeedsPause) => break,
-                Err(status) => return self.call.fail(&mut run.node, status),
+        let context = &run.node.context;
+        let class = UploadClass { is_large: true, is_slow: false };
+        let has_memory = || context.port.memory.admits_first_upload(class, 0) && context.may_receive_large();
+        match self.inbound.pass_to(&mut self.call, has_memory, &mut run.work_bytes) {
+            Ok(InputState::Empty) => {}
+            Ok(InputState::NeedsPause) => {
+                run.must_pause = true;
+                if !context.port.memory.admits_first_upload(class, 0) {
+                    context.note_memory_wait();
+                }
             }
+            Err(status) => self.call.fail(&mut run.node, status),
         }
-        run.must_pause = true;
-    }
-
-    fn try_admit(&self, run: &mut StreamRun<'_, '_>) -> Result<bool, raftkv_api::Error> {
-        run.upload.needs_reservation |= self.inbound.decompresses_to_large();
-        run.upload.try_admit(self.inbound.needed_bytes(), &run.node)
     }
 
     fn pass_output(&mut self, StreamRun { id, http2, .. }: &mut StreamRun<'_, '_>) {

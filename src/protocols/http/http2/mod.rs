@@ -18,7 +18,7 @@
 //!
 //! Four rules bound the memory of a connection:
 //!
-//! - A client may send a small request at once. A large one needs admission, and waits in the socket while memory is short.
+//! - A client may send a small request at once. A large one needs admission.
 //! - Each call produces only a little more output than its client has read.
 //! - While the connection has too much unsent output, no further call begins its answer. This is the *backpressure*.
 //! - A stream whose client stops sending or reading is reset. A stream of events may stay unread, unless others
@@ -48,9 +48,9 @@ use raftkv_net::{
 use responder::Responder;
 pub use responder::{StreamRun, TrafficClass};
 use stalls::SweepFacts;
-use streams::{OpenStreams, Stream, StreamMemory};
+use streams::{OpenStreams, Stream};
+pub use uploads::Upload;
 use windows::ReceiveWindows;
-pub use windows::admitted_window_bytes;
 
 use super::etcd_node::{EtcdNode, KnownUsers};
 use super::login::HttpUser;
@@ -88,10 +88,9 @@ pub struct Http2Connection {
     /// frame, and so choose another node. An operator's curl or browser sends its request without waiting, and gets an
     /// answer.
     withholds_settings: bool,
-    /// The announced size of the uploads at the end of the last step, and of all uploads since the connection began.
+    /// The size of the admitted uploads at the end of the last step.
     admitted_bytes: usize,
-    total_admitted_bytes: u64,
-    /// The missing bytes of the uploads that have a reservation.
+    /// This connection's part of the node's sum of unused reservations.
     reserved_bytes: usize,
     windows: ReceiveWindows,
     /// The port's count of waits for memory at the last sweep.
@@ -123,7 +122,6 @@ impl Http2Connection {
             active_at: Moment::ZERO,
             has_new_input: true,
             admitted_bytes: 0,
-            total_admitted_bytes: 0,
             reserved_bytes: 0,
             windows,
             memory_waits: 0,
@@ -173,6 +171,7 @@ impl Http2Connection {
         let facts = SweepFacts {
             backpressure: self.streams.backpressure(&context.port),
             is_throttled: context.is_throttled() || context.port.has_awaited_turn,
+            awaiting_step: self.streams.uploads.awaiting_step,
             lacks_request_memory: memory.must_uploads_take_turns(),
             is_taking_turns: std::mem::take(&mut self.streams.has_sent) && has_queue,
             needs_answer_memory: has_waiting_answers && !memory.has_memory_for(AnswerKind::Read),
@@ -180,17 +179,10 @@ impl Http2Connection {
         };
         self.streams.with_each_stream(|id, stream| {
             stream.responder.on_sweep(&mut EtcdNode::for_stream(id, &self.site, context, &mut self.known_users));
-            if stream.has_stalled(&facts) {
+            if stream.has_stalled(id, &facts) {
                 self.http2.reset(id);
             }
         });
-    }
-
-    /// Counts the uploads after a step, and publishes their reserved memory.
-    fn count_uploads(&mut self) {
-        self.admitted_bytes = self.streams.total().admitted_bytes;
-        let bytes = if self.streams.reserves_uploads { self.streams.total().missing_bytes } else { 0 };
-        self.site.shared.memory.reserved_bytes.replace(&mut self.reserved_bytes, bytes);
     }
 
     /// Runs the ready streams within the budget of one turn. The budget counts both the produced bytes and the visited
@@ -219,17 +211,20 @@ impl Http2Connection {
             last_user,
             has_backpressure: false,
             has_shared_output: false,
-            upload: streams.upload_admission(id, self.windows.stream_bytes()),
             node: EtcdNode::for_stream(id, site, context, known_users),
             must_pause: false,
             is_long_lived: false,
             work_bytes: 0,
         };
-        streams.with_stream(id, |stream: &mut Stream| {
+        streams.with_stream_and_uploads(id, |stream: &mut Stream, uploads| {
             stream.is_ready = false;
             run.has_backpressure = backpressure[stream.class as usize];
             run.has_shared_output = !stream.shared_output.is_empty();
             stream.responder.run(&mut run);
+            match stream.responder.upload() {
+                Some(upload) => stream.advance_upload(upload, uploads, &mut run),
+                None => uploads.end(id, &mut stream.upload),
+            }
             if run.node.context.port.memory.should_share_output() {
                 stream.share_output(run.node.context.output_pool());
             }
@@ -237,10 +232,6 @@ impl Http2Connection {
                 pausing.push(id);
             }
         });
-        self.total_admitted_bytes += run.upload.added_bytes as u64;
-        if run.upload.is_waiting {
-            streams.oldest_waiting_upload = run.upload.older_waiter.or(Some(id));
-        }
         if run.is_long_lived {
             streams.mark_long_lived(id);
         }
@@ -308,16 +299,21 @@ impl MultiplexedProtocol for Http2Connection {
         if self.pauses_until.take_if(|until| *until <= now).is_some() {
             self.end_pauses();
         }
-        let offered = self.streams.uses_leases.then_some(&*self.site.lease_window_bytes);
-        let have_windows_changed = self.windows.update(&context.port, offered);
-        if have_windows_changed && self.http2.set_initial_window(self.windows.stream_bytes() as u32) {
-            self.streams.make_senders_ready();
+        let have_windows_changed = self.windows.update(&context.port, &self.site.wide_window_bytes);
+        if have_windows_changed {
+            self.http2.set_initial_window(self.windows.stream_bytes() as u32);
         }
         self.run_ready(context);
-        if have_windows_changed || self.admitted_bytes > 0 || self.streams.total().admitted_bytes > 0 {
-            self.count_uploads();
+        if have_windows_changed || self.admitted_bytes > 0 || self.streams.uploads.admitted.bytes > 0 {
+            self.site
+                .shared
+                .memory
+                .reserved_bytes
+                .replace(&mut self.reserved_bytes, self.streams.uploads.unused_bytes());
+            self.admitted_bytes = self.streams.uploads.admitted.bytes;
             self.http2.set_window(0, self.windows.connection_bytes(self.admitted_bytes));
         }
+        context.awaits_window = self.streams.uploads.awaiting_step.is_some();
         let memory = &context.port.memory;
         // Frames can't be shared with other connections, so the connection makes only one at a time while memory is short.
         let bytes_target =
@@ -345,8 +341,8 @@ impl MultiplexedProtocol for Http2Connection {
     fn on_close(&mut self, context: &mut RequestContext<'_>) {
         self.end.get_or_insert(ConnectionPhase::Finished);
         self.streams.close_all();
-        self.count_uploads();
-        self.site.lease_window_bytes.replace(&mut self.windows.offered_bytes, 0);
+        self.site.shared.memory.reserved_bytes.replace(&mut self.reserved_bytes, 0);
+        self.site.wide_window_bytes.replace(&mut self.windows.offered_bytes, 0);
         self.cancel_closed(context);
     }
 
@@ -366,24 +362,27 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn held_bytes(&self) -> usize {
-        self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes() + self.reserved_bytes
+        self.http2.queued_frames() * FRAME_BYTES + self.streams.held_bytes()
     }
 
-    /// The admitted uploads share one link, so their progress counts together.
     fn pending_input(&self) -> PendingInput {
-        let StreamMemory { incomplete_bytes, admitted_bytes, missing_bytes, .. } = self.streams.total();
-        PendingInput {
-            // This number changes only when an upload ends.
-            request_number: self.total_admitted_bytes - admitted_bytes as u64,
-            bytes: if self.streams.reserves_uploads { 0 } else { incomplete_bytes },
-            incomplete_bytes: if missing_bytes > 0 { incomplete_bytes } else { 0 },
-            missing_bytes: Some(missing_bytes),
+        // A client that has not acknowledged the small window may have sent more.
+        let small_bytes = self.windows.small_stream_bytes;
+        let exempt_bytes = if self.http2.acknowledged_window_bytes() <= small_bytes { small_bytes } else { 0 };
+        self.streams.uploads.pending_input(self.streams.total().unreserved_bytes.saturating_sub(exempt_bytes))
+    }
+
+    fn widen_window(&mut self, bytes_min: usize) {
+        if let Some(id) = self.streams.uploads.awaiting_step.take() {
+            self.streams
+                .with_stream_and_uploads(id, |stream, uploads| uploads.reserve_step(&mut stream.upload, bytes_min));
+            self.streams.make_ready(id);
         }
     }
 
     fn reset_uploads(&mut self) -> bool {
         self.streams.with_each_stream(|id, stream| {
-            if stream.counted.admitted_bytes > 0 {
+            if stream.upload.exists() {
                 self.http2.reset(id);
             }
         });

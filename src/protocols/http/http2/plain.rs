@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_api::Answer;
-use raftkv_base::Moment;
+use raftkv_base::{Moment, lowered};
 use raftkv_http2::{Header, HeaderBlock};
 use raftkv_wire::input;
 
 use super::responder::{StreamRun, TrafficClass};
-use super::windows::admitted_window_bytes;
+use super::uploads::Upload;
 use crate::etcd_node::EtcdNode;
 use crate::exchange::HttpExchange;
 use crate::limits::HTTP_BODY_BYTES_MAX;
@@ -31,6 +31,8 @@ use crate::routes::{is_probe, is_watch};
 /// Closing a stream whose client is still sending resets it. curl drops an answer that arrives together with a reset.
 /// So after an early error, the client gets this much time to finish sending.
 const LINGER_MAX: Duration = Duration::from_secs(1);
+/// This much fits into each initial window.
+const SHORT_BODY_BYTES: usize = 8 * 1024;
 
 pub struct PlainStream {
     phase: PlainPhase,
@@ -45,7 +47,7 @@ pub struct PlainStream {
 }
 
 enum PlainPhase {
-    Receiving(Upload),
+    Receiving(PartialRequest),
     Answering,
     Lingering,
     Answered,
@@ -53,12 +55,10 @@ enum PlainPhase {
 }
 
 /// A request whose body is still arriving.
-struct Upload {
+struct PartialRequest {
     request: Result<HttpRequest, HttpError>,
     /// The request's `Content-Length`.
     declared_bytes: Option<usize>,
-    /// The size with which a large body was admitted, or 0.
-    admitted_bytes: usize,
     /// The client waits for the status 100 before it sends the body.
     owes_continue: bool,
 }
@@ -79,47 +79,23 @@ impl ResponseSink for PlainOutput {
     }
 }
 
-impl Upload {
-    fn new(request: Result<HttpRequest, HttpError>) -> Upload {
+impl PartialRequest {
+    fn new(request: Result<HttpRequest, HttpError>) -> PartialRequest {
         let mut declared_bytes = None;
         let request = request.and_then(|request| {
             declared_bytes = request.content_length()?;
             Ok(request)
         });
         let owes_continue = request.as_ref().is_ok_and(HttpRequest::expects_continue);
-        Upload { request, declared_bytes, admitted_bytes: 0, owes_continue }
+        PartialRequest { request, declared_bytes, owes_continue }
     }
 
-    fn on_data(&mut self, data: &[u8]) {
+    fn on_data(&mut self, data: &[u8], reserved_bytes: usize) {
         let Ok(request) = &mut self.request else { return };
         match within_limit((request.body.len() + data.len()) as u64) {
+            Ok(_) if reserved_bytes > 0 => input::append(&mut request.body, data, reserved_bytes),
             Ok(_) => input::append(&mut request.body, data, self.declared_bytes.unwrap_or(0)),
             Err(error) => self.request = Err(error),
-        }
-    }
-
-    /// Lets the client send the rest of the body. A body that has filled half of the initial window counts as large,
-    /// and gets a larger window only after its admission.
-    fn open_body_window(&mut self, run: &mut StreamRun<'_, '_>) {
-        let Ok(request) = &mut self.request else { return };
-        if take(&mut self.owes_continue) {
-            run.http2.send_continue(run.id);
-        }
-        if self.admitted_bytes > 0 || request.body.len() < run.upload.small_bytes_max {
-            return;
-        }
-        let needed_bytes = self.declared_bytes.unwrap_or(HTTP_BODY_BYTES_MAX).max(request.body.len());
-        match run.upload.try_admit(needed_bytes, &run.node) {
-            Ok(true) => {
-                self.admitted_bytes = needed_bytes;
-                run.http2.set_window(run.id, admitted_window_bytes(needed_bytes));
-            }
-            Ok(false) => run.must_pause = true,
-            Err(refusal) => {
-                // The next run sends the refusal.
-                self.request = Err(refusal.into());
-                run.must_pause = true;
-            }
         }
     }
 
@@ -129,7 +105,7 @@ impl Upload {
             return Err(HttpError::bad("the length of the body differs from its Content-Length"));
         }
         // The exchange counts only the length of the body.
-        if self.admitted_bytes > 0 && request.body.capacity() > request.body.len() {
+        if request.body.capacity() > request.body.len() {
             request.body = BytesMut::from(&request.body[..]);
         }
         Ok(request)
@@ -149,7 +125,7 @@ impl PlainStream {
                 TrafficClass::Interactive
             },
             wants_body: request.as_ref().ok().is_none_or(|request| request.method != "HEAD"),
-            phase: PlainPhase::Receiving(Upload::new(request)),
+            phase: PlainPhase::Receiving(PartialRequest::new(request)),
             exchange: HttpExchange::default(),
             output: PlainOutput::default(),
             has_input_ended: false,
@@ -189,7 +165,7 @@ impl PlainStream {
 
     pub fn held_bytes(&self) -> usize {
         let of_request = match &self.phase {
-            PlainPhase::Receiving(upload) => upload.request.as_ref().map_or(0, HttpRequest::held_bytes),
+            PlainPhase::Receiving(partial) => partial.request.as_ref().map_or(0, HttpRequest::held_bytes),
             _ => self.exchange.held_bytes(),
         };
         size_of::<PlainStream>() + of_request + self.output.body.capacity()
@@ -199,21 +175,34 @@ impl PlainStream {
         self.exchange.answer_bytes() + self.output.body.capacity()
     }
 
-    pub fn admitted_bytes(&self) -> usize {
-        if let PlainPhase::Receiving(upload) = &self.phase { upload.admitted_bytes } else { 0 }
+    /// A body without a length may have any size, once it is longer than most. One further byte shows that it is too large.
+    pub fn upload(&self) -> Option<Upload> {
+        let PlainPhase::Receiving(PartialRequest { request: Ok(request), declared_bytes, .. }) = &self.phase else {
+            return None;
+        };
+        let arrived_bytes = request.body.len();
+        let is_long = arrived_bytes >= lowered!("stream_window_bytes", SHORT_BODY_BYTES);
+        let bytes = declared_bytes.or(is_long.then_some(HTTP_BODY_BYTES_MAX + 1))?;
+        (arrived_bytes < bytes).then_some(Upload { bytes, arrived_bytes })
+    }
+
+    pub fn refuse(&mut self, refusal: HttpError) {
+        if let PlainPhase::Receiving(partial) = &mut self.phase {
+            partial.request = Err(refusal);
+        }
     }
 
     pub fn incomplete_bytes(&self) -> usize {
-        if let PlainPhase::Receiving(Upload { request: Ok(request), .. }) = &self.phase {
+        if let PlainPhase::Receiving(PartialRequest { request: Ok(request), .. }) = &self.phase {
             request.body.len()
         } else {
             0
         }
     }
 
-    pub fn on_data(&mut self, data: &[u8]) {
-        if let PlainPhase::Receiving(upload) = &mut self.phase {
-            upload.on_data(data);
+    pub fn on_data(&mut self, data: &[u8], reserved_bytes: usize) {
+        if let PlainPhase::Receiving(partial) = &mut self.phase {
+            partial.on_data(data, reserved_bytes);
         }
     }
 
@@ -254,8 +243,10 @@ impl PlainStream {
     #[inline(never)]
     pub fn run(&mut self, run: &mut StreamRun<'_, '_>) {
         match &mut self.phase {
-            PlainPhase::Receiving(upload) if upload.request.is_ok() && !self.has_input_ended => {
-                upload.open_body_window(run)
+            PlainPhase::Receiving(partial) if partial.request.is_ok() && !self.has_input_ended => {
+                if take(&mut partial.owes_continue) {
+                    run.http2.send_continue(run.id);
+                }
             }
             PlainPhase::Lingering if self.has_input_ended || self.wakes_at.is_none() => {
                 self.phase = PlainPhase::Answered;
@@ -276,10 +267,10 @@ impl PlainStream {
 
     /// Begins the exchange if the request has just arrived, and otherwise continues it.
     fn step(&mut self, run: &mut StreamRun<'_, '_>) -> HttpProgress {
-        let PlainPhase::Receiving(upload) = replace(&mut self.phase, PlainPhase::Answering) else {
+        let PlainPhase::Receiving(partial) = replace(&mut self.phase, PlainPhase::Answering) else {
             return self.exchange.step(&mut self.output, &mut run.node);
         };
-        let request = upload.into_request();
+        let request = partial.into_request();
         run.work_bytes += request.as_ref().map_or(0, |request| request.body.len());
         self.exchange = HttpExchange::after(run.last_user.clone());
         self.exchange.begin(request, &mut self.output, &mut run.node)

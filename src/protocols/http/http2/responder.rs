@@ -2,11 +2,11 @@
 //! event loop of the HTTP port.
 
 use bytes::BytesMut;
-use raftkv_api::Answer;
+use raftkv_api::{Answer, Error};
 use raftkv_http2::{Connection, HeaderBlock, StreamId};
 
 use super::plain::PlainStream;
-use super::uploads::UploadAdmission;
+use super::uploads::Upload;
 use crate::etcd_node::EtcdNode;
 use crate::grpc::GrpcStream;
 use crate::login::HttpUser;
@@ -38,7 +38,6 @@ pub struct StreamRun<'a, 'v> {
     pub has_backpressure: bool,
     /// Much of the stream's unsent output lies in the port's pool. The stream runs again when that output is sent.
     pub has_shared_output: bool,
-    pub upload: UploadAdmission,
     /// The stream wants to run again after a pause.
     pub must_pause: bool,
     pub is_long_lived: bool,
@@ -59,10 +58,6 @@ impl Responder {
             Responder::Grpc(stream) => stream.is_long_lived(),
             Responder::Plain(stream) => stream.is_long_lived(),
         }
-    }
-
-    pub fn uses_leases(&self) -> bool {
-        matches!(self, Responder::Grpc(stream) if stream.uses_leases())
     }
 
     /// Whether the response is a stream of messages or events, and not a single answer.
@@ -96,6 +91,26 @@ impl Responder {
         }
     }
 
+    /// The request for which the client may need a wider window.
+    #[inline]
+    pub fn upload(&self) -> Option<Upload> {
+        match self {
+            Responder::Grpc(stream) => stream.upload(),
+            Responder::Plain(stream) => stream.upload(),
+        }
+    }
+
+    /// Drops the incomplete request. The next run sends the refusal.
+    pub fn refuse(&mut self, refusal: Error, node: &mut EtcdNode<'_, '_>) {
+        match self {
+            Responder::Grpc(stream) => {
+                stream.inbound.abandon();
+                stream.call.fail(node, refusal.into());
+            }
+            Responder::Plain(stream) => stream.refuse(refusal.into()),
+        }
+    }
+
     pub fn output(&mut self) -> &mut BytesMut {
         match self {
             Responder::Grpc(stream) => stream.output(),
@@ -103,10 +118,11 @@ impl Responder {
         }
     }
 
-    pub fn on_data(&mut self, data: &[u8]) {
+    /// The request's buffer grows no further than `reserved_bytes`, if these suffice.
+    pub fn on_data(&mut self, data: &[u8], reserved_bytes: usize) {
         match self {
-            Responder::Grpc(stream) => stream.inbound.on_data(data),
-            Responder::Plain(stream) => stream.on_data(data),
+            Responder::Grpc(stream) => stream.inbound.on_data(data, reserved_bytes),
+            Responder::Plain(stream) => stream.on_data(data, reserved_bytes),
         }
     }
 

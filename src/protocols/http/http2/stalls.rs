@@ -9,6 +9,7 @@
 //! Earlier pauses of a slow reader extend the last two deadlines ([`raftkv_net::ReadSilence`]).
 
 use raftkv_base::lowered;
+use raftkv_http2::StreamId;
 use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_net::StalledClient;
 use raftkv_net::limits::JAM_DEADLINE;
@@ -23,6 +24,7 @@ pub struct SweepFacts {
     pub backpressure: [bool; 2],
     /// The node does not read from the client. So the client can't send, and its window updates may be unread.
     pub is_throttled: bool,
+    pub awaiting_step: Option<StreamId>,
     pub lacks_request_memory: bool,
     /// The client reads, and the connection's streams merely wait for their turn to send.
     pub is_taking_turns: bool,
@@ -34,9 +36,9 @@ pub struct SweepFacts {
 
 impl Stream {
     /// Counts a sweep, and returns whether the stream must be reset now.
-    pub fn has_stalled(&mut self, facts: &SweepFacts) -> bool {
-        let awaits_admission = self.is_pausing && self.counted.admitted_bytes == 0 && facts.lacks_request_memory;
-        let owes_input = self.responder.owes_input() && !awaits_admission;
+    pub fn has_stalled(&mut self, id: StreamId, facts: &SweepFacts) -> bool {
+        let awaits_admission = self.is_pausing && !self.upload.exists() && facts.lacks_request_memory;
+        let owes_input = self.responder.owes_input() && !awaits_admission && facts.awaiting_step != Some(id);
         let may_stay_unread = self.responder.has_output_stream() && !facts.backpressure[self.class as usize];
         let owes_reading = self.counted.unsent_bytes > 0 && !may_stay_unread;
         let has_large_output = self.counted.unsent_bytes > 0

@@ -13,10 +13,10 @@ use raftkv_net::{AnswerKind, OutputPool, PortState, ReadSilence, SharedOutput};
 
 use super::DATA_FRAME_BYTES_MAX;
 use super::head::RequestHead;
-use super::responder::{Responder, TrafficClass};
+use super::responder::{Responder, StreamRun, TrafficClass};
 use super::round_robin::{Quantum, Round};
 use super::table::StreamTable;
-use super::uploads::UploadAdmission;
+use super::uploads::{AdmittedUpload, Upload, Uploads};
 use crate::limits::GRPC_CONNECTION_BYTES_MAX;
 
 /// The estimated memory of a stream in the library and in the table here.
@@ -40,19 +40,13 @@ pub struct OpenStreams {
     totals: [StreamMemory; 2],
     /// The number of streams that may stay open for ever, such as watches.
     long_lived: usize,
-    /// The oldest stream whose large request waits for memory. Younger streams must wait behind it, so that it can't
-    /// starve.
-    pub oldest_waiting_upload: Option<StreamId>,
+    pub uploads: Uploads,
     round: Round,
     /// All streams that open from now on are ignored. The library keeps opening streams until its GOAWAY is sent, but the
     /// client will repeat those requests at another node. Running them here too would apply their writes twice.
     pub has_gone_away: bool,
     /// A stream has sent output since the last sweep.
     pub has_sent: bool,
-    /// The client has granted or renewed a lease, so it may send a keep-alive at any time.
-    pub uses_leases: bool,
-    /// It did so before its present uploads began, so these have a reservation (`uploads.rs`).
-    pub reserves_uploads: bool,
 }
 
 pub struct Stream {
@@ -63,6 +57,7 @@ pub struct Stream {
     pub is_long_lived: bool,
     /// The stream is in [`OpenStreams::ready`].
     pub is_ready: bool,
+    pub upload: AdmittedUpload,
     /// See `stalls.rs`.
     pub owing_sweeps: u32,
     pub read_silence: ReadSilence,
@@ -81,11 +76,8 @@ pub struct StreamMemory {
     /// The part of `bytes` for the answer.
     pub answer_bytes: usize,
     pub unsent_bytes: usize,
-    /// The arrived part of an incomplete request.
-    pub incomplete_bytes: usize,
-    /// The announced size of an admitted upload, and the part of it that has not arrived.
-    pub admitted_bytes: usize,
-    pub missing_bytes: usize,
+    /// The memory of an incomplete request, beyond its reservation.
+    pub unreserved_bytes: usize,
 }
 
 impl StreamMemory {
@@ -94,9 +86,7 @@ impl StreamMemory {
         self.bytes = self.bytes + new.bytes - old.bytes;
         self.answer_bytes = self.answer_bytes + new.answer_bytes - old.answer_bytes;
         self.unsent_bytes = self.unsent_bytes + new.unsent_bytes - old.unsent_bytes;
-        self.incomplete_bytes = self.incomplete_bytes + new.incomplete_bytes - old.incomplete_bytes;
-        self.admitted_bytes = self.admitted_bytes + new.admitted_bytes - old.admitted_bytes;
-        self.missing_bytes = self.missing_bytes + new.missing_bytes - old.missing_bytes;
+        self.unreserved_bytes = self.unreserved_bytes + new.unreserved_bytes - old.unreserved_bytes;
     }
 }
 
@@ -105,6 +95,15 @@ impl Stream {
         if self.sent_bytes + self.responder.output().len() > DATA_FRAME_BYTES_MAX {
             self.shared_output.take_from(self.responder.output(), pool);
             self.sent_bytes = 0;
+        }
+    }
+
+    #[inline(never)]
+    pub fn advance_upload(&mut self, upload: Upload, uploads: &mut Uploads, run: &mut StreamRun<'_, '_>) {
+        let advanced = uploads.advance(run.id, upload, &mut self.upload, run.http2, run.node.context);
+        run.must_pause |= !matches!(advanced, Ok(true));
+        if let Err(refusal) = advanced {
+            self.responder.refuse(refusal, &mut run.node);
         }
     }
 
@@ -128,24 +127,25 @@ impl Stream {
 
     fn recount(&mut self, totals: &mut [StreamMemory; 2]) {
         let own_bytes = STREAM_OVERHEAD_BYTES + self.sent_bytes;
-        let held = match &mut self.responder {
+        let mut held = match &mut self.responder {
             Responder::Grpc(stream) => StreamMemory {
                 bytes: own_bytes + stream.call.held_bytes() + stream.inbound.held_bytes(),
                 answer_bytes: self.sent_bytes + stream.call.answer_bytes(),
                 unsent_bytes: self.shared_output.len() + stream.output().len(),
-                incomplete_bytes: stream.inbound.incomplete_bytes(),
-                admitted_bytes: stream.inbound.admitted_bytes(),
-                missing_bytes: stream.inbound.admitted_bytes().saturating_sub(stream.inbound.incomplete_bytes()),
+                unreserved_bytes: stream.inbound.incomplete_bytes(),
             },
             Responder::Plain(stream) => StreamMemory {
                 bytes: own_bytes + stream.held_bytes(),
                 answer_bytes: self.sent_bytes + stream.answer_bytes(),
                 unsent_bytes: (self.shared_output.len() + stream.output().len()).min(PLAIN_UNSENT_BYTES_MAX),
-                incomplete_bytes: stream.incomplete_bytes(),
-                admitted_bytes: stream.admitted_bytes(),
-                missing_bytes: stream.admitted_bytes().saturating_sub(stream.incomplete_bytes()),
+                unreserved_bytes: stream.incomplete_bytes(),
             },
         };
+        if self.upload.reserved_bytes > 0 {
+            let request_bytes = held.bytes - own_bytes;
+            held.bytes += self.upload.reserved_bytes.saturating_sub(request_bytes);
+            held.unreserved_bytes = request_bytes.saturating_sub(self.upload.reserved_bytes);
+        }
         totals[self.class as usize].replace(std::mem::replace(&mut self.counted, held), held);
     }
 
@@ -230,35 +230,8 @@ impl OpenStreams {
         }
     }
 
-    /// Prepares the admission of a large request for a stream that is about to run. If that stream is the oldest
-    /// waiting one, it loses this position. The caller restores it if the stream is denied again.
-    #[inline(always)]
-    pub fn upload_admission(&mut self, id: StreamId, window_bytes: usize) -> UploadAdmission {
-        self.oldest_waiting_upload.take_if(|first| *first == id);
-        let StreamMemory { admitted_bytes, missing_bytes, .. } = self.total();
-        if admitted_bytes == 0 {
-            self.reserves_uploads = self.uses_leases;
-        }
-        UploadAdmission {
-            small_bytes_max: window_bytes / 2,
-            admitted_bytes,
-            missing_bytes,
-            older_waiter: self.oldest_waiting_upload.filter(|first| *first < id),
-            needs_reservation: self.uses_leases,
-            added_bytes: 0,
-            is_waiting: false,
-        }
-    }
-
     pub fn make_ready(&mut self, id: StreamId) {
         if let Some(stream) = self.all.get_mut(id) {
-            stream.make_ready(id, &mut self.ready);
-        }
-    }
-
-    /// Runs the streams with an incomplete request again. After a fall of the initial window, they may need admission.
-    pub fn make_senders_ready(&mut self) {
-        for (id, stream) in self.all.iter_mut().filter(|(_, stream)| stream.responder.owes_input()) {
             stream.make_ready(id, &mut self.ready);
         }
     }
@@ -266,8 +239,16 @@ impl OpenStreams {
     /// Calls `work` with the stream, if it is open. Afterwards it counts the stream's memory, and queues the stream if
     /// it is ready.
     pub fn with_stream<T>(&mut self, id: StreamId, work: impl FnOnce(&mut Stream) -> T) -> Option<T> {
+        self.with_stream_and_uploads(id, |stream, _| work(stream))
+    }
+
+    pub fn with_stream_and_uploads<T>(
+        &mut self,
+        id: StreamId,
+        work: impl FnOnce(&mut Stream, &mut Uploads) -> T,
+    ) -> Option<T> {
         let stream = self.all.get_mut(id)?;
-        let result = work(stream);
+        let result = work(stream, &mut self.uploads);
         stream.after_change(id, &mut self.totals, &mut self.ready);
         Some(result)
     }
@@ -285,9 +266,9 @@ impl OpenStreams {
         }
     }
 
-    fn on_input(&mut self, id: StreamId, note: impl FnOnce(&mut Responder)) {
+    fn on_input(&mut self, id: StreamId, note: impl FnOnce(&mut Stream, &mut Uploads)) {
         let Some(stream) = self.all.get_mut(id) else { return };
-        note(&mut stream.responder);
+        note(stream, &mut self.uploads);
         stream.recount(&mut self.totals);
         stream.make_ready(id, &mut self.ready);
     }
@@ -309,6 +290,7 @@ impl Streams for OpenStreams {
             responder,
             is_pausing: false,
             is_ready: true,
+            upload: AdmittedUpload::default(),
             owing_sweeps: 0,
             read_silence: ReadSilence::default(),
             shared_output: SharedOutput::default(),
@@ -317,24 +299,35 @@ impl Streams for OpenStreams {
             counted: StreamMemory::default(),
         });
         self.long_lived += usize::from(stream.is_long_lived);
-        self.uses_leases |= stream.responder.uses_leases();
         self.round.on_open(id);
         self.all.insert(id, stream);
         self.ready.push_back(id);
     }
 
     fn on_data(&mut self, id: StreamId, data: &[u8]) {
-        self.on_input(id, |responder| responder.on_data(data));
+        self.on_input(id, |stream, uploads| {
+            stream.responder.on_data(data, stream.upload.reserved_bytes);
+            if stream.upload.exists() {
+                uploads.on_data(id, &mut stream.upload, data.len());
+            }
+        });
     }
 
     fn on_input_end(&mut self, id: StreamId) {
-        self.on_input(id, Responder::on_input_end);
+        self.on_input(id, |stream, _| stream.responder.on_input_end());
+    }
+
+    /// A fall of the initial window narrows the windows of the open streams too.
+    fn on_settings_acknowledged(&mut self) {
+        for (id, stream) in self.all.iter_mut().filter(|(_, stream)| stream.responder.owes_input()) {
+            stream.make_ready(id, &mut self.ready);
+        }
     }
 
     fn on_close(&mut self, id: StreamId) {
         let Some(mut stream) = self.all.remove(id) else { return };
         self.totals[stream.class as usize].replace(stream.counted, StreamMemory::default());
-        self.oldest_waiting_upload.take_if(|first| *first == id);
+        self.uploads.end(id, &mut stream.upload);
         self.long_lived -= usize::from(stream.is_long_lived);
         if stream.responder.is_running() {
             *stream.responder.output() = BytesMut::new();

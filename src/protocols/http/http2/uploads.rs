@@ -1,68 +1,177 @@
-//! Decides when a client may send a large request. Runs on an event loop of the HTTP port.
+//! Decides when a client may send a request that exceeds its stream's flow-control window. Runs on an event loop of the HTTP port.
 //!
-//! A large request stalls at its stream's initial flow-control window, until it is admitted here. Each connection may have one
-//! such *upload*, and further ones while their rest fits into the memory. An upload holds only the bytes that have arrived. While
-//! memory is short, it waits in its socket, as in all other protocols (`net/memory/upload_queue.rs`).
+//! Such an *upload* waits behind its window, and not in the socket, so that the other calls of its connection go on. The node must
+//! read all that a window allows. So it *reserves* the memory before it opens the window:
 //!
-//! A lease could end while its keep-alive waits in the socket. So a connection that uses leases *reserves* the memory for an upload
-//! before it opens the window. Decompression waits for the same condition, because its result does not pass through the socket.
+//! | upload | reservation |
+//! |---|---|
+//! | fits into the free memory. A large one of a client that may be slow needs ample memory | the whole request |
+//! | is the only one of its connection | twice the arrived bytes, in *steps*. The event loop grants each step (`net/memory/upload_queue.rs`) |
+//! | any other | none; it waits |
 //!
 //! Each waiting stream holds its initial window. If such streams fill the port's budget, only the oldest of each connection stays.
 
 use raftkv_api::{CapacityLimit, Error, ErrorCode};
 use raftkv_base::lowered;
-use raftkv_http2::StreamId;
+use raftkv_http2::{Connection, StreamId};
 use raftkv_interthread::memory_shares::MODERATE_BYTES;
-use raftkv_net::UploadClass;
+use raftkv_net::{PendingInput, RequestContext, UploadClass};
 
-use crate::etcd_node::EtcdNode;
+use super::DATA_FRAME_BYTES_MAX;
 use crate::limits::GRPC_CONNECTION_BYTES_MAX;
 
-/// The state of a connection's uploads, during one run of one stream.
-pub struct UploadAdmission {
-    /// A longer request needs admission. It is half of the initial window, because HTTP/2 renews a window only after half of
-    /// it is used.
-    pub small_bytes_max: usize,
-    /// The announced size of this connection's uploads, and the part of it that has not arrived.
-    pub admitted_bytes: usize,
-    pub missing_bytes: usize,
-    /// An older stream of this connection that waits for admission too, and goes first.
-    pub older_waiter: Option<StreamId>,
-    pub needs_reservation: bool,
-    /// The results of this run: the size of the requests that were admitted, and whether one was denied.
-    pub added_bytes: usize,
-    pub is_waiting: bool,
+/// A request of which only a part has arrived.
+#[derive(Clone, Copy, Default)]
+pub struct Upload {
+    pub bytes: usize,
+    pub arrived_bytes: usize,
 }
 
-impl UploadAdmission {
-    /// Returns whether the stream may receive a request of `bytes`. A large request is also denied if it would only
-    /// wait for the scheduler after its arrival. After an error, the stream must refuse its request.
-    #[cold]
-    pub fn try_admit(&mut self, bytes: usize, node: &EtcdNode<'_, '_>) -> Result<bool, Error> {
-        let memory = &node.context.port.memory;
-        let class = UploadClass { is_large: bytes > lowered!(MODERATE_BYTES), is_slow: false };
-        // The other connections with leases can still fill their wide windows, and the node must read that input.
-        let offered_bytes = if self.needs_reservation { node.site.lease_window_bytes.get() } else { 0 };
-        let has_memory = memory.free_request_bytes(class) > self.missing_bytes + offered_bytes;
-        // Waiting streams can fill the memory with their initial windows, so one reservation at a time may exceed the limit.
-        let may_exceed = || node.site.shared.memory.reserved_bytes.get() == 0 && memory.admits_first_upload(class, 0);
-        let is_first = self.admitted_bytes == 0 && (!self.needs_reservation || may_exceed());
-        let has_turn = self.older_waiter.is_none()
-            && self.admitted_bytes < lowered!("stream_window_bytes", GRPC_CONNECTION_BYTES_MAX)
-            && node.context.may_receive_large();
-        let may_overtake = has_memory && !class.is_large;
-        let is_admitted = may_overtake || (has_turn && (has_memory || is_first));
-        if !is_admitted && self.older_waiter.is_some() && memory.are_requests_full() {
-            node.site.shared.refusals.count(CapacityLimit::Buffers);
+/// The admitted upload of a stream. All sizes are 0 if the stream has none.
+#[derive(Clone, Copy, Default)]
+pub struct AdmittedUpload {
+    upload: Upload,
+    pub reserved_bytes: usize,
+}
+
+/// The uploads of one connection.
+#[derive(Default)]
+pub struct Uploads {
+    /// The sums of the admitted uploads.
+    pub admitted: Upload,
+    reserved_bytes: usize,
+    /// Tells the loop that the upload which has a place in its queue has ended.
+    request_number: u64,
+    stepping: Option<StreamId>,
+    /// The stepping upload, while it needs its next step.
+    pub awaiting_step: Option<StreamId>,
+    /// Younger large uploads wait behind this one, so that it can't starve.
+    oldest_waiting: Option<StreamId>,
+}
+
+/// Some clients send only whole frames, so a smaller window can stop them.
+fn frame_bytes() -> usize {
+    lowered!("stream_window_bytes", DATA_FRAME_BYTES_MAX)
+}
+
+impl AdmittedUpload {
+    #[inline]
+    pub fn exists(&self) -> bool {
+        self.upload.bytes > 0
+    }
+}
+
+impl Uploads {
+    /// Admits the stream's `upload` if it needs a wider window, and opens the window for the reserved bytes. Returns false if
+    /// the stream must try again later. After an error, the stream must refuse its request.
+    pub fn advance(
+        &mut self,
+        id: StreamId,
+        upload: Upload,
+        own: &mut AdmittedUpload,
+        http2: &mut Connection,
+        context: &mut RequestContext<'_>,
+    ) -> Result<bool, Error> {
+        self.oldest_waiting.take_if(|oldest| *oldest == id);
+        let open_bytes = upload.arrived_bytes + http2.unused_window_bytes(id);
+        if !own.exists() && open_bytes < upload.bytes && !self.try_admit(id, upload, own, context)? {
+            return Ok(false);
+        }
+        if open_bytes < own.reserved_bytes {
+            // The margin lets a client pad its last frame, or show that its body exceeds the announced length.
+            let margin_bytes = if own.reserved_bytes == upload.bytes { frame_bytes() } else { 0 };
+            http2.open_window(id, own.reserved_bytes - upload.arrived_bytes + margin_bytes);
+        }
+        if self.stepping == Some(id) {
+            let needed_bytes = (upload.arrived_bytes + frame_bytes()).min(upload.bytes);
+            self.awaiting_step = (open_bytes.max(own.reserved_bytes) < needed_bytes).then_some(id);
+        }
+        Ok(true)
+    }
+
+    /// A large request is also denied if it would only wait for the scheduler after its arrival.
+    fn try_admit(
+        &mut self,
+        id: StreamId,
+        upload: Upload,
+        own: &mut AdmittedUpload,
+        context: &mut RequestContext<'_>,
+    ) -> Result<bool, Error> {
+        let class =
+            UploadClass { is_large: upload.bytes > lowered!(MODERATE_BYTES), is_slow: !context.port.is_quick_sender };
+        let has_memory = context.port.memory.may_reserve(class, upload.bytes);
+        let is_oldest = self.oldest_waiting.is_none_or(|oldest| id < oldest);
+        let has_turn = is_oldest
+            && self.admitted.bytes < lowered!("stream_window_bytes", GRPC_CONNECTION_BYTES_MAX)
+            && context.may_receive_large();
+        if has_memory && (has_turn || !class.is_large) {
+            *own = AdmittedUpload { upload, reserved_bytes: upload.bytes };
+            // The loop counts the connection's memory only after this step.
+            context.port.memory.request_bytes += upload.bytes - upload.arrived_bytes;
+        } else if has_turn && self.admitted.bytes == 0 {
+            *own = AdmittedUpload { upload, reserved_bytes: 0 };
+            self.stepping = Some(id);
+        } else if !is_oldest && context.port.memory.are_requests_full() {
+            context.shared().refusals.count(CapacityLimit::Buffers);
             let why =
                 "waiting large requests take the memory of the HTTP port; nothing was done; send fewer of them at once";
             return Err(Error::new(ErrorCode::Busy, why));
+        } else {
+            self.oldest_waiting = if is_oldest { Some(id) } else { self.oldest_waiting };
+            if !has_memory {
+                context.note_memory_wait();
+            }
+            return Ok(false);
         }
-        if !is_admitted && !has_memory {
-            node.context.has_waiting_call.set(true);
+        self.reserved_bytes += own.reserved_bytes;
+        self.admitted.bytes += upload.bytes;
+        self.admitted.arrived_bytes += upload.arrived_bytes;
+        Ok(true)
+    }
+
+    pub fn reserve_step(&mut self, own: &mut AdmittedUpload, bytes_min: usize) {
+        let bytes =
+            (2 * own.upload.arrived_bytes + frame_bytes()).max(bytes_min).clamp(own.reserved_bytes, own.upload.bytes);
+        self.reserved_bytes += bytes - std::mem::replace(&mut own.reserved_bytes, bytes);
+    }
+
+    /// The reserved memory that the process has not touched yet.
+    pub fn unused_bytes(&self) -> usize {
+        self.reserved_bytes.saturating_sub(self.admitted.arrived_bytes)
+    }
+
+    #[inline(never)]
+    pub fn on_data(&mut self, id: StreamId, own: &mut AdmittedUpload, bytes: usize) {
+        own.upload.arrived_bytes += bytes;
+        self.admitted.arrived_bytes += bytes;
+        if own.upload.arrived_bytes >= own.upload.bytes {
+            self.end(id, own);
         }
-        self.added_bytes += if is_admitted { bytes } else { 0 };
-        self.is_waiting = !is_admitted;
-        Ok(is_admitted)
+    }
+
+    /// The stream's request is complete or has failed.
+    #[inline]
+    pub fn end(&mut self, id: StreamId, own: &mut AdmittedUpload) {
+        self.oldest_waiting.take_if(|oldest| *oldest == id);
+        if own.exists() {
+            let AdmittedUpload { upload, reserved_bytes } = std::mem::take(own);
+            self.reserved_bytes -= reserved_bytes;
+            self.admitted.bytes -= upload.bytes;
+            self.admitted.arrived_bytes -= upload.arrived_bytes;
+            self.awaiting_step.take_if(|stepping| *stepping == id);
+            self.stepping.take_if(|stepping| *stepping == id);
+            self.request_number += u64::from(self.stepping.is_none());
+        }
+    }
+
+    /// The admitted uploads share one link, so their progress counts together.
+    pub fn pending_input(&self, unreserved_bytes: usize) -> PendingInput {
+        PendingInput {
+            request_number: self.request_number,
+            bytes: self.admitted.arrived_bytes.max(unreserved_bytes),
+            incomplete_bytes: self.admitted.arrived_bytes,
+            missing_bytes: Some(self.admitted.bytes - self.admitted.arrived_bytes),
+            unreserved_bytes: Some(unreserved_bytes),
+        }
     }
 }

@@ -1,15 +1,14 @@
 //! Chooses the flow-control windows in which a client may send. Runs on an event loop of the HTTP port.
 //!
-//! A small window costs a distant client further round trips, so the windows are wide. A client can't flood the node through them,
-//! because its input waits in the socket (`uploads.rs`). But the node must read past all of a connection's waiting streams to complete
-//! one request. So the node offers small windows while its port is short of memory. A client that uses leases never waits
-//! in its socket, so the wide windows of these clients must fit into a share of the budget. Idle clients leave half of that share.
+//! A small window costs a distant client further round trips. But a client may fill a wide window at any time, and the node must read
+//! that input to reach the connection's other calls. So the wide windows of all connections must fit into a share of the budget. Idle
+//! clients leave half of that share. While its port is short of memory, the node offers only small windows.
 //!
 //! HTTP/2 can't take back the unused credit of a whole connection. So a shortage narrows only its future credit.
 
 use raftkv_base::lowered;
 use raftkv_interthread::memory_shares::SharedSum;
-use raftkv_net::PortState;
+use raftkv_net::{PortMemory, PortState};
 
 use crate::limits::{GRPC_CONNECTION_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES};
 
@@ -24,16 +23,10 @@ const CONNECTION_WIDENING: usize = 4;
 /// A client with fewer [`ReceiveWindows::recent_bytes`] is idle. Keep-alives stay below this amount.
 const ACTIVE_BYTES_MIN: usize = 1024;
 
-/// The window for a stream whose request of `request_bytes` is admitted. HTTP/2 renews a window only after half of it is used. A
-/// fall of the initial window also narrows this one, so it includes a margin.
-pub fn admitted_window_bytes(request_bytes: usize) -> u32 {
-    (2 * request_bytes + GRPC_STREAM_WINDOW_BYTES) as u32
-}
-
 /// The two windows of one connection.
 #[derive(Default)]
 pub struct ReceiveWindows {
-    small_stream_bytes: usize,
+    pub small_stream_bytes: usize,
     is_wide: bool,
     /// The connection's part of the share for wide windows.
     pub offered_bytes: usize,
@@ -61,17 +54,23 @@ impl ReceiveWindows {
         (widening * CONNECTION_STREAMS * self.small_stream_bytes + admitted_bytes).min(GRPC_CONNECTION_BYTES_MAX) as u32
     }
 
-    /// Returns whether the windows have changed. `offered` is the used part of the port's share, if the client uses leases.
+    /// Returns whether the windows have changed. `offered` is the used part of the port's share.
     #[inline]
-    pub fn update(&mut self, port: &PortState, offered: Option<&SharedSum>) -> bool {
-        let share_bytes = port.memory.budget_bytes - port.memory.assured_bytes / 2;
-        let bytes_max = if self.recent_bytes >= ACTIVE_BYTES_MIN { share_bytes } else { share_bytes / 2 };
-        let fits = offered.is_none_or(|offered| offered.get() - self.offered_bytes < bytes_max);
-        let is_wide = fits && !port.was_recently_short;
-        if let Some(offered) = offered {
-            offered.replace(&mut self.offered_bytes, if is_wide { GRPC_STREAM_WINDOW_BYTES } else { 0 });
+    pub fn update(&mut self, port: &PortState, offered: &SharedSum) -> bool {
+        let widening_bytes = GRPC_STREAM_WINDOW_BYTES - self.small_stream_bytes;
+        let is_wide = !port.was_recently_short && (widening_bytes == 0 || self.fits(&port.memory, offered));
+        if is_wide == self.is_wide {
+            return false;
         }
-        std::mem::replace(&mut self.is_wide, is_wide) != is_wide
+        self.is_wide = is_wide;
+        offered.replace(&mut self.offered_bytes, if is_wide { widening_bytes } else { 0 });
+        true
+    }
+
+    fn fits(&self, memory: &PortMemory, offered: &SharedSum) -> bool {
+        let share_bytes = memory.budget_bytes - memory.assured_bytes / 2;
+        let bytes_max = if self.recent_bytes >= ACTIVE_BYTES_MIN { share_bytes } else { share_bytes / 2 };
+        offered.get() - self.offered_bytes < bytes_max
     }
 
     /// Whether the client may lose its part of the share when it becomes idle.
@@ -89,33 +88,42 @@ mod tests {
 
     #[test]
     fn a_connection_has_small_windows_only_during_a_shortage() {
-        let mut windows = ReceiveWindows::small(16 * MIB);
+        let (mut windows, offered) = (ReceiveWindows::small(16 * MIB), SharedSum::default());
+        let port = PortState { memory: PortMemory::unused(16 * MIB), ..PortState::default() };
         let steps = [false, false, true, false].map(|was_recently_short| {
-            let has_changed = windows.update(&PortState { was_recently_short, ..PortState::default() }, None);
+            let has_changed = windows.update(&PortState { was_recently_short, ..port }, &offered);
             (has_changed, windows.stream_bytes() / KIB, windows.connection_bytes(0) as usize / KIB)
         });
         assert_eq!(steps, [(true, 128, 4096), (false, 128, 4096), (true, 16, 1024), (true, 128, 4096)]);
     }
 
     #[test]
-    fn clients_that_use_leases_have_a_share_of_wide_windows_of_which_the_idle_ones_leave_half() {
+    fn clients_have_a_share_of_wide_windows_of_which_the_idle_ones_leave_half() {
         let offered = SharedSum::default();
-        let mut port = PortState { memory: raftkv_net::PortMemory::unused(16 * MIB), ..PortState::default() };
+        let mut port = PortState { memory: PortMemory::unused(16 * MIB), ..PortState::default() };
         let mut clients = Vec::from_iter((0..200).map(|_| ReceiveWindows::small(16 * MIB)));
         let count_wide = |clients: &mut [ReceiveWindows], port: &PortState, recent_bytes| {
             for windows in clients.iter_mut() {
                 windows.recent_bytes = recent_bytes;
-                windows.update(port, Some(&offered));
+                windows.update(port, &offered);
             }
             clients.iter().filter(|windows| windows.stream_bytes() == 128 * KIB).count()
         };
-        assert_eq!(count_wide(&mut clients, &port, 50), 32);
-        assert_eq!(count_wide(&mut clients[100..], &port, 8 * KIB), 32);
+        assert_eq!(count_wide(&mut clients, &port, 50), 37);
+        assert_eq!(count_wide(&mut clients[100..], &port, 8 * KIB), 37);
         assert_eq!([0, 100, 199].map(|client| clients[client].needs_sweep()), [false, true, false]);
-        assert_eq!(count_wide(&mut clients, &port, 50), 32);
+        assert_eq!(count_wide(&mut clients, &port, 50), 37);
         port.was_recently_short = true;
         assert_eq!(count_wide(&mut clients, &port, 8 * KIB), 0);
         assert_eq!(offered.get(), 0);
+    }
+
+    #[test]
+    fn the_windows_of_a_large_node_need_no_share_and_no_sweep() {
+        let offered = SharedSum::default();
+        let mut windows = ReceiveWindows { recent_bytes: MIB, ..ReceiveWindows::small(128 * MIB) };
+        assert!(windows.update(&PortState::default(), &offered));
+        assert_eq!((offered.get(), windows.needs_sweep()), (0, false));
     }
 
     #[test]

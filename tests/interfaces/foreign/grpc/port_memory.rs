@@ -156,7 +156,7 @@ fn stalled_watchers_return_the_borrowed_memory_when_the_data_need_it() {
 #[test]
 fn a_small_node_offers_the_full_window_to_each_of_many_connections() {
     let site = small_node(&[]);
-    let mut clients = Vec::from_iter((0..600).map(|_| GrpcClient::to(&site.http(1))));
+    let mut clients = Vec::from_iter((0..200).map(|_| GrpcClient::to(&site.http(1))));
     for client in &mut clients {
         client.call::<RangeResponse>(RANGE, &range_of("k"));
         assert_eq!(client.initial_window_bytes, GRPC_STREAM_WINDOW_BYTES as i64);

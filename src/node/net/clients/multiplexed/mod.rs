@@ -146,6 +146,11 @@ impl MultiplexedClient {
         self.protocol.reset_uploads()
     }
 
+    /// See [`MultiplexedProtocol::widen_window`].
+    pub fn widen_window(&mut self, bytes_min: usize) {
+        self.protocol.widen_window(bytes_min);
+    }
+
     pub fn share_output(&mut self, shared: &mut SharedOutput, pool: &OutputPool) {
         shared.take_from(&mut self.output, pool);
         self.written_bytes = 0;
@@ -348,6 +353,7 @@ impl MultiplexedPort {
             memory,
             was_recently_short,
             has_awaited_turn: std::mem::replace(&mut client.has_awaited_turn, connection.memory.awaits_turn),
+            is_quick_sender: connection.memory.progress.is_known_as_quick(),
             long_lived_connections: if client.is_long_lived { 0 } else { self.counts.long_lived() },
             is_draining: self.drain != Drain::NotBegun,
         };
@@ -363,6 +369,7 @@ impl MultiplexedPort {
         if let Some(unread) = context.unread {
             connection.unread.get_or_insert(*unread);
         }
+        connection.memory.awaits_window = context.awaits_window;
         connection.memory.has_waited_in_last_step = context.has_waiting_call.get();
         connection.memory.has_waiting_call |= context.has_waiting_call.get();
         let writes = context.writes;

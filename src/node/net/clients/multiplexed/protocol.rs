@@ -56,6 +56,8 @@ pub trait MultiplexedProtocol: Send {
     fn pending_input(&self) -> PendingInput {
         PendingInput::default()
     }
+    /// Lets the client send more of its upload, and at least the first `bytes_min`. See [`RequestContext::awaits_window`].
+    fn widen_window(&mut self, _bytes_min: usize) {}
     /// Ends the incomplete requests, whose client has stopped. Returns false if only closing the connection can end them.
     fn reset_uploads(&mut self) -> bool {
         false
