@@ -125,7 +125,7 @@ fn answers_for_a_closed_window_wait_unwritten_and_are_reset() {
 }
 
 #[test]
-fn only_a_few_half_sent_messages_get_their_memory_and_all_are_reset() {
+fn only_a_few_half_sent_messages_get_their_memory_and_each_is_reset_after_its_turn() {
     const MESSAGES: u32 = 500;
     let mut port = port_with_flooder(WINDOW_BYTES_MAX);
     let beginning = [message_prefix(GRPC_MESSAGE_BYTES_MAX), vec![0; 10_000]].concat();
@@ -134,6 +134,6 @@ fn only_a_few_half_sent_messages_get_their_memory_and_all_are_reset() {
     assert!(reported < 2 * GRPC_CONNECTION_BYTES_MAX, "{reported}");
     assert!(is_served(&mut port, FLOODER, 2 * MESSAGES + 1));
     assert!(serves_another_client(&mut port));
-    assert_eq!(resets_after_the_deadline(&mut port), MESSAGES as usize);
-    assert!(held_bytes(&port) < MIB);
+    let admitted = GRPC_CONNECTION_BYTES_MAX.div_ceil(GRPC_MESSAGE_BYTES_MAX);
+    assert_eq!([(); 2].map(|()| resets_after_the_deadline(&mut port)), [admitted, 2 * admitted]);
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use raftkv::base::limits::{GRPC_MESSAGE_BYTES_MAX, GRPC_STREAM_WINDOW_BYTES, HTTP_BODY_BYTES_MAX, HTTP_DEADLINE};
 use raftkv::net::ConnectionPhase;
-use raftkv_etcd::messages::etcdserverpb::{PutRequest, RangeRequest};
+use raftkv_etcd::messages::etcdserverpb::watch_request::RequestUnion;
+use raftkv_etcd::messages::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest, WatchRequest};
 
 use super::frames::*;
 use super::inflater::Inflater;
@@ -406,12 +407,55 @@ fn a_stream_that_waits_for_memory_has_no_deadline() {
     for stream in [1, 3] {
         peer.send(&[open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(MIB))].concat());
     }
+    // Too much is in use for a whole reservation, although uploads don't take turns yet.
+    peer.0.state.memory.request_bytes = 3 * MIB;
     let are_reset = |peer: &Peer| [1, 3].map(|stream| !peer.payloads(RESET, stream).is_empty());
     peer.wait(2 * HTTP_DEADLINE.as_secs());
     assert_eq!(are_reset(&peer), [false, false]);
     peer.widen_window();
     peer.wait(HTTP_DEADLINE.as_secs() + 1);
     assert_eq!(are_reset(&peer), [true, false]);
+}
+
+#[test]
+fn announcements_of_a_client_that_may_be_slow_reserve_little_memory() {
+    let mut peer = Peer::at_full_node();
+    peer.0.state.memory.request_bytes = 3 * MIB;
+    for stream in (1..LATE).step_by(4) {
+        peer.send(&[open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(100_000))].concat());
+        peer.send(&plain(stream + 2, "PUT", "/v1/kv/k", &[("content-length", "20000")]));
+    }
+    assert_eq!(Vec::from_iter((1..LATE).step_by(2).filter(|stream| peer.has_window(*stream))), [1]);
+}
+
+#[test]
+fn a_plain_body_and_the_messages_of_a_streaming_call_complete_in_steps() {
+    let message = with_prefix(&WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(WatchCreateRequest {
+            key: vec![b'k'; 300_000].into(),
+            ..Default::default()
+        })),
+    });
+    let length = message.len().to_string();
+    let heads = [
+        plain(1, "PUT", "/v1/kv/k", &[("content-length", &length)]),
+        plain(1, "PUT", "/v1/kv/k", &[]),
+        open(1, WATCH, &[]),
+    ];
+    for head in heads {
+        let mut peer = Peer::at_full_node();
+        peer.send(&head);
+        let mut sent_bytes = 0;
+        while sent_bytes < message.len() {
+            let end = peer.allowed_bytes(1).min(message.len()).min(sent_bytes + PAYLOAD_BYTES_MAX);
+            assert!(sent_bytes < end && peer.allowed_bytes(1) <= 2 * (sent_bytes + PAYLOAD_BYTES_MAX));
+            peer.send(&frame(DATA, 0, 1, &message[std::mem::replace(&mut sent_bytes, end)..end]));
+            peer.widen_window();
+        }
+        peer.send(&frame(DATA, END_STREAM, 1, &[]));
+        assert_ne!(peer.header(1, ":status"), "");
+        assert_eq!(peer.0.connections[0].protocol.pending_input().bytes, 0);
+    }
 }
 
 #[test]
@@ -576,6 +620,7 @@ fn waiting_uploads_that_exhaust_the_memory_hold_up_neither_the_oldest_one_nor_a_
     peer.send(&open(1, KEEP_ALIVE, &[]));
     peer.0.state.memory.request_bytes = 2 * peer.0.state.memory.budget_bytes;
     peer.0.state.memory.backlog_bytes = peer.0.state.memory.budget_bytes;
+    peer.0.state.memory.is_exempt_share_full = true;
     for stream in [3, 5, 7] {
         peer.send(&[open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(MIB))].concat());
     }

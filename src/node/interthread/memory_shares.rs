@@ -5,7 +5,7 @@
 //! | keys, values and leases | 40 to 60 % | 102 | 614 | puts fail | `workers/host/memory.rs` |
 //! | the history | 15 % of that, and more while the data leave room | 15 | 92 | the leader trims it | `replica/writes/budget/history` |
 //! | the requests and answers of each of the two ports | 1/16, plus loans of up to 1/3. Running work may add 24 MiB | 16 | 64 | large ones wait | `net/memory` |
-//! | slow uploads at their turn, and the starts of uploads in HTTP/2 | twice that share | 32 | 128 | they count as requests | `net/memory/ledger.rs` |
+//! | slow uploads at their turn, and the starts of uploads in HTTP/2 | twice that share; a quarter of a named budget | 32 | 128 | they count as requests | `net/memory/ledger.rs` |
 //! | the kernel's buffers for the sockets of each port | 1/32, and 1/8 of the spare memory; up to 1/4 for windows that were offered earlier | 8 | 32 | clients slow down | `net/memory/socket_buffers.rs` |
 //! | the connections of each port | 1/8, and all spare memory | 32 | 128 | new clients get `busy` | `net/clients/reserve.rs` |
 //! | the references of etcd's open lists | 1/32; one list may take a further 1/8 | 8 | 32 | lists wait | `open_lists` |

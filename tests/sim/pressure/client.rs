@@ -29,6 +29,8 @@ pub enum Behavior {
     Timed,
     /// Sends all its requests before it reads any answer.
     Pipelines,
+    /// Begins all its calls at once, on streams of HTTP/2.
+    Parallel,
     StopsSending,
     StopsReading,
 }
@@ -86,7 +88,7 @@ impl PressureClient {
 
     /// Whether the run must go on for this client.
     pub fn is_awaited(&self) -> bool {
-        matches!(self.group.behavior, Behavior::Steady | Behavior::Pipelines)
+        matches!(self.group.behavior, Behavior::Steady | Behavior::Pipelines | Behavior::Parallel)
             && !self.group.is_slow()
             && self.failure.is_none()
             && self.answered_calls < self.group.calls_max
@@ -127,6 +129,7 @@ impl PressureClient {
         let Group { calls, calls_max, behavior, .. } = self.group;
         let is_due = match behavior {
             Behavior::Pipelines => self.conversation.output.is_empty(),
+            Behavior::Parallel => true,
             _ => self.answered_calls == self.begun_calls,
         };
         (is_due && self.begun_calls < calls_max).then(|| calls[self.begun_calls % calls.len()])

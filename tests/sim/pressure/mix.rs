@@ -119,7 +119,10 @@ fn draw_load(scenario: Scenario, protocol: Protocol, random: &mut Random) -> Vec
         ],
         // The announced bytes exceed the port's memory by far. The bytes that arrive within the run fit into it.
         Scenario::Announcements => vec![Group::slow_uploads(count(25, 50), protocol, count(10_000, 20_000))],
-        Scenario::IncompleteRequests => vec![Group::quick(count(100, 300), protocol, Behavior::Steady, LARGE_PUT, 2)],
+        Scenario::IncompleteRequests => vec![
+            Group::quick(count(100, 300), protocol, Behavior::Steady, LARGE_PUT, 2),
+            Group::quick(count(5, 15), Protocol::Grpc, Behavior::Parallel, LARGE_PUT, 4),
+        ],
         Scenario::SlowClients if count(0, 1) == 0 => {
             vec![Group::slow_uploads(count(200, 300), protocol, count(100_000, 300_000))]
         }

@@ -128,7 +128,7 @@ impl PressureRun {
         let is_late = (is_timed && client.delay(self.now) > MOMENT) || client.small_call_delay(self.now) > MOMENT;
         let may_end = !has_ample_memory
             && match behavior {
-                Behavior::Timed | Behavior::Steady => false,
+                Behavior::Timed | Behavior::Steady | Behavior::Parallel => false,
                 Behavior::StopsSending | Behavior::StopsReading => true,
                 Behavior::Pipelines => client.eviction == Some(EvictionCause::CircularWait),
             };

@@ -105,7 +105,8 @@ impl Clients {
         let deadline = StalledClient::Sender.deadline(self.limits.jam_deadline);
         let stalled_bytes = |client: &OpenConnection| {
             let bytes = client.memory.counted.request_bytes;
-            let is_alone = bytes == port.request_bytes && !port.are_requests_exhausted(0);
+            let is_alone =
+                bytes >= port.request_bytes + client.memory.counted.exempt_bytes && !port.are_requests_exhausted(0);
             if has_lasted(client.memory.progress.sweeps_without_sending, deadline) && !is_alone { bytes } else { 0 }
         };
         // With several loops, each one sees only a part of the stalled clients.
@@ -143,8 +144,8 @@ impl Clients {
     /// Idle clients can hold memory too, for example with an open `MULTI`.
     fn evict_for_exhausted_requests(&mut self, table: &mut ConnectionTable) {
         let port = &table.backpressure.ledger.port;
-        let exempt_bytes = port.backlog_bytes + port.largest_upload_bytes;
-        let is_exhausted = port.are_requests_exhausted(exempt_bytes);
+        let ignored_bytes = port.backlog_bytes + port.largest_upload_bytes;
+        let is_exhausted = port.are_requests_exhausted(ignored_bytes);
         self.eviction.exhausted_sweeps = if is_exhausted { self.eviction.exhausted_sweeps + 1 } else { 0 };
         if has_lasted(self.eviction.exhausted_sweeps, EXHAUSTION_DEADLINE) {
             let held_bytes = |client: &OpenConnection| {
@@ -155,7 +156,7 @@ impl Clients {
                 }
             };
             self.evict_largest(table, EvictionCause::CircularWait, held_bytes, |ledger, own_bytes| {
-                ledger.port.are_requests_exhausted(exempt_bytes) && ledger.is_large_part(own_bytes)
+                ledger.port.are_requests_exhausted(ignored_bytes) && ledger.is_large_part(own_bytes)
             });
         }
     }

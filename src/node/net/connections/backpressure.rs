@@ -17,7 +17,7 @@ use crate::connections::connection::OpenConnection;
 use crate::memory::ledger::{CountedMemory, MemoryLedger, UNCOUNTED_BYTES, UPLOAD_START_BYTES};
 use crate::memory::progress::{ClientProgress, Observation};
 use crate::memory::socket_buffers::{KernelMemory, SocketLimit};
-use crate::memory::upload_queue::{EXPECTED_BYTES, UploadQueue, UploadTicket};
+use crate::memory::upload_queue::{SLOW_UPLOAD_BYTES, UploadQueue, UploadTicket};
 use crate::{AnswerKind, PendingInput, PortMemory, UploadClass};
 
 pub const MEMORY_SWEEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -38,8 +38,8 @@ pub struct ClientMemory {
     pub counted: CountedMemory,
     pub progress: ClientProgress,
     upload: Option<UploadTicket>,
-    /// The upload is slow, and at the front of the queue.
-    has_slow_turn: bool,
+    /// A sweep has found the upload arriving slowly at the front of the queue.
+    has_had_slow_turn: bool,
     /// A request of the client has exceeded [`MODERATE_BYTES`].
     has_sent_large: bool,
     /// The client has input, which the loop may not read yet.
@@ -130,14 +130,12 @@ impl Backpressure {
             self.end_upload(memory);
         }
         let request_bytes = memory.buffered_bytes.saturating_sub(answer_bytes + lowered!(UNCOUNTED_BYTES));
-        let exempt_bytes = match pending.unreserved_bytes {
-            _ if memory.has_slow_turn => request_bytes.min(lowered!(EXPECTED_BYTES) / 2),
-            Some(bytes) if pending.bytes > 0 => request_bytes.min(bytes + lowered!(UPLOAD_START_BYTES)),
-            _ => 0,
-        };
+        let window_bytes = pending.unreserved_bytes.filter(|_| pending.bytes > 0);
+        let exempt_bytes = window_bytes.map_or(0, |bytes| bytes + lowered!(UPLOAD_START_BYTES))
+            + if memory.has_had_slow_turn { lowered!(SLOW_UPLOAD_BYTES) } else { 0 };
         let counted = CountedMemory {
             request_bytes,
-            exempt_bytes,
+            exempt_bytes: exempt_bytes.min(request_bytes),
             answer_bytes: answer_bytes.saturating_sub(lowered!(UNCOUNTED_BYTES)),
             ..memory.counted
         };
@@ -191,7 +189,7 @@ impl Backpressure {
         let memory = &mut connection.memory;
         // Flow control keeps the socket open for the other calls. The socket is only its last resort.
         let is_flow_controlled =
-            pending.unreserved_bytes.is_some_and(|bytes| bytes == 0 || !self.ledger.port.are_requests_full());
+            pending.unreserved_bytes.is_some_and(|bytes| bytes == 0 || !self.ledger.port.are_windows_full());
         let is_small = pending.bytes < small_bytes && !memory.awaits_window;
         if !is_flow_controlled && (is_small || !holds(Guard::BufferBounded)) {
             self.end_upload(memory);
@@ -213,7 +211,6 @@ impl Backpressure {
         let upload = memory.upload.get_or_insert_with(|| self.uploads.begin(id, pending.request_number, class));
         self.uploads.set_class(id, upload, class);
         let has_turn = self.uploads.admits(id, class, self.ledger.own_request_bytes(memory.counted), &self.ledger.port);
-        memory.has_slow_turn = has_turn && class.is_slow;
         if !has_turn {
             memory.progress.on_wait();
         }
@@ -221,7 +218,8 @@ impl Backpressure {
     }
 
     fn end_upload(&mut self, memory: &mut ClientMemory) {
-        (memory.awaits_turn, memory.has_slow_turn) = (false, false);
+        memory.awaits_turn = false;
+        memory.has_had_slow_turn = false;
         if let Some(upload) = memory.upload.take() {
             self.uploads.end(upload);
         }
@@ -258,8 +256,10 @@ impl Backpressure {
         }
         let pending = connection.pending_input();
         let is_held_back = connection.has_wanted_input() || connection.memory.awaits_window;
-        let owes_input = pending.incomplete_bytes > 0 && connection.wants_input() && !is_held_back;
         let has_blocked_output = connection.has_output() && !connection.writable;
+        // The client may still wait for the news of its wider window.
+        let may_lack_window = has_blocked_output && pending.unreserved_bytes.is_some();
+        let owes_input = pending.incomplete_bytes > 0 && connection.wants_input() && !is_held_back && !may_lack_window;
         let memory = &mut connection.memory;
         memory.progress.observe(Observation {
             read_bytes: connection.read_bytes,
@@ -274,14 +274,15 @@ impl Backpressure {
         let is_uploading =
             is_held_back || (owes_input && memory.progress.sweeps_without_sending < STALLED_UPLOAD_SWEEPS);
         let class = memory.upload_class(&pending, &self.ledger.port);
-        match &mut memory.upload {
-            Some(upload) if is_uploading => self.uploads.set_class(id, upload, class),
-            Some(_) => {
-                self.end_upload(memory);
-                self.recount(connection);
-            }
-            None => {}
+        let Some(upload) = &mut memory.upload else { return };
+        if is_uploading {
+            self.uploads.set_class(id, upload, class);
+            memory.has_had_slow_turn |=
+                class.is_slow && owes_input && self.uploads.admits(id, class, 0, &self.ledger.port);
+        } else {
+            self.end_upload(memory);
         }
+        self.recount(connection);
     }
 }
 
@@ -292,19 +293,16 @@ impl ConnectionTable {
         self.backpressure.limited_sweeps > 0 || self.backpressure.ledger.port.is_short()
     }
 
-    /// Counts the present size of this connection's buffers, and widens its window if it has asked for that.
+    /// Counts the present size of this connection's buffers.
     pub fn recount_memory(&mut self, id: ConnectionId) {
         if let Some(connection) = self.slots.get_mut(id) {
             self.backpressure.recount(connection);
-            if connection.memory.awaits_window {
-                self.ration_window(id);
-            }
         }
     }
 
     /// Widens the client's flow-control window at its turn.
     #[cold]
-    fn ration_window(&mut self, id: ConnectionId) {
+    pub(super) fn ration_window(&mut self, id: ConnectionId) {
         let Some(connection) = self.slots.get_mut(id) else { return };
         let (backpressure, pending) = (&mut self.backpressure, connection.pending_input());
         let is_start = pending.bytes <= lowered!(UPLOAD_START_BYTES) / 2 && backpressure.ledger.admits_upload_start();
@@ -396,7 +394,8 @@ impl ConnectionTable {
                 backpressure.sweep_client(id, connection);
                 socket_bytes += connection.memory.kernel.bytes();
                 if connection.memory.upload.is_some() {
-                    largest_upload_bytes = largest_upload_bytes.max(connection.memory.counted.request_bytes);
+                    largest_upload_bytes =
+                        largest_upload_bytes.max(backpressure.ledger.own_request_bytes(connection.memory.counted));
                 }
             }
         }

@@ -74,10 +74,14 @@ impl ConnectionTable {
             self.backpressure.after_write(connection);
             self.backpressure.recount(connection);
             connection.note_progress(self.now, &self.limits);
+            let awaits_window = connection.memory.awaits_window;
             if connection.may_need_check() {
                 self.schedule_check(id);
             } else {
                 debug_assert_eq!(connection.next_check(&self.limits), None);
+            }
+            if awaits_window {
+                self.ration_window(id);
             }
         }
     }

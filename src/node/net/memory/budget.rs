@@ -4,8 +4,8 @@
 //! | these take | of the assured budget, beyond their loan | consequence |
 //! |---|---|---|
 //! | requests | 1/4 | large requests take turns |
-//! | | 5/8 to 7/8 | by its [`UploadClass`], each loop reads only one request at a time, and none while consensus has a backlog |
-//! | | all | the HTTP port refuses new watches. Each connection keeps only its oldest waiting upload |
+//! | | 6/8, 7/8 | each loop reads only one quick large request at a time, and then one of each [`UploadClass`]. During a backlog of consensus, it reads none, and large or slow ones stop 1/8 earlier |
+//! | | all | the HTTP port refuses new watches. If the share for exempt bytes is full too, each connection keeps only its oldest waiting upload |
 //! | | 5/4 | of the large requests, only the largest goes on. If none can, the largest clients are closed |
 //! | answers | 3/8 | large answers to reads wait |
 //! | | 5/8 | large pages of watches wait too, so reads can't starve watchers |
@@ -70,6 +70,8 @@ pub struct PortMemory {
     pub answer_loan_bytes: usize,
     /// Incomplete and unanswered requests, and the state of the protocols.
     pub request_bytes: usize,
+    /// The share for exempt bytes is used up (`ledger.rs`), so further input in initial windows counts as requests.
+    pub is_exempt_share_full: bool,
     /// The answers that no socket has taken yet.
     pub answer_bytes: usize,
     /// The requests that wait for the scheduler of this loop. The node frees their memory without the help of a client.
@@ -121,14 +123,20 @@ impl PortMemory {
         self.request_bytes >= self.request_limit(8)
     }
 
+    /// Whether the port has no memory left for the input that the initial windows of HTTP/2 allow.
+    pub fn are_windows_full(&self) -> bool {
+        self.is_exempt_share_full && self.are_requests_full()
+    }
+
     /// The memory for further uploads of this class, beside the first one. Slow uploads have a fixed amount, because waiting ones can
     /// hold all free memory, and would take very long one by one. They mostly finish outside of the budget (`ledger.rs`).
     pub fn further_uploads_bytes(&self, class: UploadClass) -> usize {
-        match class.is_slow {
-            true if self.has_backlog() || self.request_bytes >= self.request_limit(7) => 0,
-            true => self.assured_bytes / 4 * 3,
-            false => self.upload_limit(class).saturating_sub(self.request_bytes),
+        if !class.is_slow {
+            return self.upload_limit(class).saturating_sub(self.request_bytes);
         }
+        // A port that returns a loan stays at 6/8.
+        let bytes_max = self.request_limit(6).midpoint(self.request_limit(7));
+        if self.has_backlog() || self.request_bytes >= bytes_max { 0 } else { self.assured_bytes / 4 * 3 }
     }
 
     /// Whether an upload may reserve all its `bytes` before they arrive. Slow large uploads would keep such memory for long, so
@@ -149,9 +157,9 @@ impl PortMemory {
         self.backlog_bytes >= self.budget_bytes / 8
     }
 
-    /// Whether the requests, apart from `exempt_bytes`, are so far beyond their limit that not even the first uploads go on.
-    pub fn are_requests_exhausted(&self, exempt_bytes: usize) -> bool {
-        self.request_bytes.saturating_sub(exempt_bytes) >= self.request_limit(10)
+    /// Whether the requests, apart from `ignored_bytes`, are so far beyond their limit that not even the first uploads go on.
+    pub fn are_requests_exhausted(&self, ignored_bytes: usize) -> bool {
+        self.request_bytes.saturating_sub(ignored_bytes) >= self.request_limit(10)
     }
 
     // ---- answers -------------------------------------------------------------------------------------------

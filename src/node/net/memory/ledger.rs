@@ -19,7 +19,7 @@ const UNMEASURED_GROWTH_BYTES: usize = 256 * 1024;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CountedMemory<Bytes = usize> {
     pub request_bytes: Bytes,
-    /// The part of `request_bytes` that has a share outside of the budget: the first MiB of a slow upload that has its turn, and in HTTP/2 the
+    /// The part of `request_bytes` that has a share outside of the budget: the first MiB of a slow upload that has had its turn, and in HTTP/2 the
     /// initial windows and [`UPLOAD_START_BYTES`].
     pub exempt_bytes: Bytes,
     pub answer_bytes: Bytes,
@@ -143,6 +143,7 @@ impl MemoryLedger {
     /// Reads the totals of the port, which other loops change too.
     pub fn refresh(&mut self) {
         self.port_exempt_bytes = self.sums.exempt_bytes.get().min(self.exempt_bytes_max());
+        self.port.is_exempt_share_full = self.port_exempt_bytes == self.exempt_bytes_max();
         self.port.request_bytes = self.sums.request_bytes.get().saturating_sub(self.port_exempt_bytes);
         self.port.answer_bytes = self.sums.answer_bytes.get() + self.pool.bytes();
         self.port_socket_bytes = self.sums.socket_bytes.get();

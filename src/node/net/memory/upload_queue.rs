@@ -14,7 +14,9 @@ use raftkv_interthread::memory_shares::MODERATE_BYTES;
 use crate::{PortMemory, UploadClass};
 
 /// The memory that the queue expects a large request to need. Not every protocol announces the length.
-pub const EXPECTED_BYTES: usize = 2 * 1024 * 1024;
+const EXPECTED_BYTES: usize = 2 * 1024 * 1024;
+/// This much of a slow upload does not count against the budget, once it has had its turn. It holds the largest value.
+pub const SLOW_UPLOAD_BYTES: usize = 1024 * 1024;
 
 /// The requests that one client has in the node.
 #[derive(Clone, Copy, Debug, Default)]
@@ -129,7 +131,7 @@ mod tests {
     #[test]
     fn slow_uploads_leave_a_reserve_for_quick_ones_and_large_uploads_for_moderate_ones() {
         let uploads = [(SLOW_LARGE, 0), (SLOW_LARGE, 0), (LARGE, 0), (MODERATE, 0)];
-        assert_eq!(admitted(uploads, 13, 0), [true; 4]);
+        assert_eq!(admitted(uploads, 12, 0), [true; 4]);
         assert_eq!(admitted(uploads, 15, 0), [true, false, true, true]);
         assert_eq!(admitted(uploads, 11, 4), [false, false, false, true]);
     }

@@ -172,7 +172,6 @@ impl Http2Connection {
             backpressure: self.streams.backpressure(&context.port),
             is_throttled: context.is_throttled() || context.port.has_awaited_turn,
             awaiting_step: self.streams.uploads.awaiting_step,
-            lacks_request_memory: memory.must_uploads_take_turns(),
             is_taking_turns: std::mem::take(&mut self.streams.has_sent) && has_queue,
             needs_answer_memory: has_waiting_answers && !memory.has_memory_for(AnswerKind::Read),
             watcher: StalledClient::of_watcher(memory, context.shared().memory.has_short_history()),
@@ -222,7 +221,13 @@ impl Http2Connection {
             run.has_shared_output = !stream.shared_output.is_empty();
             stream.responder.run(&mut run);
             match stream.responder.upload() {
-                Some(upload) => stream.advance_upload(upload, uploads, &mut run),
+                Some(upload) => {
+                    let advanced = uploads.advance(id, upload, &mut stream.upload, run.http2, run.node.context);
+                    run.must_pause |= !matches!(advanced, Ok(true));
+                    if let Err(refusal) = advanced {
+                        stream.responder.refuse(refusal, &mut run.node);
+                    }
+                }
                 None => uploads.end(id, &mut stream.upload),
             }
             if run.node.context.port.memory.should_share_output() {
@@ -368,8 +373,8 @@ impl MultiplexedProtocol for Http2Connection {
     fn pending_input(&self) -> PendingInput {
         // A client that has not acknowledged the small window may have sent more.
         let small_bytes = self.windows.small_stream_bytes;
-        let exempt_bytes = if self.http2.acknowledged_window_bytes() <= small_bytes { small_bytes } else { 0 };
-        self.streams.uploads.pending_input(self.streams.total().unreserved_bytes.saturating_sub(exempt_bytes))
+        let allowed_bytes = if self.http2.acknowledged_window_bytes() <= small_bytes { small_bytes } else { 0 };
+        self.streams.uploads.pending_input(self.streams.total().unreserved_bytes.saturating_sub(allowed_bytes))
     }
 
     fn widen_window(&mut self, bytes_min: usize) {

@@ -175,7 +175,8 @@ impl PlainStream {
         self.exchange.answer_bytes() + self.output.body.capacity()
     }
 
-    /// A body without a length may have any size, once it is longer than most. One further byte shows that it is too large.
+    /// The incomplete body. If it has no length and is not short, it counts as one byte above the limit. The client can then send
+    /// enough to get the error for an oversized body.
     pub fn upload(&self) -> Option<Upload> {
         let PlainPhase::Receiving(PartialRequest { request: Ok(request), declared_bytes, .. }) = &self.phase else {
             return None;
@@ -183,7 +184,7 @@ impl PlainStream {
         let arrived_bytes = request.body.len();
         let is_long = arrived_bytes >= lowered!("stream_window_bytes", SHORT_BODY_BYTES);
         let bytes = declared_bytes.or(is_long.then_some(HTTP_BODY_BYTES_MAX + 1))?;
-        (arrived_bytes < bytes).then_some(Upload { bytes, arrived_bytes })
+        (1..bytes).contains(&arrived_bytes).then_some(Upload { bytes, arrived_bytes })
     }
 
     pub fn refuse(&mut self, refusal: HttpError) {

@@ -25,7 +25,6 @@ pub struct SweepFacts {
     /// The node does not read from the client. So the client can't send, and its window updates may be unread.
     pub is_throttled: bool,
     pub awaiting_step: Option<StreamId>,
-    pub lacks_request_memory: bool,
     /// The client reads, and the connection's streams merely wait for their turn to send.
     pub is_taking_turns: bool,
     /// Answers wait for the port's memory.
@@ -37,7 +36,7 @@ pub struct SweepFacts {
 impl Stream {
     /// Counts a sweep, and returns whether the stream must be reset now.
     pub fn has_stalled(&mut self, id: StreamId, facts: &SweepFacts) -> bool {
-        let awaits_admission = self.is_pausing && !self.upload.exists() && facts.lacks_request_memory;
+        let awaits_admission = self.is_pausing && !self.upload.exists();
         let owes_input = self.responder.owes_input() && !awaits_admission && facts.awaiting_step != Some(id);
         let may_stay_unread = self.responder.has_output_stream() && !facts.backpressure[self.class as usize];
         let owes_reading = self.counted.unsent_bytes > 0 && !may_stay_unread;

@@ -13,10 +13,10 @@ use raftkv_net::{AnswerKind, OutputPool, PortState, ReadSilence, SharedOutput};
 
 use super::DATA_FRAME_BYTES_MAX;
 use super::head::RequestHead;
-use super::responder::{Responder, StreamRun, TrafficClass};
+use super::responder::{Responder, TrafficClass};
 use super::round_robin::{Quantum, Round};
 use super::table::StreamTable;
-use super::uploads::{AdmittedUpload, Upload, Uploads};
+use super::uploads::{AdmittedUpload, Uploads};
 use crate::limits::GRPC_CONNECTION_BYTES_MAX;
 
 /// The estimated memory of a stream in the library and in the table here.
@@ -95,15 +95,6 @@ impl Stream {
         if self.sent_bytes + self.responder.output().len() > DATA_FRAME_BYTES_MAX {
             self.shared_output.take_from(self.responder.output(), pool);
             self.sent_bytes = 0;
-        }
-    }
-
-    #[inline(never)]
-    pub fn advance_upload(&mut self, upload: Upload, uploads: &mut Uploads, run: &mut StreamRun<'_, '_>) {
-        let advanced = uploads.advance(run.id, upload, &mut self.upload, run.http2, run.node.context);
-        run.must_pause |= !matches!(advanced, Ok(true));
-        if let Err(refusal) = advanced {
-            self.responder.refuse(refusal, &mut run.node);
         }
     }
 

@@ -9,6 +9,7 @@
 //! | is the only one of its connection | twice the arrived bytes, in *steps*. The event loop grants each step (`net/memory/upload_queue.rs`) |
 //! | any other | none; it waits |
 //!
+//! A stream with several messages keeps its wider window.
 //! Each waiting stream holds its initial window. If such streams fill the port's budget, only the oldest of each connection stays.
 
 use raftkv_api::{CapacityLimit, Error, ErrorCode};
@@ -64,6 +65,7 @@ impl AdmittedUpload {
 impl Uploads {
     /// Admits the stream's `upload` if it needs a wider window, and opens the window for the reserved bytes. Returns false if
     /// the stream must try again later. After an error, the stream must refuse its request.
+    #[inline(never)]
     pub fn advance(
         &mut self,
         id: StreamId,
@@ -99,19 +101,22 @@ impl Uploads {
     ) -> Result<bool, Error> {
         let class =
             UploadClass { is_large: upload.bytes > lowered!(MODERATE_BYTES), is_slow: !context.port.is_quick_sender };
-        let has_memory = context.port.memory.may_reserve(class, upload.bytes);
+        // Many moderate reservations of a slow client would hold as much memory as a large one.
+        let is_large =
+            class.is_large || (class.is_slow && upload.bytes + self.unused_bytes() > lowered!(MODERATE_BYTES));
+        let has_memory = context.port.memory.may_reserve(UploadClass { is_large, ..class }, upload.bytes);
         let is_oldest = self.oldest_waiting.is_none_or(|oldest| id < oldest);
         let has_turn = is_oldest
             && self.admitted.bytes < lowered!("stream_window_bytes", GRPC_CONNECTION_BYTES_MAX)
             && context.may_receive_large();
         if has_memory && (has_turn || !class.is_large) {
             *own = AdmittedUpload { upload, reserved_bytes: upload.bytes };
-            // The loop counts the connection's memory only after this step.
+            // The loop counts the connection's memory only after all its streams have run.
             context.port.memory.request_bytes += upload.bytes - upload.arrived_bytes;
         } else if has_turn && self.admitted.bytes == 0 {
             *own = AdmittedUpload { upload, reserved_bytes: 0 };
             self.stepping = Some(id);
-        } else if !is_oldest && context.port.memory.are_requests_full() {
+        } else if !is_oldest && context.port.memory.are_windows_full() {
             context.shared().refusals.count(CapacityLimit::Buffers);
             let why =
                 "waiting large requests take the memory of the HTTP port; nothing was done; send fewer of them at once";
