@@ -361,24 +361,24 @@ fn the_wait_for_memory_does_not_count_against_the_deadline_of_a_body() {
 }
 
 #[test]
-fn one_upload_goes_on_in_steps_while_waiting_streams_take_the_memory() {
+fn one_upload_goes_on_in_increments_while_waiting_streams_take_the_memory() {
     let mut peer = Peer::at_full_node();
     for stream in [1, 3] {
         peer.send(&[open(stream, PUT, &[]), frame(DATA, 0, stream, &message_prefix(MIB))].concat());
     }
     let mut sent_bytes = message_prefix(MIB).len();
-    let steps = [(); 4].map(|()| {
+    let allowed_kib = [(); 4].map(|()| {
         peer.widen_window();
         let allowed_bytes = peer.allowed_bytes(1);
         let held_bytes = peer.0.connections[0].protocol.held_bytes();
         assert!((allowed_bytes..allowed_bytes + 4096).contains(&held_bytes), "the window has a reservation");
         let part = vec![0; allowed_bytes - std::mem::replace(&mut sent_bytes, allowed_bytes)];
         part.chunks(PAYLOAD_BYTES_MAX).for_each(|part| peer.send(&frame(DATA, 0, 1, part)));
-        assert_eq!(peer.allowed_bytes(1), allowed_bytes, "only the loop grants a step");
+        assert_eq!(peer.allowed_bytes(1), allowed_bytes, "only the loop grants an increment");
         assert_eq!(peer.0.connections[0].protocol.pending_input().unreserved_bytes, Some(0));
         allowed_bytes / 1024
     });
-    assert_eq!((steps, peer.has_window(3)), ([16, 48, 112, 240], false));
+    assert_eq!((allowed_kib, peer.has_window(3)), ([16, 48, 112, 240], false));
     assert!(peer.0.connections[0].protocol.reset_uploads());
     peer.wait(1);
     peer.widen_window();
@@ -429,7 +429,7 @@ fn announcements_of_a_client_that_may_be_slow_reserve_little_memory() {
 }
 
 #[test]
-fn a_plain_body_and_the_messages_of_a_streaming_call_complete_in_steps() {
+fn a_plain_body_and_the_messages_of_a_streaming_call_complete_in_increments() {
     let message = with_prefix(&WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(WatchCreateRequest {
             key: vec![b'k'; 300_000].into(),
@@ -565,7 +565,7 @@ impl Peer {
         peer
     }
 
-    /// Grants a step, as the loop does at the upload's turn.
+    /// Grants an increment, as the loop does at the upload's turn.
     fn widen_window(&mut self) {
         self.0.connections[0].protocol.widen_window(0);
         self.send(&[]);

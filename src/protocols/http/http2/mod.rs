@@ -171,7 +171,7 @@ impl Http2Connection {
         let facts = SweepFacts {
             backpressure: self.streams.backpressure(&context.port),
             is_throttled: context.is_throttled() || context.port.has_awaited_turn,
-            awaiting_step: self.streams.uploads.awaiting_step,
+            awaiting_increment: self.streams.uploads.awaiting_increment,
             is_taking_turns: std::mem::take(&mut self.streams.has_sent) && has_queue,
             needs_answer_memory: has_waiting_answers && !memory.has_memory_for(AnswerKind::Read),
             watcher: StalledClient::of_watcher(memory, context.shared().memory.has_short_history()),
@@ -318,7 +318,7 @@ impl MultiplexedProtocol for Http2Connection {
             self.admitted_bytes = self.streams.uploads.admitted.bytes;
             self.http2.set_window(0, self.windows.connection_bytes(self.admitted_bytes));
         }
-        context.awaits_window = self.streams.uploads.awaiting_step.is_some();
+        context.awaits_window = self.streams.uploads.awaiting_increment.is_some();
         let memory = &context.port.memory;
         // Frames can't be shared with other connections, so the connection makes only one at a time while memory is short.
         let bytes_target =
@@ -378,9 +378,10 @@ impl MultiplexedProtocol for Http2Connection {
     }
 
     fn widen_window(&mut self, bytes_min: usize) {
-        if let Some(id) = self.streams.uploads.awaiting_step.take() {
-            self.streams
-                .with_stream_and_uploads(id, |stream, uploads| uploads.reserve_step(&mut stream.upload, bytes_min));
+        if let Some(id) = self.streams.uploads.awaiting_increment.take() {
+            self.streams.with_stream_and_uploads(id, |stream, uploads| {
+                uploads.reserve_increment(&mut stream.upload, bytes_min)
+            });
             self.streams.make_ready(id);
         }
     }

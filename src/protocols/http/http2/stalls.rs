@@ -24,7 +24,7 @@ pub struct SweepFacts {
     pub backpressure: [bool; 2],
     /// The node does not read from the client. So the client can't send, and its window updates may be unread.
     pub is_throttled: bool,
-    pub awaiting_step: Option<StreamId>,
+    pub awaiting_increment: Option<StreamId>,
     /// The client reads, and the connection's streams merely wait for their turn to send.
     pub is_taking_turns: bool,
     /// Answers wait for the port's memory.
@@ -37,7 +37,7 @@ impl Stream {
     /// Counts a sweep, and returns whether the stream must be reset now.
     pub fn has_stalled(&mut self, id: StreamId, facts: &SweepFacts) -> bool {
         let awaits_admission = self.is_pausing && !self.upload.exists();
-        let owes_input = self.responder.owes_input() && !awaits_admission && facts.awaiting_step != Some(id);
+        let owes_input = self.responder.owes_input() && !awaits_admission && facts.awaiting_increment != Some(id);
         let may_stay_unread = self.responder.has_output_stream() && !facts.backpressure[self.class as usize];
         let owes_reading = self.counted.unsent_bytes > 0 && !may_stay_unread;
         let has_large_output = self.counted.unsent_bytes > 0

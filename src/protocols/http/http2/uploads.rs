@@ -6,11 +6,11 @@
 //! | upload | reservation |
 //! |---|---|
 //! | fits into the free memory. A large one of a client that may be slow needs ample memory | the whole request |
-//! | is the only one of its connection | twice the arrived bytes, in *steps*. The event loop grants each step (`net/memory/upload_queue.rs`) |
+//! | is the only one of its connection | twice the arrived bytes, in *increments*. The event loop grants each one (`net/memory/upload_queue.rs`) |
 //! | any other | none; it waits |
 //!
-//! A stream with several messages keeps its wider window.
-//! Each waiting stream holds its initial window. If such streams fill the port's budget, only the oldest of each connection stays.
+//! Two kinds of input need no reservation: an initial window, and the wider window that a stream keeps for its later messages. If such
+//! input fills the port's memory, only the oldest waiting upload of each connection stays, and the loop stops reading.
 
 use raftkv_api::{CapacityLimit, Error, ErrorCode};
 use raftkv_base::lowered;
@@ -43,9 +43,10 @@ pub struct Uploads {
     reserved_bytes: usize,
     /// Tells the loop that the upload which has a place in its queue has ended.
     request_number: u64,
-    stepping: Option<StreamId>,
-    /// The stepping upload, while it needs its next step.
-    pub awaiting_step: Option<StreamId>,
+    /// The upload that gets its reservation in increments.
+    incremental: Option<StreamId>,
+    /// That upload, while it needs its next increment.
+    pub awaiting_increment: Option<StreamId>,
     /// Younger large uploads wait behind this one, so that it can't starve.
     oldest_waiting: Option<StreamId>,
 }
@@ -84,9 +85,9 @@ impl Uploads {
             let margin_bytes = if own.reserved_bytes == upload.bytes { frame_bytes() } else { 0 };
             http2.open_window(id, own.reserved_bytes - upload.arrived_bytes + margin_bytes);
         }
-        if self.stepping == Some(id) {
+        if self.incremental == Some(id) {
             let needed_bytes = (upload.arrived_bytes + frame_bytes()).min(upload.bytes);
-            self.awaiting_step = (open_bytes.max(own.reserved_bytes) < needed_bytes).then_some(id);
+            self.awaiting_increment = (open_bytes.max(own.reserved_bytes) < needed_bytes).then_some(id);
         }
         Ok(true)
     }
@@ -115,7 +116,7 @@ impl Uploads {
             context.port.memory.request_bytes += upload.bytes - upload.arrived_bytes;
         } else if has_turn && self.admitted.bytes == 0 {
             *own = AdmittedUpload { upload, reserved_bytes: 0 };
-            self.stepping = Some(id);
+            self.incremental = Some(id);
         } else if !is_oldest && context.port.memory.are_windows_full() {
             context.shared().refusals.count(CapacityLimit::Buffers);
             let why =
@@ -134,7 +135,7 @@ impl Uploads {
         Ok(true)
     }
 
-    pub fn reserve_step(&mut self, own: &mut AdmittedUpload, bytes_min: usize) {
+    pub fn reserve_increment(&mut self, own: &mut AdmittedUpload, bytes_min: usize) {
         let bytes =
             (2 * own.upload.arrived_bytes + frame_bytes()).max(bytes_min).clamp(own.reserved_bytes, own.upload.bytes);
         self.reserved_bytes += bytes - std::mem::replace(&mut own.reserved_bytes, bytes);
@@ -163,9 +164,9 @@ impl Uploads {
             self.reserved_bytes -= reserved_bytes;
             self.admitted.bytes -= upload.bytes;
             self.admitted.arrived_bytes -= upload.arrived_bytes;
-            self.awaiting_step.take_if(|stepping| *stepping == id);
-            self.stepping.take_if(|stepping| *stepping == id);
-            self.request_number += u64::from(self.stepping.is_none());
+            self.awaiting_increment.take_if(|incremental| *incremental == id);
+            self.incremental.take_if(|incremental| *incremental == id);
+            self.request_number += u64::from(self.incremental.is_none());
         }
     }
 
