@@ -84,6 +84,8 @@ const LIMITS: &[(&str, u64, u64)] = &[
     ("peer_credit_bytes_max", 2048, 16_384),
     ("SMALL_ANSWER_BYTES", 128, 512),
     ("MODERATE_BYTES", 8192, 16_384),
+    ("UPLOAD_START_BYTES", 2048, 8192),
+    ("SLOW_UPLOAD_BYTES", 16_384, 65_536),
     ("SMALL_CLIENT_BYTES", 1024, 8192),
     ("SMALL_REQUESTS_BYTES_MIN", 512, 2048),
     ("link_chunk_bytes", 256, 4096),
