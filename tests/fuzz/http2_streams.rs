@@ -386,6 +386,26 @@ fn one_upload_goes_on_in_increments_while_waiting_streams_take_the_memory() {
 }
 
 #[test]
+fn the_window_of_an_upload_holds_a_whole_frame_after_late_padding() {
+    const PADDED: u8 = 0x8;
+    let mut peer = Peer::at_full_node();
+    let prefix = message_prefix(MIB);
+    peer.send(&[open(1, PUT, &[]), frame(DATA, 0, 1, &prefix)].concat());
+    peer.widen_window();
+    let first_bytes = peer.allowed_bytes(1);
+    vec![0; first_bytes - prefix.len()].chunks(PAYLOAD_BYTES_MAX).for_each(|part| peer.send(&frame(DATA, 0, 1, part)));
+    peer.widen_window();
+    peer.send(&frame(DATA, 0, 1, &[0; 100]));
+    let padded = frame(DATA, PADDED, 1, &[&[255][..], &[0; PAYLOAD_BYTES_MAX - 1]].concat());
+    let (data, padding) = padded.split_at(padded.len() - 255);
+    peer.send(data);
+    peer.send(padding);
+    let sent_bytes = first_bytes + 100 + PAYLOAD_BYTES_MAX;
+    let window_bytes = peer.allowed_bytes(1) - sent_bytes;
+    assert!(window_bytes >= PAYLOAD_BYTES_MAX, "{window_bytes}");
+}
+
+#[test]
 fn only_ample_memory_is_reserved_for_a_large_upload_that_may_be_slow() {
     let has_window = |(used_mib, bytes, is_quick_sender): (usize, usize, bool)| {
         let mut peer = Peer::at_full_node();

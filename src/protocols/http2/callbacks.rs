@@ -67,6 +67,7 @@ struct Frame {
     stream: StreamId,
     opens_request: bool,
     ends_stream: bool,
+    is_padded_data: bool,
     acknowledges_settings: bool,
 }
 
@@ -83,6 +84,7 @@ unsafe fn frame_at(frame: *const sys::nghttp2_frame) -> Frame {
             opens_request: kind == sys::NGHTTP2_HEADERS && (*frame).headers.cat == sys::NGHTTP2_HCAT_REQUEST,
             ends_stream: matches!(kind, sys::NGHTTP2_HEADERS | sys::NGHTTP2_DATA)
                 && flags & sys::NGHTTP2_FLAG_END_STREAM != 0,
+            is_padded_data: kind == sys::NGHTTP2_DATA && flags & sys::NGHTTP2_FLAG_PADDED != 0,
             acknowledges_settings: kind == sys::NGHTTP2_SETTINGS && flags & sys::NGHTTP2_FLAG_ACK != 0,
         }
     }
@@ -164,6 +166,10 @@ pub unsafe extern "C" fn on_frame_received(
     }
     if frame.opens_request {
         state.streams.on_open(frame.stream);
+    }
+    // Padding uses up the window too, and may arrive after the frame's data.
+    if frame.is_padded_data {
+        state.streams.on_data(frame.stream, &[]);
     }
     if frame.ends_stream {
         state.streams.on_input_end(frame.stream);
