@@ -12,7 +12,7 @@ use crate::memory::socket_buffers::KernelMemory;
 use crate::{AnswerKind, PortMemory};
 
 /// Less input is no progress. Otherwise a client could keep the memory of its incomplete request with single bytes.
-const PROGRESS_BYTES_MIN: usize = 1024;
+const PROGRESS_BYTES_MIN: u64 = 1024;
 /// An upload is slow if less than this has arrived between two sweeps.
 const QUICK_UPLOAD_BYTES_MIN: usize = 256 * 1024;
 /// The first upload of a connection counts as slow after it has waited for this many sweeps.
@@ -100,8 +100,8 @@ pub struct Observation {
 pub struct ClientProgress {
     last: Observation,
     pub read_silence: ReadSilence,
-    /// The arrived bytes of the owed request at its last progress.
-    progress_bytes: usize,
+    /// [`Observation::read_bytes`] at the last progress of the owed request. All input counts, because the streams of HTTP/2 share a link.
+    progress_bytes: u64,
     pub sweeps_without_sending: u32,
     slow_sweeps: u32,
     slow_request: Option<u64>,
@@ -116,10 +116,10 @@ impl ClientProgress {
         let same_request = last.request_number == now.request_number;
         let arrived_bytes = now.owed_bytes.unwrap_or(0);
         let bytes_before = last.owed_bytes.filter(|before| same_request && now.owed_bytes >= Some(*before));
-        let has_uploaded = bytes_before.is_some() && arrived_bytes >= self.progress_bytes + PROGRESS_BYTES_MIN;
+        let has_uploaded = bytes_before.is_some() && now.read_bytes >= self.progress_bytes + PROGRESS_BYTES_MIN;
         self.sweeps_without_sending += 1;
         if has_uploaded || bytes_before.is_none() {
-            self.progress_bytes = arrived_bytes;
+            self.progress_bytes = now.read_bytes;
             self.sweeps_without_sending = 0;
         }
         let sends_slowly = bytes_before.is_some_and(|before| arrived_bytes < before + QUICK_UPLOAD_BYTES_MIN);
@@ -130,7 +130,7 @@ impl ClientProgress {
         if self.slow_sweeps > slow_sweeps_max || (now.awaits_turn && same_request && self.seems_slow(&last, &now)) {
             self.slow_request = Some(now.request_number);
         }
-        let has_sent = has_uploaded || now.read_bytes - last.read_bytes >= PROGRESS_BYTES_MIN as u64;
+        let has_sent = has_uploaded || now.read_bytes - last.read_bytes >= PROGRESS_BYTES_MIN;
         // A write alone shows no progress, because the kernel also takes small messages for a client that has stopped.
         let has_read =
             now.written_bytes + last.kernel.output_bytes as u64 > last.written_bytes + now.kernel.output_bytes as u64;
@@ -240,6 +240,7 @@ mod tests {
     fn an_upload_is_slow_if_little_arrives_in_a_sweep_but_a_quick_client_may_pause() {
         let sweeps = |(was_slow, first_bytes, bytes): (_, usize, usize)| {
             sweeps_until_slow(was_slow, |sweep| Observation {
+                read_bytes: (first_bytes + sweep as usize * bytes) as u64,
                 owed_bytes: Some(first_bytes + sweep as usize * bytes),
                 ..Observation::default()
             })
@@ -264,7 +265,16 @@ mod tests {
 
     #[test]
     fn any_reading_is_progress_but_sending_single_bytes_is_not() {
-        assert_eq!([stalls(0, 0), stalls(1, 1), stalls(PROGRESS_BYTES_MIN, 0)], [(4, 5), (4, 0), (0, 0)]);
+        assert_eq!([stalls(0, 0), stalls(1, 1), stalls(PROGRESS_BYTES_MIN as usize, 0)], [(4, 5), (4, 0), (0, 0)]);
+    }
+
+    #[test]
+    fn an_upload_has_not_stalled_while_other_streams_take_its_link() {
+        let mut progress = ClientProgress::default();
+        for read_bytes in [10_000, 20_000, 30_000] {
+            progress.observe(Observation { read_bytes, owed_bytes: Some(5000), ..Observation::default() });
+        }
+        assert_eq!(progress.sweeps_without_sending, 0);
     }
 
     #[test]
