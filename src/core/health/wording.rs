@@ -166,7 +166,8 @@ impl Worded for Problem {
 
             Problem::Refusals { limit, total, .. } => refusals(*limit, *total, names),
             Problem::MemoryWait(total) => format!(
-                "clients have waited for memory, {:.1} s summed over all connections since its start: see raftkv slow",
+                "clients have waited for memory, {:.1} s summed over all connections since its start: raftkv slow \
+                 lists each wait when it has ended",
                 total.as_secs_f64()
             ),
             Problem::OlderMembers(members) => format!(

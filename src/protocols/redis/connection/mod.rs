@@ -150,7 +150,7 @@ impl Resp {
     /// The only answer to a client whose connection the node refuses, for example at the limit on connections.
     pub fn refuse(&self, error: &Error) -> BytesMut {
         let answer = match error.code {
-            // Clients recognize this message of Redis.
+            // Clients compare this whole message of Redis, so it can't name the cause.
             ErrorCode::Busy => RespValue::error("max number of clients reached"),
             ErrorCode::TlsRequired => RespValue::error(format!(
                 "tls_required: {}. Redis's clients use options such as redis-cli --tls --cacert ca.pem --cert cert.pem --key key.pem",

@@ -235,6 +235,6 @@ fn open_transactions_of_redis_do_not_block_each_other() {
 
 #[test]
 fn the_buffers_follow_the_memory_unless_an_option_names_them() {
-    small_node(&[]).cluster.await_log(1, "and 60 MiB buffered", 1);
-    small_node(&["--buffered-mib", "256"]).cluster.await_log(1, "and 256 MiB buffered", 1);
+    small_node(&[]).cluster.await_log(1, "and 60 MiB buffered, plus loans of spare memory;", 1);
+    small_node(&["--buffered-mib", "256"]).cluster.await_log(1, "and 256 MiB buffered;", 1);
 }

@@ -6,6 +6,7 @@ use raftkv_api::release::{HOLD_VARIABLE, Release, UpgradeHold, why_hold_has_no_e
 use raftkv_base::{NodeOption, OptionNames};
 use raftkv_disk::ReadSoFar;
 use raftkv_interthread::memory_shares::MemoryShares;
+use raftkv_net::BudgetSizing;
 use raftkv_threads::wake_cost::SpinDecision;
 
 use super::{ResolvedStart, listen, warnings};
@@ -117,17 +118,17 @@ fn first_line(resolved: &ResolvedStart) -> String {
     let listen = listen::shown(&settings.listen, resolved.address);
     // The address of a named member is in its log, which is not open yet.
     let advertised = if more.named_member.is_some() { String::new() } else { format!(", advertised as {advertise}") };
+    let sizing = memory::budget_sizing(limits, more);
+    let loans = if sizing == BudgetSizing::WithinShare { ", plus loans of spare memory" } else { "" };
     format!(
         "raftkv {}, node {id} of cluster '{cluster_name}', listening on {listen}{advertised}, data in \
-         {} (instance {instance}); at most {} connections, {} requests and {} MiB buffered; elections after {} to {} \
-         ms, heartbeat {} ms; {leases}",
+         {} (instance {instance}); at most {} connections, {} requests and {} MiB buffered{loans}; elections after {} \
+         to {} ms, heartbeat {} ms; {leases}",
         raftkv_base::VERSION,
         data_dir.display(),
         limits.connections_max,
         limits.requests_max,
-        memory::budget_sizing(limits, more)
-            .budget_bytes(limits.buffered_bytes_max, MemoryShares::of(more.memory_bytes_max).beside(0))
-            >> 20,
+        sizing.budget_bytes(limits.buffered_bytes_max, MemoryShares::of(more.memory_bytes_max).beside(0)) >> 20,
         tuning.election_timeout_min.as_millis(),
         tuning.election_timeout_max.as_millis(),
         tuning.heartbeat.as_millis(),
