@@ -133,11 +133,15 @@ class Store:
             self.batches += 1
 
     def leave_behind(self, follower: int) -> None:
-        """Stops `follower`, and truncates the others' logs. A node keeps its log back to its second newest snapshot."""
+        """Stops `follower`, and truncates the others' logs.
+
+        A node keeps its log back to its second newest snapshot. The leader keeps it for four more snapshots, while it has
+        heard the follower within the election timeout.
+        """
         self.cluster.processes.stop(f"node{follower}")
         self.receiver = follower
-        for _ in range(3):
-            for _ in range(5):
+        for _ in range(7):
+            for _ in range(2):
                 self.write_large_keys()
             # The command reports the stopped node as a failure.
             self.cluster.ask("snapshot")
