@@ -239,7 +239,8 @@ fn a_prefix_delete_in_a_full_store_stays_within_the_memory_also_at_a_replay() {
     cluster.kill(1);
     cluster.spawn(1);
     assert_within_memory(&mut cluster);
-    eventually("the index of the deleted keys is freed", || {
+    // Unless memory is short, the history holds a large delete for a minute.
+    wait::eventually_within("the index of the deleted keys is freed", 2 * WAIT_MAX, || {
         let stored = cluster.client().storage(&cluster.address(1));
         stored.is_ok_and(|stored| stored.history.is_some_and(|history| history.stored_bytes < 1 << 20))
     });

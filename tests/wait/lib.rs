@@ -45,7 +45,13 @@ impl<T, E: Debug> Outcome for Result<T, E> {
 /// A poll without pauses would take a core from the nodes that it waits for. So a costly attempt gets a longer pause.
 #[track_caller]
 pub fn eventually<O: Outcome>(what: &str, attempt: impl FnMut() -> O) -> O::Value {
-    wait(what, WAIT_MAX, attempt, |took| (3 * took).clamp(PAUSE_MIN, PAUSE_MAX))
+    eventually_within(what, WAIT_MAX, attempt)
+}
+
+/// Like [`eventually`], for a state that a long timer of the node delays.
+#[track_caller]
+pub fn eventually_within<O: Outcome>(what: &str, limit: Duration, attempt: impl FnMut() -> O) -> O::Value {
+    wait(what, limit, attempt, |took| (3 * took).clamp(PAUSE_MIN, PAUSE_MAX))
 }
 
 /// [`eventually`] without pauses, for a `step` that brings the state about and blocks meanwhile, such as a write.
