@@ -22,6 +22,8 @@ const CONNECTION_STREAMS: usize = 64;
 const CONNECTION_WIDENING: usize = 4;
 /// A client with fewer [`ReceiveWindows::recent_bytes`] is idle. Keep-alives stay below this amount.
 const ACTIVE_BYTES_MIN: usize = 1024;
+/// A new client counts as active for its first four sweeps, because it has connected in order to send.
+const NEW_CLIENT_BYTES: usize = 8 * ACTIVE_BYTES_MIN;
 
 /// The two windows of one connection.
 #[derive(Default)]
@@ -37,7 +39,11 @@ pub struct ReceiveWindows {
 impl ReceiveWindows {
     pub fn small(assured_budget_bytes: usize) -> ReceiveWindows {
         let bytes = (assured_budget_bytes / WAITING_STREAMS).clamp(WINDOW_BYTES_MIN, GRPC_STREAM_WINDOW_BYTES);
-        ReceiveWindows { small_stream_bytes: 1 << bytes.ilog2(), ..ReceiveWindows::default() }
+        ReceiveWindows {
+            small_stream_bytes: 1 << bytes.ilog2(),
+            recent_bytes: NEW_CLIENT_BYTES,
+            ..ReceiveWindows::default()
+        }
     }
 
     /// The initial window of each stream.

@@ -154,13 +154,18 @@ fn stalled_watchers_return_the_borrowed_memory_when_the_data_need_it() {
 }
 
 #[test]
-fn a_small_node_offers_the_full_window_to_each_of_many_connections() {
+fn a_small_node_offers_the_full_window_to_each_of_many_new_connections() {
     let site = small_node(&[]);
-    let mut clients = Vec::from_iter((0..200).map(|_| GrpcClient::to(&site.http(1))));
-    for client in &mut clients {
+    let call = |_| {
+        let mut client = GrpcClient::to(&site.http(1));
         client.call::<RangeResponse>(RANGE, &range_of("k"));
-        assert_eq!(client.initial_window_bytes, GRPC_STREAM_WINDOW_BYTES as i64);
-    }
+        client
+    };
+    // Shortly after its start, the node still leaves its spare memory to the replay of the log.
+    crate::common::eventually("all new connections get the full window", || {
+        let clients = Vec::from_iter((0..250).map(call));
+        clients.iter().all(|client| client.initial_window_bytes == GRPC_STREAM_WINDOW_BYTES as i64)
+    });
 }
 
 #[test]
