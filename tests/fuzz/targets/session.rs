@@ -74,7 +74,7 @@ fn converse(said: &[u8], level: u32, choose: &mut dyn FnMut(Choice, usize) -> us
     let (mut asked, mut output) = (Vec::new(), Vec::new());
     let (mut unsaid, mut has_ended) = (said, false);
     let end = loop {
-        match pipeline.advance(&mut admission, &mut asked) {
+        match pipeline.decode_and_dispatch(&mut admission, &mut asked) {
             Ok(OtherSide::Client) => {}
             Ok(OtherSide::Peer(hello)) => {
                 let rest = [&pipeline.input.bytes[..], unsaid].concat();

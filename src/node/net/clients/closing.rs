@@ -83,7 +83,7 @@ impl Clients {
                 && detection.is_ambiguous()
             {
                 detection.time_out();
-                self.advance(table, consensus, id);
+                self.run_protocol(table, consensus, id);
                 return table.schedule_write(id);
             }
             if let ConnectionProtocol::Lines(lines) = &client.pipeline.protocol

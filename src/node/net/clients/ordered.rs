@@ -1,7 +1,8 @@
 //! Serves a client that speaks the line protocol, the frame protocol or Redis's RESP. Such a connection is *ordered*:
 //! it gets its answers in the order of its requests. Other nodes (*peers*) connect to the same port.
 //!
-//! This file calls the dispatcher in the order that [`Dispatcher`] describes. It charges the work to the budget of the
+//! [`OrderedPort::drive`] is the connection's only driver: it calls the pipeline and the dispatcher, in the order that [`Dispatcher`]
+//! describes. It charges the work to the budget of the
 //! *turn* (one pass through the event loop). The file also refuses a client if a required certificate is missing, or if
 //! the port or the memory is full. The files `reading` and `writing` do the socket's input and output around these steps.
 //!
@@ -46,7 +47,7 @@ pub enum Interruption {
     Hello(Box<Hello>),
 }
 
-/// The work that is left after [`OrderedPort::advance`].
+/// The work that is left after [`OrderedPort::drive`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum RemainingWork {
     /// The connection waits for its socket or for consensus.
@@ -123,7 +124,7 @@ impl OrderedPort {
     /// Decodes the connection's requests, answers or submits them, and encodes the ready answers. `now` is the start of
     /// this turn.
     #[inline]
-    pub fn advance(
+    pub fn drive(
         &mut self,
         connection: &mut OpenConnection,
         dispatcher: &mut Dispatcher,
@@ -194,7 +195,8 @@ impl OrderedPort {
     ) -> Result<OtherSide, CloseReason> {
         let output_before = client.pipeline.requests.output().len();
         let held_before = client.pipeline.requests.held_bytes();
-        let other_side = dispatcher.advance(client, &mut self.pending);
+        client.pipeline.set_feature_level(dispatcher.shared().served.level());
+        let other_side = client.pipeline.decode_and_dispatch(dispatcher.admission_mut(), &mut self.pending);
         // Charge the size of the new output or the size of the consumed answers, whichever is larger. A protocol may
         // filter a large answer, and write only a small part.
         let taken_bytes = held_before.saturating_sub(client.pipeline.requests.held_bytes());

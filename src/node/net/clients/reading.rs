@@ -47,7 +47,7 @@ impl Clients {
             if !is_admitted {
                 self.check_affordability(table, id);
             }
-            self.advance(table, consensus, id);
+            self.run_protocol(table, consensus, id);
             self.recount_memory(table, id);
             if self.budget.is_spent() {
                 return; // the next turn reads the rest
@@ -105,7 +105,7 @@ impl Clients {
     }
 
     /// Lets the connection's protocol decode requests and encode answers.
-    pub(super) fn advance(
+    pub(super) fn run_protocol(
         &mut self,
         table: &mut ConnectionTable,
         consensus: &mut dyn Deliver,
@@ -115,7 +115,7 @@ impl Clients {
             ClientPort::Ordered(port) => {
                 let now = table.now();
                 let Some(connection) = table.get_mut(id) else { return RemainingWork::Nothing };
-                match port.advance(connection, &mut self.dispatcher, &mut self.budget, now) {
+                match port.drive(connection, &mut self.dispatcher, &mut self.budget, now) {
                     Ok(remaining) => {
                         let meter_has_answered = self.dispatcher.has_outgoing() && self.deliver(table, consensus);
                         return if meter_has_answered { RemainingWork::EncodeAnswers } else { remaining };

@@ -51,7 +51,7 @@ impl Clients {
             role => matches!(role, Some(ConnectionRole::Multiplexed(_))),
         };
         if has_work {
-            while self.advance(table, consensus, id) == RemainingWork::EncodeAnswers && !self.budget.is_spent() {}
+            while self.run_protocol(table, consensus, id) == RemainingWork::EncodeAnswers && !self.budget.is_spent() {}
         }
         // If the node is stopping, a waiting watch request (a *poll*) will get no further changes. So refuse the poll.
         // In the line protocol, the refusal tells the watcher where to resume.

@@ -94,9 +94,10 @@ enum HeldReads {
 ///    `pending`. The list must contain no request of another connection.
 ///    1. Call [`Self::refresh_user`], so that the requests run as the right user.
 ///    2. Call [`Self::read_gets`]. If it returns a batch, call [`Self::confirm_gets`], whose clock must be sampled *after*
-///       the read. Between these two calls, don't write the connection's output, append to its input, or call `advance`.
+///       the read. Between these two calls, don't write the connection's output, append to its input, or decode it.
 ///       You may repeat this step.
-///    3. Call [`Self::advance`], which adds the released requests to `pending`. To answer the reads among them, refresh
+///    3. Call [`RequestPipeline::decode_and_dispatch`](crate::RequestPipeline::decode_and_dispatch), which adds the released
+///       requests to `pending`. To answer the reads among them, refresh
 ///       the user again, and call [`Self::read_pending`] and [`Self::confirm_pending`] by the rules of the previous step.
 ///    4. Call [`Self::submit`], even if `pending` is empty. A watch may be waiting for a change, and would delay the
 ///       answers to later requests. `submit` also ends that wait.

@@ -14,13 +14,13 @@
 //! | is a simple get that is still in the input buffer | the simple gets at the front of the input | go straight into the output buffer |
 //! | is a short read with a slot in the request queue | the short reads at the front of `pending` | go into their slots |
 
-use raftkv_api::{CloseReason, Reply, Request};
+use raftkv_api::{Reply, Request};
 use raftkv_base::Moment;
 use raftkv_interthread::events::FromNet;
 use raftkv_interthread::reads::Unconfirmed;
 
 use super::{Dispatcher, HeldReads, local_reads};
-use crate::{AnsweredGets, MemoryPressure, OrderedClient, OtherSide, PendingRequest};
+use crate::{Admission, AnsweredGets, MemoryPressure, OrderedClient, PendingRequest};
 
 impl Dispatcher {
     /// Updates the connection's user if the cluster's users have changed. If the connection's certificate now names a
@@ -33,16 +33,10 @@ impl Dispatcher {
         }
     }
 
-    /// Decodes the requests in the connection's input, and encodes its ready answers. Appends the released requests to
-    /// `pending`. After an error, close the connection.
+    /// The limit against which a connection's pipeline counts its requests.
     #[inline]
-    pub fn advance(
-        &mut self,
-        client: &mut OrderedClient,
-        pending: &mut Vec<PendingRequest>,
-    ) -> Result<OtherSide, CloseReason> {
-        client.pipeline.set_feature_level(self.shared.served.level());
-        client.pipeline.advance(&mut self.admission, pending)
+    pub(crate) fn admission_mut(&mut self) -> &mut Admission {
+        &mut self.admission
     }
 
     /// Answers the simple gets at the front of the input, provisionally until [`Dispatcher::confirm_gets`]. Returns `None`

@@ -97,13 +97,22 @@ fn ordered(dispatcher: &mut Dispatcher, input: &[u8]) -> OrderedClient {
     let mut client = OrderedClient::new(LoopId::FIRST, connection(0), Remote::LOCAL.address, pipeline);
     let mut pending = Vec::new();
     client.pipeline.on_bytes(input);
-    dispatcher.advance(&mut client, &mut pending).unwrap();
+    decode(dispatcher, &mut client, &mut pending).unwrap();
     dispatcher.submit(&mut client, &mut pending, &|| Moment(100));
     client
 }
 
 fn value_at(revision: u64) -> Outcome {
     Outcome::Value { revision: Revision(revision), found: None }
+}
+
+fn decode(
+    dispatcher: &mut Dispatcher,
+    client: &mut crate::OrderedClient,
+    pending: &mut Vec<crate::PendingRequest>,
+) -> Result<crate::OtherSide, raftkv_api::CloseReason> {
+    client.pipeline.set_feature_level(dispatcher.shared.served.level());
+    client.pipeline.decode_and_dispatch(&mut dispatcher.admission, pending)
 }
 
 #[test]
@@ -277,7 +286,7 @@ fn keep_alives_and_other_writes_of_a_connection_are_never_in_flight_together() {
             dispatcher.on_reply(&origin, Reply::refused(ErrorCode::Busy, "any answer", None), &mut connections);
         }
         let (client, mut pending) = (connections.ordered.as_mut().unwrap(), Vec::new());
-        dispatcher.advance(client, &mut pending).unwrap();
+        decode(&mut dispatcher, client, &mut pending).unwrap();
         dispatcher.submit(client, &mut pending, &|| Moment(100));
     }
 }
@@ -351,7 +360,7 @@ fn a_stopping_node_refuses_the_waiting_writes_as_not_applied() {
     assert_eq!(free_capacity(&mut dispatcher, origins[0], &mut connections), []);
     assert!(matches!(&connections.answers[..], [(1, Err(error))] if error.code == ErrorCode::ShuttingDown));
     let mut client = connections.ordered.unwrap();
-    dispatcher.advance(&mut client, &mut Vec::new()).unwrap();
+    decode(&mut dispatcher, &mut client, &mut Vec::new()).unwrap();
     assert!(client.pipeline.requests.output().starts_with(b"ERR shutting_down"));
 }
 
@@ -391,6 +400,6 @@ fn gets_at_a_revision_are_pipelined_to_a_bounded_depth() {
         dispatcher.on_reply(&origin, Reply { result: Ok(value_at(1)), leader: None }, &mut connections);
     }
     let mut pending = Vec::new();
-    dispatcher.advance(&mut connections.ordered.unwrap(), &mut pending).unwrap();
+    decode(&mut dispatcher, &mut connections.ordered.unwrap(), &mut pending).unwrap();
     assert_eq!(pending.len(), 32);
 }

@@ -68,8 +68,8 @@ pub enum OtherSide {
 /// The event loop repeats these steps until [`Self::finished`] returns a reason:
 ///
 /// 1. While [`Self::wants_input`] is true, pass the socket's bytes to [`Self::on_bytes`].
-/// 2. Call [`Self::advance`], and submit the released requests.
-/// 3. Pass each answer to [`RequestQueue::on_reply`], and call `advance` again, which encodes the answer.
+/// 2. Call [`Self::decode_and_dispatch`], and submit the released requests.
+/// 3. Pass each answer to [`RequestQueue::on_reply`], and repeat step 2, which encodes the answer.
 /// 4. Write [`RequestQueue::output`] to the socket, and call [`Self::shrink_buffers`].
 #[derive(Debug)]
 pub struct RequestPipeline {
@@ -117,7 +117,7 @@ impl RequestPipeline {
         }
     }
 
-    /// Appends the bytes of one read to the input. [`RequestPipeline::advance`] decodes them. A closing connection
+    /// Appends the bytes of one read to the input. [`RequestPipeline::decode_and_dispatch`] decodes them. A closing connection
     /// drops the bytes.
     pub fn on_bytes(&mut self, bytes: &[u8]) {
         if !self.phase.is_closing() {
@@ -160,7 +160,7 @@ impl RequestPipeline {
     /// Decodes input, encodes answers, and appends the released requests to `pending`, as far as possible. Call this
     /// method after new input, and whenever [`RequestQueue::has_work`] returns true. After an error, close the
     /// connection at once.
-    pub fn advance(
+    pub fn decode_and_dispatch(
         &mut self,
         admission: &mut Admission,
         pending: &mut Vec<PendingRequest>,

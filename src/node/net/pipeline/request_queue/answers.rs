@@ -16,7 +16,7 @@ use raftkv_interthread::events::reply_cost_bytes;
 use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Protocol};
 
 use super::deferred_read::AnswerFate;
-use super::{RequestState, run_slots};
+use super::{RequestKind, RequestState, run_slots};
 use crate::{Admission, MemoryPressure, RequestQueue};
 
 /// Don't change this name: the log filters of users rely on it.
@@ -35,11 +35,11 @@ impl RequestQueue {
         let Some(slot) = index.and_then(|index| self.slots.get_mut(index)) else {
             return log::error!(target: LOG_TARGET, "net: an answer for sequence {sequence}, which waits for none");
         };
-        let RequestState::Dispatched { is_write, cost_bytes, reserved_answer_bytes, copied_bytes } = slot.state else {
+        let RequestState::Dispatched { kind, cost_bytes, bytes } = slot.state else {
             return log::error!(target: LOG_TARGET, "net: a second answer for sequence {sequence}");
         };
-        self.reserved_answer_bytes -= reserved_answer_bytes;
-        self.copying_bytes -= copied_bytes;
+        self.bytes.remove(bytes);
+        let is_write = kind == RequestKind::Write;
         let is_in_parts = slot.length == AnswerLength::Parts;
         let mut others_bytes = self.held_bytes - cost_bytes;
         let mut reply_bytes = reply_cost_bytes(&reply);
@@ -76,10 +76,9 @@ impl RequestQueue {
         slot.state = RequestState::Answered { reply, cost_bytes: reply_bytes };
         // An answer in parts stays in flight until its last part, so that no write comes between its parts.
         if is_write {
-            self.writes_in_flight -= 1;
-            self.writing_bytes -= cost_bytes;
+            self.in_flight.end_write();
         } else if !is_in_parts {
-            self.reads_in_flight -= 1;
+            self.in_flight.end_read();
         }
     }
 
@@ -134,7 +133,9 @@ impl RequestQueue {
                     }
                     // An answer in parts stops counting as a read in flight only now. If the request was refused before
                     // its dispatch, it has never counted as a read in flight. `has_parts_in_flight` is then false.
-                    self.reads_in_flight -= usize::from(slot.has_parts_in_flight);
+                    if slot.has_parts_in_flight {
+                        self.in_flight.end_read();
+                    }
                     // `requests_max == 0` means that a login is open. No request is decoded behind a login, so the last
                     // remaining request is the login.
                     if self.requests_max == 0 && self.requests == 1 {

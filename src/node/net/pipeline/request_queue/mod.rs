@@ -11,28 +11,21 @@
 //!                                        +-- has space -- NextPart
 //! ```
 //!
-//! Consensus knows no connections, so the queue itself makes the requests take effect in the client's order:
-//!
-//! - Several writes may be in flight together, and so may several reads.
-//! - A read waits for the answers to all earlier writes, and a write waits for all earlier reads.
-//! - Some reads may be answered by any node, and other reads only by the leader. The two kinds are never in flight
-//!   together, because the earlier read could then show a newer state than the later read.
-//! - Revoking a lease deletes its keys in several log entries. So later writes wait for the answer to the revocation.
-//!   Only further revocations need not wait.
-//! - The leader may answer a keep-alive without the log, which orders the other writes. So keep-alives and other writes
-//!   are never in flight together.
-//!
 //! The connection's event loop runs this code. The code does no I/O and reads no clock.
 //!
 //! | file | content |
 //! |---|---|
-//! | `ordering` | decides when a request may be dispatched |
+//! | `dispatching` | releases the requests to the dispatcher |
+//! | `ordering` | which requests may be in flight together |
+//! | `accounting` | the bytes in flight, and the space for their answers |
 //! | `answers` | stores the answers, and encodes them in order |
 //! | `deferred_read` | lets a read wait for the memory for its answer |
 //! | `run_slots` | gives consecutive writes one slot |
 
+mod accounting;
 mod answers;
 pub(crate) mod deferred_read;
+mod dispatching;
 mod ordering;
 mod run_slots;
 
@@ -49,8 +42,9 @@ use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_wire::input;
 use raftkv_wire::protocol::{AnswerLength, Protocol};
 
+use self::accounting::BytesInFlight;
 use self::deferred_read::DeferredRead;
-use self::ordering::WriteOrder;
+use self::ordering::RequestsInFlight;
 use crate::pipeline::user::ConnectionUser;
 use crate::{Admission, MemoryPressure, NetLimits};
 
@@ -81,6 +75,12 @@ pub enum Pacing {
     Strict,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RequestKind {
+    Read,
+    Write,
+}
+
 #[derive(Debug)]
 enum RequestState {
     /// The request waits for earlier requests, or for buffer space for its answer.
@@ -88,11 +88,10 @@ enum RequestState {
     /// The request is in flight. The request has added the amounts in these fields to the queue's totals. The queue
     /// subtracts these amounts when the answer arrives.
     Dispatched {
-        is_write: bool,
+        kind: RequestKind,
         /// The memory of the request.
         cost_bytes: usize,
-        reserved_answer_bytes: usize,
-        copied_bytes: usize,
+        bytes: BytesInFlight,
     },
     /// The answer waits to be encoded. `cost_bytes` is its memory.
     Answered { reply: Reply, cost_bytes: usize },
@@ -136,20 +135,8 @@ pub struct RequestQueue {
     first_sequence: u64,
     /// The index of the first slot that may still need a dispatch.
     next_to_dispatch: usize,
-    reads_in_flight: usize,
-    /// True if every node may answer the reads in flight. False if only the leader may answer them. The value is the
-    /// same for all reads in flight.
-    reads_allow_any_node: bool,
-    writes_in_flight: usize,
-    last_write: WriteOrder,
-    /// The memory of the writes in flight.
-    writing_bytes: usize,
-    /// Some writes, such as `APPEND`, copy values within the store. This field totals the possible copies of the writes
-    /// in flight. Such writes delay all later writes, even the keep-alives of other clients. So the queue dispatches no
-    /// write while this total is at [`UNAPPLIED_COPIES_BYTES_MAX`](raftkv_base::limits::UNAPPLIED_COPIES_BYTES_MAX).
-    copying_bytes: usize,
-    /// The total size of the largest possible answers to the requests in flight.
-    reserved_answer_bytes: usize,
+    in_flight: RequestsInFlight,
+    bytes: BytesInFlight,
     pub pacing: Pacing,
     /// How many further puts are exempt from the count in [`Admission`]. See
     /// [`RequestQueue::shares_admission_with_last_put`].
@@ -179,13 +166,8 @@ impl RequestQueue {
             requests: 0,
             first_sequence: 0,
             next_to_dispatch: 0,
-            reads_in_flight: 0,
-            reads_allow_any_node: false,
-            writes_in_flight: 0,
-            last_write: WriteOrder::Ordinary,
-            writing_bytes: 0,
-            copying_bytes: 0,
-            reserved_answer_bytes: 0,
+            in_flight: RequestsInFlight::default(),
+            bytes: BytesInFlight::default(),
             pacing: Pacing::Eager,
             exempt_puts_left: 0,
             held_bytes: 0,
@@ -209,7 +191,7 @@ impl RequestQueue {
 
     /// The memory of the dispatched writes.
     pub(crate) fn writing_bytes(&self) -> usize {
-        self.writing_bytes
+        self.bytes.writing_bytes
     }
 
     /// The size of the last answer to a read.
@@ -415,10 +397,10 @@ impl RequestQueue {
         pending: &mut Vec<PendingRequest>,
     ) {
         self.write_answers(protocol, admission.memory_pressure());
-        // `reads_in_flight` includes the reads in `pending`, which have not gone to consensus yet. If the two counts
+        // The reads in flight include the reads in `pending`, which have not gone to consensus yet. If the two counts
         // are equal, consensus has no read of this connection.
         let may_read_locally =
-            self.reads_in_flight == pending.iter().filter(|pending| !pending.request.is_write()).count();
+            self.in_flight.reads() == pending.iter().filter(|pending| !pending.request.is_write()).count();
         self.maybe_ask_next_part(admission, pending);
         self.dispatch(may_read_locally, admission, pending);
     }

@@ -38,7 +38,7 @@ fn talk() -> Talk {
 
 impl Talk {
     fn advance(&mut self) {
-        match self.pipeline.advance(&mut self.admission, &mut self.pending) {
+        match self.pipeline.decode_and_dispatch(&mut self.admission, &mut self.pending) {
             Ok(OtherSide::Client) => {}
             Ok(OtherSide::Peer(hello)) => panic!("{hello:?} from a client"),
             Err(reason) => self.closed = Some(reason),

@@ -1,0 +1,105 @@
+//! Counts the bytes of a connection's requests in flight, and decides whether its buffers have space for one more answer. It knows
+//! nothing about the order of requests.
+//!
+//! The size of an answer is not known in advance. With [`Pacing::Eager`], the queue assumes that the next answers are
+//! as large as the recent answers. A wrong guess can overfill the buffers and end the connection. Redis's clients retry
+//! nothing, so they use [`Pacing::Strict`], which reserves space for the largest possible answers. Under memory
+//! pressure, each connection gets only a little buffer space.
+//!
+//! The connection's event loop runs this code. The code does no I/O and reads no clock.
+
+use raftkv_api::Request;
+use raftkv_base::limits::UNAPPLIED_COPIES_BYTES_MAX;
+use raftkv_base::lowered;
+use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
+
+use super::Pacing;
+use crate::limits::STRICT_WRITING_BYTES_MAX;
+use crate::{Admission, MemoryPressure, RequestQueue};
+
+/// The limit on a connection's reads of past values in flight. The node decompresses each past value into newly
+/// allocated memory. Many such answers could arrive before the queue has learnt their size.
+const PAST_GETS_MAX: usize = 32;
+
+/// The amounts of one request in flight, or their sums for a connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct BytesInFlight {
+    /// The memory of the writes.
+    pub writing_bytes: usize,
+    /// Some writes, such as `APPEND`, copy values within the store. Such writes delay all later writes, even the keep-alives of
+    /// other clients. So the queue dispatches no write while the sum is at [`UNAPPLIED_COPIES_BYTES_MAX`].
+    copying_bytes: usize,
+    /// The size of the largest possible answers.
+    reserved_answer_bytes: usize,
+}
+
+impl BytesInFlight {
+    #[inline(always)]
+    pub fn of(request: &Request) -> BytesInFlight {
+        let description = request.describe();
+        BytesInFlight {
+            writing_bytes: if description.is_write() { description.memory_bytes() } else { 0 },
+            copying_bytes: description.demands().map_or(0, |demands| demands.copied_bytes),
+            reserved_answer_bytes: description.answer_bytes_max(),
+        }
+    }
+
+    #[inline]
+    pub fn add(&mut self, request: BytesInFlight) {
+        self.writing_bytes += request.writing_bytes;
+        self.copying_bytes += request.copying_bytes;
+        self.reserved_answer_bytes += request.reserved_answer_bytes;
+    }
+
+    #[inline]
+    pub fn remove(&mut self, request: BytesInFlight) {
+        self.writing_bytes -= request.writing_bytes;
+        self.copying_bytes -= request.copying_bytes;
+        self.reserved_answer_bytes -= request.reserved_answer_bytes;
+    }
+}
+
+impl RequestQueue {
+    #[inline(always)]
+    pub(super) fn has_space_for_write(&self, write: &Request, pressure: MemoryPressure) -> bool {
+        // By the time its answer arrives, a write has taken effect. So the queue can't refuse that answer. Some writes
+        // return data, such as a transaction with reads. Such a write must wait until the buffers have space for its
+        // largest possible answer.
+        let answer_bytes = write.describe().answer_bytes_max();
+        (self.bytes.copying_bytes as u64) < lowered!(UNAPPLIED_COPIES_BYTES_MAX)
+            && (answer_bytes == 0 || self.answers_fit(self.bytes.reserved_answer_bytes + answer_bytes, pressure))
+            && (self.pacing == Pacing::Eager || self.bytes.writing_bytes < lowered!(STRICT_WRITING_BYTES_MAX))
+    }
+
+    #[inline(always)]
+    pub(super) fn has_space_for_read(&self, read: &Request, admission: &Admission) -> bool {
+        let (description, reads) = (read.describe(), self.in_flight.reads());
+        // A scan can take much work and still have a small answer, so the buffer space would not limit the number of scans.
+        if (reads > 0 && description.scans()) || (reads >= lowered!(PAST_GETS_MAX) && description.gets_past_value) {
+            return false;
+        }
+        let expected_bytes = (reads + 1).saturating_mul(self.expected_answer_bytes);
+        let open_bytes = self.held_answer_bytes + expected_bytes;
+        if self.next_to_dispatch > 0 && open_bytes > admission.pipelined_answers_bytes_max {
+            return false;
+        }
+        let answers_bytes = match self.pacing {
+            Pacing::Eager => expected_bytes,
+            Pacing::Strict => self.bytes.reserved_answer_bytes + description.answer_bytes_max(),
+        };
+        self.answers_fit(answers_bytes, admission.memory_pressure())
+    }
+
+    /// Whether the connection's buffers have space for answers of this total size.
+    fn answers_fit(&self, answers_bytes: usize, pressure: MemoryPressure) -> bool {
+        let bytes_max = match pressure {
+            MemoryPressure::Low => self.limits.connection_buffered_bytes_max,
+            MemoryPressure::High | MemoryPressure::Critical => lowered!(SMALL_ANSWER_BYTES),
+        };
+        let fits = self.pending_bytes() + answers_bytes <= bytes_max;
+        // A single answer may be larger than `bytes_max`. So the oldest request may always go if the output is empty:
+        // waiting would not free any space.
+        let is_only_answer = self.next_to_dispatch == 0 && self.output.is_empty();
+        fits || is_only_answer
+    }
+}

@@ -1,0 +1,149 @@
+//! Releases a connection's requests to the dispatcher, which routes them towards consensus.
+//!
+//! A request must meet two conditions. It must not overtake an earlier request of its connection (`ordering`), and the connection's
+//! buffers must have space for its answer (`accounting`).
+//!
+//! The connection's event loop runs this code. The code does no I/O and reads no clock.
+
+use raftkv_api::{IfNotLeading, Request};
+use raftkv_base::guard::{Guard, holds};
+use raftkv_base::limits::{KEY_BYTES_MAX, SMALL_CLIENT_BYTES};
+use raftkv_base::lowered;
+use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
+use raftkv_wire::protocol::AnswerLength;
+
+use super::accounting::BytesInFlight;
+use super::deferred_read::DeferredRead;
+use super::{RequestKind, RequestState, Slot};
+use crate::{Admission, MemoryPressure, PendingRequest, RequestQueue};
+
+impl RequestQueue {
+    pub(super) fn may_ask_next_part(&self, pressure: MemoryPressure) -> bool {
+        self.has_output_space(pressure) && !self.deferred.must_wait(self.first_sequence, pressure)
+    }
+
+    /// Releases the request for the next part of a long answer, once the client has read most of the output.
+    pub(super) fn maybe_ask_next_part(&mut self, admission: &mut Admission, pending: &mut Vec<PendingRequest>) {
+        let Some(Slot { state: RequestState::NextPart { request, if_not_leading }, length, .. }) = self.slots.front()
+        else {
+            return;
+        };
+        if !self.may_ask_next_part(admission.memory_pressure()) {
+            return;
+        }
+        let (mut request, if_not_leading) = (request.clone(), *if_not_leading);
+        if *length == AnswerLength::Parts {
+            limit_part(&mut request, admission.memory_pressure());
+        }
+        let cost_bytes = request.describe().memory_bytes();
+        self.slots[0].state =
+            RequestState::Dispatched { kind: RequestKind::Read, cost_bytes, bytes: BytesInFlight::default() };
+        // The answers to later reads stay until this answer is complete. So this part must not wait for their memory.
+        let has_later_answers = self.in_flight.reads() > 1 || self.held_answer_bytes > lowered!(SMALL_ANSWER_BYTES);
+        if self.deferred.is_open() || !has_later_answers {
+            let reserved_bytes = self.deferred.on_release(self.first_sequence, &request, if_not_leading);
+            self.held_bytes += reserved_bytes;
+            self.held_answer_bytes += reserved_bytes;
+        }
+        admission.take();
+        // This is the oldest slot, so no earlier read is open, and the loop may answer the request itself. Later reads
+        // may already have seen an older state than this part. That is allowed, because a listing is not atomic.
+        pending.push(PendingRequest {
+            sequence: self.first_sequence,
+            request,
+            if_not_leading,
+            requests: 1,
+            admitted: 1,
+            may_read_locally: true,
+        });
+    }
+
+    /// Releases the waiting requests in their order, and stops at the first request that must wait.
+    pub(super) fn dispatch(
+        &mut self,
+        may_read_locally: bool,
+        admission: &Admission,
+        pending: &mut Vec<PendingRequest>,
+    ) {
+        while let Some(slot) = self.slots.get(self.next_to_dispatch) {
+            if let RequestState::Waiting { request, if_not_leading } = &slot.state {
+                if !self.may_dispatch(request, *if_not_leading, admission) {
+                    return;
+                }
+                let (cost_bytes, bytes) = (request.describe().memory_bytes(), BytesInFlight::of(request));
+                let kind = if request.is_write() { RequestKind::Write } else { RequestKind::Read };
+                if kind == RequestKind::Write {
+                    self.in_flight.add_write(request);
+                } else {
+                    self.in_flight.add_read(*if_not_leading);
+                    let may_be_large =
+                        self.expected_answer_bytes > lowered!(SMALL_ANSWER_BYTES) || slot.length == AnswerLength::Parts;
+                    if may_be_large || admission.memory_pressure() != MemoryPressure::Low {
+                        let sequence = self.first_sequence + self.next_to_dispatch as u64;
+                        self.deferred.on_release(sequence, request, *if_not_leading);
+                    } else if !self.deferred.is_none() {
+                        self.deferred = DeferredRead::None;
+                    }
+                }
+                self.bytes.add(bytes);
+                let dispatched = RequestState::Dispatched { kind, cost_bytes, bytes };
+                self.release(dispatched, may_read_locally, admission.memory_pressure(), pending);
+            }
+            self.next_to_dispatch += 1;
+        }
+    }
+
+    /// Moves the next waiting request to `pending`, and leaves its slot in the state `dispatched`.
+    #[inline(always)]
+    fn release(
+        &mut self,
+        dispatched: RequestState,
+        may_read_locally: bool,
+        pressure: MemoryPressure,
+        pending: &mut Vec<PendingRequest>,
+    ) {
+        let slot = &mut self.slots[self.next_to_dispatch];
+        let RequestState::Waiting { mut request, if_not_leading } = std::mem::replace(&mut slot.state, dispatched)
+        else {
+            unreachable!("the caller has seen the request wait");
+        };
+        if slot.length == AnswerLength::Parts {
+            slot.has_parts_in_flight = true;
+            limit_part(&mut request, pressure);
+        }
+        pending.push(PendingRequest {
+            sequence: self.first_sequence + self.next_to_dispatch as u64,
+            request,
+            if_not_leading,
+            requests: slot.run_writes.max(1),
+            admitted: slot.admitted,
+            may_read_locally,
+        });
+    }
+
+    /// Whether the next waiting request may be released now.
+    pub(super) fn may_dispatch(&self, request: &Request, if_not_leading: IfNotLeading, admission: &Admission) -> bool {
+        if !holds(Guard::PipelineOrdered) {
+            return true;
+        }
+        if request.is_write() {
+            return self.in_flight.admits_write(request)
+                && self.has_space_for_write(request, admission.memory_pressure());
+        }
+        // A login changes the user, so it waits until it is the oldest request.
+        if let Request::Login(_) = request {
+            return self.next_to_dispatch == 0;
+        }
+        self.in_flight.admits_read(if_not_leading)
+            && !self.deferred.is_open()
+            && self.has_space_for_read(request, admission)
+    }
+}
+
+/// Under memory pressure, lowers the number of keys in the next page of a listing. The page then stays small even if
+/// all its keys are long.
+fn limit_part(request: &mut Request, pressure: MemoryPressure) {
+    if let (Request::List { limit, .. }, MemoryPressure::High | MemoryPressure::Critical) = (request, pressure) {
+        *limit = (*limit).min(SMALL_CLIENT_BYTES / KEY_BYTES_MAX);
+    }
+}
