@@ -89,6 +89,10 @@ guards! {
     MajorityLeads,
     /// A leader tells other nodes how far to apply for a read only with proof that it still leads.
     ReadIndexProven,
+    /// A follower's request proves the lead only if it comes from the data directory that the members name.
+    AskerOfItsDirectory,
+    /// A forwarded read that proves the lead does not overtake an earlier forwarded read that waits for a round.
+    ProvenReadOrdered,
     /// A read on a follower joins no ReadIndex request that was sent to the leader before the read came.
     ReadAsksAnew,
     /// A follower refuses the read index of an earlier term's leader.

@@ -142,6 +142,9 @@ pub const WRITE_ORDER_LEVEL: u32 = 20;
 pub const KEPT_GRACE_LEVEL: u32 = 20;
 /// The first level at which the leader logs the last renewal of a lease before a write that depends on the lease's remaining time.
 pub const LOGGED_RENEWALS_LEVEL: u32 = 20;
+/// The first level at which a leader answers several ReadIndex requests of one follower. It also answers a connection's reads among
+/// its writes, and runs several of its scripts for one commit.
+pub const PIPELINES_LEVEL: u32 = 21;
 /// With a wrong clock, a restored cluster begins this many revisions after its backup. The old cluster has used some of them:
 /// with 100,000 writes a second, it uses this many in 115 days. No restored cluster begins below this revision.
 pub const RESTORE_REVISION_GAP: u64 = 1_000_000_000_000;

@@ -70,7 +70,7 @@ pub(super) fn check(raft: &Raft) {
         asks_its_leader && asks.is_none_or(|(_, leader)| leader != raft.config.id),
         "it sends a ReadIndex request to {asks:?}, which is not its current leader"
     );
-    assert!(!raft.read_index_requests.needs_request(), "reads wait, but no ReadIndex request is in progress");
+    assert!(!raft.read_index_requests.needs_request(), "reads wait, although a ReadIndex request may leave");
     let campaigns = matches!(raft.role(), Role::PreCandidate | Role::Candidate);
     assert!(!campaigns || raft.membership.may_lead(raft.commit), "a node campaigns although its vote does not count");
 }

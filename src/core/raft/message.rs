@@ -55,7 +55,7 @@ pub enum Body {
     /// effect on the leader's log or term. The answer echoes `token`.
     ReadIndex { token: u64 },
     /// Answers a ReadIndex request: apply the log up to `index`, which is committed. The sender has proven that it
-    /// still led after the ReadIndex request arrived. One token marks a commit index update (see `read_index`).
+    /// still led after the reads of that request had arrived. One token marks a commit index update (see `read_index`).
     ReadIndexReply { token: u64, index: LogIndex },
     /// Asks for entries that the sender's disk has lost. Has no effect on the receiver's state.
     Refill { wanted: Vec<EntryId>, nonce: u64 },

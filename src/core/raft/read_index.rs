@@ -6,15 +6,18 @@
 //! node has applied the log up to there.
 //!
 //! ```text
-//! waiting --no request in progress---> asked --answer--> ready, once the index in the answer is applied
+//! waiting --a request may leave------> asked --answer--> ready, once the index in the answer is applied
 //!    ^                                 |   | no answer for a while: the same request again
 //!    +----------- new term ------------+   +-- no leader, too many attempts, or a wrong state: failed
 //! ```
 //!
 //! If this node becomes the leader while reads wait, it confirms them like its own reads.
 //!
-//! At most one ReadIndex request is in progress. It covers all reads that waited when it left. Later reads wait for the
-//! next request, because the leader may have answered the current one before they arrived.
+//! A request covers all reads that waited when it left. Later reads need a later request, because the leader may have
+//! answered the earlier one before they arrived. The answer to a request also confirms all earlier requests.
+//!
+//! Several requests may be in progress, but only towards a leader that has announced that it *pipelines reads*. An older leader
+//! forgets a request when the next one arrives, so steady reads would never get an answer.
 //!
 //! An answer counts only if three things match the request:
 //! - Its token. After each start, tokens begin at a random number. So an answer from before a restart matches no later
@@ -34,6 +37,8 @@
 //! A *commit index update* is an answer without a request, and has only this last effect. The leader sends it before the results
 //! of forwarded writes, so that the follower can apply them before it acknowledges them. Older versions ignore it.
 
+use std::collections::{BTreeSet, VecDeque};
+
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{LogIndex, Moment, NodeId, Term};
 
@@ -44,15 +49,21 @@ use crate::limits::READ_INDEX_ATTEMPTS_MAX;
 /// The token of a commit index update. The tokens of requests begin in the lower half of the range.
 const NOTICE_TOKEN: u64 = u64::MAX;
 
+/// The most requests of one node that are in progress. Reached: further reads wait for the next answer.
+pub(super) const READ_INDEX_REQUESTS_MAX: usize = 32;
+
 /// The reads of a node that does not lead, oldest first.
 pub(super) struct ReadIndexRequests {
-    /// The token of the request in progress, or of the next one.
+    /// The token of the oldest request in progress, or of the next one. Later requests have the following tokens.
     token: u64,
-    asked: Option<ReadIndexRequest>,
-    /// Reads that came after the request in progress had left.
+    /// The requests in progress. They all have the same term and the same leader.
+    asked: VecDeque<ReadIndexRequest>,
+    /// Reads that came after the newest request had left.
     waiting: Vec<ReadId>,
     /// The index in the last answer, and the answer's term.
     named: (Term, LogIndex),
+    /// The peers that have announced that they pipeline reads.
+    pipelining_peers: BTreeSet<NodeId>,
 }
 
 struct ReadIndexRequest {
@@ -60,23 +71,28 @@ struct ReadIndexRequest {
     leader: NodeId,
     reads: Vec<ReadId>,
     asked_at: Moment,
-    /// How often the node has sent this request.
+    /// How often the node has asked for these reads.
     asks: u32,
 }
 
 impl ReadIndexRequests {
     pub fn new(first_token: u64) -> ReadIndexRequests {
-        let token = if !holds(Guard::ReadIndexNumberedOn) { 0 } else { first_token >> 1 };
-        ReadIndexRequests { token, asked: None, waiting: Vec::new(), named: (Term::ZERO, LogIndex::ZERO) }
+        ReadIndexRequests {
+            token: if !holds(Guard::ReadIndexNumberedOn) { 0 } else { first_token >> 1 },
+            asked: VecDeque::new(),
+            waiting: Vec::new(),
+            named: (Term::ZERO, LogIndex::ZERO),
+            pipelining_peers: BTreeSet::new(),
+        }
     }
 
     fn is_idle(&self) -> bool {
-        self.asked.is_none() && self.waiting.is_empty()
+        self.asked.is_empty() && self.waiting.is_empty()
     }
 
-    /// The term and the receiver of the request in progress.
+    /// The term and the receiver of the requests in progress.
     pub fn asks(&self) -> Option<(Term, NodeId)> {
-        self.asked.as_ref().map(|request| (request.term, request.leader))
+        self.asked.front().map(|request| (request.term, request.leader))
     }
 
     /// The last index that the leader of `term` has named as committed.
@@ -84,21 +100,28 @@ impl ReadIndexRequests {
         if self.named.0 == term { self.named.1 } else { LogIndex::ZERO }
     }
 
-    /// Whether reads wait although no request is in progress.
+    /// Whether reads wait although a further request may leave.
     pub fn needs_request(&self) -> bool {
-        self.asked.is_none() && !self.waiting.is_empty()
+        let has_capacity =
+            |(_, leader)| self.asked.len() < READ_INDEX_REQUESTS_MAX && self.pipelining_peers.contains(&leader);
+        !self.waiting.is_empty() && self.asks().is_none_or(has_capacity)
     }
 
-    /// The request in progress has become useless. Its reads wait again, before later ones.
+    fn newest_token(&self) -> u64 {
+        self.token + self.asked.len().saturating_sub(1) as u64
+    }
+
+    /// The requests in progress have become useless. Their reads wait again, before later ones. Only a later term may reuse the
+    /// newest token.
     fn take_back(&mut self) {
-        if let Some(request) = self.asked.take() {
-            self.waiting.splice(..0, request.reads);
-        }
+        self.token = self.newest_token();
+        self.waiting.splice(..0, self.asked.drain(..).flat_map(|request| request.reads));
     }
 
-    fn close(&mut self) -> Option<ReadIndexRequest> {
-        self.token = self.token.wrapping_add(1);
-        self.asked.take()
+    /// Ends the oldest requests, and returns their reads.
+    fn close(&mut self, count: usize) -> impl Iterator<Item = ReadId> {
+        self.token += count as u64;
+        self.asked.drain(..count).flat_map(|request| request.reads)
     }
 }
 
@@ -106,6 +129,15 @@ impl Raft {
     /// Whether a read waits for the leader's answer.
     pub fn has_read_index_request(&self) -> bool {
         !self.read_index_requests.is_idle()
+    }
+
+    /// Takes a peer's announcement. It holds from the next step on.
+    pub fn note_pipelines_reads(&mut self, peer: NodeId, pipelines_reads: bool) {
+        if pipelines_reads {
+            self.read_index_requests.pipelining_peers.insert(peer);
+        } else {
+            self.read_index_requests.pipelining_peers.remove(&peer);
+        }
     }
 
     /// A read that this node must answer even if it does not lead.
@@ -119,7 +151,7 @@ impl Raft {
     #[cfg(feature = "mutants")]
     fn mutant_join_earlier_request(&mut self) {
         let requests = &mut self.read_index_requests;
-        if let Some(request) = &mut requests.asked
+        if let Some(request) = requests.asked.back_mut()
             && !holds(Guard::ReadAsksAnew)
         {
             request.reads.extend(requests.waiting.pop());
@@ -143,39 +175,42 @@ impl Raft {
         let reads = std::mem::take(&mut requests.waiting);
         match leader {
             None => {
-                requests.close();
+                requests.token += 1;
                 out.reads_failed.extend(reads);
             }
             Some(leader) if leader == self.config.id => {
-                requests.close();
+                requests.token += 1;
                 self.open_round(reads.into_iter().map(Reader::Own), out);
             }
             Some(leader) => {
-                requests.asked = Some(ReadIndexRequest { term, leader, reads, asked_at: now, asks: 1 });
+                requests.asked.push_back(ReadIndexRequest { term, leader, reads, asked_at: now, asks: 1 });
                 self.send_read_index_request(leader, out);
             }
         }
     }
 
     fn send_read_index_request(&self, leader: NodeId, out: &mut Outputs) {
-        out.send.push(self.header().message(leader, Body::ReadIndex { token: self.read_index_requests.token }));
+        out.send
+            .push(self.header().message(leader, Body::ReadIndex { token: self.read_index_requests.newest_token() }));
     }
 
-    /// Repeats the request with a tick, because the request or its answer may have been lost. The leader may answer
+    /// Repeats the newest request with a tick, because a request or its answer may have been lost. The leader may answer
     /// either copy: both left after the reads had arrived.
     pub(super) fn maybe_ask_again(&mut self, now: Moment, out: &mut Outputs) {
-        let Some(request) = &mut self.read_index_requests.asked else { return };
-        if now.since(request.asked_at) < self.config.heartbeat {
-            return;
+        let requests = &mut self.read_index_requests;
+        let is_due = |request: &ReadIndexRequest| now.since(request.asked_at) >= self.config.heartbeat;
+        let has_failed = |request: &&ReadIndexRequest| is_due(request) && request.asks >= READ_INDEX_ATTEMPTS_MAX;
+        let failed = requests.asked.iter().take_while(has_failed).count();
+        out.reads_failed.extend(requests.close(failed));
+        let mut receiver = None;
+        for request in requests.asked.iter_mut().filter(|request| is_due(request)) {
+            request.asked_at = now;
+            request.asks += 1;
+            receiver = Some(request.leader);
         }
-        if request.asks >= READ_INDEX_ATTEMPTS_MAX {
-            let request = self.read_index_requests.close();
-            out.reads_failed.extend(request.into_iter().flat_map(|request| request.reads));
-            return;
+        if let Some(leader) = receiver {
+            self.send_read_index_request(leader, out);
         }
-        (request.asked_at, request.asks) = (now, request.asks + 1);
-        let leader = request.leader;
-        self.send_read_index_request(leader, out);
     }
 
     /// The commit index update for `peer`. `None`: this node does not lead, or has sent the same notice before.
@@ -191,7 +226,7 @@ impl Raft {
         self.commit = self.commit.max(index.min(self.verified));
     }
 
-    /// The leader has answered. The reads of the request are ready at `index`.
+    /// The leader has answered. The reads of the request, and those of all earlier ones, are ready at `index`.
     pub(super) fn on_read_index_reply(
         &mut self,
         (from, term): (NodeId, Term),
@@ -201,15 +236,15 @@ impl Raft {
         if token == NOTICE_TOKEN && (term, Some(from)) == (self.hard_state.term, self.leader) {
             return self.on_commit_named(term, index);
         }
-        let requests = &mut self.read_index_requests;
+        let requests = &self.read_index_requests;
         let is_of_now = requests.asks() == Some((term, from)) || !holds(Guard::ReadIndexOfThisTerm);
-        if token != requests.token || !is_of_now {
+        let position = token.wrapping_sub(requests.token);
+        if position >= requests.asked.len() as u64 || !is_of_now {
             return;
         }
-        let Some(request) = requests.close() else { return };
         self.on_commit_named(term, index);
         #[cfg(feature = "mutants")]
         let index = crate::mutants::ignore_read_index(index);
-        out.reads_ready.extend(request.reads.into_iter().map(|id| ReadReady { id, index }));
+        out.reads_ready.extend(self.read_index_requests.close(position as usize + 1).map(|id| ReadReady { id, index }));
     }
 }

@@ -13,12 +13,24 @@
 //! and sends the index as the answer. With a lease (see `leader_lease`), it answers at once. The driver has sampled
 //! `now` after the ReadIndex request arrived. If the lease covers `now`, no other node led at that time, however late
 //! the answer arrives.
+//!
+//! # A request that proves the lead
+//!
+//! A follower sends its request after its reads have arrived, and the request carries the follower's term. If the follower
+//! and the leader form a quorum, that request replaces steps 1 and 2:
+//!
+//! - Each later leader needs the vote of one of these two nodes, and a vote raises the voter's term for good.
+//! - Both nodes were still in this term after the reads had arrived. So no later leader existed when they arrived.
+//!
+//! A wiped follower may have forgotten a later term. So the request counts only if it comes from the data directory that the
+//! members name. It proves nothing for any other read, which may have arrived after the request had left.
 
 use std::collections::VecDeque;
 
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{LogIndex, Moment, NodeId};
+use raftkv_base::{InstanceId, LogIndex, Member, Moment, NodeId, Term};
 
+use super::read_index::READ_INDEX_REQUESTS_MAX;
 use super::{Body, MessageHeader, Outputs, Raft, ReadId, ReadReady, RoleState, quorum};
 
 /// Reads that wait for their round, oldest first.
@@ -69,18 +81,42 @@ impl Raft {
         }
     }
 
-    /// A member asks for the read index. The leader remembers only the latest ReadIndex request of each member. A
+    /// Whether a request that `peer` has sent in `term` proves the lead, so that its read index is the commit index.
+    pub fn is_lead_proven_by(&self, (peer, instance): (NodeId, InstanceId), term: Term) -> bool {
+        let RoleState::Leader(leading) = &self.state else { return false };
+        let has_committed = self.commit >= leading.first_index || !holds(Guard::ReadAfterNoop);
+        let is_asker = |member: &Member| {
+            member.id == peer && (member.instance == Some(instance) || !holds(Guard::AskerOfItsDirectory))
+        };
+        let counts = |member: &Member| (member.id == self.config.id || is_asker(member)).then_some(());
+        term == self.hard_state.term
+            && has_committed
+            && !leading.lends_log
+            && quorum::reached(self.membership.current(), counts).is_some()
+    }
+
+    /// A member asks for the read index in `term`. The leader remembers only the latest ReadIndex requests of each member. A
     /// repeated request waits for the round of its first copy.
-    pub(super) fn on_read_index(&mut self, now: Moment, from: NodeId, token: u64, out: &mut Outputs) {
+    pub(super) fn on_read_index(
+        &mut self,
+        now: Moment,
+        (from, instance): (NodeId, InstanceId),
+        (term, token): (Term, u64),
+        out: &mut Outputs,
+    ) {
         let holds_lease = self.lease_until(self.commit).is_some_and(|until| now < until);
+        let is_proven = holds_lease || self.is_lead_proven_by((from, instance), term);
         let (reader, header) = (Reader::Peer(from, token), self.header());
         let RoleState::Leader(leading) = &mut self.state else { return };
         if !leading.peers.contains_key(&from) || leading.reads.iter().any(|read| read.reader == reader) {
             return;
         }
-        leading.reads.retain(|read| !read.reader.is_of(from));
-        if holds_lease || !holds(Guard::ReadIndexProven) {
+        if is_proven || !holds(Guard::ReadIndexProven) {
             return reader.tell(header, self.commit, out);
+        }
+        let mut newest_first = (0..leading.reads.len()).rev().filter(|at| leading.reads[*at].reader.is_of(from));
+        if let Some(oldest) = newest_first.nth(READ_INDEX_REQUESTS_MAX - 1) {
+            leading.reads.remove(oldest);
         }
         self.open_round([reader], out);
     }

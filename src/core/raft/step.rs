@@ -117,7 +117,7 @@ impl Raft {
             // `on_read_index_reply` checks the term itself.
             Body::ReadIndexReply { token, index } => self.on_read_index_reply((from, term), (token, index), out),
             _ if term < self.hard_state.term => {}
-            Body::ReadIndex { token } => self.on_read_index(now, from, token, out),
+            Body::ReadIndex { token } => self.on_read_index(now, sender, (term, token), out),
             Body::VoteReply { candidate: Some(asker), .. }
                 if asker != self.config.instance && holds(Guard::VoteNamesCandidate) => {}
             Body::VoteReply { granted, log_is_empty, suspect, .. } => {

@@ -21,8 +21,8 @@ use raftkv_interthread::script_jobs::ScriptJob;
 pub enum Recipient {
     /// A client of this node.
     Client(Origin, IfNotLeading),
-    /// Another node that has forwarded a request of its client.
-    Peer { from: NodeId, id: u64, caller: Caller },
+    /// Another node that has forwarded a request of its client. `proves_lead`: see [`raftkv_raft::Raft::is_lead_proven_by`].
+    Peer { from: NodeId, id: u64, caller: Caller, proves_lead: bool },
     /// One run of a script at this leader, whose effects are the write.
     Script { number: u64, caller: Caller },
 }

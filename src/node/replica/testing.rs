@@ -106,15 +106,23 @@ impl Rig {
 
     /// Most methods address their messages to node 1, whatever this `id` is.
     pub fn start_as(id: u32, seed: u64) -> Rig {
+        Rig::of_members(id, members(), seed)
+    }
+
+    /// Node 1 of three.
+    pub fn of_three() -> Rig {
+        Rig::of_members(1, Members::of(ClusterId(1), members().voters[..3].to_vec()), 0)
+    }
+
+    fn of_members(id: u32, bootstrap: Members, seed: u64) -> Rig {
         let log = LogTail {
             term_runs: vec![(LogIndex(1), Term(1))],
             last_index: LogIndex(1),
-            entries: vec![entry(1, 1, EntryKind::Members, members().encode())],
+            entries: vec![entry(1, 1, EntryKind::Members, bootstrap.encode())],
             ..LogTail::default()
         };
         let hard_state = HardState { term: Term(1), vote: None };
-        let bootstrap = members();
-        let members = vec![(LogIndex(1), Arc::new(members()))];
+        let members = vec![(LogIndex(1), Arc::new(bootstrap.clone()))];
         Rig::with_bootstrap(id, bootstrap, Recovered { hard_state, log, members, ..Recovered::default() }, seed)
     }
 

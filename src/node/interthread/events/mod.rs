@@ -159,6 +159,8 @@ pub enum FromNet {
     /// A client's request that the peer `from` forwards. This node may accept it only while it leads in `term`.
     Forwarded {
         from: NodeId,
+        /// The sender's data directory, from the handshake of the link on which the request has arrived.
+        instance: InstanceId,
         id: u64,
         term: Term,
         caller: Caller,

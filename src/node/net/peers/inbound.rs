@@ -101,11 +101,11 @@ impl Peers {
                 Ok(Some(frame)) => raftkv_wire::decode_peer(frame, peer.from, self.links.me().id, peer.instance),
                 Err(error) => Err(error),
             };
-            let from = peer.from;
+            let (from, instance) = (peer.from, peer.instance);
             match frame {
                 Ok(frame) => {
                     let (links, io) = self.with_sockets(table, consensus);
-                    if let Some(event) = links.on_frame(&io, from, frame) {
+                    if let Some(event) = links.on_frame(&io, (from, instance), frame) {
                         self.credit.take(event.credit_bytes());
                         consensus.deliver(event);
                     }

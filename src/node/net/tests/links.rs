@@ -141,7 +141,7 @@ fn two_nodes_link_both_ways_and_exchange_messages_forwards_and_answers() {
 
     one.send(ToNet::Forward { caller: Default::default(), to: node_id(2), id: 5, term: Term(3), request: get() });
     let forwarded = two.expect("a forwarded request", |event| match event {
-        FromNet::Forwarded { caller: _, from, id, term, request } => Some((from, id, term, request)),
+        FromNet::Forwarded { from, id, term, request, .. } => Some((from, id, term, request)),
         _ => None,
     });
     assert_eq!(forwarded, (node_id(1), 5, Term(3), get()));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use raftkv_api::incident::PeerNote;
 use raftkv_api::{Error, ErrorCode, Outcome, ScrubStatus};
 use raftkv_auth::logins::JobResult;
+use raftkv_base::limits::PIPELINES_LEVEL;
 use raftkv_base::{EntryId, NodeId, SpaceShortage};
 use raftkv_interthread::events::{FromNet, ToNet};
 use raftkv_interthread::script_jobs::ScriptResult;
@@ -46,8 +47,9 @@ impl Replica {
                 self.turn.cluster.peers_mut().on_heard(self.turn.now, peer);
                 self.turn.step_raft(Input::Arriving { peer }, effects);
             }
-            FromNet::Forwarded { from, id, term, caller, request } => {
-                self.on_forwarded(Recipient::Peer { from, id, caller }, term, request, effects);
+            FromNet::Forwarded { from, instance, id, term, caller, request } => {
+                let proves_lead = self.turn.cluster.raft().is_lead_proven_by((from, instance), term);
+                self.on_forwarded(Recipient::Peer { from, id, caller, proves_lead }, term, request, effects);
             }
             FromNet::ForwardReply { from, id, reply } => self.on_peer_reply((from, id), reply, effects),
             FromNet::Told { from, note } => self.on_peer_note(from, note, effects),
@@ -58,6 +60,7 @@ impl Replica {
                 self.turn.cluster.on_link_down(self.turn.now, peer, why, effects);
             }
             FromNet::LinkUp { peer, level, hold, data_bytes_max, instance, is_new } => {
+                self.turn.cluster.raft_mut().note_pipelines_reads(peer, level >= PIPELINES_LEVEL);
                 self.turn.cluster.levels_mut().on_announced(peer, level);
                 self.turn.cluster.levels_mut().set_hold(peer, hold);
                 self.expiry.on_link_up(&self.turn);

@@ -3,7 +3,7 @@
 //! | a read is | until |
 //! |---|---|
 //! | admitted | the turn ends |
-//! | unconfirmed | a majority or the leader names its read index |
+//! | unconfirmed | a majority or the leader names its read index. A forwarded read skips this state if it proves the lead itself |
 //! | confirmed | this node has applied that index |
 //!
 //! | file | content |
@@ -19,6 +19,7 @@ pub(crate) mod verdicts;
 use std::time::Duration;
 
 use raftkv_api::{Reply, Request};
+use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{LeaseId, LogIndex, Moment, Term};
 use raftkv_interthread::reads::Permit;
 use raftkv_raft::{Outputs, ReadId};
@@ -42,6 +43,8 @@ pub struct PendingReads {
     /// The reads that this node has admitted in this turn as a follower.
     follower_reads: Vec<(Recipient, Request)>,
     queue: ConfirmationQueue<Request>,
+    /// The last batch with a forwarded read that has needed a round.
+    last_forwarded_round: Option<ReadId>,
 }
 
 impl PendingReads {
@@ -50,6 +53,7 @@ impl PendingReads {
             leader_reads: Vec::new(),
             follower_reads: Vec::new(),
             queue: ConfirmationQueue::new(request_timeout),
+            last_forwarded_round: None,
         }
     }
 
@@ -81,13 +85,29 @@ impl PendingReads {
                     effects.reply(recipient, reply::read_without_space(&why, turn.cluster.leader()));
                 }
             } else {
-                self.queue.add(turn, reads, ConfirmedBy::Majority, &mut effects.raft);
+                self.confirm_as_leader(turn, reads, &mut effects.raft);
             }
         }
         // This node may have become the leader since it admitted these reads. Raft confirms them in that case too.
         if !self.follower_reads.is_empty() {
             let reads = std::mem::take(&mut self.follower_reads);
             self.queue.add(turn, reads, ConfirmedBy::Leader, &mut effects.raft);
+        }
+    }
+
+    /// Opens a round for the reads that have not proven the lead. Any two forwarded reads may come from one connection, so they must keep
+    /// their order.
+    fn confirm_as_leader(&mut self, turn: &mut TurnContext, mut reads: Vec<(Recipient, Request)>, out: &mut Outputs) {
+        if reads.iter().any(|(recipient, _)| matches!(recipient, Recipient::Peer { proves_lead: false, .. })) {
+            self.last_forwarded_round = Some(self.queue.add(turn, reads, ConfirmedBy::Majority, out));
+            return;
+        }
+        let proven = Vec::from_iter(reads.extract_if(.., |(recipient, _)| matches!(recipient, Recipient::Peer { .. })));
+        if !proven.is_empty() {
+            self.queue.add_proven(turn, proven, self.last_forwarded_round.filter(|_| holds(Guard::ProvenReadOrdered)));
+        }
+        if !reads.is_empty() {
+            self.queue.add(turn, reads, ConfirmedBy::Majority, out);
         }
     }
 
@@ -99,7 +119,7 @@ impl PendingReads {
     /// Handles the reads whose confirmation has failed. Usually the leader has changed, and they wait for the next leader.
     /// But if this follower still knows a leader, that leader has not answered. The clients then get an error at once.
     pub fn on_failed(&mut self, turn: &TurnContext, forwarder: &mut Forwarder, id: ReadId, effects: &mut Effects) {
-        let Some(Batch { items, confirmed_by, deadline }) = self.queue.take_unconfirmed(id) else { return };
+        let Some(Batch { items, confirmed_by, deadline, .. }) = self.queue.take_unconfirmed(id) else { return };
         let is_leader_silent = confirmed_by == ConfirmedBy::Leader && turn.cluster.has_leader();
         for (recipient, request) in items {
             if recipient.waits_for_leader() && !is_leader_silent && !turn.cluster.is_draining() {

@@ -25,6 +25,8 @@ pub struct Batch<T> {
     pub items: Vec<(Recipient, T)>,
     pub confirmed_by: ConfirmedBy,
     pub deadline: Moment,
+    /// The requests must see the log up to here, whatever their read index is.
+    index_min: LogIndex,
 }
 
 /// It needs no limit of its own, because the net thread limits the number of requests.
@@ -56,16 +58,32 @@ impl<T> ConfirmationQueue<T> {
         items: Vec<(Recipient, T)>,
         confirmed_by: ConfirmedBy,
         out: &mut Outputs,
-    ) {
+    ) -> ReadId {
         let id = turn.cluster.request_read_index(turn.now, confirmed_by, out);
-        self.unconfirmed.insert(id, Batch { items, confirmed_by, deadline: turn.now + self.request_timeout });
+        let deadline = turn.now + self.request_timeout;
+        self.unconfirmed.insert(id, Batch { items, confirmed_by, deadline, index_min: LogIndex::ZERO });
+        id
+    }
+
+    /// Adds requests that have proven the lead themselves, so they need only the committed entries. If the batch `earlier` is still
+    /// unconfirmed, they join it, and so don't overtake it.
+    pub fn add_proven(&mut self, turn: &TurnContext, mut items: Vec<(Recipient, T)>, earlier: Option<ReadId>) {
+        let index_min = turn.cluster.raft().commit_index();
+        if let Some(batch) = earlier.and_then(|id| self.unconfirmed.get_mut(&id)) {
+            batch.items.append(&mut items);
+            batch.index_min = index_min;
+            return;
+        }
+        let deadline = turn.now + self.request_timeout;
+        let batch = Batch { items, confirmed_by: ConfirmedBy::Majority, deadline, index_min };
+        self.confirmed.entry(index_min).or_default().push(batch);
     }
 
     /// The batch `id` is linearizable once `index` is applied.
     #[inline]
     pub fn confirm(&mut self, id: ReadId, index: LogIndex) {
         if let Some(batch) = self.unconfirmed.remove(&id) {
-            self.confirmed.entry(index).or_default().push(batch);
+            self.confirmed.entry(index.max(batch.index_min)).or_default().push(batch);
         }
     }
 
@@ -126,8 +144,12 @@ mod tests {
         let (_, turn) = rig.replica.budget();
         let mut queue = ConfirmationQueue::new(Duration::ZERO);
         for id in [1, 2].map(ReadId) {
-            let batch =
-                Batch { items: vec![(client(id.0), ())], confirmed_by: ConfirmedBy::Majority, deadline: Moment(9) };
+            let batch = Batch {
+                items: vec![(client(id.0), ())],
+                confirmed_by: ConfirmedBy::Majority,
+                deadline: Moment(9),
+                index_min: LogIndex::ZERO,
+            };
             queue.unconfirmed.insert(id, batch);
         }
         assert!(queue.take_readable(turn).is_empty());

@@ -182,8 +182,14 @@ fn keep_alives_are_answered_beside_a_blocked_write() {
     for id in 0..4 {
         pass_stalled(&mut rig, TTL_MS / 2);
         assert_eq!(codes(&rig.ask(KEEP)), OK);
-        let forwarded =
-            FromNet::Forwarded { caller: Default::default(), from: node(2), id, term: Term(2), request: KEEP };
+        let forwarded = FromNet::Forwarded {
+            caller: Default::default(),
+            from: node(2),
+            instance: crate::testing::instance(2),
+            id,
+            term: Term(2),
+            request: KEEP,
+        };
         let answers = rig.on_net(forwarded).net;
         assert!(matches!(answers[..], [ToNet::ForwardReply { reply: Reply { result: Ok(_), .. }, .. }]), "{answers:?}");
     }

@@ -18,6 +18,7 @@ mod narrow_links;
 mod pacing;
 mod placement;
 mod problems;
+mod proven_reads;
 mod quota;
 mod rejoin;
 mod routines;
@@ -123,6 +124,7 @@ fn a_request_for_latencies_that_comes_to_consensus_is_refused() {
     let passed_on = FromNet::Forwarded {
         caller: Default::default(),
         from: node(2),
+        instance: instance(2),
         id: 7,
         term: Term(2),
         request: Request::Latency,
@@ -315,7 +317,14 @@ fn a_forwarded_status_request_is_answered() {
     let mut rig = Rig::start(0);
     rig.lead();
     let request = Request::Status;
-    let forwarded = FromNet::Forwarded { caller: Default::default(), from: node(2), id: 7, term: Term(2), request };
+    let forwarded = FromNet::Forwarded {
+        caller: Default::default(),
+        from: node(2),
+        instance: instance(2),
+        id: 7,
+        term: Term(2),
+        request,
+    };
     let effects = rig.on_net(forwarded);
     let status = |event: &ToNet| {
         matches!(event, ToNet::ForwardReply { id: 7, reply: Reply { result: Ok(Outcome::Status(_)), .. }, .. })
@@ -349,7 +358,14 @@ fn a_refusal_names_the_leader_also_if_the_link_to_it_refused_the_request() {
 fn a_node_that_does_not_lead_certainly_refuses_forwarded_requests() {
     for request in [put(), get()] {
         let mut rig = Rig::start(0);
-        let forwarded = FromNet::Forwarded { caller: Default::default(), from: node(2), id: 7, term: Term(1), request };
+        let forwarded = FromNet::Forwarded {
+            caller: Default::default(),
+            from: node(2),
+            instance: instance(2),
+            id: 7,
+            term: Term(1),
+            request,
+        };
         let effects = rig.on_net(forwarded);
         let [ToNet::ForwardReply { to, id: 7, reply }] = &effects.net[..] else { panic!("{effects:?}") };
         let error = reply.result.as_ref().unwrap_err();
@@ -367,6 +383,7 @@ fn a_write_that_was_forwarded_in_another_term_is_refused_and_never_proposed() {
         let forwarded = FromNet::Forwarded {
             caller: Default::default(),
             from: node(2),
+            instance: instance(2),
             id: term,
             term: Term(term),
             request: put(),
@@ -527,6 +544,7 @@ fn a_forwarded_write_enters_the_log_only_in_its_term() {
         rig.on_net(FromNet::Forwarded {
             caller: Default::default(),
             from: node(2),
+            instance: instance(2),
             id: term,
             term: Term(term),
             request: put(),
@@ -540,8 +558,14 @@ fn a_follower_can_apply_a_forwarded_write_before_its_result_arrives() {
     let mut leader = Rig::start(0);
     leader.lead();
     for id in [7, 8] {
-        let forwarded =
-            FromNet::Forwarded { caller: Default::default(), from: node(2), id, term: Term(2), request: put() };
+        let forwarded = FromNet::Forwarded {
+            caller: Default::default(),
+            from: node(2),
+            instance: instance(2),
+            id,
+            term: Term(2),
+            request: put(),
+        };
         leader.on_net(forwarded);
     }
     let accepted = Body::AppendAccepted { matched: LogIndex(4), round: 0 };

@@ -30,8 +30,14 @@ fn a_leader_short_of_space_refuses_puts_then_all_writes_and_names_the_disk() {
     let mut rig = Rig::start(0);
     rig.lead();
     let delete = || Request::Write(Operation::Delete { key: "k".into() });
-    let forward =
-        |request| FromNet::Forwarded { caller: Default::default(), from: node(2), id: 7, term: Term(2), request };
+    let forward = |request| FromNet::Forwarded {
+        caller: Default::default(),
+        from: node(2),
+        instance: crate::testing::instance(2),
+        id: 7,
+        term: Term(2),
+        request,
+    };
     rig.on_disk(DiskEvent::Space(Space::Low));
     let own = "the disk of node 1 is nearly full, and only deletes are accepted; nothing was done; make room there and \
                send it again";

@@ -359,7 +359,14 @@ impl Scripting {
         let id = connection.into();
         Arc::make_mut(&mut call).client = Some(ScriptClient { address: [127, 0, 0, host].into(), connection: id });
         let request = Request::Script(call);
-        let event = FromNet::Forwarded { from: node(2), id, term: Term(2), caller: Default::default(), request };
+        let event = FromNet::Forwarded {
+            from: node(2),
+            instance: crate::testing::instance(2),
+            id,
+            term: Term(2),
+            caller: Default::default(),
+            request,
+        };
         self.step(|rig| rig.on_net(event));
     }
 

@@ -69,8 +69,14 @@ fn a_turn_takes_no_more_forwarded_writes_in_lists_than_one_by_one() {
     let now = rig.now;
     let mut consensus = Consensus::new(rig.replica, PeerCredit::default(), Duration::from_secs(60), now);
     let list = Request::Writes(vec![Operation::Delete { key: "k".into() }; WRITES_MAX]);
-    let forwarded =
-        |id| FromNet::Forwarded { caller: Default::default(), from: node(2), id, term: Term(1), request: list.clone() };
+    let forwarded = |id| FromNet::Forwarded {
+        caller: Default::default(),
+        from: node(2),
+        instance: raftkv_base::InstanceId(2),
+        id,
+        term: Term(1),
+        request: list.clone(),
+    };
     let mut events = (0..1000).map(forwarded).map(ConsensusEvent::FromNet);
     consensus.peer_credit.take(1 << 30);
     consensus.turn(|| now, &mut events, &mut Sent::default());

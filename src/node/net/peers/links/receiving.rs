@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raftkv_api::CloseReason;
 use raftkv_api::incident::PeerNote;
 use raftkv_base::guard::{Guard, holds};
-use raftkv_base::{Moment, NodeId};
+use raftkv_base::{InstanceId, Moment, NodeId};
 use raftkv_interthread::events::{ConnectionId, FromNet};
 use raftkv_raft::Body;
 use raftkv_wire::PeerFrame;
@@ -45,7 +45,12 @@ impl Links {
 
     /// Returns the event for consensus, if the frame is meant for it. The caller must take credit for that event.
     #[inline]
-    pub fn on_frame(&mut self, io: &impl LinkIo, from: NodeId, frame: PeerFrame) -> Option<FromNet> {
+    pub fn on_frame(
+        &mut self,
+        io: &impl LinkIo,
+        (from, instance): (NodeId, InstanceId),
+        frame: PeerFrame,
+    ) -> Option<FromNet> {
         match frame {
             PeerFrame::Raft(message) => {
                 if matches!(message.body, Body::HeartbeatReply { round: 0, .. }) {
@@ -54,7 +59,7 @@ impl Links {
                 Some(FromNet::Raft { message })
             }
             PeerFrame::Forward { id, term, caller, request } => {
-                Some(FromNet::Forwarded { from, id, term, caller, request })
+                Some(FromNet::Forwarded { from, instance, id, term, caller, request })
             }
             PeerFrame::ForwardReply { id, reply } => Some(FromNet::ForwardReply { from, id, reply }),
             PeerFrame::Note(note) => {

@@ -184,6 +184,7 @@ impl EmbeddedCluster {
             // This disk contains only the files that name the node.
             Storage::Volatile => DataDir::on(MemoryDisk::new().attach(), &wanted, fresh).map_err(open)?,
         };
+        let instance = data_dir.instance();
         // The seed differs at each start: see `ReplicaConfig::raft`.
         let seed = Random::new(self.settings.seed ^ self.starts.rotate_left(32)).next() ^ u64::from(id.get());
         let routes = self.routes.clone();
@@ -214,7 +215,7 @@ impl EmbeddedCluster {
             self.routes.deliver_to(id, self.link_up(peer));
             self.routes.deliver(id, peer, self.link_up(id));
         }
-        let router = Router { id, routes: self.routes.clone() };
+        let router = Router { id, instance, routes: self.routes.clone() };
         let core = opened.start(Arc::new(router), credit)?;
         self.cores.insert(id, core);
         Ok(())

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Condvar, Mutex, RwLock};
 use raftkv_api::Reply;
-use raftkv_base::NodeId;
+use raftkv_base::{InstanceId, NodeId};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::events::{FromNet, Origin, Outbox, PeerCredit, ToNet, no_link_to_leader};
 use raftkv_interthread::watch_index::EngineId;
@@ -103,6 +103,7 @@ impl Routes {
 /// Stands in for the network of node `id`. It delivers events straight to their receivers.
 pub(super) struct Router {
     pub id: NodeId,
+    pub instance: InstanceId,
     pub routes: Arc<Routes>,
 }
 
@@ -126,7 +127,8 @@ impl Outbox for Router {
                     self.routes.deliver(self.id, message.to, FromNet::Raft { message });
                 }
                 ToNet::Forward { to, id, term, caller, request } => {
-                    let forwarded = FromNet::Forwarded { from: self.id, id, term, caller, request };
+                    let forwarded =
+                        FromNet::Forwarded { from: self.id, instance: self.instance, id, term, caller, request };
                     if !self.routes.deliver(self.id, to, forwarded) {
                         let (code, message) = no_link_to_leader(to);
                         let reply = Reply::refused(code, message, None);
