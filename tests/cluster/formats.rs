@@ -127,10 +127,10 @@ fn a_directory_of_format_2_opens_with_every_key_and_revision_and_gets_the_new_fo
     cluster.start_all();
     check_contents(&cluster, contents);
     // All members of this cluster run the new version, so its next start finds the new format.
-    cluster.await_log(1, "feature level 20", 1);
+    cluster.await_log(1, "feature level 21", 1);
     assert_eq!(cluster.stop(1), Some(0));
     let identity = fs::read_to_string(cluster.data_dir(1).join("identity")).expect("the identity is text");
-    assert!(identity.contains("\nformat: 18 ("), "{identity}");
+    assert!(identity.contains("\nformat: 19 ("), "{identity}");
     cluster.start_all();
     check_contents(&cluster, contents);
 }

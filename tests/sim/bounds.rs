@@ -35,6 +35,8 @@ pub const READABLE_MIN: Time = 10 * MILLI;
 pub const UNREADABLE_MAX: Time = 2000 * MILLI;
 /// A stream of etcd's watches delivers an event within this time. A stream that waits for a leader looks for it twice a second.
 pub const DELIVERY_MAX: Time = SECOND;
+/// A watch that catches up needs a round trip to the leader for each page. Under lowered limits, a page may hold a single event.
+pub const CATCH_UP_PAGES_MAX: u64 = 16;
 /// A node without a leader ends such a stream within this time. It keeps a new stream for a second, and checks twice a second.
 pub const ABANDONED_STREAM_MAX: Time = 1750 * MILLI;
 /// A quiet watch gets its periodic progress within this time, beside the intervals.

@@ -188,8 +188,8 @@ impl Checks {
     fn on_write(&mut self, caller: Caller, command: &Command, position: CommitPosition) -> Verdict {
         let (before, root) = (self.model.revision(), command.routine().map(|routine| routine.root()));
         let succeeded_at = match root.and_then(scripts::effects_of) {
-            Some(effects) => {
-                self.scripts.on_committed(&mut self.model, effects)?;
+            Some((conditions, effects)) => {
+                self.scripts.on_committed(&mut self.model, conditions, effects)?;
                 Some(self.model.revision()).filter(|revision| *revision > before)
             }
             None => self.run_request(caller, command, position)?,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_base::Revision;
 use raftkv_base::limits::{
-    ETCD_LEVEL, EXPIRY_LEVEL, NUMBERED_ROUTINES_LEVEL, POLL_WAIT_MAX, PROFILES_LEVEL, REDIS_LEVEL,
+    ETCD_LEVEL, EXPIRY_LEVEL, NUMBERED_ROUTINES_LEVEL, PIPELINES_LEVEL, POLL_WAIT_MAX, PROFILES_LEVEL, REDIS_LEVEL,
     ROUTINE_ANSWER_BYTES_MAX, ROUTINES_LEVEL, RUNS_LEVEL, TRANSACTION_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX,
     TRANSACTIONS_LEVEL, TURN_REQUESTS_MAX, TURN_SCANS_MAX, VALUE_BYTES_MAX,
 };
@@ -16,7 +16,7 @@ use raftkv_base::limits::{
 use super::{Action, Request, Scan, Transaction, WatchPoll};
 use crate::access::limits::SECRET_BYTES_MAX;
 use crate::limits::SHORT_READ_KEYS_MAX;
-use crate::redis::ScriptCall;
+use crate::redis::{ScriptCall, ScriptForm};
 use crate::routine::RoutineBounds;
 use crate::{Envelope, Instruction, LeaseCommand, Operation, Routine, WatchSetCall, WriteRun};
 
@@ -118,6 +118,9 @@ impl Request {
             }
             Request::Routine(routine) => row(handling_of(routine.demands()), Subject::Routine(routine), ROUTINES_LEVEL),
             Request::Run(run) => row(UnnumberedWrite, Subject::Run(run), RUNS_LEVEL),
+            Request::Script(call) if call.form == ScriptForm::Pipeline => {
+                row(UnnumberedWrite, Subject::Script(call), PIPELINES_LEVEL)
+            }
             Request::Script(call) => row(UnnumberedWrite, Subject::Script(call), REDIS_LEVEL),
 
             Request::Get { key, revision } => {

@@ -1,7 +1,7 @@
 //! The messages that nodes exchange for Redis's clients, beyond routines: calls of scripts, and the cursors of scans.
 //!
 //! ```text
-//! call    | database, one byte | version of RESP, one byte | is a transaction, one byte | has a home, one byte | key_prefix |
+//! call    | database, one byte | version of RESP, one byte | form, one byte | has a home, one byte | key_prefix |
 //!         | list of: key, revision | list of commands, each a list of words |
 //! cursor  | position of the key in its range, divided by 64, 21 bits | hash of the key, 32 bits |
 //! ```
@@ -20,13 +20,27 @@ pub const DATABASES: u8 = 16;
 /// Each word takes this much memory besides its bytes.
 const WORD_OVERHEAD_BYTES: usize = size_of::<Bytes>();
 
-/// Commands of Redis that the leader's worker runs as one atomic step: a script, or a transaction that has one.
+/// The maximum number of scripts in a [`ScriptForm::Pipeline`].
+pub const PIPELINED_SCRIPTS_MAX: usize = 64;
+
+/// How the commands of a [`ScriptCall`] belong together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ScriptForm {
+    #[default]
+    Single = 0,
+    /// The commands are one atomic step, and the answer is that of `EXEC`.
+    Transaction = 1,
+    /// Each command is an atomic step of its own. The answer is an `Outcome::Run` with the results of the first commands, at least one.
+    /// None of the other commands has taken effect.
+    Pipeline = 2,
+}
+
+/// Commands of Redis that the leader's worker runs: a script, a transaction that has one, or consecutive scripts of one connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScriptCall {
     /// The whole source stands in place of the name of a script.
     pub commands: Vec<Vec<Bytes>>,
-    /// The answer is that of `EXEC`. Otherwise there is one command.
-    pub is_transaction: bool,
+    pub form: ScriptForm,
     /// The keys of `WATCH`, each with the revision of that time.
     pub watched: Vec<(Bytes, Revision)>,
     /// The user's home, or the prefix of Redis's clients. It comes before each key and each channel of `commands`.
@@ -55,10 +69,36 @@ impl ScriptCall {
         self.key_prefix.len() + self.words().map(|word| word.len() + WORD_OVERHEAD_BYTES).sum::<usize>()
     }
 
+    /// Whether the `later` call of the same connection may join this one in a pipeline.
+    pub fn may_precede(&self, later: &ScriptCall) -> bool {
+        let scope = |call: &ScriptCall| (call.has_home, call.database, call.is_resp3);
+        (self.form != ScriptForm::Transaction && later.form == ScriptForm::Single)
+            && (self.watched.is_empty() && later.watched.is_empty())
+            && (scope(self) == scope(later) && self.key_prefix == later.key_prefix)
+    }
+
+    /// The single calls of a pipeline.
+    pub fn pipelined_calls(&self) -> impl Iterator<Item = ScriptCall> {
+        self.commands.iter().map(|words| ScriptCall {
+            commands: vec![words.clone()],
+            form: ScriptForm::Single,
+            watched: Vec::new(),
+            key_prefix: self.key_prefix.clone(),
+            ..*self
+        })
+    }
+
     pub fn check(&self) -> Result<(), Error> {
+        let fits_form = match self.form {
+            ScriptForm::Single => self.commands.len() == 1,
+            ScriptForm::Transaction => true,
+            ScriptForm::Pipeline => {
+                (1..=PIPELINED_SCRIPTS_MAX).contains(&self.commands.len()) && self.watched.is_empty()
+            }
+        };
         let is_well_formed = self.database < DATABASES
             && self.key_prefix.len() <= 2 * HOME_BYTES_MAX
-            && (self.is_transaction || self.commands.len() == 1)
+            && fits_form
             && self.commands.iter().all(|words| !words.is_empty());
         if !is_well_formed {
             return Err(Error::new(ErrorCode::BadArguments, "the call of a script is malformed"));
@@ -81,7 +121,7 @@ impl ScriptCall {
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.cost_bytes());
         out.tag(self.database).tag(if self.is_resp3 { 3 } else { 2 });
-        out.tag(self.is_transaction.into()).tag(self.has_home.into()).sized(&self.key_prefix);
+        out.tag(self.form as u8).tag(self.has_home.into()).sized(&self.key_prefix);
         out.list(&self.watched, |out, (key, since)| out.sized(key).number(since.0));
         out.list(&self.commands, |out, words| out.list(words, |out, word| out.sized(word)));
         out.into()
@@ -97,7 +137,7 @@ impl ScriptCall {
         let call = ScriptCall {
             database: from.tag()?,
             is_resp3: from.tag().filter(|version| matches!(version, 2 | 3))? == 3,
-            is_transaction: from.flag()?,
+            form: *[ScriptForm::Single, ScriptForm::Transaction, ScriptForm::Pipeline].get(usize::from(from.tag()?))?,
             has_home: from.flag()?,
             key_prefix: from.bytes()?,
             watched: from.list(TRANSACTION_KEYS_MAX, |from| Some((from.bytes()?, from.revision()?)))?,

@@ -22,7 +22,7 @@ pub const RELEASES: [(Release, u32); 8] = [
     (Release::new(0, 3, 2), 19),
     (Release::new(0, 3, 3), 20),
     (Release::new(0, 3, 4), 20),
-    (Release::new(0, 3, 5), 20),
+    (Release::new(0, 3, 5), 21),
 ];
 
 /// No hold can name an earlier release.

@@ -247,6 +247,9 @@ pub enum RoutineCondition {
     },
     /// The cluster confines Redis's clients to this prefix, or with an empty one to none.
     RedisPrefix(Bytes),
+    /// The routine directly before this one has held its conditions. That routine must have the same log entry and the same caller. So the
+    /// scripts of a pipeline take effect only up to the first one that must run again. It needs `PIPELINES_LEVEL`.
+    PreviousHeld,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -355,6 +358,7 @@ impl RoutineCondition {
                 visit(Operand::Range(range))
             }
             RoutineCondition::RedisPrefix(prefix) => visit(Operand::Value(prefix)),
+            RoutineCondition::PreviousHeld => {}
             RoutineCondition::Each { range, attribute, .. } => {
                 visit(Operand::Range(range));
                 if let Attribute::Value(value) = attribute {

@@ -93,6 +93,10 @@ guards! {
     AskerOfItsDirectory,
     /// A forwarded read that proves the lead does not overtake an earlier forwarded read that waits for a round.
     ProvenReadOrdered,
+    /// An interleaved read sees none of the writes that have arrived after it.
+    ReadBeforeLaterWrites,
+    /// An interleaved read that no later write has placed waits for the writes that have arrived before it.
+    ReadAfterEarlierWrites,
     /// A read on a follower joins no ReadIndex request that was sent to the leader before the read came.
     ReadAsksAnew,
     /// A follower refuses the read index of an earlier term's leader.
@@ -548,6 +552,8 @@ guards! {
     JudgedAtRead,
     /// The effects of a script hold only if the keys that it has read are unchanged.
     ScriptConditions,
+    /// A script of a pipeline takes effect only if the previous script has.
+    PipelinedScriptsChained,
     /// A script never runs again after an unknown outcome.
     ScriptRunsOnce,
     /// A script without effects answers only after the lead is confirmed.

@@ -12,7 +12,8 @@ pub const DATA_FORMAT_VERSION: u32 = data_format_of(PEER_PROTOCOL_LEVEL);
 /// The format that a directory gets before it holds an entry or a snapshot of this feature level.
 pub const fn data_format_of(level: u32) -> u32 {
     match level {
-        WRITE_ORDER_LEVEL.. => 18,
+        PIPELINES_LEVEL.. => 19,
+        WRITE_ORDER_LEVEL => 18,
         MARKED_LEASES_LEVEL => 17,
         REJOIN_LEVEL => 16,
         MEMBER_FOLDER_LEVEL => 15,
@@ -70,11 +71,13 @@ pub const MARKED_LEASES_ENVELOPE_VERSION: u32 = 14;
 pub const WRITE_ORDER_ENVELOPE_VERSION: u32 = 15;
 /// Version of an envelope with the renewals of leases that only the leader has known.
 pub const LOGGED_RENEWALS_ENVELOPE_VERSION: u32 = 16;
+/// Version of an envelope with a routine that depends on the routine before it.
+pub const PIPELINES_ENVELOPE_VERSION: u32 = 17;
 /// The newest version of an envelope. A node that has to apply an unknown version stops; it never skips an entry.
-pub const ENVELOPE_VERSION_MAX: u32 = LOGGED_RENEWALS_ENVELOPE_VERSION;
+pub const ENVELOPE_VERSION_MAX: u32 = PIPELINES_ENVELOPE_VERSION;
 /// The highest feature level that this program knows: which messages, log entries and files it can read. For their messages,
 /// two nodes use the lower of their levels.
-pub const PEER_PROTOCOL_LEVEL: u32 = 20;
+pub const PEER_PROTOCOL_LEVEL: u32 = 21;
 /// The first level with ReadIndex requests, with which a node asks its leader how far to apply the log. A node
 /// sends no such request to a leader of a lower level, because an unknown message would break the link.
 pub const READ_INDEX_LEVEL: u32 = 2;

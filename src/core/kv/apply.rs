@@ -10,7 +10,7 @@ use raftkv_api::protobuf::{LoggedCommand, read_envelope};
 use raftkv_base::limits::PEER_PROTOCOL_LEVEL;
 use raftkv_base::{Entry, EntryKind, LogIndex, Members, Step, decode_level};
 
-use crate::{CommandResult, Store};
+use crate::{CommandResult, Store, View};
 
 /// The results of an applied entry.
 #[derive(Debug, Default)]
@@ -36,20 +36,30 @@ pub struct ApplyError {
 }
 
 /// Whether a request waits for the results of an entry. On a follower, none does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Results {
+pub enum Results<'a> {
     Wanted,
+    /// Reads also wait for states between the entry's commands.
+    WantedWithReads(&'a mut dyn ReadsBetweenCommands),
     Unwanted,
 }
 
-pub fn apply(store: &mut Store, entry: &Entry, results: Results) -> Result<AppliedEntry, ApplyError> {
+/// Reads that must see the first commands of an entry, and none of the others. They can't change the state, so the other nodes need
+/// not know them.
+pub trait ReadsBetweenCommands {
+    /// The number of commands before the next read. Commands that only name a caller don't count. The positions never go down, and
+    /// each is that of a command.
+    fn next_position(&self) -> Option<usize>;
+    fn answer_next(&mut self, view: View<'_>);
+}
+
+pub fn apply(store: &mut Store, entry: &Entry, results: Results<'_>) -> Result<AppliedEntry, ApplyError> {
     let mut applied = begin_apply(store, entry, results)?;
     store.finish_command(applied.results.last_mut());
     Ok(applied)
 }
 
 /// Like [`apply`], but may leave the store unsettled, and may leave memory for [`Store::free_trimmed`].
-pub fn begin_apply(store: &mut Store, entry: &Entry, results: Results) -> Result<AppliedEntry, ApplyError> {
+pub fn begin_apply(store: &mut Store, entry: &Entry, results: Results<'_>) -> Result<AppliedEntry, ApplyError> {
     let fail = |why| ApplyError { index: entry.index, why };
     match entry.kind {
         EntryKind::Noop => Ok(AppliedEntry::default()),
@@ -59,10 +69,15 @@ pub fn begin_apply(store: &mut Store, entry: &Entry, results: Results) -> Result
         }
         EntryKind::Commands => {
             let envelope = read_envelope(&entry.data).map_err(fail)?;
-            let mut results = (results == Results::Wanted).then(|| Vec::with_capacity(envelope.commands.len()));
+            let new_results = || Some(Vec::with_capacity(envelope.commands.len()));
+            let (mut results, reads) = match results {
+                Results::Wanted => (new_results(), None),
+                Results::WantedWithReads(reads) => (new_results(), Some(reads)),
+                Results::Unwanted => (None, None),
+            };
             store.on_time(envelope.cluster_time_ms);
             store.on_date(envelope.date_ms);
-            store.apply_all(&envelope.commands, results.as_mut());
+            store.apply_with_reads(&envelope.commands, results.as_mut(), reads);
             Step::Applied.pass(format_args!("entry {}", entry.index));
             let cluster_time_ms = Some(envelope.cluster_time_ms);
             let is_expiry = LoggedCommand::is_expiry(&envelope.commands);

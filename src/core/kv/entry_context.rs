@@ -1,4 +1,8 @@
-//! The feature level, the time and the date under which commands run. All three come from log entries. Pure.
+//! The facts under which a command runs: the feature level, the time, the date, and the previous command. All come from log entries. Pure.
+
+use raftkv_api::access::Caller;
+
+use crate::CommandResult;
 
 /// The level and the cluster time never go back.
 #[derive(Debug, Default)]
@@ -6,6 +10,8 @@ pub(crate) struct EntryContext {
     level: u32,
     time_ms: u64,
     date_ms: u64,
+    caller: Caller,
+    has_previous_held: bool,
 }
 
 impl EntryContext {
@@ -27,12 +33,32 @@ impl EntryContext {
         self.date_ms
     }
 
+    /// See [`raftkv_api::RoutineCondition::PreviousHeld`]. It is no part of the state, because each entry begins without it.
+    pub fn has_previous_held(&self) -> bool {
+        self.has_previous_held
+    }
+
+    /// No user may learn the result of another user's routine.
+    #[inline]
+    pub fn on_caller(&mut self, caller: Caller) {
+        self.has_previous_held &= caller == self.caller;
+        self.caller = caller;
+    }
+
+    /// Takes the result of a command in its general form. The compact forms are no routines, and leave the fact unchanged.
+    #[inline]
+    pub fn on_result(&mut self, result: &CommandResult) {
+        self.has_previous_held = matches!(result, CommandResult::Routine(Ok(routine)) if routine.returned.has_held());
+    }
+
     pub fn on_level(&mut self, level: u32) {
         self.level = self.level.max(level);
     }
 
+    /// A new entry begins.
     #[inline]
     pub fn on_time(&mut self, cluster_time_ms: u64) {
+        self.has_previous_held = false;
         self.time_ms = self.time_ms.max(cluster_time_ms);
     }
 

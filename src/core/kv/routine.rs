@@ -134,7 +134,9 @@ impl Draft<'_> {
     ) -> Result<(InstructionResult, RoutineEffects), RoutineError> {
         let now_ms = self.stored.time_ms();
         let may_read_past = self.stored.level() < LEAN_STORAGE_LEVEL;
-        let mut runner = RoutineRunner { may_read_past, ..RoutineRunner::new(self, now_ms, listed_owner) };
+        let has_previous_held = self.stored.has_previous_held();
+        let mut runner =
+            RoutineRunner { may_read_past, has_previous_held, ..RoutineRunner::new(self, now_ms, listed_owner) };
         let returned = runner.run(routine.root())?;
         let mut effects = runner.effects;
         self.check_quotas()?;
@@ -180,6 +182,8 @@ pub(super) struct RoutineRunner<'d, 'a> {
     effects: RoutineEffects,
     /// False for a logged routine if the nodes may hold different parts of the history.
     may_read_past: bool,
+    /// Only a logged routine has a previous one.
+    has_previous_held: bool,
 }
 
 impl<'d, 'a> RoutineRunner<'d, 'a> {
@@ -191,6 +195,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             listed_owner,
             effects: RoutineEffects::default(),
             may_read_past: true,
+            has_previous_held: false,
         }
     }
 
@@ -354,6 +359,7 @@ impl<'d, 'a> RoutineRunner<'d, 'a> {
             }
             RoutineCondition::Counts { range, keys } => self.draft.stored.count(range) as u64 == *keys,
             RoutineCondition::RedisPrefix(prefix) => self.draft.stored.access().redis_prefix() == prefix,
+            RoutineCondition::PreviousHeld => self.has_previous_held,
         })
     }
 

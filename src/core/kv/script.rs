@@ -150,14 +150,19 @@ impl ScriptDraft {
         Layers { own: self, pending, view, ends }.run(instruction)
     }
 
-    /// `number` must be greater than that of each earlier script.
+    /// Whether the script has effects, or has seen pending ones.
+    pub fn needs_entry(&self) -> bool {
+        !self.written.is_empty() || !self.messages.is_empty() || self.has_seen_pending
+    }
+
+    /// `number` must not be less than that of an earlier script.
     pub fn finish(
         self,
         view: View<'_>,
         pending: &mut PendingEffects,
         number: u64,
     ) -> Result<ScriptEffects, RoutineError> {
-        if self.written.is_empty() && self.messages.is_empty() && !self.has_seen_pending {
+        if !self.needs_entry() {
             if self.revisions.is_none_or(|(first, last)| first == last) {
                 return Ok(ScriptEffects::None);
             }
@@ -166,15 +171,38 @@ impl ScriptDraft {
             let has_held = checked.returned.has_held();
             return Ok(if has_held { ScriptEffects::None } else { ScriptEffects::Outdated });
         }
+        let routine = self.routine(self.conditions())?;
+        self.keep_effects(pending, number);
+        Ok(ScriptEffects::Routine(routine))
+    }
+
+    /// Finishes a later script of a pipeline, whose routine must directly follow that of the previous script. Returns `None`, and keeps
+    /// nothing, if the routine is refused or does not `fit`.
+    pub fn finish_after_previous(
+        self,
+        pending: &mut PendingEffects,
+        number: u64,
+        fits: impl FnOnce(&Routine) -> bool,
+    ) -> Option<Routine> {
+        let previous = holds(Guard::PipelinedScriptsChained).then_some(RoutineCondition::PreviousHeld);
+        let routine = self.routine(previous.into_iter().chain(self.conditions()).collect()).ok().filter(fits)?;
+        self.keep_effects(pending, number);
+        Some(routine)
+    }
+
+    fn routine(&self, conditions: Vec<RoutineCondition>) -> Result<Routine, RoutineError> {
         let writes = self.written.iter().map(|(key, state)| self.write_of(key, state));
         let effects =
             [Instruction::BeginScript].into_iter().chain(writes).chain(self.messages.iter().cloned()).collect();
-        let routine = Routine::new(Instruction::when(self.conditions(), effects));
+        let routine = Routine::new(Instruction::when(conditions, effects));
         check_routine(&routine).map_err(|error| {
             RoutineError::Refused(format!("in the effects of the script, {}", error.message).into())
         })?;
+        Ok(routine)
+    }
+
+    fn keep_effects(self, pending: &mut PendingEffects, number: u64) {
         pending.0.extend(self.written.into_iter().map(|(key, state)| (key, (number, state))));
-        Ok(ScriptEffects::Routine(routine))
     }
 
     fn conditions(&self) -> Vec<RoutineCondition> {

@@ -41,7 +41,8 @@ pub struct ScriptResult {
 
 impl ScriptResult {
     pub fn effects_bytes(&self) -> usize {
-        if let ScriptOutcome::Effects(routine, _) = &self.outcome { routine.demands().cost_bytes } else { 0 }
+        let ScriptOutcome::Effects(routines, _) = &self.outcome else { return 0 };
+        routines.iter().map(|routine| routine.demands().cost_bytes).sum()
     }
 
     pub fn cost_bytes(&self) -> u64 {
@@ -49,11 +50,12 @@ impl ScriptResult {
     }
 }
 
-/// The bytes are the script's answer. See [`raftkv_kv::ScriptEffects`].
+/// See [`raftkv_kv::ScriptEffects`]. The bytes are the answers. Only a pipeline can have several answers, and as many routines. The first
+/// two variants are about its first script.
 #[derive(Debug)]
 pub enum ScriptOutcome {
     Failed(Error),
     Outdated,
-    Read(Bytes),
-    Effects(Routine, Bytes),
+    Read(Vec<Bytes>),
+    Effects(Vec<Routine>, Vec<Bytes>),
 }

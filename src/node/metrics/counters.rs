@@ -93,6 +93,10 @@ impl NetCounters {
         count_by_kind(&self.reads, &self.writes, request);
     }
 
+    pub fn count_writes(&self, writes: u32) {
+        add(&self.writes, writes.into());
+    }
+
     pub fn count_reads(&self, reads: usize) {
         add(&self.reads, reads as u64);
     }

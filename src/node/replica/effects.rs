@@ -22,7 +22,7 @@ pub enum Recipient {
     /// A client of this node.
     Client(Origin, IfNotLeading),
     /// Another node that has forwarded a request of its client. `proves_lead`: see [`raftkv_raft::Raft::is_lead_proven_by`].
-    Peer { from: NodeId, id: u64, caller: Caller, proves_lead: bool },
+    Peer { from: NodeId, id: u64, caller: Caller, proves_lead: bool, is_interleaved: bool },
     /// One run of a script at this leader, whose effects are the write.
     Script { number: u64, caller: Caller },
 }
@@ -41,6 +41,21 @@ impl Recipient {
             Recipient::Client(origin, _) => Some(origin),
             Recipient::Peer { .. } | Recipient::Script { .. } => None,
         }
+    }
+
+    /// Whether the request is a read that keeps its place among the writes: see `reads::interleaved`.
+    #[inline]
+    pub(crate) fn is_interleaved(self) -> bool {
+        matches!(
+            self,
+            Recipient::Client(Origin { is_interleaved: true, .. }, _) | Recipient::Peer { is_interleaved: true, .. }
+        )
+    }
+
+    /// Sorts the requests of each peer in the order in which that peer has forwarded them. A peer repeats a refused request only if it
+    /// has the answers to all earlier writes and interleaved reads of that connection.
+    pub(crate) fn forwarding_order(self) -> u64 {
+        if let Recipient::Peer { id, .. } = self { id } else { 0 }
     }
 
     /// Names a client of this node for the leader's queue of scripts.

@@ -85,7 +85,14 @@ impl NodeRequests {
         }
         let (id, term) = (forwarder.new_forward_id(), cluster.term());
         self.of_members.insert((to, id), (recipient, turn.now + ANSWER_DEADLINE));
-        effects.net.push(ToNet::Forward { to, id, term, caller: recipient.caller(), request: question.request() });
+        effects.net.push(ToNet::Forward {
+            to,
+            id,
+            term,
+            caller: recipient.caller(),
+            request: question.request(),
+            is_interleaved: false,
+        });
     }
 
     /// Removes the question `id` for the member `to`, and returns its client.

@@ -137,6 +137,14 @@ pub fn read_failed(id: NodeId, confirmed_by: ConfirmedBy, leader: Option<Leader>
     Reply::refused(ErrorCode::NoLeader, message, leader)
 }
 
+/// An interleaved read has lost its place, and later writes of its connection may take effect. A node would repeat the read after
+/// `no_leader`, and could then show these writes.
+pub fn interleaved_read_failed(why: &str, leader: Option<Leader>) -> Reply {
+    let message =
+        format!("the read was sent between writes of its connection, and {why}; it has changed nothing; try again");
+    Reply::refused(ErrorCode::Busy, message, leader)
+}
+
 /// The state of this node is wrong, so it must not answer reads.
 pub fn read_of_wrong_state(id: NodeId, leader: Option<Leader>) -> Reply {
     let message = format!("the state of node {id} differs from the majority's; ask another node");

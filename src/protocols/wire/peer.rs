@@ -40,6 +40,8 @@ pub enum PeerFrame {
         term: Term,
         caller: Caller,
         request: Request,
+        /// The request is a read that the leader answers at its place among the forwarded writes.
+        is_interleaved: bool,
     },
     ForwardReply {
         id: u64,
@@ -57,10 +59,17 @@ pub fn encode_peer(frame: &PeerFrame, out: &mut BytesMut) {
     let message = |frame| proto::PeerFrame { frame: Some(frame) };
     match frame {
         PeerFrame::Raft(raft) => put_peer_frame(&message(Frame::Consensus(consensus_to_proto(raft))), out),
-        PeerFrame::Forward { id, term, caller, request } => {
+        PeerFrame::Forward { id, term, caller, request, is_interleaved } => {
             let script_client = script_client_to_proto(request);
             let request = Some(convert::request_to_proto(0, request, IfNotLeading::Refuse));
-            let forward = proto::Forward { id: *id, term: term.0, request, caller: caller.0, script_client };
+            let forward = proto::Forward {
+                id: *id,
+                term: term.0,
+                request,
+                caller: caller.0,
+                script_client,
+                is_interleaved: *is_interleaved,
+            };
             put_peer_frame(&message(Frame::Forward(forward)), out);
         }
         PeerFrame::ForwardReply { id, reply } => {
@@ -113,14 +122,20 @@ pub fn decode_peer(frame: Bytes, from: NodeId, to: NodeId, instance: InstanceId)
             let term = Term(convert::counter("term", message.term)?);
             Ok(PeerFrame::Raft(Message { from, to, instance, term, body: body_from_proto(message.body)? }))
         }
-        Frame::Forward(proto::Forward { id, term, request, caller, script_client }) => {
+        Frame::Forward(proto::Forward { id, term, request, caller, script_client, is_interleaved }) => {
             let request = request.ok_or_else(|| BadFrame::new("a forwarded request that is empty"))?;
             let request = client::typed_request(request).and_then(client::checked);
             let mut request = request.map_err(|error| BadFrame::new(format!("a forwarded request: {error}")))?;
             if let Request::Script(call) = &mut request {
                 Arc::make_mut(call).client = script_client.as_ref().and_then(script_client_from_proto);
             }
-            Ok(PeerFrame::Forward { id, term: Term(convert::counter("term", term)?), caller: Caller(caller), request })
+            Ok(PeerFrame::Forward {
+                id,
+                term: Term(convert::counter("term", term)?),
+                caller: Caller(caller),
+                request,
+                is_interleaved,
+            })
         }
         Frame::ForwardReply(proto::ForwardReply { id, reply }) => {
             let reply = reply.ok_or_else(|| BadFrame::new("a forwarded answer that is empty"))?;
@@ -480,7 +495,13 @@ mod tests {
                 memory: Space::Plenty,
             }),
             message(Body::Vote { last_index: LogIndex(1), last_term: Term(too_high), transfer: false }),
-            PeerFrame::Forward { id: 1, term: Term(too_high), caller: Caller(1), request: Request::Status },
+            PeerFrame::Forward {
+                id: 1,
+                term: Term(too_high),
+                caller: Caller(1),
+                request: Request::Status,
+                is_interleaved: false,
+            },
         ] {
             assert!(decoded(encoded(&frame)).is_err(), "{frame:?}");
         }
@@ -528,9 +549,13 @@ mod tests {
     fn a_forwarded_script_keeps_its_client() {
         for address in [None, Some("127.0.0.2"), Some("::1")] {
             let client = address.map(|address| ScriptClient { address: address.parse().unwrap(), connection: 7 });
-            let call = raftkv_api::redis::ScriptCall { is_transaction: true, client, ..Default::default() };
+            let call = raftkv_api::redis::ScriptCall {
+                form: raftkv_api::redis::ScriptForm::Transaction,
+                client,
+                ..Default::default()
+            };
             let request = Request::Script(call.into());
-            let frame = PeerFrame::Forward { id: 1, term: Term(1), caller: Caller(1), request };
+            let frame = PeerFrame::Forward { id: 1, term: Term(1), caller: Caller(1), request, is_interleaved: false };
             assert_eq!(decoded(encoded(&frame)).unwrap(), frame);
         }
     }
@@ -538,9 +563,15 @@ mod tests {
     #[test]
     fn a_forwarded_request_is_checked_as_a_clients_is() {
         let request = Request::Get { key: Bytes::from(vec![0; KEY_BYTES_MAX + 1]), revision: None };
-        let error = decoded(encoded(&PeerFrame::Forward { id: 1, term: Term(1), caller: Caller(1), request }))
-            .unwrap_err()
-            .to_string();
+        let error = decoded(encoded(&PeerFrame::Forward {
+            id: 1,
+            term: Term(1),
+            caller: Caller(1),
+            request,
+            is_interleaved: false,
+        }))
+        .unwrap_err()
+        .to_string();
         assert!(error.contains("key_too_large"), "{error}");
     }
 

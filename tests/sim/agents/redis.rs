@@ -228,6 +228,10 @@ impl EventHandler for RedisClient {
         for _ in 0..world.random.within(1, 5) {
             connection.queue_any(world);
         }
+        if world.random.one_in(3) {
+            // Consecutive scripts travel as a pipeline.
+            (0..world.random.within(2, 3)).for_each(|_| connection.queue_raising_script(world));
+        }
         let cut = 1 + world.random.index(connection.output.len() - 1);
         for part in [connection.output.split_to(cut), connection.output.split()] {
             world.send_to_server(connection.conn, &part);

@@ -1,6 +1,9 @@
 //! A script that raises a counter takes effect at most once, and no two scripts get the same number.
 //!
-//! The model ignores the conditions that the leader has logged. It takes the effects only if they raise the counter by exactly one.
+//! The model ignores the conditions on keys that the leader has logged for effects. It takes the effects only if they raise the counter by
+//! exactly one. A later script of a pipeline also needs the success of the previous script.
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::prelude::*;
 
@@ -21,12 +24,24 @@ enum Fate {
 #[derive(Default)]
 pub struct Scripts {
     fates: BTreeMap<Bytes, Fate>,
+    has_previous_held: bool,
 }
 
-/// The effects of a script, if `root` has any.
-pub fn effects_of(root: &Instruction) -> Option<&[Instruction]> {
-    let Instruction::If { then, .. } = root else { return None };
-    then.strip_prefix(&[Instruction::BeginScript])
+/// The conditions and the effects of a script, if `root` is its routine.
+pub fn effects_of(root: &Instruction) -> Option<(&[RoutineCondition], &[Instruction])> {
+    let Instruction::If { conditions, then, .. } = root else { return None };
+    Some((conditions, then.strip_prefix(&[Instruction::BeginScript])?))
+}
+
+/// Whether a script that has only read the counter has seen its present value. The counter never expires.
+fn has_read_present_value(model: &Model, conditions: &[RoutineCondition]) -> bool {
+    let hash_of = |value: &[u8]| xxh3_64_with_seed(value, xxh3_64_with_seed(&[0; 8], 0));
+    let present = model.get(&COUNTER, model.revision()).map(|found| hash_of(&found.value));
+    conditions.iter().all(|condition| match condition {
+        RoutineCondition::Holds { hash, .. } => present == Some(*hash),
+        RoutineCondition::Absent(_) => present.is_none(),
+        _ => true,
+    })
 }
 
 fn counter_at(model: &Model, revision: Revision) -> i64 {
@@ -47,9 +62,20 @@ impl Scripts {
         ensure(ONCE, before == Some(Fate::Open), || format!("the script {tag:?} is refused, and was {before:?}"))
     }
 
-    pub fn on_committed(&mut self, model: &mut Model, effects: &[Instruction]) -> Verdict {
+    pub fn on_committed(
+        &mut self,
+        model: &mut Model,
+        conditions: &[RoutineCondition],
+        effects: &[Instruction],
+    ) -> Verdict {
+        if !std::mem::take(&mut self.has_previous_held) && conditions.contains(&RoutineCondition::PreviousHeld) {
+            return Ok(());
+        }
         let (value, tag) = match effects {
-            [] => return Ok(()),
+            [] => {
+                self.has_previous_held = has_read_present_value(model, conditions);
+                return Ok(());
+            }
             [Instruction::Put { value, .. }, Instruction::Put { value: tag, .. }] => (value, tag),
             other => unreachable!("no script has the effects {other:?}"),
         };
@@ -57,6 +83,7 @@ impl Scripts {
         if number != counter_at(model, model.revision()) + 1 {
             return Ok(());
         }
+        self.has_previous_held = true;
         let (_, answer) = model.run(UNLIMITED, &Instruction::all(effects.to_vec()).into(), SessionId(0));
         answer.expect("no quota covers the counter");
         let before = self.fates.insert(tag.clone(), Fate::Applied { number, revision: model.revision() });

@@ -66,7 +66,7 @@ impl Workload<'_> {
                 let commands = vec![vec!["GET".into(), key]];
                 return Request::Script(Arc::new(ScriptCall {
                     commands,
-                    is_transaction: true,
+                    form: raftkv_api::redis::ScriptForm::Transaction,
                     ..ScriptCall::default()
                 }));
             }

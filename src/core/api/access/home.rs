@@ -210,7 +210,7 @@ impl Home {
                 self.enter_key(key)
             }
             Each { range, .. } | Lists { range, .. } | Counts { range, .. } => self.enter_range(range),
-            RedisPrefix(_) => {}
+            RedisPrefix(_) | PreviousHeld => {}
         }
     }
 

@@ -1990,6 +1990,9 @@ pub struct Forward {
     /// Only for a script. The leader shares the time for scripts among their clients.
     #[prost(message, optional, tag = "5")]
     pub script_client: ::core::option::Option<ScriptClient>,
+    /// Only for a read, from feature level 21 on. The leader answers it at its place among the forwarded writes.
+    #[prost(bool, tag = "6")]
+    pub is_interleaved: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScriptClient {

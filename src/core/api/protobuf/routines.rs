@@ -207,6 +207,7 @@ fn pack_condition<'o>(out: &'o mut Vec<u8>, condition: &RoutineCondition) -> &'o
         RoutineCondition::Lists { range, hash } => out.tag(6).range(range).number(*hash),
         RoutineCondition::Counts { range, keys } => out.tag(7).range(range).number(*keys),
         RoutineCondition::RedisPrefix(prefix) => out.tag(8).sized(prefix),
+        RoutineCondition::PreviousHeld => out.tag(9),
         RoutineCondition::Each { range, how, attribute } => {
             out.tag(4).range(range).tag(*how as u8);
             match attribute {
@@ -378,6 +379,7 @@ fn unpack_condition(from: &mut Unpacker<'_>) -> Option<RoutineCondition> {
         6 => RoutineCondition::Lists { range: from.range()?, hash: from.number()? },
         7 => RoutineCondition::Counts { range: from.range()?, keys: from.number()? },
         8 => RoutineCondition::RedisPrefix(from.bytes()?),
+        9 => RoutineCondition::PreviousHeld,
         _ => return None,
     })
 }
@@ -438,6 +440,7 @@ mod tests {
             (Lists { range: KeyRange::prefix("a"), hash: 9 }, "06 0000000161 01 0000000162 0000000000000009"),
             (Counts { range: KeyRange::default(), keys: 9 }, "07 00000000 00 0000000000000009"),
             (RedisPrefix("p".into()), "08 0000000170"),
+            (PreviousHeld, "09"),
         ];
         for (condition, digits) in golden {
             assert_eq!(*pack_condition(&mut Vec::new(), &condition), from_hex(digits), "{condition:?}");
@@ -449,7 +452,7 @@ mod tests {
     fn the_call_of_a_script_keeps_its_bytes() {
         let call = ScriptCall {
             commands: vec![vec!["w".into()]],
-            is_transaction: true,
+            form: crate::redis::ScriptForm::Transaction,
             watched: vec![("k".into(), Revision(5))],
             key_prefix: "b".into(),
             has_home: false,

@@ -39,8 +39,8 @@ pub fn results_from_proto(done: proto::RunDone) -> Result<Vec<Result<Outcome, Er
 /// Whether the `ClientResponse` has only the fields of a small result. Others could make prost allocate much memory.
 fn is_small(response: &[u8]) -> bool {
     fields(response).all(|field| match field.number {
-        // The fields of all answers; the results of a put, a delete, a transaction and a lease.
-        ..=21 | 33 | 35 => true,
+        // The fields of all answers; the results of a put, a delete, a transaction, a lease and a script.
+        ..=21 | 33 | 35 | 42 => true,
         38 => field.content.is_some_and(|routine| routine.len() <= ROUTINE_RESULT_BYTES_MAX),
         _ => false,
     })

@@ -3,7 +3,7 @@
 use super::*;
 use crate::decimal::Decimal;
 use crate::lease_list::{LeasePage, ListedLease};
-use crate::redis::{Cursor, DATABASES, Resume, ScriptCall};
+use crate::redis::{Cursor, DATABASES, Resume, ScriptCall, ScriptForm};
 use crate::survey::{KeyGroup, Survey};
 use crate::{
     Attribute, Change, ChangePage, Expiry, Instruction, InstructionFault, InstructionResult, LeaseCommand, LeaseResult,
@@ -138,7 +138,7 @@ fn condition(random: &mut Random) -> RoutineCondition {
         [Attribute::Version, Attribute::Created, Attribute::Modified, Attribute::Lease],
         random,
     );
-    match random.below(9) {
+    match random.below(10) {
         0 => one_of::<fn(_) -> _, _>([RoutineCondition::Exists, RoutineCondition::Absent], random)(key),
         1 => RoutineCondition::Ttl { key, how, ms: flag(random).then_some(signed) },
         2 => RoutineCondition::Unchanged { key, since: revision(random) },
@@ -146,6 +146,7 @@ fn condition(random: &mut Random) -> RoutineCondition {
         4 => RoutineCondition::Lists { range: range(random), hash: random.next() },
         5 => RoutineCondition::Counts { range: range(random), keys: number(random) },
         6 => RoutineCondition::RedisPrefix(bytes(random, 0)),
+        7 => RoutineCondition::PreviousHeld,
         _ => RoutineCondition::Each {
             range: range(random),
             how,
@@ -209,11 +210,16 @@ pub fn instruction(random: &mut Random) -> Instruction {
 
 pub fn script_call(random: &mut Random) -> ScriptCall {
     let command = |random: &mut Random| (0..1 + random.below(3)).map(|_| bytes(random, 0)).collect();
-    let is_transaction = flag(random);
+    let form = one_of([ScriptForm::Single, ScriptForm::Transaction, ScriptForm::Pipeline], random);
+    let watched = several(random, |random| (bytes(random, 1), revision(random)));
     ScriptCall {
-        commands: if is_transaction { several(random, command) } else { vec![command(random)] },
-        is_transaction,
-        watched: several(random, |random| (bytes(random, 1), revision(random))),
+        commands: match form {
+            ScriptForm::Single => vec![command(random)],
+            ScriptForm::Transaction => several(random, command),
+            ScriptForm::Pipeline => vec![command(random), command(random)],
+        },
+        form,
+        watched: if form == ScriptForm::Pipeline { Vec::new() } else { watched },
         key_prefix: bytes(random, 0),
         has_home: flag(random),
         database: random.below(DATABASES.into()) as u8,

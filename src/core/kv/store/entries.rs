@@ -10,6 +10,7 @@ use raftkv_api::{Action, Command, Operation, WriteId, Written, prefetch};
 use raftkv_base::SessionId;
 
 use super::Store;
+use crate::apply::ReadsBetweenCommands;
 use crate::fingerprint::{fingerprint, operation_fingerprint};
 use crate::history::metadata::AuthorId;
 use crate::result::CommandResult;
@@ -27,7 +28,18 @@ impl Store {
     /// Applies the commands of an entry in order. Appends their results to `results`, if a client waits for them. The last
     /// command may leave a backlog: see [`Store::settle_some`].
     #[inline]
-    pub fn apply_all(&mut self, mut commands: &[LoggedCommand<'_>], mut results: Option<&mut Vec<CommandResult>>) {
+    pub fn apply_all(&mut self, commands: &[LoggedCommand<'_>], results: Option<&mut Vec<CommandResult>>) {
+        self.apply_with_reads(commands, results, None);
+    }
+
+    /// Like [`Store::apply_all`], and answers the `reads` at their positions. With reads, `results` must be an empty list.
+    #[inline]
+    pub(crate) fn apply_with_reads(
+        &mut self,
+        mut commands: &[LoggedCommand<'_>],
+        mut results: Option<&mut Vec<CommandResult>>,
+        mut reads: Option<&mut dyn ReadsBetweenCommands>,
+    ) {
         // This holds for the whole entry: an entry with callers begins with a caller, and a change of the users has its own entry.
         let has_users =
             self.access.rules().is_in_use() || commands.first().and_then(LoggedCommand::named_caller).is_some();
@@ -35,9 +47,15 @@ impl Store {
         let mut author = if LoggedCommand::is_expiry(commands) { AuthorId::EXPIRY } else { AuthorId::ANONYMOUS };
         let mut author_since = self.revisions.current();
         while let Some(first) = commands.first() {
+            let mut series = commands;
+            if let (Some(reads), Some(results)) = (reads.as_deref_mut(), results.as_deref())
+                && let Some(next_read) = self.answer_reads_at(results.len(), reads)
+            {
+                series = &series[..series.len().min(next_read - results.len())];
+            }
             // Most commands need no check of their own, so the store applies a series of them together.
             let granted =
-                if has_users { self.access.count_granted(caller, commands, &self.expiries) } else { commands.len() };
+                if has_users { self.access.count_granted(caller, series, &self.expiries) } else { series.len() };
             if granted > 0 {
                 self.prefetch_and_dispatch(&commands[..granted], results.as_deref_mut());
                 commands = &commands[granted..];
@@ -47,6 +65,7 @@ impl Store {
                 // This command only names the caller of the following commands. The revisions so far belong to the previous caller.
                 self.revisions.note_metadata(author_since, author, &self.context);
                 caller = next_caller;
+                self.context.on_caller(caller);
                 author = self.access.author_of(caller);
                 author_since = self.revisions.current();
             } else {
@@ -55,6 +74,15 @@ impl Store {
             commands = &commands[1..];
         }
         self.revisions.note_metadata(author_since, author, &self.context);
+    }
+
+    /// Answers the reads that come after `position` commands. Returns the position of the next read.
+    fn answer_reads_at(&mut self, position: usize, reads: &mut dyn ReadsBetweenCommands) -> Option<usize> {
+        while reads.next_position()? == position {
+            self.settle();
+            reads.answer_next(self.view());
+        }
+        reads.next_position()
     }
 
     /// Prefetches the records of several commands together, so that their cache misses overlap. A busy node has such misses
@@ -99,7 +127,11 @@ impl Store {
                 self.execute(write, authorization)
             }
             LoggedCommand::Numbered(write) => self.execute(&write.to_command(), authorization),
-            LoggedCommand::Other(command) => self.execute(command.as_ref(), authorization),
+            LoggedCommand::Other(command) => {
+                let result = self.execute(command.as_ref(), authorization);
+                self.context.on_result(&result);
+                result
+            }
         };
         if let Some(results) = results {
             results.push(result);

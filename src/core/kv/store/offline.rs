@@ -19,7 +19,9 @@ impl Store {
     pub fn apply_as(&mut self, caller: Caller, command: &Command) -> CommandResult {
         let began = self.revisions.current();
         let author = if command.kind == CommandKind::Expire { AuthorId::EXPIRY } else { self.access.author_of(caller) };
+        self.context.on_caller(caller);
         let mut result = self.execute(command, Authorization::Pending(caller));
+        self.context.on_result(&result);
         self.revisions.note_metadata(began, author, &self.context);
         self.finish_command(Some(&mut result));
         result

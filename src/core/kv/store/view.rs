@@ -95,6 +95,10 @@ impl<'a> View<'a> {
         self.store.context.time_ms()
     }
 
+    pub(crate) fn has_previous_held(self) -> bool {
+        self.store.context.has_previous_held()
+    }
+
     #[inline]
     pub(crate) fn is_settled(self) -> bool {
         self.store.is_settled()

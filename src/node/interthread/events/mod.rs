@@ -97,6 +97,8 @@ pub enum ToNet {
         term: Term,
         caller: Caller,
         request: Request,
+        /// See [`Origin::is_interleaved`].
+        is_interleaved: bool,
     },
     ForwardReply {
         to: NodeId,
@@ -165,6 +167,8 @@ pub enum FromNet {
         term: Term,
         caller: Caller,
         request: Request,
+        /// See [`Origin::is_interleaved`].
+        is_interleaved: bool,
     },
     ForwardReply {
         from: NodeId,

@@ -81,11 +81,13 @@ pub struct Origin {
     pub sequence: u64,
     /// The number of the client's requests that the net thread has joined into this one, or 1.
     pub requests: u32,
-    /// The number that the node's limit on open requests has counted for them. The answer gives this number back.
-    pub admitted: u32,
+    /// For an ordered connection: the number that the node's limit on open requests has counted for them. The answer gives it back.
+    pub admitted: u16,
     pub requester: Requester,
     pub in_flight: InFlightId,
     pub charge: Charge,
+    /// The request is a read between writes of its connection, and the later writes don't wait for its answer. It travels like a write.
+    pub is_interleaved: bool,
 }
 
 /// A request's slot in its loop's table of requests in flight, which detects slow requests. The lowest bit says whether
@@ -161,12 +163,13 @@ impl Origin {
             requester: Requester::ANONYMOUS,
             in_flight: InFlightId::NONE,
             charge: Charge::NONE,
+            is_interleaved: false,
         }
     }
 
     /// The least origin of the same connection. In a sorted map, the range from it to `self` holds the connection's
     /// earlier requests.
     pub fn first_of_connection(self) -> Origin {
-        Origin { sequence: 0, in_flight: InFlightId::NONE, charge: Charge::NONE, ..self }
+        Origin { sequence: 0, in_flight: InFlightId::NONE, charge: Charge::NONE, is_interleaved: false, ..self }
     }
 }

@@ -18,7 +18,7 @@ pub fn result_cost_bytes(result: &Result<Outcome, Error>) -> usize {
     let held = match result {
         Ok(Outcome::Run(results)) => {
             let extra_bytes = |result: &Result<Outcome, Error>| match result {
-                Ok(Outcome::Transaction(_)) => result_cost_bytes(result),
+                Ok(Outcome::Transaction(_) | Outcome::Script(_)) => result_cost_bytes(result),
                 Ok(_) => 0,
                 Err(error) => error.message.len(),
             };

@@ -197,6 +197,9 @@ impl OrderedPort {
         let held_before = client.pipeline.requests.held_bytes();
         client.pipeline.set_feature_level(dispatcher.shared().served.level());
         let other_side = client.pipeline.decode_and_dispatch(dispatcher.admission_mut(), &mut self.pending);
+        if client.pipeline.requests.has_read_behind_writes() {
+            dispatcher.interleave_reads(client, &mut self.pending);
+        }
         // Charge the size of the new output or the size of the consumed answers, whichever is larger. A protocol may
         // filter a large answer, and write only a small part.
         let taken_bytes = held_before.saturating_sub(client.pipeline.requests.held_bytes());

@@ -105,8 +105,14 @@ impl OrderedClient {
 
     #[inline]
     pub(super) fn origin_of(&self, pending: &PendingRequest) -> Origin {
-        let &PendingRequest { sequence, requests, admitted, .. } = pending;
-        Origin { requests, admitted, requester: self.requester(), ..Origin::new(self.address(), sequence) }
+        let &PendingRequest { sequence, requests, admitted, is_interleaved, .. } = pending;
+        Origin {
+            requests,
+            admitted,
+            is_interleaved,
+            requester: self.requester(),
+            ..Origin::new(self.address(), sequence)
+        }
     }
 
     /// Adds an admitted request to the outgoing events. `charge` is the request's part of its admission window.

@@ -14,9 +14,10 @@
 //! | is a simple get that is still in the input buffer | the simple gets at the front of the input | go straight into the output buffer |
 //! | is a short read with a slot in the request queue | the short reads at the front of `pending` | go into their slots |
 
+use raftkv_api::access::Caller;
 use raftkv_api::{Reply, Request};
-use raftkv_base::Moment;
-use raftkv_interthread::events::FromNet;
+use raftkv_base::{Moment, Revision};
+use raftkv_interthread::events::{FromNet, reply_cost_bytes};
 use raftkv_interthread::reads::Unconfirmed;
 
 use super::{Dispatcher, HeldReads, local_reads};
@@ -37,6 +38,19 @@ impl Dispatcher {
     #[inline]
     pub(crate) fn admission_mut(&mut self) -> &mut Admission {
         &mut self.admission
+    }
+
+    /// Releases the connection's reads that wait between its writes. It runs each read once on this node's state, only to learn the size
+    /// of the answer.
+    #[inline(never)]
+    pub fn interleave_reads(&mut self, client: &mut OrderedClient, pending: &mut Vec<PendingRequest>) {
+        let estimate_answer = |read: &Request| {
+            let reply =
+                self.shared.served.read_confirmed(Caller::NODE, Revision::ZERO, |view| view.answer(read, None))?;
+            self.work_bytes += local_reads::work_bytes(read, &reply);
+            Some(reply_cost_bytes(&reply))
+        };
+        client.pipeline.requests.interleave_reads(&self.admission, pending, estimate_answer);
     }
 
     /// Answers the simple gets at the front of the input, provisionally until [`Dispatcher::confirm_gets`]. Returns `None`
@@ -115,7 +129,7 @@ impl Dispatcher {
     #[inline]
     pub(super) fn answer_locally(&mut self, client: &mut OrderedClient, read: &PendingRequest, reply: Reply) {
         self.count_request(&read.request);
-        self.count_reply(&reply, read.requests, read.admitted);
+        self.count_reply(&reply, read.requests, read.admitted.into());
         client.on_reply(read.sequence, reply, &mut self.admission);
     }
 

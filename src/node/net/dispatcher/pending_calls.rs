@@ -195,8 +195,7 @@ impl PendingCalls {
         let (client, _) = calls[0];
         let handle = self.sent.insert(SentRequest { calls, kind });
         let address = ReplyAddress::Multiplexed(self.loop_id, handle);
-        let origin =
-            Origin { requests, admitted: requests, requester: self.requester, charge, ..Origin::new(address, 0) };
+        let origin = Origin { requests, requester: self.requester, charge, ..Origin::new(address, 0) };
         let if_not_leading = ReadBy::Any.if_not_leading(&request);
         outgoing.push_request(client, origin, request, if_not_leading);
         handle

@@ -50,7 +50,7 @@ impl Dispatcher {
         recipients: &mut impl Recipients,
     ) {
         // The request stops counting against the limit now, even if its connection has closed.
-        self.count_reply(&reply, origin.requests, origin.admitted);
+        self.count_reply(&reply, origin.requests, origin.admitted.into());
         if let Err(error) = &mut reply.result
             && let Some(client) = recipients.ordered(id)
         {

@@ -101,7 +101,13 @@ impl Dispatcher {
         }
         for next in pending.drain(..) {
             self.count_request(&next.request);
-            let demand = self.assess(&next.request).map(|demand| demand.expecting(answer_bytes));
+            let mut demand = self.assess(&next.request).map(|demand| demand.expecting(answer_bytes));
+            if next.is_interleaved {
+                // Such a read waits for a commit, which must not shrink the window of the other reads.
+                demand = demand.map(|demand| Demand { class: RequestClass::Writes, ..demand });
+            } else if let Request::Script(_) = next.request {
+                self.counters.count_writes(next.requests - 1);
+            }
             if client.queue.is_empty()
                 && let Some(charge) = self.try_admit(demand)
             {

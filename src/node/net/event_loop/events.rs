@@ -88,9 +88,9 @@ impl Net {
                 let (links, mut io) = peers.with_sockets(table, consensus);
                 links.on_send(&mut io, message);
             }
-            ToNet::Forward { to, id, term, caller, request } => {
+            ToNet::Forward { to, id, term, caller, request, is_interleaved } => {
                 let (links, mut io) = peers.with_sockets(table, consensus);
-                links.on_forward(&mut io, to, ForwardedRequest { id, term, caller, request });
+                links.on_forward(&mut io, to, ForwardedRequest { id, term, caller, request, is_interleaved });
             }
             ToNet::ForwardReply { to, id, mut reply } => {
                 port.tls_report.add_to(&mut reply, &port.roster, &port.shared);

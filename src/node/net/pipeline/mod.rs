@@ -39,6 +39,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use raftkv_api::access::Caller;
 use raftkv_api::{CloseReason, Error, ErrorCode, Reply};
+use raftkv_base::limits::PIPELINES_LEVEL;
 use raftkv_base::{NodeId, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_redis::{Delivery, RespHost};
@@ -130,6 +131,7 @@ impl RequestPipeline {
     /// Sets the feature level that all members of the cluster can read.
     pub fn set_feature_level(&mut self, level: u32) {
         self.joins_writes = level >= runs::ORDERED_LEVEL;
+        self.requests.has_pipelines_level = level >= PIPELINES_LEVEL;
     }
 
     /// Updates the connection's user after a change of the cluster's users. `certificate_name` is the common name in the

@@ -139,7 +139,14 @@ fn two_nodes_link_both_ways_and_exchange_messages_forwards_and_answers() {
     assert_eq!(one.message(), append(2, 1, 300_000));
     assert_eq!(one.credit.taken_bytes(), append(2, 1, 300_000).cost_bytes());
 
-    one.send(ToNet::Forward { caller: Default::default(), to: node_id(2), id: 5, term: Term(3), request: get() });
+    one.send(ToNet::Forward {
+        caller: Default::default(),
+        to: node_id(2),
+        id: 5,
+        term: Term(3),
+        request: get(),
+        is_interleaved: false,
+    });
     let forwarded = two.expect("a forwarded request", |event| match event {
         FromNet::Forwarded { from, id, term, request, .. } => Some((from, id, term, request)),
         _ => None,
@@ -524,7 +531,14 @@ fn without_credit_no_peer_is_read_until_there_is_some() {
 #[test]
 fn a_request_that_can_not_be_forwarded_is_refused_for_certain() {
     let node = alone_with_peers(quick());
-    node.send(ToNet::Forward { caller: Default::default(), to: node_id(2), id: 1, term: Term(1), request: get() });
+    node.send(ToNet::Forward {
+        caller: Default::default(),
+        to: node_id(2),
+        id: 1,
+        term: Term(1),
+        request: get(),
+        is_interleaved: false,
+    });
     let (from, id, reply) = node.unsent();
     assert_eq!((from, id, reply.result.unwrap_err().code), (node_id(2), 1, ErrorCode::NoLeader));
 }
@@ -550,8 +564,14 @@ fn a_forwarded_keep_alive_overtakes_a_backlog_that_keeps_other_requests_out() {
     one.link_up();
     two.link_up();
     two.credit.take(NetLimits::default().peer_credit_bytes_max);
-    let forward =
-        |id, request| ToNet::Forward { caller: Default::default(), to: node_id(2), id, term: Term(1), request };
+    let forward = |id, request| ToNet::Forward {
+        caller: Default::default(),
+        to: node_id(2),
+        id,
+        term: Term(1),
+        request,
+        is_interleaved: false,
+    };
     let mut events = Vec::from_iter((0..APPENDS).map(|_| ToNet::Send { message: append(1, 2, 200_000) }));
     events.extend([forward(1, Request::Lease(LeaseCommand::Keep(LeaseId(7)))), forward(2, get())]);
     crate::send_all(&one.mailbox, &mut events);
@@ -663,6 +683,7 @@ fn a_list_of_writes_is_forwarded_only_to_a_leader_that_knows_lists() {
         id: 7,
         term: Term(1),
         request: request.clone(),
+        is_interleaved: false,
     };
     let (node, _peer) = linked_to(WRITE_LISTS_LEVEL - 1);
     node.send(forward());
@@ -674,7 +695,10 @@ fn a_list_of_writes_is_forwarded_only_to_a_leader_that_knows_lists() {
     let (node, mut peer) = linked_to(WRITE_LISTS_LEVEL);
     node.send(forward());
     let heard = raftkv_wire::decode_peer(peer.frame(), node_id(1), node_id(2), InstanceId(1)).unwrap();
-    assert_eq!(heard, PeerFrame::Forward { caller: Default::default(), id: 7, term: Term(1), request });
+    assert_eq!(
+        heard,
+        PeerFrame::Forward { caller: Default::default(), id: 7, term: Term(1), request, is_interleaved: false }
+    );
 }
 
 #[test]
@@ -686,6 +710,7 @@ fn a_transaction_is_not_forwarded_to_an_older_leader() {
         id: 7,
         term: Term(1),
         request: Transaction::new().into(),
+        is_interleaved: false,
     });
     let refusal = node.expect("a refusal", |event| match event {
         FromNet::Unsent { id: 7, reply, .. } => reply.result.err(),

@@ -29,6 +29,9 @@ impl Replica {
                 Ok(()) => self.scripts.add(&self.turn, recipient, Arc::clone(call), effects),
                 Err(refusal) => self.refuse_write(recipient, Err(refusal), effects),
             },
+            Route::Read(_) if recipient.is_interleaved() => {
+                self.interleaved_reads.add(self.turn.cluster.term(), recipient, request, self.request_deadline())
+            }
             Route::Read(_) | Route::Login(_) | Route::Backup(_) => self.reads.add_as_leader(recipient, request),
         }
         Step::Admitted.pass(format_args!("{recipient:?}"));
@@ -45,11 +48,13 @@ impl Replica {
         // Rights and quotas must judge a list of writes as a whole. A new leader may not have applied its users yet, so a named
         // caller also shows that the cluster has users.
         let term = self.turn.cluster.term();
-        if self.access.is_in_use() || !recipient.caller().is_anonymous() {
-            self.proposer.add(Proposal::undivided(term, recipient, write));
+        let mut proposal = if self.access.is_in_use() || !recipient.caller().is_anonymous() {
+            Proposal::undivided(term, recipient, write)
         } else {
-            self.proposer.add(Proposal::new(term, recipient, write));
-        }
+            Proposal::new(term, recipient, write)
+        };
+        proposal.earlier_reads = self.interleaved_reads.arrivals();
+        self.proposer.add(proposal);
     }
 
     #[inline]

@@ -12,6 +12,7 @@ use crate::coordination::Replica;
 use crate::effects::Effects;
 use crate::limits::{APPLY_SLICE_BYTES, TURN_APPLIED_KEYS_MAX};
 use crate::notifications::{notify_of_entry, notify_of_gap};
+use crate::reply;
 use crate::state_machine::UnsettledEntry;
 
 /// When [`Replica::end_turn`] applies the committed entries.
@@ -90,13 +91,30 @@ impl Replica {
         assert_eq!(entry.index, self.turn.state.applied().next(), "entries are applied in order, each once");
         let audited = self.auditor.audited_commands(&self.turn.state, store.view(), entry);
         let is_awaited = self.writes.awaits(entry.index) || audited.is_some();
-        let applied = begin_apply(store, entry, if is_awaited { Results::Wanted } else { Results::Unwanted });
+        if self.writes.has_replaced() || self.interleaved_reads.has_placed() {
+            self.refuse_superseded(entry.id(), effects);
+        }
+        let applied = match self.interleaved_reads.in_entry(entry.id(), &self.turn.cluster, effects) {
+            Some(mut reads) => begin_apply(store, entry, Results::WantedWithReads(&mut reads)),
+            None => begin_apply(store, entry, if is_awaited { Results::Wanted } else { Results::Unwanted }),
+        };
         match applied {
             Ok(applied) if store.is_settled() => self.on_applied(store, entry.id(), applied, audited, effects),
             Ok(applied) => {
                 self.turn.state.suspend_entry(self.turn.now, UnsettledEntry { id: entry.id(), applied, audited })
             }
             Err(error) => effects.fatal = Some(error),
+        }
+    }
+
+    /// Refuses the requests whose entries can no longer be applied, because the entry `next` is committed.
+    fn refuse_superseded(&mut self, next: EntryId, effects: &mut Effects) {
+        let mut superseded = self.writes.take_superseded(next.index, next.term);
+        superseded.extend(self.interleaved_reads.take_superseded(next));
+        superseded.sort_by_key(|recipient| recipient.forwarding_order());
+        for recipient in superseded {
+            let refusal = if recipient.is_interleaved() { reply::request_returned } else { reply::write_replaced };
+            effects.reply(recipient, refusal(self.turn.cluster.id(), self.turn.cluster.leader()));
         }
     }
 

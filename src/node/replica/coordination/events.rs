@@ -47,9 +47,11 @@ impl Replica {
                 self.turn.cluster.peers_mut().on_heard(self.turn.now, peer);
                 self.turn.step_raft(Input::Arriving { peer }, effects);
             }
-            FromNet::Forwarded { from, instance, id, term, caller, request } => {
+            FromNet::Forwarded { from, instance, id, term, caller, request, is_interleaved } => {
                 let proves_lead = self.turn.cluster.raft().is_lead_proven_by((from, instance), term);
-                self.on_forwarded(Recipient::Peer { from, id, caller, proves_lead }, term, request, effects);
+                let is_interleaved = is_interleaved && request.describe().is_short_read();
+                let recipient = Recipient::Peer { from, id, caller, proves_lead, is_interleaved };
+                self.on_forwarded(recipient, term, request, effects);
             }
             FromNet::ForwardReply { from, id, reply } => self.on_peer_reply((from, id), reply, effects),
             FromNet::Told { from, note } => self.on_peer_note(from, note, effects),
@@ -247,6 +249,7 @@ impl Replica {
         for recipient in self.writes.take_included(index) {
             effects.reply(recipient, reply::write_expired(self.turn.cluster.leader()));
         }
+        self.interleaved_reads.refuse_included(&self.turn.cluster, index, effects);
         self.turn.step_raft(Input::Disk(DiskEvent::StateLoaded { index }), effects);
         // The members compare the digests of their states. Without this digest, they would check the new state only
         // after the next write.

@@ -4,7 +4,7 @@ use raftkv_api::Leader;
 use raftkv_base::Role;
 
 use crate::coordination::Replica;
-use crate::effects::Effects;
+use crate::effects::{Effects, Recipient};
 use crate::forwarding::queue::{HeldForward, HeldRequest};
 use crate::notifications::notify_of_leader;
 use crate::route::decision::Arrival;
@@ -23,6 +23,7 @@ impl Replica {
     /// Lets the requests that have waited for the new leader go on, before all newer ones.
     #[cold]
     fn on_leader_changed(&mut self, effects: &mut Effects) {
+        self.hold_stale(effects);
         self.pacer = BatchPacer::default();
         self.keep_alives.follow_role(&self.turn.cluster);
         let before = self.forwarder.replace_leader(&self.turn.cluster);
@@ -52,15 +53,22 @@ impl Replica {
 
     /// Holds the requests that this node has accepted as the leader, if it has lost the lead since.
     pub(super) fn hold_stale(&mut self, effects: &mut Effects) {
-        if self.proposer.is_idle() && !self.reads.has_leader_reads() {
+        if self.proposer.is_idle() && !self.reads.has_leader_reads() && !self.interleaved_reads.has_unplaced() {
             return;
         }
         let (term, leader) = self.turn.cluster.raft().term_and_leader();
         let leads_in = (leader == Some(self.turn.cluster.id())).then_some(term);
         let mut stale = self.proposer.take_stale(leads_in);
         stale.append(&mut self.reads.take_stale(leads_in));
+        stale.extend(self.interleaved_reads.take_stale(leads_in));
+        stale.sort_by_key(|(recipient, _)| recipient.forwarding_order());
         for (recipient, request) in stale {
-            self.forwarder.hold_or_return(&self.turn, recipient, request, effects);
+            if matches!(recipient, Recipient::Peer { .. }) && self.turn.cluster.raft().is_handing_over() {
+                // The peer could not repeat the request yet, because earlier writes of its connection may still wait for their commit.
+                self.forwarder.hold_forwarded(&self.turn.state, recipient, term, request, effects);
+            } else {
+                self.forwarder.hold_or_return(&self.turn, recipient, request, effects);
+            }
         }
     }
 

@@ -62,6 +62,7 @@ use crate::memory::turnover::HistoryTurnover;
 use crate::node_requests::NodeRequests;
 use crate::placement::LeaderPlacement;
 use crate::reads::PendingReads;
+use crate::reads::interleaved::InterleavedReads;
 use crate::reads::verdicts::PendingVerdicts;
 use crate::scripts::Scripts;
 use crate::snapshots::SnapshotScheduler;
@@ -123,6 +124,7 @@ pub struct Replica {
     pacer: BatchPacer,
     writes: PendingWrites,
     reads: PendingReads,
+    interleaved_reads: InterleavedReads,
     verdicts: PendingVerdicts,
     forwarder: Forwarder,
     node_requests: NodeRequests,
@@ -180,6 +182,7 @@ impl Replica {
             pacer: BatchPacer::default(),
             writes: PendingWrites::new(request_timeout),
             reads: PendingReads::new(request_timeout),
+            interleaved_reads: InterleavedReads::default(),
             verdicts: PendingVerdicts::new(request_timeout),
             forwarder,
             node_requests: NodeRequests::default(),
@@ -328,6 +331,7 @@ impl Replica {
     pub fn on_pause(&mut self, pause: Duration) {
         self.turn.cluster.on_pause(pause);
         self.reads.postpone(pause);
+        self.interleaved_reads.postpone(pause);
         self.verdicts.postpone(pause);
     }
 

@@ -28,6 +28,7 @@ impl Replica {
             // `is_idle` asks these for their requests.
             writes: _,
             reads: _,
+            interleaved_reads: _,
             verdicts: _,
             scripts: _,
             membership: _,
@@ -86,6 +87,7 @@ impl Replica {
         self.proposer.is_idle()
             && self.writes.is_idle()
             && self.reads.is_idle()
+            && self.interleaved_reads.is_idle()
             && self.verdicts.is_idle()
             && self.forwarder.is_idle()
             && !self.scripts.is_busy()

@@ -145,6 +145,7 @@ impl Replica {
             effects.reply(recipient, reply::write_expired(self.turn.cluster.leader()));
         }
         self.reads.expire(&self.turn, cutoff, effects);
+        self.interleaved_reads.expire(&self.turn.cluster, cutoff, effects);
         self.verdicts.expire(&self.turn.cluster, cutoff, effects);
         self.forwarder.expire(&self.turn.cluster, cutoff, why, effects);
     }
@@ -192,6 +193,9 @@ impl Replica {
             self.propose_writes(effects);
         }
         self.reads.confirm_admitted(&mut self.turn, effects);
+        if self.interleaved_reads.has_unplaced() && self.proposer.is_idle() {
+            self.interleaved_reads.confirm_unplaced(&mut self.turn, effects);
+        }
         self.verdicts.confirm_admitted(&mut self.turn, effects);
         self.watched_entries.ask_for_watched_commit(&mut self.turn, &mut self.reads, effects);
         effects.net.extend(effects.raft.send.drain(..).map(|message| ToNet::Send { message }));
@@ -236,6 +240,9 @@ impl Replica {
         if self.verdicts.has_confirmed() && self.turn.state.is_settled() {
             self.verdicts.send_confirmed(&self.turn, effects);
         }
+        if self.interleaved_reads.has_unplaced() && self.turn.state.is_settled() {
+            self.interleaved_reads.answer_confirmed(&self.turn, effects);
+        }
         if !self.reads.has_confirmed() {
             return;
         }
@@ -248,15 +255,17 @@ impl Replica {
         }
     }
 
-    /// Passes on Raft's result for each request of a read index. Each id belongs to one of the two components.
+    /// Passes on Raft's result for each request of a read index. Each id belongs to one of the three components.
     #[inline]
     fn take_confirmations(&mut self, effects: &mut Effects) {
         for ready in effects.raft.reads_ready.drain(..) {
             self.reads.on_confirmed(ready.id, ready.index);
+            self.interleaved_reads.on_confirmed(ready.id, ready.index);
             self.verdicts.on_confirmed(ready.id, ready.index);
         }
         for id in std::mem::take(&mut effects.raft.reads_failed) {
             self.reads.on_failed(&self.turn, &mut self.forwarder, id, effects);
+            self.interleaved_reads.on_failed(id);
             self.verdicts.on_failed(&self.turn.cluster, id, effects);
         }
     }
@@ -300,7 +309,7 @@ impl Replica {
             log_renewals(turn, &mut self.keep_alives, &mut batch, effects);
         }
         let writes = batch.write_count();
-        if let Some(last) = batch.propose(turn, &mut self.writes, effects) {
+        if let Some(last) = batch.propose(turn, &mut self.writes, &mut self.interleaved_reads, effects) {
             self.pacer.on_batch(turn.now, last, writes);
             self.budget.reserve(last, puts_bytes + leases_bytes);
             self.lease_budget.reserve(last, leases_bytes);

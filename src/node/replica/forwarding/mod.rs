@@ -89,7 +89,8 @@ impl Forwarder {
         if let Request::Script(call) = &mut request {
             Arc::make_mut(call).client = recipient.script_client();
         }
-        let is_write = request.is_write();
+        let is_interleaved = recipient.is_interleaved();
+        let is_write = request.is_write() || is_interleaved;
         let id = self.pending.add_forward(PendingForward {
             recipient,
             to,
@@ -99,7 +100,7 @@ impl Forwarder {
             request: Some(request.clone()),
         });
         let caller = if holds(Guard::CallerForwarded) { recipient.caller() } else { Caller::NODE };
-        effects.net.push(ToNet::Forward { to, id, term, caller, request });
+        effects.net.push(ToNet::Forward { to, id, term, caller, request, is_interleaved });
     }
 
     /// Holds a request until a leader is reachable, or answers it if the client should look elsewhere.
@@ -207,8 +208,7 @@ impl Forwarder {
         };
         for forward in self.pending.take_forwards_if(is_lost) {
             self.on_returned(&forward);
-            let reply = reply::forward_failed(true, "that node has stopped answering", turn.cluster.leader());
-            effects.reply(forward.recipient, reply);
+            forward.fail("that node has stopped answering", &turn.cluster, effects);
         }
     }
 
@@ -244,7 +244,8 @@ impl Forwarder {
     /// The answer of the node to which this one has forwarded a request.
     pub fn on_reply(&mut self, turn: &TurnContext, (from, id): (NodeId, u64), mut reply: Reply, effects: &mut Effects) {
         let Some(forward) = self.pending.take_forward(from, id) else { return };
-        if !forward.is_write && reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::OutcomeUnknown) {
+        let is_read = !forward.is_write || forward.recipient.is_interleaved();
+        if is_read && reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::OutcomeUnknown) {
             // The leader's net thread does not know whether a routine only reads.
             reply = reply::busy("the leader's link to this node has no room for the answer", reply.leader);
         }
@@ -285,9 +286,7 @@ impl Forwarder {
         for forward in self.pending.take_forwards_to(peer) {
             self.on_returned(&forward);
             if forward.is_write || turn.cluster.is_draining() {
-                let reply =
-                    reply::forward_failed(forward.is_write, "the connection to it broke", turn.cluster.leader());
-                effects.reply(forward.recipient, reply);
+                forward.fail("the connection to it broke", &turn.cluster, effects);
             } else {
                 self.repeat(turn, forward, effects);
             }
@@ -308,10 +307,8 @@ impl Forwarder {
     /// Sends a forwarded request again, at its position among those that are held. If this node knows no other leader yet, the
     /// request waits for the next tick.
     fn repeat(&mut self, turn: &TurnContext, forward: PendingForward, effects: &mut Effects) {
-        let PendingForward { recipient, to, term, request, deadline, is_write } = forward;
-        let Some(request) = request else {
-            let reply = reply::forward_failed(is_write, "another node leads now", turn.cluster.leader());
-            return effects.reply(recipient, reply);
+        let PendingForward { recipient, to, term, request: Some(request), deadline, .. } = forward else {
+            return forward.fail("another node leads now", &turn.cluster, effects);
         };
         let view = turn.cluster.raft().view();
         self.hold(turn, recipient, request, deadline, effects);
@@ -323,7 +320,7 @@ impl Forwarder {
     /// Answers the forwarded requests whose deadline is `cutoff` or earlier.
     pub fn expire(&mut self, cluster: &ClusterState, cutoff: Moment, why: &str, effects: &mut Effects) {
         for forward in self.pending.take_forwards_if(|forward| forward.deadline <= cutoff) {
-            effects.reply(forward.recipient, reply::forward_failed(forward.is_write, why, cluster.leader()));
+            forward.fail(why, cluster, effects);
         }
     }
 

@@ -7,7 +7,9 @@ use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Moment, NodeId, Term};
 use raftkv_interthread::events::Origin;
 
-use crate::effects::Recipient;
+use crate::cluster::ClusterState;
+use crate::effects::{Effects, Recipient};
+use crate::reply;
 
 /// A request that this node has forwarded to the leader.
 #[derive(Debug)]
@@ -16,6 +18,7 @@ pub struct PendingForward {
     /// The leader of `term`.
     pub to: NodeId,
     pub term: Term,
+    /// An interleaved read counts as a write, because it must keep its order with the writes.
     pub is_write: bool,
     pub deadline: Moment,
     /// For another attempt, if the leader certainly did nothing. `None`: there must be none.
@@ -25,6 +28,16 @@ pub struct PendingForward {
 impl PendingForward {
     fn is_follower_read(&self) -> bool {
         !self.is_write && self.recipient.takes_any_node()
+    }
+
+    /// Answers the client, because the leader's answer will not come. `why` continues a sentence about the leader.
+    pub fn fail(self, why: &str, cluster: &ClusterState, effects: &mut Effects) {
+        let reply = if self.recipient.is_interleaved() {
+            reply::interleaved_read_failed(&format!("was forwarded to the leader, and {why}"), cluster.leader())
+        } else {
+            reply::forward_failed(self.is_write, why, cluster.leader())
+        };
+        effects.reply(self.recipient, reply);
     }
 }
 

@@ -9,7 +9,7 @@
 //!
 //! So the requests of a connection take effect in their order, also across a change of the leader. The last rule holds only
 //! for [`OLD_LEADER_WAIT`], because the old leader may be frozen. Afterwards, this node sends no write of that time a second
-//! time.
+//! time. In these rules, an interleaved read counts as a write.
 //!
 //! The net thread limits the requests of this node's clients, whether they wait here or elsewhere. Requests that other nodes
 //! have forwarded have a limit here.
@@ -124,8 +124,9 @@ impl LeaderlessQueue {
         let Some(origin) = recipient.origin().filter(|_| holds(Guard::OlderWritesFirst)) else { return false };
         let first = origin.first_of_connection();
         let earlier = self.at_old_leader.get(&origin.address).and_then(BTreeSet::first);
+        let is_write = request.is_write() || origin.is_interleaved;
         self.requests.range(first..origin).next().is_some()
-            || (request.is_write() && earlier.is_some_and(|earlier| *earlier < origin.sequence))
+            || (is_write && earlier.is_some_and(|earlier| *earlier < origin.sequence))
     }
 
     /// The leader has changed, or may have. `writes` are with the old one.

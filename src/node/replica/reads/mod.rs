@@ -10,9 +10,11 @@
 //! |---|---|
 //! | `queue` | the wait for the read index, and for the applied state |
 //! | `answering` | the answer to a confirmed read |
+//! | `interleaved` | the reads that keep their places among a connection's writes |
 //! | `verdicts` | other answers that need the same confirmation |
 
 mod answering;
+pub(crate) mod interleaved;
 mod queue;
 pub(crate) mod verdicts;
 

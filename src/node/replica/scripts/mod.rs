@@ -13,6 +13,10 @@
 //! The worker runs each script on the effects of the earlier ones, so a hot key gets many successes for each commit. After a failure,
 //! those effects may be void. The next job then waits until all proposed scripts have their results.
 //!
+//! A *pipeline* of one connection's scripts counts as one script in this table, and its first script decides its state. The routines of the
+//! later scripts follow in the same entry, and each holds only if the previous one has. So no script takes effect before an earlier one
+//! that must run again. The answer has only the results of the scripts that have held, and the connection sends the others again.
+//!
 //! Plain writes to a script's keys could make it fail for ever. So after its second failure, the leader begins a *write
 //! pause*: it holds all writes, applies its log, runs the failed scripts, and proposes their effects first. The writes
 //! wait only a short time for that run. A slower script fails again, and gets `busy` in the end.
@@ -24,8 +28,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_api::redis::ScriptCall;
-use raftkv_api::{Answer, CapacityLimit, ErrorCode, Outcome, Request};
+use raftkv_api::redis::{ScriptCall, ScriptForm};
+use raftkv_api::{Answer, CapacityLimit, Error, ErrorCode, Outcome, Request};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{LogIndex, Moment, lowered};
 use raftkv_interthread::SharedState;
@@ -59,7 +63,8 @@ const WRITE_PAUSE_FOR_RUN: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 struct ProposedScript {
     script: OpenScript,
-    answer: Bytes,
+    /// One for each proposed routine.
+    answers: Vec<Bytes>,
     effects_bytes: usize,
 }
 
@@ -154,19 +159,21 @@ impl Scripts {
                     self.has_void_effects = true;
                     return_script(turn, forwarder, script, effects);
                 }
-                ScriptOutcome::Failed(error) => answer_script(&turn.cluster, &script, Err(error), effects),
+                ScriptOutcome::Failed(error) => answer_script(&turn.cluster, &script, [Err(error)], effects),
                 ScriptOutcome::Outdated => self.retry(script),
-                ScriptOutcome::Read(answer)
+                ScriptOutcome::Read(answers)
                     if turn.now < turn.state.shared().served.until() || !holds(Guard::ScriptReadConfirmed) =>
                 {
-                    answer_script(&turn.cluster, &script, Ok(Outcome::Script(answer)), effects)
+                    answer_script(&turn.cluster, &script, results_of(answers), effects)
                 }
-                ScriptOutcome::Read(answer) => unconfirmed.push((script.recipient, Ok(Outcome::Script(answer)))),
-                ScriptOutcome::Effects(routine, answer) => {
+                ScriptOutcome::Read(answers) => {
+                    unconfirmed.push((script.recipient, join_results(&script, results_of(answers))))
+                }
+                ScriptOutcome::Effects(routines, answers) => {
                     // The effects are an ordinary write, so each rule for writes holds for them.
                     let recipient = Recipient::Script { number, caller: script.recipient.caller() };
-                    proposals.push(Proposal::new(script.term, recipient, Request::Routine(Arc::new(routine))));
-                    self.proposed.insert(number, ProposedScript { script, answer, effects_bytes });
+                    proposals.push(Proposal::of_scripts(script.term, recipient, routines));
+                    self.proposed.insert(number, ProposedScript { script, answers, effects_bytes });
                     self.proposed_bytes += effects_bytes;
                 }
             }
@@ -193,21 +200,32 @@ impl Scripts {
     /// Takes the results of proposed scripts out of `effects`.
     fn take_outcomes(&mut self, turn: &TurnContext, forwarder: &mut Forwarder, effects: &mut Effects) {
         for (number, outcome) in std::mem::take(&mut effects.script_outcomes) {
-            let Some(ProposedScript { script, answer, effects_bytes }) = self.proposed.remove(&number) else {
+            let Some(ProposedScript { mut script, mut answers, effects_bytes }) = self.proposed.remove(&number) else {
                 continue;
             };
             self.proposed_bytes -= effects_bytes;
-            let has_held = matches!(&outcome, Ok(Outcome::Routine(result)) if result.returned.has_held());
-            self.has_void_effects |= !has_held;
-            match outcome {
-                Ok(_) if has_held => answer_script(&turn.cluster, &script, Ok(Outcome::Script(answer)), effects),
-                Ok(_) => self.retry(script),
+            let held = count_held(&outcome);
+            self.has_void_effects |= held.as_ref().map_or(true, |held| *held < answers.len());
+            match held {
+                Ok(0) => self.retry(script),
+                Ok(held) => {
+                    answers.truncate(held);
+                    answer_script(&turn.cluster, &script, results_of(answers), effects);
+                }
                 Err(error) if error.code == ErrorCode::NoLeader => return_script(turn, forwarder, script, effects),
                 #[cfg(feature = "mutants")]
                 Err(error) if error.code == ErrorCode::OutcomeUnknown && !holds(Guard::ScriptRunsOnce) => {
                     self.queue.push_retry(OpenScript { deadline: turn.now + self.request_timeout, ..script })
                 }
-                Err(error) => answer_script(&turn.cluster, &script, Err(error), effects),
+                Err(error) if error.code == ErrorCode::OutcomeUnknown => {
+                    answer_script(&turn.cluster, &script, vec![Err(error); answers.len()], effects)
+                }
+                Err(_) if answers.len() > 1 && outcome.is_err() => {
+                    // A limit has refused the whole pipeline, but the first script alone may pass, for example a delete on a full disk.
+                    Arc::make_mut(&mut script.call).commands.truncate(1);
+                    self.queue.push_retry(script);
+                }
+                Err(error) => answer_script(&turn.cluster, &script, [Err(error)], effects),
             }
         }
     }
@@ -307,6 +325,35 @@ fn return_script(turn: &TurnContext, forwarder: &mut Forwarder, script: OpenScri
     forwarder.hold_or_return(turn, script.recipient, Request::Script(script.call), effects);
 }
 
-fn answer_script(cluster: &ClusterState, script: &OpenScript, result: Answer, effects: &mut Effects) {
-    effects.reply(script.recipient, cluster.reply(result));
+/// How many of the first routines have held their conditions. The error has refused the first routine, or all of them.
+fn count_held(outcome: &Answer) -> Result<usize, Error> {
+    let Outcome::Run(results) = outcome.as_ref().map_err(Error::clone)? else {
+        unreachable!("see `WriteKind::Scripts`")
+    };
+    results[0].as_ref().map_err(Error::clone)?;
+    let has_held = |result: &&Answer| matches!(result, Ok(Outcome::Routine(routine)) if routine.returned.has_held());
+    Ok(results.iter().take_while(has_held).count())
+}
+
+fn results_of(answers: Vec<Bytes>) -> impl Iterator<Item = Answer> {
+    answers.into_iter().map(|answer| Ok(Outcome::Script(answer)))
+}
+
+/// The answer to a call, from the results of its first scripts.
+fn join_results(script: &OpenScript, results: impl IntoIterator<Item = Answer>) -> Answer {
+    let mut results = results.into_iter();
+    if script.call.form == ScriptForm::Pipeline {
+        Ok(Outcome::Run(results.collect()))
+    } else {
+        results.next().expect("a call has a result")
+    }
+}
+
+fn answer_script(
+    cluster: &ClusterState,
+    script: &OpenScript,
+    results: impl IntoIterator<Item = Answer>,
+    effects: &mut Effects,
+) {
+    effects.reply(script.recipient, cluster.reply(join_results(script, results)));
 }

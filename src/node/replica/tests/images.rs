@@ -129,6 +129,7 @@ fn requests_about_a_node_itself_are_not_answered_for_another_node() {
             id: 7,
             term: Term(2),
             request,
+            is_interleaved: false,
         });
         let [ToNet::ForwardReply { id: 7, reply, .. }] = &passed_on.net[..] else { panic!("{passed_on:?}") };
         assert_eq!(code(reply), Some(ErrorCode::BadArguments));

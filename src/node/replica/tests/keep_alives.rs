@@ -189,6 +189,7 @@ fn keep_alives_are_answered_beside_a_blocked_write() {
             id,
             term: Term(2),
             request: KEEP,
+            is_interleaved: false,
         };
         let answers = rig.on_net(forwarded).net;
         assert!(matches!(answers[..], [ToNet::ForwardReply { reply: Reply { result: Ok(_), .. }, .. }]), "{answers:?}");

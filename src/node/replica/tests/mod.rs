@@ -8,6 +8,7 @@ mod former_leader;
 mod history_space;
 mod images;
 mod installing;
+mod interleaved_reads;
 mod keep_alives;
 mod leases;
 mod long_entries;
@@ -72,6 +73,18 @@ fn commit(rig: &mut Rig) -> Effects {
     rig.receive(3, 2, Body::AppendAccepted { matched, round: 0 })
 }
 
+fn opened_round(effects: &Effects) -> Option<u64> {
+    effects.net.iter().find_map(|event| match event {
+        ToNet::Send { message: Message { body: Body::Heartbeat { round, .. }, .. } } => Some(*round),
+        _ => None,
+    })
+}
+
+fn echo(rig: &mut Rig, from: u32, round: u64) -> Effects {
+    let (space, memory) = (Space::Plenty, Space::Plenty);
+    rig.receive(from, 2, Body::HeartbeatReply { round, digest: None, space, promise_ms: 0, memory })
+}
+
 fn forwarded(effects: &Effects) -> u64 {
     let id = |event: &ToNet| if let ToNet::Forward { id, .. } = event { Some(*id) } else { None };
     effects.net.iter().find_map(id).expect("it is passed on")
@@ -128,6 +141,7 @@ fn a_request_for_latencies_that_comes_to_consensus_is_refused() {
         id: 7,
         term: Term(2),
         request: Request::Latency,
+        is_interleaved: false,
     };
     let effects = rig.on_net(passed_on);
     let [ToNet::ForwardReply { id: 7, reply, .. }] = &effects.net[..] else { panic!("{effects:?}") };
@@ -324,6 +338,7 @@ fn a_forwarded_status_request_is_answered() {
         id: 7,
         term: Term(2),
         request,
+        is_interleaved: false,
     };
     let effects = rig.on_net(forwarded);
     let status = |event: &ToNet| {
@@ -365,6 +380,7 @@ fn a_node_that_does_not_lead_certainly_refuses_forwarded_requests() {
             id: 7,
             term: Term(1),
             request,
+            is_interleaved: false,
         };
         let effects = rig.on_net(forwarded);
         let [ToNet::ForwardReply { to, id: 7, reply }] = &effects.net[..] else { panic!("{effects:?}") };
@@ -387,6 +403,7 @@ fn a_write_that_was_forwarded_in_another_term_is_refused_and_never_proposed() {
             id: term,
             term: Term(term),
             request: put(),
+            is_interleaved: false,
         };
         let effects = rig.on_net(forwarded);
         let refused = |event: &ToNet| match event {
@@ -548,6 +565,7 @@ fn a_forwarded_write_enters_the_log_only_in_its_term() {
             id: term,
             term: Term(term),
             request: put(),
+            is_interleaved: false,
         });
         assert_eq!(rig.replica.view().last, LogIndex(last), "the write is meant for term {term}");
     }
@@ -565,6 +583,7 @@ fn a_follower_can_apply_a_forwarded_write_before_its_result_arrives() {
             id,
             term: Term(2),
             request: put(),
+            is_interleaved: false,
         };
         leader.on_net(forwarded);
     }

@@ -17,7 +17,7 @@ fn ask_index(rig: &mut Rig, directory: u32, token: u64) -> Effects {
 
 fn forward_get(rig: &mut Rig, directory: u32, id: u64) -> Effects {
     let (from, instance, caller) = (node(2), instance(directory), Default::default());
-    rig.on_net(FromNet::Forwarded { from, instance, id, term: Term(2), caller, request: get() })
+    rig.on_net(FromNet::Forwarded { from, instance, id, term: Term(2), caller, request: get(), is_interleaved: false })
 }
 
 /// The tokens and the ids of the answered requests.
@@ -28,18 +28,6 @@ fn answered(effects: &Effects) -> Vec<u64> {
         _ => None,
     };
     effects.net.iter().filter_map(number).collect()
-}
-
-fn opened_round(effects: &Effects) -> Option<u64> {
-    effects.net.iter().find_map(|event| match event {
-        ToNet::Send { message: Message { body: Body::Heartbeat { round, .. }, .. } } => Some(*round),
-        _ => None,
-    })
-}
-
-fn echo(rig: &mut Rig, from: u32, round: u64) -> Effects {
-    let (space, memory) = (Space::Plenty, Space::Plenty);
-    rig.receive(from, 2, Body::HeartbeatReply { round, digest: None, space, promise_ms: 0, memory })
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raftkv_api::redis::{ScriptCall, ScriptClient};
-use raftkv_base::limits::REDIS_LEVEL;
+use raftkv_api::redis::{ScriptCall, ScriptClient, ScriptForm};
+use raftkv_base::limits::PIPELINES_LEVEL;
 use raftkv_interthread::events::{ConnectionId, Origin, Requester};
 use raftkv_redis::{Abort, CommandRunner, Interpreter, RespValue, Script, ScriptWork};
 
@@ -25,7 +25,12 @@ impl Interpreter for NoLua {
 
 fn script(command: &'static str) -> Request {
     let commands = vec![command.split(' ').map(Bytes::from).collect()];
-    Request::Script(Arc::new(ScriptCall { commands, is_transaction: true, ..ScriptCall::default() }))
+    Request::Script(Arc::new(ScriptCall { commands, form: ScriptForm::Transaction, ..ScriptCall::default() }))
+}
+
+fn pipeline(commands: &[&'static str]) -> Request {
+    let commands = commands.iter().map(|command| command.split(' ').map(Bytes::from).collect()).collect();
+    Request::Script(Arc::new(ScriptCall { commands, form: ScriptForm::Pipeline, ..ScriptCall::default() }))
 }
 
 /// Node 1, which has begun as the leader of term 2, with its worker.
@@ -42,7 +47,7 @@ struct Scripting {
 
 impl Scripting {
     fn new() -> Scripting {
-        let mut rig = leader_at(REDIS_LEVEL);
+        let mut rig = leader_at(PIPELINES_LEVEL);
         rig.replica = rig.replica.running_scripts(true);
         let work = ScriptWork::new(Arc::clone(&rig.shared), Arc::default(), Box::new(NoLua));
         Scripting { rig, work, job: None, answers: BTreeMap::new(), forwarded: Vec::new(), round: 0 }
@@ -68,8 +73,13 @@ impl Scripting {
     }
 
     fn note_reply(&mut self, sequence: u64, reply: Reply) {
+        let shown = |result: &raftkv_api::Answer| match result {
+            Ok(Outcome::Script(answer)) => str::from_utf8(answer).unwrap().lines().last().unwrap().to_string(),
+            other => other.as_ref().expect_err("a script has no other outcome").code.as_str().to_string(),
+        };
         let answer = match reply.result {
-            Ok(Outcome::Script(answer)) => Ok(str::from_utf8(&answer).unwrap().lines().last().unwrap().to_string()),
+            Ok(Outcome::Script(_)) => Ok(shown(&reply.result)),
+            Ok(Outcome::Run(results)) => Ok(Vec::from_iter(results.iter().map(shown)).join(" ")),
             Ok(_) => return,
             Err(error) => Err(error.code),
         };
@@ -82,6 +92,10 @@ impl Scripting {
 
     fn ask(&mut self, command: &'static str) {
         self.step(|rig| rig.ask(script(command)));
+    }
+
+    fn ask_pipeline(&mut self, commands: &[&'static str]) {
+        self.step(|rig| rig.ask(pipeline(commands)));
     }
 
     fn put(&mut self, value: impl Into<Bytes>) {
@@ -366,6 +380,7 @@ impl Scripting {
             term: Term(2),
             caller: Default::default(),
             request,
+            is_interleaved: false,
         };
         self.step(|rig| rig.on_net(event));
     }
@@ -436,4 +451,72 @@ fn large_effects_wait_for_the_commit_of_earlier_ones() {
     assert_eq!(node.answers().len(), 5);
     node.finish();
     assert_eq!(node.answers(), [Ok(":1"); 8]);
+}
+
+#[test]
+fn the_scripts_of_a_pipeline_share_an_entry_and_each_has_its_own_revision() {
+    let mut node = Scripting::new();
+    let (last, revision) = (node.rig.replica.view().last, node.rig.replica.store().view().revision());
+    node.ask_pipeline(&["incr k", "get k", "incr k", "incr other"]);
+    node.finish();
+    assert_eq!(node.answers(), [Ok(":1 1 :2 :1")]);
+    assert_eq!(node.rig.replica.view().last, last.next());
+    assert_eq!(node.rig.replica.store().view().revision(), Revision(revision.0 + 3));
+}
+
+#[test]
+fn no_script_of_a_pipeline_takes_effect_before_an_earlier_one_that_must_run_again() {
+    let mut node = Scripting::new();
+    node.ask_pipeline(&["incr before", "incr k", "incr after"]);
+    let results = node.work();
+    node.put("5");
+    node.report(results);
+    node.finish();
+    assert_eq!(node.answers(), [Ok(":1")]);
+    assert_eq!(node.stored().as_deref(), Some("5"));
+    assert!(node.rig.replica.store().view().get(b"after").is_none());
+}
+
+#[test]
+fn a_pipeline_whose_first_script_fails_runs_again_as_a_whole() {
+    let mut node = Scripting::new();
+    node.ask_pipeline(&["incr k", "incr after"]);
+    node.run_job_against_put("5");
+    node.finish();
+    assert_eq!(node.answers(), [Ok(":6 :1")]);
+}
+
+#[test]
+fn a_pipeline_that_begins_with_reads_ends_before_its_first_write_and_needs_no_entry() {
+    let mut node = Scripting::new();
+    let last = node.rig.replica.view().last;
+    node.ask_pipeline(&["exists k", "exists other", "incr k", "exists k"]);
+    node.finish();
+    assert_eq!((node.answers(), node.rig.replica.view().last), (vec![Ok(":0 :0")], last));
+    node.ask("incr k");
+    node.finish();
+    assert_eq!(node.stored().as_deref(), Some("1"), "the dropped run has left no pending effect");
+}
+
+#[test]
+fn a_nearly_full_disk_judges_the_first_script_of_a_refused_pipeline_alone() {
+    let mut node = Scripting::new();
+    node.put("5");
+    node.commit();
+    node.step(|rig| rig.on_disk(DiskEvent::Space(Space::Low)));
+    node.ask_pipeline(&["del k", "incr other"]);
+    node.finish();
+    node.ask_pipeline(&["incr other", "del k"]);
+    node.finish();
+    assert_eq!(node.answers(), [Ok(":1"), Ok("no_space")]);
+}
+
+#[test]
+fn a_pipeline_ends_before_the_script_whose_answer_would_make_its_reply_large() {
+    let mut node = Scripting::new();
+    node.put(vec![b'7'; limits::SMALL_CLIENT_BYTES]);
+    node.commit();
+    node.ask_pipeline(&["incr before", "get k", "incr after"]);
+    node.finish();
+    assert_eq!(node.answers(), [Ok(":1")]);
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use raftkv_api::protobuf::{LoggedCommand, version_of_envelope};
 use raftkv_api::routine::Operand;
 use raftkv_api::{Command, CommandKind, Envelope, LeaseCommand};
-use raftkv_base::limits::REDIS_ENVELOPE_VERSION;
+use raftkv_base::limits::{PIPELINES_ENVELOPE_VERSION, REDIS_ENVELOPE_VERSION};
 use raftkv_base::{Entry, EntryKind, LogIndex, Moment, Role};
 use raftkv_kv::View;
 
@@ -38,7 +38,8 @@ fn changes_access(entry: &Entry) -> bool {
 }
 
 fn may_publish(entry: &Entry) -> bool {
-    entry.kind == EntryKind::Commands && version_of_envelope(&entry.data) == REDIS_ENVELOPE_VERSION
+    entry.kind == EntryKind::Commands
+        && matches!(version_of_envelope(&entry.data), REDIS_ENVELOPE_VERSION | PIPELINES_ENVELOPE_VERSION)
 }
 
 impl WatchedEntries {

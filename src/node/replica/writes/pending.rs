@@ -15,6 +15,7 @@ use raftkv_raft::Proposed;
 
 use crate::cluster::ClusterState;
 use crate::effects::{Effects, Recipient};
+use crate::reads::interleaved::InterleavedReads;
 use crate::reply;
 use crate::writes::proposal::{Proposal, WriteKind};
 use crate::writes::range_deletes;
@@ -59,10 +60,10 @@ impl PendingWrite {
             }
             WriteKind::RangeDelete => range_deletes::answer(results.next().expect("a request has a command")),
             WriteKind::List => reply::of_list(results.take(self.length)),
-            WriteKind::Run if self.refusals.is_empty() => {
+            WriteKind::Run | WriteKind::Scripts if self.refusals.is_empty() => {
                 Ok(Outcome::Run(results.take(self.length).map(reply::of_command).collect()))
             }
-            WriteKind::Run => {
+            WriteKind::Run | WriteKind::Scripts => {
                 let mut next = || reply::of_command(results.next().expect("an admitted write has a command"));
                 Ok(Outcome::Run(self.refusals.into_iter().map(|refusal| refusal.map_or_else(&mut next, Err)).collect()))
             }
@@ -92,11 +93,18 @@ impl PendingWrites {
         self.writes.is_empty() && self.replaced.is_empty() && self.revocations.is_idle()
     }
 
-    /// Adds the writes of the new entry `proposed`, which consists of `proposals`.
-    pub fn add_entry(&mut self, now: Moment, proposed: Proposed, proposals: impl Iterator<Item = Proposal>) {
+    /// Adds the writes of the new entry `proposed`, which consists of `proposals`. It places the `reads` between them.
+    pub fn add_entry(
+        &mut self,
+        now: Moment,
+        proposed: Proposed,
+        proposals: impl Iterator<Item = Proposal>,
+        reads: &mut InterleavedReads,
+    ) {
         let deadline = now + self.request_timeout;
         let mut position = 0;
         for proposal in proposals {
+            reads.place(proposal.earlier_reads, proposed.index, position);
             let write = proposal.into_pending(proposed, position, deadline);
             position += write.length;
             self.add_write(write);
@@ -136,7 +144,7 @@ impl PendingWrites {
         Some((index, self.writes.iter().filter(|write| write.index == index).map(|write| write.length).sum()))
     }
 
-    /// Answers the writes in the applied entry `id`, and the writes that this entry completes or supersedes. `view` is the
+    /// Answers the writes in the applied entry `id`, and the writes that this entry completes. `view` is the
     /// state after the entry.
     pub fn answer_entry(
         &mut self,
@@ -175,12 +183,11 @@ impl PendingWrites {
                 reply_after_commit_update(cluster, recipient, Reply { result, leader: leader.clone() }, effects);
             }
         }
-        if self.replaced.is_empty() {
-            return;
-        }
-        for recipient in self.take_superseded(id.index, id.term) {
-            effects.reply(recipient, reply::write_replaced(cluster.id(), leader.clone()));
-        }
+    }
+
+    #[inline]
+    pub fn has_replaced(&self) -> bool {
+        !self.replaced.is_empty()
     }
 
     /// The leases that the unapplied entries of this leader may revoke.
@@ -211,14 +218,14 @@ impl PendingWrites {
         self.replaced.extend(replaced.map(|write| ((write.index, write.term, write.position), write)));
     }
 
-    /// Removes the replaced writes that can no longer take effect after the entry (`index`, `term`) is applied.
+    /// Removes the replaced writes that can no longer take effect, because the entry (`index`, `term`) is applied next.
     pub fn take_superseded(&mut self, index: LogIndex, term: Term) -> Vec<Recipient> {
         let is_superseded = |write: &PendingWrite| {
             if write.index > index {
                 // Terms never go down in a log, so an entry of an earlier term can't follow the applied entry.
                 write.term < term
             } else {
-                // Another entry was applied at the index of the write.
+                // Another entry is applied at the index of the write.
                 (write.index, write.term) != (index, term)
             }
         };

@@ -4,10 +4,12 @@
 //! and its bytes are copied into the entry. The leader decodes a run only if it must complete or check each write, for
 //! example while memory or disk space is short.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use raftkv_api::access::limits::CALLER_BYTES_MAX;
 use raftkv_api::protobuf::{LARGE_WRITE_BYTES_MIN, append_command, encode_envelope_with, encoded_bytes_max};
-use raftkv_api::{Command, CommandKind, EntryTimes, Error, Request, RunAdmission, WriteRun};
+use raftkv_api::{Command, CommandKind, EntryTimes, Error, Request, Routine, RunAdmission, WriteRun};
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::limits::{
     BATCH_BYTES_MAX, CALLERS_ENVELOPE_VERSION, ENTRY_DATA_BYTES_MAX, ENVELOPE_OPERATIONS_MAX, ENVELOPE_VERSION,
@@ -30,6 +32,8 @@ pub enum WriteKind {
     List,
     /// Each command gets its own answer.
     Run,
+    /// The effects of a script, or of the scripts of a pipeline. Each command gets its own answer, but a limit refuses all or none.
+    Scripts,
     /// A transaction that only deletes one range, before the leader has chosen its form. A write in a run does not count, because the
     /// writes of a run share one entry.
     LoneRangeDelete,
@@ -50,6 +54,8 @@ pub struct Proposal {
     run: Option<Box<WriteRun>>,
     /// One element for each write of a decoded run: its error if the leader has refused it.
     refusals: Box<[Option<Error>]>,
+    /// The number of interleaved reads that have arrived before this request. None of them may see its writes.
+    pub earlier_reads: u64,
 }
 
 impl Proposal {
@@ -57,7 +63,15 @@ impl Proposal {
     pub fn new(term: Term, recipient: Recipient, write: Request) -> Proposal {
         let Request::Writes(operations) = write else { return Proposal::undivided(term, recipient, write) };
         let commands = SmallVec::from_vec(operations.into_iter().map(Command::from).collect());
-        Proposal { term, recipient, kind: WriteKind::List, commands, run: None, refusals: Box::default() }
+        Proposal {
+            term,
+            recipient,
+            kind: WriteKind::List,
+            commands,
+            run: None,
+            refusals: Box::default(),
+            earlier_reads: 0,
+        }
     }
 
     /// Like [`Proposal::new`], but a list of writes stays one command. So a missing right or a quota refuses the whole
@@ -69,15 +83,36 @@ impl Proposal {
             let kind =
                 if write.describe().is_lone_range_delete() { WriteKind::LoneRangeDelete } else { WriteKind::Single };
             let commands = SmallVec::from_buf([Command::of_write(write)]);
-            return Proposal { term, recipient, kind, commands, run: None, refusals };
+            return Proposal { term, recipient, kind, commands, run: None, refusals, earlier_reads: 0 };
         };
         let changes_leases = run.grants_lease() || run.revokes_lease();
-        let mut proposal =
-            Proposal { term, recipient, kind: WriteKind::Run, commands: SmallVec::new(), run: Some(run), refusals };
+        let mut proposal = Proposal {
+            term,
+            recipient,
+            kind: WriteKind::Run,
+            commands: SmallVec::new(),
+            run: Some(run),
+            refusals,
+            earlier_reads: 0,
+        };
         if changes_leases {
             proposal.decode();
         }
         proposal
+    }
+
+    pub fn of_scripts(term: Term, recipient: Recipient, effects: Vec<Routine>) -> Proposal {
+        let commands =
+            effects.into_iter().map(|routine| Command::of_write(Request::Routine(Arc::new(routine)))).collect();
+        Proposal {
+            term,
+            recipient,
+            kind: WriteKind::Scripts,
+            commands,
+            run: None,
+            refusals: Box::default(),
+            earlier_reads: 0,
+        }
     }
 
     pub fn term(&self) -> Term {
@@ -232,10 +267,10 @@ impl Proposal {
         }
     }
 
-    /// The reverse of [`Proposal::new`].
+    /// The reverse of [`Proposal::new`]. Nobody sends the effects of scripts again, so their last command stands for them.
     pub fn into_request(mut self) -> Request {
         match self.kind {
-            WriteKind::Single | WriteKind::LoneRangeDelete | WriteKind::LimitedRangeDelete => {
+            WriteKind::Single | WriteKind::LoneRangeDelete | WriteKind::LimitedRangeDelete | WriteKind::Scripts => {
                 self.commands.pop().expect("a write has a command").into_request()
             }
             WriteKind::RangeDelete => {

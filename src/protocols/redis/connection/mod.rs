@@ -88,6 +88,8 @@ pub struct Resp {
 enum PendingCommand {
     /// An ordinary command. The shape turns its result into the answer.
     Shaped(AnswerShape),
+    /// A script that this node has loaded already. The leader encodes its answer.
+    KnownScript,
     // The kinds from here to `Subscription` pause the connection.
     Watch(Vec<Bytes>),
     Paged(Box<PagedCommand>),
@@ -164,7 +166,10 @@ impl Resp {
     /// Whether the next command must wait for an open answer. The connection must not decode meanwhile.
     #[inline]
     pub fn is_paused(&self) -> bool {
-        !matches!(self.open.newest(), None | Some((PendingCommand::Shaped(_) | PendingCommand::Login(_), _)))
+        !matches!(
+            self.open.newest(),
+            None | Some((PendingCommand::Shaped(_) | PendingCommand::KnownScript | PendingCommand::Login(_), _))
+        )
     }
 
     /// The memory of the commands that wait for `EXEC`. Returns `None` if no transaction is open.
@@ -327,7 +332,7 @@ impl Resp {
     fn answer_paused(&mut self, awaited: PendingCommand, reply: &Reply, out: &mut BytesMut) -> AnswerRemainder {
         let outcome: Result<&Outcome, RespValue> = reply.result.as_ref().map_err(RespValue::from);
         let answer = match awaited {
-            PendingCommand::Shaped(_) => unreachable!("it pauses nothing"),
+            PendingCommand::Shaped(_) | PendingCommand::KnownScript => unreachable!("it pauses nothing"),
             PendingCommand::Watch(keys) => self.multi.on_watched(keys, outcome).map(Some),
             PendingCommand::Report(report, arguments) => outcome.and_then(|outcome| {
                 let leader = reply.leader.as_ref();
@@ -390,7 +395,7 @@ impl PendingCommand {
             PendingCommand::Deletion(deletion) => deletion.held_bytes(),
             PendingCommand::ExecWithSelect(shape, _) => shape.held_bytes(),
             PendingCommand::Script(pending) => pending.held_bytes(),
-            PendingCommand::Selection(_) => 0,
+            PendingCommand::KnownScript | PendingCommand::Selection(_) => 0,
             PendingCommand::Watch(words)
             | PendingCommand::Report(_, words)
             | PendingCommand::Subscription(_, words) => words::held_bytes(words),
@@ -431,7 +436,14 @@ impl Protocol for Resp {
         }
         let (awaited, version) = self.open.take_oldest();
         self.pending_bytes -= awaited.held_bytes();
-        let PendingCommand::Shaped(shape) = awaited else { return self.answer_paused(awaited, reply, out) };
+        let shape = match awaited {
+            PendingCommand::Shaped(shape) => shape,
+            PendingCommand::KnownScript => {
+                scripts::write_answer(&reply.result, version, out);
+                return AnswerRemainder::Nothing;
+            }
+            awaited => return self.answer_paused(awaited, reply, out),
+        };
         let answer = match &reply.result {
             Ok(outcome) => shape.of_outcome(outcome, &self.host),
             Err(error) => RespValue::from(error),

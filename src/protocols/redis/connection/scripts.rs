@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_api::redis::ScriptCall;
-use raftkv_api::{Outcome, Request, sentences};
+use raftkv_api::redis::{ScriptCall, ScriptForm};
+use raftkv_api::{Answer, Outcome, Request, sentences};
 use raftkv_base::Revision;
 
 use super::multi::Queued;
@@ -39,6 +39,13 @@ impl PendingCall {
         let name = name.to_ascii_lowercase();
         let own = self.loaded.iter().find(|(own, _)| own.as_bytes() == name).map(|(_, source)| source.clone());
         own.or_else(|| resp.host.node.script(&name).filter(|_| !self.forgets_scripts))
+    }
+
+    /// Whether [`PendingCall::finish`] would only write the answer. The connection's later commands then need not wait for it.
+    fn changes_nothing_here(&self, resp: &Resp) -> bool {
+        !self.is_transaction
+            && !self.forgets_scripts
+            && self.loaded.iter().all(|(name, _)| resp.host.node.script(name.as_bytes()).is_some())
     }
 
     fn load(&mut self, source: &Bytes) {
@@ -112,6 +119,15 @@ impl PendingCall {
     }
 }
 
+/// Writes the answer to a [`PendingCommand::KnownScript`].
+pub fn write_answer(result: &Answer, version: RespVersion, out: &mut BytesMut) {
+    match result {
+        Ok(Outcome::Script(answer)) => out.extend_from_slice(answer),
+        Ok(_) => RespValue::unexpected().write(version, out),
+        Err(error) => RespValue::from(error).write(version, out),
+    }
+}
+
 pub fn run(resp: &mut Resp, command: &RespCommand, arguments: &[Bytes]) -> HandlerResult {
     let mut pending = PendingCall { database: resp.scope.database, ..PendingCall::default() };
     let commands = vec![pending.prepare(resp, command, arguments)?];
@@ -135,7 +151,7 @@ fn send(
 ) -> HandlerResult {
     let call = ScriptCall {
         commands,
-        is_transaction: pending.is_transaction,
+        form: if pending.is_transaction { ScriptForm::Transaction } else { ScriptForm::Single },
         watched,
         key_prefix: resp.scope.key_prefix.0.clone(),
         has_home: resp.scope.has_home,
@@ -143,5 +159,10 @@ fn send(
         is_resp3: resp.version == RespVersion::Three,
         client: None,
     };
-    resp.ask(Request::Script(Arc::new(call)), PendingCommand::Script(Box::new(pending)))
+    let awaited = if pending.changes_nothing_here(resp) {
+        PendingCommand::KnownScript
+    } else {
+        PendingCommand::Script(Box::new(pending))
+    };
+    resp.ask(Request::Script(Arc::new(call)), awaited)
 }

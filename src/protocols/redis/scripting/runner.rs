@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use raftkv_api::access::Home;
 use raftkv_api::decimal::parse_integer;
-use raftkv_api::redis::ScriptCall;
+use raftkv_api::redis::{ScriptCall, ScriptForm};
 use raftkv_api::{Error, ErrorCode, Instruction, InstructionResult, Routine, RoutineCondition, check_routine};
 use raftkv_base::limits::ROUTINE_ANSWER_BYTES_MAX;
 
@@ -50,7 +50,7 @@ pub fn answer_script_call(
         }
     }
     let mut out = BytesMut::new();
-    if call.is_transaction {
+    if call.form == ScriptForm::Transaction {
         out.put_slice(format!("*{}\r\n", call.commands.len()).as_bytes());
     }
     for (at, words) in call.commands.iter().enumerate() {

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_api::access::{Caller, Need, Needs};
-use raftkv_api::redis::Cursor;
-use raftkv_api::{Error, ErrorCode, Instruction, InstructionResult};
-use raftkv_base::limits::REDIS_LEVEL;
+use raftkv_api::redis::{Cursor, ScriptCall, ScriptForm};
+use raftkv_api::{Error, ErrorCode, Instruction, InstructionResult, Routine};
+use raftkv_base::limits::{BATCH_BYTES_MAX, REDIS_LEVEL, SMALL_CLIENT_BYTES, TRANSACTION_KEYS_MAX};
 use raftkv_base::{Moment, Random, lowered};
 use raftkv_interthread::SharedState;
 use raftkv_interthread::lease_ends::KnownEnds;
@@ -57,10 +57,10 @@ impl ScriptWork {
         let mut effects_bytes = 0;
         let mut began = (self.clock)();
         for script in &job.scripts {
-            let Some(outcome) = self.run_one(script, began, job, unix_ms) else { break };
+            let run = ScriptRun { script, job, unix_ms, deadline: began + CALL_TIME_MAX };
+            let Some(outcome) = self.run_script(&run, &has_time) else { break };
             let ended = (self.clock)();
-            let result =
-                ScriptResult { outcome: outcome.unwrap_or_else(ScriptOutcome::Failed), time: ended.since(began) };
+            let result = ScriptResult { outcome, time: ended.since(began) };
             began = ended;
             effects_bytes += result.effects_bytes();
             results.push(result);
@@ -72,41 +72,142 @@ impl ScriptWork {
     }
 
     /// `None`: the store can't be read now.
-    fn run_one(
+    fn run_script(&mut self, run: &ScriptRun<'_>, has_time: impl Fn() -> bool) -> Option<ScriptOutcome> {
+        let JobScript { call, number, .. } = run.script;
+        let mut random = Random::new(run.unix_ms ^ number.rotate_left(32));
+        if call.form != ScriptForm::Pipeline {
+            return self.run_first(run, call, &mut random);
+        }
+        let mut calls = call.pipelined_calls();
+        let mut outcome = self.run_first(run, &calls.next().expect("a pipeline has a script"), &mut random)?;
+        let mut size = PipelineSize::of(&outcome);
+        for later in calls {
+            if !has_time() || self.run_later(run, &later, &mut random, &mut outcome, &mut size).is_none() {
+                break;
+            }
+        }
+        Some(outcome)
+    }
+
+    fn run_first(&mut self, run: &ScriptRun<'_>, call: &ScriptCall, random: &mut Random) -> Option<ScriptOutcome> {
+        let finished = match self.draft(run, call, random)? {
+            Ok((draft, answer)) => self.finish(run, draft)?.map(|effects| (effects, answer)),
+            Err(error) => Err(error),
+        };
+        Some(match finished {
+            Ok((ScriptEffects::None, answer)) => ScriptOutcome::Read(vec![answer]),
+            Ok((ScriptEffects::Routine(routine), answer)) => ScriptOutcome::Effects(vec![routine], vec![answer]),
+            Ok((ScriptEffects::Outdated, _)) => ScriptOutcome::Outdated,
+            Err(error) => ScriptOutcome::Failed(error),
+        })
+    }
+
+    /// Adds a later script of a pipeline to the `outcome` of the earlier ones. `None`: the script does not fit there, and has left no
+    /// trace. Its connection then sends it again, as the first script of the next pipeline.
+    fn run_later(
         &mut self,
-        script: &JobScript,
-        began: Moment,
-        job: &ScriptJob,
-        unix_ms: u64,
-    ) -> Option<Result<ScriptOutcome, Error>> {
+        run: &ScriptRun<'_>,
+        call: &ScriptCall,
+        random: &mut Random,
+        outcome: &mut ScriptOutcome,
+        size: &mut PipelineSize,
+    ) -> Option<()> {
+        let (routines, answers) = match outcome {
+            ScriptOutcome::Read(answers) => (None, answers),
+            ScriptOutcome::Effects(routines, answers) => (Some(routines), answers),
+            ScriptOutcome::Failed(_) | ScriptOutcome::Outdated => return None,
+        };
+        size.fits().then_some(())?;
+        let (draft, answer) = self.draft(run, call, random)?.ok()?;
+        size.add_answer(&answer).fits().then_some(())?;
+        if let Some(routines) = routines {
+            let fits = |routine: &Routine| size.add_routine(routine).fits();
+            routines.push(draft.finish_after_previous(&mut self.pending, run.script.number, fits)?);
+        } else if draft.needs_entry() || !matches!(self.finish(run, draft)?, Ok(ScriptEffects::None)) {
+            // The earlier scripts have only read, and their answers need no entry. They must work on a full disk too.
+            return None;
+        }
+        answers.push(answer);
+        Some(())
+    }
+
+    /// Runs the commands of one atomic call. Returns its reads and writes, and its answer. `None`: the store can't be read now.
+    fn draft(
+        &mut self,
+        run: &ScriptRun<'_>,
+        call: &ScriptCall,
+        random: &mut Random,
+    ) -> Option<Result<(ScriptDraft, Bytes), Error>> {
         let ScriptWork { shared, redis, interpreter, pending, clock } = self;
-        let (caller, draft) = (script.caller, ScriptDraft::new(job.now_ms, script.caller));
+        let caller = run.script.caller;
         let mut store = DraftStore {
             shared,
             caller,
             pending,
-            draft,
-            lease_ends: &job.lease_ends,
+            draft: ScriptDraft::new(run.job.now_ms, caller),
+            lease_ends: &run.job.lease_ends,
             is_readable: true,
             clock: *clock,
-            deadline: began + CALL_TIME_MAX,
+            deadline: run.deadline,
         };
-        let random = RefCell::new(Random::new(unix_ms ^ script.number.rotate_left(32)));
-        let host = ScriptHost { redis, unix_ms, random, cursors: RefCell::default() };
-        let answer = answer_script_call(&script.call, &mut **interpreter, &mut store, &host);
-        let DraftStore { draft, is_readable, .. } = store;
-        let answer = match answer {
-            Ok(answer) => answer,
-            Err(error) => return is_readable.then_some(Err(error)),
+        let host =
+            ScriptHost { redis, unix_ms: run.unix_ms, random: RefCell::new(random), cursors: RefCell::default() };
+        match answer_script_call(call, &mut **interpreter, &mut store, &host) {
+            Ok(answer) => Some(Ok((store.draft, answer))),
+            Err(error) => store.is_readable.then_some(Err(error)),
+        }
+    }
+
+    /// A script without effects has no entry, so this is the last check of its right.
+    fn finish(&mut self, run: &ScriptRun<'_>, draft: ScriptDraft) -> Option<Result<ScriptEffects, Error>> {
+        let finish = |view: View<'_>| draft.finish(view, &mut self.pending, run.script.number);
+        let effects = self.shared.served.read_intact(run.script.caller, &Instruction::BeginScript, finish)?;
+        Some(effects.and_then(|effects| effects.map_err(routine_error)))
+    }
+}
+
+/// One script of a job, or one pipeline.
+struct ScriptRun<'a> {
+    script: &'a JobScript,
+    job: &'a ScriptJob,
+    unix_ms: u64,
+    deadline: Moment,
+}
+
+/// The results of a pipeline share one log entry and one reply. Only its first script may be large.
+#[derive(Default)]
+struct PipelineSize {
+    answers_bytes: usize,
+    effects_bytes: usize,
+    keys: usize,
+}
+
+impl PipelineSize {
+    fn of(first: &ScriptOutcome) -> PipelineSize {
+        let mut size = PipelineSize::default();
+        match first {
+            ScriptOutcome::Read(answers) => size.add_answer(&answers[0]),
+            ScriptOutcome::Effects(routines, answers) => size.add_answer(&answers[0]).add_routine(&routines[0]),
+            ScriptOutcome::Failed(_) | ScriptOutcome::Outdated => &mut size,
         };
-        // A script without effects has no entry, so this is the last check of its right.
-        let finish = |view: View<'_>| draft.finish(view, pending, script.number);
-        let effects = shared.served.read_intact(caller, &Instruction::BeginScript, finish)?;
-        Some(effects.and_then(|effects| effects.map_err(routine_error)).map(|effects| match effects {
-            ScriptEffects::None => ScriptOutcome::Read(answer),
-            ScriptEffects::Outdated => ScriptOutcome::Outdated,
-            ScriptEffects::Routine(routine) => ScriptOutcome::Effects(routine, answer),
-        }))
+        size
+    }
+
+    fn add_answer(&mut self, answer: &Bytes) -> &mut PipelineSize {
+        self.answers_bytes += answer.len();
+        self
+    }
+
+    fn add_routine(&mut self, routine: &Routine) -> &mut PipelineSize {
+        self.effects_bytes += routine.demands().cost_bytes;
+        self.keys += routine.demands().keys().max(1);
+        self
+    }
+
+    fn fits(&self) -> bool {
+        self.answers_bytes <= SMALL_CLIENT_BYTES
+            && self.effects_bytes <= BATCH_BYTES_MAX
+            && self.keys <= TRANSACTION_KEYS_MAX
     }
 }
 
@@ -168,7 +269,7 @@ impl ScriptStore for DraftStore<'_> {
 struct ScriptHost<'a> {
     redis: &'a SharedRedis,
     unix_ms: u64,
-    random: RefCell<Random>,
+    random: RefCell<&'a mut Random>,
     /// Only the script knows the keys that it has made, so no search would find them.
     cursors: RefCell<BTreeMap<Cursor, Bytes>>,
 }

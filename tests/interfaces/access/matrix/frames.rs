@@ -171,6 +171,7 @@ fn routines(Known { lease, revision, .. }: Known) -> Rows {
         ("read:p/", compare(RoutineCondition::Lists { range: range(), hash: 1 })),
         ("read:p/", compare(RoutineCondition::Counts { range: range(), keys: 1 })),
         ("login", compare(RoutineCondition::RedisPrefix(A))),
+        ("login", compare(RoutineCondition::PreviousHeld)),
         ("read:a", compare(RoutineCondition::Exists(A))),
         ("read:a", compare(RoutineCondition::Absent(A))),
         ("read:a", compare(RoutineCondition::Ttl { key: A, how, ms: None })),

@@ -20,7 +20,7 @@ use super::semantics::{Pairs, pairs_at, select};
 use super::session::{EndedCall, EtcdSession};
 use super::watches::{ALL_WATCHES, TIMELY, WatchChecker, revision_of};
 use super::workload::EtcdWorkload;
-use crate::bounds::{ABANDONED_STREAM_MAX, DELIVERY_MAX, ETCD_PROBE_MAX};
+use crate::bounds::{ABANDONED_STREAM_MAX, CATCH_UP_PAGES_MAX, DELIVERY_MAX, ETCD_PROBE_MAX};
 
 /// The id of the cache's watch. No other watch reaches it.
 const CACHE_WATCH: i64 = 1 << 20;
@@ -197,7 +197,9 @@ impl OpenStream {
             return excuse(TIMELY);
         };
         self.probes.push_back((world.now, revision));
-        let due = self.probes.partition_point(|(at, _)| at + DELIVERY_MAX < world.now);
+        let delivery_max =
+            DELIVERY_MAX + world.plan.distant.map_or(0, |distant| CATCH_UP_PAGES_MAX * 2 * distant.delay);
+        let due = self.probes.partition_point(|(at, _)| at + delivery_max < world.now);
         let Some((then, revision)) = self.probes.drain(..due).next_back() else { return Ok(()) };
         self.checker.check_notified(world.now, world.plan.etcd_progress_interval, revision)?;
         self.checker.check_delivered(&world.checks, then, revision)

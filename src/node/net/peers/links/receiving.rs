@@ -58,8 +58,8 @@ impl Links {
                 }
                 Some(FromNet::Raft { message })
             }
-            PeerFrame::Forward { id, term, caller, request } => {
-                Some(FromNet::Forwarded { from, instance, id, term, caller, request })
+            PeerFrame::Forward { id, term, caller, request, is_interleaved } => {
+                Some(FromNet::Forwarded { from, instance, id, term, caller, request, is_interleaved })
             }
             PeerFrame::ForwardReply { id, reply } => Some(FromNet::ForwardReply { from, id, reply }),
             PeerFrame::Note(note) => {

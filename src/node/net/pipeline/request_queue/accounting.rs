@@ -8,12 +8,12 @@
 //!
 //! The connection's event loop runs this code. The code does no I/O and reads no clock.
 
-use raftkv_api::Request;
-use raftkv_base::limits::UNAPPLIED_COPIES_BYTES_MAX;
+use raftkv_api::{Request, SIMPLE_BYTES_MAX};
+use raftkv_base::limits::{SMALL_CLIENT_BYTES, UNAPPLIED_COPIES_BYTES_MAX};
 use raftkv_base::lowered;
 use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 
-use super::Pacing;
+use super::{Pacing, RequestState, Slot};
 use crate::limits::STRICT_WRITING_BYTES_MAX;
 use crate::{Admission, MemoryPressure, RequestQueue};
 
@@ -29,8 +29,8 @@ pub(super) struct BytesInFlight {
     /// Some writes, such as `APPEND`, copy values within the store. Such writes delay all later writes, even the keep-alives of
     /// other clients. So the queue dispatches no write while the sum is at [`UNAPPLIED_COPIES_BYTES_MAX`].
     copying_bytes: usize,
-    /// The size of the largest possible answers.
-    reserved_answer_bytes: usize,
+    /// The size of the largest possible answers, or the expected size for interleaved reads.
+    pub reserved_answer_bytes: usize,
 }
 
 impl BytesInFlight {
@@ -42,6 +42,10 @@ impl BytesInFlight {
             copying_bytes: description.demands().map_or(0, |demands| demands.copied_bytes),
             reserved_answer_bytes: description.answer_bytes_max(),
         }
+    }
+
+    pub fn of_answer(reserved_answer_bytes: usize) -> BytesInFlight {
+        BytesInFlight { reserved_answer_bytes, ..BytesInFlight::default() }
     }
 
     #[inline]
@@ -56,6 +60,14 @@ impl BytesInFlight {
         self.writing_bytes -= request.writing_bytes;
         self.copying_bytes -= request.copying_bytes;
         self.reserved_answer_bytes -= request.reserved_answer_bytes;
+    }
+}
+
+impl Slot {
+    /// 0 unless the slot has a write in flight.
+    pub(super) fn written_value_bytes_max(&self) -> usize {
+        let RequestState::Dispatched { bytes, .. } = self.state else { return 0 };
+        if self.run_writes > 0 { bytes.writing_bytes.min(SIMPLE_BYTES_MAX) } else { bytes.writing_bytes }
     }
 }
 
@@ -88,6 +100,24 @@ impl RequestQueue {
             Pacing::Strict => self.bytes.reserved_answer_bytes + description.answer_bytes_max(),
         };
         self.answers_fit(answers_bytes, admission.memory_pressure())
+    }
+
+    /// The bytes to reserve for the answer to an interleaved read, if the buffers have that space. The read may return a value of the
+    /// present state, or one of the connection's writes in flight.
+    pub(super) fn reserve_interleaved_answer(
+        &self,
+        admission: &Admission,
+        largest_write_bytes: usize,
+        estimate_answer: impl FnOnce() -> Option<usize>,
+    ) -> Option<usize> {
+        let bytes_max = lowered!(SMALL_CLIENT_BYTES).min(admission.pipelined_answers_bytes_max);
+        let used_bytes = self.bytes.reserved_answer_bytes + self.held_answer_bytes + self.unsent_bytes();
+        let written_bytes = largest_write_bytes + self.bytes.copying_bytes;
+        let free_bytes = bytes_max.checked_sub(used_bytes + written_bytes)?;
+        if admission.memory_pressure() != MemoryPressure::Low {
+            return None;
+        }
+        estimate_answer().filter(|bytes| *bytes <= free_bytes).map(|bytes| bytes + written_bytes)
     }
 
     /// Whether the connection's buffers have space for answers of this total size.

@@ -29,9 +29,14 @@ fn is_watch_page(reply: &Reply) -> bool {
 impl RequestQueue {
     /// Stores the answer to the [`PendingRequest`](super::PendingRequest) with this `sequence`. Under memory pressure, a
     /// read with a large answer waits. If it can't wait, and the pressure is critical, it gets `busy`.
-    pub fn on_reply(&mut self, sequence: u64, mut reply: Reply, admission: &Admission) {
+    pub fn on_reply(&mut self, sequence: u64, mut reply: Reply, admission: &mut Admission) {
         self.user.leave_home(&mut reply);
         let index = sequence.checked_sub(self.first_sequence).and_then(|index| usize::try_from(index).ok());
+        if self.scripts.is_in_flight()
+            && let Some(index) = index
+        {
+            self.answer_later_scripts(index, &mut reply, admission);
+        }
         let Some(slot) = index.and_then(|index| self.slots.get_mut(index)) else {
             return log::error!(target: LOG_TARGET, "net: an answer for sequence {sequence}, which waits for none");
         };
@@ -49,7 +54,11 @@ impl RequestQueue {
         }
         // A write has taken effect, so its answer must reach the client. An answer in parts can't be refused halfway.
         let mut may_be_refused = !is_write && !is_in_parts && admission.memory_pressure() == MemoryPressure::Critical;
-        if !self.deferred.is_none() {
+        if kind == RequestKind::InterleavedRead {
+            // Other clients may have enlarged the values since the estimate, and this read can't wait for memory.
+            let is_overfull = others_bytes + reply_bytes > self.limits.connection_buffered_bytes_max;
+            may_be_refused = (may_be_refused || is_overfull) && reply_bytes > bytes.reserved_answer_bytes;
+        } else if !self.deferred.is_none() {
             match self.deferred.on_reply(sequence, &reply, reply_bytes, admission.memory_pressure()) {
                 AnswerFate::Undecided => {}
                 AnswerFate::Kept { reserved_bytes } => {
@@ -75,7 +84,7 @@ impl RequestQueue {
         self.held_answer_bytes += reply_bytes;
         slot.state = RequestState::Answered { reply, cost_bytes: reply_bytes };
         // An answer in parts stays in flight until its last part, so that no write comes between its parts.
-        if is_write {
+        if kind != RequestKind::Read {
             self.in_flight.end_write();
         } else if !is_in_parts {
             self.in_flight.end_read();

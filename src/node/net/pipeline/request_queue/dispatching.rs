@@ -55,6 +55,7 @@ impl RequestQueue {
             requests: 1,
             admitted: 1,
             may_read_locally: true,
+            is_interleaved: false,
         });
     }
 
@@ -87,7 +88,10 @@ impl RequestQueue {
                 }
                 self.bytes.add(bytes);
                 let dispatched = RequestState::Dispatched { kind, cost_bytes, bytes };
-                self.release(dispatched, may_read_locally, admission.memory_pressure(), pending);
+                let released = self.release(dispatched, may_read_locally, admission.memory_pressure(), pending);
+                if matches!(released.request, Request::Script(_)) && self.has_pipelines_level {
+                    self.add_later_scripts(released);
+                }
             }
             self.next_to_dispatch += 1;
         }
@@ -95,13 +99,13 @@ impl RequestQueue {
 
     /// Moves the next waiting request to `pending`, and leaves its slot in the state `dispatched`.
     #[inline(always)]
-    fn release(
+    pub(super) fn release<'a>(
         &mut self,
         dispatched: RequestState,
         may_read_locally: bool,
         pressure: MemoryPressure,
-        pending: &mut Vec<PendingRequest>,
-    ) {
+        pending: &'a mut Vec<PendingRequest>,
+    ) -> &'a mut PendingRequest {
         let slot = &mut self.slots[self.next_to_dispatch];
         let RequestState::Waiting { mut request, if_not_leading } = std::mem::replace(&mut slot.state, dispatched)
         else {
@@ -118,7 +122,9 @@ impl RequestQueue {
             requests: slot.run_writes.max(1),
             admitted: slot.admitted,
             may_read_locally,
+            is_interleaved: false,
         });
+        pending.last_mut().expect("it has a new element")
     }
 
     /// Whether the next waiting request may be released now.

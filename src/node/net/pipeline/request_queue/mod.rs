@@ -18,6 +18,8 @@
 //! | `dispatching` | releases the requests to the dispatcher |
 //! | `ordering` | which requests may be in flight together |
 //! | `accounting` | the bytes in flight, and the space for their answers |
+//! | `interleaving` | releases the reads between writes |
+//! | `script_pipelines` | sends consecutive scripts as one request |
 //! | `answers` | stores the answers, and encodes them in order |
 //! | `deferred_read` | lets a read wait for the memory for its answer |
 //! | `run_slots` | gives consecutive writes one slot |
@@ -26,8 +28,10 @@ mod accounting;
 mod answers;
 pub(crate) mod deferred_read;
 mod dispatching;
+mod interleaving;
 mod ordering;
 mod run_slots;
+mod script_pipelines;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -45,6 +49,7 @@ use raftkv_wire::protocol::{AnswerLength, Protocol};
 use self::accounting::BytesInFlight;
 use self::deferred_read::DeferredRead;
 use self::ordering::RequestsInFlight;
+use self::script_pipelines::ScriptPipelines;
 use crate::pipeline::user::ConnectionUser;
 use crate::{Admission, MemoryPressure, NetLimits};
 
@@ -54,15 +59,17 @@ pub struct PendingRequest {
     pub sequence: u64,
     pub request: Request,
     pub if_not_leading: IfNotLeading,
-    /// The number of client requests in `request`. The number is 1, except for a run.
+    /// The number of client requests in `request`. The number is 1, except for a run or a script pipeline.
     pub requests: u32,
     /// [`Admission`] counts `request` as this many requests in progress.
-    pub admitted: u32,
+    pub admitted: u16,
     /// Whether the event loop may answer this read itself. The flag is false while consensus has an earlier read of
     /// this connection. Consensus could answer that read later, and from a newer state. The same danger exists within
     /// one `pending` list. Once the caller has sent one read of the list to consensus, the caller must not answer the
     /// later reads itself.
     pub may_read_locally: bool,
+    /// See [`raftkv_interthread::events::Origin::is_interleaved`].
+    pub is_interleaved: bool,
 }
 
 /// How a connection treats a long pipeline.
@@ -79,6 +86,7 @@ pub enum Pacing {
 enum RequestKind {
     Read,
     Write,
+    InterleavedRead,
 }
 
 #[derive(Debug)]
@@ -89,7 +97,7 @@ enum RequestState {
     /// subtracts these amounts when the answer arrives.
     Dispatched {
         kind: RequestKind,
-        /// The memory of the request.
+        /// The memory of the request, and the expected size of an interleaved read's answer.
         cost_bytes: usize,
         bytes: BytesInFlight,
     },
@@ -115,7 +123,7 @@ struct Slot {
     /// The number of writes in this slot's run. The number is 0 if the slot contains an ordinary request.
     run_writes: u32,
     /// The number of requests that `Admission` counts for this slot.
-    admitted: u32,
+    admitted: u16,
 }
 
 /// The open requests of one ordered connection, and the output buffer for their answers.
@@ -138,6 +146,9 @@ pub struct RequestQueue {
     in_flight: RequestsInFlight,
     bytes: BytesInFlight,
     pub pacing: Pacing,
+    /// All members support interleaved reads and script pipelines.
+    pub(super) has_pipelines_level: bool,
+    scripts: ScriptPipelines,
     /// How many further puts are exempt from the count in [`Admission`]. See
     /// [`RequestQueue::shares_admission_with_last_put`].
     exempt_puts_left: usize,
@@ -169,6 +180,8 @@ impl RequestQueue {
             in_flight: RequestsInFlight::default(),
             bytes: BytesInFlight::default(),
             pacing: Pacing::Eager,
+            has_pipelines_level: false,
+            scripts: ScriptPipelines::default(),
             exempt_puts_left: 0,
             held_bytes: 0,
             held_answer_bytes: 0,
@@ -316,7 +329,7 @@ impl RequestQueue {
         self.push(RequestState::Encoded(answer), AnswerLength::Whole, 0);
     }
 
-    fn push(&mut self, state: RequestState, length: AnswerLength, admitted: u32) {
+    fn push(&mut self, state: RequestState, length: AnswerLength, admitted: u16) {
         self.slots.push_back(Slot { state, length, has_parts_in_flight: false, run_writes: 0, admitted });
         self.requests += 1;
     }
@@ -337,7 +350,7 @@ impl RequestQueue {
             if let Request::Login(_) = request {
                 self.requests_max = 0;
             }
-            return self.push(RequestState::Waiting { request, if_not_leading }, length, u32::from(!is_exempt));
+            return self.push(RequestState::Waiting { request, if_not_leading }, length, u16::from(!is_exempt));
         }
         let requests = admission.requests_max();
         let message = format!("this node has {requests} unanswered requests, which is the limit; try again");

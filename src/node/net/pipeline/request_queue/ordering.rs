@@ -4,6 +4,8 @@
 //!
 //! - Several writes may be in flight together, and so may several reads.
 //! - A read waits for the answers to all earlier writes, and a write waits for all earlier reads.
+//! - An *interleaved read* is the exception. It goes to the leader among the writes, and counts as a write here.
+//! - A script may have to run again. So it waits for all earlier requests, and all later requests wait for it.
 //! - Some reads may be answered by any node, and other reads only by the leader. The two kinds are never in flight
 //!   together, because the earlier read could then show a newer state than the later read.
 //! - Revoking a lease deletes its keys in several log entries. So later writes wait for the answer to the revocation.
@@ -25,12 +27,16 @@ enum WriteOrder {
     Revocation,
     /// See [`Request::is_unnumbered_keep_alive`].
     KeepAlive,
+    /// A script runs on the applied state, so it would miss the earlier writes that are not applied yet.
+    Script,
 }
 
 impl WriteOrder {
     #[inline(always)]
     fn of(write: &Request) -> WriteOrder {
-        if write.revokes_lease() {
+        if let Request::Script(_) = write {
+            WriteOrder::Script
+        } else if write.revokes_lease() {
             WriteOrder::Revocation
         } else if write.is_unnumbered_keep_alive() && holds(Guard::KeepAliveOrdered) {
             WriteOrder::KeepAlive
@@ -42,10 +48,15 @@ impl WriteOrder {
     #[inline(always)]
     fn may_follow(self, earlier: WriteOrder) -> bool {
         match earlier {
-            WriteOrder::Ordinary => self != WriteOrder::KeepAlive,
+            WriteOrder::Ordinary => matches!(self, WriteOrder::Ordinary | WriteOrder::Revocation),
             WriteOrder::Revocation | WriteOrder::KeepAlive => self == earlier,
+            WriteOrder::Script => false,
         }
     }
+}
+
+pub(super) fn is_ordinary_write(request: &Request) -> bool {
+    request.is_write() && WriteOrder::of(request) == WriteOrder::Ordinary
 }
 
 /// The requests of one connection that are dispatched, and have no answer yet.
@@ -68,8 +79,6 @@ impl RequestsInFlight {
     #[inline(always)]
     pub fn admits_write(&self, write: &Request) -> bool {
         let may_follow_writes = || match write {
-            // A script runs on the applied state, so it would miss the earlier writes that are not applied yet.
-            Request::Script(_) => false,
             Request::Run(_) => self.last_write == WriteOrder::Ordinary,
             _ => WriteOrder::of(write).may_follow(self.last_write),
         };
@@ -81,6 +90,17 @@ impl RequestsInFlight {
     pub fn admits_read(&self, if_not_leading: IfNotLeading) -> bool {
         let is_of_same_kind = self.reads_allow_any_node == (if_not_leading == IfNotLeading::Read);
         self.writes == 0 && (self.reads == 0 || is_of_same_kind)
+    }
+
+    /// Whether a read may follow the writes in flight as an interleaved read. Without such writes, an ordinary read is quicker.
+    #[inline]
+    pub fn admits_interleaved_read(&self) -> bool {
+        self.writes > 0 && self.last_write == WriteOrder::Ordinary
+    }
+
+    /// [`RequestsInFlight::end_write`] ends it.
+    pub fn add_interleaved_read(&mut self) {
+        self.writes += 1;
     }
 
     #[inline(always)]

@@ -236,7 +236,14 @@ impl SpaceReclaimer {
             self.end_without_step(turn, &usage, Ok(()), effects);
         } else if let Some(leader) = leader_if_lagging(&turn.cluster) {
             let (id, term) = (forwarder.new_forward_id(), turn.cluster.term());
-            effects.net.push(ToNet::Forward { to: leader, id, term, caller: Caller::NODE, request: Request::Storage });
+            effects.net.push(ToNet::Forward {
+                to: leader,
+                id,
+                term,
+                caller: Caller::NODE,
+                request: Request::Storage,
+                is_interleaved: false,
+            });
             self.phase = Phase::AskingLeader { usage, question: (leader, id), deadline: turn.now + ANSWER_WAIT_MAX };
         } else {
             let history_bytes = turn.state.data_and_history_bytes() - turn.state.data_bytes();

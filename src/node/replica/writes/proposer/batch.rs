@@ -8,6 +8,7 @@ use raftkv_raft::ProposeRefused;
 use crate::cluster::availability::no_space_reply;
 use crate::context::TurnContext;
 use crate::effects::Effects;
+use crate::reads::interleaved::InterleavedReads;
 use crate::reply;
 use crate::writes::pending::PendingWrites;
 use crate::writes::proposal::{Proposal, encode_entry, fitting_into_entry};
@@ -104,6 +105,7 @@ impl WriteBatch<'_> {
         self,
         turn: &mut TurnContext,
         writes: &mut PendingWrites,
+        reads: &mut InterleavedReads,
         effects: &mut Effects,
     ) -> Option<LogIndex> {
         let times = turn.entry_times();
@@ -125,7 +127,7 @@ impl WriteBatch<'_> {
                 Ok(proposed) => {
                     self.proposer.copies.reserve(proposed.index, in_entry);
                     last = Some(proposed.index);
-                    writes.add_entry(turn.now, proposed, rest.by_ref().take(count));
+                    writes.add_entry(turn.now, proposed, rest.by_ref().take(count), reads);
                     if let Some(repeatable) = repeatable {
                         writes.mark_last_as_repeatable(repeatable);
                     }

@@ -126,9 +126,16 @@ impl Outbox for Router {
                 ToNet::Send { message } => {
                     self.routes.deliver(self.id, message.to, FromNet::Raft { message });
                 }
-                ToNet::Forward { to, id, term, caller, request } => {
-                    let forwarded =
-                        FromNet::Forwarded { from: self.id, instance: self.instance, id, term, caller, request };
+                ToNet::Forward { to, id, term, caller, request, is_interleaved } => {
+                    let forwarded = FromNet::Forwarded {
+                        from: self.id,
+                        instance: self.instance,
+                        id,
+                        term,
+                        caller,
+                        request,
+                        is_interleaved,
+                    };
                     if !self.routes.deliver(self.id, to, forwarded) {
                         let (code, message) = no_link_to_leader(to);
                         let reply = Reply::refused(code, message, None);

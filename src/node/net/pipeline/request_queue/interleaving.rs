@@ -1,0 +1,73 @@
+//! Releases a read that waits between writes, so that the later writes need not wait for it. The leader answers such an *interleaved
+//! read* at its place among the writes: see `raftkv_replica::reads::interleaved`.
+//!
+//! Nobody can repeat the read, because a later write may have taken effect. So it can't wait for memory as a `DeferredRead` does, and
+//! the queue interleaves only reads with small answers. The caller estimates each answer from this node's state. Any other read
+//! waits for the earlier writes.
+//!
+//! The connection's event loop runs this code. The code does no I/O and reads no clock.
+
+use raftkv_api::{IfNotLeading, Request, Subject};
+
+use super::accounting::BytesInFlight;
+use super::ordering::is_ordinary_write;
+use super::{RequestKind, RequestState, Slot};
+use crate::{Admission, PendingRequest, RequestQueue};
+
+/// Whether the read takes little work, and needs only the current keys.
+fn may_interleave(read: &Request) -> bool {
+    let description = read.describe();
+    let has_whole_answer = matches!(description.subject, Subject::Value(_) | Subject::Routine(_));
+    has_whole_answer && description.is_short_read() && !description.scans() && !description.gets_past_value
+}
+
+impl RequestQueue {
+    /// Whether [`RequestQueue::interleave_reads`] may release a read.
+    #[inline]
+    pub fn has_read_behind_writes(&self) -> bool {
+        self.next_to_dispatch + 1 < self.slots.len() && self.next_interleavable().is_some()
+    }
+
+    fn next_interleavable(&self) -> Option<&Request> {
+        let RequestState::Waiting { request, .. } = &self.slots.get(self.next_to_dispatch)?.state else { return None };
+        (self.has_pipelines_level && self.in_flight.admits_interleaved_read() && may_interleave(request))
+            .then_some(request)
+    }
+
+    /// Releases the reads that wait between writes, and the writes behind them. `estimate_answer` returns the size of a read's answer in
+    /// this node's state, if that state can be read now.
+    pub fn interleave_reads(
+        &mut self,
+        admission: &Admission,
+        pending: &mut Vec<PendingRequest>,
+        mut estimate_answer: impl FnMut(&Request) -> Option<usize>,
+    ) {
+        let is_waiting_write =
+            |slot: &Slot| matches!(&slot.state, RequestState::Waiting { request, .. } if is_ordinary_write(request));
+        let Some(last_write) = self.slots.iter().rposition(is_waiting_write) else { return };
+        let (mut largest_write_bytes, mut measured) = (0, 0);
+        while self.next_to_dispatch < last_write
+            && let Some(read) = self.next_interleavable()
+        {
+            let new_slots = self.slots.range(measured..self.next_to_dispatch);
+            largest_write_bytes = new_slots.map(Slot::written_value_bytes_max).fold(largest_write_bytes, usize::max);
+            measured = self.next_to_dispatch;
+            let reserved = self.reserve_interleaved_answer(admission, largest_write_bytes, || estimate_answer(read));
+            let Some(answer_bytes) = reserved else { return };
+            let cost_bytes = read.describe().memory_bytes() + answer_bytes;
+            let bytes = BytesInFlight::of_answer(answer_bytes);
+            self.held_bytes += answer_bytes;
+            self.bytes.add(bytes);
+            self.in_flight.add_interleaved_read();
+            let dispatched = RequestState::Dispatched { kind: RequestKind::InterleavedRead, cost_bytes, bytes };
+            let read = self.release(dispatched, false, admission.memory_pressure(), pending);
+            read.is_interleaved = true;
+            // Only the leader knows the read's place.
+            if read.if_not_leading == IfNotLeading::Read {
+                read.if_not_leading = IfNotLeading::Forward;
+            }
+            self.next_to_dispatch += 1;
+            self.dispatch(false, admission, pending);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Sends a connection's consecutive scripts as one request, a *script pipeline*, so that they share a commit.
+//!
+//! The first script's slot dispatches the request, and the slots of the later scripts keep waiting. The leader answers with the results
+//! of the first scripts, at least one. It guarantees that none of the others has taken effect (see `raftkv_replica::scripts`). Those
+//! scripts still wait in their slots, so the queue dispatches them next.
+//!
+//! The connection's event loop runs this code. The code does no I/O and reads no clock.
+
+use std::sync::Arc;
+
+use raftkv_api::redis::{PIPELINED_SCRIPTS_MAX, ScriptForm};
+use raftkv_api::{Error, Outcome, Reply, Request};
+use raftkv_base::limits::SMALL_CLIENT_BYTES;
+use raftkv_base::lowered;
+use raftkv_interthread::events::reply_cost_bytes;
+
+use super::RequestState;
+use crate::{Admission, PendingRequest, RequestQueue};
+
+#[derive(Debug)]
+pub(super) struct ScriptPipelines {
+    /// The number of scripts in the pipeline that is in flight, or 0.
+    in_flight: usize,
+    /// The limit for the next pipeline. It follows the leader's results, so that slow scripts are not sent again and again.
+    scripts_max: usize,
+    /// The scripts before this sequence number have been sent. A user's rate limit counts each script once.
+    sent_before: u64,
+}
+
+impl Default for ScriptPipelines {
+    fn default() -> ScriptPipelines {
+        ScriptPipelines { in_flight: 0, scripts_max: lowered!(PIPELINED_SCRIPTS_MAX), sent_before: 0 }
+    }
+}
+
+impl ScriptPipelines {
+    #[inline]
+    pub fn is_in_flight(&self) -> bool {
+        self.in_flight > 0
+    }
+}
+
+impl RequestQueue {
+    /// Adds the scripts of the next slots to the script that the queue has just released.
+    #[inline(never)]
+    pub(super) fn add_later_scripts(&mut self, released: &mut PendingRequest) {
+        let Request::Script(call) = &mut released.request else { return };
+        let (mut scripts, mut bytes) = (1, call.cost_bytes());
+        for slot in self.slots.iter().skip(self.next_to_dispatch + 1).take(self.scripts.scripts_max - 1) {
+            let RequestState::Waiting { request: Request::Script(later), if_not_leading } = &slot.state else { break };
+            bytes += later.cost_bytes();
+            if bytes > SMALL_CLIENT_BYTES || *if_not_leading != released.if_not_leading || !call.may_precede(later) {
+                break;
+            }
+            // A client of frames may send a pipeline of its own, whose results must stay together.
+            if scripts == 1 && call.form != ScriptForm::Single {
+                break;
+            }
+            let call = Arc::make_mut(call);
+            call.form = ScriptForm::Pipeline;
+            call.commands.extend_from_slice(&later.commands);
+            scripts += 1;
+        }
+        if scripts > 1 {
+            let end = released.sequence + scripts as u64;
+            released.requests = end.saturating_sub(self.scripts.sent_before.max(released.sequence)).max(1) as u32;
+            self.scripts.sent_before = self.scripts.sent_before.max(end);
+            self.scripts.in_flight = scripts;
+        }
+    }
+
+    /// Gives the later scripts of the pipeline their answers, and leaves the answer of the first script in `reply`. That script has the
+    /// slot `first`. If the pipeline has failed as a whole, each script gets that error.
+    #[inline(never)]
+    pub(super) fn answer_later_scripts(&mut self, first: usize, reply: &mut Reply, admission: &mut Admission) {
+        let sent = std::mem::take(&mut self.scripts.in_flight);
+        let results = match std::mem::replace(&mut reply.result, Ok(Outcome::Run(Vec::new()))) {
+            Ok(Outcome::Run(results)) if (1..=sent).contains(&results.len()) => results,
+            Ok(_) => vec![Err(Error::unexpected_answer()); sent],
+            Err(error) => vec![Err(error); sent],
+        };
+        let least = if results.len() == sent { self.scripts.scripts_max } else { 0 };
+        self.scripts.scripts_max = (2 * results.len()).max(least).min(lowered!(PIPELINED_SCRIPTS_MAX));
+        let mut results = results.into_iter();
+        reply.result = results.next().expect("each arm has a result");
+        for (slot, result) in self.slots.range_mut(first + 1..).zip(results) {
+            let reply = Reply { result, leader: reply.leader.clone() };
+            let cost_bytes = reply_cost_bytes(&reply);
+            let answered = RequestState::Answered { reply, cost_bytes };
+            let RequestState::Waiting { request, .. } = std::mem::replace(&mut slot.state, answered) else {
+                unreachable!("no request is dispatched behind a script");
+            };
+            self.held_bytes = self.held_bytes + cost_bytes - request.describe().memory_bytes();
+            self.held_answer_bytes += cost_bytes;
+            admission.give_back(std::mem::take(&mut slot.admitted).into());
+        }
+    }
+}
