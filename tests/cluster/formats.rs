@@ -577,6 +577,23 @@ fn directories_of_format_18_open_with_the_order_of_their_txns_and_a_logged_renew
     });
 }
 
+/// After the snapshots, a pipeline of scripts has raised `before`, `hot` and `after`. A put of `hot` has made the second script fail, and so the
+/// third one too. Both have run again in the next entry.
+#[test]
+fn directories_of_format_19_open_with_a_pipeline_of_scripts_that_has_failed_halfway() {
+    let nodes =
+        [(1, include_str!("../golden/format-19/node1.txt")), (3, include_str!("../golden/format-19/node3.txt"))];
+    open_from_either_snapshot(nodes, [3, 4], |cluster| {
+        let mut client = cluster.client();
+        for (key, value, revision) in
+            [("n", "2", 2), ("before", "1", 4), ("hot", "11", 5), ("after", "1", 6), ("last", "1", 7)]
+        {
+            let found = client.get(key).unwrap().expect("the key is there");
+            assert_eq!((&found.value[..], found.mod_revision), (value.as_bytes(), Revision(revision)), "{key}");
+        }
+    });
+}
+
 /// Starts a cluster from a golden backup. Returns it with its first revision.
 fn restored(backup: &str) -> (Processes, u64) {
     restored_for(None, backup)

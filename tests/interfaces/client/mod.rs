@@ -5,12 +5,14 @@
 //! | `bytes` | any bytes can be a key or a value |
 //! | `full` | a write succeeds while one node has space, and a full leader still counts as the leader |
 //! | `names` | a host name works if one of its addresses does |
+//! | `shared_connection` | the requests of one connection share commits, and keep their order |
 
 mod bytes;
 
 use crate::common;
 mod full;
 mod names;
+mod shared_connection;
 mod shelf;
 
 use std::process::{Command, Output};

@@ -53,7 +53,7 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_api::Operation;
+    use raftkv_api::{Expiry, Instruction, Operation, Request, RoutineCondition};
 
     use super::*;
 
@@ -69,6 +69,38 @@ mod tests {
             let (together, list) = (puts(CommandKind::Plain, &["a", "b"]), puts(CommandKind::List, &["c", "d", "e"]));
             store.apply_until(vec![together, list, puts(CommandKind::Plain, &["f"])], Revision(last));
             assert_eq!((store.view().revision(), store.view().len()), (Revision(last.min(5)), keys));
+        }
+    }
+
+    fn put_if(conditions: Vec<RoutineCondition>, key: &'static str) -> LoggedCommand<'static> {
+        let put = Instruction::Put { key: key.into(), value: "v".into(), expiry: Expiry::Never };
+        Command::of_write(Request::from(Instruction::when(conditions, vec![put]))).into()
+    }
+
+    #[test]
+    fn a_routine_follows_only_a_held_routine_of_its_own_entry_and_caller_also_in_a_restore() {
+        let chained = |key| put_if(vec![RoutineCondition::PreviousHeld], key);
+        let caller = |caller| LoggedCommand::from(Command::from(CommandKind::Caller(caller)));
+        let applications: [fn(&mut Store, Vec<LoggedCommand<'_>>); 2] =
+            [|store, entry| store.apply_all(&entry, None), |store, entry| store.apply_until(entry, Revision(99))];
+        for apply in applications {
+            let mut store = Store::new();
+            for entry in [
+                vec![caller(Caller::NODE), put_if(Vec::new(), "a"), chained("b"), chained("c")],
+                vec![caller(Caller::NODE), chained("after the entry's start")],
+                vec![put_if(vec![RoutineCondition::Absent("a".into())], "a"), chained("after a failure")],
+                vec![
+                    caller(Caller::NODE),
+                    put_if(Vec::new(), "d"),
+                    caller(Caller::ANONYMOUS),
+                    chained("after another caller"),
+                ],
+            ] {
+                store.on_time(1);
+                apply(&mut store, entry);
+            }
+            assert!(["a", "b", "c", "d"].iter().all(|key| store.view().get(key.as_bytes()).is_some()));
+            assert_eq!(store.view().len(), 4);
         }
     }
 }
