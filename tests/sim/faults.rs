@@ -71,6 +71,7 @@ faults! {
     Stalled "disk stalled",
     Throttled "all disks throttled, so that they stall in each period",
     WritesCollected "turn in which a throttled leader lets writes wait for their batch",
+    ReadsCollected "turn in which a node lets reads wait after a stop by its CPU quota",
     DiskHung "disk hung",
     LeaderDiskHung "disk of the leader alone hung",
     Full "disk full, noticed or write refused",

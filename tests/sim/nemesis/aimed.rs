@@ -25,9 +25,13 @@ impl World {
         self.stall(at, until);
     }
 
-    /// Imitates rented volumes, so that the leader paces its batches. The pacing outlasts this fault, and meets the next faults.
+    /// Imitates rented volumes and a stop by the CPU quota, so that the nodes pace their batches and reads.
+    /// The pacing outlasts this fault, and meets the next faults.
     pub(super) fn throttle_disks(&mut self) {
         self.tally.count(Fault::Throttled);
+        for net in (0..self.plan.nodes).filter_map(|at| self.ports(at)) {
+            net.shared.status.add_throttled_time(Duration::from_millis(50));
+        }
         let period = self.random.within(80 * MILLI, 300 * MILLI);
         self.stall_for_rest_of_period(period, self.now + 12 * period);
     }

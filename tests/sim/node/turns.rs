@@ -127,7 +127,9 @@ impl World {
         let after = actors.consensus.turn(clock, taken, &mut exits);
         let audited = std::mem::take(&mut exits.channels.audit);
         let is_collecting = actors.consensus.replica().collects_writes_until().is_some();
+        let collects_reads = actors.consensus.replica().collects_reads_until().is_some();
         self.tally.count_if(Fault::WritesCollected, is_collecting);
+        self.tally.count_if(Fault::ReadsCollected, collects_reads);
         note!(self, at + 1, Kind::Turn, count as u64, "of {count} events");
         if self.checks.has_two_histories {
             return self.after_consensus(at, after);

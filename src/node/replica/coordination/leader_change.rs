@@ -9,6 +9,7 @@ use crate::forwarding::queue::{HeldForward, HeldRequest};
 use crate::notifications::notify_of_leader;
 use crate::route::decision::Arrival;
 use crate::writes::pacing::BatchPacer;
+use crate::writes::pacing::rounds::RoundPacer;
 
 impl Replica {
     /// Redirects the waiting requests if the leader or the term has changed. Call it before a new request is admitted,
@@ -25,6 +26,7 @@ impl Replica {
     fn on_leader_changed(&mut self, effects: &mut Effects) {
         self.hold_stale(effects);
         self.pacer = BatchPacer::default();
+        self.round_pacer = RoundPacer::default();
         self.keep_alives.follow_role(&self.turn.cluster);
         let before = self.forwarder.replace_leader(&self.turn.cluster);
         let view = self.turn.cluster.raft().view();

@@ -79,6 +79,7 @@ use crate::watches::watched_entries::WatchedEntries;
 use crate::writes::budget::DataBudget;
 use crate::writes::lease_budget::LeaseBudget;
 use crate::writes::pacing::BatchPacer;
+use crate::writes::pacing::rounds::RoundPacer;
 use crate::writes::pending::PendingWrites;
 use crate::writes::proposer::Proposer;
 
@@ -122,6 +123,7 @@ pub struct Replica {
 
     proposer: Proposer,
     pacer: BatchPacer,
+    round_pacer: RoundPacer,
     writes: PendingWrites,
     reads: PendingReads,
     interleaved_reads: InterleavedReads,
@@ -180,6 +182,7 @@ impl Replica {
             turn: TurnContext { now, cluster, state, time: ClusterTime::at_start() },
             proposer: Proposer::default(),
             pacer: BatchPacer::default(),
+            round_pacer: RoundPacer::default(),
             writes: PendingWrites::new(request_timeout),
             reads: PendingReads::new(request_timeout),
             interleaved_reads: InterleavedReads::default(),

@@ -39,6 +39,7 @@ impl Replica {
             placement: _,
             urls: _,
             pacer: _,
+            round_pacer: _,
             snapshots: _,
             trimmer: _,
             compactor: _,
@@ -75,7 +76,19 @@ impl Replica {
         plan
     }
 
-    /// The time until which the queued writes wait for further writes. A turn must follow then, but it needs no tick.
+    /// The time until which writes or reads wait for further ones. A turn must follow then, but it needs no tick.
+    #[inline]
+    pub fn collects_until(&self) -> Option<Moment> {
+        self.collects_writes_until().into_iter().chain(self.collects_reads_until()).min()
+    }
+
+    /// A stopping node could not answer waiting reads any more.
+    #[inline]
+    pub fn collects_reads_until(&self) -> Option<Moment> {
+        let until = self.round_pacer.collects_until(self.turn.now)?;
+        (self.reads.may_collect() && !self.turn.cluster.is_draining()).then_some(until)
+    }
+
     #[inline]
     pub fn collects_writes_until(&self) -> Option<Moment> {
         self.pacer.collects_until(self.turn.now).filter(|_| self.proposer.may_collect())

@@ -1,6 +1,8 @@
 //! The parts of a turn around its events: its beginning, the periodic tick, and its end. Safety depends on the order of the
 //! phases in [`Replica::end_turn`]. The numbered steps are those of a put, in `src/README.md`.
 
+use std::time::Duration;
+
 use raftkv_base::guard::{Guard, holds};
 use raftkv_base::{Moment, NodeId, Role, Space};
 use raftkv_interthread::events::ToNet;
@@ -78,17 +80,19 @@ impl Replica {
         signal_watch_engines(&self.turn, &self.budget, effects);
         tick_subscribers(&self.turn, effects);
         self.tick_leadership(effects);
-        self.tick_pacer();
+        self.tick_pacers();
         self.expire_requests(self.turn.now, "it did not answer in time", effects);
         self.snapshots.requests().expire(&self.turn, effects);
         self.node_requests.expire(&self.turn, effects);
     }
 
-    fn tick_pacer(&mut self) {
-        self.pacer.tick(self.turn.now);
-        let throttled = self.turn.state.shared().status.take_throttled_time();
-        if !throttled.is_zero() && self.role() == Role::Leader {
-            self.pacer.on_quota_stop(self.turn.now, throttled);
+    fn tick_pacers(&mut self) {
+        let (now, status) = (self.turn.now, &self.turn.state.shared().status);
+        let throttled = status.take_throttled_time();
+        self.pacer.tick(now, if self.role() == Role::Leader { throttled } else { Duration::ZERO });
+        self.round_pacer.tick(now);
+        if !throttled.is_zero() {
+            self.round_pacer.on_quota_stop(now, throttled, status.process_load().allowed_millicores);
         }
     }
 
@@ -192,7 +196,10 @@ impl Replica {
         if self.collects_writes_until().is_none() {
             self.propose_writes(effects);
         }
-        self.reads.confirm_admitted(&mut self.turn, effects);
+        if self.reads.has_admitted() && self.collects_reads_until().is_none() {
+            self.round_pacer.on_round(self.turn.now, self.reads.has_lone_read());
+            self.reads.confirm_admitted(&mut self.turn, effects);
+        }
         if self.interleaved_reads.has_unplaced() && self.proposer.is_idle() {
             self.interleaved_reads.confirm_unplaced(&mut self.turn, effects);
         }

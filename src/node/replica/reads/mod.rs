@@ -2,7 +2,7 @@
 //!
 //! | a read is | until |
 //! |---|---|
-//! | admitted | the turn ends |
+//! | admitted | the turn ends, or the interval under a CPU quota (`writes::pacing::rounds`) |
 //! | unconfirmed | a majority or the leader names its read index. A forwarded read skips this state if it proves the lead itself |
 //! | confirmed | this node has applied that index |
 //!
@@ -40,9 +40,9 @@ use crate::time::keep_alives::KeepAlives;
 /// All reads that wait in this replica.
 #[derive(Debug)]
 pub struct PendingReads {
-    /// The reads that this node has admitted in this turn as the leader.
+    /// The reads that this node has admitted as the leader, and that have not asked for their confirmation.
     leader_reads: Vec<(Recipient, Request)>,
-    /// The reads that this node has admitted in this turn as a follower.
+    /// The same for a follower.
     follower_reads: Vec<(Recipient, Request)>,
     queue: ConfirmationQueue<Request>,
     /// The last batch with a forwarded read that has needed a round.
@@ -63,6 +63,22 @@ impl PendingReads {
         self.leader_reads.is_empty() && self.follower_reads.is_empty() && self.queue.is_empty()
     }
 
+    #[inline]
+    pub fn has_admitted(&self) -> bool {
+        !self.leader_reads.is_empty() || !self.follower_reads.is_empty()
+    }
+
+    /// Whether one read is admitted, and no other read waits.
+    #[inline]
+    pub fn has_lone_read(&self) -> bool {
+        self.leader_reads.len() + self.follower_reads.len() == 1 && self.queue.is_empty()
+    }
+
+    /// Whether reads are admitted, and may wait for further reads. A keep-alive must not wait.
+    pub fn may_collect(&self) -> bool {
+        self.has_admitted() && !self.leader_reads.iter().any(|(_, read)| matches!(Route::of(read), Route::KeepAlive(_)))
+    }
+
     pub fn add_as_leader(&mut self, recipient: Recipient, read: Request) {
         self.leader_reads.push((recipient, read));
     }
@@ -76,7 +92,7 @@ impl PendingReads {
         self.queue.add(turn, Vec::new(), ConfirmedBy::Leader, out);
     }
 
-    /// Asks for the confirmation of the reads that this turn has admitted.
+    /// Asks for the confirmation of the admitted reads.
     #[inline]
     pub fn confirm_admitted(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
         if !self.leader_reads.is_empty() {
@@ -179,7 +195,7 @@ impl PendingReads {
         taken.into_iter().filter_map(|(recipient, request)| Some((recipient, lease_of(&request)?, request))).collect()
     }
 
-    /// Removes the reads that this turn has admitted as the leader, unless this node still leads.
+    /// Removes the reads that this node has admitted as the leader, unless this node still leads.
     #[inline]
     pub fn take_stale(&mut self, leads_in: Option<Term>) -> Vec<(Recipient, Request)> {
         if leads_in.is_some() { Vec::new() } else { std::mem::take(&mut self.leader_reads) }
@@ -190,7 +206,7 @@ impl PendingReads {
     }
 
     /// Removes the reads that this node has taken as the leader, confirmed or not. [`PendingReads::take_stale`] takes those
-    /// of this turn.
+    /// that are only admitted.
     pub fn take_leader_reads(&mut self) -> Vec<(Recipient, Request)> {
         self.take_reads_by(ConfirmedBy::Majority)
     }

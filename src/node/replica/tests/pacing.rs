@@ -1,4 +1,4 @@
-//! Which requests wait for a batch while the leader is throttled.
+//! Which requests wait for a batch while a node is throttled.
 
 use raftkv_api::{Instruction, LeaseCommand};
 use raftkv_base::LeaseId;
@@ -40,9 +40,30 @@ fn a_keep_alive_and_a_full_entry_end_the_wait() {
 }
 
 #[test]
-fn a_read_asks_for_its_confirmation_at_once() {
-    let effects = collecting_leader().ask(get());
-    assert!(!appends(&effects) && effects.net.iter().any(|event| matches!(event, ToNet::Send { .. })), "{effects:?}");
+fn without_a_quota_each_read_asks_for_its_confirmation_at_once() {
+    let mut rig = leader_at(limits::EXPIRY_LEVEL);
+    assert!((0..3).all(|_| opened_round(&rig.ask(get())).is_some()));
+}
+
+#[test]
+fn the_reads_of_several_turns_share_one_round_under_a_quota() {
+    let mut rig = leader_at(limits::EXPIRY_LEVEL);
+    rig.throttle();
+    assert_eq!([(); 3].map(|()| opened_round(&rig.ask(get())).is_some()), [true, false, false]);
+    rig.now = rig.replica.collects_until().unwrap();
+    let round = opened_round(&rig.turn(|_, _| {})).expect("the interval has passed");
+    echo(&mut rig, 2, round);
+    assert_eq!((replies(&echo(&mut rig, 3, round)).len(), rig.replica.collects_until()), (3, None));
+}
+
+#[test]
+fn a_throttled_follower_collects_its_reads_until_it_stops() {
+    let mut rig = following();
+    rig.throttle();
+    let token = read_index_token(&read_here(&mut rig, 1)).expect("the first read after a pause does not wait");
+    rig.receive(2, 2, Body::ReadIndexReply { token, index: LogIndex(2) });
+    assert_eq!(read_index_token(&read_here(&mut rig, 2)), None);
+    assert!(read_index_token(&rig.turn(|replica, effects| replica.stop(effects))).is_some());
 }
 
 #[test]

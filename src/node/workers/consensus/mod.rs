@@ -172,7 +172,7 @@ impl Consensus {
     /// The latest time for the next turn, if no event arrives. `None`: now, because requests wait.
     pub fn sleeps_until(&self) -> Option<Moment> {
         let tick_at = self.timer.wake_at();
-        self.requests.is_empty().then(|| self.replica.collects_writes_until().map_or(tick_at, |at| at.min(tick_at)))
+        self.requests.is_empty().then(|| self.replica.collects_until().map_or(tick_at, |at| at.min(tick_at)))
     }
 
     /// The events for which the thread must wake before [`Consensus::sleeps_until`]. A completed fsync wakes it only if

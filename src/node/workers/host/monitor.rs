@@ -54,9 +54,12 @@ fn run(shared: &Weak<SharedState>, seed: u64, traffic_bytes: fn() -> u64) {
     let mut write_rate = WriteRateSampler::default();
     loop {
         let quota_millicores = quota.read_millicores();
+        // A burst soon uses up such a quota, and consensus must learn of the first stop before the second one.
+        let has_small_quota = quota_millicores.is_some_and(|millicores| millicores < CORE_MILLICORES);
         for batch in 0..BATCHES {
             for sample in 0..BATCH_DELAYS {
-                let sleep = random.between(SLEEP_MIN, SLEEP_MAX) * sleep_factor(delays_ns.as_flattened());
+                let factor = if has_small_quota { 1 } else { sleep_factor(delays_ns.as_flattened()) };
+                let sleep = random.between(SLEEP_MIN, SLEEP_MAX) * factor;
                 delays_ns[batch][sample] = measure_delay_ns(sleep);
                 let Some(shared) = shared.upgrade() else { return };
                 write_rate.on_sample(raftkv_clock::now(), shared.served.intact_revision());

@@ -35,10 +35,6 @@ struct TimedBatch {
 }
 
 impl CommitTimer {
-    pub fn last_proposed_at(&self) -> Moment {
-        self.newest.proposed_at
-    }
-
     /// Whether all batches are committed.
     pub fn is_idle(&self) -> bool {
         self.timed.is_none()

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use raftkv_base::Random;
 
+use super::controller::LONE_REQUESTS_MIN;
 use super::*;
 
 const STEP: u64 = 100;
@@ -20,6 +21,8 @@ enum Machine {
     StallingDisk,
     /// The same, but only in one of six such times.
     RarelyStallingDisk,
+    /// The same, but only in the first 300 ms of each 20 s.
+    BrieflyStallingDisk,
     /// Like `StallingDisk`, for the whole machine.
     StallingHost,
 }
@@ -84,7 +87,7 @@ impl Leader {
     /// Returns the time for which this turn lets writes wait.
     fn turn(&mut self) -> u64 {
         let now = Moment(self.now * 1000);
-        self.pacer.tick(now);
+        self.pacer.tick(now, Duration::ZERO);
         self.pacer.on_turn(now, LogIndex(self.committed));
         let queued = self.committed + self.open.len() as u64 - self.proposed;
         if queued == 0 {
@@ -109,6 +112,7 @@ impl Leader {
             }
             Machine::StallingDisk => !self.is_in_stall(),
             Machine::RarelyStallingDisk => !(self.is_in_stall() && (self.now / (130 * MS)).is_multiple_of(6)),
+            Machine::BrieflyStallingDisk => !(self.is_in_stall() && self.now % (20 * SECOND) < 300 * MS),
             Machine::Steady(_) | Machine::StallingHost => true,
         };
         if may_begin && self.fsync.is_none() && self.proposed > self.committed {
@@ -131,13 +135,14 @@ fn pacing_leader() -> Leader {
 fn pacing_shortens_the_tail_whatever_the_period_of_the_limit() {
     for (clients, periods_ms) in [(Clients::OpenLoop, [40, 100, 1000]), (Clients::ClosedLoop(8), [40, 100, 300])] {
         for period_ms in periods_ms {
-            let [paced, unpaced] =
-                [PacingState::Off, PacingState::Suspended { until: Moment(u64::MAX) }].map(|state| {
-                    let mut leader = Leader::default();
-                    leader.pacer.state = state;
-                    leader.run(Machine::Throttled(period_ms * MS), clients, 6);
-                    leader.run(Machine::Throttled(period_ms * MS), clients, 20).p99
-                });
+            let [paced, unpaced] = [true, false].map(|may_pace| {
+                let mut leader = Leader::default();
+                if !may_pace {
+                    leader.pacer.controller.suspend_for_ever();
+                }
+                leader.run(Machine::Throttled(period_ms * MS), clients, 6);
+                leader.run(Machine::Throttled(period_ms * MS), clients, 20).p99
+            });
             assert!(paced < unpaced / 2, "period of {period_ms} ms: a p99 of {paced} us instead of {unpaced} us");
         }
     }
@@ -163,7 +168,7 @@ fn a_disk_that_turns_slow_starts_no_pacing() {
 fn a_lone_writer_does_not_wait() {
     assert_eq!(Leader::default().run(THROTTLED, Clients::ClosedLoop(1), 10).collecting, 0);
     let after_others = pacing_leader().run(THROTTLED, Clients::ClosedLoop(1), 10);
-    assert!(Duration::from_micros(after_others.collecting) <= LONE_WRITES_MIN * INTERVAL_MAX, "{after_others:?}");
+    assert!(Duration::from_micros(after_others.collecting) <= LONE_REQUESTS_MIN * INTERVAL_MAX, "{after_others:?}");
 }
 
 #[test]
@@ -186,4 +191,17 @@ fn rare_stalls_with_another_cause_do_not_sustain_the_pacing_after_the_limit() {
     let mut leader = pacing_leader();
     leader.run(Machine::RarelyStallingDisk, Clients::OpenLoop, 14);
     assert_eq!(leader.run(Machine::RarelyStallingDisk, Clients::OpenLoop, 10).collecting, 0);
+}
+
+#[test]
+fn a_burst_at_a_throttled_idle_leader_has_only_two_long_stalls() {
+    let burst = Leader::default().run(THROTTLED, Clients::OpenLoop, 6);
+    assert!(burst.p99 < 30 * MS, "{burst:?}");
+}
+
+#[test]
+fn passing_stalls_slow_two_writers_for_less_than_a_second() {
+    let mut leader = Leader::default();
+    assert!(leader.run(Machine::BrieflyStallingDisk, Clients::ClosedLoop(2), 1).collecting > 0);
+    assert_eq!(leader.run(Machine::BrieflyStallingDisk, Clients::ClosedLoop(2), 5).collecting, 0);
 }
