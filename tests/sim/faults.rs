@@ -144,6 +144,8 @@ faults! {
     EtcdAnswerChecked "answer of etcd's gateway compared with the model",
     ScriptAnswered "answer of a script compared with the model",
     ScriptSawPending "script run while the effects of an earlier one were pending",
+    ReadInterleaved "read that travels between the writes of its connection",
+    ScriptsPipelined "request with several scripts of one connection",
     LearnerAdded "members changed: learner added",
     LearnerNoted "members changed: directory of a learner noted",
     LearnerRemoved "members changed: learner removed",

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use raftkv_base::{Moment, Term};
 
+pub const CORE_MILLICORES: u32 = 1000;
+
 /// A process's measurements of itself, over about the last second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessLoad {

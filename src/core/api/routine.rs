@@ -247,7 +247,7 @@ pub enum RoutineCondition {
     },
     /// The cluster confines Redis's clients to this prefix, or with an empty one to none.
     RedisPrefix(Bytes),
-    /// The routine directly before this one has held its conditions. That routine must have the same log entry and the same caller. So the
+    /// The command directly before this one is a routine whose conditions have held. It must have the same log entry and the same caller. So the
     /// scripts of a pipeline take effect only up to the first one that must run again. It needs `PIPELINES_LEVEL`.
     PreviousHeld,
 }

@@ -91,6 +91,8 @@ guards! {
     ReadIndexProven,
     /// A follower's request proves the lead only if it comes from the data directory that the members name.
     AskerOfItsDirectory,
+    /// A follower's request proves the lead only if the follower has sent it in the leader's term.
+    AskerOfThisTerm,
     /// A forwarded read that proves the lead does not overtake an earlier forwarded read that waits for a round.
     ProvenReadOrdered,
     /// An interleaved read sees none of the writes that have arrived after it.

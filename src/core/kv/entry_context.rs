@@ -45,7 +45,12 @@ impl EntryContext {
         self.caller = caller;
     }
 
-    /// Takes the result of a command in its general form. The compact forms are no routines, and leave the fact unchanged.
+    /// A put or a delete has run, and has needed no result.
+    #[inline]
+    pub fn on_simple_write(&mut self) {
+        self.has_previous_held = false;
+    }
+
     #[inline]
     pub fn on_result(&mut self, result: &CommandResult) {
         self.has_previous_held = matches!(result, CommandResult::Routine(Ok(routine)) if routine.returned.has_held());

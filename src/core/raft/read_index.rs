@@ -132,8 +132,8 @@ impl Raft {
     }
 
     /// Takes a peer's announcement. It holds from the next step on.
-    pub fn note_pipelines_reads(&mut self, peer: NodeId, pipelines_reads: bool) {
-        if pipelines_reads {
+    pub fn note_answers_each_read_index(&mut self, peer: NodeId, answers_each: bool) {
+        if answers_each {
             self.read_index_requests.pipelining_peers.insert(peer);
         } else {
             self.read_index_requests.pipelining_peers.remove(&peer);

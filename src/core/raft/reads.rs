@@ -89,7 +89,7 @@ impl Raft {
             member.id == peer && (member.instance == Some(instance) || !holds(Guard::AskerOfItsDirectory))
         };
         let counts = |member: &Member| (member.id == self.config.id || is_asker(member)).then_some(());
-        term == self.hard_state.term
+        (term == self.hard_state.term || !holds(Guard::AskerOfThisTerm))
             && has_committed
             && !leading.lends_log
             && quorum::reached(self.membership.current(), counts).is_some()

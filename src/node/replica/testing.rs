@@ -114,7 +114,7 @@ impl Rig {
         Rig::of_members(1, Members::of(ClusterId(1), members().voters[..3].to_vec()), 0)
     }
 
-    fn of_members(id: u32, bootstrap: Members, seed: u64) -> Rig {
+    pub fn of_members(id: u32, bootstrap: Members, seed: u64) -> Rig {
         let log = LogTail {
             term_runs: vec![(LogIndex(1), Term(1))],
             last_index: LogIndex(1),

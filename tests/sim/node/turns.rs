@@ -25,6 +25,14 @@ fn request_of(event: &ConsensusEvent) -> Option<&Request> {
     Some(request)
 }
 
+fn is_interleaved_read(event: &ConsensusEvent) -> bool {
+    matches!(event, ConsensusEvent::FromNet(FromNet::Request { origin, .. }) if origin.is_interleaved)
+}
+
+fn is_script_pipeline(event: &ConsensusEvent) -> bool {
+    matches!(request_of(event), Some(Request::Script(call)) if call.form == raftkv_api::redis::ScriptForm::Pipeline)
+}
+
 fn kept_lease(event: &ConsensusEvent) -> Option<LeaseId> {
     if let Request::Lease(LeaseCommand::Keep(id)) = request_of(event)? { Some(*id) } else { None }
 }
@@ -121,6 +129,8 @@ impl World {
         // If the thread stalled before it took its events, a clock that was read too early shows the time before the
         // stall.
         let before = actors.stood_since.filter(|_| count > 0).unwrap_or(now);
+        let has_interleaved_read = events.iter().any(is_interleaved_read);
+        let has_script_pipeline = events.iter().any(is_script_pipeline);
         let has_taken = Cell::new(false);
         let clock = || if has_taken.get() { now } else { before };
         let taken = events.into_iter().inspect(|_| has_taken.set(true));
@@ -130,6 +140,8 @@ impl World {
         let collects_reads = actors.consensus.replica().collects_reads_until().is_some();
         self.tally.count_if(Fault::WritesCollected, is_collecting);
         self.tally.count_if(Fault::ReadsCollected, collects_reads);
+        self.tally.count_if(Fault::ReadInterleaved, has_interleaved_read);
+        self.tally.count_if(Fault::ScriptsPipelined, has_script_pipeline);
         note!(self, at + 1, Kind::Turn, count as u64, "of {count} events");
         if self.checks.has_two_histories {
             return self.after_consensus(at, after);

@@ -23,6 +23,7 @@
 //! condition        | 0 exists, 1 absent | key |      | 2 ttl | key | comparison, one byte | option: ms |
 //!              | 3 unchanged | key | revision |      | 4 each | range | comparison | attribute |
 //!              | 5 holds | key | hash |      | 6 lists, 7 counts | range | number |      | 8 prefix of Redis | prefix |
+//!              | 9 previous held |
 //! attribute    | 0 | value |      | 1 version, 2 created, 3 modified, 4 lease | number |
 //! result       | revision before | oldest revision | instruction result |
 //! instruction result

@@ -117,6 +117,7 @@ impl Store {
             LoggedCommand::Simple(write) if is_granted => {
                 let began = self.revisions.current();
                 let result = self.write_simple(write);
+                self.context.on_simple_write();
                 if let Some(results) = results {
                     results.push(self.result_of(result, began));
                 }
@@ -127,12 +128,9 @@ impl Store {
                 self.execute(write, authorization)
             }
             LoggedCommand::Numbered(write) => self.execute(&write.to_command(), authorization),
-            LoggedCommand::Other(command) => {
-                let result = self.execute(command.as_ref(), authorization);
-                self.context.on_result(&result);
-                result
-            }
+            LoggedCommand::Other(command) => self.execute(command.as_ref(), authorization),
         };
+        self.context.on_result(&result);
         if let Some(results) = results {
             results.push(result);
         }

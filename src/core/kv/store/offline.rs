@@ -53,7 +53,8 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_api::{Expiry, Instruction, Operation, Request, RoutineCondition};
+    use raftkv_api::protobuf::{encode_envelope, read_envelope};
+    use raftkv_api::{Envelope, Expiry, Instruction, Operation, Request, RoutineCondition};
 
     use super::*;
 
@@ -81,6 +82,10 @@ mod tests {
     fn a_routine_follows_only_a_held_routine_of_its_own_entry_and_caller_also_in_a_restore() {
         let chained = |key| put_if(vec![RoutineCondition::PreviousHeld], key);
         let caller = |caller| LoggedCommand::from(Command::from(CommandKind::Caller(caller)));
+        let commands = vec![Operation::Put { key: "a".into(), value: "v".into() }.into()];
+        let encoded = encode_envelope(&Envelope { version: 1, commands, ..Envelope::default() });
+        let simple_put = || read_envelope(&encoded).unwrap().commands.remove(0);
+        assert!(matches!(simple_put(), LoggedCommand::Simple(_)));
         let applications: [fn(&mut Store, Vec<LoggedCommand<'_>>); 2] =
             [|store, entry| store.apply_all(&entry, None), |store, entry| store.apply_until(entry, Revision(99))];
         for apply in applications {
@@ -89,6 +94,7 @@ mod tests {
                 vec![caller(Caller::NODE), put_if(Vec::new(), "a"), chained("b"), chained("c")],
                 vec![caller(Caller::NODE), chained("after the entry's start")],
                 vec![put_if(vec![RoutineCondition::Absent("a".into())], "a"), chained("after a failure")],
+                vec![put_if(Vec::new(), "a"), simple_put(), chained("after a put")],
                 vec![
                     caller(Caller::NODE),
                     put_if(Vec::new(), "d"),

@@ -62,7 +62,7 @@ impl Replica {
                 self.turn.cluster.on_link_down(self.turn.now, peer, why, effects);
             }
             FromNet::LinkUp { peer, level, hold, data_bytes_max, instance, is_new } => {
-                self.turn.cluster.raft_mut().note_pipelines_reads(peer, level >= PIPELINES_LEVEL);
+                self.turn.cluster.raft_mut().note_answers_each_read_index(peer, level >= PIPELINES_LEVEL);
                 self.turn.cluster.levels_mut().on_announced(peer, level);
                 self.turn.cluster.levels_mut().set_hold(peer, hold);
                 self.expiry.on_link_up(&self.turn);

@@ -7,9 +7,9 @@ use crate::coordination::Replica;
 use crate::effects::{Effects, Recipient};
 use crate::forwarding::queue::{HeldForward, HeldRequest};
 use crate::notifications::notify_of_leader;
+use crate::reads::pacing::RoundPacer;
 use crate::route::decision::Arrival;
 use crate::writes::pacing::BatchPacer;
-use crate::writes::pacing::rounds::RoundPacer;
 
 impl Replica {
     /// Redirects the waiting requests if the leader or the term has changed. Call it before a new request is admitted,

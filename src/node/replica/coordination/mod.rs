@@ -63,6 +63,7 @@ use crate::node_requests::NodeRequests;
 use crate::placement::LeaderPlacement;
 use crate::reads::PendingReads;
 use crate::reads::interleaved::InterleavedReads;
+use crate::reads::pacing::RoundPacer;
 use crate::reads::verdicts::PendingVerdicts;
 use crate::scripts::Scripts;
 use crate::snapshots::SnapshotScheduler;
@@ -79,7 +80,6 @@ use crate::watches::watched_entries::WatchedEntries;
 use crate::writes::budget::DataBudget;
 use crate::writes::lease_budget::LeaseBudget;
 use crate::writes::pacing::BatchPacer;
-use crate::writes::pacing::rounds::RoundPacer;
 use crate::writes::pending::PendingWrites;
 use crate::writes::proposer::Proposer;
 
@@ -456,6 +456,10 @@ impl Replica {
 
     pub(crate) fn freeze_for_image(&self) -> Option<crate::jobs::StateCopy> {
         crate::snapshots::freeze::freeze_for_image(&self.turn)
+    }
+
+    pub(crate) fn raft(&self) -> &raftkv_raft::Raft {
+        self.turn.cluster.raft()
     }
 
     pub(crate) fn keep_alives(&self) -> &KeepAlives {

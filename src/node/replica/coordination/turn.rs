@@ -197,8 +197,7 @@ impl Replica {
             self.propose_writes(effects);
         }
         if self.reads.has_admitted() && self.collects_reads_until().is_none() {
-            self.round_pacer.on_round(self.turn.now, self.reads.has_lone_read());
-            self.reads.confirm_admitted(&mut self.turn, effects);
+            self.reads.confirm_admitted(&mut self.turn, &mut self.round_pacer, effects);
         }
         if self.interleaved_reads.has_unplaced() && self.proposer.is_idle() {
             self.interleaved_reads.confirm_unplaced(&mut self.turn, effects);

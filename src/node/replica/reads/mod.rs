@@ -2,7 +2,7 @@
 //!
 //! | a read is | until |
 //! |---|---|
-//! | admitted | the turn ends, or the interval under a CPU quota (`writes::pacing::rounds`) |
+//! | admitted | the turn ends, or the interval under a CPU quota (`pacing`) |
 //! | unconfirmed | a majority or the leader names its read index. A forwarded read skips this state if it proves the lead itself |
 //! | confirmed | this node has applied that index |
 //!
@@ -11,10 +11,12 @@
 //! | `queue` | the wait for the read index, and for the applied state |
 //! | `answering` | the answer to a confirmed read |
 //! | `interleaved` | the reads that keep their places among a connection's writes |
+//! | `pacing` | spaces the confirmations under a CPU quota |
 //! | `verdicts` | other answers that need the same confirmation |
 
 mod answering;
 pub(crate) mod interleaved;
+pub(crate) mod pacing;
 mod queue;
 pub(crate) mod verdicts;
 
@@ -27,6 +29,7 @@ use raftkv_interthread::reads::Permit;
 use raftkv_raft::{Outputs, ReadId};
 
 use self::answering::ReadClock;
+use self::pacing::RoundPacer;
 pub use self::queue::ConfirmedBy;
 use self::queue::{Batch, ConfirmationQueue};
 use crate::cluster::availability::why_term_uncommitted;
@@ -68,12 +71,6 @@ impl PendingReads {
         !self.leader_reads.is_empty() || !self.follower_reads.is_empty()
     }
 
-    /// Whether one read is admitted, and no other read waits.
-    #[inline]
-    pub fn has_lone_read(&self) -> bool {
-        self.leader_reads.len() + self.follower_reads.len() == 1 && self.queue.is_empty()
-    }
-
     /// Whether reads are admitted, and may wait for further reads. A keep-alive must not wait.
     pub fn may_collect(&self) -> bool {
         self.has_admitted() && !self.leader_reads.iter().any(|(_, read)| matches!(Route::of(read), Route::KeepAlive(_)))
@@ -92,9 +89,10 @@ impl PendingReads {
         self.queue.add(turn, Vec::new(), ConfirmedBy::Leader, out);
     }
 
-    /// Asks for the confirmation of the admitted reads.
+    /// Asks for the confirmation of the admitted reads, and reports them to the `pacer`.
     #[inline]
-    pub fn confirm_admitted(&mut self, turn: &mut TurnContext, effects: &mut Effects) {
+    pub fn confirm_admitted(&mut self, turn: &mut TurnContext, pacer: &mut RoundPacer, effects: &mut Effects) {
+        pacer.on_round(turn.now, self.leader_reads.len() + self.follower_reads.len(), !self.queue.is_empty());
         if !self.leader_reads.is_empty() {
             let reads = std::mem::take(&mut self.leader_reads);
             if let Some(problem) = why_term_uncommitted(turn) {

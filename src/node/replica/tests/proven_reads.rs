@@ -1,5 +1,7 @@
 //! Reads whose own request proves the lead, and several ReadIndex requests in progress.
 
+use raftkv_base::Members;
+
 use super::*;
 
 fn leader_of_three() -> Rig {
@@ -42,6 +44,21 @@ fn a_follower_that_forms_a_quorum_with_the_leader_gets_its_answers_without_a_rou
 fn a_request_from_another_directory_proves_nothing() {
     let mut rig = leader_of_three();
     assert_eq!([ask_index(&mut rig, 9, 7), forward_get(&mut rig, 9, 8)].map(|effects| answered(&effects)), [[]; 2]);
+}
+
+#[test]
+fn only_a_request_of_this_term_from_a_quorum_of_each_configuration_proves_the_lead() {
+    let some = |ids: &[usize]| Vec::from_iter(ids.iter().map(|id| members().voters[id - 1].clone()));
+    let three = || Members::of(ClusterId(1), some(&[1, 2, 3]));
+    let with_learner = Members { learners: some(&[4]), ..three() };
+    let joint = Members { outgoing: some(&[1, 2, 4]), ..three() };
+    for (members, provers) in [(with_learner, vec![2, 3]), (joint, vec![2])] {
+        let mut rig = Rig::of_members(1, members, 0);
+        rig.lead();
+        let proves = |id: u32, term| rig.replica.raft().is_lead_proven_by((node(id), instance(id)), Term(term));
+        assert_eq!(Vec::from_iter((2..=5).filter(|id| proves(*id, 2))), provers);
+        assert!(!proves(2, 1) && !proves(2, 3));
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{io, thread};
 
-use raftkv_api::fitness::ProcessLoad;
+use raftkv_api::fitness::{CORE_MILLICORES, ProcessLoad};
 use raftkv_base::{Moment, Random};
 use raftkv_interthread::SharedState;
 use raftkv_threads::WriteRateSampler;
@@ -25,7 +25,6 @@ const NOTABLE_DELAY_NS: u64 = 1_000_000;
 /// The figures cover this many batches: about 1.2 s, or 6 s with long sleeps.
 const BATCHES: usize = 6;
 const BATCH_DELAYS: usize = 4;
-const CORE_MILLICORES: u32 = 1000;
 
 /// Running totals of the process.
 #[derive(Clone, Copy, Default)]

@@ -45,15 +45,15 @@ impl RequestQueue {
     #[inline(never)]
     pub(super) fn add_later_scripts(&mut self, released: &mut PendingRequest) {
         let Request::Script(call) = &mut released.request else { return };
+        // A client of frames may send a pipeline of its own, whose results must stay together.
+        if call.form != ScriptForm::Single {
+            return;
+        }
         let (mut scripts, mut bytes) = (1, call.cost_bytes());
         for slot in self.slots.iter().skip(self.next_to_dispatch + 1).take(self.scripts.scripts_max - 1) {
             let RequestState::Waiting { request: Request::Script(later), if_not_leading } = &slot.state else { break };
             bytes += later.cost_bytes();
             if bytes > SMALL_CLIENT_BYTES || *if_not_leading != released.if_not_leading || !call.may_precede(later) {
-                break;
-            }
-            // A client of frames may send a pipeline of its own, whose results must stay together.
-            if scripts == 1 && call.form != ScriptForm::Single {
                 break;
             }
             let call = Arc::make_mut(call);

@@ -2,7 +2,7 @@
 //!
 //! | state | event | next state |
 //! |---|---|---|
-//! | off | two long stalls, or several stalls in a row, take a notable share of the time | probing; pacing if a probe has ended lately |
+//! | off | two long stalls, or several stalls in a row, take a notable share of the time | probing; pacing if a probe or a pacing has ended lately |
 //! | off | for reads: one stop by the CPU quota | pacing |
 //! | probing | time passes | probing, with a much shorter interval; off at zero |
 //! | probing, pacing | a stall | pacing, with a longer interval |
@@ -12,7 +12,10 @@
 //! | suspended | [`SUSPENSION`] has passed | off |
 //!
 //! Only a shorter interval can show that the limit has ended. So the interval settles where a few short stalls remain. The probe makes an
-//! early start cheap: after passing stalls, clients that wait for each answer are slowed only for half a second.
+//! early start cheap.
+//!
+//! In a *closed loop*, all clients wait for their answers, so no further request joins a batch, and the interval lowers their rate. A stall
+//! hits only those few requests. So after a calm time, the interval shrinks as fast as in a probe.
 
 use std::time::Duration;
 
@@ -26,6 +29,10 @@ const GROWTH_DIVISOR: u32 = 16;
 /// The interval shrinks by the passing time divided by this number. Both effects cancel if stalls take 1.6 % of the time.
 const DECAY_DIVISOR: u32 = 1000;
 const PROBE_DECAY_DIVISOR: u32 = 100;
+/// After this many batches of equal size, the load counts as a closed loop.
+const EQUAL_BATCHES_MIN: u32 = 8;
+/// A limit with a usual period causes a stall within this time, if the interval is near the shortest that the limit allows.
+const CLOSED_LOOP_CALM: Duration = Duration::from_millis(400);
 /// A limit with a long period causes no stall during a probe, but starts the next one within this time.
 const PROBE_MEMORY: Duration = Duration::from_secs(10);
 /// Pacing begins after this many stalls, if they take [`STALLED_MIN`] together, and [`STALLED_SHARE_MIN`] of the time.
@@ -55,6 +62,9 @@ pub struct IntervalController {
     last_batch_at: Moment,
     /// The number of batches in a row that had a single request, and found all earlier batches complete.
     lone_requests: u32,
+    last_batch_requests: usize,
+    equal_batches: u32,
+    last_stall_at: Moment,
     /// Until then, new stalls need no further probe.
     skips_probe_until: Moment,
     ticked_at: Moment,
@@ -75,9 +85,14 @@ struct Pacing {
     interval: Duration,
     /// No stall has confirmed the limit yet.
     is_probe: bool,
-    /// The share of the time that the stalls took before.
-    unpaced_share: f64,
+    /// The share of the time that the stalls took before. `None`: their cause is certain, so no review finds the pacing futile.
+    unpaced_share: Option<f64>,
     saturated_reviews: u32,
+}
+
+impl Pacing {
+    const FIRST: Pacing =
+        Pacing { interval: FIRST_INTERVAL, is_probe: false, unpaced_share: None, saturated_reviews: 0 };
 }
 
 impl IntervalController {
@@ -89,11 +104,13 @@ impl IntervalController {
         (now < due_at && self.lone_requests < LONE_REQUESTS_MIN).then_some(due_at)
     }
 
-    /// A batch goes out. A *lone* batch has one request, and all earlier batches are complete.
+    /// A batch of this many `requests` goes out. `overlaps`: an earlier batch is not complete yet.
     #[inline]
-    pub fn on_batch(&mut self, now: Moment, is_lone: bool) {
+    pub fn on_batch(&mut self, now: Moment, requests: usize, overlaps: bool) {
+        let is_equal = std::mem::replace(&mut self.last_batch_requests, requests) == requests;
         self.last_batch_at = now;
-        self.lone_requests = if is_lone { self.lone_requests.saturating_add(1) } else { 0 };
+        self.equal_batches = if is_equal { self.equal_batches.saturating_add(1) } else { 0 };
+        self.lone_requests = if requests == 1 && !overlaps { self.lone_requests.saturating_add(1) } else { 0 };
     }
 
     /// A commit has taken this much longer than usual.
@@ -106,13 +123,11 @@ impl IntervalController {
         self.add_stall(now, time, STOPPED_SHARE_MIN);
     }
 
-    /// Like [`IntervalController::on_quota_stop`], but the first stop starts the pacing, without a probe.
-    pub fn on_quota_stop_at_once(&mut self, now: Moment, time: Duration) {
+    /// Starts the pacing without a probe, unless it is on already.
+    pub fn start(&mut self, now: Moment) {
         if let PacingState::Off = self.state {
-            // The cause is certain, so no review may find the pacing futile.
-            self.begin(now, false, 1.0);
-        } else {
-            self.on_quota_stop(now, time);
+            self.last_stall_at = now;
+            self.enter(now, PacingState::Pacing(Pacing::FIRST));
         }
     }
 
@@ -122,6 +137,7 @@ impl IntervalController {
             return;
         }
         self.stalls.add(stall);
+        self.last_stall_at = now;
         match &mut self.state {
             PacingState::Off => {
                 let (StallSeries { count, total, .. }, share) = (self.stalls, self.stalls.share(now));
@@ -129,7 +145,11 @@ impl IntervalController {
                 if count == 1 || share < share_min {
                     self.stalls = StallSeries::opened_by(now, stall);
                 } else if are_long || (count >= STALLS_MIN && total >= STALLED_MIN) {
-                    self.begin(now, now >= self.skips_probe_until, share);
+                    let is_probe = now >= self.skips_probe_until;
+                    self.enter(
+                        now,
+                        PacingState::Pacing(Pacing { is_probe, unpaced_share: Some(share), ..Pacing::FIRST }),
+                    );
                 }
             }
             PacingState::Pacing(pacing) => {
@@ -141,16 +161,13 @@ impl IntervalController {
         }
     }
 
-    fn begin(&mut self, now: Moment, is_probe: bool, unpaced_share: f64) {
-        let pacing = Pacing { interval: FIRST_INTERVAL, is_probe, unpaced_share, saturated_reviews: 0 };
-        self.enter(now, PacingState::Pacing(pacing));
-    }
-
     pub fn tick(&mut self, now: Moment) {
         let elapsed = now.since(std::mem::replace(&mut self.ticked_at, now));
         match &mut self.state {
             PacingState::Pacing(pacing) => {
-                let divisor = if pacing.is_probe { PROBE_DECAY_DIVISOR } else { DECAY_DIVISOR };
+                let is_calm_closed_loop =
+                    self.equal_batches >= EQUAL_BATCHES_MIN && now.since(self.last_stall_at) >= CLOSED_LOOP_CALM;
+                let divisor = if pacing.is_probe || is_calm_closed_loop { PROBE_DECAY_DIVISOR } else { DECAY_DIVISOR };
                 pacing.interval = pacing.interval.saturating_sub(elapsed / divisor);
                 let pacing = *pacing;
                 if pacing.interval.is_zero() {
@@ -169,7 +186,7 @@ impl IntervalController {
     fn review(&self, now: Moment, pacing: Pacing) -> PacingState {
         if pacing.interval < SATURATED_INTERVAL {
             self.state
-        } else if self.stalls.share(now) >= FUTILE_RATIO * pacing.unpaced_share {
+        } else if pacing.unpaced_share.is_some_and(|before| self.stalls.share(now) >= FUTILE_RATIO * before) {
             PacingState::Suspended { until: now + SUSPENSION }
         } else if pacing.saturated_reviews + 1 >= SATURATED_REVIEWS_MAX {
             PacingState::Off

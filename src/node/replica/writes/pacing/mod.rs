@@ -12,12 +12,10 @@
 //! | file | content |
 //! |---|---|
 //! | `commit_timer` | finds the stalled commits |
-//! | `controller` | turns the stalls into an interval |
-//! | `rounds` | spaces the confirmations of reads in the same way |
+//! | `controller` | turns the stalls into an interval, also for `reads::pacing` |
 
 mod commit_timer;
-mod controller;
-pub(crate) mod rounds;
+pub(crate) mod controller;
 #[cfg(test)]
 mod tests;
 
@@ -44,7 +42,7 @@ impl BatchPacer {
     /// The leader has proposed a batch of this many `writes`, which ends with the entry `last`.
     #[inline]
     pub fn on_batch(&mut self, now: Moment, last: LogIndex, writes: usize) {
-        self.controller.on_batch(now, writes == 1 && self.timer.is_idle());
+        self.controller.on_batch(now, writes, !self.timer.is_idle());
         self.timer.on_batch(now, last);
     }
 

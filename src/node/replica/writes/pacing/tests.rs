@@ -21,8 +21,8 @@ enum Machine {
     StallingDisk,
     /// The same, but only in one of six such times.
     RarelyStallingDisk,
-    /// The same, but only in the first 300 ms of each 20 s.
-    BrieflyStallingDisk,
+    /// The same, but only until this time.
+    BrieflyStallingDisk(u64),
     /// Like `StallingDisk`, for the whole machine.
     StallingHost,
 }
@@ -112,7 +112,7 @@ impl Leader {
             }
             Machine::StallingDisk => !self.is_in_stall(),
             Machine::RarelyStallingDisk => !(self.is_in_stall() && (self.now / (130 * MS)).is_multiple_of(6)),
-            Machine::BrieflyStallingDisk => !(self.is_in_stall() && self.now % (20 * SECOND) < 300 * MS),
+            Machine::BrieflyStallingDisk(until) => !(self.is_in_stall() && self.now < until),
             Machine::Steady(_) | Machine::StallingHost => true,
         };
         if may_begin && self.fsync.is_none() && self.proposed > self.committed {
@@ -194,14 +194,16 @@ fn rare_stalls_with_another_cause_do_not_sustain_the_pacing_after_the_limit() {
 }
 
 #[test]
-fn a_burst_at_a_throttled_idle_leader_has_only_two_long_stalls() {
+fn the_tail_of_a_burst_at_a_throttled_idle_leader_is_shorter_than_a_stall() {
     let burst = Leader::default().run(THROTTLED, Clients::OpenLoop, 6);
     assert!(burst.p99 < 30 * MS, "{burst:?}");
 }
 
 #[test]
-fn passing_stalls_slow_two_writers_for_less_than_a_second() {
-    let mut leader = Leader::default();
-    assert!(leader.run(Machine::BrieflyStallingDisk, Clients::ClosedLoop(2), 1).collecting > 0);
-    assert_eq!(leader.run(Machine::BrieflyStallingDisk, Clients::ClosedLoop(2), 5).collecting, 0);
+fn passing_stalls_slow_two_writers_only_briefly_whether_or_not_they_outlast_the_probe() {
+    for (until, seconds) in [(300 * MS, 1), (700 * MS, 2)] {
+        let mut leader = Leader::default();
+        assert!(leader.run(Machine::BrieflyStallingDisk(until), Clients::ClosedLoop(2), seconds).collecting > 0);
+        assert_eq!(leader.run(Machine::Steady(700), Clients::ClosedLoop(2), 5).collecting, 0);
+    }
 }

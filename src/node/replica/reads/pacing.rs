@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use raftkv_api::fitness::CORE_MILLICORES;
 use raftkv_base::Moment;
 
-use super::controller::IntervalController;
+use crate::writes::pacing::controller::IntervalController;
 
 /// With a quota of one core, confirmations at this interval take about a tenth of it. A longer interval would gain little.
 const INTERVAL_MAX_AT_ONE_CORE: Duration = Duration::from_micros(800);
-const CORE_MILLICORES: u32 = 1000;
 
 #[derive(Debug, Default)]
 pub struct RoundPacer {
@@ -28,8 +28,8 @@ impl RoundPacer {
 
     /// See [`IntervalController::on_batch`].
     #[inline]
-    pub fn on_round(&mut self, now: Moment, is_lone: bool) {
-        self.controller.on_batch(now, is_lone);
+    pub fn on_round(&mut self, now: Moment, reads: usize, overlaps: bool) {
+        self.controller.on_batch(now, reads, overlaps);
     }
 
     pub fn tick(&mut self, now: Moment) {
@@ -41,6 +41,38 @@ impl RoundPacer {
     #[cold]
     pub fn on_quota_stop(&mut self, now: Moment, time: Duration, allowed_millicores: u32) {
         self.interval_max = INTERVAL_MAX_AT_ONE_CORE * CORE_MILLICORES / allowed_millicores.max(1);
-        self.controller.on_quota_stop_at_once(now, time);
+        // The start comes first, or the stop could begin a probe. The stop then lengthens the first interval.
+        self.controller.start(now);
+        self.controller.on_quota_stop(now, time);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PERIOD: Duration = Duration::from_millis(100);
+
+    /// The time for which a read waits directly after a round, in each period of a quota that stops the process for `stop`.
+    fn waits(stop: Duration, allowed_millicores: u32) -> Vec<Duration> {
+        let mut pacer = RoundPacer::default();
+        let wait_in = |period: u32| {
+            let now = Moment::ZERO + PERIOD * period;
+            pacer.tick(now);
+            pacer.on_quota_stop(now, stop, allowed_millicores);
+            pacer.on_round(now, 2 + period as usize % 2, true);
+            pacer.collects_until(now).map_or(Duration::ZERO, |until| until.since(now))
+        };
+        (1..300).map(wait_in).collect()
+    }
+
+    #[test]
+    fn the_pacing_lasts_from_the_first_stop_on_however_long_the_stops_remain() {
+        assert!(waits(PERIOD * 9 / 10, 100).iter().all(|wait| (5..=8).contains(&wait.as_millis())));
+    }
+
+    #[test]
+    fn a_larger_quota_gets_a_shorter_interval() {
+        assert_eq!(waits(PERIOD / 2, 1000).into_iter().max(), Some(INTERVAL_MAX_AT_ONE_CORE));
     }
 }
