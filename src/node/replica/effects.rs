@@ -138,7 +138,9 @@ impl Effects {
         match recipient {
             // The caller adds the time at the end of the turn, if the node measures.
             Recipient::Client(origin, _) => self.net.push(ToNet::Reply { origin, reply, ready: Moment::ZERO }),
-            Recipient::Peer { from, id, .. } => self.net.push(ToNet::ForwardReply { to: from, id, reply }),
+            Recipient::Peer { from, id, is_interleaved, .. } => {
+                self.net.push(ToNet::ForwardReply { to: from, id, reply, is_interleaved })
+            }
             Recipient::Script { number, .. } => self.script_outcomes.push((number, reply.result)),
         }
     }

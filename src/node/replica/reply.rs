@@ -140,8 +140,7 @@ pub fn read_failed(id: NodeId, confirmed_by: ConfirmedBy, leader: Option<Leader>
 /// An interleaved read has lost its place, and later writes of its connection may take effect. A node would repeat the read after
 /// `no_leader`, and could then show these writes.
 pub fn interleaved_read_failed(why: &str, leader: Option<Leader>) -> Reply {
-    let message =
-        format!("the read was sent between writes of its connection, and {why}; it has changed nothing; try again");
+    let message = format!("a read between pipelined writes has failed, because {why}; try again");
     Reply::refused(ErrorCode::Busy, message, leader)
 }
 

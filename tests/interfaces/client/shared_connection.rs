@@ -130,6 +130,24 @@ fn a_read_between_writes_needs_the_right_to_read_and_stays_in_its_home() {
     assert_eq!(cluster.value("k"), None);
 }
 
+/// The leader runs only the first script of the first pipeline, because that script writes nothing.
+#[test]
+fn a_rate_limit_counts_each_pipelined_script_once_and_allows_no_larger_burst() {
+    let mut cluster = Guarded::start(1);
+    await_level(&cluster.site.cluster);
+    let scripts = format!("{};{}", eval("return 0", "0"), vec![increment("n"); 7].join(";"));
+    let mut redis = Redis::to(&cluster.site.cluster.address(1));
+    redis.expect(&format!("AUTH root {PASSWORD};{scripts}"), ":7");
+    cluster.root.add_user(NewUser {
+        roles: vec!["home".into(), "scripts".into()],
+        requests_per_second: 10,
+        ..tenant("shop")
+    });
+    redis.expect(&format!("AUTH shop {PASSWORD}"), "+OK");
+    redis.expect(&scripts, ":7");
+    redis.expect(&vec![increment("n"); 64].join(";"), "-ERR rate_limited");
+}
+
 /// Plain writes make the scripts on the key `hot` run again, while the scripts between them could succeed at once.
 #[test]
 fn pipelined_scripts_keep_their_order_and_count_once_beside_conflicting_writes() {

@@ -104,6 +104,8 @@ pub enum ToNet {
         to: NodeId,
         id: u64,
         reply: Reply,
+        /// The request was an interleaved read.
+        is_interleaved: bool,
     },
     /// The next round in which the nodes exchange their numbers of subscribers is due.
     ExchangeCounts,

@@ -92,10 +92,10 @@ impl Net {
                 let (links, mut io) = peers.with_sockets(table, consensus);
                 links.on_forward(&mut io, to, ForwardedRequest { id, term, caller, request, is_interleaved });
             }
-            ToNet::ForwardReply { to, id, mut reply } => {
+            ToNet::ForwardReply { to, id, mut reply, is_interleaved } => {
                 port.tls_report.add_to(&mut reply, &port.roster, &port.shared);
                 let (links, mut io) = peers.with_sockets(table, consensus);
-                links.on_forward_reply(&mut io, to, id, reply);
+                links.on_forward_reply(&mut io, (to, id), reply, is_interleaved);
             }
             ToNet::Tell { to, note } => {
                 let (links, mut io) = peers.with_sockets(table, consensus);

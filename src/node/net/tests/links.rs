@@ -152,7 +152,7 @@ fn two_nodes_link_both_ways_and_exchange_messages_forwards_and_answers() {
         _ => None,
     });
     assert_eq!(forwarded, (node_id(1), 5, Term(3), get()));
-    two.send(ToNet::ForwardReply { to: node_id(1), id: 5, reply: value(&"1".into()) });
+    two.send(ToNet::ForwardReply { to: node_id(1), id: 5, reply: value(&"1".into()), is_interleaved: false });
     let (from, id, reply) = one.expect("the answer to a forwarded request", |event| match event {
         FromNet::ForwardReply { from, id, reply } => Some((from, id, reply)),
         _ => None,
@@ -729,7 +729,9 @@ fn large_answers_to_forwarded_transactions_become_unknown_before_they_break_the_
     let reply = Reply { result: Ok(Outcome::Transaction(result.into())), leader: None };
     crate::send_all(
         &node.mailbox,
-        &mut (0..64).map(|id| ToNet::ForwardReply { to: node_id(2), id, reply: reply.clone() }).collect(),
+        &mut (0..64)
+            .map(|id| ToNet::ForwardReply { to: node_id(2), id, reply: reply.clone(), is_interleaved: false })
+            .collect(),
     );
     let error = |_| match raftkv_wire::decode_peer(peer.frame(), node_id(1), node_id(2), InstanceId(1)).unwrap() {
         PeerFrame::ForwardReply { reply, .. } => reply.result.err().map(|error| error.code),
@@ -737,6 +739,20 @@ fn large_answers_to_forwarded_transactions_become_unknown_before_they_break_the_
     };
     let errors: Vec<_> = (0..64).map(error).collect();
     assert_eq!((errors[0], errors[63]), (None, Some(ErrorCode::OutcomeUnknown)));
+}
+
+#[test]
+fn large_answers_to_interleaved_reads_leave_space_for_the_answers_of_other_clients() {
+    let (node, mut peer) = linked_to(TRANSACTIONS_LEVEL);
+    let reply = value(&vec![0; 1 << 20].into());
+    let answer = |id| ToNet::ForwardReply { to: node_id(2), id, reply: reply.clone(), is_interleaved: id < 63 };
+    crate::send_all(&node.mailbox, &mut (0..64).map(answer).collect());
+    let error = |_| match raftkv_wire::decode_peer(peer.frame(), node_id(1), node_id(2), InstanceId(1)).unwrap() {
+        PeerFrame::ForwardReply { reply, .. } => reply.result.err().map(|error| error.code),
+        other => panic!("{other:?}"),
+    };
+    let errors: Vec<_> = (0..64).map(error).collect();
+    assert_eq!((errors[0], errors[62], errors[63]), (None, Some(ErrorCode::Busy), None));
 }
 
 #[test]

@@ -20,6 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_api::access::{AccessChange, AccessMode, Caller, Needs, Privilege, Secret};
 use raftkv_api::protobuf::LoggedCommand;
+use raftkv_api::redis::ScriptForm;
 use raftkv_api::{
     Answer, CapacityLimit, CommandKind, Error, ErrorCode, Handling, Instruction, KeyRange, MemberChange, Outcome,
     Request, Routine, RunAdmission, Status,
@@ -175,6 +176,17 @@ impl AccessControl {
     /// Checks the rights for `request` by the rules that this node has applied.
     pub fn enforce(&self, state: &StateMachine, recipient: Recipient, request: &impl Needs) -> Result<(), Error> {
         if self.is_in_use() { state.store().view().authorizer(recipient.caller()).enforce(request) } else { Ok(()) }
+    }
+
+    /// Leaves only the first script of a pipeline if its user has a rate limit. The leader may run just some of the scripts, so the limit
+    /// could not count them in advance. The connection sends the others again.
+    pub fn shorten_limited_pipeline(&self, state: &StateMachine, caller: Caller, request: &mut Request) {
+        if let Request::Script(call) = request
+            && call.form == ScriptForm::Pipeline
+            && state.store().view().authorizer(caller).rights().is_some_and(|rights| rights.requests_per_second > 0)
+        {
+            Arc::make_mut(call).commands.truncate(1);
+        }
     }
 
     /// Applies the rate limit, and checks the rights that no later step checks. Anonymous requests are checked at once.

@@ -35,7 +35,12 @@ pub fn admit(
     if is_later_part(request) {
         return rates.admit_later_part(now, rights);
     }
-    let requests = if let Request::Run(run) = request { run.len() as u32 } else { origin.requests };
+    let requests = match request {
+        Request::Run(run) => run.len() as u32,
+        // See `AccessControl::shorten_limited_pipeline`.
+        Request::Script(_) => 1,
+        _ => origin.requests,
+    };
     let admitted = rates.admit(now, rights, requests);
     // Each such greeting needs a new connection, which costs the node more than the answer.
     if admitted.is_err() && is_greeting(origin, request) && view.owned_lease_count(rights.id) > 0 {

@@ -19,7 +19,7 @@ impl Replica {
     pub(super) fn on_request(
         &mut self,
         origin: Origin,
-        request: Request,
+        mut request: Request,
         if_not_leading: IfNotLeading,
         effects: &mut Effects,
     ) {
@@ -29,10 +29,11 @@ impl Replica {
         {
             return self.refuse_at_arrival(recipient, refusal, effects);
         }
-        if self.access.is_in_use()
-            && let Err(refusal) = self.access.check_at_arrival(&self.turn, &mut self.auditor, origin, &request)
-        {
-            return self.refuse_at_arrival(recipient, refusal, effects);
+        if self.access.is_in_use() {
+            self.access.shorten_limited_pipeline(&self.turn.state, origin.requester.caller, &mut request);
+            if let Err(refusal) = self.access.check_at_arrival(&self.turn, &mut self.auditor, origin, &request) {
+                return self.refuse_at_arrival(recipient, refusal, effects);
+            }
         }
         self.route(Arrival::New, recipient, request, self.request_deadline(), effects);
     }

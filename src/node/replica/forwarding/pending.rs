@@ -33,7 +33,10 @@ impl PendingForward {
     /// Answers the client, because the leader's answer will not come. `why` continues a sentence about the leader.
     pub fn fail(self, why: &str, cluster: &ClusterState, effects: &mut Effects) {
         let reply = if self.recipient.is_interleaved() {
-            reply::interleaved_read_failed(&format!("was forwarded to the leader, and {why}"), cluster.leader())
+            reply::interleaved_read_failed(
+                &format!("this node has forwarded it to the leader, and {why}"),
+                cluster.leader(),
+            )
         } else {
             reply::forward_failed(self.is_write, why, cluster.leader())
         };

@@ -383,7 +383,7 @@ fn a_node_that_does_not_lead_certainly_refuses_forwarded_requests() {
             is_interleaved: false,
         };
         let effects = rig.on_net(forwarded);
-        let [ToNet::ForwardReply { to, id: 7, reply }] = &effects.net[..] else { panic!("{effects:?}") };
+        let [ToNet::ForwardReply { to, id: 7, reply, .. }] = &effects.net[..] else { panic!("{effects:?}") };
         let error = reply.result.as_ref().unwrap_err();
         assert_eq!((*to, error.code), (node(2), ErrorCode::NoLeader));
         assert!(error.message.contains("nothing was done"), "{}", error.message);

@@ -11,6 +11,7 @@ use raftkv_base::limits::{
 };
 use raftkv_base::{Moment, NodeId, Term, lowered};
 use raftkv_interthread::events::{FromNet, no_link_to_leader, reply_cost_bytes};
+use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_raft::limits::ADAPTIVE_TIMEOUT_MAX;
 use raftkv_raft::{Body, Message};
 use raftkv_redis::CountCursor;
@@ -126,12 +127,26 @@ impl Links {
     /// too. So if the result of a read would take the queue above half of its limit, the client gets `busy` instead. A
     /// transaction or command may also return much data. If such a result would exceed the same bound, the client gets
     /// `outcome_unknown`. The result of any other write is always sent.
-    pub fn on_forward_reply(&mut self, io: &mut impl LinkIo, to: NodeId, id: u64, mut reply: Reply) {
+    ///
+    /// Many interleaved reads can meet a value that has grown since their estimates. Their large results get only half of
+    /// that space, so that they crowd out no answer of another client.
+    pub fn on_forward_reply(
+        &mut self,
+        io: &mut impl LinkIo,
+        (to, id): (NodeId, u64),
+        mut reply: Reply,
+        is_interleaved: bool,
+    ) {
         let queued = self.links.get(&to).map_or(0, |link| link.queue.bytes());
         // A lowered bound must also lower the size of a large result, or no result of a simulated client would count.
         let large_bytes = lowered!("forwarded_bytes_max", COUNTED_AT_ONCE_BYTES);
         let mut urgency = Urgency::Data;
+        let mut bytes_max = self.forwarded_bytes_max();
         let refusal = match &reply.result {
+            Ok(_) if is_interleaved && reply_cost_bytes(&reply) > SMALL_ANSWER_BYTES => {
+                bytes_max /= 2;
+                Some((ErrorCode::Busy, "try again, or ask the leader"))
+            }
             Ok(Outcome::Lease { result: LeaseResult::Kept { .. }, .. }) => {
                 urgency = self.keep_alive_urgency(to);
                 None
@@ -147,9 +162,7 @@ impl Links {
             }
             _ => None,
         };
-        if let Some((code, way_out)) =
-            refusal.filter(|_| queued > 0 && queued + reply_cost_bytes(&reply) > self.forwarded_bytes_max())
-        {
+        if let Some((code, way_out)) = refusal.filter(|_| queued > 0 && queued + reply_cost_bytes(&reply) > bytes_max) {
             self.shared.refusals.count(CapacityLimit::Queues);
             let message = format!("{queued} bytes wait to be sent from the leader to node {to}; {way_out}");
             reply = Reply::refused(code, message, reply.leader);

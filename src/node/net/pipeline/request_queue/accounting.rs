@@ -102,17 +102,17 @@ impl RequestQueue {
         self.answers_fit(answers_bytes, admission.memory_pressure())
     }
 
-    /// The bytes to reserve for the answer to an interleaved read, if the buffers have that space. The read may return a value of the
-    /// present state, or one of the connection's writes in flight.
+    /// The bytes to reserve for the answer to an interleaved read, if the buffers have that space. For each of its keys, the read may
+    /// return the value of the present state, or one of the connection's writes in flight.
     pub(super) fn reserve_interleaved_answer(
         &self,
         admission: &Admission,
-        largest_write_bytes: usize,
+        (keys, largest_write_bytes): (usize, usize),
         estimate_answer: impl FnOnce() -> Option<usize>,
     ) -> Option<usize> {
         let bytes_max = lowered!(SMALL_CLIENT_BYTES).min(admission.pipelined_answers_bytes_max);
         let used_bytes = self.bytes.reserved_answer_bytes + self.held_answer_bytes + self.unsent_bytes();
-        let written_bytes = largest_write_bytes + self.bytes.copying_bytes;
+        let written_bytes = keys * (largest_write_bytes + self.bytes.copying_bytes);
         let free_bytes = bytes_max.checked_sub(used_bytes + written_bytes)?;
         if admission.memory_pressure() != MemoryPressure::Low {
             return None;

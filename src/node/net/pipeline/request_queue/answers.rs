@@ -13,6 +13,7 @@ use raftkv_api::{ErrorCode, Outcome, Reply};
 use raftkv_base::limits::SMALL_CLIENT_BYTES;
 use raftkv_base::lowered;
 use raftkv_interthread::events::reply_cost_bytes;
+use raftkv_interthread::memory_shares::SMALL_ANSWER_BYTES;
 use raftkv_wire::protocol::{AnswerLength, AnswerRemainder, Protocol};
 
 use super::deferred_read::AnswerFate;
@@ -74,6 +75,9 @@ impl RequestQueue {
                 }
             }
         }
+        let has_missed_estimate = kind == RequestKind::InterleavedRead
+            && (reply_bytes > bytes.reserved_answer_bytes + SMALL_ANSWER_BYTES
+                || reply.result.as_ref().is_err_and(|error| error.code == ErrorCode::Busy));
         if may_be_refused && others_bytes + reply_bytes > lowered!(SMALL_CLIENT_BYTES) && !is_watch_page(&reply) {
             admission.count_refused_answer();
             let message = "unread answers take up all the memory for answers; try again";
@@ -83,6 +87,9 @@ impl RequestQueue {
         self.held_bytes = others_bytes + reply_bytes;
         self.held_answer_bytes += reply_bytes;
         slot.state = RequestState::Answered { reply, cost_bytes: reply_bytes };
+        if has_missed_estimate {
+            self.suspend_interleaving();
+        }
         // An answer in parts stays in flight until its last part, so that no write comes between its parts.
         if kind != RequestKind::Read {
             self.in_flight.end_write();

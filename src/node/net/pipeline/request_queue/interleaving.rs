@@ -14,6 +14,9 @@ use super::ordering::is_ordinary_write;
 use super::{RequestKind, RequestState, Slot};
 use crate::{Admission, PendingRequest, RequestQueue};
 
+/// See [`RequestQueue::suspend_interleaving`].
+const SUSPENDED_REQUESTS: u64 = 4096;
+
 /// Whether the read takes little work, and needs only the current keys.
 fn may_interleave(read: &Request) -> bool {
     let description = read.describe();
@@ -21,7 +24,18 @@ fn may_interleave(read: &Request) -> bool {
     has_whole_answer && description.is_short_read() && !description.scans() && !description.gets_past_value
 }
 
+fn keys_of(read: &Request) -> usize {
+    if let Request::Routine(routine) = read { routine.demands().keys().max(1) } else { 1 }
+}
+
 impl RequestQueue {
+    /// An answer has exceeded its estimate, or was refused. Other clients may enlarge these values again, so the next reads wait for the
+    /// earlier writes, and can then wait for memory too.
+    #[cold]
+    pub(super) fn suspend_interleaving(&mut self) {
+        self.interleaves_from = self.first_sequence + self.slots.len() as u64 + SUSPENDED_REQUESTS;
+    }
+
     /// Whether [`RequestQueue::interleave_reads`] may release a read.
     #[inline]
     pub fn has_read_behind_writes(&self) -> bool {
@@ -30,8 +44,8 @@ impl RequestQueue {
 
     fn next_interleavable(&self) -> Option<&Request> {
         let RequestState::Waiting { request, .. } = &self.slots.get(self.next_to_dispatch)?.state else { return None };
-        (self.has_pipelines_level && self.in_flight.admits_interleaved_read() && may_interleave(request))
-            .then_some(request)
+        let is_on = self.has_pipelines_level && self.first_sequence >= self.interleaves_from;
+        (is_on && self.in_flight.admits_interleaved_read() && may_interleave(request)).then_some(request)
     }
 
     /// Releases the reads that wait between writes, and the writes behind them. `estimate_answer` returns the size of a read's answer in
@@ -52,7 +66,8 @@ impl RequestQueue {
             let new_slots = self.slots.range(measured..self.next_to_dispatch);
             largest_write_bytes = new_slots.map(Slot::written_value_bytes_max).fold(largest_write_bytes, usize::max);
             measured = self.next_to_dispatch;
-            let reserved = self.reserve_interleaved_answer(admission, largest_write_bytes, || estimate_answer(read));
+            let reserved = self
+                .reserve_interleaved_answer(admission, (keys_of(read), largest_write_bytes), || estimate_answer(read));
             let Some(answer_bytes) = reserved else { return };
             let cost_bytes = read.describe().memory_bytes() + answer_bytes;
             let bytes = BytesInFlight::of_answer(answer_bytes);

@@ -148,6 +148,8 @@ pub struct RequestQueue {
     pub pacing: Pacing,
     /// All members support interleaved reads and script pipelines.
     pub(super) has_pipelines_level: bool,
+    /// No read is interleaved while a request before this sequence number is open.
+    interleaves_from: u64,
     scripts: ScriptPipelines,
     /// How many further puts are exempt from the count in [`Admission`]. See
     /// [`RequestQueue::shares_admission_with_last_put`].
@@ -181,6 +183,7 @@ impl RequestQueue {
             bytes: BytesInFlight::default(),
             pacing: Pacing::Eager,
             has_pipelines_level: false,
+            interleaves_from: 0,
             scripts: ScriptPipelines::default(),
             exempt_puts_left: 0,
             held_bytes: 0,

@@ -23,7 +23,7 @@ pub(super) struct ScriptPipelines {
     in_flight: usize,
     /// The limit for the next pipeline. It follows the leader's results, so that slow scripts are not sent again and again.
     scripts_max: usize,
-    /// The scripts before this sequence number have been sent. A user's rate limit counts each script once.
+    /// The scripts before this sequence number have been sent. The metrics count each script once.
     sent_before: u64,
 }
 

@@ -81,6 +81,30 @@ fn the_answers_of_the_interleaved_reads_in_flight_have_a_bound() {
 }
 
 #[test]
+fn a_read_of_many_keys_expects_the_largest_write_in_flight_for_each_of_them() {
+    let command = |words: &[&str]| {
+        format!("*{}\r\n", words.len())
+            + &String::from_iter(words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())))
+    };
+    let set = command(&["SET", "a", &"v".repeat(SMALL_CLIENT_BYTES / 8)]);
+    for (keys, interleaved) in [(2, 1), (8, 0)] {
+        let read = command(&[vec!["MGET"], vec!["a"; keys]].concat());
+        assert_eq!(
+            talk_at(PIPELINES_LEVEL).says([&*set, &read, &set].concat()).interleaves(100).interleaved(),
+            interleaved
+        );
+    }
+}
+
+#[test]
+fn after_an_answer_above_its_estimate_the_next_reads_wait_for_the_writes() {
+    let mut talk = talk_at(PIPELINES_LEVEL);
+    talk.says("PUT a 1\nGET b\nPUT a 2\n").interleaves(100);
+    talk.answer(1, value(&vec![b'v'; SMALL_CLIENT_BYTES].into()));
+    assert_eq!(talk.says(MIXED).interleaves(100).interleaved(), 0);
+}
+
+#[test]
 fn a_listing_is_never_interleaved() {
     assert_eq!(talk_at(PIPELINES_LEVEL).says("PUT a 1\nLIST a\nPUT b 1\n").interleaves(100).pending.len(), 1);
 }
@@ -109,7 +133,7 @@ fn the_scripts_without_a_result_go_out_again_and_a_later_write_waits_for_all() {
     let mut talk = scripting(PIPELINES_LEVEL);
     assert_eq!(talk.says(eval("s").repeat(4) + "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n").scripts(), [4]);
     talk.answer(0, results([number(1), number(2)]));
-    assert_eq!((talk.scripts(), talk.pending[0].requests), (vec![2], 1), "a rate limit has counted them already");
+    assert_eq!((talk.scripts(), talk.pending[0].requests), (vec![2], 1), "the metrics have counted them already");
     talk.answer(0, results([Err(Error::new(ErrorCode::NoSpace, "full"))]));
     assert_eq!(talk.scripts(), [1]);
     talk.answer(0, Reply { result: number(4), leader: None });

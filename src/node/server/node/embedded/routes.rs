@@ -142,7 +142,7 @@ impl Outbox for Router {
                         self.routes.deliver_to(self.id, FromNet::Unsent { to, id, reply });
                     }
                 }
-                ToNet::ForwardReply { to, id, reply } => {
+                ToNet::ForwardReply { to, id, reply, .. } => {
                     self.routes.deliver(self.id, to, FromNet::ForwardReply { from: self.id, id, reply });
                 }
                 ToNet::DrainClients(_) => {}
