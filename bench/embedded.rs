@@ -14,19 +14,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hdrhistogram::Histogram;
-use raftkv::base::{NodeId, Random};
-use raftkv::node::embedded::Storage;
-use raftkv::node::settings::Tuning;
-use raftkv::node::{EmbeddedClient, EmbeddedCluster, EmbeddedSettings};
+use raftkv::base::Random;
+use raftkv::node::EmbeddedClient;
 
-const NODES: u32 = 3;
-const KEYS: u64 = 10_000;
-const KEY_BYTES: usize = 15;
-const VALUE_BYTES: usize = 128;
+use self::cluster::{FilledCluster, StorageKind, VALUE_BYTES, keys};
 
-/// The allocator of the program `raftkv`. `main` also turns off huge pages, as the program does.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+mod cluster;
 
 #[derive(Clone, Copy)]
 struct Row {
@@ -50,27 +43,18 @@ struct Figures {
 }
 
 fn main() {
-    #[cfg(target_os = "linux")]
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
     let seconds = option("--seconds").unwrap_or(5);
     let rounds = option("--rounds").unwrap_or(3);
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
-    for (disk, storage) in [("memory", Storage::Volatile), ("disk", Storage::Directory(directory.path().to_path_buf()))]
-    {
-        let wanted = |row: &Row| words("--only").is_none_or(|words| name_of(disk, row).contains(&words));
+    for storage in StorageKind::ALL {
+        let wanted = |row: &Row| words("--only").is_none_or(|words| name_of(storage, row).contains(&words));
         if !ROWS.iter().any(wanted) {
             continue;
         }
-        let spin = option("--spin-us").map(Duration::from_micros);
-        let settings =
-            EmbeddedSettings { nodes: NODES, storage, tuning: Tuning { spin, ..Tuning::default() }, seed: 1 };
-        let cluster = EmbeddedCluster::start(settings).expect("the cluster starts");
-        let leader = cluster.wait_for_leader(Duration::from_secs(30)).expect("a leader within 30 s");
-        fill(&mut cluster.client(leader));
+        let cluster = FilledCluster::start(storage, option("--spin-us").map(Duration::from_micros));
         let mut figures: Vec<Vec<Figures>> = ROWS.iter().map(|_| Vec::new()).collect();
         for _ in 0..rounds {
             for (row, figures) in ROWS.iter().zip(&mut figures).filter(|(row, _)| wanted(row)) {
-                figures.push(run(&cluster, leader, *row, Duration::from_secs(seconds)));
+                figures.push(run(&cluster, *row, Duration::from_secs(seconds)));
             }
         }
         for (row, figures) in ROWS.iter().zip(&figures).filter(|(row, _)| wanted(row)) {
@@ -80,14 +64,14 @@ fn main() {
                 values[values.len() / 2]
             };
             let (rate, p50, p99) = (median(|f| f.rate), median(|f| f.p50_us), median(|f| f.p99_us));
-            let name = name_of(disk, row);
-            println!("{name:25} {rate:>10.0}/s  p50 {p50:>8.1} us  p99 {p99:>8.1} us");
+            let name = name_of(storage, row);
+            println!("{name:25} {rate:>10.0}/s  p50 {p50:>8.2} us  p99 {p99:>8.2} us");
         }
     }
 }
 
-fn name_of(disk: &str, row: &Row) -> String {
-    format!("{disk} {}", row.name)
+fn name_of(storage: StorageKind, row: &Row) -> String {
+    format!("{} {}", storage.name(), row.name)
 }
 
 fn words(option: &str) -> Option<String> {
@@ -98,23 +82,12 @@ fn option(name: &str) -> Option<u64> {
     words(name).and_then(|value| value.parse().ok())
 }
 
-fn fill(client: &mut EmbeddedClient) {
-    for key in keys() {
-        client.put(key.to_vec(), vec![b'v'; VALUE_BYTES]).expect("the cluster takes writes");
-    }
-}
-
-fn keys() -> Vec<[u8; KEY_BYTES]> {
-    let key = |number| format!("key{number:012}").as_bytes().try_into().expect("3 letters and 12 digits");
-    (0..KEYS).map(key).collect()
-}
-
-fn run(cluster: &EmbeddedCluster, leader: NodeId, row: Row, duration: Duration) -> Figures {
+fn run(cluster: &FilledCluster, row: Row, duration: Duration) -> Figures {
     let began = Instant::now();
     let histograms: Vec<Histogram<u64>> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..row.threads)
             .map(|thread| {
-                let mut client = cluster.client(leader);
+                let mut client = cluster.leader_client();
                 scope.spawn(move || closed_loop(&mut client, row.read_share, thread, duration))
             })
             .collect();
@@ -137,7 +110,7 @@ fn closed_loop(client: &mut EmbeddedClient, read_share: f64, seed: u64, duration
     // Chooses random keys before the measurement, and stores them next to each other in memory. Otherwise, the
     // latencies would include the time to choose a key and to load it from memory.
     let keys = keys();
-    let drawn: Vec<_> = (0..4 * KEYS).map(|_| keys[random.below(KEYS) as usize]).collect();
+    let drawn: Vec<_> = (0..4 * keys.len()).map(|_| keys[random.below(keys.len() as u64) as usize]).collect();
     let mut drawn = drawn.iter().cycle();
     let value = Bytes::from(vec![b'w'; VALUE_BYTES]);
     let reads_of_a_million = (read_share * 1e6) as u64;

@@ -85,8 +85,16 @@ impl Cluster {
 
     /// The node that leads now.
     pub fn leader_endpoint(&self, protocol: Protocol) -> io::Result<Endpoint> {
-        let endpoint = Endpoint::new(&self.addresses(protocol)[self.leader()?], protocol);
-        Ok(Endpoint { certificates: self.running.certificates.clone(), ..endpoint })
+        Ok(self.endpoint(self.leader()?, protocol))
+    }
+
+    pub fn follower_endpoint(&self, protocol: Protocol) -> io::Result<Endpoint> {
+        Ok(self.endpoint((self.leader()? + 1) % self.http_addresses.len(), protocol))
+    }
+
+    fn endpoint(&self, at: usize, protocol: Protocol) -> Endpoint {
+        let endpoint = Endpoint::new(&self.addresses(protocol)[at], protocol);
+        Endpoint { certificates: self.running.certificates.clone(), ..endpoint }
     }
 
     /// Waits for a leader, and returns its position.

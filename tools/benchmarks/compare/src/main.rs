@@ -23,6 +23,7 @@ mod beside;
 mod cluster;
 mod commands;
 mod conditions;
+mod embedded;
 mod failover;
 mod former_names;
 mod gateway;
@@ -62,9 +63,11 @@ struct Arguments {
 
 #[derive(Subcommand, Debug)]
 enum Command {
+    /// The latency and the rate of a cluster in one process
+    Embedded(embedded::Arguments),
     /// The delay from a write to its events, on raftkv and on etcd
     Watch(watch::Arguments),
-    /// redis-benchmark, a limiter and a lock, on raftkv and on Redis
+    /// redis-benchmark, a limiter, a lock and a shared connection, on raftkv and on Redis
     Redis(redis::Arguments),
     /// A polite client beside a greedy client, and beside a slow leader, on raftkv and on etcd
     Overload(overload::Arguments),
@@ -99,6 +102,7 @@ fn main() -> ExitCode {
 fn dispatch(arguments: &Arguments) -> io::Result<()> {
     match &arguments.command {
         None => loads::run(&arguments.loads),
+        Some(Command::Embedded(arguments)) => embedded::run(arguments),
         Some(Command::Watch(arguments)) => watch::run(arguments),
         Some(Command::Redis(arguments)) => redis::run(arguments),
         Some(Command::Overload(arguments)) => overload::run(arguments),

@@ -22,6 +22,7 @@ pub struct Case {
     /// the steady state under a limit.
     pub duration_factor: u64,
     pub mode: Mode,
+    pub asked: AskedNode,
     pub peers: &'static [System],
     pub figures: &'static [Figure],
 }
@@ -40,6 +41,12 @@ pub enum Clients {
     },
 }
 
+#[derive(Clone, Copy, PartialEq)]
+pub enum AskedNode {
+    Leader,
+    Follower,
+}
+
 /// How raftkv runs.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Mode {
@@ -55,6 +62,7 @@ const ALL_READERS: &[System] = &[Etcd, Redis, Echo];
 pub const ONE_WRITER: Case = closed_loop("saturated/write-1", "1 writer", 1, 1).beside(ALL_WRITERS);
 pub const WRITERS: Case = closed_loop("saturated/write-64", "64 writers", 64, 1).beside(ALL_WRITERS);
 pub const READERS: Case = closed_loop("saturated/read-64", "64 readers", 64, 1).reading().beside(ALL_READERS);
+pub const RARE_PUTS: Case = open_loop("everyday/50-puts", "50 puts a second", 50.0);
 pub const USUAL_PUTS: Case = open_loop("everyday/500-puts", "500 puts a second", 500.0)
     .prolonged(5)
     .beside(&[Etcd, Nats, ZooKeeper, ThreadedRelay, Relay])
@@ -68,7 +76,7 @@ pub const SMALL_VOLUME: Case = open_loop("rented/500-iops", "500 puts a second, 
     .prolonged(8)
     .under(Conditions::Limited(Limit::Volume { operations: 500, megabytes: 60 }));
 
-pub const CASES: [Case; 19] = [
+pub const CASES: [Case; 21] = [
     ONE_WRITER,
     WRITERS,
     closed_loop("saturated/write-256", "256 writers", 256, 1).beside(&[Etcd, Redis, Relay]).showing(&[RATE]),
@@ -80,7 +88,7 @@ pub const CASES: [Case; 19] = [
     grpc_calls("saturated/grpc-puts", "64 writers of 2 KiB, gRPC"),
     grpc_calls("saturated/grpc-gets", "64 readers of 2 KiB, gRPC").reading(),
     Case { clients: Clients::None, figures: &[CORE_SHARE, PACKETS], ..closed_loop("everyday/idle", "idle", 0, 0) },
-    open_loop("everyday/50-puts", "50 puts a second", 50.0),
+    RARE_PUTS,
     USUAL_PUTS,
     open_loop("everyday/gets", "1,000 gets a second", 1000.0).reading(),
     PRODUCTION,
@@ -92,6 +100,14 @@ pub const CASES: [Case; 19] = [
     open_loop("rented/quarter-core", "1,000 puts a second, a quarter of a core", 1000.0)
         .prolonged(5)
         .under(Conditions::Limited(Limit::Processor { percent_of_core: 25 })),
+    Case {
+        asked: AskedNode::Follower,
+        ..open_loop("no-lease/follower", "1,000 gets a second at a follower", 1000.0).reading()
+    },
+    open_loop("no-lease/tenth-core", "1,000 gets a second, a tenth of a core", 1000.0)
+        .reading()
+        .with_values(1000, 1024)
+        .under(Conditions::Limited(Limit::Processor { percent_of_core: 10 })),
     // These loads serve --old.
     closed_loop("values/64KiB", "16 writers of 64 KiB", 16, 1).with_values(1000, 64 << 10).beside(&[]),
     closed_loop("values/1MiB", "4 writers of 1 MiB", 4, 1).with_values(16, 1 << 20).beside(&[]),
@@ -107,6 +123,7 @@ const fn closed_loop(name: &'static str, label: &'static str, count: usize, dept
         value_bytes: VALUE_BYTES,
         duration_factor: 1,
         mode: Mode::Native,
+        asked: AskedNode::Leader,
         peers: &[Etcd],
         figures: &[RATE, P50, P99],
     }
@@ -122,6 +139,7 @@ const fn open_loop(name: &'static str, label: &'static str, per_second: f64) -> 
         value_bytes: 1024,
         duration_factor: 1,
         mode: Mode::AsEtcd(Conditions::Plain),
+        asked: AskedNode::Leader,
         peers: &[Etcd],
         figures: &[P50, P99],
     }
@@ -167,7 +185,7 @@ mod tests {
 
     #[test]
     fn no_load_appears_twice_and_its_name_selects_no_other_load() {
-        let load = |case: &Case| (case.clients, case.read_share, case.value_bytes, case.mode);
+        let load = |case: &Case| (case.clients, case.read_share, case.value_bytes, case.mode, case.asked);
         for case in &CASES {
             let is_alike = |other: &&Case| {
                 other.name.contains(case.name) || other.label == case.label || load(other) == load(case)

@@ -10,7 +10,7 @@ use loadgen::link::Protocol;
 use loadgen::plan::{Mixer, Plan};
 use serde_json::{Value, json};
 
-use super::cases::{Case, Clients, Mode};
+use super::cases::{AskedNode, Case, Clients, Mode};
 use super::cost::Meter;
 use super::system_calls::{COUNTED_PASS, SystemCallCounter};
 use crate::cluster::Cluster;
@@ -62,7 +62,11 @@ impl Measurement<'_> {
         };
         let first_term = cluster.term()?;
         cluster.running.wait_until_quiet()?;
-        let mut figures = self.measure(&cluster.running, &cluster.leader_endpoint(protocol)?, turn)?;
+        let endpoint = match self.case.asked {
+            AskedNode::Leader => cluster.leader_endpoint(protocol)?,
+            AskedNode::Follower => cluster.follower_endpoint(protocol)?,
+        };
+        let mut figures = self.measure(&cluster.running, &endpoint, turn)?;
         figures["elections"] = json!(cluster.term()?.saturating_sub(first_term));
         Ok(figures)
     }

@@ -54,7 +54,7 @@ pub struct LoadArguments {
 fn after_help() -> String {
     let names: String = CASES.iter().map(|case| format!("  {:22} {}\n", case.name, case.label)).collect();
     format!(
-        "Without a command, compare measures these loads. Those with IOPS or a quarter of a core need root.\n{names}
+        "Without a command, compare measures these loads. Those with IOPS or a part of a core need root.\n{names}
 Examples:
   compare --only write-64 --rounds 1          a first look
   compare --only rented/ --out results        also writes results.md, and each round as JSON

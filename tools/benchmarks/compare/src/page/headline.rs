@@ -4,19 +4,20 @@ use std::io;
 
 use super::NOT_MEASURED;
 use super::markdown::{region, replace_region};
-use crate::loads::cases::{Case, ONE_WRITER, PRODUCTION, SMALL_VOLUME, USUAL_PUTS, WRITERS};
+use crate::loads::cases::{Case, ONE_WRITER, PRODUCTION, RARE_PUTS, SMALL_VOLUME, USUAL_PUTS, WRITERS};
 use crate::loads::figures::{Figure, GET_P50, GET_P99, P50, P99, PUT_P50, PUT_P99, RATE};
 use crate::loads::results::row_name;
 use crate::table::{Spread, table};
 
 /// The sections with the rows.
-const SOURCES: [&str; 3] = ["saturated", "everyday", "rented"];
+pub const SOURCES: [&str; 3] = ["saturated", "everyday", "rented"];
 /// The claim is the line that begins with these words.
 const CLAIM_START: &str = "- **Its latency tail is short.**";
 /// Each row's label, its load, and its p50 and p99.
-const ROWS: [(&str, Case, [Figure; 2]); 6] = [
+const ROWS: [(&str, Case, [Figure; 2]); 7] = [
     ("1 writer at full speed", ONE_WRITER, [P50, P99]),
     ("64 writers at full speed", WRITERS, [P50, P99]),
+    ("50 puts a second", RARE_PUTS, [P50, P99]),
     ("500 puts a second", USUAL_PUTS, [P50, P99]),
     ("the same on volumes with 500 IOPS", SMALL_VOLUME, [P50, P99]),
     ("production: 500 puts a second", PRODUCTION, [PUT_P50, PUT_P99]),

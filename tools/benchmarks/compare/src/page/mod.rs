@@ -34,14 +34,14 @@ const NOT_MEASURED: &str = "Not measured.";
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  compare page                        all sections: about 90 minutes on two cores, after the builds
-  compare page --only failover        one section again, on the page's machine
+  compare page                        all sections: about 100 minutes on two cores, after the builds
+  compare page --only failover        one section again
   compare page --quick --out results  a smoke test that leaves the repository unchanged
 
 Needs redis-server, redis-benchmark, ZooKeeper, NATS 2.10 or later, and etcd 3.5 or later. tools/benchmarks/figures fetches
-the last two, and runs this command. The section rented needs root. The exit status is 1 if a section has failed.")]
+the last two, and runs this command. The sections rented and no-lease need root. The exit status is 1 if a section has failed.")]
 pub struct Arguments {
-    /// Measure only this section; the machine must be the page's machine
+    /// Measure only this section; saturated, everyday and rented need the page's machine
     #[arg(long, value_name = "SECTION", value_parser = SECTIONS.map(|section| section.name), ignore_case = true)]
     only: Vec<String>,
     /// Run one round with tiny sizes, to test the command; the figures mean nothing
@@ -73,7 +73,7 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
     let root = destination(arguments)?;
     let programs = Programs::find(arguments.programs.as_deref(), Vec::new())?;
     let origin = Origin::find(&programs, &arguments.directory)?;
-    if arguments.wants("rented") {
+    if arguments.wants("rented") || arguments.wants("no-lease") {
         loads::check_conditions(&CASES, &programs, &arguments.directory)?;
     }
     let mut note = String::new();
@@ -81,7 +81,13 @@ pub fn run(arguments: &Arguments) -> io::Result<()> {
         clear(&root)?;
         write_region(&root.join(PAGE), "origin", &origin.text())?;
     } else if !arguments.quick {
-        note = origin.note_on(markdown::region(&fs::read_to_string(root.join(PAGE))?, "origin")?)?;
+        let page = fs::read_to_string(root.join(PAGE))?;
+        let recorded = markdown::region(&page, "origin")?;
+        // The table of README.md joins several sections, and has no place for their notes.
+        if headline::SOURCES.iter().any(|name| arguments.wants(name)) {
+            origin.check_same_machine(recorded)?;
+        }
+        note = origin.note_on(recorded);
     }
     let mut failures = Vec::new();
     for section in SECTIONS.iter().filter(|section| arguments.wants(section.name)) {

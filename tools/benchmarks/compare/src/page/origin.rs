@@ -46,19 +46,24 @@ impl Origin {
         format!("{}- measured: {}", self.machine_and_stores, self.date_and_commit)
     }
 
-    /// The note below a section that joins a page with the `recorded` origin. Fails for another machine or other stores.
-    pub fn note_on(&self, recorded: &str) -> io::Result<String> {
-        let Origin { machine_and_stores, date_and_commit } = self;
-        if !recorded.starts_with(machine_and_stores) {
-            let problem = format!("--only: the page has {recorded:?}, but this is {machine_and_stores:?}");
-            return Err(io::Error::other(format!(
-                "{problem}; measure the whole page, or run the section's own command"
-            )));
+    /// Fails if the page's `recorded` origin has another machine or other stores.
+    pub fn check_same_machine(&self, recorded: &str) -> io::Result<()> {
+        if recorded.starts_with(&self.machine_and_stores) {
+            return Ok(());
         }
+        let problem = format!("--only: the page has {recorded:?}, but this is {:?}", self.machine_and_stores);
+        Err(io::Error::other(format!("{problem}; measure the whole page, or run the section's own command")))
+    }
+
+    /// The note below a section that joins a page with the `recorded` origin.
+    pub fn note_on(&self, recorded: &str) -> String {
         if recorded == self.text() {
-            return Ok(String::new());
+            return String::new();
         }
-        Ok(format!("\nThis section was measured on {date_and_commit}.\n"))
+        let others =
+            Vec::from_iter(self.machine_and_stores.lines().filter(|line| !recorded.lines().any(|own| own == *line)));
+        let note = format!("\nThis section was measured on {}", self.date_and_commit);
+        if others.is_empty() { note + ".\n" } else { format!("{note}. Its origin differs:\n\n{}\n", others.join("\n")) }
     }
 }
 
@@ -99,12 +104,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_section_is_repeated_only_with_the_machine_and_the_versions_of_the_page() {
+    fn a_section_names_the_commit_the_machine_and_the_versions_in_which_it_differs_from_the_page() {
         let origin = Origin { machine_and_stores: "ext4\netcd 3.5.1\n".into(), date_and_commit: "commit abc".into() };
         let note_after = |ours, other| origin.note_on(&origin.text().replace(ours, other));
-        assert_eq!(note_after("abc", "abc").unwrap(), "");
-        assert!(note_after("abc", "def").unwrap().contains("commit abc"));
-        assert!(note_after("ext4", "tmpfs").is_err() && note_after("3.5.1", "3.5.16").is_err());
+        assert_eq!(note_after("abc", "abc"), "");
+        assert!(note_after("abc", "def").ends_with("commit abc.\n"));
+        assert!(
+            note_after("ext4", "tmpfs").ends_with(":\n\next4\n")
+                && note_after("3.5.1", "3.5.16").ends_with(":\n\netcd 3.5.1\n")
+        );
+        let check_after = |ours, other| origin.check_same_machine(&origin.text().replace(ours, other));
+        assert!(check_after("abc", "def").is_ok() && check_after("ext4", "tmpfs").is_err());
     }
 
     #[test]

@@ -15,10 +15,12 @@ const fn section(name: &'static str, command: &'static str, quick_options: &'sta
 const SHORT_LOADS: &str = "--rounds 1 --seconds 1 --requests 10";
 
 /// Many fsyncs on saturated cores cause steal time by themselves. The sections with light loads can have a stricter limit.
-pub const SECTIONS: [Section; 12] = [
+pub const SECTIONS: [Section; 14] = [
+    section("embedded", "embedded", "--rounds 1 --seconds 1"),
     section("saturated", "--only saturated/ --without bare-relay --without echo", SHORT_LOADS),
     section("everyday", "--only everyday/ --without bare-relay --steal-percent 2", SHORT_LOADS),
     section("rented", "--only rented/ --steal-percent 2", SHORT_LOADS),
+    section("no-lease", "--only no-lease/ --steal-percent 2", SHORT_LOADS),
     section("watch", "watch --steal-percent 2", SHORT_LOADS),
     section("redis", "redis", "--rounds 1 --seconds 1"),
     section("overload", "overload --only 1KiB/leader/grpc --only 1KiB/leader/etcd", SHORT_LOADS),

@@ -1,4 +1,4 @@
-//! A blocking connection in RESP 2, with one command in progress.
+//! A blocking connection in RESP 2, with one command or one pipeline in progress.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -18,9 +18,18 @@ impl Connection {
 
     /// Returns the answer as text. An error of the server becomes an `Err`.
     pub fn ask(&mut self, words: &[&str]) -> io::Result<String> {
-        let bulks: String = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
-        self.0.get_mut().write_all(format!("*{}\r\n{bulks}", words.len()).as_bytes())?;
-        read_answer(&mut self.0)
+        Ok(self.ask_all(&[words.to_vec()])?.remove(0))
+    }
+
+    /// Sends the commands together, and then reads their answers.
+    pub fn ask_all(&mut self, commands: &[Vec<&str>]) -> io::Result<Vec<String>> {
+        let mut encoded = Vec::new();
+        for words in commands {
+            write!(encoded, "*{}\r\n", words.len())?;
+            words.iter().try_for_each(|word| write!(encoded, "${}\r\n{word}\r\n", word.len()))?;
+        }
+        self.0.get_mut().write_all(&encoded)?;
+        commands.iter().map(|_| read_answer(&mut self.0)).collect()
     }
 
     pub fn require(&mut self, words: &[&str], expected: &str) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! Measures redis-benchmark, and a limiter and a lock with Lua scripts, on raftkv's leader and on Redis.
+//! Measures redis-benchmark, a limiter and a lock with Lua scripts, and the pipelines of a shared connection, on raftkv's leader and on Redis.
 
 use std::io;
 use std::process::Command;
@@ -25,16 +25,26 @@ const LIFETIME_MS: &str = "864000000";
 const REQUESTS_PER_SECOND: u64 = 30_000;
 const PIPELINED_REQUESTS_PER_SECOND: u64 = 200_000;
 
+const PIPELINE_COMMANDS: usize = 64;
+
+/// Makes the words of a command on this key.
+type KeyCommand = fn(&str) -> Vec<&str>;
+
 /// Measures one figure at an address, for about so many seconds.
 type RedisLoad = fn(&str, u64) -> io::Result<f64>;
 
-const LOADS: [(&str, RedisLoad); 4] = [
+const LOADS: [(&str, RedisLoad); 7] = [
     ("`SET`, 50 clients: per second", |address, seconds| set_rate(address, 1, seconds * REQUESTS_PER_SECOND)),
     ("`SET`, 50 clients, 16 deep: per second", |address, seconds| {
         set_rate(address, 16, seconds * PIPELINED_REQUESTS_PER_SECOND)
     }),
     ("rate limiter, 64 clients: per second", limiter_rate),
     ("lock and unlock, 1 client: p50, us", lock_p50_us),
+    ("one connection, 64 `SET`s: p50, us", |address, seconds| pipeline_p50_us(address, seconds, |_| set_command)),
+    ("one connection, `SET` and `GET` in turns: p50, us", |address, seconds| {
+        pipeline_p50_us(address, seconds, |number| if number % 2 == 0 { set_command } else { get_command })
+    }),
+    ("one connection, 64 scripts: p50, us", |address, seconds| pipeline_p50_us(address, seconds, |_| limiter_command)),
 ];
 
 #[derive(Args, Debug)]
@@ -91,13 +101,41 @@ fn limiter_rate(address: &str, seconds: u64) -> io::Result<f64> {
 fn lock_p50_us(address: &str, seconds: u64) -> io::Result<f64> {
     let mut connection = Connection::to(address)?;
     let digest = connection.ask(&["SCRIPT", "LOAD", RELEASE])?;
+    p50_us(seconds, |number| {
+        let token = format!("{number:032}");
+        connection.require(&["SET", "lock", &token, "NX", "PX", LIFETIME_MS], "OK")?;
+        connection.require(&["EVALSHA", &digest, "1", "lock", &token], "1")
+    })
+}
+
+/// One latency covers a whole pipeline, in which each command has its own key. `command_at` chooses the command for each position.
+fn pipeline_p50_us(address: &str, seconds: u64, command_at: fn(usize) -> KeyCommand) -> io::Result<f64> {
+    let mut connection = Connection::to(address)?;
+    let keys = Vec::from_iter((0..PIPELINE_COMMANDS).map(|number| format!("key{number}")));
+    connection.ask_all(&Vec::from_iter(keys.iter().map(|key| set_command(key))))?;
+    let commands = Vec::from_iter(keys.iter().enumerate().map(|(number, key)| command_at(number)(key)));
+    p50_us(seconds, |_| connection.ask_all(&commands).map(drop))
+}
+
+fn set_command(key: &str) -> Vec<&str> {
+    vec!["SET", key, "0"]
+}
+
+fn get_command(key: &str) -> Vec<&str> {
+    vec!["GET", key]
+}
+
+fn limiter_command(key: &str) -> Vec<&str> {
+    vec!["EVAL", LIMITER, "1", key, LIFETIME_MS]
+}
+
+/// Repeats `operation`, which gets the number of its earlier calls.
+fn p50_us(seconds: u64, mut operation: impl FnMut(usize) -> io::Result<()>) -> io::Result<f64> {
     let (until, mut latencies_us) = (Instant::now() + Duration::from_secs(seconds), Vec::new());
     while Instant::now() < until {
-        let token = format!("{:032}", latencies_us.len());
         let begun = Instant::now();
-        connection.require(&["SET", "lock", &token, "NX", "PX", LIFETIME_MS], "OK")?;
-        connection.require(&["EVALSHA", &digest, "1", "lock", &token], "1")?;
+        operation(latencies_us.len())?;
         latencies_us.push(begun.elapsed().as_secs_f64() * 1e6);
     }
-    Spread::of(latencies_us).map(|spread| spread.median).ok_or_else(|| io::Error::other("no lock was acquired"))
+    Spread::of(latencies_us).map(|spread| spread.median).ok_or_else(|| io::Error::other("nothing was measured"))
 }
