@@ -79,16 +79,10 @@ pub enum DrainCause {
 pub enum ToNet {
     /// The answer to a `FromNet::Request`. Each request gets exactly one answer. The net thread drops it if the
     /// connection has closed. `ready`: the time at which the answer was ready, or zero in a node that does not measure.
-    Reply {
-        origin: Origin,
-        reply: Reply,
-        ready: Moment,
-    },
+    Reply { origin: Origin, reply: Reply, ready: Moment },
     /// A message for the peer `message.to`. The net thread drops it if the link is down or its queue is full. Consensus
     /// learns that from `FromNet::LinkDown`.
-    Send {
-        message: Message,
-    },
+    Send { message: Message },
     /// A client's request for the leader of `term`. The net thread sends it once at most. If it can't send the request
     /// at all, it delivers `FromNet::Unsent`, and the request was certainly not applied.
     Forward {
@@ -110,19 +104,12 @@ pub enum ToNet {
     /// The next round in which the nodes exchange their numbers of subscribers is due.
     ExchangeCounts,
     /// A note for one peer, or for all. The net thread drops it if the link is down, or if the peer is too old for it.
-    Tell {
-        to: Option<NodeId>,
-        note: PeerNote,
-    },
+    Tell { to: Option<NodeId>, note: PeerNote },
     /// The members of the cluster according to this node's log. The net thread connects to the others, and ends its links to
     /// all nodes that are no members.
-    SetMembers {
-        members: KnownMembers,
-    },
+    SetMembers { members: KnownMembers },
     /// This node has learned its cluster id from the first entry of the log. Later handshakes contain the id.
-    SetClusterId {
-        cluster: ClusterId,
-    },
+    SetClusterId { cluster: ClusterId },
     /// Stop accepting and reading, write the answers that are there, then end the loop.
     Stop,
     /// This watch engine has new signals in the [`WatchIndex`](crate::watch_index::WatchIndex).
