@@ -11,7 +11,6 @@ use std::sync::Arc;
 use raftkv_api::redis::{PIPELINED_SCRIPTS_MAX, ScriptForm};
 use raftkv_api::{Error, Outcome, Reply, Request};
 use raftkv_base::limits::SMALL_CLIENT_BYTES;
-use raftkv_base::lowered;
 use raftkv_interthread::events::reply_cost_bytes;
 
 use super::RequestState;
@@ -29,7 +28,7 @@ pub(super) struct ScriptPipelines {
 
 impl Default for ScriptPipelines {
     fn default() -> ScriptPipelines {
-        ScriptPipelines { in_flight: 0, scripts_max: lowered!(PIPELINED_SCRIPTS_MAX), sent_before: 0 }
+        ScriptPipelines { in_flight: 0, scripts_max: PIPELINED_SCRIPTS_MAX, sent_before: 0 }
     }
 }
 
@@ -80,7 +79,7 @@ impl RequestQueue {
             Err(error) => vec![Err(error); sent],
         };
         let least = if results.len() == sent { self.scripts.scripts_max } else { 0 };
-        self.scripts.scripts_max = (2 * results.len()).max(least).min(lowered!(PIPELINED_SCRIPTS_MAX));
+        self.scripts.scripts_max = (2 * results.len()).max(least).min(PIPELINED_SCRIPTS_MAX);
         let mut results = results.into_iter();
         reply.result = results.next().expect("each arm has a result");
         for (slot, result) in self.slots.range_mut(first + 1..).zip(results) {
