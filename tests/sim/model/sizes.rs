@@ -20,14 +20,17 @@ pub fn data_limit_of(memory_bytes: u64) -> u64 {
     memory_bytes / 100 * DATA_MEMORY_PERCENT
 }
 
-/// An upper bound on the memory that the history allocates for one change. The allocator rounds a size up by a quarter at most.
-fn allocated_bytes(key: &[u8], old: Option<&Found>, new: Option<&Found>) -> u64 {
-    let key_bytes = key.len() as u64;
-    let value_bytes = old.map_or(0, |old| old.value.len() as u64);
+/// An upper bound on the memory that the history needs for one change, beside the key and the value of the old version.
+fn overhead_bytes(key: &[u8], old: Option<&Found>, new: Option<&Found>) -> u64 {
     let stretch = |found: &Found| (found.create_revision, found.version / INDEX_STRIDE);
     let is_indexed = old.is_some() && old.map(stretch) != new.map(stretch);
-    let index_bytes = if is_indexed { INDEX_OVERHEAD_BYTES + key_bytes } else { 0 };
-    (key_bytes + value_bytes) * 5 / 4 + CHANGE_OVERHEAD_BYTES + index_bytes
+    CHANGE_OVERHEAD_BYTES + if is_indexed { INDEX_OVERHEAD_BYTES + key.len() as u64 } else { 0 }
+}
+
+/// An upper bound on the memory that the history allocates for one change. The allocator rounds a size up by a quarter at most.
+fn allocated_bytes(key: &[u8], old: Option<&Found>, new: Option<&Found>) -> u64 {
+    let value_bytes = old.map_or(0, |old| old.value.len());
+    (key.len() + value_bytes) as u64 * 5 / 4 + overhead_bytes(key, old, new)
 }
 
 #[derive(Clone, Copy, Default)]
@@ -52,7 +55,7 @@ impl Sizes {
         let bytes = |found: Option<&Found>| found.map_or(0, |found| record_bytes(key.len(), found.value.len()));
         let mut totals = self.at(revision);
         totals.record_bytes = totals.record_bytes + bytes(new) - bytes(old);
-        totals.history_bytes += bytes(old) + CHANGE_OVERHEAD_BYTES;
+        totals.history_bytes += bytes(old) + overhead_bytes(key, old, new);
         totals.allocated_bytes += allocated_bytes(key, old, new);
         self.0.push((revision, totals));
     }

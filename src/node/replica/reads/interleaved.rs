@@ -1,7 +1,7 @@
 //! Answers a connection's reads at their places among its writes. Such an *interleaved read* gets no command in the log.
 //!
-//! The connection sends the read between its writes, and waits for no answer. So the leader must show the read a state that has the
-//! earlier writes, and lacks the later ones:
+//! The connection sends the read between its writes, and waits for no answer. The read must see the earlier writes, and none of the
+//! later ones. So the leader keeps it in one of two states:
 //!
 //! | a read is | until | and then |
 //! |---|---|---|
