@@ -10,21 +10,40 @@ use super::kernel_files::read_text;
 /// A quota with a short period stops the process often, but briefly. A wait for a larger batch would cost more than such stops.
 const LONG_STOP_MIN: Duration = Duration::from_millis(5);
 
-/// The files `cpu.stat` of this process's control groups, and of the groups above them.
+/// The files that count the stops of this process's control groups.
 #[derive(Debug, Default)]
-pub struct QuotaFiles(Vec<PathBuf>);
+pub struct QuotaFiles {
+    /// `cpu.stat` of each group. It counts only the stops by that group's quota, and a container sees no group above its own.
+    of_groups: Vec<PathBuf>,
+    /// `cpu.stat.local` of the innermost group with the controller. It counts the stops by all quotas, from Linux 6.6 on.
+    local: Option<PathBuf>,
+}
 
 impl QuotaFiles {
     pub fn find() -> QuotaFiles {
-        let folders = group_folders("cpu", &read);
-        QuotaFiles(folders.into_iter().map(|folder| folder.join("cpu.stat")).filter(|file| file.exists()).collect())
+        QuotaFiles::in_folders(&group_folders("cpu", &read))
     }
 
-    /// The sum since the groups were made. `None`: no group has had a quota.
-    pub fn throttled(&self) -> Option<Duration> {
-        let times = self.0.iter().filter_map(|file| throttled_in(&read(file)?));
-        times.reduce(Duration::saturating_add)
+    fn in_folders(folders: &[PathBuf]) -> QuotaFiles {
+        let files = |name: &'static str| folders.iter().map(move |folder| folder.join(name));
+        QuotaFiles {
+            of_groups: files("cpu.stat").filter(|file| file.exists()).collect(),
+            local: files("cpu.stat.local").find(|file| locally_throttled(file).is_some()),
+        }
     }
+
+    /// The sum since the groups were made. `None`: no visible group has had a quota, and no other quota has stopped the process.
+    pub fn throttled(&self) -> Option<Duration> {
+        let local = self.local.as_deref().and_then(locally_throttled).filter(|time| !time.is_zero());
+        local.or_else(|| {
+            let times = self.of_groups.iter().filter_map(|file| throttled_in(&read(file)?));
+            times.reduce(Duration::saturating_add)
+        })
+    }
+}
+
+fn locally_throttled(file: &Path) -> Option<Duration> {
+    figure_in(&read(file)?, "throttled_usec ").map(Duration::from_micros)
 }
 
 /// Follows the smallest quota of this process's control groups, also when the process moves to another group.
@@ -133,5 +152,21 @@ mod tests {
         assert_eq!(throttled_in("usage_usec 5\nnr_periods 9\nnr_throttled 1\nthrottled_usec 7000\n"), time);
         assert_eq!(throttled_in("nr_periods 0\nnr_throttled 0\nthrottled_time 0\n"), None);
         assert_eq!(throttled_in("usage_usec 5\n"), None);
+    }
+
+    #[test]
+    fn the_stops_by_a_quota_above_the_container_count_once() {
+        let container = tempfile::tempdir().unwrap();
+        let folders = [container.path().join("service"), container.path().to_path_buf()];
+        std::fs::create_dir(&folders[0]).unwrap();
+        let throttled_ms_with = |file: &str, text: &str| {
+            std::fs::write(container.path().join(file), text).unwrap();
+            QuotaFiles::in_folders(&folders).throttled().map(|time| time.as_millis())
+        };
+        assert_eq!(throttled_ms_with("cpu.stat.local", "throttled_usec 0\n"), None);
+        assert_eq!(throttled_ms_with("cpu.stat", "nr_periods 9\nthrottled_usec 2000\n"), Some(2));
+        assert_eq!(throttled_ms_with("cpu.stat.local", "throttled_usec 7000\n"), Some(7));
+        assert_eq!(throttled_ms_with("service/cpu.stat.local", ""), Some(7), "this group lacks the controller");
+        assert_eq!(throttled_ms_with("service/cpu.stat.local", "throttled_usec 5000\n"), Some(5));
     }
 }
