@@ -36,7 +36,8 @@ fn check_archive(site: &Site) {
     site.succeed("cd archive; test -f chart/alerts.yml; test ! -L chart/alerts.yml");
     check_notices(site, "archive/share/raftkv/licenses");
     site.succeed("cd archive/share; ls man/man1/raftkv-node.1 raftkv/alerts.yml bash-completion/completions/raftkv");
-    site.succeed("cd archive; bin/raftkv config check --id 1 --config share/raftkv/raftkv.toml");
+    let options = site.succeed("cd archive; bin/raftkv config check --id 1 --config share/raftkv/raftkv.toml");
+    assert!(options.lines().any(|line| line.split_whitespace().take(2).eq(["lease-reads", "off"])), "{options}");
     site.expect("printf 'PUT a stored\\nGET a\\n' | archive/bin/raftkv demo --timeout-ms 60000", 0, "stored");
 }
 
@@ -59,6 +60,8 @@ fn check_deb(site: &Site) {
     site.expect("cat deb/usr/share/raftkv/etcd.conf", 0, "\nExecStart=/usr/lib/raftkv/etcd ");
     assert_eq!(site.succeed("grep -r /usr/local deb/usr/lib/systemd || true"), "");
     site.succeed("diff -r archive/share/raftkv/licenses deb/usr/share/raftkv/licenses");
+    // dpkg would stop each upgrade that changes an edited conffile. The script postinst copies the file instead.
+    site.succeed("cd deb; test -f usr/share/raftkv/raftkv.toml; test -d etc/raftkv; test ! -e DEBIAN/conffiles");
     // The rule for the audit log is inactive.
     site.succeed("cd deb; test -f usr/share/raftkv/audit.logrotate; test ! -e etc/logrotate.d");
     // The package takes neither a file nor the name of an installed etcd.

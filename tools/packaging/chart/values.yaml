@@ -25,6 +25,8 @@ storage:
   className: ""
 # A deleted pod keeps running for at most this long while the cluster needs its member.
 terminationGracePeriodSeconds: 86400
+# With true, a read saves one round trip, but a paused machine can return outdated values. RAFTKV_NODE_LEASE_READS in extraEnv wins.
+leaseReads: false
 # Further options of the members, such as { name: RAFTKV_NODE_LOG_LEVEL, value: debug }.
 extraEnv: []
 

@@ -38,9 +38,8 @@ make_deb() {
   mv "$root"/usr/share/zsh/{site-functions,vendor-completions}
   gzip -9 --no-name "$root"/usr/share/man/man1/*
   install -D -m 644 -t "$root/usr/share/doc/raftkv" tools/packaging/debian/copyright
-  install -D -m 644 -t "$root/etc/raftkv" tools/packaging/raftkv.toml
+  install -d "$root/etc/raftkv"
   install -D -m 755 -t "$root/DEBIAN" tools/packaging/debian/{postinst,prerm,postrm}
-  echo /etc/raftkv/raftkv.toml >"$root/DEBIAN/conffiles"
   (cd "$root" && find usr -type f -exec md5sum {} + >DEBIAN/md5sums)
   control=$(sed -e "s/@VERSION@/$version/" -e "s/@ARCHITECTURE@/$architecture/" -e "s/@KIB@/$(du -sk "$root" | cut -f1)/" \
     tools/packaging/debian/control)

@@ -5,7 +5,7 @@ import json
 from collections.abc import Callable
 
 from . import PACKAGING, expect
-from .customization import aliases, network, pods, resources
+from .customization import aliases, clocks, network, pods, resources
 from .manual import encryption, enlarge, restore
 from .namespace import CLAIMS, Namespace, output_of, refused, variables_of
 from .previous_chart import previous
@@ -200,6 +200,7 @@ CHECKS: dict[str, Callable[[Servers], None]] = {
         previous,
         pods,
         resources,
+        clocks,
         network,
         aliases,
         restore,

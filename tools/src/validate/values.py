@@ -79,6 +79,7 @@ WRONG: list[tuple[Object, str]] = [
     ({"replicas": 2}, "/replicas"),
     ({"memory": "1Mi"}, "/memory"),
     ({"memory": None}, "memory"),
+    ({"leaseReads": "sometimes"}, "/leaseReads"),
     ({"cpu": "half"}, "/cpu"),
     ({"cpu": "0"}, "/cpu"),
     ({"extraEnv": [{"name": "A", "valeu": "b"}]}, "valeu"),

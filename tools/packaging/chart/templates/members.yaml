@@ -5,6 +5,10 @@
 {{- $wildcard := .Values.listenAddress | default "::" | replace "::" "[::]" }}
 {{- $extraHostNames := .Values.extraHostNames | default list }}
 {{- $suffix := printf "%s-peers.$(NAMESPACE).svc" $name }}
+{{- $leaseReads := has .Values.leaseReads (list true "on") | ternary "on" "off" }}
+{{- range .Values.extraEnv }}
+  {{- if eq .name "RAFTKV_NODE_LEASE_READS" }}{{ $leaseReads = "" }}{{ end }}
+{{- end }}
 {{- /* The user may choose another suffix, or none. A member could not start at an address without the suffix. */}}
 {{- range .Values.extraEnv }}
   {{- $hasOtherAddress := and (eq .name "RAFTKV_NODE_ADVERTISE") (not (contains (printf ".%s:" $suffix) (toString .value))) }}
@@ -69,6 +73,11 @@ spec:
             # A node that has lost its volume gets its vote back from the other nodes.
             - name: RAFTKV_NODE_AUTO_REJOIN
               value: "on"
+            {{- with $leaseReads }}
+            # With "off", reads trust no clock, so a paused machine returns no outdated value.
+            - name: RAFTKV_NODE_LEASE_READS
+              value: {{ quote . }}
+            {{- end }}
             # The ConfigMap exists only while a pod joins. Unlike a change of this template, it restarts no other pod.
             - name: RAFTKV_NODE_JOIN
               valueFrom:

@@ -110,6 +110,9 @@ pub struct MoreSettings {
     /// The same for [`Tuning::log_memory_bytes_max`].
     #[doc(hidden)]
     pub has_named_log_memory: bool,
+    /// The operator has not chosen [`Tuning::leases`], so the node warns if a pause of its machine could make reads stale.
+    #[doc(hidden)]
+    pub has_default_lease_reads: bool,
     /// Whether the node may refuse connections below [`NetLimits::connections_max`] for lack of memory.
     #[doc(hidden)]
     pub connection_sizing: raftkv_net::BudgetSizing,
@@ -187,6 +190,7 @@ impl Default for MoreSettings {
             memory_bytes_max: None,
             has_named_buffers: false,
             has_named_log_memory: false,
+            has_default_lease_reads: false,
             connection_sizing: raftkv_net::BudgetSizing::Fixed,
             join: Vec::new(),
             named_member: None,

@@ -144,7 +144,8 @@ pub struct NodeArgs {
     pub heartbeat_ms: u64,
 
     /// Whether the leader may answer reads without asking the other nodes. It does so while a majority has promised to
-    /// elect no other leader. Turn this off if clock rates may differ by more than --lease-drift-percent
+    /// elect no other leader. Turn this off if a machine can be paused, or if clock rates may differ by more than
+    /// --lease-drift-percent
     #[arg(long, value_name = "on|off", value_parser = on_or_off, default_value = "on", action = clap::ArgAction::Set)]
     pub lease_reads: bool,
 

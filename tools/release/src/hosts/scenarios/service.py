@@ -17,9 +17,11 @@ CONFIG = "/etc/raftkv/raftkv.toml"
 EDITOR = f"editor {CONFIG}"
 PEERS = 'peer = ["1=one:5001", "2=two:5001", "3=three:5001"]'
 
-# The same package with a lower version stands in for an earlier release.
-MAKE_EARLIER_DEB = """
+# The same package with a lower version stands in for an earlier release. Up to 0.3.4, the configuration was a conffile.
+MAKE_EARLIER_DEB = f"""
 dpkg-deb --raw-extract raftkv_*.deb unpacked
+grep -v lease-reads unpacked/usr/share/raftkv/raftkv.toml >unpacked{CONFIG}
+echo {CONFIG} >unpacked/DEBIAN/conffiles
 sed -i 's/^Version: .*/&~earlier/' unpacked/DEBIAN/control
 mkdir earlier
 dpkg-deb -Znone --build unpacked earlier
@@ -82,6 +84,9 @@ def remove_and_purge(node: Host) -> None:
     node.fails("systemctl is-active raftkv", prints="inactive")
     node.fails(f"ls {CONFIG}", prints="No such file")
     node.expect("stat --format %U /var/lib/raftkv/data/identity", "raftkv")
+
+    node.run("apt install ./raftkv_*.deb")
+    node.run(f"cat {CONFIG}", prints='lease-reads = "off"')
 
 
 @scenario(INSTALL, INSTALL_ARCHIVE, FIRST_WRITE, RESTORE_AS_ROOT)
