@@ -60,9 +60,10 @@ impl LimitDetector {
 }
 
 /// Whether each later attempt to read the file would fail too. systemd mounts the single file `memory.pressure` of a group into
-/// a hardened unit. That mount looks like a hierarchy, but is no directory.
+/// a hardened unit. That mount looks like a hierarchy, but is no directory. A threaded group has no list of processes.
 fn is_lasting(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory | io::ErrorKind::PermissionDenied)
+    use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied, Unsupported};
+    matches!(error.kind(), NotFound | NotADirectory | PermissionDenied | Unsupported)
 }
 
 /// Our resident memory.
@@ -188,6 +189,25 @@ mod tests {
             let read = |path: &Path| {
                 if path.starts_with("/g/own/memory.pressure") {
                     return Err(io::ErrorKind::NotADirectory.into());
+                }
+                read_from(&files, path)
+            };
+            assert_eq!(detector.detect_with(read), Some(limit));
+        }
+    }
+
+    #[test]
+    fn a_limit_can_rise_although_the_host_has_a_threaded_group() {
+        let host = tempfile::tempdir().unwrap();
+        std::fs::create_dir(host.path().join("threaded")).unwrap();
+        let mounts = format!("{}31 23 0:26 /.. {} rw - cgroup2 cgroup2 rw\n", MOUNTS.1, host.path().display());
+        let mut detector = LimitDetector::default();
+        for limit in [500, 2000] {
+            let text = limit.to_string();
+            let files = [("/proc/self/cgroup", "0::/\n"), (MOUNTS.0, &mounts), ("/g/memory.max", &text)];
+            let read = |path: &Path| {
+                if path.ends_with("threaded/cgroup.procs") {
+                    return Err(rustix::io::Errno::OPNOTSUPP.into());
                 }
                 read_from(&files, path)
             };
