@@ -45,6 +45,7 @@ LEASE_READS: list[tuple[Object, str]] = [
     ({"leaseReads": True}, "on"),
     ({"leaseReads": "on"}, "on"),
     ({"extraEnv": [{"name": "RAFTKV_NODE_LEASE_READS", "value": "on"}]}, "on"),
+    ({"extraEnv": [{"name": "RAFTKV_NODE_LEASE_READS", "value": ""}]}, "off"),
     ({"leaseReads": True, "extraEnv": [{"name": "RAFTKV_NODE_LEASE_READS", "value": "off"}]}, "off"),
 ]
 

@@ -7,7 +7,7 @@
 {{- $suffix := printf "%s-peers.$(NAMESPACE).svc" $name }}
 {{- $leaseReads := has .Values.leaseReads (list true "on") | ternary "on" "off" }}
 {{- range .Values.extraEnv }}
-  {{- if eq .name "RAFTKV_NODE_LEASE_READS" }}{{ $leaseReads = "" }}{{ end }}
+  {{- if and (eq .name "RAFTKV_NODE_LEASE_READS") (or .value .valueFrom) }}{{ $leaseReads = "" }}{{ end }}
 {{- end }}
 {{- /* The user may choose another suffix, or none. A member could not start at an address without the suffix. */}}
 {{- range .Values.extraEnv }}
@@ -105,7 +105,7 @@ spec:
             {{- range .Values.extraEnv }}
             {{- if eq .name "RAFTKV_NODE_HTTP_HOST" }}
             {{- $extraHostNames = append $extraHostNames .value }}
-            {{- else }}
+            {{- else if not (and $leaseReads (eq .name "RAFTKV_NODE_LEASE_READS")) }}
             - {{ toJson . }}
             {{- end }}
             {{- end }}

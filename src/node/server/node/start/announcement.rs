@@ -59,8 +59,8 @@ fn progress_line(read: &ReadSoFar) -> String {
 /// Logs the warnings, and then the state in which the node has found its log, its memory and its machine.
 pub(super) fn log_start(resolved: &ResolvedStart, opened: &OpenedCore) {
     let ResolvedStart { settings, more, tls, .. } = resolved;
-    let (after_recovery, about_pauses) =
-        (warnings::after_recovery(resolved, opened), warnings::about_pauses(resolved, opened));
+    let after_recovery = warnings::after_recovery(resolved, opened);
+    let about_pauses = warnings::about_pauses(resolved, opened);
     for warning in settings.warnings.iter().chain(&after_recovery).chain(&about_pauses) {
         log::warn!(target: LOG_TARGET, "{warning}");
     }
