@@ -1,4 +1,4 @@
-# Runs the simulator with fresh seeds, removes each guard, and runs the soak test.
+# Runs the simulator with fresh seeds, removes each guard, cuts the power of emulated machines, and runs the soak test.
 # actionlint has checked this file, but it has not run on GitHub yet.
 name: Nightly
 
@@ -28,6 +28,26 @@ jobs:
         with:
           persist-credentials: false
       - run: tools/release/check ${{ matrix.check }}
+
+  machines:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: apt-get update
+      # tools/release/check would skip this check on an unfit machine, and pass.
+      - run: tools/release/machines
+      - run: tools/release/machines --packages target/package-files --plant-faults
+      - uses: actions/upload-artifact@v7
+        if: ${{ failure() }}
+        with:
+          name: machines
+          path: target/machines/logs
 
   soak:
     runs-on: ubuntu-24.04

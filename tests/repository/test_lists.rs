@@ -51,6 +51,9 @@ fn each_command_of_the_manuals_evidence_names_a_test_or_a_guard() {
             ["tools/check", "--test", program, part] => tests_of(program).iter().any(|name| name.contains(part)),
             ["tools/sim", "--mutants", "--guard", name] => guard::ALL.iter().any(|guard| format!("{guard:?}") == name),
             ["cargo", "test", "-p", "model"] => true,
+            ["tools/release/machines", ref trials @ ..] => {
+                trials.iter().all(|name| Path::new(&format!("tools/release/src/machines/trials/{name}.py")).exists())
+            }
             _ => panic!("{command}: this test does not know such a command"),
         };
         assert!(exists, "{command}: there is no such test or guard");

@@ -1,12 +1,15 @@
 """Reads the arguments, runs the scenarios, and reports their results."""
 
 import argparse
+import fcntl
 import os
 import shutil
 import signal
 import sys
 import textwrap
 import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from . import CACHE, Failure, UnfitMachine, machine, packages
@@ -47,18 +50,13 @@ def parse(arguments: list[str], scenarios: dict[str, Scenario]) -> argparse.Name
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("names", nargs="*", metavar="SCENARIO", help="default: all")
-    parser.add_argument("--packages", type=Path, metavar="FOLDER", help="default: runs tools/package")
+    packages.add_option(parser)
     parser.add_argument("--check-pages", action="store_true", help="only check the shell blocks of the pages")
     parser.add_argument("--check", action="store_true", help="only check the pages and the machine")
     options = parser.parse_intermixed_args(arguments)
     for name in options.names:
         if name not in scenarios:
             parser.error(f"{name} is not a scenario; the scenarios are: {' '.join(scenarios)}")
-    if options.packages is not None:
-        try:
-            packages.find(options.packages)
-        except Failure as error:
-            parser.error(str(error))
     return options
 
 
@@ -105,14 +103,23 @@ def run(options: argparse.Namespace, scenarios: dict[str, Scenario]) -> None:
         raise Failure(f"these scenarios have failed: {' '.join(failed)}")
 
 
-def main(arguments: list[str]) -> int:
-    scenarios = load_all()
-    options = parse(arguments, scenarios)
-    # Users other than root must be able to read the hosts' files.
-    os.umask(0o022)
+@contextmanager
+def only_run_in(folder: Path) -> Iterator[None]:
+    """Refuses a second run, which would replace the files of the first."""
+    folder.mkdir(parents=True, exist_ok=True)
+    with (folder / "lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise Failure(f"another run uses {folder}") from None
+        yield
+
+
+def exit_status_of(check: Callable[[], int | None]) -> int:
+    """Runs a check, and prints why it has ended early. SIGTERM unwinds it as Ctrl-C does."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        run(options, scenarios)
+        return check() or 0
     except UnfitMachine as reason:
         print(reason, file=sys.stderr)
         return STATUS_UNFIT_MACHINE
@@ -122,4 +129,11 @@ def main(arguments: list[str]) -> int:
     except KeyboardInterrupt:
         print("interrupted", file=sys.stderr)
         return 130
-    return 0
+
+
+def main(arguments: list[str]) -> int:
+    scenarios = load_all()
+    options = parse(arguments, scenarios)
+    # Users other than root must be able to read the hosts' files.
+    os.umask(0o022)
+    return exit_status_of(lambda: run(options, scenarios))

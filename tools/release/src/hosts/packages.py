@@ -1,11 +1,23 @@
 """Finds the packages for this machine's architecture in a folder of `tools/package`."""
 
+import argparse
 import platform
 import subprocess
 import tomllib
 from pathlib import Path
 
 from . import REPOSITORY, Failure
+
+
+def add_option(parser: argparse.ArgumentParser) -> None:
+    def checked_folder(text: str) -> Path:
+        try:
+            find(Path(text))
+        except Failure as error:
+            raise argparse.ArgumentTypeError(str(error)) from None
+        return Path(text)
+
+    parser.add_argument("--packages", type=checked_folder, metavar="FOLDER", help="default: runs tools/package")
 
 
 def build() -> Path:

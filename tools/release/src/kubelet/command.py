@@ -1,15 +1,13 @@
 """Reads the arguments, and starts the tool again in the namespaces of the guest."""
 
 import argparse
-import fcntl
 import os
-import signal
 import subprocess
 import sys
 from pathlib import Path
 
-from ..hosts import REPOSITORY, Failure, UnfitMachine, packages
-from ..hosts.command import STATUS_UNFIT_MACHINE
+from ..hosts import REPOSITORY, packages
+from ..hosts.command import STATUS_UNFIT_MACHINE, exit_status_of, only_run_in
 from . import WORK
 from .lab import make_network, mount_folders, running_registry
 from .packages import publish_packages
@@ -47,7 +45,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("names", nargs="*", metavar="STAGE")
-    parser.add_argument("--packages", type=Path, metavar="FOLDER", help="default: runs tools/package")
+    packages.add_option(parser)
     parser.add_argument(
         "--shell",
         choices=[*filter(children_of, STAGES), FAILURE_SNAPSHOT],
@@ -60,23 +58,13 @@ def parse(arguments: list[str]) -> argparse.Namespace:
             parser.error(f"{name} is not a stage; the stages are: {' '.join(STAGES)}")
     if options.shell and options.names:
         parser.error("--shell runs no stages")
-    if options.packages is not None:
-        try:
-            packages.find(options.packages)
-        except Failure as error:
-            parser.error(str(error))
     return options
 
 
 def run_in_namespaces(options: argparse.Namespace, arguments: list[str]) -> int:
     """All mounts, devices and processes end with these namespaces."""
     check_machine()
-    WORK.mkdir(parents=True, exist_ok=True)
-    with (WORK / "lock").open("w") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise Failure(f"another run uses {WORK}") from None
+    with only_run_in(WORK):
         folder = options.packages or packages.build()
         provide_root()
         command = [*NEW_NAMESPACES, sys.executable, str(REPOSITORY / "tools/release/kubelet"), *arguments]
@@ -98,17 +86,6 @@ def main(arguments: list[str]) -> int:
     options = parse(arguments)
     # Users other than root must be able to read the guest's files.
     os.umask(0o022)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
-        if os.getpid() != 1 or PACKAGES_VARIABLE not in os.environ:
-            return run_in_namespaces(options, arguments)
-        run_guest(options)
-    except UnfitMachine as reason:
-        print(reason, file=sys.stderr)
-        return STATUS_UNFIT_MACHINE
-    except Failure as failure:
-        print(failure, file=sys.stderr)
-        return 1
-    except KeyboardInterrupt:
-        return 130
-    return 0
+    if os.getpid() != 1 or PACKAGES_VARIABLE not in os.environ:
+        return exit_status_of(lambda: run_in_namespaces(options, arguments))
+    return exit_status_of(lambda: run_guest(options))

@@ -1,14 +1,13 @@
 """Starts qemu, saves and loads snapshots of the guest, and runs commands in it."""
 
-import json
 import shlex
-import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import date, timedelta
 
 from ..hosts import Failure
+from ..qemu import monitor
 from . import GUEST_NAME, ROOT, STATE
 from .disk import DISK
 from .processes import DEADLINE_S, in_root, run, run_outside_guest, wait_until
@@ -55,25 +54,9 @@ def install_package() -> None:
     on_guest("dpkg --install raftkv.deb")
 
 
-def monitor(command: str) -> None:
-    """Runs a command of qemu's monitor that prints only errors."""
-    requests = [
-        {"execute": "qmp_capabilities"},
-        {"execute": "human-monitor-command", "arguments": {"command-line": command}, "id": "command"},
-    ]
-    with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(DEADLINE_S)
-        connection.connect(str(ROOT / MONITOR))
-        connection.sendall("".join(map(json.dumps, requests)).encode())
-        answers = map(json.loads, connection.makefile())
-        answer = next((answer for answer in answers if answer.get("id") == "command"), None)
-    if answer is None or answer.get("return") != "":
-        raise Failure(f"qemu has refused `{command}`: {answer}")
-
-
 def save_snapshot(name: str) -> None:
     """The snapshot holds the disk and the memory, so the guest continues without a boot."""
-    monitor(f"savevm {name}")
+    monitor(ROOT / MONITOR, f"savevm {name}", DEADLINE_S)
 
 
 def disconnect() -> None:

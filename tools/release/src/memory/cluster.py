@@ -30,6 +30,15 @@ TIMEOUTS = ["--election-timeout-min-ms=5000", "--election-timeout-max-ms=8000"]
 TRANSFER_MESSAGE = "the state is that of another node's snapshot"
 
 
+def read_metric(port: int, name: str) -> float:
+    with closing(HTTPConnection(HOST, port, timeout=DEADLINE_S)) as connection:
+        connection.request("GET", "/metrics")
+        line = re.search(rf"^{name} (\S+)", connection.getresponse().read().decode(), re.MULTILINE)
+    if line is None:
+        raise ServerError(f"the node has no metric {name}")
+    return float(line[1])
+
+
 class Values:
     """Values that hardly compress, and that the line protocol can carry."""
 
@@ -81,12 +90,8 @@ class Cluster:
         return int(json.loads(status.stdout)["leader"]["id"])
 
     def data_share(self, node: int) -> float:
-        with closing(HTTPConnection(HOST, self.http_ports[node], timeout=DEADLINE_S)) as connection:
-            connection.request("GET", "/metrics")
-            sizes = dict(
-                re.findall(r"^raftkv_(data\w*)_bytes (\S+)", connection.getresponse().read().decode(), re.MULTILINE)
-            )
-        return float(sizes["data"]) / float(sizes["data_limit"])
+        port = self.http_ports[node]
+        return read_metric(port, "raftkv_data_bytes") / read_metric(port, "raftkv_data_limit_bytes")
 
     def log(self, node: int) -> str:
         return (self.folder / f"node{node}.log").read_text(errors="replace")

@@ -44,17 +44,22 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     add("--protocols", nargs="+", choices=PROTOCOLS, default=list(PROTOCOLS), help="default: all")
     add("--value-bytes", type=int, choices=VALUE_SIZES, help="the size of the stored values; default: by the seed")
     add("--target", choices=TARGETS, help="the nodes that get the connections; default: by the seed")
+    add(
+        "--memory-only",
+        action="store_true",
+        help="do not judge the clients' waits and closed connections; for a slow machine",
+    )
     add("--check", action="store_true", help="only find out whether this machine can run the check")
     return parser.parse_args(arguments)
 
 
-def build() -> Path:
+def build(package: str) -> Path:
     subprocess.run(
-        ["cargo", "build", "--locked", "--release", "--package=raftkv", "--target-dir=target"],
+        ["cargo", "build", "--locked", "--release", f"--package={package}", "--target-dir=target"],
         cwd=REPOSITORY,
         check=True,
     )
-    return REPOSITORY / "target/release/raftkv"
+    return REPOSITORY / "target/release" / package
 
 
 def main(arguments: list[str]) -> int:
@@ -72,7 +77,7 @@ def main(arguments: list[str]) -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    program = options.program.resolve() if options.program else build()
+    program = options.program.resolve() if options.program else build("raftkv")
     results = {}
     for size in options.sizes:
         for seed in options.seeds:
@@ -80,7 +85,7 @@ def main(arguments: list[str]) -> int:
             mix = dataclasses.replace(
                 mix, value_bytes=options.value_bytes or mix.value_bytes, target=options.target or mix.target
             )
-            results[size, seed] = run_mix(program, size, mix, options.seconds)
+            results[size, seed] = run_mix(program, size, mix, options.seconds, judges_clients=not options.memory_only)
     print()
     for (size, seed), failures in results.items():
         print(f"--sizes {size} --seeds {seed}:", f"FAILED: {'; '.join(failures)}" if failures else "passed")

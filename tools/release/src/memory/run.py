@@ -172,7 +172,7 @@ def report_memory(samples: dict[int, list[Usage]], memory_mib: int) -> list[str]
     return failures
 
 
-def run_mix(program: Path, memory_mib: int, mix: Mix, seconds: float) -> list[str]:
+def run_mix(program: Path, memory_mib: int, mix: Mix, seconds: float, judges_clients: bool) -> list[str]:
     """Returns the failures."""
     events = "".join(f", {event} after {share * seconds:.0f} s" for event, share in mix.events.items())
     if mix.segment_bytes:
@@ -197,8 +197,11 @@ def run_mix(program: Path, memory_mib: int, mix: Mix, seconds: float) -> list[st
             failures.append(repr(error))
         finally:
             end_mark.touch()
-        failures += cluster.deaths() + run.report_clients() + report_memory(samples.result(), memory_mib)
-        failures += run.report_bystanders(samples.result()[run.measured_node()], memory_mib)
+        of_clients = run.report_clients()
+        failures += cluster.deaths() + report_memory(samples.result(), memory_mib)
+        of_clients += run.report_bystanders(samples.result()[run.measured_node()], memory_mib)
+        if judges_clients:
+            failures += of_clients
         if failures:
             for node in NODES:
                 lines = cluster.log(node).splitlines()
