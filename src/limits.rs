@@ -19,7 +19,7 @@ mod cli;
 mod client;
 #[path = "storage/disk/limits.rs"]
 mod disk;
-#[path = "protocols/http/limits.rs"]
+#[path = "node/http/limits.rs"]
 mod http;
 #[path = "core/kv/limits.rs"]
 mod kv;
@@ -37,7 +37,7 @@ mod server;
 mod threads;
 #[path = "protocols/tls/limits.rs"]
 mod tls;
-#[path = "node/watch/limits.rs"]
+#[path = "core/watch/limits.rs"]
 mod watch;
 #[path = "protocols/wire/limits.rs"]
 mod wire;

@@ -7,7 +7,7 @@
 
 mod corpus;
 mod decoder_memory;
-#[path = "../../src/storage/backup/etcd/tests/writer.rs"]
+#[path = "../../src/program/backup/etcd/tests/writer.rs"]
 mod etcd_writer;
 #[path = "../interfaces/foreign/grpc/frames.rs"]
 mod frames;

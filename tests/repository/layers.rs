@@ -136,14 +136,23 @@ fn only_the_known_files_allow_unsafe_code() {
 }
 
 #[test]
-fn a_crate_uses_only_the_crates_above_it_in_the_map() {
+fn a_crate_uses_only_the_layers_and_the_crates_before_it_in_the_map() {
     let map = read("src/README.md");
+    let drawing = map.lines().find(|line| line.starts_with("core  <-")).expect("the map draws the layers");
+    // The manual uses no crate, so any layer may use it.
+    let layers = Vec::from_iter(["manual"].into_iter().chain(drawing.split("<-").map(str::trim)));
+    let layer_of = |name: &str| {
+        let folder = crate_folder(name);
+        let layer = layers.iter().position(|layer| folder.starts_with(Path::new("src").join(layer)));
+        layer.unwrap_or_else(|| panic!("{} is in none of {layers:?}", folder.display()))
+    };
     let names: Vec<&str> =
         map.lines().filter_map(|line| Some(line.strip_prefix("| `")?.split_once("` |")?.0)).collect();
     assert!(names.len() > 20, "the table was not read: {names:?}");
     for (row, name) in names.iter().enumerate() {
         for used in dependencies(name).iter().filter_map(|package| package.strip_prefix("raftkv-")) {
-            assert!(names[..row].contains(&used), "{name} uses {used}");
+            assert!(layer_of(used) <= layer_of(name), "{name} uses {used}, which is in a later layer");
+            assert!(names[..row].contains(&used), "{name} uses {used}, which is not above it in the table");
         }
     }
 }
