@@ -11,9 +11,9 @@ use raftkv_raft::LogTail;
 
 use super::disk::{Disk, DiskFile};
 use super::error::{Damage, OpenError};
-use super::prepare::check_space;
-use super::sector::SectorLocation;
-use super::segment::segment_name;
+use crate::wal::prepare::check_space;
+use crate::wal::sector::SectorLocation;
+use crate::wal::segment::segment_name;
 
 pub(super) fn demand_space_at_start(disk: &dyn Disk, segment_bytes: u64) -> io::Result<()> {
     if holds(Guard::StartWithoutSpace) { Ok(()) } else { check_space(disk, segment_bytes) }

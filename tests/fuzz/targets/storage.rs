@@ -135,7 +135,7 @@ pub fn term_slots(bytes: &[u8]) -> bool {
     true
 }
 
-/// A slot of the term file, as `src/storage/disk/slots.rs` describes it.
+/// A slot of the term file, as `src/storage/disk/wal/slots.rs` describes it.
 struct Slot {
     counter: u64,
     state: HardState,

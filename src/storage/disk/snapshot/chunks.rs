@@ -9,7 +9,7 @@ use super::format::{
     seal_chunk,
 };
 use crate::limits::SNAPSHOT_CHUNK_BYTES;
-use crate::sector::BLOCK_BYTES;
+use crate::wal::sector::BLOCK_BYTES;
 
 /// A state of which the next chunks are still to be made. Each chunk frees its records.
 #[derive(Debug)]

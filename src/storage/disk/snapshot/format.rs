@@ -48,9 +48,9 @@ use raftkv_base::{EntryId, LogIndex, Members, Revision, Term};
 use raftkv_kv::BadRecord;
 pub use raftkv_kv::SnapshotAbout;
 
-use crate::map::LogOrigin;
-use crate::record::BatchSummary;
-use crate::sector::{BLOCK_BYTES, be_u32, be_u64, is_zero};
+use crate::wal::map::LogOrigin;
+use crate::wal::record::BatchSummary;
+use crate::wal::sector::{BLOCK_BYTES, be_u32, be_u64, is_zero};
 
 /// The offsets of the two copies of the head.
 pub(super) const HEAD_OFFSETS: [u64; 2] = [0, BLOCK_BYTES];

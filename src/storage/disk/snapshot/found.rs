@@ -16,9 +16,9 @@ use super::remake::{remake_head, segments_on_disk};
 use super::{LoadedState, SNAPSHOT_DIR};
 use crate::disk::Disk;
 use crate::error::{Damage, FOREIGN_SNAPSHOT, OpenError, WITHOUT_SNAPSHOT};
-use crate::load_budget::LoadBudget;
-use crate::map::LogOrigin;
-use crate::segment::{FIRST_SEQUENCE, WAL_DIR};
+use crate::snapshot::load_budget::LoadBudget;
+use crate::wal::map::LogOrigin;
+use crate::wal::segment::{FIRST_SEQUENCE, WAL_DIR};
 
 #[derive(Default)]
 pub(in super::super) struct FoundSnapshots {

@@ -25,7 +25,7 @@ use super::history::{HistoryFile, HistoryLoading, LoadedHistory};
 use super::read::{ChunkReader, WRONG_DIGEST, read_about, refusal};
 use crate::disk::Disk;
 use crate::error::{Damage, OpenError};
-use crate::load_budget::LoadBudget;
+use crate::snapshot::load_budget::LoadBudget;
 
 /// A file gets a thread for each part of this size. A smaller file needs less time than an election.
 const THREAD_BYTES_MIN: u64 = 16 * 1024 * 1024;
@@ -337,9 +337,9 @@ mod tests {
 
     use super::*;
     use crate::MemoryDisk;
-    use crate::load_budget::FixedBudget;
     use crate::snapshot::ChunkMaker;
     use crate::snapshot::format::HEAD_BYTES;
+    use crate::snapshot::load_budget::FixedBudget;
 
     /// A state with a history, and a file of more than 20 chunks with it.
     fn state_and_file() -> (Store, Vec<u8>) {

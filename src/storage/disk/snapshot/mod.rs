@@ -21,6 +21,8 @@
 //! | `found` | the snapshots that a start finds, and which of them count |
 //! | `remake` | makes a damaged head again |
 //! | `load` | makes the state from a file |
+//! | `load_budget` | the memory that this load may take |
+//! | `image/` | the format of a backup |
 //! | `sink` | writes the chunks of a state that is not in memory |
 //! | `usage` | the space of the files, for a node that frees its disk |
 //! | `examine` | checks one file for `raftkv inspect` |
@@ -30,8 +32,10 @@ mod examine;
 mod format;
 mod found;
 mod history;
+pub(crate) mod image;
 mod interval;
 mod load;
+pub(crate) mod load_budget;
 mod names;
 mod read;
 mod receive;
@@ -75,10 +79,10 @@ pub use write::{SnapshotJob, SnapshotStep};
 
 use super::disk::{Disk, DiskFile, remove_if_there};
 use super::error::OpenError;
-use super::map::LogMap;
-use super::obsolete::ObsoleteFiles;
-use super::segment::{WAL_DIR, segment_name};
+use crate::directory::obsolete::ObsoleteFiles;
 use crate::limits::SNAPSHOTS_MAX;
+use crate::wal::map::LogMap;
+use crate::wal::segment::{WAL_DIR, segment_name};
 
 pub const SNAPSHOT_DIR: &str = "snapshot";
 

@@ -62,7 +62,7 @@ impl NamedSnapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::map::LogOrigin;
+    use crate::wal::map::LogOrigin;
 
     #[test]
     fn a_name_says_where_the_snapshot_ends_and_which_batches_count() {

@@ -17,8 +17,8 @@ use super::history::{check_block, read_blocks};
 use super::names::{NamedSnapshot, snapshot_name};
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, OpenError};
-use crate::sector::BLOCK_BYTES;
-use crate::window::unreadable;
+use crate::wal::sector::BLOCK_BYTES;
+use crate::wal::window::unreadable;
 
 /// The damage of a file whose chunks are intact, but not its content.
 pub const WRONG_DIGEST: &str = "its records have another digest than the state had";

@@ -15,8 +15,8 @@ use super::read::{Check, ChunkReader, WRONG_DIGEST, read_about};
 use super::{SNAPSHOT_DIR, Snapshot, create_folder, snapshot_name, write_head};
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, OpenError};
-use crate::sector::AlignedBuffer;
-use crate::segment::overwrite;
+use crate::wal::sector::AlignedBuffer;
+use crate::wal::segment::overwrite;
 
 pub(super) const RECEIVED_ENDING: &str = ".received.new";
 

@@ -17,10 +17,10 @@ use super::format::Head;
 use super::names::NamedSnapshot;
 use crate::disk::Disk;
 use crate::error::OpenError;
-use crate::map::LogOrigin;
-use crate::scan;
-use crate::segment::{FIRST_SEQUENCE, SEGMENT_HEADER_BYTES, Segment, WAL_DIR, sequence_of};
-use crate::window::Window;
+use crate::wal::map::LogOrigin;
+use crate::wal::scan;
+use crate::wal::segment::{FIRST_SEQUENCE, SEGMENT_HEADER_BYTES, Segment, WAL_DIR, sequence_of};
+use crate::wal::window::Window;
 
 /// `before` is the head of the snapshot before this one, if there is one. `None`: the head can't be made again.
 pub(super) fn remake_head(

@@ -19,7 +19,7 @@ use super::read::{Check, ChunkReader, WRONG_DIGEST, read_head_copy};
 use super::{Snapshot, Snapshots, sync_names};
 use crate::disk::is_full;
 use crate::error::{Damage, OpenError};
-use crate::scrub::ScrubStep;
+use crate::wal::scrub::ScrubStep;
 
 /// One pass over all snapshots and history files that the node has when the pass begins.
 pub struct SnapshotScrub {

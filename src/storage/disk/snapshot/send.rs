@@ -20,7 +20,7 @@ use super::history::{HistoryFile, bytes_of};
 use super::read::{ChunkReader, read_about};
 use super::{Snapshot, Snapshots};
 use crate::error::{Damage, OpenError};
-use crate::window::unreadable;
+use crate::wal::window::unreadable;
 
 /// Users' log filters rely on this name.
 const LOG_TARGET: &str = "raftkv_disk::snapshot";

@@ -12,7 +12,7 @@ use raftkv_base::{LogIndex, Revision};
 
 use super::receive::RECEIVED_ENDING;
 use super::{SNAPSHOT_DIR, Snapshot, Snapshots, segments_on_disk};
-use crate::segment::segment_name;
+use crate::wal::segment::segment_name;
 
 impl Snapshots {
     /// The size of the last segment. Older segments have another size only after a change of the settings.

@@ -26,8 +26,8 @@ use super::history::{HistoryFiles, HistoryStep, HistoryWriter, PendingHistory};
 use super::read::{Check, ChunkReader};
 use super::{SNAPSHOT_DIR, Snapshot, Snapshots, create_folder, sync_names, write_head};
 use crate::disk::{Disk, DiskFile, may_write_again};
-use crate::map::LogMap;
-use crate::sector::AlignedBuffer;
+use crate::wal::map::LogMap;
+use crate::wal::sector::AlignedBuffer;
 
 /// The result of a step.
 #[derive(Debug, PartialEq, Eq)]

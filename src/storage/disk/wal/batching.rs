@@ -6,7 +6,7 @@
 use raftkv_base::Entry;
 use raftkv_raft::Persist;
 
-use crate::record::{BATCH_HEADER_BYTES, extent_of, record_bytes};
+use crate::wal::record::{BATCH_HEADER_BYTES, extent_of, record_bytes};
 
 /// The space that `batch` takes if each entry needs a write of its own.
 pub(super) fn extent_max_of(batch: &[Persist]) -> u64 {

@@ -6,10 +6,10 @@ use raftkv_base::limits::{ENTRY_DATA_BYTES_MAX, LOG_MEMORY_BYTES_MAX, SEGMENT_BY
 
 use crate::error::OpenError;
 use crate::limits::SEGMENT_BYTES_MAX;
-use crate::load_budget::LoadBudget;
-use crate::record::{BATCH_HEADER_BYTES, RECORD_HEADER_BYTES, extent_of};
-use crate::sector::BLOCK_BYTES;
-use crate::segment::SEGMENT_HEADER_BYTES;
+use crate::snapshot::load_budget::LoadBudget;
+use crate::wal::record::{BATCH_HEADER_BYTES, RECORD_HEADER_BYTES, extent_of};
+use crate::wal::sector::BLOCK_BYTES;
+use crate::wal::segment::SEGMENT_HEADER_BYTES;
 
 /// The settings of the log. They may differ between nodes and between starts.
 #[derive(Clone, Debug)]

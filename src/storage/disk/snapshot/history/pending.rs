@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use raftkv_base::{EntryId, Revision};
 use raftkv_kv::FrozenHistory;
 
-use crate::map::LogMap;
+use crate::wal::map::LogMap;
 
 /// A snapshot waits while the trims are fast enough to drop its whole history within this many pauses. A pause takes about 10 ms.
 const PAUSES_MAX: u64 = 2000;

@@ -11,10 +11,11 @@ use raftkv_raft::{Install, Persist, SnapshotPart, SnapshotRead};
 use smallvec::smallvec;
 
 use super::*;
-use crate::load_budget::FixedBudget;
+use crate::inspect;
+use crate::snapshot::load_budget::FixedBudget;
 use crate::{
     DataDir, DiskOperation, Incoming, IncomingStep, MemoryDisk, OpenError, OpenedLog, Scope, SnapshotAbout,
-    SnapshotStep, WalSettings, Wanted, inspect,
+    SnapshotStep, WalSettings, Wanted,
 };
 
 /// A log and a state. The entries are empty, so a start has only the state of its snapshot.

@@ -17,10 +17,10 @@ use raftkv_kv::{BadRecord, FrozenHistory, HistoryBlock};
 use super::{HistoryFile, HistoryFiles};
 use crate::disk::{Disk, DiskFile, is_full};
 use crate::limits::SNAPSHOT_CHUNK_BYTES;
-use crate::sector::AlignedBuffer;
 use crate::snapshot::SNAPSHOT_DIR;
 use crate::snapshot::format::{CHUNK_HEADER_BYTES, ChunkContent, ChunkKind, ITEM_HEADER_BYTES, put_item, seal_chunk};
 use crate::snapshot::read::ChunkReader;
+use crate::wal::sector::AlignedBuffer;
 
 /// A file is closed at this size, unless all its versions are of one revision. So trimmed versions take about this much space at most.
 /// The writer checks the free space once for each file.

@@ -1,0 +1,210 @@
+//! The suspect mark: the file `suspect`. It exists while a node can't vouch for its whole log.
+//!
+//! ```text
+//! raftkv suspect
+//! since: 7            (the start of the process that found the first damage)
+//! end: certain        (or uncertain: the log may have had entries after its last one, even if it was cut there)
+//! damage: wal/0000000000000001.seg 8192 4096      (file, byte, bytes; one line for each range)
+//! more: no            (yes: there were more ranges than are written here)
+//! checksum: 5d1e9a07  (crc32 of all before)
+//! ```
+//!
+//! The mark is durable before anything is repaired or cut. It is removed only on request, once consensus knows that
+//! nothing is missing. Every start in between finds it. Without the mark, a node that restarts in the middle of a
+//! repair would report its log as intact. A mark that can't be read still counts, and means the worst.
+//!
+//! The ranges are for the operator, and for the next start, because their repair may exist only in the page cache.
+
+use std::fmt::Write;
+use std::io;
+
+use super::map::BatchLocation;
+use super::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name};
+use super::window::unreadable;
+use crate::directory::identity::{field, sealed};
+use crate::disk::{Disk, read_small, replace_small};
+use crate::limits::{MARKED_RANGES_MAX, SUSPECT_BYTES_MAX};
+
+/// Users' log filters rely on this name.
+const LOG_TARGET: &str = "raftkv_disk::mark";
+
+pub(crate) const SUSPECT_FILE: &str = "suspect";
+
+/// The content of the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mark {
+    /// The incarnation that found the first damage; 0 if it is unknown.
+    pub since: u32,
+    pub end_uncertain: bool,
+    /// In the order in which they were found.
+    pub ranges: Vec<MarkedRange>,
+    /// There were more ranges, or the ranges are unknown.
+    pub more: bool,
+}
+
+/// A range of a file in which damage was found.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MarkedRange {
+    /// Relative to the data directory.
+    pub file: String,
+    pub offset: u64,
+    pub bytes: u64,
+}
+
+impl MarkedRange {
+    pub(super) fn of_header(segment: &Segment) -> MarkedRange {
+        MarkedRange { file: segment.name(), offset: 0, bytes: SEGMENT_HEADER_BYTES }
+    }
+
+    /// The part of a segment from `offset` to its end.
+    pub(super) fn of_rest(segment: &Segment, offset: u64) -> MarkedRange {
+        MarkedRange { file: segment.name(), offset, bytes: segment.bytes - offset }
+    }
+
+    pub(super) fn of_batch(location: &BatchLocation) -> MarkedRange {
+        MarkedRange { file: segment_name(location.segment), offset: location.offset, bytes: location.extent }
+    }
+}
+
+impl Mark {
+    pub fn new(since: u32) -> Mark {
+        Mark { since, end_uncertain: false, ranges: Vec::new(), more: false }
+    }
+
+    /// The meaning of a mark that can't be read.
+    fn unknown() -> Mark {
+        Mark { since: 0, end_uncertain: true, ranges: Vec::new(), more: true }
+    }
+
+    /// `None`: the node is not suspect.
+    pub fn read(disk: &dyn Disk) -> io::Result<Option<Mark>> {
+        if !disk.list("")?.iter().any(|name| name == SUSPECT_FILE) {
+            return Ok(None);
+        }
+        let bytes = match read_small(disk, SUSPECT_FILE, SUSPECT_BYTES_MAX) {
+            Ok(bytes) => bytes,
+            Err(error) => {
+                log::warn!(target: LOG_TARGET, "the file {SUSPECT_FILE}: {}", unreadable(error)?);
+                return Ok(Some(Mark::unknown()));
+            }
+        };
+        Ok(Some(Mark::decode(&bytes).unwrap_or_else(Mark::unknown)))
+    }
+
+    /// Makes a mark that was read durable. Its name may exist only in the cache. Its bytes were synced before the file
+    /// got the name.
+    pub fn make_durable(disk: &dyn Disk) -> io::Result<()> {
+        disk.sync_dir("")
+    }
+
+    /// Writes the mark. It is durable when this returns.
+    pub fn write(&self, disk: &dyn Disk) -> io::Result<()> {
+        replace_small(disk, SUSPECT_FILE, self.encode().as_bytes())
+    }
+
+    /// Removes the mark, durably. It is no error if there is none.
+    pub fn remove(disk: &dyn Disk) -> io::Result<()> {
+        if disk.list("")?.iter().any(|name| name == SUSPECT_FILE) {
+            disk.remove(SUSPECT_FILE)?;
+        }
+        disk.sync_dir("")
+    }
+
+    /// Adds a range, unless the mark has it already.
+    pub fn add(&mut self, range: MarkedRange) {
+        if self.ranges.contains(&range) {
+            return;
+        }
+        if self.ranges.len() < MARKED_RANGES_MAX {
+            self.ranges.push(range);
+        } else {
+            self.more = true;
+        }
+    }
+
+    /// Whether a range lies in this segment.
+    pub(crate) fn names(&self, segment: &Segment) -> bool {
+        let name = segment.name();
+        self.ranges.iter().any(|range| range.file == name)
+    }
+
+    fn encode(&self) -> String {
+        let mut body = String::from("raftkv suspect\n");
+        let mut line = |name: &str, value: &str| writeln!(body, "{name}: {value}").expect("a String takes everything");
+        line("since", &self.since.to_string());
+        line("end", if self.end_uncertain { "uncertain" } else { "certain" });
+        for MarkedRange { file, offset, bytes } in &self.ranges {
+            line("damage", &format!("{file} {offset} {bytes}"));
+        }
+        line("more", if self.more { "yes" } else { "no" });
+        sealed(&body)
+    }
+
+    /// `None` if the mark does not encode to exactly the same bytes.
+    fn decode(bytes: &[u8]) -> Option<Mark> {
+        let text = str::from_utf8(bytes).ok()?;
+        let mark = Mark {
+            since: field(text, "since")?.parse().ok()?,
+            end_uncertain: field(text, "end")? == "uncertain",
+            ranges: text.lines().filter_map(|line| line.strip_prefix("damage: ")).map_while(parse_range).collect(),
+            more: field(text, "more")? == "yes",
+        };
+        (mark.encode() == text).then_some(mark)
+    }
+}
+
+fn parse_range(line: &str) -> Option<MarkedRange> {
+    let mut words = line.split(' ');
+    let file = words.next()?.to_string();
+    Some(MarkedRange { file, offset: words.next()?.parse().ok()?, bytes: words.next()?.parse().ok()? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MemoryDisk;
+
+    fn mark() -> Mark {
+        let mut mark = Mark::new(7);
+        mark.add(MarkedRange { file: "wal/0000000000000001.seg".into(), offset: 8192, bytes: 4096 });
+        mark
+    }
+
+    #[test]
+    fn a_mark_is_durable_until_it_is_removed() {
+        let disk = MemoryDisk::new();
+        assert_eq!(Mark::read(&*disk.attach()).unwrap(), None);
+        for mark in [mark(), Mark { end_uncertain: true, more: true, ..mark() }] {
+            mark.write(&*disk.attach()).unwrap();
+            disk.crash();
+            assert_eq!(Mark::read(&*disk.attach()).unwrap(), Some(mark));
+        }
+        Mark::remove(&*disk.attach()).unwrap();
+        disk.crash();
+        assert_eq!(Mark::read(&*disk.attach()).unwrap(), None);
+    }
+
+    #[test]
+    fn a_mark_with_any_flipped_bit_says_the_worst() {
+        let bytes = mark().encode().into_bytes();
+        for bit in 0..bytes.len() * 8 {
+            let mut flipped = bytes.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(Mark::decode(&flipped), None, "bit {bit}");
+        }
+        let disk = MemoryDisk::new();
+        disk.attach().create(SUSPECT_FILE).unwrap();
+        let found = Mark::read(&*disk.attach()).unwrap().unwrap();
+        assert!(found.end_uncertain && found.more, "{found:?}");
+    }
+
+    #[test]
+    fn ranges_past_the_limit_are_not_forgotten() {
+        let mut mark = mark();
+        for offset in 0..2 * MARKED_RANGES_MAX as u64 {
+            mark.add(MarkedRange { file: "wal/0000000000000001.seg".into(), offset, bytes: u64::MAX });
+        }
+        assert!(mark.more && mark.ranges.len() == MARKED_RANGES_MAX);
+        assert!(mark.encode().len() as u64 <= SUSPECT_BYTES_MAX);
+    }
+}
